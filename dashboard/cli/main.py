@@ -69,6 +69,7 @@ _SECTIONS: Final = {
         "ledger": LazyVerb("dashboard.cli.repair.ledger", "ledger", "Print proofs from the ledger, or verify it."),
     },
     "Set up and get help": {
+        "docs": LazyVerb("dashboard.cli.setup.docs", "docs", "Show a page of the manual."),
         "doctor": LazyVerb("dashboard.cli.setup.doctor", "doctor", "Check whether this machine can run clusters."),
         "config": LazyVerb("dashboard.cli.setup.config", "config", "Show settings and where they come from."),
         "completion": LazyVerb("dashboard.cli.setup.completion", "completion", "Print the Tab completion for bash, zsh or fish."),

@@ -10,6 +10,7 @@ import tty
 from collections.abc import Iterator
 from typing import Final
 
+from dashboard.course.lab import Lab
 from dashboard.course.lesson import Step
 from dashboard.course.terminal import Learner, LeftError, choices
 
@@ -39,6 +40,10 @@ class Room(Learner):
         """Show the question, and let the room discuss it."""
         self.say(step.ask + ("" if step.number else f"\n\n  {choices(step)}"), "question")
         self.pause()
+
+    def exercise(self, lab: Lab) -> None:
+        """Say where the exercise can be done, because a presentation has no prompt."""
+        self.say("To try it, take this lesson without --present. It then ends with a prompt.")
 
     def pause(self, hint: str = "n: next") -> None:
         """Wait for a key that goes on. Raises `LeftError`."""

@@ -1,9 +1,9 @@
-"""DurableKV: a small key-value store on the public interface of `wal`, as in the BookKeeper workshop.
+"""DurableKV: a small key-value store on `open_wal`, as in the BookKeeper workshop.
 
 It has a dictionary in memory and a log of all changes. The store first logs a write and makes it
 durable; only then is it visible and acknowledged. Opening the store replays the log. When the log
-is much larger than the dictionary, the store logs the whole dictionary again and releases the old
-entries. A crash during this is harmless, because every replay gives the same store.
+is much larger than the dictionary, the store logs the whole dictionary again and trims the old
+records. A crash during this is harmless, because every replay gives the same store.
 
     from wal import OsFilesystem
     with DurableKV(OsFilesystem(), "./store") as store:
@@ -17,40 +17,37 @@ From the command line:
     python -m dashboard.course.durable_kv write ./store        # until it is killed; prints acknowledged numbers
     python -m dashboard.course.durable_kv check ./store 1234   # are all keys up to 1234 there?
 
-An entry is: u8 operation (1 put, 2 delete) · u32 key length · key · value. All operations of one
-call are one batch, so a crash keeps all or none of them.
+A record is: u8 operation (1 put, 2 delete) · u32 key length · key · value. All operations of one
+call are one append, so a crash keeps all or none of them.
 """
 
 from __future__ import annotations
 
 import sys
 import threading
-import time
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
+from itertools import islice
 from struct import Struct
 from typing import Final
 
 import click
 
 from wal import (
-    AppendHandle,
     Filesystem,
     Log,
     LogIdentity,
-    OpenOptions,
     OsFilesystem,
-    Record,
-    RecordHeader,
-    Recovered,
+    PendingAppend,
     SyncPolicy,
     WalError,
-    batch_record,
+    open_wal,
 )
-from wal.frame import split_batch_body
+from wal.arguments import as_bytes
 
 GROUP: Final = 0
 TERM: Final = 1
+"""Where `raftdeck wal dump` shows the records."""
 OWNER: Final = LogIdentity(b"durable-kv-store", 1)
 PUT: Final = 1
 DELETE: Final = 2
@@ -69,23 +66,24 @@ class DurableKV:
     """A durable dictionary. Any thread may use it, and concurrent writers share their syncs."""
 
     def __init__(self, fs: Filesystem, directory: str, policy: SyncPolicy | None = None) -> None:
-        """Open or create a store. Raises the errors of `Log.open`."""
+        """Open or create a store. Raises the errors of `open_wal`."""
         self._items: dict[bytes, bytes] = {}
         self._bytes = 0
         self._logged_bytes = 0
-        self._next = 1
         self._lock = threading.Lock()
-        self._pending: deque[tuple[AppendHandle, Sequence[Operation]]] = deque()
+        self._pending: deque[tuple[PendingAppend, list[bytes]]] = deque()
         """Logged operations that are not visible yet, in the order of the log. They become visible in
         this order, whichever writer wakes up first.
         """
-        options = OpenOptions(policy or SyncPolicy(), clock=time.monotonic_ns)
-        self._log, found = Log.open(fs, directory, OWNER, options)
+        self.replayed = 0
+        """Operations that were found in the log."""
+        self._wal = open_wal(directory, policy or "natural", fs=fs, owner=OWNER)
         try:
-            self.replayed = self._replay(found)
-            """Operations that were found in the log."""
+            for _, record in self._wal.replay():
+                self._apply(record)
+                self.replayed += 1
         except BaseException:
-            self._log.abort()
+            self._wal.close()
             raise
 
     def __enter__(self) -> DurableKV:
@@ -128,36 +126,32 @@ class DurableKV:
     @property
     def log(self) -> Log:
         """The log of the store. Its `stats` count writes and syncs."""
-        return self._log
+        return self._wal.raw
 
     def compact(self) -> None:
-        """Log the whole dictionary again, and release the old entries."""
+        """Log the whole dictionary again, and trim the old records."""
         with self._lock:
-            if self._pending:
-                self._pending[-1][0].wait()
-                self._see()
-            before = self._next - 1
-            pairs = list(self._items.items())
-            handle = None
-            for start in range(0, len(pairs), BATCH_ENTRIES_MAX):
-                part = pairs[start : start + BATCH_ENTRIES_MAX]
-                handle = self._log.append([self._record([(PUT, *pair) for pair in part])])
-            if handle is not None:
-                handle.wait()
-            self._log.release(GROUP, before, TERM)
+            self._wal.flush()
+            self._see()
+            before = self._wal.last_index
+            records = (_encode(PUT, key, value) for key, value in self._items.items())
+            while part := list(islice(records, BATCH_ENTRIES_MAX)):
+                self._wal.append_many(part)
+            self._wal.trim(before)
             self._logged_bytes = self._bytes
 
     def close(self) -> None:
         """Stop cleanly. After that, any damage to the log is recognised as damage."""
-        self._log.seal_and_close()
+        self._wal.close()
 
     # ---- inside ----------------------------------------------------------------------------
 
     def _write(self, operations: Sequence[Operation]) -> None:
+        records = [_encode(*operation) for operation in operations]
         with self._lock:
-            handle = self._log.append([self._record(operations)])
-            self._pending.append((handle, operations))
-        handle.wait()  # without the lock, so that other writers can join the next sync
+            pending = self._wal.submit(records)
+            self._pending.append((pending, records))
+        pending.wait()  # without the lock, so that other writers can join the next sync
         with self._lock:
             self._see()
             due = self._logged_bytes > max(LOG_BYTES_MIN, SLACK * self._bytes)
@@ -166,45 +160,31 @@ class DurableKV:
 
     def _see(self) -> None:
         """Apply the operations that became durable. The caller holds the lock."""
-        while self._pending and self._pending[0][0].durable:
-            self._apply(self._pending.popleft()[1])
+        while self._pending and self._pending[0][0].done:
+            pending, records = self._pending.popleft()
+            try:
+                pending.wait()
+            except WalError:
+                continue  # its own writer gets the error
+            for record in records:
+                self._apply(record)
 
-    def _record(self, operations: Sequence[Operation]) -> Record:
-        entries = [_HEAD.pack(op, len(key)) + key + value for op, key, value in operations]
-        record = batch_record(GROUP, TERM, self._next, entries)
-        self._next += len(entries)
-        self._logged_bytes += len(record.body)
-        return record
-
-    def _apply(self, operations: Sequence[Operation]) -> None:
-        for op, key, value in operations:
-            before = self._items.pop(key, None)
-            if before is not None:
-                self._bytes -= len(key) + len(before)
-            if op == PUT:
-                self._items[key] = value
-                self._bytes += len(key) + len(value)
-
-    def _replay(self, found: Recovered) -> int:
-        group = found.groups.get(GROUP)
-        if group is None:
-            return 0
-        count = 0
-        for ref in group.batches:
-            operations = list(_operations(self._log.read(GROUP, ref)))
-            self._apply(operations)
-            self._logged_bytes += ref.size
-            count += len(operations)
-        self._next = group.last_index + 1
-        return count
-
-
-def _operations(record: Record) -> Iterator[Operation]:
-    count = RecordHeader.unpack(record.header).count
-    for entry in split_batch_body(count, record.body):
-        op, key_len = _HEAD.unpack_from(entry)
+    def _apply(self, record: bytes) -> None:
+        op, key_len = _HEAD.unpack_from(record)
         start = _HEAD.size + key_len
-        yield op, bytes(entry[_HEAD.size : start]), bytes(entry[start:])
+        key, value = record[_HEAD.size : start], record[start:]
+        self._logged_bytes += len(record)
+        before = self._items.pop(key, None)
+        if before is not None:
+            self._bytes -= len(key) + len(before)
+        if op == PUT:
+            self._items[key] = value
+            self._bytes += len(key) + len(value)
+
+
+def _encode(op: int, key: bytes, value: bytes) -> bytes:
+    key, value = as_bytes("key", key), as_bytes("value", value)
+    return _HEAD.pack(op, len(key)) + key + value
 
 
 # ---- the command line --------------------------------------------------------------------------

@@ -8,8 +8,8 @@ from typing import Final
 from cluster.system.exits import UsageError
 from cluster.view.frames import ClusterFrame
 from dashboard.course.lab import Lab
-from dashboard.presenter.effects import FIGURES, SETTLE_MS, SPAN_MS, Reading, reading
 from dashboard.presenter.history import History
+from dashboard.presenter.pages.lab.effects import FIGURES, SETTLE_MS, SPAN_MS, Reading, reading
 
 
 def tune(lab: Lab, knobs: str) -> Iterator[str]:

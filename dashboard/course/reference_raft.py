@@ -296,7 +296,7 @@ def load(node: Node, init: Body, page: Body | None) -> bool:
     return True
 
 
-def read_lines(lines: queue.SimpleQueue[str]) -> None:
+def read_lines(lines: queue.Queue[str]) -> None:
     """Pass on standard input, so that the main thread can wait for it with a timeout."""
     for line in sys.stdin:
         lines.put(line)
@@ -305,7 +305,7 @@ def read_lines(lines: queue.SimpleQueue[str]) -> None:
 
 def main() -> None:
     """Handle messages and timeouts, one at a time, until standard input ends."""
-    lines: queue.SimpleQueue[str] = queue.SimpleQueue()
+    lines: queue.Queue[str] = queue.Queue()
     line = sys.stdin.readline()
     if line and "now" not in json.loads(line):
         threading.Thread(target=read_lines, args=(lines,), daemon=True).start()

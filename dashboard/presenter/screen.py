@@ -15,22 +15,22 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
-from dashboard.presenter.cluster import cluster_rows
-from dashboard.presenter.dlog import dlog_page
-from dashboard.presenter.etcd import Listing, map_page
-from dashboard.presenter.footer import caption_rows, timeline_row
-from dashboard.presenter.groups import group_page
-from dashboard.presenter.header import header_row
-from dashboard.presenter.keys import Help, help_page
-from dashboard.presenter.lab import lab_page
-from dashboard.presenter.large import large_rows
-from dashboard.presenter.links import link_page
-from dashboard.presenter.messages import Traffic, message_page
-from dashboard.presenter.microscope import WalSight, microscope_page
-from dashboard.presenter.node_detail import NodeFiles, node_page
-from dashboard.presenter.overview import overview_rows
-from dashboard.presenter.ring import ring_page
-from dashboard.presenter.sql import Answer, sql_page
+from dashboard.presenter.chrome.footer import caption_rows, timeline_row
+from dashboard.presenter.chrome.header import header_row
+from dashboard.presenter.chrome.keys import Help, help_page
+from dashboard.presenter.pages.cluster.page import cluster_rows
+from dashboard.presenter.pages.dlog.page import dlog_page
+from dashboard.presenter.pages.groups import group_page
+from dashboard.presenter.pages.lab.page import lab_page
+from dashboard.presenter.pages.large.page import large_rows
+from dashboard.presenter.pages.links import link_page
+from dashboard.presenter.pages.map import Listing, map_page
+from dashboard.presenter.pages.messages.page import Traffic, message_page
+from dashboard.presenter.pages.node import NodeFiles, node_page
+from dashboard.presenter.pages.overview.page import overview_rows
+from dashboard.presenter.pages.ring.page import ring_page
+from dashboard.presenter.pages.sql import Answer, sql_page
+from dashboard.presenter.pages.wal import WalSight, microscope_page
 from dashboard.presenter.text import Row, ascii_row, fit, plain
 from dashboard.presenter.view import (
     Page,

@@ -71,7 +71,7 @@ class UndoStep:
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class TourStatus:
     """The results of a checker or a writer so far, as text."""
 
     text: str
@@ -133,7 +133,7 @@ class Picture:
     steps: tuple[UndoStep, ...] = ()
     later: Sequence[Event] = ()
     """Events after the cursor. The time line shows them too, and so does the list while it is open."""
-    verdict: Verdict | None = None
+    verdict: TourStatus | None = None
     problem: str | None = None
 
     @property

@@ -10,8 +10,8 @@ from cluster.faults.actions import Action
 from cluster.view.frames import ClusterFrame, NodeFrame
 from cluster.view.guests import lacks_wal
 from cluster.view.signs import has_roles, standings
-from dashboard.presenter.cells import is_slow
-from dashboard.presenter.fault_menu import Choice, ChordView
+from dashboard.presenter.chrome.fault_menu import Choice, ChordView
+from dashboard.presenter.parts.cells import is_slow
 from node.fault_fields import FOR_MS_MAX
 from node.raft.quorum import quorum_size
 

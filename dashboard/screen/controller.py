@@ -16,8 +16,8 @@ from cluster.faults.actions import ACTIONS, Action
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.frames import ClusterFrame
 from cluster.view.guests import listed
-from dashboard.presenter.keys import Help
-from dashboard.presenter.messages import Traffic
+from dashboard.presenter.chrome.keys import Help
+from dashboard.presenter.pages.messages.page import Traffic
 from dashboard.presenter.screen import Beside
 from dashboard.presenter.view import Page, Picture, View
 from dashboard.screen.chord import choices_for

@@ -13,8 +13,8 @@ from textual.content import Content
 from textual.screen import Screen
 from textual.widgets import Footer, Tab, Tabs
 
-from dashboard.presenter.footer import caption_rows, moment_at, timeline_row
-from dashboard.presenter.header import header_row
+from dashboard.presenter.chrome.footer import caption_rows, moment_at, timeline_row
+from dashboard.presenter.chrome.header import header_row
 from dashboard.presenter.screen import Layout, layout, page_rows
 from dashboard.presenter.text import plain
 from dashboard.presenter.view import Page, Scrolled, Size

@@ -6,7 +6,7 @@ from bisect import bisect_right
 from dataclasses import replace
 
 from cluster.view.frames import Event
-from dashboard.presenter.events import filtered
+from dashboard.presenter.parts.events import filtered
 from dashboard.presenter.view import TABS, View
 from dashboard.sources.timeline import Timeline
 

@@ -8,7 +8,7 @@ from typing import Final
 
 from cluster.faults.actions import Action
 from cluster.faults.guests import refusal
-from dashboard.presenter.fault_menu import ChordView
+from dashboard.presenter.chrome.fault_menu import ChordView
 from dashboard.presenter.view import UndoStep
 from dashboard.screen.chord import absence, action_for, chord_view, options_for, selector_for
 from dashboard.screen.deck import Deck

@@ -14,13 +14,13 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from cluster.load.demo import DemoWriter, Plan
+from cluster.load.demo import DemoPlan, DemoWriter
 from cluster.system.exits import CommandError
-from dashboard.presenter.view import Verdict
+from dashboard.presenter.view import TourStatus
 
 if TYPE_CHECKING:
     from cluster.chaos.demo.conduct import Demo
-    from cluster.chaos.demo.report import Report
+    from cluster.chaos.demo.summary import DemoSummary
     from cluster.chaos.demo.waves import Waves
 
 JOIN_TIMEOUT_S: Final = 60.0
@@ -39,8 +39,8 @@ class LiveTour:
     Its thread works; the screen's thread reads and controls it. See `dashboard.screen.tour.Tour`.
     """
 
-    def __init__(self, run_dir: Path, plan: Plan, seconds: float) -> None:
-        self.report: Report | None = None
+    def __init__(self, run_dir: Path, plan: DemoPlan, seconds: float) -> None:
+        self.report: DemoSummary | None = None
         self.error: CommandError | None = None
         self._run_dir = run_dir
         self._plan = replace(plan, rounds=plan.rounds * STRETCH, seconds=plan.seconds * STRETCH)
@@ -51,7 +51,7 @@ class LiveTour:
         self._paused = False
         self._waiting_s: float | None = None
         self._words = "the cluster is being written to"
-        self._verdict: Verdict | None = None
+        self._verdict: TourStatus | None = None
         self._writer: DemoWriter | None = None
         self._waves: Waves | None = None
         self._result_s = 0.0
@@ -74,14 +74,14 @@ class LiveTour:
             return f"in {math.ceil(self._waiting_s)} s: {self._words}"
 
     @property
-    def verdict(self) -> Verdict | None:
+    def verdict(self) -> TourStatus | None:
         """The answers to the writer so far, and at the end what reading back has found."""
         if self._verdict is not None or self._writer is None:
             return self._verdict
         found = self._writer.acknowledged
         bad = f" {len(found.refused)} refused" if found.refused else ""
         unknown = f" {len(found.unknown)} unknown" if found.unknown else ""
-        return Verdict(f"{len(found.digests):,} puts acked{bad}{unknown}", "head")
+        return TourStatus(f"{len(found.digests):,} puts acked{bad}{unknown}", "head")
 
     @property
     def acked(self) -> int:
@@ -139,7 +139,7 @@ class LiveTour:
             if not self._stopping:
                 self.error = error
                 self._say(f"the tour ended: {error}")
-                self._verdict = Verdict("TOUR FAILED", "bad")
+                self._verdict = TourStatus("TOUR FAILED", "bad")
         finally:
             run.close()
             cluster.close()
@@ -186,5 +186,5 @@ class LiveTour:
         self.report = report = run.finish()
         acked, lost = len(report.acknowledged.digests), len(report.findings.lost)
         words = f"{report.verdict.upper()} {acked:,} acked, {lost} lost"
-        self._verdict = Verdict(words, "headstrong" if report.verdict == "pass" else "bad")
+        self._verdict = TourStatus(words, "headstrong" if report.verdict == "pass" else "bad")
         self._say(f"the tour is over: {words}. The cluster is yours until q")

@@ -22,7 +22,7 @@ from textual.content import Content
 from textual.screen import ModalScreen, Screen
 from textual.widgets import Button, Input, Label
 
-from dashboard.presenter.fault_menu import key_at, menu_rows
+from dashboard.presenter.chrome.fault_menu import key_at, menu_rows
 from dashboard.presenter.text import Row
 from dashboard.presenter.view import Size
 from dashboard.screen import palette

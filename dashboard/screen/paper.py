@@ -13,7 +13,7 @@ from cluster.bench.harness import Say
 from cluster.bench.paper.run import CASES, PaperBench, Point, smr_vs_wal
 from cluster.bench.report import BenchReport
 from cluster.system.exits import CommandError, Exit
-from dashboard.presenter.paper import paper_rows
+from dashboard.presenter.pages.paper import paper_rows
 from dashboard.presenter.text import Row
 from dashboard.presenter.view import Size
 from dashboard.screen.canvas import Canvas

@@ -36,6 +36,7 @@ class _Page:
     stated: set[str] = field(default_factory=set)
     step: Step = field(default_factory=Step)
     """The step that says what the dashboard shows beside this page."""
+    has_question: bool = False
     left_ms: int | None = None
     """When the presenter first went on from this page."""
 
@@ -86,6 +87,8 @@ class SlideShow(Closing):
             hint = hints.get(self._state, self._way_on or "the end") if is_last else "n: next"
             page = self._pages[self._at]
             title, lines = f"{self._lesson.title} · {self._at + 1}", tuple(page.lines)
+            if not lines and (previous := self._pages[self._at - 1]).has_question:
+                lines = tuple((text, "dim") for text, _ in previous.lines)
             if frame is not None and (truth := corrections(sorted(page.stated), frame)):
                 title = f"Not true at this moment: {', '.join(truth)}"
                 lines = tuple((text, "dim") for text, _ in lines)
@@ -140,6 +143,7 @@ class SlideShow(Closing):
     def predict(self, step: Step) -> None:
         """Show the question, and let the room discuss it."""
         self.say(step.ask + ("" if step.number else f"\n\n  {choices(step)}"), "question")
+        self._pages[-1].has_question = True
         self.pause()
 
     def pause(self) -> None:

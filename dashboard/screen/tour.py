@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from cluster.view.frames import ClusterFrame
-from dashboard.presenter.view import Slide, Verdict
+from dashboard.presenter.view import Slide, TourStatus
 
 
 class Tour(Protocol):
@@ -16,7 +16,7 @@ class Tour(Protocol):
         """The next step, and its reason."""
 
     @property
-    def verdict(self) -> Verdict | None:
+    def verdict(self) -> TourStatus | None:
         """The results of the tour's writer so far, and at the end of its check."""
 
     @property

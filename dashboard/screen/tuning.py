@@ -16,7 +16,7 @@ from cluster.faults.actions import ACTIONS
 from cluster.knobs.table import KNOBS, Changes, Knob, Value, read_changes
 from cluster.system.exits import UsageError
 from cluster.view.knobs import Knobs
-from dashboard.presenter.knobs import power_refusal
+from dashboard.presenter.pages.lab.knobs import power_refusal
 from dashboard.screen.deck import Deck
 from dashboard.screen.dialogs import Prompt, Question
 from dashboard.screen.faults import Faults

@@ -11,7 +11,7 @@ from cluster.faults.actions import ACTIONS_BY_NAME, Action, ActionResult
 from cluster.faults.outcome import outcome
 from cluster.knobs.table import Changes
 from cluster.system.exits import CommandError
-from cluster.system.names import NodeNames
+from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.frames import ClusterFrame, Event
 from cluster.view.knobs import Knobs
 from dashboard.presenter.text import clip
@@ -114,7 +114,7 @@ class UndoList:
         """Add a note to the recording."""
         self._marks.append(self._runner.mark(text))
 
-    def finish(self, now_ms: int, names: NodeNames) -> list[str]:
+    def finish(self, now_ms: int, names: NodeNames = NUMBERED) -> list[str]:
         """Find the verbs that have ended. Return a text about each."""
         ended = [work for work in self._at_work if work.future.done()]
         marked = [future for future in self._marks if future.done()]
@@ -147,7 +147,9 @@ class UndoList:
             notes = clip(notes, NOTES_CELLS_MAX)
         return f"{outcome(result, names)}{undo}   {notes}".rstrip()
 
-    def take_last(self, actions: Sequence[Action], names: NodeNames) -> tuple[Action, str] | None:
+    def take_last(
+        self, actions: Sequence[Action], names: NodeNames = NUMBERED
+    ) -> tuple[Action, str] | None:
         """The earlier form of `take_standing`: return the last opposite among `actions`, and its nodes."""
         while done := self.take_standing(None):
             if done.opposite in actions:

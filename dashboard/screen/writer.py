@@ -14,7 +14,7 @@ from cluster.client.core import group_of
 from cluster.client.types import ClientConfig, ClientError, DefiniteError
 from cluster.local import LocalCluster
 from cluster.system.exits import CommandError
-from dashboard.presenter.followed_write import Write
+from dashboard.presenter.pages.messages.followed_write import Write
 from dashboard.screen.compat import OldLoadVerbs
 from dashboard.sources.node_files import EntryFinder
 

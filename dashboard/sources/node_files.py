@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Final
 
 from cluster.system.names import NUMBERED
-from dashboard.presenter.microscope import FrameSight, WalSight
-from dashboard.presenter.node_detail import NodeFiles, ThreadTime
+from dashboard.presenter.pages.node import NodeFiles, ThreadTime
+from dashboard.presenter.pages.wal import FrameSight, WalSight
 from node.kv.commands import Opcode, decode
 from wal.common.system.machine import thread_name
 from wal.errors import OtherFormatError
@@ -91,6 +91,9 @@ class Microscope:
         self._offset = stop.offset
         tail = file.pread(TAIL_BYTES, stop.offset)
         words, torn = _tail_words(tail, stop)
+        newer = read_frames(file, self._segment, Stop(), start=stop.offset, uid=self._uid)
+        if any(tail) and next(newer, None) is not None:
+            words, torn = "newer frames, written just now", False
         return WalSight(
             node=self.node,
             directory=self.directory,

@@ -11,7 +11,7 @@ from cluster.client.types import ClientError
 from cluster.local import LocalCluster
 from cluster.spec import require_extra
 from cluster.system.exits import CommandError, MissingExtraError
-from dashboard.presenter.sql import Answer
+from dashboard.presenter.pages.sql import Answer
 from dashboard.presenter.view import FIRST_QUERY
 from wal.common.extras import would_install
 

@@ -17,6 +17,7 @@ from click.shell_completion import CompletionItem
 
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common import encoding
+from dashboard.cli.common.manual import reading_commands
 from dashboard.cli.common.running import State
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
@@ -45,7 +46,20 @@ def path_of(ctx: click.Context) -> str:
     return " ".join(reversed(names))
 
 
-class LazyGroup(click.Group):
+class _Documented(click.Command):
+    """A command whose help says how to open the pages of the manual that it names."""
+
+    def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write those commands after the example."""
+        super().format_epilog(ctx, formatter)
+        texts = [self.help, *(x.help for x in self.params if isinstance(x, click.Option))]
+        if commands := reading_commands(" ".join(filter(None, texts))):
+            with formatter.section("To read the pages named above"):
+                for command in commands:
+                    formatter.write_text(command)
+
+
+class LazyGroup(_Documented, click.Group):
     """A group that suggests a verb when given a wrong one, and imports those in its table late."""
 
     def __init__(
@@ -162,7 +176,7 @@ WHOLE_MAX: Final = (1 << 64) - 1
 """The largest whole number that an option takes: a seed has 64 bits."""
 
 
-class Verb(click.Command):
+class Verb(_Documented):
     """A command with an example, whose settings may come from the TOML file.
 
     Its numbers lie between 0 and a bound, whatever the type of the option lets through: a `nan` is

@@ -69,6 +69,7 @@ _GUESSES: Final[Mapping[str, str]] = {
     "config show": "settings, config view, config get",
     "wal dump": "dump-log",
     "--version": "version",
+    "docs": "man, manual",
     "--help": "help",
 }
 """For a command of raftdeck, what users of etcdctl, kubectl, Docker and Kafka's tools type instead."""

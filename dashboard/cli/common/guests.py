@@ -128,7 +128,7 @@ def command_of(given: Mapping[str, Any]) -> list[str] | None:
 
 
 def misplaced(program: str, word: str, read_as: str) -> str:
-    """Return the remedy for a word that was probably meant for the program, as in `--bin python3 node.py`."""
+    """Return the remedy for a word that was probably meant for the program, as in `--bin python3 my_node.py`."""
     words = shlex.join(["--bin", program, "--", word])
     return f"{word} was read as {read_as}. To pass it to your program, end the line with: {words}"
 

@@ -14,6 +14,7 @@ import click
 
 from cluster.system.exits import CommandError, Exit, is_interrupt, is_of_output
 from dashboard.cli.common import encoding
+from dashboard.cli.common.manual import with_reading_commands
 from dashboard.cli.common.output import note
 from node.assertions import NO_ASSERTIONS
 
@@ -99,7 +100,7 @@ def _report(error: Exception, state: State) -> int:
 
         traceback.print_exception(error)
     if isinstance(error, CommandError):
-        note(f"Error: {error}")
+        note(f"Error: {with_reading_commands(str(error))}")
         return int(error.exit_code)
     if isinstance(error, OSError) and is_of_output(error):
         _drop(sys.stdout)

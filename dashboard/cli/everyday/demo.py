@@ -22,8 +22,8 @@ from dashboard.cli.common.output import note, print_json
 from dashboard.cli.common.screens import live_controller, look_of, run_app
 
 if TYPE_CHECKING:
-    from cluster.chaos.demo.report import Report
-    from cluster.load.demo import Plan
+    from cluster.chaos.demo.summary import DemoSummary
+    from cluster.load.demo import DemoPlan
     from cluster.local import LocalCluster
     from cluster.spec import ClusterSpec
     from dashboard.screen.live_tour import LiveTour
@@ -75,8 +75,16 @@ class DemoData:
                 return
             except CommandError as refused:
                 note(f"the demo's data could not be removed: {refused}")
+        self._name_report()
         where = shlex.quote(str(self._directory))
         note(f"the data stays until you remove it with: raftdeck rm {where}")
+
+    def _name_report(self) -> None:
+        from cluster.chaos.evidence import REPORT
+        from cluster.system.paths import DEMO_RUN_DIR
+
+        if (report := self._directory / DEMO_RUN_DIR / REPORT).exists():
+            note(f"report: {report}")
 
 
 class Screen:
@@ -172,19 +180,19 @@ def demo(**options: Any) -> int:
             code = _on_screen(spec, plan, seconds, keep=keep, **look)
             data.judge(needed=0 < code < SIGNALLED)
             return code
-        report = _run(spec, plan, seconds)
-        data.judge(needed=report.verdict != "pass")
+        summary = _run(spec, plan, seconds)
+        data.judge(needed=summary.verdict != "pass")
         if as_json:
-            print_json(report.document() | {"run_dir": str(spec.data_dir) if data.stays else None})
+            print_json(summary.document() | {"run_dir": str(spec.data_dir) if data.stays else None})
         else:
-            for line in report.lines():
+            for line in summary.lines():
                 click.echo(line)
-    return int(report.verdict.exit_code)
+    return int(summary.verdict.exit_code)
 
 
 def _prepare(
     nodes: int, seconds: float, source: Path | None, data: Path | None, *, slow: bool
-) -> tuple[ClusterSpec, Plan]:
+) -> tuple[ClusterSpec, DemoPlan]:
     """Return the cluster to start and what to write to it; CommandError for a wrong wish."""
     from cluster.load.demo import plan_rounds, plan_slowly
     from cluster.load.workload import WorkloadError, read_input, standard_library
@@ -208,7 +216,7 @@ def _prepare(
     return ClusterSpec(name=name, data_dir=data_dir, nodes=nodes, slow=slow), plan
 
 
-def _run(spec: ClusterSpec, plan: Plan, seconds: float) -> Report:
+def _run(spec: ClusterSpec, plan: DemoPlan, seconds: float) -> DemoSummary:
     """Run the demo; CommandError for anything that keeps it from happening."""
     from cluster.local import LocalCluster
 
@@ -230,7 +238,7 @@ def _run(spec: ClusterSpec, plan: Plan, seconds: float) -> Report:
         raise
 
 
-def _work(cluster: LocalCluster, plan: Plan, seconds: float, screen: Screen) -> Report:
+def _work(cluster: LocalCluster, plan: DemoPlan, seconds: float, screen: Screen) -> DemoSummary:
     """Write, tour, heal, read back."""
     from cluster.chaos.demo.conduct import Demo
 
@@ -264,7 +272,7 @@ def _many_lines() -> Path | None:
 
 def _on_screen(
     spec: ClusterSpec,
-    plan: Plan,
+    plan: DemoPlan,
     seconds: float,
     *,
     keep: bool,
@@ -299,12 +307,12 @@ def _on_screen(
 
 def _tell(tour: LiveTour) -> int:
     """Say on the plain terminal how it went."""
-    report = tour.report
+    summary = tour.report
     if tour.error is not None:
         raise tour.error
-    if report is None:
+    if summary is None:
         note(f"left before the end: {tour.acked:,} puts acknowledged, not read back")
         return int(Exit.HELD)
-    for line in report.lines():
+    for line in summary.lines():
         click.echo(line)
-    return int(report.verdict.exit_code)
+    return int(summary.verdict.exit_code)

@@ -35,7 +35,7 @@ from dashboard.cli.everyday.kv import (
     timeout_option,
 )
 from node.kv import model
-from node.kv.model import Compare, Delete, Event, Put, Result, Select, Step, Txn
+from node.kv.model import Compare, Delete, KeyEvent, Put, Select, Step, StoreResult, Txn
 
 PROGRESS_S: Final = 5.0
 END_S: Final = 5.0
@@ -52,7 +52,7 @@ _lease_argument: Final = click.argument("number", metavar="LEASE", callback=leas
 _common: Final = all_of(timeout_option, cluster_option, json_option)
 
 
-def _do(request: model.Write | model.Read, options: dict[str, Any]) -> Result:
+def _do(request: model.Write | model.Read, options: dict[str, Any]) -> StoreResult:
     with store_of(attach(options["cluster"]), options["timeout"]) as store:
         return store.do(request)
 
@@ -188,7 +188,7 @@ def watch(key: str | None, end: str, prefix: str | None, **options: Any) -> None
                 told = time.monotonic()
 
 
-def _resuming(store: Store, keys: tuple[bytes, bytes], revision: int) -> Iterator[Result]:
+def _resuming(store: Store, keys: tuple[bytes, bytes], revision: int) -> Iterator[StoreResult]:
     """Watch, and wait while the running cluster has no quorum."""
     while True:
         try:
@@ -202,7 +202,7 @@ def _resuming(store: Store, keys: tuple[bytes, bytes], revision: int) -> Iterato
             note(f"no quorum; the watch will continue at revision {revision}")
 
 
-def _print_event(revision: int, kind: str, event: Event | None, options: dict[str, Any]) -> None:
+def _print_event(revision: int, kind: str, event: KeyEvent | None, options: dict[str, Any]) -> None:
     if options["as_json"]:
         items = {"item": event.item, "previous": event.previous} if event else {}
         document = {name: item and item_json(item) for name, item in items.items()}

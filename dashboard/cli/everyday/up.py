@@ -45,7 +45,7 @@ _POLICY: Final[tuple[str, ...]] = ("segment_bytes", "fill_step_bytes", "prepare"
     "raftdeck up --kafka                     # then: kcat -b 127.0.0.1 -L\n"
     "raftdeck up --metrics 9464              # then: curl 127.0.0.1:9464/metrics\n"
     "raftdeck up -n 5 --on ray               # spread over the hosts of Ray\n"
-    "raftdeck up --bin ./node.py -w lin-kv   # your own node; then: raftdeck dash\n"
+    "raftdeck up --bin ./my_node.py -w lin-kv   # your own node; then: raftdeck dash\n"
     "raftdeck up --server etcd               # the real etcd, or kafka, or a recipe\n"
     "raftdeck up --wal low_latency,io=direct\n"
     "raftdeck up --power-loss --detach       # then: raftdeck disk powercut all",

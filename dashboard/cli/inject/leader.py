@@ -43,9 +43,7 @@ def show(cluster: str | None, group: int, every: bool, as_json: bool) -> None:
     if frame.server and not has_roles(frame):
         raise CommandError(Exit.NO_QUORUM, NO_ROLES)
     if found is None and frame.kind.runs_program:
-        text = (
-            "no node of your program has sent a status as the leader; see docs/how-to/own-node.md"
-        )
+        text = "no node of your program has sent a status as the leader; see docs/reference/node-protocol.md"
         raise CommandError(Exit.NO_QUORUM, text)
     if found is None:
         raise CommandError(
@@ -71,7 +69,10 @@ def _show_all(frame: ClusterFrame, as_json: bool) -> None:
     led = [frame.leader(group) for group in range(frame.groups)]
     counts = {NUMBERED(part.node): led.count(part.node) for part in frame.nodes}
     if as_json:
-        print_json({"schema": "raftdeck.leaders/1", "groups": leaders(frame), "counts": counts})
+        document = {"schema": "raftdeck.leaders/1", "groups": leaders(frame), "counts": counts}
+        if frame.names != NUMBERED:  # a second key in `counts` would change their sum
+            document["names"] = {frame.names.renamed(key): key for key in counts}
+        print_json(document)
     else:
         click.echo(leaders_table(frame))
         shares = (f"{frame.names(part.node)} {led.count(part.node)}" for part in listed(frame))

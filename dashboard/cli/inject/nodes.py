@@ -139,7 +139,7 @@ def with_news(cluster: LocalCluster, change: Callable[[LocalCluster], T]) -> T:
     """
     from cluster.view.tables import headline, obstacles
 
-    done: queue.SimpleQueue[T | BaseException] = queue.SimpleQueue()
+    done: queue.Queue[T | BaseException] = queue.Queue()
 
     def run() -> None:
         try:
@@ -180,7 +180,7 @@ def explain(action: Action) -> str:
     return f"{action.help}{undo}{arguments}\n\n\b\nSELECTOR, or several by commas:\n  {selectors}"
 
 
-def print_result(result: ActionResult, names: NodeNames, *, as_json: bool) -> None:
+def print_result(result: ActionResult, names: NodeNames = NUMBERED, *, as_json: bool) -> None:
     """Print what a verb did: the states on stdout, the rest on stderr."""
     if as_json:
         print_json(result.encode())

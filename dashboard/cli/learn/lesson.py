@@ -215,6 +215,9 @@ def _present(name: str, data: Path | None, *, light: bool, large: bool) -> int:
                 room.say(lesson.title, "heading")
                 note(f"starting {lesson.cluster.nodes} nodes")
                 _present_on_dashboard(lesson, data, shown, way_on, light=light, large=large)
+    for number, answer in enumerate(shown.answers, 1):
+        if not answer.is_expected:
+            note(f"Question {number} had an unexpected result: {answer.question} {answer}")
     for failed, error in shown.errors.items():
         if not is_track or not isinstance(error, CommandError):
             raise error

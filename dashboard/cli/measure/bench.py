@@ -104,7 +104,7 @@ def replication_command(*, peers: bool, **options: Any) -> int:
 def policies_command(**options: Any) -> int:
     """Switch one running cluster between naive syncs, batches of 10 and group commit.
 
-    It has 1,000 writers, and each sync takes 4 ms longer. Group commit should give 75 times the writes of naive.
+    It has 1,000 writers, and each sync takes 4 ms longer. The workshop reports 75 times the writes of naive.
     """
     from cluster.bench.policies import PolicyBench, sections
 
@@ -134,7 +134,9 @@ def start_command(**options: Any) -> int:
 @flag("--quick", "3 and 5 nodes, 3 rounds: under 2 minutes.")
 @flag("--dash", "Draw the curves while they are measured.")
 @flag("--programs", "Only run the paper's two programs: a second.")
-@numbers_option("--nodes", NODES_MAX, "Cluster sizes; verdicts need 3 and 11. [3,5,7,9,11]")
+@numbers_option(
+    "--nodes", NODES_MAX, "Cluster sizes; verdicts need 3 and 11, and a full run. [3,5,7,9,11]"
+)
 @rounds_option()
 @amount_option("--seconds", 0.1, 30, "Length of a turn. [1; --quick: 0.4]")
 @html_report_options
@@ -169,7 +171,7 @@ def paper_command(*, dash: bool, programs: bool, **options: Any) -> int:
     "--peers --html engines.html",
 )
 @flag("--quick", "Scale 1:2048, one round: half a minute.")
-@flag("--peers", "Add the real BadgerDB and bbolt (Debian's Go packages).")
+@flag("--peers", "Add BadgerDB, bbolt and a ledger in Go (Debian's packages).")
 @count_option("--scale", most=16_384, text="Use 1/N of the paper's sizes. [256]")
 @rounds_option("6")
 @html_report_options
@@ -182,7 +184,8 @@ def engines_command(*, peers: bool, **options: Any) -> int:
     from cluster.bench.engines.run import PEERS, EnginesBench
 
     options["names"] = ENGINES + PEERS if peers else ENGINES
-    return execute(EnginesBench, engines_sections, options, quick={"scale": 2048, "rounds": 1})
+    quick = {"scale": 2048, "rounds": 1, "single_puts": 200, "read_s": 0}
+    return execute(EnginesBench, engines_sections, options, quick=quick)
 
 
 @_bench(
@@ -220,6 +223,7 @@ def etcd_command(**options: Any) -> int:
 @flag("--quick", "500 objects, one round: five minutes.")
 @parts_option("written", "frozen")
 @choices_option("--engine", "engines", ENGINES, "Only this engine. `frozen` uses the first one.")
+@count_option("--objects", most=50_000, text="In `written`: the number of ConfigMaps. [2500]")
 @rounds_option("5")
 @report_options
 def kubernetes_command(**options: Any) -> int:
@@ -238,7 +242,7 @@ def kubernetes_command(**options: Any) -> int:
 
 @_bench("kafka", "Measure the Kafka brokers.", "--quick", "--only records")
 @flag("--quick", "Fewer records, three rounds: one minute.")
-@parts_option("records", "idle", "metadata")
+@parts_option("records", "idle", "metadata", "real")
 @rounds_option("5")
 @seconds_option("5; --quick: 2")
 @report_options
@@ -249,6 +253,8 @@ def kafka_command(**options: Any) -> int:
     records   producing and consuming, beside raftdeck's own clients
     idle      the CPU time of a cluster with one waiting consumer
     metadata  the time of Metadata for 1,000 partitions
+    real      writes, reads and failover beside the Kafka at KAFKA_HOME, and its transactions;
+              it runs only with --only, and takes about ten minutes
 
     It needs the extras `kafka` and `peers`. It fails only for a wrong result.
     """  # noqa: D301 - click needs the character
@@ -283,7 +289,7 @@ def guests_command(**options: Any) -> int:
 
 @_bench("dlog", "Measure the distributed log.", "--quick", "--only failover")
 @flag("--quick", "Two short rounds: one minute.")
-@parts_option("speed", "failover", "leader", "quorums")
+@parts_option("speed", "failover", "leader", "quorums", "split")
 @rounds_option()
 @seconds_option("2; --quick: 0.5")
 @on_option("the nodes")
@@ -296,11 +302,12 @@ def dlog_command(**options: Any) -> int:
     failover  kill -9 of a sequencer, beside NATS JetStream if it is installed; not with --on
     leader    its bytes on disk and network, if it stores records and if it does not
     quorums   what works with each (N, W, R) after a node has died
+    split     a partition splits and merges while a producer writes
     """  # noqa: D301 - click needs the character
     from cluster.bench.dlog.run import DlogBench, sections
 
     if options["on"] and not options["parts"]:
-        options["parts"] = ("speed", "leader", "quorums")
+        options["parts"] = ("speed", "leader", "quorums", "split")
     return execute(DlogBench, sections, options, quick={"rounds": 2, "seconds": 0.5, "least_s": 0})
 
 
@@ -333,14 +340,16 @@ def skew_command(**options: Any) -> int:
 
 @_bench("analytics", "Measure SQL over logs.", "--quick", "--only queries")
 @flag("--quick", "Half a million records and short rounds: two minutes.")
-@parts_option("queries", "storage", "neighbour", "freshness", "views", "tables")
+@flag("--native-only", "Leave the slow loop in Python out of the queries.")
+@parts_option("queries", "formats", "storage", "neighbour", "freshness", "views", "tables")
 @rounds_option()
 @html_report_options
 def analytics_command(**options: Any) -> int:
-    """Measure SQL over logs. It takes about five minutes, and 4 GB of memory.
+    """Measure SQL over logs. It takes about ten minutes, and 6 GB of memory.
 
     \b
     queries    four queries on 10 million records, beside other engines
+    formats    the same queries on Arrow columns and on SQLite rows
     storage    the size of segments, bloom filters, sorting, time travel
     neighbour  appends beside a heavy query
     freshness  the time until SQL sees a record
@@ -399,7 +408,7 @@ def scale_command(path: Path, nodes: tuple[int, ...], **options: Any) -> int:
     "--policy io=direct,driver=pipeline --peers --svg wal.svg",
 )
 @flag("--quick", "Fewer sizes and rounds, no 4 GiB: under 2 minutes.")
-@flag("--core", "Without other record sizes, strace and 4 GiB: 5 minutes, not 8.")
+@flag("--core", "Without other record sizes, strace and 4 GiB: 6 minutes, not 10.")
 @rounds_option()
 @click.option(
     "--policy",
@@ -409,6 +418,7 @@ def scale_command(path: Path, nodes: tuple[int, ...], **options: Any) -> int:
     metavar="POLICY",
     help="Measure this policy as well (docs/explanation/wal.md); may be given more than once.",
 )
+@flag("--library", "Only compare open_wal with the log below it: under a minute.")
 @flag("--peers", "Also measure SQLite, LMDB and RocksDB, if they are installed.")
 @file_option("--svg", "Write the charts to this file.")
 @report_options
@@ -557,6 +567,7 @@ def compression_command(**options: Any) -> int:
 
 @_bench("cwal", "Write and read CWal files as CWal's own benchmark does.", "--quick")
 @flag("--quick", "3 rounds, 16 MB to read: under 2 minutes.")
+@rounds_option()
 @report_options
 def cwal_command(**options: Any) -> int:
     """Measure how fast raftdeck writes and reads CWal files.

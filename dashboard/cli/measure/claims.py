@@ -21,13 +21,13 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
 
 @verb(
     "claims",
-    example="raftdeck claims --verdict refuted\nraftdeck claims --run --quick cwal\n"
-    "raftdeck claims --run --quick --out mine.json\nraftdeck claims --results mine.json dlog --json",
+    example="raftdeck claims --verdict refuted\nraftdeck claims --run cwal\n"
+    "raftdeck claims --run --out mine.json\nraftdeck claims --results mine.json dlog --json",
 )
 @click.argument("source", default="", metavar="[SOURCE]")
 @click.option("--run", is_flag=True, help="Measure on this machine. Stop other work first.")
 @click.option(
-    "--quick", is_flag=True, help="With --run: less data and fewer rounds, at most 20 minutes."
+    "--quick", is_flag=True, help="With --run: shorter benches, which give figures but no verdicts."
 )
 @click.option(
     "--out", type=_FILE, callback=new_file, help="With --run: add the results to this file."
@@ -38,20 +38,30 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
 )
 @click.option(
     "--verdict",
-    type=click.Choice(["reproduced", "refuted"]),
-    help="Show only claims with this verdict.",
+    type=click.Choice(
+        [
+            "reproduced",
+            "refuted",
+            "needs-other-hardware",
+            "not-built",
+            "inconclusive",
+            "no-testable-claim",
+        ]
+    ),
+    metavar="VERDICT",
+    help="Show only claims with this verdict: reproduced, refuted, or a reason for none, such as not-built.",
 )
 @data_option
 @json_option
 def claims_command(
     source: str, *, run: bool, out: Path | None, markdown: Path | None, as_json: bool, **given: Any
 ) -> int:
-    """Show the claims of the source documents: reproduced, refuted, or out of reach here.
+    """Show the claims of the source documents: reproduced, refuted, or why there is no verdict.
 
     Without --run, the verdicts come from the measurements that come with raftdeck. SOURCE is a part of
     the name of a document. docs/reference/claims.md tells what --run needs.
 
-    Exit codes: 0 every claim has a verdict, 3 a claim was not measured.
+    Exit codes: 0 no measurement is missing, 3 a claim was not measured.
     """
     from cluster.bench.claims import claims
     from cluster.bench.claims import page as claims_page
@@ -79,7 +89,11 @@ def claims_command(
     else:
         runs = stored = claims.read_results(given["results"] or claims.SHIPPED)
     found = claims.findings(chosen, runs, failures)
-    shown = [finding for finding in found if given["verdict"] in (None, finding.verdict)]
+    shown = [
+        finding
+        for finding in found
+        if given["verdict"] in (None, finding.outcome.replace(" ", "-"))
+    ]
     if as_json:
         print_json(claims_page.as_document(shown))
     else:
@@ -87,5 +101,5 @@ def claims_command(
         click.echo(encoding.shown(claims_page.as_text(shown, width)))
     if markdown:
         write_whole(markdown, claims_page.as_markdown(claims.findings(every, stored, {})).encode())
-    is_complete = all(finding.verdict is not claims.Verdict.NOT_MEASURED for finding in found)
+    is_complete = all(finding.verdict is not claims.ClaimVerdict.NOT_MEASURED for finding in found)
     return Exit.HELD if is_complete else Exit.UNKNOWN

@@ -18,9 +18,10 @@ from typing import Final
 
 from cluster.bench.children import wait_or_kill
 from cluster.bench.claims.claims import (
+    EDITION,
+    ClaimVerdict,
     Measurement,
     Run,
-    Verdict,
     encode_results,
     judge,
     rows_of,
@@ -52,19 +53,20 @@ class Runner:
 
     def measure(self, run: Run) -> Measurement:
         """Run a command, without its optional flags if the machine lacks something. Raises `CommandError`."""
-        words = run.command.split()[1:] + (run.quick.split() if self.quick else [])
+        quick = self.quick and bool(run.quick)
+        words = run.command.split()[1:] + (run.quick.split() if quick else [])
         if run.optional:
             try:
-                return self._measure(words + run.optional.split())
+                return self._measure(words + run.optional.split(), quick=quick)
             except CommandError as error:
                 if error.exit_code is not Exit.UNFIT:
                     raise
-        return self._measure(words)
+        return self._measure(words, quick=quick)
 
-    def _measure(self, words: list[str]) -> Measurement:
+    def _measure(self, words: list[str], *, quick: bool) -> Measurement:
         command = " ".join(("raftdeck", *words))
         self.say(f"  $ {command}")
-        facts, began = {**machine(self.directory), **self.facts}, time.monotonic()
+        facts, began = {**machine(self.directory), **self.facts, "quick": quick}, time.monotonic()
         has_data = words[0] != "test" and words[1] not in _WITHOUT_FILES
         where = ["--data", str(self.directory)] if has_data else []
         code, output, last_line = self._call([*words, *where, "--json"])
@@ -80,7 +82,9 @@ class Runner:
             raise CommandError(Exit.FAILED, text)
         load = facts.pop("load_before"), round(os.getloadavg()[0], 2)
         today, seconds = datetime.now(UTC).date().isoformat(), round(time.monotonic() - began, 1)
-        return Measurement(command, today, self.commit, seconds, load, facts, rows_of(document))
+        return Measurement(
+            command, today, self.commit, seconds, load, facts, rows_of(document), EDITION
+        )
 
     def _call(self, words: list[str]) -> tuple[int, bytes, str]:
         """Return the exit code, the output, and the last line of the progress."""
@@ -118,8 +122,8 @@ def lost_claims(name: str, old: Measurement, new: Measurement) -> list[str]:
         claim.name
         for claim in table().claim
         if claim.run == name
-        and judge(claim, new).verdict is Verdict.NOT_MEASURED
-        and judge(claim, old).verdict is not Verdict.NOT_MEASURED
+        and judge(claim, new).verdict is ClaimVerdict.NOT_MEASURED
+        and judge(claim, old).verdict is not ClaimVerdict.NOT_MEASURED
     ]
 
 
@@ -141,6 +145,9 @@ def measure_all(
             runner.say(
                 f"  {out} keeps the earlier result, because this run lacks: {', '.join(lost)}"
             )
+            continue
+        if name in stored and runs[name].is_quick and not stored[name].is_quick:
+            runner.say(f"  {out} keeps the earlier result, because that run was a full one")
             continue
         stored[name] = runs[name]
         if out:

@@ -7,6 +7,7 @@ import os
 import shutil
 import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -48,6 +49,8 @@ def execute(
         if "data" in options:
             fields["directory"] = stack.enter_context(scratch(options["data"]))
         report = (run or run_bench)(make(**fields), note)
+    if options.get("quick"):
+        report = replace(report, machine={**report.machine, "quick": True})
     return conclude(report, list(sections(report)), options)
 
 

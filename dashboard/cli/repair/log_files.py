@@ -14,7 +14,7 @@ import click
 from click.core import ParameterSource
 
 from cluster.system.exits import CommandError, Exit, is_of_output
-from cluster.system.paths import LAYOUT_FILE
+from cluster.system.paths import LAYOUT_FILE, SPEC_FILE
 from dashboard.cli.common.clusters import only_cluster
 from dashboard.cli.common.options import setting_option
 from dashboard.cli.common.output import note, print_json
@@ -76,7 +76,7 @@ def log_directory(given: str) -> str:
         ) from None
     except OSError as error:
         raise CommandError(Exit.USAGE, f"{directory}: {error.strerror}") from None
-    marks = (LOCK_NAME, SEALED_NAME)
+    marks = () if SPEC_FILE in names else (LOCK_NAME, SEALED_NAME)  # a cluster has a LOCK too
     if not any(segment_number(name) or spare_number(name) or name in marks for name in names):
         if fs.exists(f"{given}/../{LAYOUT_FILE}"):
             raise CommandError(

@@ -29,6 +29,7 @@ from wal import checksum
 from wal.errors import CorruptLogError, IdentityMismatchError, LockedError, WalError
 from wal.filesystem import OsFilesystem
 from wal.group_log import GroupLog
+from wal.plain import GROUP, OWNER, trimmed_index
 from wal.recovery import Recovered, recover
 from wal.sealed import read_sealed
 from wal.segment import position_at, segment_name, segment_number, spare_number
@@ -67,10 +68,10 @@ hex_option = click.option(
     "wal", example="raftdeck wal verify ~/.local/state/raftdeck/clusters/deck/n1", verbs=VERBS
 )
 def wal() -> None:
-    """Print, check, convert and repair the write-ahead log of a node.
+    """Print, check, convert and repair the write-ahead log of a node or of a program.
 
-    DIR is a node's data directory, the wal directory in it, or the name of a node (n2). All but repair
-    only read, and may be used while the node runs.
+    DIR is a node's data directory, the wal directory in it, the name of a node (n2), or a directory of
+    open_wal. All but repair only read, and may be used while the log is open.
 
     Exit codes: 0 intact, 1 damaged, 2 usage or no log, 4 written in a format not readable here.
     """
@@ -205,6 +206,10 @@ def stat(directory: str, *, as_json: bool) -> None:
         "spare_bytes": sum(spares),
         "groups": [_group_document(number, log) for number, log in sorted(found.groups.items())],
     }
+    if identity == OWNER:
+        group = found.groups.get(GROUP) or GroupLog()
+        trimmed = trimmed_index(group)
+        document["records"] = {"first": trimmed + 1, "last": max(trimmed, group.last_index)}
     print_document(document, _stat_lines, as_json=as_json)
 
 
@@ -230,7 +235,13 @@ def _group_document(number: int, log: GroupLog) -> Document:
 
 
 def _stat_lines(document: Document) -> Iterator[str]:
-    if document["node"] is not None:
+    if records := document.get("records"):
+        first, last = records["first"], records["last"]
+        yield "owner      open_wal"
+        yield "records    " + (
+            f"{first} to {last}" if first <= last else f"none; the next is {first}"
+        )
+    elif document["node"] is not None:
         yield f"owner      n{document['node']} of cluster {document['cluster']}"
     yield f"segments   {document['segments']}, {document['segment_bytes']} bytes"
     yield f"spares     {document['spares']}, {document['spare_bytes']} bytes"
@@ -242,7 +253,7 @@ def _stat_lines(document: Document) -> Iterator[str]:
     if document["torn_tail"] is not None:
         at = document["torn_tail"]["at"]
         yield f"torn tail  {at['segment']}, byte {at['byte']}"
-    for group in document["groups"]:
+    for group in () if records else document["groups"]:
         yield (
             f"group {group['group']:<4} term {group['term']}, vote {group['vote']},"
             f" released {group['released']}, last {group['last']},"
@@ -443,4 +454,4 @@ def _repair_lines(document: Document) -> Iterator[str]:
     else:
         yield f"original   {document['copy']}"
         yield f"repaired   {document['directory']}"
-        yield "next       the node refuses a log that became shorter; its error says how to accept the loss"
+        yield "next       a node refuses a log that became shorter; its error says how to accept the loss"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from typing import Any
 
 import click
@@ -30,10 +31,20 @@ def path(state: State) -> None:
 
 @verb("show", example="raftdeck config show\nRAFTDECK_NODES=5 raftdeck config show --json")
 @all_of(*(setting_option(each.name) for each in SETTINGS))
+@click.option(
+    "-c",
+    "where",
+    metavar="NAME|DIR",
+    help="As in other commands: --cluster, and also --name or --data.",
+)
 @json_option
 @click.pass_context
-def show(ctx: click.Context, /, as_json: bool, **values: Any) -> None:
+def show(ctx: click.Context, /, as_json: bool, where: str | None, **values: Any) -> None:
     """Show every setting, its value, and where that comes from."""
+    for name in () if where is None else ("cluster", "data" if os.sep in where else "name"):
+        if ctx.get_parameter_source(name) is not ParameterSource.COMMANDLINE:
+            values[name] = where
+            ctx.set_parameter_source(name, ParameterSource.COMMANDLINE)
     rows = []
     for setting in SETTINGS:
         value = values[setting.name]

@@ -14,17 +14,17 @@ from dashboard.cli.common.output import note, print_json
 from dashboard.entry.names import REMEDY, shared
 
 if TYPE_CHECKING:
-    from cluster.operate.doctor import Finding
+    from cluster.operate.doctor import Diagnosis
 
 
-def findings_for(data_dir: Path) -> list[Finding]:
+def findings_for(data_dir: Path) -> list[Diagnosis]:
     """Check this machine, and whether other distributions use the names of raftdeck's packages."""
-    from cluster.operate.doctor import Finding, examine
+    from cluster.operate.doctor import Diagnosis, examine
 
     if problems := shared():
-        names = Finding("package names", "unusual", "; ".join(problems), REMEDY)
+        names = Diagnosis("package names", "unusual", "; ".join(problems), REMEDY)
     else:
-        names = Finding("package names", "fit", "no other distribution uses them")
+        names = Diagnosis("package names", "fit", "no other distribution uses them")
     return [*examine(data_dir), names]
 
 

@@ -94,19 +94,47 @@ def sql(query: str | None, form: str | None, output: Path | None, **options: Any
             signal.signal(number, signal.SIG_DFL)
     if query is not None:
         _go_on_in_new_session()
-    with _admin(options):
-        from cluster.analytics.warehouse import Warehouse
+    with _warehouse(options) as warehouse:
+        if query is None:
+            _prompt(warehouse, form)
+        elif output is None:
+            _answer(warehouse, query, form, sys.stdout.buffer)
+        else:
+            _answer_to_file(warehouse, query, form, output)
+            note(f"wrote {output}")
 
-        with Warehouse(
-            attach(options["cluster"]), threads=options["threads"], timeout=options["timeout"]
-        ) as warehouse:
-            if query is None:
-                _prompt(warehouse, form)
-            elif output is None:
-                _answer(warehouse, query, form, sys.stdout.buffer)
-            else:
-                _answer_to_file(warehouse, query, form, output)
-                note(f"wrote {output}")
+
+@contextlib.contextmanager
+def _warehouse(options: Options) -> Iterator[Warehouse]:
+    """Without a cluster that has logs, only a query that needs a log fails."""
+    require_extra("analytics", "datafusion")
+    from cluster.analytics.warehouse import Warehouse
+
+    with contextlib.ExitStack() as stack:
+        try:
+            stack.enter_context(open_admin(options))
+            cluster = attach(options["cluster"])
+        except CommandError as error:
+            source = click.get_current_context().get_parameter_source("cluster")
+            if source is click.core.ParameterSource.COMMANDLINE:
+                raise
+            stack.enter_context(_without_logs(error))
+            cluster = None
+        with Warehouse(cluster, threads=options["threads"], timeout=options["timeout"]) as found:
+            yield found
+
+
+@contextlib.contextmanager
+def _without_logs(reason: CommandError) -> Iterator[None]:
+    if click.get_current_context().params["query"] is None:
+        note(f"only files are tables: {reason}")
+    try:
+        yield
+    except ClientError as error:
+        text, is_missing, _ = str(error).partition(". No log and no file")
+        if is_missing or text.startswith("there is no log"):
+            raise CommandError(reason.exit_code, f"{text}. It is no file, and {reason}") from None
+        raise CommandError(Exit.USAGE, text) from None
 
 
 def _go_on_in_new_session() -> None:

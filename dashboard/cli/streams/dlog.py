@@ -33,7 +33,7 @@ from node.dlog.catalog import HASHES, PARTITIONS_MAX, LogSpec
 from node.dlog.copysets import RULES
 from node.dlog.host import names
 from node.dlog.ids import TWITTER
-from node.dlog.messages import Report
+from node.dlog.messages import PartitionReport
 from node.dlog.quorums import COPIES_MAX
 from node.limits import MIB
 
@@ -181,7 +181,7 @@ def describe(name: str, partitions: Sequence[int], epochs: bool, **options: Any)
     show(options, "\n".join(lines), log=log, promises=promised, partitions=found)
 
 
-def _table(log: LogSpec, reports: Mapping[int, Report]) -> str:
+def _table(log: LogSpec, reports: Mapping[int, PartitionReport]) -> str:
     rows = []
     for number, report in reports.items():
         keys, now = log.partitions[number], report.now

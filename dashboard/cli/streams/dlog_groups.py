@@ -66,7 +66,7 @@ def transactions(**options: Any) -> None:
         words = {"": "none", "commit": "committed", "abort": "aborted"}[state.outcome]
         left_s = None
         if state.phase == "open":
-            left_s = max(0, state.began_ms + state.timeout_ms - now_ms) / 1000
+            left_s = max(0, state.began_ms + state.lifetime_ms - now_ms) / 1000
             words = "open" if left_s else "expired"
         rows.append(
             {

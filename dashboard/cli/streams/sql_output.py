@@ -10,7 +10,7 @@ import msgspec
 from cluster.system.exits import CommandError, Exit
 from cluster.system.text import printable
 from dashboard.cli.common.output import note
-from dashboard.presenter.sql import CELL_MAX, chart_lines, table_lines
+from dashboard.presenter.pages.sql import CELL_MAX, chart_lines, table_lines
 from dashboard.sources.queries import first_rows, values_of
 
 if TYPE_CHECKING:

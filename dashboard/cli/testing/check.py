@@ -116,9 +116,11 @@ def check(
     engine of each node, compares the logs, and checks the archive. The cluster may be running. If you give
     the directory of a run of `raftdeck test`, it checks that run again.
 
-    Exit codes: 0 pass, 1 fail, 2 no such file or no history, 3 unknown.
+    Exit codes: 0 pass, 1 fail, 2 no such file or no history, 3 unknown. With --export, a history
+    that only lacks reads exits with 0.
     """
     from cluster.check.budget import Budget
+    from cluster.check.judge import NO_READS
 
     budget = Budget(chosen["timeout"], chosen["memory"])
     if model is None and str(file) != "-" and not file.exists():
@@ -136,6 +138,8 @@ def check(
         _tell(document)
     for warning in document["warnings"]:
         note(f"note: {printable(warning)}")
+    if export and {x["reason"] for x in document["checks"] if x["verdict"] != "pass"} == {NO_READS}:
+        return Exit.HELD
     return int(judgement.verdict.exit_code)
 
 

@@ -46,7 +46,7 @@ from dashboard.cli.testing import grading
 from node.config import ENGINES, GUESTS_MAX
 
 if TYPE_CHECKING:
-    from cluster.chaos.judges import Result
+    from cluster.chaos.judges import RunResult
     from cluster.local import LocalCluster
 
 
@@ -57,7 +57,7 @@ if TYPE_CHECKING:
     "raftdeck test mine.toml --simulated --repeat 100\n"
     "raftdeck test pause-leader-read --server etcd\n"
     "raftdeck test own-raft --bin ./my_raft.py --junit results.xml\n"
-    "raftdeck test --bin ./node.py -w lin-kv --time-limit 20 --nemesis partition,kill",
+    "raftdeck test --bin ./my_node.py -w lin-kv --time-limit 20 --nemesis partition,kill",
 )
 @click.argument(
     "wanted", nargs=-1, metavar="NAME|FILE|all ...", shell_complete=completers.scenarios
@@ -353,7 +353,7 @@ def _run_all(
     from cluster.chaos.run import check_features, run_scenario
     from cluster.sim.scenario import simulate_scenario
 
-    run: Callable[..., Result] = (
+    run: Callable[..., RunResult] = (
         simulate_scenario
         if given["simulated"]
         else partial(

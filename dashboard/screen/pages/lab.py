@@ -7,9 +7,9 @@ from functools import partial
 from typing import Final
 
 from cluster.knobs.table import KNOBS
-from dashboard.presenter.effects import FIGURES, changes_of, charted
-from dashboard.presenter.knobs import CONTROLS, POWER, control_at
-from dashboard.presenter.lab import figure_at, panel_size
+from dashboard.presenter.pages.lab.effects import FIGURES, changes_of, charted
+from dashboard.presenter.pages.lab.knobs import CONTROLS, POWER, control_at
+from dashboard.presenter.pages.lab.page import figure_at, panel_size
 from dashboard.presenter.view import Size
 from dashboard.screen.deck import Deck
 from dashboard.screen.keys import Key, PageSpec, up_and_down

@@ -11,9 +11,9 @@ from msgspec import structs
 
 from cluster.view.frames import HOLD
 from cluster.view.messages import MessageRecord, as_of, merged, named
-from dashboard.presenter.followed_write import Write, carriers, progress, with_write
-from dashboard.presenter.large import wants_traffic
-from dashboard.presenter.messages import (
+from dashboard.presenter.pages.large.page import wants_traffic
+from dashboard.presenter.pages.messages.followed_write import Write, carriers, progress, with_write
+from dashboard.presenter.pages.messages.page import (
     Traffic,
     event_records,
     is_held,
@@ -21,8 +21,8 @@ from dashboard.presenter.messages import (
     names_in,
     place_of,
 )
-from dashboard.presenter.ring_flights import current
-from dashboard.presenter.sequence import Line, lines_of
+from dashboard.presenter.pages.messages.sequence import Line, lines_of
+from dashboard.presenter.pages.ring.flights import current
 from dashboard.presenter.view import MessageView
 from dashboard.screen.deck import Deck
 from dashboard.screen.dialogs import Prompt

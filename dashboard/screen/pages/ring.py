@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from dashboard.presenter.ring import node_at
+from dashboard.presenter.pages.ring.page import node_at
 from dashboard.presenter.view import Size
 from dashboard.screen.deck import Deck
 from dashboard.screen.keys import Key, PageSpec, move_node

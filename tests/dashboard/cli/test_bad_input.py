@@ -19,6 +19,7 @@ from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import Exit
 from cluster.view.frames import ClusterFrame
 from node.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
+from tests.support.children import child_process
 from tests.support.commands import RAFTDECK, run_raftdeck
 from tests.support.hand import SMALL
 from tests.support.homes import processes_naming
@@ -317,7 +318,7 @@ def test_ctrl_c_ends_a_foreground_cluster_and_leaves_its_data_alone(
 ) -> None:
     data = home / "data"
     command = [*RAFTDECK, "up", "-n", "3", "--data", str(data), *SEGMENTS, "--timeout", "60"]
-    with subprocess.Popen(
+    with child_process(
         command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=ROOT
     ) as up:
         assert up.stdout is not None

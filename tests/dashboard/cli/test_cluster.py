@@ -18,6 +18,7 @@ from cluster.system.exits import Exit
 from cluster.system.paths import list_runs
 from cluster.view.frames import ProcessState
 from node.config import policy_from
+from tests.support.children import child_process
 from tests.support.commands import RAFTDECK
 from tests.support.homes import processes_naming
 from tests.support.waiting import wait_until
@@ -80,7 +81,7 @@ def own_three(home, tmp_path):
 
 
 def start_cli(*arguments):
-    return subprocess.Popen(
+    return child_process(
         [*RAFTDECK, *map(str, arguments)],
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
@@ -184,6 +185,17 @@ def test_a_foreground_up_notices_that_its_supervisor_was_killed(call, home, tmp_
     assert "Traceback" not in errors
     assert wait_until(lambda: not processes_naming(str(home)))
     assert list_runs() == []
+
+
+@pytest.mark.long("extended")
+def test_a_failed_assertion_ends_a_foreground_up_and_its_cluster(home, tmp_path):
+    with (
+        contextlib.suppress(AssertionError),
+        start_cli("up", "-n", 1, "--data", tmp_path / "d") as up,
+    ):
+        raise AssertionError(up.stdout.readline())
+    assert up.returncode == Exit.INTERRUPTED
+    assert processes_naming(str(home)) == []
 
 
 def test_a_foreground_up_ends_after_down(call, home, tmp_path):

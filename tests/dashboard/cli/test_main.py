@@ -55,7 +55,7 @@ RETIRED_OPTIONS = {("replay",): {"plain"}, ("lesson",): {"step", "only", "record
 
 def test_the_table_of_verbs_is_the_documented_one():
     documented = (
-        ["demo", "up", "status", "dash", "kv", "logs", "down", "ls", "rm", "node", "net", "disk", "clock", "file", "client", "faults", "leader", "dlog", "sql", "archive", "view", "test", "run", "check", "sim", "load", "tune", "bench", "claims", "lesson", "messages", "replay", "runs", "mark", "export", "endpoints", "metrics", "serve", "snapshot", "recover", "wal", "ledger", "doctor", "config", "completion", "bundle"]
+        ["demo", "up", "status", "dash", "kv", "logs", "down", "ls", "rm", "node", "net", "disk", "clock", "file", "client", "faults", "leader", "dlog", "sql", "archive", "view", "test", "run", "check", "sim", "load", "tune", "bench", "claims", "lesson", "messages", "replay", "runs", "mark", "export", "endpoints", "metrics", "serve", "snapshot", "recover", "wal", "ledger", "docs", "doctor", "config", "completion", "bundle"]
     )  # fmt: skip
     assert list(VERBS) == documented
     kv = {path[2] for path, _ in ALL if path[:2] == ("raftdeck", "kv") and len(path) == 3}
@@ -102,7 +102,7 @@ def test_data_verbs_have_json_and_cluster_verbs_have_cluster():
             continue
         options = {name for parameter in command.params for name in parameter.opts}
         assert "--debug" in options
-        if path[1] in {"wal", "bench"} or path[-1] in {"lab", "completion"}:
+        if path[1] in {"wal", "bench"} or path[-1] in {"lab", "completion", "docs"}:
             continue  # a log needs no cluster; a bench makes clusters of its own
         has_data = path[-1] not in without_json and path[1:] != ("archive", "run")
         assert ("--json" in options) == (has_data or path[1] == "kv"), path
@@ -142,7 +142,10 @@ def test_help_imports_no_verb_and_nothing_slow():
     }
     assert {name for name in loaded if name.startswith("dashboard.cli.")} == {
         "dashboard.cli.common",
-        *(f"dashboard.cli.common.{name}" for name in ("commands", "encoding", "output", "running")),
+        *(
+            f"dashboard.cli.common.{name}"
+            for name in ("commands", "encoding", "manual", "output", "running")
+        ),
     }
     assert all(name in answer.stdout for name in VERBS)
 

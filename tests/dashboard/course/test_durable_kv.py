@@ -14,7 +14,7 @@ from dashboard.course.durable_kv import DurableKV
 from dashboard.course.log_experiments import kill_writer
 from tests.support.paths import ROOT
 from tests.wal.support import SMALL, cut_power
-from wal import OsFilesystem
+from wal import Log, LogIdentity, OpenOptions, OsFilesystem, batch_record
 from wal.faults.memory_disk import MemoryDisk
 
 pytestmark = pytest.mark.process
@@ -81,6 +81,19 @@ def test_the_store_is_a_dictionary_that_is_there_again() -> None:
             if rng.random() < 0.5:
                 store.compact()
             assert len(store) == len(model)
+
+
+def test_a_store_of_an_earlier_release_opens() -> None:
+    fs = MemoryDisk()
+    log, _ = Log.open(fs, "/store", LogIdentity(b"durable-kv-store", 1), OpenOptions(SMALL))
+    put = bytes([1, 1, 0, 0, 0])
+    log.append(
+        [batch_record(0, 1, 1, [put + b"x0"]), batch_record(0, 1, 2, [put + b"a1", put + b"b2"])]
+    )
+    log.release(0, 1, 1)
+    log.seal_and_close()
+    with DurableKV(fs, "/store", SMALL) as store:
+        assert store.items() == {b"a": b"1", b"b": b"2"}
 
 
 @pytest.mark.parametrize("seed", range(20))

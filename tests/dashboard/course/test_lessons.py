@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import sys
+import threading
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -15,6 +16,7 @@ from cluster.system.exits import CommandError, Exit, UnavailableError
 from cluster.system.paths import list_runs
 from dashboard.cli.common.screens import wall_clock_ms
 from dashboard.cli.main import main
+from dashboard.course.clicker import Room
 from dashboard.course.lab import Lab, LessonCluster
 from dashboard.course.lesson import Lesson, Step, course, load
 from dashboard.course.player import play
@@ -78,6 +80,31 @@ def test_a_learner_predicts_sees_the_answer_and_types_commands(tmp_path: Path, d
             terminal.await_text(wanted)
             terminal.press(typed + "\n")
         assert terminal.ends() == 0
+
+
+def test_the_question_stays_on_the_slide_until_its_experiment_prints(tmp_path, monkeypatch) -> None:
+    may_print = threading.Event()
+
+    def experiment(*_: object) -> Iterator[str]:
+        may_print.wait(60)
+        yield "red"
+
+    monkeypatch.setattr("dashboard.course.player.call", experiment)
+    step = Step(ask="Is it red?", show="slow", answers={"yes": "red", "no": "blue"})
+    with Lab(tmp_path, None) as lab, SlideShow(Lesson("T", "P", "E", (step,)), lab) as show:
+        await_hint(show, "n: next")
+        show.turn(1)
+        meanwhile = show.slide.lines
+        may_print.set()
+        await_hint(show, "n: next")
+        assert ("Is it red?", "dim") in meanwhile
+        assert show.slide.lines[0] == ("red", "dim")
+
+
+def test_a_presented_exercise_says_where_to_type_its_commands(tmp_path, capsys) -> None:
+    with Lab(tmp_path, None) as lab:
+        Room().exercise(lab)
+    assert "without --present" in capsys.readouterr().out
 
 
 @pytest.mark.long("extended")
@@ -176,7 +203,7 @@ def test_a_clicker_alone_gets_through_a_track_although_a_lesson_fails(tmp_path, 
             (r"Lesson 2 of 3[\s\S]*How many\?\s*q: quit", PAGE_DOWN, 0),
             (r"Measured: \d\.\s*q: quit", RIGHT, 0),
             (r"Others do the same\.\s*q: quit", PAGE_DOWN, 0),
-            (r"Try it\.\s*q: quit", PAGE_DOWN, 0),
+            (r"Try it\.\s*To try it, take this lesson without --present.*\s*q: quit", PAGE_DOWN, 0),
             (r"n: next[\s\S]*Is it red", PAGE_DOWN, 1),
             (r"n: next[\s\S]*Measured: yes", PAGE_UP, 1),
             (r"n: next[\s\S]*Is it red", RIGHT, 1),
@@ -190,6 +217,17 @@ def test_a_clicker_alone_gets_through_a_track_although_a_lesson_fails(tmp_path, 
             terminal.press(key)
         assert terminal.ends() == Exit.FAILED
         assert "the lesson part0 ended early" in terminal.said
+
+
+@pytest.mark.long("manual")
+def test_a_presented_lesson_says_why_its_exit_code_is_1(tmp_path, data) -> None:
+    with presenting(tmp_path, data, SMALL + 'expect = "no"\n') as terminal:
+        for wanted in ("Is it red", "Measured: yes"):
+            terminal.await_text(rf"n: next[\s\S]*{wanted}")
+            terminal.press("n")
+        terminal.press("qy")
+        assert terminal.ends() == Exit.FAILED
+        assert "Question 1 had an unexpected result: Is it red? Measured: yes." in terminal.said
 
 
 @pytest.mark.long("manual")

@@ -14,7 +14,7 @@ import pytest
 from cluster.chaos import run, scenario
 from cluster.chaos.directed import Keys
 from cluster.chaos.evidence import Evidence
-from cluster.chaos.judges import Result
+from cluster.chaos.judges import RunResult
 from cluster.chaos.run import run_scenario
 from cluster.check.verdict import Finding, Verdict
 from cluster.sim.campaigns import grading
@@ -97,7 +97,7 @@ def test_a_copy_can_be_run_and_never_replaces_a_file(tmp_path: Path, monkeypatch
 )
 def test_one_command_grades_the_stages_and_fixed_seeds(tmp_path, monkeypatch, verdict, tag) -> None:
     def passes(stage, seed, directory, *_, **__):
-        result = Result(directory, Evidence(stage, seed))
+        result = RunResult(directory, Evidence(stage, seed))
         result.judgement.findings.append(Finding("steps", Verdict.PASS, ""))
         return result
 

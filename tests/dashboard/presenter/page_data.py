@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from dashboard.presenter.microscope import FrameSight, WalSight
-from dashboard.presenter.node_detail import NodeFiles, ThreadTime
+from dashboard.presenter.pages.node import NodeFiles, ThreadTime
+from dashboard.presenter.pages.wal import FrameSight, WalSight
 from dashboard.presenter.screen import Beside
 
 DOSSIER = NodeFiles(

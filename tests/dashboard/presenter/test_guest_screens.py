@@ -11,7 +11,7 @@ from cluster.view.frames import FaultTruth
 from cluster.view.guests import describe
 from cluster.view.messages import MessageRecord, filtered, fold
 from cluster.view.tables import headline
-from dashboard.presenter.fault_menu import menu_rows
+from dashboard.presenter.chrome.fault_menu import menu_rows
 from dashboard.presenter.screen import compose, screen_text
 from dashboard.presenter.view import PAGES, Size
 from dashboard.screen.keymap import KEYS

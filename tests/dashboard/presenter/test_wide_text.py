@@ -3,7 +3,7 @@
 import pytest
 from rich.cells import cell_len
 
-from dashboard.presenter.sql import chart_lines
+from dashboard.presenter.pages.sql import chart_lines
 from dashboard.presenter.text import ascii_row, box, cut, fit, plain, printable, width_of, wrapped
 
 TEXTS = [

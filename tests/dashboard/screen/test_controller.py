@@ -9,11 +9,11 @@ import pytest
 
 from cluster.faults.actions import ACTIONS, Action
 from cluster.view.frames import Event, ProcessState
-from dashboard.presenter.keys import help_page
-from dashboard.presenter.microscope import microscope_page
+from dashboard.presenter.chrome.keys import help_page
+from dashboard.presenter.pages.wal import microscope_page
 from dashboard.presenter.screen import compose
 from dashboard.presenter.text import plain
-from dashboard.presenter.view import PAGES, Size, Slide, Verdict
+from dashboard.presenter.view import PAGES, Size, Slide, TourStatus
 from dashboard.screen import keymap
 from dashboard.screen.dialogs import Question
 from dashboard.screen.palette import entries_for
@@ -376,7 +376,7 @@ def test_a_notice_goes_by_itself(rig):
 
 class FakeTour:
     caption = "in 3 s: step 1/6: kill -9 of the leader"
-    verdict: Verdict | None = None
+    verdict: TourStatus | None = None
 
     def __init__(self):
         self.calls = []
@@ -404,7 +404,7 @@ def test_a_tour_is_hastened_paused_and_taken_over(make_rig):
 
 def test_what_the_writer_found_so_far_is_not_shown_in_the_past(make_rig):
     tour = FakeTour()
-    tour.verdict = Verdict("22,257 puts acked")
+    tour.verdict = TourStatus("22,257 puts acked")
     rig = make_rig(tour=tour)
     assert rig.controller.picture.verdict == tour.verdict
     rig.press("left_curly_bracket")

@@ -7,7 +7,7 @@ import pytest
 
 from cluster.faults.actions import ACTIONS, ActionResult
 from cluster.view.frames import FaultTruth
-from dashboard.presenter.fault_menu import menu_rows
+from dashboard.presenter.chrome.fault_menu import menu_rows
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import Size, View
 from tests.dashboard.scenes import frame_of, frames_of, picture_of

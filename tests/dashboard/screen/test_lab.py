@@ -13,9 +13,9 @@ from cluster.system.exits import UsageError
 from cluster.view.figures import Figures, amplification
 from cluster.view.frames import Event
 from cluster.view.knobs import TUNED, Knobs, LoadFigures
-from dashboard.presenter.effects import changes_of
-from dashboard.presenter.knobs import CONTROLS
-from dashboard.presenter.lab import lab_page
+from dashboard.presenter.pages.lab.effects import changes_of
+from dashboard.presenter.pages.lab.knobs import CONTROLS
+from dashboard.presenter.pages.lab.page import lab_page
 from dashboard.presenter.screen import compose, screen_text
 from dashboard.presenter.text import plain, width_of
 from dashboard.presenter.view import PAGES, Size

@@ -5,11 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from dashboard.presenter import cells
-from dashboard.presenter.etcd import ListedKey, Listing, map_page
-from dashboard.presenter.groups import group_page
-from dashboard.presenter.links import link_page
-from dashboard.presenter.node_detail import node_page
+from dashboard.presenter.pages.groups import group_page
+from dashboard.presenter.pages.links import link_page
+from dashboard.presenter.pages.map import ListedKey, Listing, map_page
+from dashboard.presenter.pages.node import node_page
+from dashboard.presenter.parts import cells
 from dashboard.presenter.text import plain, width_of
 from dashboard.presenter.view import Size, View
 from tests.dashboard.scenes import frame_of, frames_of, node_of, picture_of

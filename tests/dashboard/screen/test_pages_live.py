@@ -9,12 +9,12 @@ from cluster.client.store import Store
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from dashboard.cli.main import main
-from dashboard.presenter.dlog import dlog_page
-from dashboard.presenter.etcd import ListedKey, map_page
-from dashboard.presenter.groups import group_page
 from dashboard.presenter.history import History
-from dashboard.presenter.links import link_page
-from dashboard.presenter.sql import sql_page
+from dashboard.presenter.pages.dlog.page import dlog_page
+from dashboard.presenter.pages.groups import group_page
+from dashboard.presenter.pages.links import link_page
+from dashboard.presenter.pages.map import ListedKey, map_page
+from dashboard.presenter.pages.sql import sql_page
 from dashboard.presenter.text import plain
 from dashboard.presenter.view import FIRST_QUERY, Picture, Size, View
 from dashboard.sources.map_keys import KEYS_MAX, SHOWN_BYTES_MAX, MapKeys

@@ -9,11 +9,11 @@ import pytest
 from cluster.view.messages import GAP, MessageRecord
 from cluster.view.raft_messages import describe
 from cluster.view.signs import OBSTACLES
-from dashboard.presenter.large import MEANINGS, large_rows, wants_traffic
-from dashboard.presenter.large_logs import Log, box_rows, grid_for
-from dashboard.presenter.messages import Traffic
+from dashboard.presenter.pages.large.logs import Log, box_rows, grid_for
+from dashboard.presenter.pages.large.page import MEANINGS, large_rows, wants_traffic
+from dashboard.presenter.pages.messages.page import Traffic
+from dashboard.presenter.pages.messages.sequence import lines_of
 from dashboard.presenter.screen import Beside, compose, screen_text
-from dashboard.presenter.sequence import lines_of
 from dashboard.presenter.text import plain, width_of
 from dashboard.presenter.view import Size, Slide, View
 from tests.dashboard.scenes import EVENTS, frame_of, node_of, picture_of

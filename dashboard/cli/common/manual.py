@@ -1,0 +1,19 @@
+"""Tells the reader of a help text or an error how to open the pages that it names."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+_PAGE: Final = r"(?<![\w/])docs/((?:how-to|explanation|reference)/[\w-]+)\.md"
+
+
+def reading_commands(text: str) -> list[str]:
+    """Return the command that shows each page of the manual that `text` names."""
+    return [f"raftdeck docs {page}" for page in dict.fromkeys(re.findall(_PAGE, text))]
+
+
+def with_reading_commands(error: str) -> str:
+    """Replace each page in parentheses with its command, and append the commands of the others."""
+    error = re.sub(rf"\({_PAGE}\)", r"(raftdeck docs \1)", error)
+    return error + "".join(f" ({command})" for command in reading_commands(error))

@@ -1,0 +1,116 @@
+"""`raftdeck docs`: shows a page of the manual, which is part of every installation."""
+
+from __future__ import annotations
+
+import difflib
+import os
+import re
+import shutil
+import sys
+from pathlib import Path
+from typing import Final
+
+import click
+
+from cluster.system.exits import CommandError, Exit
+from dashboard.cli.common.commands import verb
+
+_ROOT: Final = Path(__file__).resolve().parents[3]
+_PLACES: Final = (_ROOT / "raftdeck" / "docs", _ROOT / "docs")
+"""Where the manual is in an installed wheel (pyproject.toml), and in a checkout."""
+_INDEX: Final = "README.md"
+_TEXTS: Final = (".md", ".py", ".toml", ".yml", ".json")
+_SAMPLES: Final = (
+    "cluster/servers/recipes/etcd.toml",
+    "cluster/servers/recipes/kafka.toml",
+    "cluster/gateways/metrics/alerts.yml",
+    "dashboard/course/durable_kv.py",
+)
+"""Files of the packages that the guides offer for copying."""
+_WIDTH_MAX: Final = 120
+_SUGGESTIONS_MAX: Final = 5
+
+
+def _directory() -> Path:
+    for place in _PLACES:
+        if (place / _INDEX).is_file():
+            return place
+    raise CommandError(Exit.UNFIT, f"the manual is not in {_PLACES[0]}; install raftdeck again")
+
+
+def _name(path: str) -> str:
+    """The index of a folder has the folder's name."""
+    return path.removesuffix(f"/{_INDEX}").removesuffix(".md")
+
+
+def _pages() -> dict[str, Path]:
+    """Return the pages and examples by their names, such as "how-to/run"."""
+    directory = _directory()
+    pages = {
+        _name(path.relative_to(directory).as_posix()): path
+        for path in sorted(directory.rglob("*"))
+        if path.suffix in _TEXTS
+    }
+    samples = {name: _ROOT / name for name in _SAMPLES}
+    return {**pages, **samples, "CHANGELOG": directory.parent / "CHANGELOG.md"}
+
+
+def _find(page: str) -> Path:
+    """Return the file for a name, for a path in a help text, or for the target of a link."""
+    pages = _pages()
+    wanted = _name(page.partition("#")[0].strip("./").removeprefix("docs/"))
+    found = [name for name in pages if wanted.lower() in (name.lower(), Path(name).name.lower())]
+    if len(found) == 1:
+        return pages[found[0]]
+    if found:
+        raise CommandError(Exit.USAGE, f"{page!r} is ambiguous; choose from: {', '.join(found)}")
+    raise CommandError(Exit.USAGE, f"the manual has no page {page!r}; {_advice(wanted, pages)}")
+
+
+def _advice(wanted: str, pages: dict[str, Path]) -> str:
+    """Suggest pages with a similar name, and pages that have the word in a heading."""
+    advice = []
+    if close := difflib.get_close_matches(Path(wanted).name, {Path(name).name for name in pages}):
+        advice.append(f"did you mean: {' or '.join(close)}")
+    heading = re.compile(rf"^#+ .*\b{re.escape(wanted)}s?\b", re.IGNORECASE | re.MULTILINE)
+    about = [
+        name
+        for name, path in pages.items()
+        if wanted and path.suffix == ".md" and heading.search(path.read_text("utf-8"))
+    ]
+    about.sort(key=lambda name: not name.startswith("how-to/"))
+    if about:
+        advice.append(f"it is a subject of: {', '.join(about[:_SUGGESTIONS_MAX])}")
+    return "; ".join(advice) or "for the index, run: raftdeck docs"
+
+
+def _text(file: Path) -> str:
+    """A pipe gets the file unchanged, so that an example can be saved."""
+    text = file.read_text("utf-8").removesuffix("\n")
+    if file.suffix != ".md" or not sys.stdout.isatty():
+        return text
+    from dashboard.cli.setup.page_layout import laid_out
+
+    width = min(shutil.get_terminal_size().columns, _WIDTH_MAX)
+    return laid_out(text, os.path.relpath(file.parent, _directory()), width)
+
+
+def _complete(_context: click.Context, _parameter: click.Parameter, begun: str) -> list[str]:
+    names = {spelling for name in _pages() for spelling in (name, Path(name).name)}
+    return sorted(name for name in names if name.startswith(begun))
+
+
+@verb(
+    "docs",
+    example="raftdeck docs tutorial\n"
+    "raftdeck docs docs/how-to/run.md\n"
+    "raftdeck docs --path    # open it in an editor to see the pictures",
+)
+@click.argument("page", required=False, shell_complete=_complete)
+@click.option("--path", is_flag=True, help="Print where the page is, or without PAGE, the manual.")
+def docs(page: str | None, path: bool) -> None:
+    """Show a page of the manual, or an example file. Without PAGE, show the index."""
+    if path:
+        click.echo(_find(page) if page else _directory())
+    else:
+        click.echo_via_pager(_text(_find(page or _INDEX)))

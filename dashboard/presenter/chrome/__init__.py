@@ -1,0 +1,1 @@
+"""What surrounds or covers every page: the header, the footer, the help and the fault menu."""

@@ -1,0 +1,164 @@
+"""The four tiles of the first screen: leader, commit index, entries per fsync, and MB/s."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Final, NamedTuple
+
+from cluster.view.figures import amplification, figures_of, megabytes, short_number
+from cluster.view.frames import ClusterFrame
+from cluster.view.guests import lacks_wal
+from cluster.view.knobs import TUNED
+from cluster.view.signs import ROLES, UNKNOWN, has_roles, why_no_roles
+from dashboard.presenter.chrome.header import leaderless
+from dashboard.presenter.history import Sample
+from dashboard.presenter.pages.lab.effects import BURSTS_MS, SETTLE_MS
+from dashboard.presenter.parts import cells
+from dashboard.presenter.parts.bars import column, nice_ceiling, side_by_side
+from dashboard.presenter.parts.cells import Seen
+from dashboard.presenter.parts.throughput import recent_events
+from dashboard.presenter.text import Row, Span, box, count, fit, scaled, short_byte_rate
+from dashboard.presenter.view import Picture, Size, View
+
+STEP_MS: Final = 1_000
+FRAME_CELLS: Final = 5
+"""What a box draws around its title."""
+
+
+class _Tile(NamedTuple):
+    """A value, a line that explains it, and its course over time. The last title is the shortest."""
+
+    titles: tuple[str, ...]
+    value: Span
+    detail: str
+    past: Callable[[Sample], float | None] | None = None
+
+
+def tile_rows(
+    picture: Picture, view: View, seen: Mapping[int, Seen], size: Size
+) -> tuple[Row, ...]:
+    """Return the tiles. Three rows show the values, four their details, and more rows their past."""
+    frame = picture.frame
+    assert frame is not None
+    leader = frame.leader(view.group)
+    quarter = size.width // 4
+    widths = [size.width - 3 * quarter, quarter, quarter, quarter]
+    if quarter in (20, 21):  # the longest texts fit only with these two cells
+        widths[1:3] = quarter - 2, quarter + 2
+        if frame.kind.serves_clients:
+            widths[0::3] = widths[0] - 2, quarter + 2
+    tiles: tuple[_Tile, ...] = (
+        _leader(picture, frame, view.group),
+        _commit(picture, frame, view.group),
+        _batching(seen.get(leader or view.selected) or next(iter(seen.values()))),
+        _written(picture, frame, widths[-1] - 3),
+    )
+    if picture.problem:
+        tiles = (
+            _Tile(tiles[0].titles, ("CLUSTER DOWN", "alarm"), "last state below"),
+            *(_Tile(tile.titles, (UNKNOWN, "dim"), "") for tile in tiles[1:]),
+        )
+    sizes = (Size(width, size.height) for width in widths)
+    return side_by_side(*(_drawn(picture, *pair) for pair in zip(tiles, sizes, strict=True)))
+
+
+def _drawn(picture: Picture, tile: _Tile, size: Size) -> tuple[Row, ...]:
+    (text, style), inner, lines = tile.value, size.width - 2, max(0, size.height - 4)
+    title = next((t for t in tile.titles if len(t) + FRAME_CELLS <= size.width), tile.titles[-1])
+    rows: list[Row] = [((f" {text}", style),), ((f" {tile.detail}", "dim"),)]
+    if style in ("crown", "alarm"):
+        margin = [""] * (lines // 2)
+        texts = (*margin, text, tile.detail, *margin)
+        rows = [fit([(words.center(inner), style)], inner) for words in texts]
+    elif tile.past is not None and lines:
+        samples = picture.history.series(picture.now_ms, STEP_MS, inner - 2)
+        values = [tile.past(sample) if sample.members else None for sample in samples]
+        top = nice_ceiling(max(filter(None, values), default=0))
+        for line in range(lines, 0, -1):
+            rows.append(((" " + "".join(column(v, top, lines, line) for v in values), "calm"),))
+    return box([(title, "title")], rows, size.width, size.height)
+
+
+def _leader(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
+    titles = (f"Leader of group {group}", "Leader") if frame.groups > 1 else ("Leader",)
+    if not has_roles(frame):
+        return _Tile(
+            titles, (UNKNOWN, "dim"), why_no_roles(frame) if frame.server else "no status sent"
+        )
+    leader, present = frame.leader(group), len(frame.present(group))
+    has_quorum = present >= frame.quorum(group)
+    if leader is None or (state := frame.node(leader).group(group)) is None:
+        detail = leaderless(picture, group).strip() if has_quorum else "NO QUORUM"
+        return _Tile(titles, ("NO LEADER", "alarm"), detail)
+    text = f"{ROLES['leader'].sign} {frame.names(leader)}  term {state.term or UNKNOWN}"
+    if not has_quorum or frame.is_leader_cut_off(group):
+        return _Tile(titles, (text, "alarm"), "NO QUORUM")
+    reached = sum(_gets_entries(frame, group, leader, node) for node in frame.present(group))
+    style = "crown" if reached >= frame.quorum(group) else "alarm"
+    return _Tile(titles, (text, style), f"reaches {reached} of {len(frame.deciding(group))}")
+
+
+def _gets_entries(frame: ClusterFrame, group: int, leader: int, node: int) -> bool:
+    """A follower that only answers heartbeats does not help the leader to commit."""
+    is_cut = any(fault.cuts_appends(leader, node) for fault in frame.faults)
+    return node == leader or not (is_cut or group in frame.node(node).stuck)
+
+
+def _commit(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
+    rate = picture.history.commit_rate(group, picture.now_ms)
+    return _Tile(
+        ("Commit index", "Commit"),
+        (count(cells.commit_index(frame, group)), "strong"),
+        "" if rate is None else f"+{scaled(rate, 7)}/s",
+        lambda sample: picture.history.commit_rate(group, sample.unix_ms),
+    )
+
+
+def _batching(seen: Seen) -> _Tile:
+    """Show the leader's value, or without a leader that of the selected node."""
+    name, node, group = cells.name(seen)[0], seen.part.node, seen.view.group
+    is_idle = seen.rates is not None and not seen.rates.fsyncs_per_s
+    rate = "no fsync now" if is_idle else f"{cells.fsyncs(seen)[0]} fsyncs/s"
+    return _Tile(
+        ("Entries per fsync", "Per fsync"),
+        cells.per_fsync(seen),
+        f"{name}: {rate}" if seen.rates else "",
+        lambda sample: sample.entries_per_fsync(sample.leader(group) or node),
+    )
+
+
+def _written(picture: Picture, frame: ClusterFrame, room: int) -> _Tile:
+    """Show all bytes and their ratio to the user's. Where only the logs' bytes are known, the title says so."""
+    titles, now = ("Written to disk", "Written"), figures_of(frame)
+    reporting = [part for part in frame.nodes if part.snapshot]
+    if reporting and all(lacks_wal(part, frame.kind) for part in reporting):
+        return _Tile(titles, (UNKNOWN, "dim"), "no node uses wal")
+    user, wal = now.user_bytes_per_s, now.wal_bytes_per_s
+    if wal is None:
+        return _Tile(titles, (UNKNOWN, "dim"), "")
+    if now.all_bytes_per_s is None:
+        return _Tile(
+            ("Written to WALs", "WALs"),
+            (f"{megabytes(wal)} MB/s", "strong"),
+            f"user {megabytes(user)}  all {UNKNOWN}",
+            lambda sample: sample.figures.wal_bytes_per_s,
+        )
+    value = f"{megabytes(now.all_bytes_per_s)} MB/s"
+    if user and (times := _amplification(picture)):
+        both = f"{value} {short_number(times)}×"
+        value = _fitting(room, f"{both} the user's", f"{both} user", both, value)
+    parts = f"user {megabytes(user)} WALs {megabytes(wal)}"
+    short = f"user {short_byte_rate(user or 0)} WALs {short_byte_rate(wal)}"
+    detail = _fitting(room, f"{parts} MB/s", parts, short, f"user {megabytes(user)}")
+    return _Tile(titles, (value, "strong"), detail, lambda sample: sample.figures.all_bytes_per_s)
+
+
+def _amplification(picture: Picture) -> float | None:
+    """Cover the last ten seconds, but nothing from before a change of settings."""
+    changes = (e for _, e in recent_events(picture, 2, BURSTS_MS) if e.kind == TUNED)
+    start_ms = max([picture.now_ms - BURSTS_MS, *(e.unix_ms + SETTLE_MS for e in changes)])
+    return amplification(x.figures for x in picture.history.between(start_ms, picture.now_ms))
+
+
+def _fitting(room: int, *texts: str) -> str:
+    return next((text for text in texts if len(text) <= room), texts[-1])

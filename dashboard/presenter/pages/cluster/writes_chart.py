@@ -1,0 +1,81 @@
+"""Writes per second over the last minute, with their latency and a mark for each change of settings."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.view.figures import Figures, figures_of, new_values, short_number
+from cluster.view.frames import ClusterFrame
+from cluster.view.knobs import TUNED
+from cluster.view.signs import event_sign
+from dashboard.presenter.parts.bars import column, merged, nice_ceiling
+from dashboard.presenter.parts.throughput import NAME_CELLS, WINDOW_MS, recent_events, time_axis
+from dashboard.presenter.text import Row, Span, box, clip, fit, one_cell, rule, scaled
+from dashboard.presenter.view import Picture, Size
+
+ROWS_MIN: Final = 4
+"""The edges, and two rows of bars."""
+_WORDS_MIN: Final = 8
+
+
+def counts_writes(frame: ClusterFrame) -> bool:
+    """Tell whether anything counts writes. A user's program and an old recording do not."""
+    return frame.load is not None or any(x.reported and x.reported.writes for x in frame.nodes)
+
+
+def writes_rows(picture: Picture, size: Size) -> tuple[Row, ...]:
+    """Return the chart in exactly `size`. A single row has only the present figures."""
+    assert picture.frame is not None
+    title = _title(Figures() if picture.problem else figures_of(picture.frame))
+    if size.height == 1:
+        return (fit(rule(title, size.width), size.width),)
+    cells, height = size.width - NAME_CELLS - 3, size.height - 2
+    step_ms = WINDOW_MS // cells
+    samples = picture.history.series(picture.now_ms, step_ms, cells)
+    values = [sample.figures.writes_per_s for sample in samples]
+    top = _ceiling(max(filter(None, values), default=0))
+    events = reversed(list(recent_events(picture, cells, step_ms)))
+    changes = {cell: new_values(event.text) for cell, event in events if event.kind == TUNED}
+    rows: list[Row] = []
+    bars = height - (height > 3)  # with room, the marks have a row of their own
+    scale = {1: "0", bars: scaled(top, NAME_CELLS - 1)}
+    for line in range(height, 0, -1):
+        signs = [(column(v, top, bars, line), "bar" if v else "dim") for v in values]
+        for cell in changes:
+            if line == height:
+                signs[cell] = event_sign(TUNED)
+            elif signs[cell][0] == " ":
+                signs[cell] = "┊", "dim"
+        if line == height:
+            _label(signs, changes)
+        rows.append(((f"{scale.get(line, ''):>{NAME_CELLS - 1}} ", "dim"), *merged(signs)))
+    *upper, edge = box(title, rows, *size, f"{event_sign(TUNED)[0]} setting" * bool(changes))
+    return (*upper, time_axis(edge, step_ms))
+
+
+def _title(now: Figures) -> list[Span]:
+    title = [("Writes/s ", "title"), (scaled(now.writes_per_s, 7), "strong")]
+    if now.p50_ms is not None:
+        title += [
+            (f"  at the {now.measured_at}: median ", "dim"),
+            (f"{short_number(now.p50_ms)} ms", "strong"),
+            (", p99 ", "dim"),
+            (f"{short_number(now.p99_ms)} ms", "strong"),
+        ]
+    return title
+
+
+def _ceiling(highest: float) -> float:
+    """Return a round maximum that the bars almost reach, because there may be only two rows."""
+    step = nice_ceiling(highest / 5)
+    return max(1, -(-highest // step)) * step
+
+
+def _label(signs: list[Span], changes: dict[int, str]) -> None:
+    """Write each change to the right of its mark, as far as that hides nothing."""
+    for cell, text in changes.items():
+        after = "".join(sign for sign, _ in signs[cell + 1 :])
+        room = len(after) - len(after.lstrip()) - 1
+        if room >= _WORDS_MIN:
+            words = clip(f" {one_cell(text)}", room)
+            signs[cell + 1 : cell + 1 + len(words)] = [(sign, "mark") for sign in words]

@@ -1,0 +1,1 @@
+"""The page of logs, for raftdeck's distributed log and for a real Kafka."""

@@ -1,0 +1,29 @@
+"""The page of logs for a real Kafka: its controller, and the leader and in-sync replicas of each partition."""
+
+from __future__ import annotations
+
+from cluster.view import kafka
+from cluster.view.frames import ClusterFrame
+from dashboard.presenter.parts.panels import Column, table
+from dashboard.presenter.text import Row, Span, box, clip
+from dashboard.presenter.view import Scrolled, Size
+
+
+def partitions_box(frame: ClusterFrame, size: Size, scroll: int | None = None) -> tuple[Row, ...]:
+    """Return one box of exactly `size`. Without `scroll`, it counts the partitions that do not fit."""
+    found, room = kafka.partitions(frame), max(1, size.height - 3)
+    first = max(0, min(scroll or 0, len(found) - room))
+    lines: list[list[Span | str]] = []
+    for row in found[first : first + room]:
+        _, state, *rest, in_sync = kafka.cells(frame, row)
+        name = f"{clip(row.topic, size.width // 4)}/{row.number}"
+        style = {kafka.IN_SYNC: "good", "offline": "bad"}.get(state, "warn")
+        weight = "dim" if row.is_internal else "strong"
+        lines.append([(name, weight), (state, style), *rest, (in_sync, style)])
+    columns = [Column(x, "left", optional=x in ("epoch", "replicas")) for x in kafka.COLUMNS]
+    title: list[Span] = [("Kafka", "title"), (f"  {kafka.summary(frame)}", "dim")]
+    more = f"{len(found) - room} more" if scroll is None else "pgup pgdn"
+    note = more if len(found) > room else ""
+    return Scrolled(
+        box(title, table(columns, lines, size.width - 2), *size, note), len(found) - room
+    )

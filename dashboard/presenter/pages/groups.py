@@ -1,0 +1,93 @@
+"""The table of Raft groups: their leaders, their progress, and whether they are idle."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.view.frames import ClusterFrame
+from cluster.view.guests import listed
+from cluster.view.signs import ROLES, UNKNOWN, has_roles, standings
+from dashboard.presenter.parts.cells import commit_index
+from dashboard.presenter.parts.panels import Column, advice, paragraph, table
+from dashboard.presenter.text import Row, Span, box, count, first_shown, scaled
+from dashboard.presenter.view import Picture, Size, View
+
+_COLUMNS: Final = (
+    Column("group"), Column("leader", "left"), Column("term"), Column("commit index"),
+    Column("commits/s"), Column("uncommitted", optional=True), Column("voters"), Column("state", "left"),
+)  # fmt: skip
+_COLUMNS_WIDTH: Final = 82
+_NODE_WIDTH: Final = 5
+
+
+def group_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
+    """Return the table in a box of exactly `size`. The selected group is always visible."""
+    frame, inner = picture.frame, size.width - 2
+    title: list[Span] = [("Raft groups", "title")]
+    if frame is None:
+        return box(title, [], *size)
+    if not has_roles(frame):
+        words = "No node has sent a status. A program that reports its role and term appears here, as this one does:"
+        return box(title, advice(words, inner, "lesson --copy reference"), *size)
+    nodes = [part.node for part in listed(frame)]
+    nodes = nodes if inner >= _COLUMNS_WIDTH + _NODE_WIDTH * len(nodes) else []
+    below = _below(frame, inner)
+    room = max(1, size.height - 3 - len(below))
+    first = first_shown(view.group, frame.groups, room)
+    shown = range(first, min(frame.groups, first + room))
+    columns = [*_COLUMNS, *(Column(frame.names(node)) for node in nodes)]
+    lines = [_cells(picture, frame, group, nodes) for group in shown]
+    if frame.groups > 1:
+        title.append((f"  {shown[0]} to {shown[-1]} of {frame.groups:,}", "dim"))
+    rows = [*table(columns, lines, inner, view.group - first), *below]
+    return box(title, rows, *size, "↑↓ select · enter shows it" * (frame.groups > 1))
+
+
+def _below(frame: ClusterFrame, width: int) -> list[Row]:
+    if not frame.kind.runs_raft:
+        return []
+    if frame.groups == 1:
+        words = "One group has all keys. To see several groups, each with its own leader:"
+        return advice(words, width, "up sharded --groups 8 --detach", "dash sharded")
+    led = [frame.leader(group) for group in range(frame.groups)]
+    counts = (f"{frame.names(part.node)}:{led.count(part.node)}" for part in listed(frame))
+    rows = [(), *paragraph(f"Led by  {' '.join(counts)}", width)]
+    reported = max((len(part.snapshot.groups) for part in frame.nodes if part.snapshot), default=0)
+    if 0 < reported < frame.groups:
+        rows += paragraph(
+            f"The dashboard gets {reported} groups at a time, active ones first.", width
+        )
+    return rows
+
+
+def _is_reported(frame: ClusterFrame, group: int) -> bool:
+    return any(part.group(group) is not None for part in frame.nodes)
+
+
+def _cells(picture: Picture, frame: ClusterFrame, group: int, nodes: list[int]) -> list[Span | str]:
+    """Return a group's figures, and the role that each of `nodes` has in it."""
+    if not _is_reported(frame, group):
+        return [str(group), *[UNKNOWN] * 6, ("no report", "dim"), *[UNKNOWN] * len(nodes)]
+    leader, present = frame.leader(group), len(frame.present(group))
+    state = None if leader is None else frame.node(leader).group(group)
+    has_quorum = present >= frame.quorum(group)
+    voters = f"{present}/{len(frame.deciding(group))}", "text" if has_quorum else "cut"
+    roles = standings(frame, group) if nodes else {}
+    signs = [(roles[node].sign, roles[node].style) for node in nodes]
+    commit = count(commit_index(frame, group))
+    word: Span = ("NO LEADER" if has_quorum else "NO QUORUM", "bad")
+    if leader is None or state is None:
+        return [str(group), UNKNOWN, UNKNOWN, commit, UNKNOWN, UNKNOWN, voters, word, *signs]
+    if has_quorum:
+        word = ("quiescent", "dim") if state.quiescent else ("active   ", "text")
+    return [
+        str(group),
+        (f"{ROLES['leader'].sign} {frame.names(leader)}", "leader"),
+        str(state.term),
+        commit,
+        scaled(picture.history.commit_rate(group, picture.now_ms), 9),
+        scaled(state.last - state.commit, 9),
+        voters,
+        word,
+        *signs,
+    ]

@@ -1,0 +1,1 @@
+"""The laboratory: the knobs, and the effect of each change."""

@@ -1,0 +1,238 @@
+"""The laboratory: turn a knob, and see the effect.
+
+knobs   figures     before and after the last change
+        chart       one figure over the last minute, with a mark at each change
+nodes   changes     only if there is room
+state               the policy in force, and the lost writes
+help                about the selected knob
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from cluster.knobs.table import KNOBS
+from cluster.view.frames import ClusterFrame
+from cluster.view.signs import FAULTS, event_sign
+from dashboard.presenter.pages.lab import knobs
+from dashboard.presenter.pages.lab.effects import (
+    FIGURES,
+    Change,
+    changes_of,
+    charted,
+    effect_spans,
+    factor,
+    reading,
+)
+from dashboard.presenter.parts import cells
+from dashboard.presenter.parts.bars import column, merged, nice_ceiling, side_by_side, sparkline
+from dashboard.presenter.parts.nodes import brief_rows, fault_spans
+from dashboard.presenter.parts.throughput import WINDOW_MS, time_axis
+from dashboard.presenter.text import Row, Span, box, clip, cut, fit, scaled, spread, width_of
+from dashboard.presenter.view import Picture, Size, View, nodes_shown
+
+_FIGURES_WIDTH_MIN: Final = 47
+_LABEL_CELLS: Final = max(len(figure.label) for figure in FIGURES)
+_SCALE_CELLS: Final = 6
+_ROOMY: Final = 18
+"""From this height on, the figures have column titles."""
+_HELP_FROM: Final = knobs.HEIGHT + 2
+"""The row of help gives way to a notice, so that no knob moves below the mouse."""
+_LOWER_ROWS: Final = range(5, 11)
+"""Possible heights of the nodes and the changes."""
+
+
+def panel_size(size: Size) -> Size:
+    """Return the size of the knobs, which are in the upper left corner of the page."""
+    height = size.height - 1 - (size.height >= _HELP_FROM)
+    if size.width < knobs.WIDTH_MIN + _FIGURES_WIDTH_MIN:
+        return Size(size.width, min(knobs.HEIGHT, max(3, height - len(FIGURES) - 3)))
+    if (spare := height - knobs.HEIGHT) >= _LOWER_ROWS[0]:
+        height -= min(spare, _LOWER_ROWS[-1])
+    return Size(knobs.WIDTH_MIN + 4 * (size.width >= 110), height)
+
+
+def figure_at(size: Size, x: int, y: int) -> int | None:
+    """Return the place in `FIGURES` of the row in a cell."""
+    place = y - 1 - (size.height >= _ROOMY)
+    return place if x >= panel_size(size).width and 0 <= place < len(FIGURES) else None
+
+
+def lab_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
+    """Return the page in exactly `size`."""
+    if (frame := picture.frame) is None:
+        return brief_rows(picture, view, size)
+    panel, changes = panel_size(size), changes_of(picture.events)
+    rows, width = knobs.knob_rows(frame, view, panel), size.width - panel.width
+    bottom = [_state_row(frame, view, size.width)]
+    if size.height >= _HELP_FROM:
+        bottom.append(((" ", "text"), knobs.explanation(frame, view.lab.control)))
+    room = size.height - len(bottom)
+    figures = _figure_rows(picture, view, changes, Size(width or size.width, size.height))
+    if not width:
+        rows += figures
+    else:
+        if (height := panel.height - len(figures) + 1) >= 4:
+            figures = figures[:-1] + _chart_rows(picture, view, changes, Size(width, height))
+        rows = side_by_side(rows, _filled(figures, Size(width, len(rows))))
+        if (height := room - len(rows)) > 0:
+            nodes = _node_rows(picture, frame, view, Size(panel.width, height))
+            rows += side_by_side(nodes, _change_rows(picture, changes, Size(width, height)))
+    return _filled([*_filled(rows, Size(size.width, room)), *bottom], size)
+
+
+def _filled(rows: Sequence[Row], size: Size) -> tuple[Row, ...]:
+    return tuple(fit(rows[y] if y < len(rows) else (), size.width) for y in range(size.height))
+
+
+def _figure_rows(
+    picture: Picture, view: View, changes: Sequence[Change], room: Size
+) -> tuple[Row, ...]:
+    """Return the present figures. Until a fault interferes, compare them with those before the last change."""
+    history, now_ms = picture.history, picture.now_ms
+    change = changes[-1] if changes and changes[-1].end_ms is None else None
+    before = change.before(history) if change else None
+    after = change.after(history, now_ms) if change else None
+    now = after or reading(history, now_ms, changes[-1].last_ms - 1 if changes else 0)
+    seconds = min(60, room.width - _FIGURES_WIDTH_MIN - 4)
+    past = history.series(now_ms, 1_000, seconds) if seconds >= 10 else []
+    note = "measuring …" if change and not after else ""
+    titles = f" {note:<{_LABEL_CELLS}}{'before' if change else '':>7}{'now':>11}{'':9}"
+    rows: list[Row] = []
+    if room.height >= _ROOMY:
+        rows.append(((titles + f"last {seconds} s" if past else titles.rstrip(), "dim"),))
+    for at, figure in enumerate(FIGURES):
+        is_charted = at == charted(view.lab.figure, changes)
+        old = f"{figure.show(before[at]).removesuffix(figure.unit)} →" if before else ""
+        times, style = "", "dim"
+        if change and before and after and change.explains(figure):
+            times, style = factor(figure, before[at], after[at])
+        values = [figure.of(sample) for sample in past]
+        line = sparkline(values, max(filter(None, values), default=0) * 8 / 7, len(past))
+        rows.append((
+            (f" {figure.label:<{_LABEL_CELLS}}", "title" if is_charted else "text"),
+            (f"{old:>9}", "text"),
+            (f"{figure.show(now[at]):>9}", "stale" if change and not after else "strong"),
+            (f" {times:<6}" if len(times) < 7 else f" {times.replace(' ', '')}", style),
+            (f"  {line}" if past else "", "bar" if is_charted else "calm"),
+        ))  # fmt: skip
+    title = _titled(change, room.width - 5) if change else [("Figures", "title")]
+    return box(title, rows, room.width, len(rows) + 2)
+
+
+def _titled(change: Change, width: int) -> list[Span]:
+    mark, text = f"◆{change.number} ", str(change)
+    turns = [f"{label} {new}" for label, (_, new) in change.turns.items()]
+    for omitted in range(len(turns)):  # the oldest turns give way
+        if len(mark + text) > width:
+            text = ", ".join(["…"] * bool(omitted) + turns[omitted:])
+    return [(mark, "mark"), (clip(text, width - len(mark)), "strong")]
+
+
+def _chart_rows(
+    picture: Picture, view: View, changes: Sequence[Change], size: Size
+) -> tuple[Row, ...]:
+    """Return one figure over the last minute. The upper edge is also the lower edge of the figures."""
+    figure = FIGURES[charted(view.lab.figure, changes)]
+    steps, height = size.width - _SCALE_CELLS - 4, size.height - 3
+    step_ms = WINDOW_MS // steps
+    values = [
+        figure.of(sample) for sample in picture.history.series(picture.now_ms, step_ms, steps)
+    ]
+
+    def cell_of(unix_ms: int) -> int:
+        return steps - 1 - (picture.now_ms // step_ms - unix_ms // step_ms)
+
+    # The scale fits the last change. An older value, which may be 100 times as high, ends in an arrow.
+    compared = values[max(0, cell_of(changes[-1].steady_ms)) :] if changes else values
+    highest = max(filter(None, compared if any(compared) else values), default=1)
+    top = nice_ceiling(1_000 * highest) / 1_000
+    marked = {cell_of(change.first_ms): change.number for change in changes}
+    marks: list[Span] = [(" ", "text")] * (steps + 1)
+    for event in picture.events:
+        if event.kind in FAULTS and cell_of(event.unix_ms) >= 0:
+            marks[cell_of(event.unix_ms)] = event_sign(event.kind)
+    for cell, number in marked.items():
+        if cell >= 0:
+            marks[cell : cell + len(f"◆{number}")] = [(sign, "mark") for sign in f"◆{number}"]
+    rows: list[Row] = [((" " * (_SCALE_CELLS + 1), "text"), *merged(marks[: steps + 1]))]
+    scale = {
+        1: "0",
+        height: scaled(top, _SCALE_CELLS - 1).replace(".0", "") if top >= 1 else f"{top:g}",
+    }
+    newest = max(marked, default=-1)
+    for line in range(height, 0, -1):
+        signs = (
+            "↑" if line == height and (x or 0) > top else column(x, top, height, line)
+            for x in values
+        )
+        spans = (
+            ("┊", "dim") if sign == " " and x in marked else (sign, "bar" if x > newest else "calm")
+            for x, sign in enumerate(signs)
+        )
+        rows.append(((f"{scale.get(line, ''):>{_SCALE_CELLS}} ", "dim"), *merged(spans)))
+    title = [(figure.label, "title"), (figure.unit and f" in{figure.unit}", "dim")]
+    upper, *body, lower = box(title, rows, *size)
+    joint = (("├", "frame"), *cut(upper, 1, size.width - 1), ("┤", "frame"))
+    return (joint, *body, time_axis(lower, step_ms))
+
+
+def _node_rows(picture: Picture, frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
+    seen, rows = cells.seen_by_node(picture, frame, view), list[Row]()
+    for part in nodes_shown(frame, view, size.height - 2):
+        left = [(f" {frame.names(part.node):<4}", "text"), cells.role(seen[part.node])]
+        rows.append(spread(left, [cells.fsyncs(seen[part.node]), (" ", "text")], size.width - 2))
+    more = f" {len(rows)} of {len(seen)}" if len(rows) < len(seen) else ""
+    return box([("Nodes", "title"), (more, "dim")], rows, *size, "fsyncs/s")
+
+
+def _change_rows(picture: Picture, changes: Sequence[Change], size: Size) -> tuple[Row, ...]:
+    rows: list[Row] = []
+    for change in changes[-((size.height - 2) // 2) :]:
+        rows.append(((" ", "text"), *_titled(change, size.width - 4)))
+        rows.append((("  ", "text"), *effect_spans(change, picture.history, picture.now_ms)))
+    empty: Row = ((" Each change of a knob appears here, with its effect.", "dim"),)
+    return box([("Changes", "title")], rows or [empty], *size, "before → after")
+
+
+def _state_row(frame: ClusterFrame, view: View, width: int) -> Row:
+    """Name the policy in force, the standing faults, and what has become of the load's writes."""
+    right = _load_spans(frame, view)
+    left: list[Span] = []
+    if frame.knobs is None:
+        left = [(" this cluster reports no knobs", "dim")]
+    elif not KNOBS["sync"].refusal(frame.kind):
+        left = [(" in force: ", "dim"), (frame.knobs.policy, "strong")]
+    if frame.knobs and frame.load and 0 < frame.load.writers < frame.knobs.writers:
+        left.append((f"  {frame.load.writers:,} of {frame.knobs.writers:,} writers", "warn"))
+    left += fault_spans(frame.faults, width - width_of([*left, *right]))
+    return spread(left, right, width)
+
+
+def summary_spans(picture: Picture) -> list[Span]:
+    """Return the lost writes and the policy in force, for the first screen."""
+    frame = picture.frame
+    if frame is None or frame.knobs is None:
+        return []
+    has_policy = not KNOBS["sync"].refusal(frame.kind)
+    return _lost(frame) + [(f"  {frame.knobs.policy} ", "dim")] * has_policy
+
+
+def _lost(frame: ClusterFrame) -> list[Span]:
+    lost = frame.load.lost if frame.load else 0
+    return [(f" {lost:,} acknowledged write{'s' * (lost > 1)} LOST ", "bad")] if lost else []
+
+
+def _load_spans(frame: ClusterFrame, view: View) -> list[Span]:
+    """Count the load's acknowledged and lost writes, or say why it does not write."""
+    load, is_on = frame.load, frame.knobs is not None and frame.knobs.load
+    lost = _lost(frame)
+    if load and load.is_auditing:
+        return [(" counting lost writes … ", "warn")]
+    if load and load.problem:
+        return [*lost, (f" load: {load.problem} ", "warn")]
+    if load and (lost or is_on):
+        return lost or [(f" {load.acked:,} acknowledged{', 0 lost' * bool(load.audits)} ", "dim")]
+    can_start = frame.knobs and knobs.takes_load(frame) and not (is_on or view.readonly)
+    return [(" W ", "key"), (" starts a load ", "strong")] if can_start else []

@@ -1,0 +1,1 @@
+"""The large view, with its logs and its messages."""

@@ -1,0 +1,230 @@
+"""The link matrix: what each node (row) knows about its connection to each other node (column)."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.view.frames import SILENT_MS, ClusterFrame, NodeFrame
+from cluster.view.guests import listed
+from cluster.view.signs import PROCESSES, has_roles, standings
+from dashboard.presenter.parts.bars import side_by_side
+from dashboard.presenter.parts.panels import advice, labelled, paragraph
+from dashboard.presenter.text import Row, Span, box, duration, fit, highlighted, scaled
+from dashboard.presenter.view import Picture, Size, View, nodes_shown
+from node.status.metrics import LinkSnapshot
+
+SLOW_MS: Final = 50.0
+CELL: Final = 5
+PAGE_CELL: Final = 10
+DIRECTION_ROWS: Final = 6
+_STATES: Final = {
+    "╳": "silent",
+    "~": "slow",
+    "?": "never heard",
+    "·": "idle: followers do not talk to each other",
+}
+
+
+def link_of(frame: ClusterFrame, node: int, peer: int) -> LinkSnapshot | None:
+    """Return a node's status of its link to a peer; None if it has none, or no recent one."""
+    part = frame.node(node)
+    if not part.fresh or part.snapshot is None:
+        return None
+    return next((link for link in part.snapshot.links if link.node == peer), None)
+
+
+def link_cell(frame: ClusterFrame, node: int, peer: int) -> Span:
+    """Return one cell: a round trip in ms, or a sign.
+
+    ■ the node itself · ╳ silent, ~ slow, ? never heard · "·" silent without a reason to send, because
+    followers do not talk to each other · ok heard, without a round trip (only leaders measure) · – the node
+    does not report · ‖ ✖ the other end is frozen or down · CUT, +50 (ms), loss …: a fault is set
+    """
+    if node == peer:
+        return "■", "dim"
+    if signs := [fault.sign for fault in frame.faults if (peer, node) in fault.links]:
+        return ("CUT", "cut") if "CUT" in signs else (signs[-1], "warn")
+    link = link_of(frame, node, peer)
+    if link is None:
+        return "–", "dim"
+    other = PROCESSES.get(frame.node(peer).process.state)
+    if other is not None:
+        return other.sign, other.style
+    due = _talks(frame, node) or _talks(frame, peer)
+    if link.heard_ago_ns < 0:
+        return ("?", "warn") if due else ("·", "dim")
+    if link.heard_ago_ns > _silent_ms(frame) * 1e6:
+        return ("╳", "cut") if due else ("·", "dim")
+    if link.rtt_ns < 0:
+        return "ok", "text"
+    ms = link.rtt_ns / 1e6
+    text = f"{ms:.1f}" if ms < 99.95 else scaled(ms, 3)
+    return (f"~{text}", "warn") if ms > SLOW_MS else (text, "text")
+
+
+def _silent_ms(frame: ClusterFrame) -> float:
+    """Return after how long a link counts as silent. A slow cluster pauses longer between heartbeats."""
+    timeouts = (part.snapshot.election_timeout_ns for part in frame.nodes if part.snapshot)
+    return max([SILENT_MS, *(timeout / 1e6 for timeout in timeouts)])
+
+
+def _talks(frame: ClusterFrame, node: int) -> bool:
+    """Tell whether a node has a reason to send to all others: it leads a group, or is a candidate."""
+    part = frame.node(node)
+    if not part.fresh or part.snapshot is None:
+        return False
+    return any(group.role != "follower" for group in part.snapshot.groups)
+
+
+def link_rows(picture: Picture, _: View, size: Size) -> tuple[Row, ...]:
+    """Return the matrix in a box of exactly `size`. Narrow ones show signs without numbers."""
+    title: list[Span] = [("Links", "title"), (" round trip in ms", "dim")]
+    frame = picture.frame
+    if frame is None:
+        return box(title, [], size.width, size.height)
+    if not frame.kind.reports_latency:
+        title[1] = (
+            " row hears column" if _reports_links(frame) else " faults from column to row",
+            "dim",
+        )
+    inner = size.width - 2
+    nodes = listed(frame)
+    cell = CELL if inner >= 4 + CELL * len(nodes) else max(2, min(CELL, (inner - 4) // len(nodes)))
+    head: list[Span] = [("    ", "dim")]
+    label = frame.names if cell > 3 else frame.names.digit
+    head += [(str(label(part.node)).rjust(cell), "dim") for part in nodes]
+    rows = [fit(head, inner)]
+    rows += [fit(_matrix_row(frame, part, cell), inner) for part in nodes]
+    side = inner - 4 - cell * len(nodes)
+    if side >= 18:
+        notes = _notes(frame)
+        rows = [
+            fit([*fit(row, inner - side), ("  ", "dim"), (notes[place], "dim")], inner)
+            if place < len(notes)
+            else row
+            for place, row in enumerate(rows)
+        ]
+    elif len(rows) + 1 <= size.height - 2 and _reports_links(frame):
+        legend = f"{_notes(frame)[0]}  ~ slow  ? never  · none expected"
+        rows.append(fit([(legend, "dim")], inner))
+    return box(title, rows, size.width, size.height)
+
+
+def _matrix_row(
+    frame: ClusterFrame, part: NodeFrame, cell: int, chosen: int | None = None
+) -> list[Span]:
+    spans: list[Span] = [(f" {frame.names(part.node)}".ljust(4), "text")]
+    for other in listed(frame):
+        text, style = link_cell(frame, part.node, other.node)
+        if len(text) >= cell:
+            text = {"cut": "╳", "warn": "~"}.get(style, "•")
+        padded = (" " * (cell - len(text)), "text"), (text, style)
+        spans += highlighted(padded, when=other.node == chosen)
+    return spans
+
+
+def _reports_links(frame: ClusterFrame) -> bool:
+    return has_roles(frame) and not frame.server
+
+
+def _notes(frame: ClusterFrame) -> list[str]:
+    if frame.server:
+        return ["– no fault"]
+    fresh = [part.snapshot for part in frame.nodes if part.fresh and part.snapshot is not None]
+    dropped = sum(snapshot.traffic.dropped for snapshot in fresh)
+    malformed = sum(snapshot.traffic.malformed for snapshot in fresh)
+    foreign = sum(snapshot.traffic.foreign for snapshot in fresh)
+    if not has_roles(frame):
+        return ["– no fault", f"dropped {scaled(dropped, 7)}"]
+    return [
+        f"╳ silent >{_silent_ms(frame) / 1000:.3g} s",
+        *([f"~ slow >{SLOW_MS:.0f} ms"] if frame.kind.reports_latency else []),
+        "? never heard",
+        "· none expected",
+        f"dropped {scaled(dropped, 7)}",
+        f"malformed {scaled(malformed, 5)}",
+        f"foreign {scaled(foreign, 7)}",
+    ]
+
+
+def link_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
+    """Return the matrix above both directions of the selected link, in exactly `size`."""
+    frame, ends = picture.frame, (view.selected, view.peer)
+    known = [part.node for part in listed(frame)] if frame else []
+    if frame is None or view.selected not in known:
+        return box([("Links", "title")], [], *size)
+    if len(known) == 1:
+        can_grow = view.mode != "replay" and "add" not in frame.kind.refused_verbs
+        command = f"node add 2 -c {frame.name}" if can_grow else "demo"
+        rows = advice("A single node has no links. To see some:", size.width - 2, command)
+        return box([("Links", "title")], rows, *size)
+    if view.peer == view.selected or view.peer not in known:
+        ends = view.selected, known[(known.index(view.selected) + 1) % len(known)]
+    widths = size.width // 2, size.width - size.width // 2
+    pairs = ends, (ends[1], ends[0])
+    sides = [labelled(_direction(frame, *pair, view.group), widths[0] - 3) for pair in pairs]
+    lower = max(DIRECTION_ROWS, *(len(side) + 2 for side in sides))
+    upper = size.height - lower
+    matrix = _matrix(frame, view, ends, Size(size.width, upper)) if upper > 3 else ()
+    roles, boxes = standings(frame, view.group), []
+    for (here, there), side, width in zip(pairs, sides, widths, strict=True):
+        title: list[Span] = [(f"How {frame.names(here)} hears {frame.names(there)}  ", "title")]
+        title.append((f"{frame.names(here)} {roles[here]}", roles[here].style))
+        boxes.append(box(title, side, width, max(2, size.height - len(matrix))))
+    return (*matrix, *side_by_side(*boxes))
+
+
+def _matrix(frame: ClusterFrame, view: View, ends: tuple[int, int], size: Size) -> tuple[Row, ...]:
+    """Draw all links, and mark both directions of the one between `ends`."""
+    nodes, inner = listed(frame), size.width - 2
+    cell = max(2, min(PAGE_CELL, (inner - 5) // len(nodes)))
+    label = frame.names if cell > 3 else frame.names.digit
+    head = "    " + "".join(str(label(part.node)).rjust(cell) for part in nodes)
+    other_end = {ends[0]: ends[1], ends[1]: ends[0]}
+    rows: list[Row] = [((head, "dim"),)]
+    is_roomy = size.height >= 2 * len(nodes) + 7
+    for part in nodes_shown(frame, view, size.height - 3):
+        rows += [()] * is_roomy
+        rows.append(tuple(_matrix_row(frame, part, cell, other_end.get(part.node))))
+    notes = _notes(frame)
+    signs = [note for note in notes if not note[0].isalpha()]
+    rows += [(), *paragraph("   ".join(["ok heard"] * _reports_links(frame) + signs), inner)]
+    if not frame.server:
+        rows += paragraph(f"Messages {', '.join(notes[len(signs) :])}", inner)
+    words = "row hears column" if _reports_links(frame) else "faults from column to row"
+    if frame.kind.reports_latency:
+        words += ", round trip in ms"
+        rows += paragraph("A round trip includes the time that the peer needs to answer.", inner)
+    return box([("Links", "title"), (f"  {words}", "dim")], rows, *size, "↑↓ row · ←→ column")
+
+
+def _in_words(frame: ClusterFrame, peer: int, cell: str) -> str:
+    """Say what a cell of the matrix means."""
+    if cell == "ok" or cell[0].isdigit():
+        return "healthy"
+    other = PROCESSES.get(frame.node(peer).process.state)
+    if other is not None and cell == other.sign:
+        return f"{frame.names(peer)} is {other.word.lower()}"
+    return _STATES.get(cell[0], f"under a fault ({cell})")
+
+
+def _direction(
+    frame: ClusterFrame, here: int, there: int, group: int
+) -> list[tuple[str, Span | str]]:
+    link, part = link_of(frame, here, there), frame.node(here)
+    faults = [("fault", (str(one), "warn")) for one in frame.faults if (there, here) in one.links]
+    if link is None:
+        why = "does not report now" if not part.fresh else "reports no links"
+        return [("state", (f"{frame.names(here)} {why}", "dim")), *faults]
+    heard = "never" if link.heard_ago_ns < 0 else f"{duration(link.heard_ago_ns / 1e6)} ago"
+    rtt = "only leaders measure it" if link.rtt_ns < 0 else f"{link.rtt_ns / 1e6:,.1f} ms"
+    text, style = link_cell(frame, here, there)
+    values: list[tuple[str, Span | str]] = [("state", (_in_words(frame, there, text), style))]
+    values += [*faults, ("last heard", heard)]
+    if frame.kind.reports_latency:
+        is_old = link.rtt_ns >= 0 and link.heard_ago_ns > _silent_ms(frame) * 1e6
+        values.append(("round trip", f"was {rtt}" if is_old else rtt))
+    state = part.group(group)
+    if peer := next((p for p in state.peers if p.node == there), None) if state else None:
+        values.append(("match", f"{peer.match:,} ({peer.state})"))
+    return values

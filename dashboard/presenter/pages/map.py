@@ -1,0 +1,188 @@
+"""The page of keys: the first keys of the selected node's map, and the figures of each node's copy."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from cluster.system.text import printable
+from cluster.view.frames import ClusterFrame, NodeFrame
+from cluster.view.signs import UNKNOWN, standings
+from dashboard.presenter.parts.cells import amplification
+from dashboard.presenter.parts.panels import Column, advice, byte_size, paragraph, table
+from dashboard.presenter.text import Row, Span, box, count, duration, scaled
+from dashboard.presenter.view import Picture, Scrolled, Size, View, nodes_shown
+from node.status.metrics import MapSnapshot
+
+HEX_BYTES: Final = 16
+RECENT_MS: Final = 2_500
+"""An older listing shows its age. A paused screen shows only one from this close before the cursor."""
+FRAME_MS: Final = 200
+"""A listing can be this much newer than the newest frame."""
+
+
+class ListedKey(NamedTuple):
+    """The first bytes of a key and of its value. `revision` is that of the last change."""
+
+    key: bytes
+    value: bytes
+    value_bytes: int
+    revision: int
+    lease: int = 0
+
+
+class Listing(NamedTuple):
+    """The first keys with a prefix that a node had applied at `unix_ms`, or the `problem` of the read."""
+
+    node: int = 0
+    prefix: str = ""
+    keys: tuple[ListedKey, ...] = ()
+    has_more: bool = False
+    problem: str = ""
+    unix_ms: int = 0
+
+
+def map_page(
+    picture: Picture, view: View, size: Size, listing: Listing | None = None
+) -> tuple[Row, ...]:
+    """Return two boxes of exactly `size`. Without a `listing`, this dashboard may not read keys."""
+    frame, inner = picture.frame, size.width - 2
+    if frame is None:
+        return box([("Keys", "title")], [], *size)
+    if not frame.kind.serves_clients:
+        words = "Your program keeps its own data. This page lists the keys of raftdeck's nodes:"
+        return box([("Keys", "title")], advice(words, inner, "demo"), *size)
+    lower = min(len(frame.nodes) + 3, size.height * 2 // 5)
+    copies = _copies(frame, view, Size(size.width, lower)) if lower > 3 else ()
+    upper = Size(size.width, size.height - len(copies))
+    title: list[Span] = [(f"Keys on {frame.names(view.selected)}", "title")]
+    if view.prefix:
+        title.append((f" / {view.prefix}", "warn"))
+    if (why := _why_none(picture, frame, view, listing, inner)) or listing is None:
+        return (*box(title, why, *upper), *copies)
+    if listing.has_more:
+        title.append((f"  the first {len(listing.keys):,}", "dim"))
+    if (age_ms := picture.now_ms - listing.unix_ms) > RECENT_MS:
+        title.append((f"  read {duration(age_ms)} ago", "warn"))
+    rows = _warning(frame, view, inner)
+    room = max(1, upper.height - 3 - len(rows))
+    first = max(0, min(view.scroll, len(listing.keys) - room))
+    if listing.keys:
+        rows += _keys(listing.keys[first : first + room], inner)
+    elif view.prefix:
+        rows += advice("No key begins with this prefix; esc removes it.", inner)
+    else:
+        command = f"kv put colour blue -c {frame.name}"
+        rows += advice("This copy has no keys. Write one in another terminal:", inner, command)
+    return Scrolled((*box(title, rows, *upper, "/ prefix"), *copies), len(listing.keys) - room)
+
+
+def _why_none(
+    picture: Picture, frame: ClusterFrame, view: View, listing: Listing | None, width: int
+) -> list[Row]:
+    """Say why the keys are not known; empty if they are."""
+    name, wanted = frame.names(view.selected), (view.selected, view.prefix)
+    is_wanted = listing is not None and (listing.node, listing.prefix) == wanted
+    is_recent = listing is not None and -FRAME_MS <= picture.now_ms - listing.unix_ms <= RECENT_MS
+    if view.mode == "replay":
+        words = "A recording has only the figures below. A running cluster shows its keys:"
+        return advice(words, width, "demo")
+    if view.mode == "held" and not (is_wanted and is_recent):
+        return advice("Keys are read only in the present; G returns to it.", width)
+    if listing is None:
+        words = "This view may not read keys and values. A terminal on the host can:"
+        return advice(words, width, f"dash {frame.name}")
+    if not any(part.fresh for part in frame.nodes if part.node == view.selected):
+        return advice(f"{name} does not answer; ↑↓ selects another node's copy.", width)
+    if not is_wanted:
+        return paragraph("reading …", width)
+    if listing.problem:
+        return paragraph(f"The keys of {name} cannot be read: {listing.problem}", width, "warn")
+    return []
+
+
+def _warning(frame: ClusterFrame, view: View, width: int) -> list[Row]:
+    """Warn if the selected node is not part of a quorum with a leader."""
+    present = frame.present(view.group)
+    if frame.leader(view.group) is None or len(present) < frame.quorum(view.group):
+        why = "No leader has a quorum"
+    elif view.selected not in present:
+        why = f"{frame.names(view.selected)} is not in the leader's quorum"
+    else:
+        return []
+    return paragraph(f"{why}, so this copy may lack the newest writes.", width, "warn")
+
+
+def _keys(keys: tuple[ListedKey, ...], width: int) -> list[Row]:
+    columns = (
+        Column("key", "left", width_max=width // 3), Column("revision"), Column("lease"),
+        Column("size"), Column("value", "left"),
+    )  # fmt: skip
+    lines: list[list[Span | str]] = [
+        [
+            (printable(one.key), "strong"),
+            count(one.revision),
+            (f"{one.lease:x}", "good") if one.lease else (UNKNOWN, "dim"),
+            (byte_size(one.value_bytes), "dim"),
+            _value(one),
+        ]
+        for one in keys
+    ]
+    return table(columns, lines, width - 1)
+
+
+def _value(one: ListedKey) -> Span:
+    """Return the start of a value. Binary data is shown in hexadecimal."""
+    is_cut = one.value_bytes > len(one.value)
+    text = one.value.decode(errors="replace")
+    text = text.removesuffix("\ufffd") if is_cut else text  # the cut may divide a character
+    if "\0" in text or "\ufffd" in text:
+        return f"0x{one.value[:HEX_BYTES].hex()}" + "…" * (one.value_bytes > HEX_BYTES), "dim"
+    return printable(text) + "…" * is_cut, "text"
+
+
+def _copies(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
+    """Draw the figures that the nodes report. Only an engine on disk has a write amplification."""
+    parts, roles = nodes_shown(frame, view, size.height - 3), standings(frame, view.group)
+    engine = next((own.engine for part in frame.nodes if (own := _reported_map(part))), UNKNOWN)
+    titles = ["keys", "size", "revision", "watchers", "leases"]
+    extras = ["write amplification", "revisions kept", "engine received", "engine wrote"]
+    columns = [Column("node", "left"), *map(Column, titles)]
+    columns += [
+        Column(one, optional=True) for one in (extras[1:2] if engine == "memory" else extras)
+    ]
+    lines: list[list[Span | str]] = []
+    for part in parts:
+        texts = _figures(own) if (own := _reported_map(part)) else {}
+        figures = {
+            title: (text, "text" if part.fresh else "dim")
+            for title, text in texts.items()
+            if part.fresh or title != "watchers"
+        }
+        name = f"{frame.names(part.node):<3} {roles[part.node].sign}", roles[part.node].style
+        lines.append([name, *(figures.get(one.title, (UNKNOWN, "dim")) for one in columns[1:])])
+    chosen = next((at for at, part in enumerate(parts) if part.node == view.selected), None)
+    title: list[Span] = [("Copies", "title"), (f"  engine {engine}", "dim")]
+    if engine not in ("memory", UNKNOWN):
+        title.append((", its writes since start", "dim"))
+    if frame.groups > 1:
+        title.append((", revision of group 0", "dim"))
+    note = f"{len(parts)} of {len(frame.nodes)} · " * (len(parts) < len(frame.nodes))
+    return box(title, table(columns, lines, size.width - 2, chosen), *size, f"{note}↑↓ select")
+
+
+def _figures(own: MapSnapshot) -> dict[str, str]:
+    return {
+        "keys": scaled(own.keys, 10),
+        "size": byte_size(own.item_bytes),
+        "revision": scaled(own.revision, 10),
+        "watchers": count(own.watchers),
+        "leases": count(own.leases),
+        "write amplification": amplification(own) if own.user_bytes else UNKNOWN,
+        "revisions kept": count(own.revision - max(0, own.oldest - 1)),
+        "engine received": byte_size(own.user_bytes),
+        "engine wrote": byte_size(own.written_bytes),
+    }
+
+
+def _reported_map(part: NodeFrame) -> MapSnapshot | None:
+    return part.reported.map if part.reported and part.reported.map.engine else None

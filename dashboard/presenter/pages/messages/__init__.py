@@ -1,0 +1,1 @@
+"""The page of messages: the sequence diagram, and the write that it follows."""

@@ -1,0 +1,272 @@
+"""The page of messages: the nodes above a sequence diagram, and below it the selected line's fields."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final, NamedTuple
+
+from cluster.system.names import NUMBERED, NodeNames
+from cluster.view.frames import ClusterFrame, Event, NodeFrame
+from cluster.view.guests import listed
+from cluster.view.messages import GAP, MessageRecord, filtered
+from cluster.view.narrator import clock_text
+from cluster.view.signs import FAULTS, MARK, has_roles, standings
+from dashboard.presenter.pages.messages.sequence import Lanes, Line, label, lanes_for, line_rows
+from dashboard.presenter.text import (
+    Row,
+    Span,
+    box,
+    clip,
+    duration,
+    highlighted,
+    one_cell,
+    plain,
+    printable,
+    wrapped,
+)
+from dashboard.presenter.view import Picture, Size, View
+
+MARGINS: Final = ((10, 60), (8, 44))
+"""Cells for a time in ms or in tenths of a second, and the cells that it must leave for the labels."""
+HEAD_ROWS: Final = 3
+GUEST_FILTER: Final = "/ -clients -wal hides their messages"
+_EIGHTHS: Final = " ▏▎▍▌▋▊▉"
+_SHOWN_EVENTS: Final = FAULTS | {"started", "thawed", "healed", MARK}
+_FIRST_EVENT: Final = -1_000_000
+"""Events count down from here, so that their numbers are those of no message."""
+
+
+class Traffic(NamedTuple):
+    """What the page shows. `names` are all senders and receivers, also those that the filter hides."""
+
+    lines: Sequence[Line] = ()
+    names: tuple[str, ...] = ()
+    held: int = 0
+    marked: frozenset[int] = frozenset()
+    """The records that carry the followed write."""
+    write: str = ""
+    load: str = ""
+    """Shown if the cluster's own load is off."""
+    unmatched: str = ""
+    """What to say if words of the filter match nothing."""
+    records: Sequence[MessageRecord] = ()
+    """Those that pass the filter, oldest first. The ring gets no `lines`."""
+    frame: ClusterFrame | None = None
+    """An earlier frame that the ring draws, because the records of the present have not arrived yet."""
+
+
+def names_in(records: Iterable[MessageRecord]) -> tuple[str, ...]:
+    """Return all senders and receivers, with n2 before n10."""
+    names = {name for record in records for name in (record.sender, record.receiver)} - {""}
+    return tuple(sorted(names, key=lambda name: (name[0], len(name), name)))
+
+
+def matching(
+    records: Sequence[MessageRecord], words: str, names: Sequence[str], group: int
+) -> tuple[list[MessageRecord], str]:
+    """Apply a filter such as "n1 vote -heartbeat". Also return a hint if a word matches nothing."""
+    wanted = words.replace(",", " ").split()
+    nodes = [word for word in wanted if word in names]
+    kinds = [word for word in wanted if word not in names and not word.startswith("-")]
+    found = filtered(records, nodes, kinds, group)
+    for word in (word[1:] for word in wanted if word.startswith("-")):
+        hidden = filtered(found, [word]) if word in names else filtered(found, (), [word])
+        gone = {record.sequence for record in hidden if record.kind != GAP}
+        found = [record for record in found if record.sequence not in gone]
+    samples = [r for r in {(r.kind, r.family): r for r in records}.values() if r.kind != GAP]
+    bare = (word.removeprefix("-") for word in wanted)
+    absent = [word for word in bare if word not in names and not filtered(samples, (), [word])]
+    known = " ".join(sorted({record.kind for record in samples})) or "none"
+    return found, f"No {' or '.join(absent)} so far. Kinds: {known}" if absent else ""
+
+
+def event_records(
+    events: Iterable[Event], start_ms: int, names: NodeNames = NUMBERED
+) -> list[MessageRecord]:
+    """Return faults, starts and marks as records, because they explain why messages begin or end."""
+    return [
+        _record_of(e, names) for e in events if e.kind in _SHOWN_EVENTS and e.unix_ms >= start_ms
+    ]
+
+
+def _record_of(event: Event, names: NodeNames) -> MessageRecord:
+    """Put an event on its node's lane if its text is about that node, and else on none in particular."""
+    name = (
+        names(event.node) if event.node and event.text.startswith(f"{names(event.node)} ") else ""
+    )
+    return MessageRecord(
+        sequence=_FIRST_EVENT - event.sequence,
+        at_us=event.unix_ms * 1000,
+        kind=event.kind,
+        sender=name,
+        summary=event.text.removeprefix(f"{name} "),
+        fields={"by": event.by} | ({"effect": event.effect} if event.effect else {}),
+    )
+
+
+def is_held(frame: ClusterFrame | None) -> bool:
+    """Tell whether messages and timers are held."""
+    return frame is not None and bool(frame.held())
+
+
+def message_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> tuple[Row, ...]:
+    """Return the page."""
+    inner, room = size.width - 2, size.height - 2
+    nodes = [picture.names(part.node) for part in listed(picture.frame)] if picture.frame else []
+    lanes = lanes_for([*nodes, *(name for name in traffic.names if name not in nodes)], inner)
+    left = next((cells for cells, rest in MARGINS if inner - lanes.width - cells > rest), 1)
+    label_width = inner - left - lanes.width - 1
+    lines, chosen = traffic.lines, view.messages.chosen
+    place = None if chosen is None else place_of(lines, chosen)
+
+    def rows_of(at: int) -> list[Row]:
+        line = lines[at]
+        is_marked = not line.folded and any(r.sequence in traffic.marked for r in line.records)
+        time = clock_text(line.records[0].unix_ms, picture.epoch_ms) if left > 1 else ""
+        time = time[:-2] if left < MARGINS[0][0] else time
+        margins = [("▸" if at == place else " ") + time, "", "", ""]
+        rows = line_rows(line, lanes, label_width, marked=is_marked)
+        return [
+            highlighted(((margin[:left].ljust(left), "dim"), *row), when=at == place)
+            for margin, row in zip(margins, rows, strict=False)
+        ]
+
+    notes = _notes(picture, traffic)
+    head = [
+        ((" " * left, "text"), *row, (" " + note, style))
+        for row, (note, style) in zip(_heads(picture, view, lanes), notes, strict=True)
+    ][: HEAD_ROWS if room > 2 * HEAD_ROWS else 1]
+    below = [(traffic.unmatched if _own_filter(view) else "", "warn"), (traffic.write, "mark")]
+    if place is not None:
+        below.insert(0, (_details(lines[place], picture.epoch_ms), "strong"))
+    foot = _foot(below, inner, (room - len(head)) // 2)
+    room -= len(head) + len(foot)
+    first = last = len(lines) if place is None else place
+    body: list[Row] = []
+    for share in (room // 2 + 1, room):  # the selected line stays in the middle
+        while last < len(lines) and len(body) < share:
+            body, last = body + rows_of(last), last + 1
+        while first > 0 and len(body) < room:
+            rows = rows_of(first - 1)
+            if body and len(body) + len(rows) > room:  # the end of a label alone would mislead
+                body = [*[()] * (room - len(body)), *body]
+            else:
+                body, first = rows + body, first - 1
+    if not lines:
+        body = [((f" {_nothing(view)}", "dim"),)]
+    body = [*body, *[()] * room][: max(0, room)]
+    title: list[Span] = [("Messages", "title")]
+    if _own_filter(view):
+        title.append((f" / {view.messages.only}", "warn"))
+    more = [f"{n:,} {where}" for n, where in ((first, "above"), (len(lines) - last, "below")) if n]
+    return box(title, [*head, *body, *foot], *size, " · ".join(more))
+
+
+def place_of(lines: Sequence[Line], sequence: int) -> int | None:
+    """Return the number of the line that has a record."""
+    return next((at for at in reversed(range(len(lines))) if lines[at].has(sequence)), None)
+
+
+def _own_filter(view: View) -> str:
+    """Return the user's filter. That of a slide is not shown, because it could give an answer away."""
+    only = view.messages.only
+    return "" if view.slide is not None and view.slide.only == only else only
+
+
+def _nothing(view: View) -> str:
+    if _own_filter(view):
+        return "No message matches the filter; esc removes it."
+    if view.messages.only:
+        return "No messages for this step yet."
+    if view.mode != "live":
+        return "No messages are recorded up to here."
+    return "No messages yet. A client's write causes some."
+
+
+def _notes(picture: Picture, traffic: Traffic) -> list[Span]:
+    """Return the three lines beside the heads of the lanes."""
+    notes: list[Span] = []
+    if is_held(frame := picture.frame):
+        hidden = traffic.held - sum(line.records[0].fate == "held" for line in traffic.lines)
+        rest = f", {hidden:,} filtered out" if hidden else ""
+        timers = "stand" if frame is None or frame.kind.exposes_timers else "run"
+        notes.append((f"‖ HOLD: timers {timers}, {traffic.held:,} held{rest}", "frozen"))
+    if frame and frame.knobs and frame.knobs.load:
+        rate = f"{frame.knobs.rate:,.10g} writes/s" if frame.knobs.rate else "full speed"
+        notes.append((f"load: {rate}, {frame.load.acked if frame.load else 0:,} answered", "warn"))
+    elif traffic.load:
+        notes.append((traffic.load, "warn"))
+    legend = ["─> arrived  ┄> under way  ‖ held  ╳ lost", "← role, term, and election timer", ""]
+    if frame is not None and frame.kind.names_messages:
+        legend[1:] = "← role and term" if has_roles(frame) else "", GUEST_FILTER
+    return [*notes, *((words, "dim") for words in legend)][:HEAD_ROWS]
+
+
+def _heads(picture: Picture, view: View, lanes: Lanes) -> list[Row]:
+    """Return three rows: names, roles with terms, timers. Narrow lanes: names downwards, roles."""
+    frame, pitch = picture.frame, lanes.pitch
+    parts = {picture.names(part.node): part for part in frame.nodes} if frame else {}
+    roles = standings(frame, view.group) if frame else {}
+    columns: list[list[Span]] = []
+    for name in lanes.names:
+        part = parts.get(name)
+        sign, _, style = roles[part.node] if part else ("", "", "text")
+        state = part.group(view.group) if part else None
+        short = one_cell(name.removeprefix("n") if part and pitch < 4 else name)
+        named = f"{style} selected" if part and part.node == view.selected else style
+        if pitch < 3:
+            upper, lower = short.rjust(2)[-2] if part else short[0], short[-1]
+            columns.append([(upper, named), (lower, named), (sign, style)])
+            continue
+        terms = (f"{sign} t{state.term}", f"{sign}{state.term}") if state else ()
+        role = next((text for text in terms if len(text) < pitch), sign)
+        timer = _timer(part, view.group, pitch - 1) if part else ""
+        columns.append([(short[: pitch - (pitch > 3)], named), (role, style), (timer, "bar")])
+    return [
+        tuple(span for column in columns for span in _centred(column[row], pitch))
+        for row in range(HEAD_ROWS)
+    ]
+
+
+def _centred(span: Span, pitch: int) -> Row:
+    before = (pitch - len(span[0])) // 2
+    return (" " * before, "text"), span, (" " * (pitch - before - len(span[0])), "text")
+
+
+def _timer(part: NodeFrame, group: int, cells: int) -> str:
+    """Return the time until a node starts an election, as a bar. A full one is the longest timeout."""
+    if (share := part.timer_share(group)) is None:
+        return ""
+    whole, rest = divmod(max(1, round(share * cells * 8)), 8)
+    return ("█" * whole + _EIGHTHS[rest].strip()).ljust(cells)
+
+
+def _details(line: Line, epoch_ms: int) -> str:
+    first = line.records[0]
+    if line.folded:
+        return f"{label(line)} · enter shows each"
+    words = [" ".join(f"{name}={value}" for name, value in first.fields.items()) or first.text]
+    words.append(f"{'sent ' if first.receiver else 'at '}{clock_text(first.unix_ms, epoch_ms)}")
+    if len(line.records) > 1:
+        words.append(f"the first of {len(line.records)}; enter shows each")
+    elif first.received_us is not None:
+        took_ms = (first.received_us - first.at_us) / 1000
+        words.append(f"arrived after {f'{took_ms:.2f} ms' if took_ms < 10 else duration(took_ms)}")
+    if first.fate == "held":
+        words.append(f"held as {first.id}")
+    elif first.fate_text:
+        words.append(first.fate_text)
+    return f"{first.kind}: {' · '.join(words)}"
+
+
+def _foot(texts: Sequence[Span], width: int, height: int) -> list[Row]:
+    """Return a rule and the texts below it, in at most `height` rows."""
+    texts = [(printable(text), style) for text, style in texts if text]
+    rows: list[Row] = []
+    for number, (text, style) in enumerate(texts):
+        share = max(1, height - 1 - len(rows) - (len(texts) - number - 1))
+        parts = [plain(row) for row in wrapped([(text, style)], max(8, width - 2))]
+        if len(parts) > share:
+            parts[share - 1 :] = [clip(" ".join(parts[share - 1 :]), width - 2)]
+        rows += (((f" {part}", style),) for part in parts)
+    return [(("─" * width, "frame"),), *rows][:height] if rows and height > 1 else []

@@ -1,0 +1,276 @@
+"""The page for one node: its process, groups, log files, threads and last output."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from itertools import zip_longest
+from typing import Final
+
+from cluster.system.names import NodeNames
+from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState
+from cluster.view.guests import lacks_wal
+from cluster.view.signs import UNKNOWN, ending, standings
+from dashboard.presenter.parts import cells
+from dashboard.presenter.parts.panels import Column, byte_size, labelled, table
+from dashboard.presenter.text import Row, Span, box, count, decimal, duration, fit, rule, wrapped
+from dashboard.presenter.view import Picture, Scrolled, Size, View
+
+Values = list[tuple[str, Span | str]]
+
+TWO_COLUMNS: Final = 76
+THREE_COLUMNS: Final = 117
+RUNS_SHOWN: Final = 8
+
+
+@dataclass(frozen=True, slots=True)
+class ThreadTime:
+    """One thread of a process."""
+
+    name: str
+    cpu_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class NodeFiles:
+    """What was read about a node in addition to the frames: threads, file names and sizes, its log file."""
+
+    node: int
+    threads: tuple[ThreadTime, ...] = ()
+    files: tuple[tuple[str, int], ...] = ()
+    log: tuple[str, ...] = ()
+    directory: str = ""
+
+
+def position_text(position: int) -> str:
+    """Write a log position as segment and byte."""
+    return UNKNOWN if position <= 0 else f"{position >> 32:08d}.wal:{position & 0xFFFF_FFFF:,}"
+
+
+def node_page(
+    picture: Picture, view: View, size: Size, node_files: NodeFiles | None = None
+) -> tuple[Row, ...]:
+    """Return the page of the selected node in exactly `size`."""
+    frame = picture.frame
+    part = next((p for p in frame.nodes if p.node == view.selected), None) if frame else None
+    if frame is None or part is None:
+        return box([("Node", "title")], [], *size)
+    standing = standings(frame, view.group)[part.node]
+    title: list[Span] = [
+        (f"Node {frame.names(part.node)} ", "title"),
+        (str(standing), standing.style),
+    ]
+    if node_files is None or node_files.node != part.node:
+        node_files = NodeFiles(part.node)
+    if frame.kind.runs_program or frame.server:
+        node_files = replace(node_files, threads=())  # they are the host's
+    inner, room = size.width - 2, size.height - 2
+    crash = part.process.last_log[-4:] if part.process.state is ProcessState.CRASHED else ()
+    rows = _output("Why it crashed", crash, inner, "cut")
+    rows += _columns(cells.seen_by_node(picture, frame, view)[part.node], node_files, inner)
+    rows += _output("Last output", node_files.log, inner, "text")
+    first = max(0, min(view.scroll, len(rows) - room))
+    more = f"{first + 1}-{min(len(rows), first + room)} of {len(rows)} · " * (len(rows) > room)
+    return Scrolled(box(title, rows[first:], *size, f"{more}↑↓ node"), len(rows) - room)
+
+
+def _columns(seen: cells.Seen, files: NodeFiles, inner: int) -> list[Row]:
+    """Arrange the sections. Each keeps its column when another one appears."""
+    frame, view, part = seen.frame, seen.view, seen.part
+    number = 1 + (inner >= TWO_COLUMNS) + (inner >= THREE_COLUMNS)
+    width = inner // number
+    raft = f"Raft group {view.group}" if frame.kind.runs_raft else "The program's status"
+    raft = f"Status of {frame.server}" if frame.server else raft
+    threads = [(one.name, f"{one.cpu_ms / 1000:,.1f} s") for one in files.threads]
+    sections = [
+        (raft, labelled(_raft(part, frame, view.group), width - 1)),
+        ("Write-ahead log", labelled(_wal(seen), width - 1)),
+        ("Process", labelled(_process(part, frame), width - 1)),
+        ("Followers", _followers(part, view, frame.names, width)),
+        ("Threads: CPU time", labelled(threads, width - 1)),
+        ("Network since the start", _network(part, width)),
+        ("Files", _files(files, width)),
+    ]
+    columns: list[list[Row]] = [[] for _ in range(number)]
+    for place, (title, rows) in enumerate(sections):
+        columns[place % number] += _section(title, rows, width)
+    return [
+        tuple(span for row in line for span in fit(row, width))
+        for line in zip_longest(*columns, fillvalue=())
+    ]
+
+
+def _section(title: str, rows: Sequence[Row], width: int) -> list[Row]:
+    return [((" ", "text"), *rule([(title, "title")], width)[1:]), *rows, ()] if rows else []
+
+
+def _output(title: str, lines: Sequence[str], width: int, style: str) -> list[Row]:
+    rows = [row for line in lines for row in wrapped([(f" {line}", style)], width - 1, 3)]
+    return _section(title, rows, width)
+
+
+def _process(part: NodeFrame, frame: ClusterFrame) -> Values:
+    process, snapshot = part.process, part.snapshot
+    why = ending(process)
+    since = duration(frame.unix_ms - process.since_unix_ms)
+    whose = "by a command" if process.cause == "user" else "by itself"
+    where = f" on {process.host}" if process.host else ""
+    where += " (the program's host)" * (frame.kind.runs_program and bool(process.pid))
+    where += " (the server's host)" * bool(frame.server and process.pid)
+    values: Values = [
+        ("state", f"{process.state.value}{f' ({why})' if why else ''} for {since}"),
+        ("changed", whose),
+        ("pid", f"{process.pid or UNKNOWN}{where}"),
+        ("starts", count(process.starts)),
+    ]
+    if not process.state.alive:
+        return values
+    age_ms = part.snapshot_age_ms or 0
+    reported = "none yet" if snapshot is None else f"{duration(age_ms)} ago"
+    values += [
+        ("CPU", f"{decimal(process.cpu_percent, 0)} % of a core"),
+        ("memory", UNKNOWN if process.rss_bytes is None else byte_size(process.rss_bytes)),
+        ("last report", (reported, "text" if part.fresh else "stale")),
+    ]
+    if snapshot is not None and frame.kind.reports_latency:
+        values += [
+            ("loop lag p99", f"{snapshot.loop_lag_p99_ns / 1e6:.1f} ms, last 512 turns"),
+            ("stalls", f"{snapshot.stalls:,}, longest {duration(snapshot.stall_longest_ns / 1e6)}"),
+        ]
+    return values
+
+
+def _raft(part: NodeFrame, frame: ClusterFrame, group: int) -> Values:
+    """Return a group's state on a node. A user's program reports only a part of it."""
+    if frame.server:
+        return _of_server(part, frame.names)
+    state, names = part.last_group(group), frame.names
+    if state is None:
+        return [("state", f"{UNKNOWN} no {'report' if frame.kind.runs_raft else 'status message'}")]
+    known = [
+        ("role", state.role.replace("_", "-") + " (quiescent)" * state.quiescent),
+        ("term", str(state.term)),
+        ("voted for", names(state.vote) if state.vote else UNKNOWN),
+        ("leader", names(state.leader) if state.leader else UNKNOWN),
+        ("last index", count(state.last)),
+        *([("durable index", count(state.durable))] if frame.kind.reports_log else []),
+        ("commit index", count(state.commit)),
+        ("applied index", count(state.applied)),
+        ("campaigns", count(state.elections) + (", with PreVotes" if frame.kind.runs_raft else "")),
+    ]
+    if frame.kind.reports_log:
+        runs = list(zip(state.log[0::2], state.log[1::2], strict=False))[-RUNS_SHOWN:]
+        known += [
+            ("log begins at", f"{state.start + 1:,}" + " (snapshot)" * bool(state.start)),
+            ("terms in log", ", ".join(f"{term} from {at:,}" for at, term in runs) or UNKNOWN),
+        ]
+    if part.snapshot is None or not part.fresh:
+        last = [(label, (text, "stale")) for label, text in known]
+        return [("state", ("as last reported", "warn")), *last]
+    if frame.kind.exposes_timers:
+        due = "heartbeat in" if state.role == "leader" else "election in"
+        known += [
+            (due, UNKNOWN if state.timer_ns < 0 else duration(state.timer_ns / 1e6)),
+            ("timeout", duration(part.snapshot.election_timeout_ns / 1e6)),
+            ("shared stalls", count(state.shared_stalls)),
+        ]
+    if state.votes:
+        known.append(("votes from", " ".join(map(names, state.votes))))
+    if len(groups := part.snapshot.groups) > 1:
+        leads = sum(one.role == "leader" for one in groups)
+        quiescent = sum(one.quiescent for one in groups)
+        among = f"of {len(groups)} {'groups' if len(groups) >= frame.groups else 'reported'}"
+        known += [("leads", f"{leads} {among}"), ("quiescent", f"{quiescent} {among}")]
+    return [*known]
+
+
+def _of_server(part: NodeFrame, names: NodeNames) -> Values:
+    state, server, leader = part.last_group(), part.server, part.figure("leader")
+    known = [
+        ("version", (server.version if server else "") or UNKNOWN),
+        ("role", state.role if state else UNKNOWN),
+        ("term", count(part.figure("term"))),
+        ("leader", names(leader) if leader else UNKNOWN),
+        *((f"{name} index", count(part.figure(name))) for name in ("last", "commit", "applied")),
+    ]
+    problems = filter(None, (server.problem, *server.bypasses) if server else ())
+    return [
+        *((label, (text, "text" if part.fresh else "stale")) for label, text in known),
+        *(("problem", (text, "warn")) for text in problems),
+    ]
+
+
+def _wal(seen: cells.Seen) -> Values:
+    """Return the figures of the log. Its rates are those of the first screen."""
+    frame, part = seen.frame, seen.part
+    if frame.server:
+        rates = {
+            "WAL MB/s": cells.wal_rate,
+            "entries/fsync": cells.per_fsync,
+            "fsyncs/s": cells.fsyncs,
+        }
+        return [(label, cell(seen)) for label, cell in rates.items()]
+    if lacks_wal(part, frame.kind):
+        return [("wal", f"{UNKNOWN} the program has not used this service")]
+    if part.reported is None:
+        return [("state", "no report; w shows its files")]
+    wal = part.reported.wal
+    stored = [
+        ("written to", position_text(wal.head_position).lstrip("0")),
+        ("durable to", position_text(wal.durable_position).lstrip("0")),
+        ("segments", f"{wal.segments} in use, {wal.spares} spare"),
+    ]
+    if part.snapshot is None:
+        last = [(label, (text, "stale")) for label, text in stored]
+        return [("state", ("as last reported", "warn")), *last, ("files", "w shows them")]
+    age = "text" if seen.syncs else "dim"
+    return [
+        *([("disk", ("FULL", "bad"))] if wal.disk_full else []),
+        ("WAL MB/s", cells.wal_rate(seen)),
+        ("entries/fsync", cells.per_fsync(seen)),
+        ("fsyncs/s", cells.fsyncs(seen)),
+        ("fsync p50", (f"{wal.fsync_p50_ns / 1e6:.2f} ms", age) if wal.fsync_p50_ns else UNKNOWN),
+        ("fsync p99", (f"{wal.fsync_p99_ns / 1e6:.2f} ms", age) if wal.fsync_p99_ns else UNKNOWN),
+        ("not durable", byte_size(wal.queued_bytes)),
+        *stored,
+        ("recycled", count(wal.recycled)),
+        ("total written", byte_size(wal.bytes_written)),
+        ("total entries", count(wal.entries)),
+        ("total fsyncs", count(wal.fsyncs)),
+        ("torn tail", f"{wal.torn_tail_bytes:,} bytes cut at the start" if wal.torn_tail_bytes else "none"),
+    ]  # fmt: skip
+
+
+def _followers(part: NodeFrame, view: View, names: NodeNames, width: int) -> list[Row]:
+    state = part.group(view.group)
+    if state is None or not state.peers:
+        return []
+    columns = Column("node", "left"), Column("match"), Column("next", optional=True)
+    lines = [(names(one.node), count(one.match), count(one.next), one.state) for one in state.peers]
+    return table((*columns, Column("state", "left")), lines, width)
+
+
+def _network(part: NodeFrame, width: int) -> list[Row]:
+    if part.snapshot is None or part.server:
+        return []
+    traffic = part.snapshot.traffic
+    columns = [Column("lane", "left"), Column("received"), Column("sent")]
+    columns.append(Column("frames in / out", optional=True))
+    lines = [
+        (one.lane, byte_size(one.bytes_in), byte_size(one.bytes_out), f"{one.frames_in:,} / {one.frames_out:,}")
+        for one in traffic.lanes
+    ]  # fmt: skip
+    counts = {
+        "dropped frames": traffic.dropped, "malformed frames": traffic.malformed,
+        "foreign frames": traffic.foreign, "client requests": traffic.client_requests, "acks": traffic.acks,
+    }  # fmt: skip
+    totals = labelled([(label, count(number)) for label, number in counts.items()], width - 1)
+    return [*table(columns, lines, width), *totals]
+
+
+def _files(files: NodeFiles, width: int) -> list[Row]:
+    if not files.files:
+        return []
+    columns = Column("name", "left", width_max=width - 10), Column("size")
+    rows = table(columns, [(name, byte_size(size)) for name, size in files.files], width)
+    return [*wrapped([(f" {files.directory}", "dim")], width - 1, 1), *rows[1:]]

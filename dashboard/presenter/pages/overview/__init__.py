@@ -1,0 +1,1 @@
+"""The dense overview and its charts."""

@@ -1,0 +1,200 @@
+"""Three charts: commits per second, entries per fsync, and the latency of fsyncs.
+
+The scales have fixed steps (1, 2, 5, …), so that they do not change all the time. The histograms count by
+powers of two. They cover the last seconds, or the time since the start if no node has synced lately.
+"""
+
+from __future__ import annotations
+
+from itertools import zip_longest
+from typing import Final
+
+from cluster.view.frames import ClusterFrame
+from cluster.view.signs import FAULTS, UNKNOWN, event_sign
+from dashboard.presenter.history import Syncs, syncs_of
+from dashboard.presenter.parts.bars import BLOCKS, bar, column, nice_ceiling, side_by_side
+from dashboard.presenter.text import Row, Span, box, fit, scaled
+from dashboard.presenter.view import Picture, Size, View, nodes_shown
+
+AXIS_CELLS: Final = 6
+STEP_MS: Final = 1_000
+HISTOGRAM_MS: Final = 5_000
+LATENCY_TOPS_US: Final = (256, 512, 1024, 2048, 4096, 8192, 16384, 32768)
+LATENCY_TITLES: Final = ("≤.25", ".5", "1", "2", "4", "8", "16", "32", ">")
+
+
+def _recent_syncs(picture: Picture) -> tuple[dict[int, Syncs], str]:
+    """Return each node's histograms, and words for the time that they cover."""
+    totals = {one.node: one for one in syncs_of(picture.frame)} if picture.frame else {}
+    past = picture.history.between(picture.now_ms - HISTOGRAM_MS - STEP_MS // 2, picture.now_ms)
+    first = next((sample for sample in past if sample.syncs), None)
+    recent = dict(totals)
+    for old in first.syncs if first else ():
+        if (new := totals.get(old.node)) and new.starts == old.starts:
+            entries, latency_us = (
+                _grown(old.entries, new.entries),
+                _grown(old.latency_us, new.latency_us),
+            )
+            recent[old.node] = new._replace(entries=entries, latency_us=latency_us)
+    if first is None or not any(any(one.entries) for one in recent.values()):
+        return totals, "since start"
+    return recent, f"last {max(1, round((picture.now_ms - first.unix_ms) / 1000))} s"
+
+
+def _grown(old: tuple[int, ...], new: tuple[int, ...]) -> tuple[int, ...]:
+    return tuple(max(0, after - before) for before, after in zip_longest(old, new, fillvalue=0))
+
+
+def chart_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
+    """Return the three charts side by side, or fewer if there is less room."""
+    parts = [commit_chart, entries_chart, latency_chart]
+    if size.width < 100:
+        parts = [commit_chart, entries_chart]
+    if size.width < 60:
+        parts = [entries_chart]
+    widths = [size.width // len(parts)] * len(parts)
+    widths[-1] += size.width - sum(widths)
+    drawn = [
+        part(picture, view, Size(width, size.height))
+        for part, width in zip(parts, widths, strict=True)
+    ]
+    return side_by_side(*drawn)
+
+
+def commit_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
+    """Draw commits per second, one second per cell, the newest at the right, with the faults below."""
+    inner, height = size.width - 2, size.height - 2
+    cells = max(1, inner - AXIS_CELLS - 1)
+    end = picture.now_ms - picture.now_ms % STEP_MS
+    moments = [end - (cells - 1 - cell) * STEP_MS for cell in range(cells)]
+    values = [picture.history.commit_rate(view.group, moment) for moment in moments]
+    top = nice_ceiling(max((value for value in values if value is not None), default=0))
+    title: list[Span] = [("Commits per second", "title")]
+    bars = max(1, height - 1)
+    bars -= bars > 6 and bars % 2  # an odd number of lines gives no round numbers
+    marked = bars // next(parts for parts in (5, 4, 2, 1) if bars % parts == 0)
+    rows: list[Row] = []
+    for line in range(bars, 0, -1):
+        mark = scaled(top * line / bars, 5) if line % marked == 0 else ""
+        text = "".join(column(value, top, bars, line) for value in values)
+        rows.append(fit([(mark.rjust(5), "dim"), ("┤", "dim"), (text, "bar")], inner))
+    if height > 1:
+        rows.append(fit([("      ", "dim"), (_marks(picture, moments), "event")], inner))
+    return box(title, rows, size.width, size.height, f"{cells} s")
+
+
+def _marks(picture: Picture, moments: list[int]) -> str:
+    """Mark the events below the second in which they happened."""
+    signs = [" "] * len(moments)
+    for event in picture.events:
+        place = (event.unix_ms - moments[0]) // STEP_MS + 1
+        if 0 <= place < len(signs) and (event.kind in FAULTS or signs[place] == " "):
+            signs[place] = event_sign(event.kind)[0]
+    return "".join(signs)
+
+
+def entries_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
+    """Draw the number of entries per fsync of one node, which shows group commit."""
+    frame, inner, height = picture.frame, size.width - 2, size.height - 2
+    node = _node_shown(frame, view)
+    title: list[Span] = [("Entries per fsync", "title")]
+    snapshot = None if frame is None or node is None else frame.node(node).snapshot
+    name = "" if node is None else picture.names(node)
+    if snapshot is None or not any(snapshot.wal.sync_entries):
+        who = "no node reports a" if node is None else f"{name} reports no"
+        words = f"{who} histogram"
+        if frame is not None and frame.kind.runs_program and snapshot is not None:
+            words = f"{name} has sent no sync to wal"
+        rows = [fit([(f" {UNKNOWN} {words}", "dim")], inner)]
+        return box(title, rows, size.width, size.height)
+    syncs, window = _recent_syncs(picture)
+    title.append((f" of {name} {window}", "dim"))
+    buckets = syncs[snapshot.node].entries
+    bands = _bands(buckets, height) if any(buckets) else []
+    total = sum(number for _, number in bands)
+    room = max(1, inner - 9 - 8)
+    rows = []
+    for label, number in bands:
+        share = number / total
+        rows.append(
+            fit(
+                [
+                    (label.rjust(8), "dim"),
+                    (" ", "text"),
+                    (bar(share, room).ljust(room), "bar"),
+                    (f"{share:7.1%}", "text"),
+                ],
+                inner,
+            )
+        )
+    return box(title, rows, size.width, size.height)
+
+
+def _node_shown(frame: ClusterFrame | None, view: View) -> int | None:
+    """Return the selected node if it reports, else the leader."""
+    if frame is None:
+        return None
+    known = {part.node: part for part in frame.nodes}
+    if view.selected in known and known[view.selected].snapshot is not None:
+        return view.selected
+    return frame.leader(view.group)
+
+
+def _bands(buckets: tuple[int, ...], rows: int) -> list[tuple[str, int]]:
+    """Join neighbouring buckets until they fit. Bucket n counts values from 2^(n-1) below 2^n."""
+    first = next(i for i, number in enumerate(buckets) if number)
+    last = max(i for i, number in enumerate(buckets) if number)
+    width = -(-(last - first + 1) // max(1, rows))
+    bands = []
+    for start in range(first, last + 1, width):
+        end = min(start + width - 1, last)
+        low = 1 << (start - 1) if start else 0
+        high = (1 << end) - 1 if end else 0
+        label = f"{low}" if low >= high else f"{_short(low)}-{_short(high)}"
+        bands.append((label, sum(buckets[start : end + 1])))
+    return bands
+
+
+def _short(value: int) -> str:
+    return str(value) if value < 1024 else f"{value // 1024}k"
+
+
+def latency_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
+    """Draw the duration of each node's writes and syncs: a row per node, a column per power of two."""
+    frame, inner = picture.frame, size.width - 2
+    syncs, window = _recent_syncs(picture)
+    title: list[Span] = [("Fsync latency", "title"), (f" ms, {window}", "dim")]
+    if frame is None:
+        return box(title, [], size.width, size.height)
+    cell = max(3, min(6, (inner - 5) // len(LATENCY_TITLES)))
+    head = "     " + "".join(title.rjust(cell) for title in LATENCY_TITLES)
+    rows = [fit([(head, "dim")], inner)]
+    room = size.height - 3
+    parts = nodes_shown(frame, view, room)
+    if len(parts) < len(frame.nodes):
+        title = [
+            *title[:1],
+            (f" ms, {window} {frame.names(parts[0].node)}-{frame.names(parts[-1].node)}", "dim"),
+        ]
+    for part in parts:
+        buckets = syncs[part.node].latency_us if part.node in syncs else ()
+        name: Span = (f" {frame.names(part.node)}".ljust(5), "text" if part.fresh else "dim")
+        rows.append(fit([name, *_heat(buckets, cell)], inner))
+    return box(title, rows, size.width, size.height)
+
+
+def _heat(buckets: tuple[int, ...], cell: int) -> list[Span]:
+    if not any(buckets):
+        return [(UNKNOWN.rjust(cell), "dim")] * len(LATENCY_TITLES)
+    sums = [0] * len(LATENCY_TITLES)
+    for place, number in enumerate(buckets):
+        top = 1 << place
+        band = next((i for i, limit in enumerate(LATENCY_TOPS_US) if top <= limit), len(sums) - 1)
+        sums[band] += number
+    most = max(sums)
+    spans: list[Span] = []
+    for band, number in enumerate(sums):
+        sign = BLOCKS[max(0, round(number / most * 8) - 1)] if number else "·"
+        slow = band > LATENCY_TITLES.index("8") and number
+        spans.append((sign.rjust(cell), "warn" if slow else ("bar" if number else "dim")))
+    return spans

@@ -1,0 +1,95 @@
+"""The page of `bench smr-vs-wal --dash`: the curves of the three systems, laid over each other."""
+
+from __future__ import annotations
+
+import statistics
+from collections.abc import Sequence
+from itertools import pairwise
+from typing import Final
+
+from cluster.bench.charts import Chart, decade_text, figure
+from cluster.bench.paper.run import CASES, Point
+from cluster.bench.paper.tables import SYSTEMS, claimed
+from cluster.bench.replication.contestants import size_text
+from dashboard.presenter.text import Row, Span, box, clip, fit, spread
+from dashboard.presenter.view import Size
+
+MARKS: Final = (("a", "term1"), ("b", "term0"), ("c", "term2"), ("W", "dim"), ("S", "dim"))
+"""The letter and the style of each curve. The letters tell them apart without colours."""
+AXIS_CELLS: Final = 6
+
+
+def paper_rows(points: Sequence[Point], place: int, status: str, size: Size) -> tuple[Row, ...]:
+    """Draw the turns so far, for the entry size of `CASES[place]`."""
+    value_bytes = CASES[place].value_bytes
+    turns: dict[str, dict[int, list[float]]] = {name: {} for name in SYSTEMS.values()}
+    nodes = 0
+    for point in points:
+        if point.value_bytes == value_bytes:
+            nodes = point.nodes
+            turns[SYSTEMS[point.system]].setdefault(nodes, []).append(point.mb_per_s)
+    medians = {
+        name: {n: statistics.median(x) for n, x in own.items()} for name, own in turns.items()
+    }
+    by_nodes = Chart("MB/s BY NODES", medians | claimed(place))
+    rounds = {name: dict(enumerate(own.get(nodes, ()), 1)) for name, own in turns.items()}
+    by_round = Chart("MB/s BY ROUND" + (f", {nodes} nodes" if nodes else ""), rounds)
+    table = _table(by_nodes)
+    left, height = size.width * 3 // 5, size.height - len(table) - 2
+    charts = _drawn(by_nodes, Size(left, height)), _drawn(by_round, Size(size.width - left, height))
+    title = f" SMR vs WAL, entries of {size_text(value_bytes)} "
+    keys = " ".join(f" {n} {size_text(case.value_bytes)}" for n, case in enumerate(CASES, 1))
+    return (
+        spread(
+            [(title, "headstrong")],
+            [(f" {clip(status, size.width // 2)} ", "head")],
+            size.width,
+            "head",
+        ),
+        *((*one, *other) for one, other in zip(*charts, strict=False)),
+        *(fit(row, size.width) for row in table),
+        fit([(f"{keys}  0 follow the bench  q quit", "footer")], size.width, "footer"),
+    )
+
+
+def _table(chart: Chart) -> list[Row]:
+    rows: list[Row] = [
+        ((f"{' MB/s with nodes':<24}" + "".join(f"{n:>9}" for n in chart.places), "title"),)
+    ]
+    for (name, curve), (letter, style) in zip(chart.curves.items(), MARKS, strict=True):
+        values = "".join(f"{figure(curve.get(n)):>9}" for n in chart.places)
+        rows.append(((f" {letter} {name:<21}{values}", style),))
+    return rows
+
+
+def _drawn(chart: Chart, size: Size) -> tuple[Row, ...]:
+    """Draw a chart in a frame; nothing if there is too little room."""
+    width, height = size.width - 2 - AXIS_CELLS, size.height - 3
+    if width < 2 * len(MARKS) or height < 2:
+        return ()
+    step = (width - len(MARKS)) / max(1, len(chart.places))
+    x = {place: int((n + 0.5) * step) for n, place in enumerate(chart.places)}
+    lines: dict[tuple[int, int], Span] = {}
+    letters: dict[tuple[int, int], Span] = {}
+    for curve, (letter, style) in zip(chart.curves.values(), MARKS, strict=False):
+        cells = [(x[place], chart.share(curve[place]) * (height - 1)) for place in sorted(curve)]
+        for (x0, y0), (x1, y1) in pairwise(cells):
+            for at in range(x0, x1):
+                lines.setdefault((at, round(y0 + (y1 - y0) * (at - x0) / (x1 - x0))), ("·", style))
+        for at, y in cells:  # letters at the same place stand side by side
+            free = next((n for n in range(at, width) if (n, round(y)) not in letters), at)
+            letters[free, round(y)] = letter, f"strong {style}"
+    drawn = lines | letters
+    marks = {round(chart.share(10**n) * (height - 1)): decade_text(n) for n in chart.decades}
+    rows: list[Row] = [
+        (
+            (f"{marks.get(y, ''):>5}┤", "dim"),
+            *(drawn.get((at, y), (" ", "text")) for at in range(width)),
+        )
+        for y in reversed(range(height))
+    ]
+    axis = ""
+    for place, at in x.items():
+        if len(axis) < AXIS_CELLS + at:
+            axis = axis.ljust(AXIS_CELLS + at) + str(place)
+    return box([(chart.title, "title")], [*rows, ((axis, "dim"),)], size.width, size.height)

@@ -1,0 +1,1 @@
+"""The ring: where the nodes are, and which messages travel between them."""

@@ -1,0 +1,74 @@
+"""Where the ring has its nodes, its client and its links. That depends only on their number and the size."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
+from itertools import combinations
+from typing import Final, NamedTuple
+
+from dashboard.presenter.pages.ring.sketch import Area, Dot, cell_of, line
+from dashboard.presenter.view import Size
+
+CLIENT: Final = 0
+"""Stands for all clients among the numbers of the nodes."""
+CARDS: Final = (Size(17, 4), Size(15, 3), Size(11, 2), Size(9, 1), Size(5, 1))
+"""The sizes of a node. The ring takes the first that leaves room for the links."""
+TALL_FROM: Final = 24
+ASPECT: Final = 3
+"""Columns per row. A low ring is flatter: it takes `SEAT_COLUMNS` for each seat."""
+SEAT_COLUMNS: Final = 11
+
+
+class Seats(NamedTuple):
+    """The area of each node and of the client, and the visible dots from each to each other."""
+
+    areas: Mapping[int, Area]
+    paths: Mapping[tuple[int, int], Sequence[Dot]]
+
+
+@lru_cache(maxsize=8)
+def seats_for(nodes: tuple[int, ...], size: Size) -> Seats | None:
+    """Place the nodes clockwise from the top; None if they do not fit."""
+    for card in CARDS[size.height < TALL_FROM :]:
+        if size.width < 3 * card.width or size.height < 3 * card.height:
+            continue
+        areas = _areas(nodes, size, card)
+        gap = Size(3, 1) if card.height > 1 else Size(1, 0)
+        if all(_are_apart(a, b, gap) for a, b in combinations(areas.values(), 2)):
+            return Seats(areas, _paths(areas))
+    return None
+
+
+def _areas(nodes: tuple[int, ...], size: Size, card: Size) -> dict[int, Area]:
+    """The client sits in the middle, unless links cross there. Then it takes the seat at the top."""
+    seated = nodes if len(nodes) % 2 and len(nodes) > 1 else (CLIENT, *nodes)
+    angles = [math.tau * at / len(seated) for at in range(len(seated))]
+    widest = max(0.5, *map(math.sin, angles))
+    lowest = max(0.5, *(-math.cos(angle) for angle in angles))
+    width = min(size.width - 2 - card.width, max(ASPECT * size.height, SEAT_COLUMNS * len(seated)))
+    height = min(size.height - card.height, width // 2)
+    top = (size.height - card.height - height) // 2
+
+    def area(right: float, down: float) -> Area:
+        x = (size.width - card.width) // 2 + round(right / widest * width / 2)
+        return Area(x, top + round((down + 1) / (lowest + 1) * height), *card)
+
+    areas = {n: area(math.sin(a), -math.cos(a)) for n, a in zip(seated, angles, strict=True)}
+    x, y = cell_of(areas.get(CLIENT, area(0, 0)).centre)
+    return areas | {CLIENT: Area(x - 4, y, 9, 1)}
+
+
+def _are_apart(a: Area, b: Area, gap: Size) -> bool:
+    columns = max(a.x - b.x - b.width, b.x - a.x - a.width)
+    return columns >= gap.width or max(a.y - b.y - b.height, b.y - a.y - a.height) >= gap.height
+
+
+def _paths(areas: Mapping[int, Area]) -> dict[tuple[int, int], Sequence[Dot]]:
+    paths: dict[tuple[int, int], Sequence[Dot]] = {}
+    for (one, a), (other, b) in combinations(areas.items(), 2):
+        whole = line(a.centre, b.centre)
+        dots = [dot for dot in whole if not (a.has(*cell_of(dot)) or b.has(*cell_of(dot)))] or whole
+        paths[one, other], paths[other, one] = dots, dots[::-1]
+    return paths

@@ -1,0 +1,114 @@
+"""The results of queries as text: for the dashboard's SQL page, and for `raftdeck sql`."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from datetime import datetime
+from decimal import Decimal
+from typing import Final, NamedTuple
+
+from cluster.view.signs import UNKNOWN
+from dashboard.presenter.parts.panels import advice, paragraph
+from dashboard.presenter.text import Row, box, cells, clip, wrapped
+from dashboard.presenter.view import FIRST_QUERY, Scrolled, Size, View
+
+CELL_MAX: Final = 60
+_WARNINGS_MAX: Final = 3
+_EIGHTHS: Final = " ▏▎▍▌▋▊▉"
+_TELEMETRY: Final = "up measured --telemetry --detach", "dash measured"
+Rows = Sequence[Sequence[object]]
+
+
+class Answer(NamedTuple):
+    """What a query has returned, or its `problem`."""
+
+    query: str
+    columns: Sequence[str] = ()
+    rows: Rows = ()
+    seconds: float = 0.0
+    problem: str = ""
+    warnings: Sequence[str] = ()
+
+
+def _is_number(value: object) -> bool:
+    return isinstance(value, int | float | Decimal) and not isinstance(value, bool)
+
+
+def cell(value: object) -> str:
+    """Return a value as one line. Small floats have six digits, and times are UTC."""
+    if value is None:
+        return UNKNOWN
+    if isinstance(value, float):
+        return f"{value:.15g}" if abs(value) >= 1e3 else f"{value:g}"
+    if isinstance(value, datetime):
+        return value.replace(tzinfo=None).isoformat(" ", "milliseconds")
+    return "".join(x if x.isprintable() else " " for x in str(value))
+
+
+def table_lines(columns: Sequence[str], rows: Rows, cell_max: int | None = CELL_MAX) -> list[str]:
+    """Return a table with a header. Longer cells than `cell_max` are cut."""
+    padded = []
+    for at, name in enumerate(columns):
+        values = [row[at] for row in rows]
+        texts = [clip(cell(x), cell_max) if cell_max else cell(x) for x in values]
+        padded.append(_equally_wide([cell(name), *texts], right=any(map(_is_number, values))))
+    return ["  ".join(line).rstrip() for line in zip(*padded, strict=True)] or [""]
+
+
+def _equally_wide(texts: Sequence[str], *, right: bool = False) -> list[str]:
+    """Pad texts to the same number of cells, of which a character such as 日 takes two."""
+    width, pad = max(map(cells, texts)), str.rjust if right else str.ljust
+    return [pad(text, len(text) + width - cells(text)) for text in texts]
+
+
+def chart_lines(columns: Sequence[str], rows: Rows, width: int) -> list[str]:
+    """Return the table, with a bar for the last column. Without numbers above 0 there are no bars."""
+    has_bars = any(_is_number(row[-1]) for row in rows)
+    lines = table_lines(columns, rows, 30 if has_bars else width)
+    sizes = [float(str(row[-1])) if _is_number(row[-1]) else 0.0 for row in rows]
+    sizes = [size if math.isfinite(size) else 0.0 for size in sizes]
+    padded = _equally_wide(lines)
+    room, most = max(10, width - cells(padded[0]) - 2), max(sizes, default=0.0)
+    for at, size in enumerate(sizes, 1):
+        if size > 0:
+            whole, rest = divmod(round(8 * room * size / most), 8)
+            lines[at] = f"{padded[at]}  {'█' * whole}{_EIGHTHS[rest]}".rstrip()
+    return lines
+
+
+def sql_page(view: View, size: Size, answer: Answer | None) -> tuple[Row, ...]:
+    """Return a box of exactly `size`: the query, and its newest result."""
+    inner = max(3, size.width - 2)
+    rows, words, hidden = [*wrapped([(f" {cell(view.query)}", "key2")], inner - 1, 1)], "", 0
+    rows.append((("─" * inner, "frame"),))
+    if view.mode == "replay":
+        rows += advice("A recording cannot be queried. A running cluster can:", inner, *_TELEMETRY)
+    elif view.mode != "live":
+        rows += advice("Queries run only while the view is live; G returns to it.", inner)
+    elif answer is None or answer.query != view.query:
+        rows += paragraph("running …", inner)
+    elif view.query == FIRST_QUERY and "'telemetry' not found" in answer.problem:
+        text = "Each distributed log is a table. This query needs the log of metrics:"
+        rows += advice(text, inner, *_TELEMETRY)
+        if logs := answer.problem.partition("the logs are: ")[2]:
+            rows += [(), *paragraph(cell(f"The logs of this cluster: {logs}"), inner)]
+    elif answer.problem:
+        rows += paragraph(cell(answer.problem), inner, "warn")
+    else:
+        for text in answer.warnings[:_WARNINGS_MAX]:
+            rows += paragraph(cell(f"warning: {text}"), inner, "warn")
+        room = max(1, size.height - len(rows) - 3)
+        hidden = len(answer.rows) - room
+        first = max(0, min(view.scroll, hidden))
+        head, *lines = chart_lines(answer.columns, answer.rows, inner - 2)
+        rows += [((f" {head}", "dim"),), *map(_with_bar, lines[first : first + room])]
+        rows += [] if answer.rows else advice("No row matches; enter changes the query.", inner)
+        words = f"  {len(answer.rows):,} row{'s' * (len(answer.rows) != 1)} in {1e3 * answer.seconds:,.0f} ms"
+    title = [("SQL", "title"), (words, "dim")]
+    return Scrolled(box(title, rows, *size, "enter: change the query"), hidden)
+
+
+def _with_bar(line: str) -> Row:
+    figures = line.rstrip(f"█{_EIGHTHS}")
+    return (f" {figures}", "text"), (line[len(figures) :], "bar")

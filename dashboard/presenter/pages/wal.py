@@ -1,0 +1,226 @@
+"""The page for one log: the frames of the newest segment, the ends of fsyncs, and one frame in hex.
+
+Every frame contains the position up to which the log was durable when the frame was written. So these
+positions show where fsyncs ended. Data behind the node's present durable position may be lost in a power cut.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from typing import Final
+
+from cluster.view.guests import lacks_wal
+from dashboard.presenter.pages.node import position_text
+from dashboard.presenter.parts.panels import advice
+from dashboard.presenter.text import Row, Span, box, clip, first_shown, fit, highlighted
+from dashboard.presenter.view import Picture, Size, View
+
+FIELDS: Final = (
+    (0, 8, "segment uid"), (8, 16, "sequence"), (16, 24, "durable position"), (24, 28, "length"),
+    (28, 32, "frame CRC"), (32, 36, "magic RDB1"), (36, 40, "version, kind, flags"), (40, 44, "group"),
+    (44, 48, "count"), (48, 56, "term"), (56, 64, "base index"), (64, 72, "leader time"),
+    (72, 76, "payload length"), (76, 80, "payload CRC"), (80, 92, "reserved"), (92, 96, "header CRC"),
+)  # fmt: skip
+"""Bytes of a frame's head (`wal.frame`). The body follows."""
+WIDE: Final = 96
+"""Cells. A narrower page leaves out the sequence numbers, and shows half as many bytes in a row."""
+
+
+@dataclass(frozen=True, slots=True)
+class FrameSight:
+    """One frame. `damage` says what is wrong with it; None if every CRC is right."""
+
+    position: int
+    size: int
+    kind: str
+    group: int
+    term: int
+    index: int
+    count: int
+    sequence: int
+    durable_pos: int
+    content: bytes
+    """Its first bytes, with the head."""
+    damage: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class WalSight:
+    """What was read from a node's newest segment."""
+
+    node: int
+    directory: str
+    segment: str
+    frames: tuple[FrameSight, ...]
+    end: int
+    """The position after the last valid frame."""
+    tail: str
+    """A description of what follows it."""
+    torn: bool = False
+    tail_bytes: bytes = b""
+    frames_total: int = 0
+    problem: str = ""
+
+
+def microscope_page(
+    picture: Picture, view: View, size: Size, sight: WalSight | None
+) -> tuple[Row, ...]:
+    """Return the page in exactly `size`: frames above, the selected one in hex below."""
+    title: list[Span] = [(f"WAL microscope {picture.names(view.selected)}", "title")]
+    if view.mode == "replay":
+        words = "A recording has no segment files. This page needs a running cluster:"
+        return box(title, advice(words, size.width - 2, "demo"), *size)
+    if picture.frame is not None and any(part.process.host for part in picture.frame.nodes):
+        words = "the files are on the hosts of Ray: this page needs a cluster on this machine"
+        return box(title, [fit([(f" {words}", "warn")], size.width - 2)], *size)
+    frame = picture.frame
+    if frame and any(
+        lacks_wal(one, frame.kind) for one in frame.nodes if one.node == view.selected
+    ):
+        words = f"{picture.names(view.selected)} has not used the service wal"
+        return box(title, [fit([(f" {words}", "dim")], size.width - 2)], *size)
+    if sight is None or sight.node != view.selected:
+        return box(title, [fit([(" reading", "dim")], size.width - 2)], *size)
+    if sight.problem:
+        return box(title, [fit([(f" {sight.problem}", "warn")], size.width - 2)], *size)
+    title.append((f"  {sight.segment}  {sight.frames_total:,} frames", "text"))
+    durable = _durable(picture, view)
+    inner = size.width - 2
+    list_room = max(4, (size.height - 5) // 2)
+    back = min(view.scroll, max(0, len(sight.frames) - 1))
+    chosen = len(sight.frames) - 1 - back
+    rows = _summary(_calmed(sight, picture, view), durable, inner)
+    rows += _frame_list(_calmed(sight, picture, view), chosen, durable, Size(inner, list_room))
+    rows.append(fit([("─" * inner, "frame")], inner))
+    calm = _calmed(sight, picture, view)
+    if calm.torn and back == 0:
+        rows.append(fit([(" the torn bytes", "bad")], inner))
+        tail = (
+            replace(sight.frames[-1], position=sight.end, content=sight.tail_bytes)
+            if sight.frames
+            else None
+        )
+        rows += _hex(tail, Size(inner, size.height - 2 - len(rows))) if tail else []
+    elif sight.frames:
+        rows += _hex(sight.frames[chosen], Size(inner, size.height - 2 - len(rows)))
+    return box(
+        title, rows, size.width, size.height, "follows" if back == 0 else f"{back} back, G follows"
+    )
+
+
+def _calmed(sight: WalSight, picture: Picture, view: View) -> WalSight:
+    """Half a frame at the end is a torn tail only if the node is not writing it now."""
+    part = (
+        next((p for p in picture.frame.nodes if p.node == view.selected), None)
+        if picture.frame
+        else None
+    )
+    if not sight.torn or part is None or not part.process.state.alive:
+        return sight
+    return replace(sight, torn=False, tail="a frame that is being written just now")
+
+
+def _durable(picture: Picture, view: View) -> int:
+    """Return the durable position that the node reports; 0 if it does not."""
+    frame = picture.frame
+    part = next((p for p in frame.nodes if p.node == view.selected), None) if frame else None
+    return 0 if part is None or part.snapshot is None else part.snapshot.wal.durable_position
+
+
+def _summary(sight: WalSight, durable: int, inner: int) -> list[Row]:
+    after = sight.end - durable if durable else None
+    state = "– the node reports no durable position"
+    if after is not None:
+        state = (
+            f"{max(0, after):,} bytes written and not yet durable" if after > 0 else "all durable"
+        )
+    style = "bad" if sight.torn else "dim"
+    return [
+        fit(
+            [
+                (" end of frames ", "dim"),
+                (position_text(sight.end), "text"),
+                (f"   {state}", "text"),
+            ],
+            inner,
+        ),
+        fit([(" behind it     ", "dim"), (sight.tail, style)], inner),
+    ]
+
+
+def _column_cells(width: int) -> tuple[int, int]:
+    """Return the cells for a frame's position and indexes that leave room for the words after its CRC."""
+    return (12, 19) if width >= WIDE else (10, 14)
+
+
+def _frame_list(sight: WalSight, chosen: int, durable: int, size: Size) -> list[Row]:
+    sequence = f" {'sequence':>10}" if size.width >= WIDE else ""
+    byte, index = _column_cells(size.width)
+    head = (
+        f"   {'byte':>{byte}}{sequence} {'kind':<11}{'group':>5} {'term':>5} {'index':>{index}}"
+        f" {'bytes':>8}  CRC"
+    )
+    boundaries = {frame.durable_pos for frame in sight.frames} | ({durable} if durable else set())
+    room = size.height - 1 - sight.torn
+    first = first_shown(chosen, len(sight.frames), room)
+    rows = []
+    for place in range(first, min(len(sight.frames), first + room)):
+        frame = sight.frames[place]
+        synced = frame.position + frame.size in boundaries
+        rows.append(_frame_row(frame, durable, size.width, chosen=place == chosen, synced=synced))
+    if sight.torn:
+        rows.append(fit([(f"   ╳ {sight.tail}", "bad")], size.width))
+    missing = size.height - 1 - len(rows)
+    return [fit([(head, "dim")], size.width), *rows, *[fit([], size.width)] * missing]
+
+
+def _frame_row(frame: FrameSight, durable: int, width: int, *, chosen: bool, synced: bool) -> Row:
+    after = bool(durable) and frame.position >= durable
+    indexes = f"{frame.index:,}" if frame.index else "–"
+    if frame.count > 1:
+        indexes = f"{frame.index:,}+{frame.count}"
+    spans: list[Span] = [(" ▸ " if chosen else "   ", "cursor")]
+    sequence = f" {frame.sequence:>10,}" if width >= WIDE else ""
+    byte, index = _column_cells(width)
+    text = (
+        f"{frame.position & 0xFFFF_FFFF:>{byte},}{sequence} {frame.kind:<11}"
+        f"{frame.group:>5} {frame.term:>5} {indexes:>{index}} {frame.size:>8,}  "
+    )
+    spans.append((text, "uncommitted" if after else "text"))
+    spans.append((f"╳ {frame.damage}", "bad") if frame.damage else ("✓ ok", "good"))
+    if after:
+        spans.append((" NOT DURABLE", "warn"))
+    elif synced:
+        spans.append((" ─┘ fsync", "commit"))
+    return highlighted(fit(spans, width), when=chosen)
+
+
+def _hex(frame: FrameSight, size: Size) -> list[Row]:
+    per_row = 16 if size.width >= WIDE else 8
+    rows = []
+    for offset in range(0, min(len(frame.content), per_row * max(0, size.height)), per_row):
+        piece = frame.content[offset : offset + per_row]
+        spans: list[Span] = [(f" {(frame.position & 0xFFFF_FFFF) + offset:>10,}  ", "dim")]
+        for place, byte in enumerate(piece):
+            spans.append((f"{byte:02x} ", _part_style(offset + place)))
+        spans.append(("   " * (per_row - len(piece)) + " ", "text"))
+        signs = "".join(chr(byte) if 32 <= byte < 127 else "·" for byte in piece)
+        spans.append((signs.ljust(per_row) + "  ", "text"))
+        spans.append((clip(_names(offset, per_row), size.width - 14 - per_row * 4 - 4), "dim"))
+        rows.append(fit(spans, size.width))
+    return rows
+
+
+def _part_style(offset: int) -> str:
+    if offset < 32:
+        return "term1"
+    if offset < 96:
+        return "term3"
+    return "text"
+
+
+def _names(offset: int, width: int) -> str:
+    names = [name for start, _, name in FIELDS if offset <= start < offset + width]
+    if offset <= 96 < offset + width:
+        names.append("body")
+    return " · ".join(names)

@@ -1,0 +1,1 @@
+"""What several pages draw: tables, bars, the nodes, their logs, and the events."""

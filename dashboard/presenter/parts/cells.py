@@ -1,0 +1,267 @@
+"""Each quantity of a node as text. Tables and tiles take theirs from here, so they always agree.
+
+Numbers are shortened to k and M, never cut. "–" means that the node has not reported a value, or too long ago
+for a rate. Old values, such as the last ones of a dead node, are dim.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Final, NamedTuple
+
+from cluster.view.figures import megabytes, short_number
+from cluster.view.frames import ClusterFrame, NodeFrame, NodeRates
+from cluster.view.signs import PROCESSES, UNKNOWN, Standing, ending, standings
+from dashboard.presenter.history import Lag
+from dashboard.presenter.text import Span, decimal, scaled, scaled_bytes, short_byte_rate
+from dashboard.presenter.view import Picture, View
+from node.status.metrics import GroupSnapshot, MapSnapshot, WalSnapshot
+
+P99_WARN_MS: Final = 10.0
+TIMER_CELLS: Final = 7
+TIMER_WIDTH: Final = TIMER_CELLS + 4
+"""The bar, and the seconds."""
+SLOW_TIMEOUT_NS: Final = 1_500_000_000
+"""From this election timeout on, people can follow a timer. Load alone stretches a timeout to less."""
+LAGGING_MS: Final = 500
+"""A follower that keeps up is one or two frames behind its leader."""
+
+
+class Seen(NamedTuple):
+    """Everything that a cell may use. `state` is the last known one, and `committed` the group's."""
+
+    picture: Picture
+    frame: ClusterFrame
+    view: View
+    part: NodeFrame
+    standing: Standing
+    state: GroupSnapshot | None
+    committed: int
+    late_ms: int
+    lag: Lag | None
+
+    @property
+    def rates(self) -> NodeRates | None:
+        """The rates, if they are current."""
+        return self.part.rates if self.part.fresh else None
+
+    @property
+    def wal(self) -> WalSnapshot | None:
+        """The state of the log, if it is current."""
+        return self.part.snapshot.wal if self.part.fresh and self.part.snapshot else None
+
+    def figure(self, name: str) -> int | None:
+        """Return a number of `state`, if the node has reported it."""
+        return self.part.figure(name, self.view.group)
+
+    @property
+    def syncs(self) -> bool:
+        """Whether an fsync ended in the last second."""
+        return bool(self.rates and self.rates.fsyncs_per_s)
+
+    @property
+    def lags(self) -> bool:
+        """Whether the node has lacked committed entries for longer than replication takes."""
+        if self.state is None or self.lag is None or self.state.last >= self.committed:
+            return False
+        return self.lag.ms > LAGGING_MS + self.late_ms
+
+
+def commit_index(frame: ClusterFrame, group: int) -> int | None:
+    """Return the highest commit index that any node has reported, dead or alive."""
+    indexes = (part.figure("commit", group) for part in frame.nodes)
+    return max((index for index in indexes if index is not None), default=None)
+
+
+def seen_by_node(picture: Picture, frame: ClusterFrame, view: View) -> dict[int, Seen]:
+    """Gather what the cells of each node need."""
+    standing, committed = standings(frame, view.group), commit_index(frame, view.group) or 0
+    found = {}
+    for part in frame.nodes:
+        state, late_ms = part.last_group(view.group), frame.late_ms(part)
+        index = part.figure("commit", view.group)
+        lag = None if index is None else picture.history.lag(index, view.group, picture.now_ms)
+        found[part.node] = Seen(
+            picture, frame, view, part, standing[part.node], state, committed, late_ms, lag
+        )
+    return found
+
+
+def is_slow(frame: ClusterFrame) -> bool:
+    """Tell whether election timers run slowly enough to watch, as with `up --slow`."""
+    return any(
+        part.snapshot is not None and part.snapshot.election_timeout_ns >= SLOW_TIMEOUT_NS
+        for part in frame.nodes
+    )
+
+
+def _old(seen: Seen) -> str:
+    return "text" if seen.part.fresh and not seen.late_ms else "dim"
+
+
+def name(seen: Seen) -> Span:
+    """The name that selectors take."""
+    return seen.frame.names(seen.part.node), "text"
+
+
+def role(seen: Seen) -> Span:
+    """The role, or what keeps the node from having one."""
+    return str(seen.standing), seen.standing.style
+
+
+def term(seen: Seen) -> Span:
+    """The current term."""
+    if (number := seen.figure("term")) is None:
+        return UNKNOWN, "dim"
+    return str(number), _old(seen)
+
+
+def vote(seen: Seen) -> Span:
+    """The node's vote, or a candidate's votes out of the quorum."""
+    state = seen.state
+    if state is None or not seen.part.fresh:
+        return UNKNOWN, "dim"
+    if state.role in ("candidate", "pre_candidate"):
+        return f"{len(state.votes)}/{seen.frame.quorum(seen.view.group)}", "candidate"
+    return (seen.frame.names(state.vote) if state.vote else UNKNOWN), "text"
+
+
+def last(seen: Seen) -> Span:
+    """The index of the last entry."""
+    return scaled(seen.figure("last"), 9), _old(seen)
+
+
+def commit(seen: Seen) -> Span:
+    """The commit index that the node knows."""
+    return scaled(seen.figure("commit"), 9), _old(seen)
+
+
+def behind(seen: Seen) -> Span:
+    """The group's commit index minus the node's. An older status proves only a long lag."""
+    if seen.state is None or not seen.part.knows("commit") or (seen.late_ms and not seen.lags):
+        return UNKNOWN, "dim"
+    if seen.part.server and seen.part.node == seen.frame.leader():
+        return "0", _old(seen)  # a follower may have been asked later
+    return scaled(seen.committed - seen.state.commit, 7), "warn" if seen.lags else _old(seen)
+
+
+def behind_time(seen: Seen) -> Span:
+    """How long ago the leader committed this node's next entry: at most, or with > at least."""
+    if seen.state is None or not seen.part.knows("commit") or (seen.late_ms and not seen.lags):
+        return UNKNOWN, "dim"
+    if seen.state.commit >= seen.committed:
+        return "0", _old(seen)
+    lag = seen.lag
+    if lag is None:
+        return UNKNOWN, "dim"
+    sign = ">" if lag.at_least else "<"
+    if lag.ms < 1000:
+        return f"{sign}{max(lag.ms, 1)}ms", _old(seen)
+    seconds = lag.ms / 1000
+    return (
+        f"{'>' if lag.at_least else ''}{seconds:.1f}s"
+        if seconds < 100
+        else f"{sign}{seconds:.0f}s",
+        "warn",
+    )
+
+
+def traffic(seen: Seen) -> Span:
+    """Bytes per second from and to peers and clients."""
+    rates = seen.rates
+    if rates is None or seen.part.server:
+        return UNKNOWN, "dim"
+    both = (rates.received_bytes_per_s, rates.sent_bytes_per_s)
+    return "/".join(map(short_byte_rate, both)), "text"
+
+
+def replies(seen: Seen) -> Span:
+    """Replies to clients, without errors."""
+    return scaled(seen.rates.acks_per_s if seen.rates and not seen.part.server else None, 9), "text"
+
+
+def wal_rate(seen: Seen) -> Span:
+    """MB per second written to the log."""
+    if seen.rates is None:
+        return UNKNOWN, "dim"
+    return megabytes(seen.rates.wal_bytes_per_s), "strong"
+
+
+def fsyncs(seen: Seen) -> Span:
+    """Fsyncs per second."""
+    return scaled(seen.rates.fsyncs_per_s if seen.rates else None, 5), "text"
+
+
+def per_fsync(seen: Seen) -> Span:
+    """Of the last second; or dim, of the last second that had an fsync."""
+    value, style = seen.rates.entries_per_fsync if seen.rates else None, "strong"
+    if value is None and seen.rates and (last := seen.picture.history.at(seen.picture.now_ms)):
+        value, style = last.entries_per_fsync(seen.part.node), "dim"
+    return (decimal(value, 1) if value is None or value < 99.95 else scaled(value, 6)), style
+
+
+def latencies(seen: Seen) -> Span:
+    """The median and the 99th percentile of an fsync over two seconds, in ms; dim if those are past."""
+    wal = seen.wal
+    if wal is None or not wal.fsyncs or seen.part.server:
+        return UNKNOWN, "dim"
+    p99 = wal.fsync_p99_ns / 1e6
+    style = "warn" if p99 > P99_WARN_MS else "text"
+    style = style if seen.syncs else "dim"
+    return f"{short_number(wal.fsync_p50_ns / 1e6)}/{short_number(p99)}", style
+
+
+def cpu(seen: Seen) -> Span:
+    """Per cent of one core."""
+    value = seen.part.process.cpu_percent
+    return (UNKNOWN if value is None else f"{value:.0f}"), "text"
+
+
+def rss(seen: Seen) -> Span:
+    """Resident memory."""
+    return scaled_bytes(seen.part.process.rss_bytes), "text"
+
+
+def timer(seen: Seen) -> Span:
+    """The remaining time: a bar relative to the election timeout, or the state of a leader."""
+    state, share = seen.state, seen.part.timer_share(seen.view.group)
+    if state is None or not seen.part.fresh:
+        return UNKNOWN, "dim"
+    if state.quiescent:
+        return "quiet", "dim"  # "quiescent" does not fit
+    if share is None:
+        return "beats" if state.role == "leader" else UNKNOWN, "dim"
+    filled = round(share * TIMER_CELLS)
+    if not is_slow(seen.frame):
+        return "▓" * filled + "░" * (TIMER_CELLS - filled), "dim"
+    seconds = state.timer_ns / 1e9
+    left = f"{seconds:.1f}s" if seconds < 9.95 else f"{seconds:3.0f}s"
+    cells = TIMER_WIDTH - len(left) - 1
+    filled = math.ceil(share * cells)
+    return f"{'█' * filled}{'░' * (cells - filled)} {left}", "warn" if seconds < 1 else "text"
+
+
+def clock(seen: Seen) -> Span:
+    """How far faults have put the node's clock ahead or behind."""
+    if seen.part.snapshot is None:
+        return UNKNOWN, "dim"
+    seconds = seen.part.snapshot.clock_offset_ns / 1e9
+    if not seconds:
+        return "0.0s", "dim"
+    return f"{seconds:+.1f}s" if abs(seconds) < 99.9 else f"{seconds / 60:+.0f}m", "warn"
+
+
+def process(seen: Seen) -> Span:
+    """From the kernel: the process id, or what ended the process."""
+    part, process = seen.part, seen.part.process
+    if late_ms := seen.frame.late_ms(part):
+        return f"{late_ms / 1000:.1f}s old", "stale"
+    if process.state in PROCESSES:
+        return ending(process) or UNKNOWN, PROCESSES[process.state].style
+    pid = UNKNOWN if process.pid is None else str(process.pid)  # a simulated node has none
+    return pid, "dim" if part.fresh else "stale"
+
+
+def amplification(own: MapSnapshot) -> str:
+    """Return the bytes that an engine wrote for each byte that it received. Needs `user_bytes`."""
+    return f"{decimal(own.written_bytes / own.user_bytes)}x" if own.written_bytes else UNKNOWN

@@ -1,0 +1,170 @@
+"""The log map: one line per node, with the last digit of the term for each part of the log.
+
+┃ is the commit index; entries to the right of it are not committed. What the leader knows about a follower: •
+is its match index, if that is behind the log shown, and ▸ its next index. ░ is a part that is only in the
+snapshot. · marks entries whose term the node did not report.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from typing import Final, NamedTuple
+
+from cluster.view.frames import ClusterFrame, NodeFrame
+from cluster.view.signs import has_roles, standings
+from dashboard.presenter.parts.bars import merged
+from dashboard.presenter.parts.cells import commit_index
+from dashboard.presenter.text import Row, Span, box, count, fit, scaled
+from dashboard.presenter.view import Picture, Size, View, nodes_shown
+from node.status.metrics import GroupSnapshot, PeerSnapshot
+
+NAME_CELLS: Final = 7
+TERM_STYLES: Final = 6
+SPAN_MS: Final = 20_000
+"""The map covers at least the entries of this time, so that its scale does not follow every batch."""
+
+
+class _Scale(NamedTuple):
+    """The part of the log that is drawn: `step` indexes per cell from `first` on."""
+
+    first: int
+    step: int
+    cells: int
+
+    def cell(self, index: int) -> int:
+        """Return the cell of an index. It is below 0 or above `cells` if the index is outside."""
+        return (index - self.first) // self.step
+
+    def last_of(self, cell: int) -> int:
+        """Return the last index of a cell."""
+        return self.first + (cell + 1) * self.step - 1
+
+
+def log_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
+    """Return the map in a box of exactly `size`. The ruler of indexes gives way to a node."""
+    title: list[Span] = [("Logs", "title")]
+    frame = picture.frame
+    if frame is None:
+        return box(title, [], size.width, size.height)
+    if not has_roles(frame) or (frame.server and commit_index(frame, view.group) is None):
+        words = (
+            " – no server reports a commit index"
+            if frame.server
+            else " – a node reports its log in a status message"
+        )
+        return box(title, [((words, "dim"),)], size.width, size.height)
+    inner, room = size.width - 2, size.height - 2
+    scale = _scale(picture, frame, view.group, max(8, inner - NAME_CELLS - 2))
+    nodes = nodes_shown(frame, view, room)
+    legend = " digit: term ·" if frame.kind.reports_log else ""
+    if len(nodes) < len(frame.nodes):
+        legend = f" {frame.names(nodes[0].node)}-{frame.names(nodes[-1].node)} shown ·"
+    title.append((f" {legend} ┃ commit", "dim"))
+    rows = [_ruler(scale, inner)] if room > len(nodes) else []
+    leader, standing = frame.leader(view.group), standings(frame, view.group)
+    leading = None if leader is None else frame.node(leader).group(view.group)
+    for part in nodes:
+        sign, _, style = standing[part.node]
+        state = part.last_group(view.group) if part.knows("commit") else None
+        name = ((f" {sign}", style), (f" {frame.names(part.node):<4}", "text"))
+        rows.append((*name, *_log(part, state, leading, scale)))
+    note = f"{scaled(scale.step, 6)} entries per cell" if scale.step > 1 else ""
+    return box(title, rows, size.width, size.height, note)
+
+
+def _term_at(state: GroupSnapshot, index: int) -> int | None:
+    """Return the term of an entry; None if the node did not report it."""
+    run = bisect_right(state.log[0::2], index) - 1
+    return state.log[2 * run + 1] if run >= 0 else None
+
+
+def _scale(picture: Picture, frame: ClusterFrame, group: int, cells: int) -> _Scale:
+    """Choose a part that ends at the newest entry and shows the differences between the nodes."""
+    states = [state for part in frame.nodes if (state := part.last_group(group)) is not None]
+    if not states:
+        return _Scale(1, 1, cells)
+    newest = max(state.last for state in states)
+    lowest = min(state.commit for state in states)
+    past = picture.history.between(picture.now_ms - SPAN_MS, picture.now_ms)
+    if past and group < len(past[0].high):
+        lowest = min(lowest, past[0].high[group])
+    wanted = max(newest - lowest, 1) * 4 // 3
+    step = 1
+    while step * cells < wanted:
+        step = _next_step(step)
+    # The right edge moves in steps of a tenth, so that the digits do not change with every frame.
+    stride = step * max(1, cells // 10)
+    end = (newest // stride + 1) * stride
+    return _Scale(max(1, end - step * cells + 1), step, cells)
+
+
+def _next_step(step: int) -> int:
+    """Return the next of 1, 2, 5, 10, 20, 50, and so on."""
+    first = int(str(step)[0])
+    return step * 5 // 2 if first == 2 else step * 2
+
+
+def _ruler(scale: _Scale, inner: int) -> Row:
+    left, right = count(scale.first), count(scale.last_of(scale.cells - 1))
+    line = left.ljust(scale.cells - len(right)) + right if scale.cells > 24 else right
+    return fit([(" index ", "dim"), (line[: scale.cells], "dim")], inner)
+
+
+def _log(
+    part: NodeFrame, state: GroupSnapshot | None, leading: GroupSnapshot | None, scale: _Scale
+) -> list[Span]:
+    if state is None:
+        return [("– no report", "dim")]
+    if state.last < scale.first:
+        return [(f"← ends at {count(state.last)}" if state.last else "empty", "dim")]
+    if not part.fresh:
+        return [("".join(text for text, _ in _cells(state, None, scale)), "dim")]
+    return merged(_cells(state, _peer(leading, part.node), scale))
+
+
+def _peer(leading: GroupSnapshot | None, node: int) -> PeerSnapshot | None:
+    if leading is None:
+        return None
+    return next((peer for peer in leading.peers if peer.node == node), None)
+
+
+def _cells(state: GroupSnapshot, peer: PeerSnapshot | None, scale: _Scale) -> list[Span]:
+    """Return one span per cell. The commit mark is in the cell after the last committed entry."""
+    committed = scale.cell(state.commit)
+    found: list[Span] = []
+    for cell in range(scale.cells):
+        index = min(scale.last_of(cell), state.last)
+        if scale.first + cell * scale.step > state.last:
+            found.append((" ", "text"))
+        elif index <= state.start:
+            found.append(("░", "dim"))
+        else:
+            term = _term_at(state, index)
+            sign, style = ("·", "dim") if term is None else (str(term % 10), term_style(term))
+            found.append((sign, style if cell <= committed else f"{style} uncommitted"))
+    if committed < -1:
+        found[0] = ("←", "warn")
+    elif committed + 1 < scale.cells:
+        found.insert(committed + 1, ("┃", "commit"))
+    else:
+        found.append(("┃", "commit"))
+    if peer is not None:
+        _mark(
+            found,
+            scale.cell(peer.match) + (peer.match > state.commit),
+            "•",
+            scale.cell(peer.match) < scale.cell(state.last),
+        )
+        beyond = scale.cell(peer.next)
+        _mark(found, beyond + 1, "▸", beyond > scale.cell(state.last))
+    return found[: scale.cells + 1]
+
+
+def _mark(cells: list[Span], place: int, sign: str, wanted: bool) -> None:
+    if wanted and 0 <= place < len(cells) and cells[place][0] != "┃":
+        cells[place] = (sign, "mark")
+
+
+def term_style(term: int) -> str:
+    """Return the style of a term's digits: six colours in turn, as in RaftScope."""
+    return f"term{term % TERM_STYLES}"

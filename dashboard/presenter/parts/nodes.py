@@ -1,0 +1,248 @@
+"""The table of nodes, in full and in brief: what each node reports beside what the kernel says.
+
+Each column has a rank, and a narrow screen shows only the columns with the lowest ranks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+from cluster.view.frames import ClusterFrame, FaultTruth, NodeFrame, without_duration
+from cluster.view.guests import listed
+from cluster.view.signs import has_roles
+from dashboard.presenter.history import Sample
+from dashboard.presenter.parts import cells
+from dashboard.presenter.parts.bars import BLOCKS, nice_ceiling, sparkline
+from dashboard.presenter.parts.cells import TIMER_WIDTH, Seen, is_slow, seen_by_node
+from dashboard.presenter.text import (
+    Align,
+    Row,
+    Span,
+    box,
+    clip,
+    fit,
+    highlighted,
+    rule,
+    scaled,
+    width_of,
+)
+from dashboard.presenter.view import Picture, Size, View, nodes_shown
+from node.status.metrics import MapSnapshot
+
+SPARK_STEP_MS: Final = 1_000
+SPARK_CELLS_MAX: Final = 60
+WORD_CELLS: Final = 16
+"""Width of a node with its role, as ◐ n11 CANDIDATE, on the smallest screens."""
+TITLE_FRAME_CELLS: Final = 5
+"""What a box draws around its title."""
+_OF_ROLES: Final = (cells.term, cells.vote, cells.last, cells.commit, cells.behind)
+
+
+@dataclass(frozen=True, slots=True)
+class _Column:
+    """One column, with a title of one or two lines. With `rank` 0 it is always shown."""
+
+    title: str
+    width: int
+    rank: int
+    cell: Callable[[Seen], Span]
+    align: Align = "right"
+
+
+def node_rows(picture: Picture, view: View, size: Size, *, boxed: bool) -> tuple[Row, ...]:
+    """Return the table in exactly `size`, in a box or under a line."""
+    frame = picture.frame
+    if frame is None:
+        return tuple(fit([], size.width) for _ in range(size.height))
+    inner = size.width - 2 if boxed else size.width
+    columns, spark = _chosen(inner, frame)
+    rows = _titles(columns, spark, inner)
+    past = picture.history.series(picture.now_ms, SPARK_STEP_MS, spark)
+    ceiling = _ceiling(past)
+    shown = nodes_shown(frame, view, size.height - (4 if boxed else 3))
+    seen = seen_by_node(picture, frame, view)
+    for part in shown:
+        values = [sample.applied_per_s(part.node) for sample in past]
+        rows.append(_row(seen[part.node], columns, sparkline(values, ceiling, len(past)), inner))
+    title: list[Span] = [("Nodes", "title")]
+    if len(shown) < len(frame.nodes):
+        title += [(f"  {frame.names(shown[0].node)}-{frame.names(shown[-1].node)} shown", "dim")]
+    title += fault_spans(frame.faults, size.width - width_of(title) - TITLE_FRAME_CELLS)
+    summary = f"  {map_summary(frame) or ''}".rstrip()
+    if summary and (
+        not frame.faults or width_of(title) + len(summary) + TITLE_FRAME_CELLS <= size.width
+    ):
+        title += [(summary, "dim")]
+    if boxed:
+        note = f"applied: 0 to {scaled(ceiling, 6)}/s" if has_roles(frame) else ""
+        return box(title, rows, size.width, size.height, note)
+    blank = fit([], size.width)
+    return (rule(title, size.width), *rows, *[blank] * size.height)[: size.height]
+
+
+def fault_spans(faults: Sequence[FaultTruth], room: int) -> list[Span]:
+    """Name the standing faults, newest first, and count those that do not fit.
+
+    Many faults, such as those of clients, change no cell of the table.
+    """
+    spans: list[Span] = []
+    for shown, fault in enumerate(reversed(faults)):
+        text = "  ! " + without_duration(fault.text)
+        left = "" if fault.left_ms is None else f" ({-(-fault.left_ms // 1_000)} s left)"
+        more = f"  +{len(faults) - shown} more"
+        free = room - width_of(spans) - len(left) - (len(more) if shown + 1 < len(faults) else 0)
+        if spans and len(text) > free:
+            return [*spans, (more, "warn")]
+        spans.append((clip(text, max(1, free)) + left, "warn"))
+    return spans
+
+
+def is_tiny(frame: ClusterFrame, size: Size) -> bool:
+    """Tell whether a page has room only for `brief_rows`. No page says "terminal too small"."""
+    return size.width < (62 if is_slow(frame) else 60) or size.height < 10
+
+
+def brief_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
+    """Return every node as sign, number and (if there is room) word, for the smallest screens."""
+    frame = picture.frame
+    if frame is None:
+        return tuple(fit([], size.width) for _ in range(size.height))
+    cell = next(
+        (
+            wide
+            for wide in (*([WORD_CELLS + 3] if is_slow(frame) else []), WORD_CELLS, 7)
+            if (size.width // wide) * size.height >= len(frame.nodes)
+        ),
+        5,
+    )
+    rows: list[Row] = []
+    per_row = max(1, size.width // cell)
+    seen = seen_by_node(picture, frame, view)
+    for start in range(0, len(frame.nodes), per_row):
+        spans: list[Span] = []
+        for part in listed(frame)[start : start + per_row]:
+            words, style = _brief(seen[part.node], cell), seen[part.node].standing.style
+            text: Row = ((clip(words, cell - 1).ljust(cell - 1), style),)
+            spans += [*highlighted(text, when=part.node == view.selected), (" ", "text")]
+        rows.append(fit(spans, size.width))
+    blank = fit([], size.width)
+    return (*rows, *[blank] * size.height)[: size.height]
+
+
+def _brief(seen: Seen, cell: int) -> str:
+    """Return a node's sign, number and word, and a slow timer as one bar that shrinks."""
+    sign, word, _ = seen.standing
+    share = seen.part.timer_share(seen.view.group) if is_slow(seen.frame) else None
+    bar = "" if share is None else BLOCKS[round(share * (len(BLOCKS) - 1))]
+    if cell >= WORD_CELLS:
+        return f"{sign} {seen.frame.names(seen.part.node)}{bar} {word}"
+    words = f"{sign} {seen.frame.names(seen.part.node)}{bar}"
+    return (
+        words
+        if len(words) < cell or not bar
+        else f"{sign}{seen.frame.names.digit(seen.part.node)}{bar}"
+    )
+
+
+def _chosen(inner: int, frame: ClusterFrame) -> tuple[list[_Column], int]:
+    """Return the columns that fit, and the number of cells for the small chart."""
+    columns = list(_COLUMNS)
+    if not frame.kind.exposes_timers:
+        columns = _guest_columns(frame)
+    elif is_slow(frame):
+        columns[-1] = replace(columns[-1], width=TIMER_WIDTH, rank=0)
+    if any(part.snapshot and part.snapshot.clock_offset_ns for part in frame.nodes):
+        columns.append(_Column("clock", 6, 1, cells.clock))
+    for rank in range(9, -1, -1):
+        used = 2 + sum(column.width + 1 for column in columns)
+        if inner - used >= 7 or rank == 0:
+            break
+        columns = [column for column in columns if column.rank < rank]
+    used = 2 + sum(column.width + 1 for column in columns)
+    return columns, max(0, min(SPARK_CELLS_MAX, inner - used)) if has_roles(frame) else 0
+
+
+def _guest_columns(frame: ClusterFrame) -> list[_Column]:
+    """Return the columns for a user's program or a real server, which report no timer."""
+    left_out = (cells.timer, cells.behind_time, *(() if has_roles(frame) else _OF_ROLES))
+    columns = [column for column in _COLUMNS if column.cell not in left_out]
+    if frame.server:
+        unknown = cells.vote, cells.latencies, cells.traffic
+        return [column for column in columns if column.cell not in unknown]
+    return [*columns, _Column("replies\nper s", 7, 5, cells.replies)]
+
+
+def _titles(columns: list[_Column], spark: int, inner: int) -> list[Row]:
+    rows = []
+    for line, words in ((0, "applied"), (2, f"per s, last {spark} s" if spark >= 16 else "per s")):
+        titles = [_aligned(column.title.rpartition("\n")[line], column) for column in columns]
+        rows.append(fit([(" ".join([" ", *titles, *[words] * (spark >= 7)]), "dim")], inner))
+    return rows
+
+
+def _row(seen: Seen, columns: list[_Column], spark: str, inner: int) -> Row:
+    chosen = seen.part.node == seen.view.selected
+    spans: list[Span] = [("▸ " if chosen else "  ", "cursor")]
+    for column in columns:
+        text, style = column.cell(seen)
+        spans += [(_aligned(clip(text, column.width), column), style), (" ", "text")]
+    return highlighted(fit([*spans, (spark, "spark")], inner), when=chosen)
+
+
+def _aligned(text: str, column: _Column) -> str:
+    return text.ljust(column.width) if column.align == "left" else text.rjust(column.width)
+
+
+def _ceiling(past: list[Sample]) -> float:
+    """Return the maximum of the scale: the next 1, 2 or 5 above what the leaders applied.
+
+    A node that catches up applies ten times as much. Its bars are full, and the others stay readable.
+    """
+    highest = 0.0
+    for sample in past:
+        leaders = {leader for leader, _, _ in sample.groups if leader} or sample.members
+        highest = max([highest, *(sample.applied_per_s(node) or 0.0 for node in leaders)])
+    return nice_ceiling(highest)
+
+
+_COLUMNS: Final = (
+    _Column("node", 4, 0, cells.name, "left"),
+    _Column("role", 12, 0, cells.role, "left"),
+    _Column("process", 8, 2, cells.process, "left"),
+    _Column("term", 4, 0, cells.term),
+    _Column("vote", 4, 6, cells.vote),
+    _Column("last\nindex", 9, 8, cells.last),
+    _Column("commit\nindex", 9, 0, cells.commit),
+    _Column("entries\nbehind", 7, 0, cells.behind),
+    _Column("time\nbehind", 6, 4, cells.behind_time),
+    _Column("WAL\nMB/s", 6, 0, cells.wal_rate),
+    _Column("entries\n/fsync", 7, 1, cells.per_fsync),
+    _Column("fsyncs\nper s", 6, 3, cells.fsyncs),
+    _Column("fsync ms\np50/p99", 9, 5, cells.latencies),
+    _Column("net B/s\nin/out", 9, 4, cells.traffic),
+    _Column("CPU\n%", 3, 5, cells.cpu),
+    _Column("RAM", 5, 7, cells.rss),
+    _Column("election\ntimer", 8, 9, cells.timer, "left"),
+)
+
+
+def map_summary(frame: ClusterFrame) -> str:
+    """Return one line for the title of the table; empty if no node tells."""
+    maps = [found for part in frame.nodes if (found := _map_of(part))]
+    if not maps:
+        return ""
+    leader = frame.leader()
+    own = (leader and _map_of(frame.node(leader))) or maps[0]
+    watchers = sum(one.watchers for one in maps)
+    text = f"[d] keys {scaled(own.keys, 7)} · watchers {watchers:,} · leases {own.leases:,}"
+    return (
+        f"{text} · {own.engine} writes {cells.amplification(own)} so far"
+        if own.user_bytes
+        else text
+    )
+
+
+def _map_of(part: NodeFrame) -> MapSnapshot | None:
+    return part.snapshot.map if part.fresh and part.snapshot and part.snapshot.map.engine else None

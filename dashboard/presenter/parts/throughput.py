@@ -1,0 +1,106 @@
+"""What each node wrote to its log over time: a lane per node, with its kills, restarts and elections.
+
+All lanes have one scale. A lane is bright while its node leads, and a dashed line while it is dead or frozen.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from cluster.view.frames import Event
+from cluster.view.guests import listed
+from cluster.view.signs import event_sign
+from dashboard.presenter.parts.bars import column, median_ceiling, merged
+from dashboard.presenter.text import Row, Span, box, fit, plain
+from dashboard.presenter.view import Picture, Size, View
+
+WINDOW_MS: Final = 60_000
+TICK_MS: Final = 10_000
+NAME_CELLS: Final = 5
+SCALE_MIN: Final = 10_000
+"""Bytes per second. A single put must not look like a full load."""
+_MARKS: Final = {
+    "killed": "killed", "stopped": "stopped", "crashed": "crashed", "frozen": "frozen",
+    "started": "started", "thawed": "resumed", "leader": "elected", "fault": "fault",
+}  # fmt: skip
+"""The word for each kind of event that is marked."""
+
+
+def recent_events(picture: Picture, cells: int, step_ms: int) -> Iterator[tuple[int, Event]]:
+    """Yield the events that a chart covers, each with its cell, the newest first."""
+    end = picture.now_ms - picture.now_ms % step_ms
+    for event in reversed(picture.events):
+        cell = cells - 1 - max(0, end - event.unix_ms) // step_ms
+        if cell < 0:
+            return
+        yield cell, event
+
+
+class ThroughputLanes:
+    """The last `cells` steps of every node. `top` is the maximum of the scale, in bytes per second."""
+
+    def __init__(self, picture: Picture, group: int, cells: int, step_ms: int) -> None:
+        self._samples = picture.history.series(picture.now_ms, step_ms, cells)
+        self._leaders = [sample.leader(group) for sample in self._samples]
+        self._marks: dict[int | None, dict[int, str]] = {}
+        self.top = max(SCALE_MIN, median_ceiling(sample.written for sample in self._samples))
+        for cell, event in recent_events(picture, cells, step_ms):
+            if event.kind in _MARKS and event.group in (None, group):
+                self._marks.setdefault(event.node, {}).setdefault(cell, event.kind)
+
+    def rows(self, node: int, height: int) -> list[list[Span]]:
+        """Return a node's lane. The marks are in its lowest row, which has the name; a high lane adds words."""
+        top = self.top * (1 + 1 / (8 * height - 1))  # an eighth of a row separates the lanes
+        values = [sample.wal_bytes_per_s(node) for sample in self._samples]
+        values = [value and min(value, self.top) for value in values]
+        styles = ["good" if leader == node else "calm" for leader in self._leaders]
+        lines = [
+            [(column(v, top, height, line), style) for v, style in zip(values, styles, strict=True)]
+            for line in range(height, 0, -1)
+        ]
+        for cell, sample in enumerate(self._samples):
+            if node in sample.halted:
+                lines[-1][cell] = ("╌", "down")
+        _mark(lines[-1], self._marks.get(node, {}), _MARKS if height > 1 else {})
+        return [merged(line) for line in lines]
+
+
+def _mark(line: list[Span], kinds: Mapping[int, str], words: Mapping[str, str]) -> None:
+    """Put the sign of each event into its cell, and its word beside it where that hides nothing."""
+    for cell, kind in kinds.items():
+        line[cell] = event_sign(kind)
+    for cell, kind in kinds.items():
+        text = f" {words[kind]} " if kind in words else ""
+        for start in (cell + 1, cell - len(text)):
+            place = slice(start, start + len(text))
+            if 0 <= start <= len(line) - len(text) and not plain(tuple(line[place])).strip(" ╌▁"):
+                line[place] = [(letter, line[cell][1]) for letter in text]
+                break
+
+
+def throughput_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
+    """Return the last minute in a box of exactly `size`, whose lower edge is the time axis."""
+    assert picture.frame is not None
+    parts, cells = listed(picture.frame), size.width - NAME_CELLS - 3
+    step_ms, height = WINDOW_MS // cells, (size.height - 2) // len(parts)
+    lanes = ThroughputLanes(picture, view.group, cells, step_ms)
+    rows: list[Row] = []
+    for part in parts:
+        labels = [""] * (height - 1) + [picture.names(part.node)]
+        for label, lane in zip(labels, lanes.rows(part.node, height), strict=True):
+            rows.append(((f" {label}".ljust(NAME_CELLS), "text"), *lane))
+    title = [("WAL of each node", "title"), (f"  0 to {lanes.top / 1e6:g} MB/s", "dim")]
+    legend = (f"{event_sign(kind)[0]} {_MARKS[kind]}" for kind in ("killed", "started", "leader"))
+    *upper, edge = box(title, rows, size.width, size.height, "  ".join(legend))
+    return (*upper, time_axis(edge, step_ms))
+
+
+def time_axis(edge: Row, step_ms: int) -> Row:
+    """Write the times into the lower edge of a chart."""
+    signs = [(sign, style) for text, style in edge for sign in text]
+    for ago_ms in range(0, WINDOW_MS, TICK_MS * (1 if 8 * step_ms <= TICK_MS else 2)):
+        label = f" -{ago_ms // 1000} s " if ago_ms else " now "
+        end = len(signs) - 1 - ago_ms // step_ms + (2 if ago_ms else 0)
+        signs[end - len(label) : end] = [(sign, "dim") for sign in label]
+    return fit(merged(signs), len(signs))

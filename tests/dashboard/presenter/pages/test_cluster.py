@@ -1,0 +1,164 @@
+"""What one can read from the first screen without the manual."""
+
+import re
+from dataclasses import replace
+
+import pytest
+
+from cluster.view.frames import Event, FaultTruth, NodeRates
+from dashboard.presenter.chrome.fault_menu import Choice, ChordView, menu_rows
+from dashboard.presenter.pages.cluster.page import cluster_rows
+from dashboard.presenter.pages.overview.page import overview_rows
+from dashboard.presenter.parts.cells import megabytes
+from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.text import plain, width_of
+from dashboard.presenter.view import Size, View
+from tests.dashboard.scenes import (
+    EVENTS,
+    SCENES,
+    START_MS,
+    frame_of,
+    frames_of,
+    node_of,
+    picture_of,
+)
+
+SMALL, MIDDLE, LARGE = Size(80, 24), Size(120, 36), Size(200, 50)
+
+
+def screen(frames, size=SMALL, **view):
+    return compose(picture_of(frames), View(**view), size, Beside())
+
+
+def row_of(rows, name):
+    return next(row for row in rows if re.match(rf"[ ▸│]*{name} ", plain(row)))
+
+
+def changed(frames, **fields):
+    return [*frames[:-1], replace(frames[-1], **fields)]
+
+
+@pytest.mark.parametrize("size", [SMALL, MIDDLE, LARGE])
+@pytest.mark.parametrize("nodes", [3, 5, 11])
+def test_it_shows_leader_commit_batching_throughput_and_the_last_event(nodes, size):
+    frames = frames_of("healthy", nodes)
+    first, second, *others = frames[-1].nodes
+    second = replace(
+        second, rates=replace(second.rates, entries_per_fsync=156, wal_bytes_per_s=10.3e6)
+    )
+    rows = screen(changed(frames, nodes=(first, second, *others)), size)
+    text, total = screen_text(rows), 10.3 + 9.6 * (nodes - 1)
+    assert re.search("Leader .* Commit index .* Entries per fsync.* Written to disk", text)
+    assert re.search(rf"│ 235,680 +││ 156 +││ {15 * nodes:.1f} MB/s", text)
+    assert f"user 9.0 WALs {total:.1f}" in text
+    assert "▲ n2  term 7" in text
+    assert re.search("commit  behind +entries/fsync +WAL MB/s", text)
+    assert re.search(r"LEADER +235,680 +0 \D+156 \D+10.3", plain(row_of(rows, "n2")))
+    assert re.search(r"follower +235,638 +42 \D+85.0 \D+9.6", plain(row_of(rows, f"n{nodes}")))
+    assert "5 s ago ‖ n3 frozen by you" in text
+
+
+def test_only_the_leader_and_broken_nodes_are_inverse():
+    rows = screen(frames_of("minority", 5))
+    loud = [{style for _, style in row_of(rows, f"n{n}")} & {"crown", "alarm"} for n in range(1, 6)]
+    assert loud == [set(), {"crown"}, set(), {"alarm"}, {"alarm"}]
+
+
+def test_a_dead_node_keeps_its_commit_index_and_both_pages_agree_on_its_lag():
+    frames = frames_of("minority", 5)
+    first, dense = (screen(frames, MIDDLE, page=page) for page in ("main", "overview"))
+    for rows in (first, dense):
+        assert re.search("KILLED .* 211,158 +24,522 ", plain(row_of(rows, "n4")))
+    assert "down for 5.0 s" in plain(row_of(first, "n4"))
+    assert "WALs 28.8 MB/s" in screen_text(first)
+
+
+def test_a_node_that_is_far_behind_and_writes_is_catching_up():
+    rows = screen(frames_of("recovering", 5), MIDDLE)
+    assert re.search("CATCHING UP +180,572 +55,108 ━", plain(row_of(rows, "n4")))
+    assert screen_text(rows).count("CATCHING UP") == 1
+
+
+def test_a_leader_in_a_minority_is_an_alarm_at_once():
+    links = tuple(link for a in (1, 2) for b in (3, 4, 5) for link in ((a, b), (b, a)))
+    cut = FaultTruth(
+        1, "net-partition", (1, 2), "split", 0, None, 4_000, 1, "", links=links, sign="CUT"
+    )
+    rows = screen(changed(frames_of("healthy", 5), faults=(cut,)))
+    assert "NO QUORUM" in [text.strip() for row in rows for text, style in row if style == "alarm"]
+    assert "MARGIN 0  ▲ n2 CUT OFF" in plain(rows[0])
+    assert ["CUT OFF" in plain(row_of(rows, name)) for name in ("n1", "n4")] == [True, False]
+    assert "! split (4 s left)" in screen_text(rows)
+
+
+def test_kills_restarts_and_elections_are_marked_in_their_second():
+    rows = screen(frames_of("minority", 5))
+    lanes = [plain(row_of(rows, name))[-10:] for name in ("n1", "n2", "n4")]
+    assert lanes == ["▇✖▇↻▇▇▇▇▇▇", "▇▲▇▇▇▇▇▇▇▇", "▇▇▇▇▇╌╌╌╌╌"]
+
+
+def test_refused_votes_are_news_until_their_election_is_decided():
+    refused = Event(7, START_MS + 9_500, "system", "refused", 1, "n1 refuses n3 a vote")
+    frames = frames_of("healthy", 5)
+    assert "refuses" in screen_text(screen(changed(frames, events=(refused,))))
+    decided = changed(frames, events=(refused, EVENTS[3]))
+    assert "refuses" not in screen_text(screen(decided))
+    assert "refuses" in screen_text(screen(decided, chosen=7))
+
+
+def test_an_unusual_role_is_explained_and_a_change_of_voters_fits_80_columns():
+    joint = {"voters": (1, 2), "outgoing": (1, 2, 3)}
+    nodes = [node_of(1, 3, 0, role="leader", **joint), node_of(2, 3, 0, leader=0, **joint)]
+    text = screen_text(screen([frame_of(0, nodes)]))
+    assert "UNAWARE: has not heard from the leader yet" in text
+    assert "voters n1 n2 n3 → n1 n2" in text
+
+
+def test_a_small_rate_is_never_rounded_to_zero():
+    shown = [megabytes(rate) for rate in (0, 80, 4_200, 310_000, 41.2e6)]
+    assert shown == ["0", "<0.001", "0.004", "0.31", "41.2"]
+
+
+@pytest.mark.parametrize("page", [cluster_rows, overview_rows])
+@pytest.mark.long("extended")
+def test_a_page_fills_every_size_exactly(page):
+    for scene, nodes in zip(SCENES, (1, 3, 4, 5, 7, 9, 11, 15, 25, 5), strict=True):
+        picture = picture_of(frames_of(scene, nodes, step_ms=2_000))
+        for height in range(1, 60, 3):
+            size = Size(40 + (height * 37 + nodes) % 170, height)
+            rows = page(picture, View(), size)
+            assert [width_of(row) for row in rows] == [size.width] * height, (nodes, size)
+
+
+def test_an_older_event_never_looks_younger_and_an_exit_is_told_once():
+    frames, text = frames_of("healthy", 5, end_ms=0), "n1 stopped (exit 0 (clean))"
+    events = tuple(
+        Event(number, frames[-1].unix_ms - 1000 * age, "user", "stopped", 1, text, "exit 0")
+        for number, age in enumerate((7_200, 7_199, 120, 119, 80), 1)
+    )
+    shown = screen_text(screen(changed(frames, events=events), Size(80, 40)))
+    ages = re.findall(r"(\d+ \w+) ago ✖ n1 stopped by you +│", shown)
+    assert ages == ["2 h", "119 min", "2 min", "119 s", "80 s"]
+
+
+def test_a_long_name_gives_way_to_the_state_of_the_leader():
+    header = plain(screen(changed(frames_of("election", 5), name="demo-1227-074749"))[0])
+    assert re.fullmatch(r" demo.*… .* NO LEADER for [\d.]+ s", header)
+
+
+def test_an_idle_cluster_says_how_to_get_a_load_where_that_works():
+    busy, zero = frames_of("healthy", 3, end_ms=2_000), NodeRates(0, None, 0, 0, 0, 0, 0)
+    idle = [replace(f, nodes=tuple(replace(n, rates=zero) for n in f.nodes)) for f in busy]
+    assert "n2: no fsync now" in screen_text(screen(idle))
+    assert "W starts a load" in screen_text(screen(idle))
+    assert "W starts a load" in screen_text(screen(changed(idle, server="etcd")))
+    assert "a load" not in screen_text(screen(changed(idle, server="kafka")))
+    assert "a load" not in screen_text(screen([*busy[:-1], idle[-1]]))
+    for view in ({"readonly": True}, {"mode": "replay"}, {"demo": True}):
+        assert "a load" not in screen_text(screen(idle, **view))
+
+
+@pytest.mark.parametrize(("width", "end"), [(31, "gone; its log stays"), (30, "gone …")])
+def test_a_narrow_fault_menu_drops_a_whole_clause(width, end):
+    menu = ChordView("n1", "", (Choice("k", "kill", "gone; its log stays"),))
+    assert plain(menu_rows(menu, Size(width, 5))[0]).rstrip().endswith(end)

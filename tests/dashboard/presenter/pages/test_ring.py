@@ -1,0 +1,134 @@
+"""The ring shows what frames and records say, also without colours."""
+
+from dataclasses import replace
+
+import pytest
+
+from cluster.chaos.scenario import parse_command
+from cluster.faults.fault import ActiveFault
+from cluster.view.messages import HEARTBEATS, MessageRecord
+from dashboard.presenter.pages.messages.page import Traffic
+from dashboard.presenter.pages.ring.flights import are_fast, in_real_time, sampled, thinned
+from dashboard.presenter.pages.ring.page import node_at, ring_page
+from dashboard.presenter.screen import screen_text
+from dashboard.presenter.text import width_of
+from dashboard.presenter.view import Size, View
+from tests.dashboard.scenes import frames_of, picture_of
+
+VIEW, SMALL, LARGE = View(page="ring"), Size(80, 20), Size(120, 32)
+
+
+def scene(nodes=5, fault="", name="healthy"):
+    picture = picture_of(frames_of(name, nodes, step_ms=14_000))
+    if not fault:
+        return picture
+    command = parse_command(fault)
+    hit = tuple(int(name[1:]) for name in command.selector.split(","))
+    truth = ActiveFault(1, command.verb, hit, command.options, 7, 0, 0).truth(
+        range(1, nodes + 1), 1
+    )
+    return replace(picture, frame=replace(picture.frame, faults=(truth,)))
+
+
+def drawn(picture, size=SMALL, records=(), **options):
+    return screen_text(ring_page(picture, VIEW, size, Traffic(records=records)), **options)
+
+
+def message(at_ms, kind="Vote", fate="delivered", took_ms=0, **more):
+    ended_us = None if fate in ("held", "under way") else (at_ms + took_ms) * 1000
+    fields = {"sender": "n4", "receiver": "n3", "ended_us": ended_us, **more}
+    return MessageRecord(sequence=at_ms, at_us=at_ms * 1000, kind=kind, fate=fate, **fields)
+
+
+@pytest.mark.parametrize("size", [Size(80, 15), SMALL, LARGE])
+@pytest.mark.parametrize("nodes", range(1, 10))
+def test_each_node_has_its_role_and_term_where_a_click_finds_it(nodes, size):
+    picture, cards = scene(nodes), {}
+    for y, line in enumerate(drawn(picture, size).splitlines()):
+        for x, sign in enumerate(line):
+            if sign.isalnum():
+                node = node_at(picture.frame, VIEW, size, x, y)
+                cards[node] = cards.get(node, "") + sign
+    for node in range(1, nodes + 1):
+        role = "LEADER" if node == 2 else "follower"
+        assert cards[node].replace("term", "t").startswith(f"n{node}t7{role}")
+    assert "clients" in cards[None]
+    assert "?" not in drawn(picture, size, ascii_only=True)
+
+
+@pytest.mark.long("extended")
+@pytest.mark.parametrize("nodes", [2, 5, 8, 15, 25])
+def test_no_size_is_exceeded(nodes):
+    picture = scene(nodes, "net deaf n1")
+    for size in (Size(w, h) for w in (8, 15, 16, 27, 40, 61, 100, 301) for h in range(1, 40, 2)):
+        rows = ring_page(picture, VIEW, size, Traffic())
+        assert len(rows) <= size.height
+        assert all(width_of(row) <= size.width for row in rows)
+
+
+@pytest.mark.parametrize("size", [Size(80, 15), SMALL, LARGE])
+@pytest.mark.parametrize(
+    ("fault", "cuts", "words"),
+    [
+        ("net isolate n2", 4, "cut: n1 n3 n4 n5 │ n2"),
+        ("net partition n1,n2", 6, "cut: n1 n2 │ n3 n4 n5"),
+        ("net partition n1,n2 n3,n4", 8, "cut: n1 n2 │ n3 n4 │ n5"),
+        ("net bridge n3", 4, "cut "),
+        ("net ring n1,n2,n3,n4,n5", 5, "cut "),
+    ],
+)
+def test_each_cut_link_has_a_cross_and_the_parts_are_named(fault, cuts, words, size):
+    drawing, found, _ = drawn(scene(5, fault), size).partition(f"╳ {words}")
+    assert found
+    assert drawing.count("╳") == cuts
+
+
+@pytest.mark.parametrize(("verb", "arrow"), [("deaf", "►"), ("mute", "◄")])
+def test_a_one_way_link_points_where_messages_pass(verb, arrow):
+    drawing = drawn(scene(5, f"net {verb} n4 --peer n3")).partition("► one way")[0]
+    assert set(drawing) & set("►◄╳") == {arrow}, "n4 is left of n3"
+
+
+def test_a_message_moves_by_its_times_and_a_dropped_one_stops_half_way():
+    def shares(*records):
+        return [[f.share for f in in_real_time(records, ms * 1000)] for ms in (900, 1400, 2100)]
+
+    assert shares(message(1000, took_ms=1000)) == [[], [0.4], []]
+    assert shares(message(0, took_ms=800), message(1000, fate="under way")) == [[], [0.5], [0.9]]
+    assert shares(message(1000, fate="dropped")) == [[], [0.5], []]
+    assert shares(message(0, fate="held"), message(1, fate="held")) == [[0.25]] * 3
+
+
+def test_a_sample_prefers_a_vote_to_heartbeats_and_forgets_it_after_a_second():
+    records = [message(500), *(message(ms, "Heartbeat", family=HEARTBEATS) for ms in (900, 1900))]
+    kinds = [[f.record.kind for f in sampled(records, ms * 1000)] for ms in (1100, 2100, 3100)]
+    assert kinds == [["Vote"], ["Heartbeat"], []]
+
+
+def test_a_sample_of_a_program_shows_its_rarest_request_and_then_a_reply():
+    names = "vote_request", "append_request", "append_request", "append_reply"
+    records = [message(900 + at, name, family=name) for at, name in enumerate(names)]
+    kinds = [[f.record.kind for f in sampled(records, ms * 1000)] for ms in (1100, 1600)]
+    assert kinds == [["vote_request"], ["append_reply"]]
+
+
+def test_of_a_crowd_of_votes_between_two_nodes_the_newest_stays():
+    records = [message(at, took_ms=500) for at in range(20)]
+    flights = in_real_time(records, 100_000)
+    assert [flight.record for flight in thinned(flights)] == records[-1:]
+    assert thinned(flights[:5]) == flights[:5]
+    assert (are_fast(records), are_fast([message(0, took_ms=10)])) == (False, True)
+
+
+def test_only_recorded_messages_are_drawn_and_none_passes_a_cut():
+    picture = scene()
+    vote = [message(picture.now_ms - 10)]
+    assert "no messages recorded" in drawn(picture)
+    assert "vote?→" in drawn(picture, records=vote)
+    assert "vote?" not in drawn(scene(5, "net isolate n4"), records=vote)
+
+
+def test_the_ring_delivers_the_oldest_held_message(rig):
+    rig.source.records = [message(rig.now_ms + n, fate="held", id=f"n4.{n}") for n in (1, 2)]
+    rig.press(*"Rdd")
+    assert rig.runner.did == [("net-deliver", "n4 --id 1"), ("net-deliver", "n4 --id 2")]

@@ -1,0 +1,52 @@
+"""The page of one log shows its frames, its fsyncs, and what is durable."""
+
+from __future__ import annotations
+
+import pytest
+
+from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.view import Size, View
+from tests.dashboard.presenter.page_data import BESIDE, frame_sight, wal_sight
+from tests.dashboard.scenes import frame_of as make_frame
+from tests.dashboard.scenes import (
+    frames_of,
+    parts_of,
+    picture_of,
+)
+
+
+@pytest.mark.parametrize("width", [80, 98, 120])
+def test_the_microscope_has_room_to_say_what_is_durable(width):
+    picture = picture_of(frames_of("healthy", 3, end_ms=0))
+    durable = picture.frame.node(2).snapshot.wal.durable_position
+    frames = frame_sight(0, position=durable - 1024), frame_sight(1, position=durable)
+    beside = Beside(sight=wal_sight(frames=frames))
+    text = screen_text(compose(picture, View(page="wal", selected=2), Size(width, 24), beside))
+    assert "ok ─┘ fsync" in text
+    assert "ok NOT DURABLE" in text
+
+
+def test_the_microscope_marks_fsyncs_and_what_is_not_durable():
+    picture = picture_of(frames_of("healthy", 3, end_ms=1_000))
+    view = View(page="wal", selected=2)
+    text = screen_text(compose(picture, view, Size(120, 36), BESIDE))
+    assert "─┘ fsync" in text
+    assert "NOT DURABLE" in text
+    assert "not yet durable" in text
+    assert "52 44 42 31" not in text, "this frame's bytes are made up"
+    torn = BESIDE._replace(
+        sight=wal_sight(torn=True, tail="TORN: header CRC", tail_bytes=b"half a frame")
+    )
+    assert "being written" in screen_text(compose(picture, view, Size(120, 36), torn))
+    dead = picture_of([make_frame(0, parts_of("election", 3, 11_000))])
+    text = screen_text(compose(dead, view, Size(120, 36), torn))
+    assert "TORN" in text
+    assert "half a frame" in text
+
+
+def test_a_narrow_microscope_shows_whole_sizes_and_the_checksums():
+    picture = picture_of(frames_of("healthy", 3, end_ms=1_000))
+    view = View(page="wal", selected=2)
+    text = screen_text(compose(picture, view, Size(80, 24), BESIDE))
+    assert "bytes  CRC" in text
+    assert "✓ ok" in text

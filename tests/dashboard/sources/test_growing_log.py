@@ -1,0 +1,13 @@
+"""The microscope on a log that grows while it is read."""
+
+from raftdeck import open_wal
+
+from dashboard.sources.node_files import Microscope
+
+
+def test_frames_that_arrive_during_a_look_are_not_called_leftovers(tmp_path):
+    (tmp_path / "n1").mkdir()
+    with open_wal(tmp_path / "n1" / "wal") as log:
+        log.append(b"first")
+        sight = Microscope(1, tmp_path, on_frame=lambda _: log.append(b"more")).look()
+    assert (sight.tail, sight.torn) == ("newer frames, written just now", False)
