@@ -41,15 +41,48 @@ def add_finder() -> None:
         sys.meta_path.insert(0 if is_partial else len(sys.meta_path), ExtraFinder())
 
 
-def _is_imported_by_library() -> bool:
-    """A library came with all that it needs. So its import is optional, as that of pyarrow by pandas."""
+def _is_needed() -> bool:
+    """Tell whether the program would fail without the module that is being looked for.
+
+    `importlib.util.find_spec` only asks. A library came with all that it needs, so its import is optional,
+    as that of pyarrow by pandas.
+    """
     import inspect
 
     frame = inspect.currentframe()
     helpers = (__name__, "importlib", "_frozen_importlib", "_pytest")
-    while frame and frame.f_globals.get("__name__", "").startswith(helpers):
+    while frame and (module := frame.f_globals.get("__name__", "")).startswith(helpers):
+        if module == "importlib.util":
+            return False
         frame = frame.f_back
-    return frame is not None and "/site-packages/" in frame.f_code.co_filename
+    if frame is None:
+        return True
+    path = frame.f_globals.get("__file__") or frame.f_code.co_filename
+    if "/site-packages/" in path or "/dist-packages/" in path:
+        return False
+    return not _has_fallback(frame.f_code.co_filename, frame.f_lineno)
+
+
+def _has_fallback(path: str, line: int) -> bool:
+    """Tell whether a line is in a block that catches or suppresses ImportError by name."""
+    import ast
+    import linecache
+
+    try:
+        tree = ast.parse("".join(linecache.getlines(path)))
+    except (SyntaxError, ValueError):
+        return False
+    for block in ast.walk(tree):
+        if isinstance(block, ast.Try):
+            caught = " ".join(ast.unparse(x.type) for x in block.handlers if x.type)
+        elif isinstance(block, ast.With):
+            caught = " ".join(x for x in map(ast.unparse, block.items) if "suppress(" in x)
+        else:
+            continue
+        is_inside = block.lineno <= line <= (block.body[-1].end_lineno or 0)
+        if is_inside and ("ImportError" in caught or "ModuleNotFoundError" in caught):
+            return True
+    return False
 
 
 class ExtraFinder:
@@ -63,7 +96,7 @@ class ExtraFinder:
     ) -> "ModuleSpec | None":
         """Install the module's extra. A failure is printed, because a finder must not raise."""
         extra = self._untried.get(name)
-        if extra is None or os.environ.get("RAFTDECK_NO_INSTALL") or _is_imported_by_library():
+        if extra is None or os.environ.get("RAFTDECK_NO_INSTALL") or not _is_needed():
             return None
         del self._untried[name]
         from importlib.machinery import PathFinder

@@ -176,12 +176,15 @@ def judge_skips(cases: Sequence[Case], allowed: Sequence[str] = EXPECTED_SKIPS) 
     return Tally(failed=len(unexpected), skipped=-len(unexpected))
 
 
-def workers(per_core: float) -> list[str]:
-    """Return the options of xdist. Many tests wait for processes, so a core serves more than one worker."""
+def workers() -> list[str]:
+    """Return the options of xdist. Many tests wait for processes, so a core serves more than one worker.
+
+    With two for each core, the clusters on a slow machine starve each other, and clients' sessions time out.
+    """
     cores = os.cpu_count() or 1
     if sys.platform == "linux":
         cores = len(os.sched_getaffinity(0))  # noqa: TID251 - this runs outside the environment
-    return ["-n", str(round(cores * per_core)), "--dist", "worksteal"]
+    return ["-n", str(round(cores * 1.5)), "--dist", "worksteal"]
 
 
 def _run_all(*, with_guards: bool) -> Tally:
@@ -189,12 +192,12 @@ def _run_all(*, with_guards: bool) -> Tally:
         os.environ.pop(name, None)
     started = time.monotonic()
     cases: list[Case] = []
-    total = _stage("tests", workers(1.5), _static_checks(STATIC_CHECKS), cases)
+    total = _stage("tests", workers(), _static_checks(STATIC_CHECKS), cases)
     total += judge_skips(cases)
     if with_guards:
         first_guard = len(cases)
         checks = chain(_static_checks(CI_CHECKS), _wheel.checks())
-        total += _stage("guarding suites", ["--long=guards", *workers(2)], checks, cases)
+        total += _stage("guarding suites", ["--long=guards", *workers()], checks, cases)
         total += judge_skips(cases[first_guard:], GUARD_SKIPS)
     _headline(f"the {SLOWEST_SHOWN} slowest tests")
     print(*slowest(cases), sep="\n", flush=True)

@@ -102,6 +102,7 @@ def _smoke(environment: Path) -> Iterator[tuple[str, str]]:
         "from raftdeck import *": [str(python), "-I", "-c", "from raftdeck import *"],
         "python -m raftdeck --help": [str(python), "-I", "-m", "raftdeck", "--help"],
         "raftdeck --help": [raftdeck, "--help"],
+        "raftdeck docs tutorial": [raftdeck, "docs", "tutorial"],
         "raftdeck doctor": [raftdeck, "doctor"],
     }.items():
         failure, _ = run(command, environment.parent, environment)

@@ -1,6 +1,6 @@
 """Writes docs/reference/performance.md from performance.toml and the stored measurements, and renews them.
 
-The claims use the same file of measurements, so both pages show the same figures, and both are written here.
+The claims and the page on the five documents use the same file of measurements, so they are written here too.
 tests/repo/test_performance.py fails if a page differs from what this would write.
 """
 
@@ -18,16 +18,17 @@ import click
 import msgspec
 import psutil
 
+from cluster.bench.charts import figure
 from cluster.bench.claims import claims
 from cluster.bench.claims import page as claims_page
 from cluster.bench.claims.claims import Measurement, Run
-from cluster.bench.page import figure
 from cluster.bench.report import commit, median, spread_percent
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common.output import note
 from dashboard.cli.measure.claims_run import Runner, measure_all, write_whole
 from dashboard.cli.measure.execution import scratch
 from dashboard.cli.measure.options import data_option
+from scripts import documents
 from scripts.reference import table as markdown_table
 
 ROOT = Path(__file__).resolve().parents[1]
@@ -37,6 +38,8 @@ WRITTEN = (
     "README.md",
     "docs/reference/performance.md",
     "docs/reference/claims.md",
+    "docs/explanation/documents.md",
+    "docs/pictures",
     "cluster/bench/claims/claims.json",
 )
 BUSY = "busy_cores_before"
@@ -94,7 +97,7 @@ def runs_named(names: Sequence[str]) -> dict[str, Run]:
         name: x for name, x in claims.table().run.items() if name not in page().run
     }
     sets = {"headline": [one.run for one in page().headline], "all": list(page().run)}
-    sets["claims"] = [name for name in known if name not in page().run]
+    sets["claims"] = list(claims.table().run)
     if unknown := [name for name in names if name not in known | sets]:
         text = f"there is no run {unknown[0]!r}; there are: {', '.join([*sets, *known])}"
         raise CommandError(Exit.USAGE, text)
@@ -210,6 +213,7 @@ def pages(stored: Mapping[str, Measurement]) -> dict[Path, str]:
             claims.findings(claims.table().claim, stored, {})
         ),
         ROOT / "README.md": IN_README.sub(lambda _: headline(stored) + "\n", readme),
+        **{ROOT / name: text for name, text in documents.files(stored, COMMAND).items()},
     }
 
 
@@ -237,7 +241,9 @@ def _write_pages(stored: Mapping[str, Measurement]) -> None:
 
 @click.command()
 @click.argument("names", nargs=-1, metavar="[RUN]...")
-@click.option("--quick", is_flag=True, help="Less data and fewer rounds; not for headline figures.")
+@click.option(
+    "--quick", is_flag=True, help="Less data and fewer rounds; not for headline figures or claims."
+)
 @data_option
 def main(names: tuple[str, ...], data: Path | None, *, quick: bool) -> None:
     """Measure each RUN (or `headline`, `claims`, or `all` of the page), store the results, and write the pages.
@@ -248,8 +254,9 @@ def main(names: tuple[str, ...], data: Path | None, *, quick: bool) -> None:
     left: list[str] = []
     try:
         wanted, known = runs_named(names), runs_named(["all", "claims"])
-        if quick and (refused := [name for name in runs_named(["headline"]) if name in wanted]):
-            text = f"headline figures need full runs; measure without --quick: {' '.join(refused)}"
+        needed_in_full = runs_named(["headline", "claims"])
+        if quick and (refused := [name for name in wanted if name in needed_in_full]):
+            text = f"headline figures and claims need full runs; measure without --quick: {' '.join(refused)}"
             raise CommandError(Exit.USAGE, text)
         stored = {
             name: x for name, x in claims.read_results(claims.SHIPPED).items() if name in known

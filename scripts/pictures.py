@@ -1,9 +1,15 @@
-"""Takes the manual's pictures of the dashboard from real clusters: python -m scripts.pictures [NAME ...]."""
+"""Takes the manual's pictures from real runs: python -m scripts.pictures [NAME ...].
+
+The pictures show speeds, so take them on a quiet machine. `etcd` needs etcd on PATH, and `report` Chromium or Chrome.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import os
 import re
+import shutil
+import subprocess
 import sys
 import tempfile
 from pathlib import Path
@@ -11,12 +17,29 @@ from typing import Any, Final, NamedTuple
 
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
+from cluster.supervisor.children.processes import NodeProgram
+from cluster.system.exits import Exit
 from dashboard.cli.common.screens import live_controller
+from dashboard.course import reference_raft
 from dashboard.screen import palette
 from dashboard.screen.app import DeckApp, Look
 from dashboard.screen.controller import Controller
 
-DOCS: Final = Path(__file__).resolve().parent.parent / "docs"
+PICTURES: Final = Path(__file__).resolve().parent.parent / "docs" / "pictures"
+REPORT: Final = "report"
+REPORT_PIXELS: Final = "1260,1680"
+BROWSERS: Final = ("chromium", "chromium-browser", "google-chrome")
+BROWSER_FLAGS: Final = (
+    "--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
+    "--disable-component-update", "--disable-sync", "--hide-scrollbars", "--disable-lcd-text",
+)  # fmt: skip
+APPEND: Final = "        self.save_entry(self.last + 1, "
+STALE_READ: Final = """\
+        if request["type"] == "read":
+            self.answer(client, request, self.execute(request))
+            return
+"""
+"""The bug of docs/how-to/own-raft.md. It goes before `APPEND`."""
 
 
 class Shot(NamedTuple):
@@ -27,6 +50,7 @@ class Shot(NamedTuple):
     size: tuple[int, int] = (80, 24)
     until: str = ""
     """A pattern that the picture must match. It chooses a moment that no time can."""
+    server: str = ""
 
 
 SHOTS: Final = {
@@ -49,11 +73,29 @@ SHOTS: Final = {
             ("turn up", 20),
         ),
     ),
+    "messages": Shot(
+        {"nodes": 3, "slow": True, "pre_vote": False},
+        (("messages", 3), ("lead n1", 8), ("node kill n1", 2)),
+        until=r"(?s).*granted.*leads.*AppendReply",
+        size=(100, 24),
+    ),
+    "wal": Shot(
+        {"nodes": 3},
+        (("tune --load on --rate 500 --sync-ms 4", 5), ("wal", 2)),
+        until=r"(?s).*BATCH",
+        size=(120, 24),
+    ),
+    "etcd": Shot(
+        {"nodes": 3, "etcd_port": 0},
+        (("tune --load on --rate 500", 25), ("node kill leader", 15)),
+        size=(100, 28),
+        server="etcd",
+    ),
 }
 
 
-async def _picture(controller: Controller, shot: Shot) -> str:
-    app = DeckApp(controller, Look())
+async def _picture(controller: Controller, shot: Shot, data_dir: Path) -> str:
+    app = DeckApp(controller, Look(data_dir=data_dir))
     async with app.run_test(size=shot.size):
         while controller.leader is None:
             await asyncio.sleep(0.1)
@@ -66,19 +108,53 @@ async def _picture(controller: Controller, shot: Shot) -> str:
         return svg
 
 
+def _take_dashboard(shot: Shot, scratch: Path, path: Path) -> None:
+    spec = ClusterSpec(shot.server or "class", scratch, **shot.settings)
+    program = NodeProgram.of_server(shot.server) if shot.server else None
+    with (
+        LocalCluster.launch(spec, program) as cluster,
+        live_controller(cluster.run_dir) as controller,
+    ):
+        svg = asyncio.run(_picture(controller, shot, scratch))
+    path.write_text("".join(line.rstrip() + "\n" for line in svg.splitlines()), "utf-8")
+
+
+def _failed_report(scratch: Path) -> Path:
+    """Test a Raft whose leader answers reads alone, and return the report."""
+    program = scratch / "stale_raft.py"
+    source = Path(reference_raft.__file__).read_text("utf-8")
+    program.write_text(source.replace(APPEND, STALE_READ + APPEND), "utf-8")
+    program.chmod(0o755)
+    command = [sys.executable, "-m", "raftdeck", "test", "raft-partitions", "--seed", "1"]
+    ended = subprocess.run([*command, "--bin", f"./{program.name}"], cwd=scratch, check=False)
+    if ended.returncode != Exit.FAILED:
+        sys.exit(f"the test for the report must fail, but its exit code is {ended.returncode}")
+    return next(scratch.rglob("report.html"))
+
+
+def _take_report(scratch: Path, path: Path) -> None:
+    browser = next(filter(None, map(shutil.which, BROWSERS)), None)
+    if browser is None:
+        sys.exit(f"the picture of the report needs one of these on PATH: {', '.join(BROWSERS)}")
+    flags = [*BROWSER_FLAGS, f"--user-data-dir={scratch / 'browser'}"]
+    flags += [f"--window-size={REPORT_PIXELS}", f"--screenshot={path}", "--log-level=3"]
+    if os.geteuid() == 0:  # Chromium does not start its sandbox as root
+        flags.append("--no-sandbox")
+    subprocess.run([browser, *flags, _failed_report(scratch).as_uri()], check=True, timeout=120)
+
+
 def main(names: list[str]) -> None:
-    """Write docs/NAME.svg for each name, or for all."""
-    if unknown := sorted({*names} - {*SHOTS}):
-        sys.exit(f"no picture {unknown[0]!r}; choose from: {', '.join(SHOTS)}")
-    for name in names or SHOTS:
-        shot, path = SHOTS[name], DOCS / f"{name}.svg"
-        with (
-            tempfile.TemporaryDirectory() as data,
-            LocalCluster.launch(ClusterSpec("class", Path(data), **shot.settings)) as cluster,
-            live_controller(cluster.run_dir) as controller,
-        ):
-            svg = asyncio.run(_picture(controller, shot))
-        path.write_text("".join(line.rstrip() + "\n" for line in svg.splitlines()), "utf-8")
+    """Write the picture of each name, or all, into docs/pictures/."""
+    known = [*SHOTS, REPORT]
+    if unknown := sorted({*names} - {*known}):
+        sys.exit(f"no picture {unknown[0]!r}; choose from: {', '.join(known)}")
+    for name in names or known:
+        path = PICTURES / f"{name}.{'png' if name == REPORT else 'svg'}"
+        with tempfile.TemporaryDirectory() as scratch:
+            if name == REPORT:
+                _take_report(Path(scratch), path)
+            else:
+                _take_dashboard(SHOTS[name], Path(scratch), path)
         print(path)
 
 

@@ -1,10 +1,12 @@
 """Writes pages of docs/reference/ from the tables in the code: `.venv/bin/python -m scripts.reference`.
 
-tests/repo/test_docs.py fails if a page differs from what this would write. It also writes the typed verbs and knobs.
+tests/repo/test_docs.py fails if a page differs from what this would write. It also writes the typed verbs, knobs
+and exports, and the pages of `scripts.python_reference`.
 """
 
 from __future__ import annotations
 
+import ast
 from collections.abc import Iterable, Iterator, Sequence
 from inspect import cleandoc
 from pathlib import Path
@@ -22,10 +24,11 @@ from cluster.view.selectors import SELECTORS
 from dashboard.cli.common.settings import SETTINGS
 from dashboard.cli.common.spellings import SYNONYMS
 from dashboard.cli.main import raftdeck
+from dashboard.course import lesson
 from dashboard.screen import keymap
 from dashboard.screen.keys import PageSpec
 from node.exits import NodeExit
-from scripts import _typed_knobs, _typed_verbs
+from scripts import _typed_exports, _typed_knobs, _typed_verbs
 
 DIRECTORY = Path(__file__).resolve().parents[1] / "docs" / "reference"
 COMMAND = ".venv/bin/python -m scripts.reference"
@@ -107,7 +110,7 @@ def faults() -> Iterator[str]:
     yield "# Faults"
     yield (
         "A fault is a group, a verb and a selector, as in `raftdeck net delay leader --by 80ms`. It also takes"
-        " `--seed`, `--cluster` and `--json`. [chaos.md](../how-to/chaos.md) explains how faults behave."
+        " `--seed`, `--cluster` and `--json`. [chaos-tests.md](chaos-tests.md#how-faults-behave) explains how faults behave."
         " The last column says whether `raftdeck test --simulated` can play the fault, and how it differs."
     )
     for group in dict.fromkeys(action.group for action in ACTIONS):
@@ -154,7 +157,7 @@ def knobs() -> Iterator[str]:
     yield (
         "These are the options of `raftdeck tune`, also in a scenario's step. The keyword of `LocalCluster.tune` is the"
         " option with underscores. Those of the log and the nodes begin with what `up` was given."
-        " [tune.md](../how-to/tune.md) explains how a change behaves. The last column says whether"
+        " [tuning.md](tuning.md) explains how a change behaves. The last column says whether"
         " `raftdeck test --simulated` can turn the knob. It refuses `--sync off`, and has `disk slow` for slow syncs."
     )
     rows = [
@@ -178,7 +181,7 @@ def scenarios() -> Iterator[str]:
 def workloads() -> Iterator[str]:
     """Yield the paragraphs of workloads.md."""
     yield "# Workloads"
-    yield "`raftdeck test --workload NAME` chooses one. Its [model](../how-to/checking.md) judges the history."
+    yield "`raftdeck test --workload NAME` chooses one. Its [model](histories.md#models) judges the history."
     for title, requests, catalog in (
         ("For raftdeck's own nodes", "requests", BUILT_IN_WORKLOADS),
         ("For your own node", "requests, and fields of the reply", GUEST_WORKLOADS),
@@ -188,6 +191,34 @@ def workloads() -> Iterator[str]:
             (f"`{name}`", one.requests, one.promise, one.model) for name, one in catalog.items()
         ]
         yield table(["workload", requests, "what must hold", "model"], rows)
+    yield "[The messages of the workloads](workload-messages.md) shows each of these requests with its reply."
+
+
+def course() -> Iterator[str]:
+    """Yield the paragraphs of course.md."""
+    yield "# The lessons of the course"
+    yield (
+        "`raftdeck lesson` takes the name or number of a lesson, or the name of a track. The minutes do not include the"
+        " exercise. [Take or teach the course](../how-to/lessons.md) has an example, and a plan for a class."
+    )
+    rows = {
+        name: (number, f"`{name}`", one.title, one.minutes, "yes" if one.cluster else "no")
+        for number, (name, path) in enumerate(lesson.course().items(), 1)
+        for one in [lesson.load(path)]
+    }
+    tracks = {f"Track `{name}`: {one.title}": one.lessons for name, one in lesson.tracks().items()}
+    others = tuple(name for name in rows if not any(name in each for each in tracks.values()))
+    for title, taken in {**tracks, "Further lessons": others}.items():
+        yield f"## {title}"
+        yield table(
+            ["number", "name", "subject", "minutes", "live cluster"], (rows[x] for x in taken)
+        )
+    yield "## Chaos scripts"
+    stories = [
+        (f"`scripts/chaos/{path.name}`", ast.get_docstring(ast.parse(path.read_bytes())))
+        for path in sorted(Path(__file__).with_name("chaos").glob("[a-z]*.py"))
+    ]
+    yield table(["script", "story"], stories)
 
 
 def settings() -> Iterator[str]:
@@ -243,7 +274,17 @@ def pages() -> dict[str, str]:
     """Return the text of each page, by the name of its file."""
     return {
         f"{page.__name__.replace('_', '-')}.md": "\n\n".join([NOTICE, *page()]) + "\n"
-        for page in (commands, faults, knobs, scenarios, workloads, settings, keys, exit_codes)
+        for page in (
+            commands,
+            faults,
+            knobs,
+            scenarios,
+            workloads,
+            course,
+            settings,
+            keys,
+            exit_codes,
+        )
     }
 
 
@@ -255,3 +296,11 @@ if __name__ == "__main__":
     print("wrote cluster/faults/typed_verbs.py")
     _typed_knobs.PATH.write_text(_typed_knobs.source(), encoding="utf-8")
     print("wrote cluster/knobs/typed.py")
+    _typed_exports.PATH.write_text(_typed_exports.source(), encoding="utf-8")
+    print("wrote dashboard/public/_typed.py")
+
+    from scripts.python_reference import pages as python_pages  # it imports this module
+
+    for name, text in python_pages.pages().items():
+        (python_pages.DIRECTORY / name).write_text(text, encoding="utf-8")
+        print(f"wrote docs/reference/python/{name}")

@@ -5,7 +5,7 @@ import sys
 from importlib.util import find_spec
 from pathlib import Path
 
-if not all(map(find_spec, ("cluster", "msgspec", "zmq"))):
+if not all(map(find_spec, ("raftdeck", "cluster", "msgspec", "zmq"))):
     sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
     from scripts import _setup

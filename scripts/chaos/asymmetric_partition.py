@@ -2,8 +2,7 @@
 """The asymmetric partition: links that work in one direction only."""
 
 import _environment  # noqa: F401 - continues in .venv
-
-from cluster.chaos.stage import Stage
+from raftdeck import Stage
 
 with Stage.open(__doc__) as stage:
     stage.say("A follower goes deaf, and asks for votes. The others refuse: they have a leader.")

@@ -2,10 +2,7 @@
 """Frozen is not dead: a leader sleeps, is replaced, and wakes up with old beliefs."""
 
 import _environment  # noqa: F401 - continues in .venv
-
-from cluster.chaos.stage import Stage
-from cluster.client.types import LINEARIZABLE
-from node.raft.types import NodeId
+from raftdeck import LINEARIZABLE, NodeId, Stage
 
 with Stage.open(__doc__) as stage:
     stage.client.put(b"story/colour", b"red")

@@ -2,10 +2,7 @@
 """The clock that jumps: Raft does not trust clocks, but a lease does."""
 
 import _environment  # noqa: F401 - continues in .venv
-
-from cluster.chaos.stage import Stage
-from cluster.client.types import LEASE, LINEARIZABLE
-from node.raft.types import NodeId
+from raftdeck import LEASE, LINEARIZABLE, NodeId, Stage
 
 with Stage.open(__doc__) as stage:
     stage.client.put(b"story/colour", b"red")

@@ -2,8 +2,8 @@
 """Losing a leader: the others elect a new one, and no write is lost."""
 
 import _environment  # noqa: F401 - continues in .venv
+from raftdeck import Stage
 
-from cluster.chaos.stage import Stage
 from cluster.view.elections import explain
 
 with Stage.open(__doc__) as stage:

@@ -2,8 +2,7 @@
 """Losing the quorum: the cluster stops, rather than give a wrong answer."""
 
 import _environment  # noqa: F401 - continues in .venv
-
-from cluster.chaos.stage import Stage
+from raftdeck import Stage
 
 with Stage.open(__doc__) as stage:
     stage.say("A minority dies. The rest is still a majority, so writes go on.")

@@ -4,8 +4,7 @@
 import time
 
 import _environment  # noqa: F401 - continues in .venv
-
-from cluster.chaos.stage import Stage
+from raftdeck import Stage
 
 with Stage.open(__doc__, power_loss=True) as stage:
     stage.say("A follower's disk answers every fsync at once, and stores nothing. All looks well.")

@@ -2,8 +2,8 @@
 """The rescue of a cluster: everything is down, and one disk is lost."""
 
 import _environment  # noqa: F401 - continues in .venv
+from raftdeck import Stage
 
-from cluster.chaos.stage import Stage
 from cluster.view.tables import lost_quorum
 
 with Stage.open(__doc__) as stage:

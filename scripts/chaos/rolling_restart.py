@@ -2,8 +2,7 @@
 """The rolling restart: every node restarts, and no client gets an error."""
 
 import _environment  # noqa: F401 - continues in .venv
-
-from cluster.chaos.stage import Stage
+from raftdeck import Stage
 
 with Stage.open(__doc__) as stage:
     for part in stage.cluster.frame().nodes:

@@ -2,7 +2,8 @@
 
     python -m tests.releases.history COMMIT      writes samples/COMMIT.tar.xz
 
-Add a sample with each release. Never write an existing one again: it stands for data that people have.
+Add a sample with each release, and its commit to `names.COMMITS`.
+Never write an existing one again: it stands for data that people have.
 """
 
 import lzma
@@ -34,12 +35,16 @@ def git(*words):
     return subprocess.run(["git", "-C", ROOT, *words], capture_output=True, check=True).stdout
 
 
-def store_with(commit, directory):
-    """Run `store.py` on the code of a commit, in an empty directory."""
+def skip_without(commit):
     try:
         git("cat-file", "-e", f"{commit}^{{commit}}")
     except (OSError, subprocess.CalledProcessError):
         pytest.skip(f"no git history with the release {commit} in this checkout")
+
+
+def store_with(commit, directory):
+    """Run `store.py` on the code of a commit, in an empty directory."""
+    skip_without(commit)
     with tempfile.TemporaryDirectory(prefix="rd-") as name:
         code = Path(name) / "code"
         code.mkdir()

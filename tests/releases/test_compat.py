@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import io
 import json
 import subprocess
 import sys
@@ -133,3 +134,57 @@ def test_a_program_makes_a_run_of_a_cluster_its_evidence_and_a_directory(tmp_pat
         assert run.now() > 0
         run.finish()
     assert {finding.verdict.value for finding in evidence.found} == {"pass"}
+
+
+@pytest.mark.parametrize(("where", "other"), [("./data", "data"), ("deck", "name")])
+def test_config_show_gives_both_meanings_of_the_short_option(where, other, capsys):
+    assert main(["config", "show", "-c", where, "--json"]) == 0
+    settings = json.loads(capsys.readouterr().out)["settings"]
+    flags = {name: x["value"] for name, x in settings.items() if x["source"] == "flag"}
+    assert flags == {"cluster": where, other: where}
+
+
+def test_doctor_has_the_checks_of_every_release(tmp_path):
+    from cluster.operate.doctor import CHECKS
+
+    assert all(CHECKS[x](x, tmp_path).verdict != "unfit" for x in ("pidfd", "features"))
+
+
+@pytest.mark.parametrize(
+    ("more", "codes"), [("", (3, 0)), ("0 :invoke :read nil\n0 :ok :read 2\n", (1, 1))]
+)
+def test_the_export_of_a_history_needs_no_reads(more, codes, tmp_path):
+    (tmp_path / "h").write_text(f"0 :invoke :write 1\n0 :ok :write 1\n{more}")
+    check = ["check", str(tmp_path / "h"), "--model", "register"]
+    assert (main(check), main([*check, "--export", "edn", str(tmp_path / "out")])) == codes
+    assert ":write" in (tmp_path / "out").read_text()
+
+
+def test_a_program_for_the_first_workloads_of_guests_runs():
+    from cluster.guest.workloads.base import Workload
+
+    exec("from cluster.guest.workloads import *", old := {})
+    options, history = old["Options"](workload="echo", nodes=("n0",)), io.StringIO()
+    echo = old["WORKLOADS"]["echo"](options, old["recorder_for"](options, history, lambda: 0))
+    old["drive"](exchange=echo.operate(echo.clients[0]), call=lambda x: x | {"type": "echo_ok"})
+    assert (echo.writes, echo.timeout_s, Workload) == (1, 5, old["Workload"])
+
+
+@pytest.mark.process
+@pytest.mark.long("servers")
+def test_the_members_of_an_earlier_bench_elect_a_leader(pinned_etcd, tmp_path):
+    from cluster.bench.peers.members import Members
+
+    from cluster.bench.children import wait_until
+    from cluster.bench.peers.etcd import etcd_command
+
+    with Members(etcd_command(pinned_etcd), 3, tmp_path) as members:
+        assert wait_until(lambda: members.frame().leader(), "no leader") in (1, 2, 3)
+
+
+def test_a_window_of_pieces_takes_the_arguments_of_0_2_0():
+    from node.storage.pieces import PieceWindow
+
+    window = PieceWindow(piece_bytes_max=2)
+    assert window.requests(3, 0) == [(0, 2), (2, 1)]
+    assert window.take(0, b"ab", now=1) == [b"ab"]

@@ -57,6 +57,7 @@ def test_what_the_first_release_stored_opens(tmp_path):
     assert {path: path.read_bytes() for path in originals} == originals
 
 
+@pytest.mark.timeout(600)  # it starts many clusters, one after the other
 @pytest.mark.parametrize("release", RELEASES[1:])
 def test_what_a_later_release_stored_opens(release, tmp_path):
     store_with(release, tmp_path)

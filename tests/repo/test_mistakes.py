@@ -7,6 +7,7 @@ import re
 import shutil
 import subprocess
 import sys
+import textwrap
 from xml.etree import ElementTree
 
 import pytest
@@ -35,9 +36,14 @@ REAL = {"no_retry": "etcd", "acks_1": "kafka", "short_delivery_timeout": "kafka"
 """The mistakes that need no injected answer, with their server."""
 
 
-def test_the_page_lists_every_example():
+def test_the_page_shows_the_code_of_every_example():
     page = (ROOT / "docs" / "how-to" / "client-mistakes.md").read_text("utf-8")
-    assert re.findall(r"^\| `(\w+)`", page, re.M) == list(EXAMPLES) == list(REASONS)
+    excerpts = dict(re.findall(r"^### .*?`(\w+)`.*?^```py\n(.*?)^```", page, re.M | re.S))
+    assert list(excerpts) == list(EXAMPLES) == list(REASONS)
+    for name, code in excerpts.items():
+        assert textwrap.indent(code.replace("\n\n\n", "\n\n"), "    ") in EXAMPLES[name].read_text(
+            "utf-8"
+        ), name
 
 
 @pytest.mark.process

@@ -10,7 +10,8 @@ OWN_NODES_ONLY = {
     "cluster": "bench/ sim/ dlog/ gateways/ operate/backup/ chaos/demo/",
     "cluster/supervisor": "hosts/ inject/client_faults.py members.py children/ports.py",
     "cluster/view": "ballots.py elections.py raft_messages.py",
-    "dashboard": "course/ presenter/dlog.py presenter/etcd.py presenter/followed_write.py",
+    "dashboard": "course/",
+    "dashboard/presenter/pages": "dlog/page.py map.py messages/followed_write.py",
     "dashboard/cli": "everyday/demo.py everyday/kv connect/endpoints.py streams/dlog.py repair/snapshot.py",
 }
 NAMES_OF_FILES = ("cluster/operate/bundle.py", "dashboard/cli/repair/wal.py")

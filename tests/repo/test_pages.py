@@ -28,6 +28,7 @@ RUN = ROOT / "docs/how-to/run.md"
 """Its examples need Go, Java and Node.js, so test_run_page.py follows them one by one."""
 SERVERS = {
     "real-servers.md": ["pinned_etcd"],
+    "testing.md": ["pinned_etcd"],
     "server-weaknesses.md": ["pinned_etcd", "installed_valkey"],
     "test-real-servers.md": ["pinned_etcd", "pinned_kafka"],
 }
@@ -50,6 +51,17 @@ def test_the_example_that_launches_a_cluster_works_twice(person: Person) -> None
     (example,) = [step for step in steps_of(page) if isinstance(step, Block)]
     person.uses(example)
     person.uses(example)
+
+
+@pytest.mark.long("manual", "extended")
+def test_the_examples_of_the_log_work_twice_in_one_directory(person: Person) -> None:
+    for name in ("how-to/write-ahead-log.md", "explanation/wal.md"):
+        for step in steps_of((ROOT / "docs" / name).read_text(encoding="utf-8")):
+            if isinstance(step, Block):
+                person.uses(step)
+                person.uses(step)
+            elif step.output:
+                person.runs(step)
 
 
 @pytest.mark.long("manual")

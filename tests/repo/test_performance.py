@@ -10,7 +10,7 @@ from cluster.bench.claims import claims
 from cluster.bench.claims.claims import SHIPPED, read_results
 from cluster.system.exits import CommandError
 from dashboard.cli.measure.claims_run import Runner
-from scripts import performance
+from scripts import documents, performance
 from tests.repo.command_lines import parse
 
 
@@ -59,7 +59,8 @@ def test_a_renewal_replaces_the_good_run_and_keeps_the_failed_one(
             raise trouble
         return replace(before["cwal"], command=run.command, rows=[row])
 
-    (tmp_path / "docs/reference").mkdir(parents=True)
+    for folder in ("reference", "explanation", "pictures"):
+        (tmp_path / "docs" / folder).mkdir(parents=True)
     (tmp_path / "README.md").write_text(
         "a\n<!-- headline: begin -->\nold\n<!-- headline: end -->\n"
     )
@@ -108,3 +109,9 @@ def test_a_run_waits_for_idle_cores_but_not_forever(monkeypatch):
 def test_an_unknown_run_is_refused_before_any_work():
     with pytest.raises(CommandError, match="there are: headline, all, claims, replication"):
         performance.runs_named(["wal", "nothing"])
+
+
+@pytest.mark.parametrize("document", documents.overview().document, ids=lambda x: x.run)
+def test_the_words_on_a_document_fit_its_measurement(document):
+    holds = documents.values(document, read_results(SHIPPED))["holds"]
+    assert holds, "rewrite its result in scripts/documents.toml"

@@ -17,7 +17,8 @@ from typing import get_type_hints
 import pytest
 import raftdeck
 
-from scripts import _typed_verbs, reference
+from dashboard.public._exports import BY_TASK, HOMES
+from scripts import _typed_exports, _typed_verbs, reference, surface
 from tests.support.paths import ROOT
 
 PACKAGES = ("cluster", "node", "wal", "dashboard")
@@ -42,7 +43,9 @@ def imports(source: str) -> Iterator[tuple[str, str]]:
         if isinstance(statement, ast.ImportFrom):
             yield from ((statement.module, alias.name) for alias in statement.names)
         elif isinstance(statement, ast.Import):
-            yield from ((alias.name, "") for alias in statement.names)
+            for alias in statement.names:
+                used = re.findall(rf"\b{alias.name}\.(\w+)", source)
+                yield from ((alias.name, name) for name in used or [""])
 
 
 def test_the_examples_import_only_what_raftdeck_exports():
@@ -62,15 +65,29 @@ def test_every_error_that_a_guide_names_is_exported():
 
 
 def test_a_program_gets_the_names_that_a_type_checker_sees():
-    tree = ast.parse(Path(raftdeck.__file__).read_text("utf-8"))
-    for_checkers = next(statement for statement in tree.body if isinstance(statement, ast.If))
-    homes = {name: module for module, name in imports(ast.unparse(for_checkers))}
-    assert homes == raftdeck._HOMES
-    assert homes.keys() == EXPORTED
-    for name, module in homes.items():
-        assert getattr(raftdeck, name) is getattr(import_module(module), name)
+    assert _typed_exports.PATH.read_text("utf-8") == _typed_exports.source(), (
+        f"run: {reference.COMMAND}"
+    )
+    typed = import_module("dashboard.public._typed")
+    assert set(typed.__all__) == EXPORTED, "run: scripts/setup"
+    for name in EXPORTED:
+        assert getattr(raftdeck, name) is getattr(typed, name)
     assert set(import_module("cluster").__all__) <= EXPORTED
     assert not hasattr(raftdeck, "LocalClutser")
+
+
+def test_no_name_is_exported_twice():
+    assert sum(len(words.split()) for rows in BY_TASK.values() for _, words in rows) == len(HOMES)
+
+
+def test_every_export_is_in_the_recorded_surface():
+    recorded = {fact.split()[1].removeprefix("raftdeck:") for fact in surface.listed()}
+    assert EXPORTED - recorded == set(), "run: python -m scripts.surface"
+
+
+def test_importing_raftdeck_loads_none_of_its_implementation(tmp_path: Path):
+    loaded = python("-c", "import raftdeck, sys; print(*sys.modules)", cwd=tmp_path).stdout.split()
+    assert {"raftdeck", *PACKAGES} & set(loaded) == {"raftdeck"}
 
 
 def test_the_version_is_that_of_the_installation():

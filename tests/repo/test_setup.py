@@ -1,5 +1,7 @@
 """What the set-up installs, and when. The installer is a fake; test_first_run.py uses the real one."""
 
+import contextlib
+import runpy
 import shutil
 import sys
 import venv
@@ -164,6 +166,30 @@ def test_a_librarys_optional_import_installs_nothing(monkeypatch, how, place, ex
     monkeypatch.setattr(sys, "meta_path", [*sys.meta_path, _first_use.ExtraFinder()])
     with pytest.raises((ImportError, pytest.skip.Exception)):
         exec(compile(f"import importlib, pytest; {how}('absent')", f"/{place}/a.py", "exec"), {})
+    assert asked == extras
+
+
+@pytest.mark.parametrize(
+    ("line", "extras"),
+    [
+        ("importlib.util.find_spec('absent')", []),
+        ("importlib.util.find_spec('absent.part')", []),
+        ("try: import absent\nexcept (OSError, ImportError): pass", []),
+        ("with contextlib.suppress(ModuleNotFoundError): import absent", []),
+        ("importlib.util.find_spec('absent'); import absent", ["web"]),
+        ("try: import absent_too\nexcept ImportError: import absent", ["web"]),
+        ("try: import absent\nexcept Exception: pass", ["web"]),
+    ],
+)
+def test_a_question_installs_nothing(monkeypatch, tmp_path, line, extras):
+    asked = []
+    monkeypatch.delenv("RAFTDECK_NO_INSTALL", raising=False)
+    monkeypatch.setitem(_first_use.EXTRA_OF_MODULE, "absent", "web")
+    monkeypatch.setattr("wal.common.extras.require", lambda extra, _: asked.append(extra))
+    monkeypatch.setattr(sys, "meta_path", [*sys.meta_path, _first_use.ExtraFinder()])
+    (tmp_path / "a.py").write_text(f"import contextlib, importlib.util\n{line}")
+    with contextlib.suppress(ImportError):
+        runpy.run_path(str(tmp_path / "a.py"))
     assert asked == extras
 
 

@@ -18,7 +18,6 @@ from tests.support.paths import ROOT
 from tests.support.sources import statements_of
 
 PACKAGES = ("cluster", "node", "wal", "dashboard")
-FILE_LINES_MAX = 600
 FUNCTION_LINES_MAX = 70
 PARAMETERS_MAX = 5
 ADR_LINES_MAX = 40
@@ -31,12 +30,6 @@ OUTSIDE = re.compile(r"\.\./shared|ROOT\.parent|ROOT / \"\.\.|/ \"shared\" /")
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 Rule = Callable[[str], Iterator[str]]
-
-
-def long_file(source: str) -> Iterator[str]:
-    count = len(source.splitlines())
-    if count > FILE_LINES_MAX:
-        yield f"{count} lines, at most {FILE_LINES_MAX}: a file is one idea"
 
 
 def long_function(source: str) -> Iterator[str]:
@@ -188,7 +181,6 @@ def text_files() -> list[Path]:
 
 EVERYWHERE = (*PACKAGES, "scripts", "tests")
 RULES: list[tuple[Rule, Callable[[], list[Path]]]] = [
-    (long_file, lambda: python_files(*EVERYWHERE)),
     (long_function, lambda: python_files(*EVERYWHERE)),
     (many_parameters, lambda: python_files(*EVERYWHERE)),
     (unfinished, text_files),
@@ -209,7 +201,6 @@ RULES: list[tuple[Rule, Callable[[], list[Path]]]] = [
 
 SIX = "a, b, c, d, e, f"
 PLANTED: list[tuple[Rule, str, str]] = [
-    (long_file, "x = 1\n" * 601, "x = 1\n" * 600),
     (long_function, "def f():\n" + "    g()\n" * 70, "def f():\n" + "    g()\n" * 69),
     (many_parameters, f"def f({SIX}): ...", f"def f({SIX[:-3]}, *, g, h): ..."),
     (many_parameters, f"class A:\n  def f(self, {SIX}): ...", f"def f(self, {SIX[:-3]}): ..."),

@@ -26,6 +26,7 @@ def etcd_on_path():
     _require(ETCD_HOME)
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("PATH", str(ETCD_HOME), prepend=os.pathsep)
+        patch.setenv("TEST_SERVERS_DIR", str(ETCD_HOME.parent))  # for a copy of the checkout
         yield ETCD_HOME / "etcd"
 
 

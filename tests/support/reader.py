@@ -23,7 +23,7 @@ ASKS = " and its cluster?"
 COMMAND_S_MAX = 900
 MARKS = r"[\^oxrv,?s](?: [\^oxrv,?s]){4}"
 OTHER_PROGRAMS = re.compile(
-    r"(?:^|\| )(kcat|nats-server|etcdctl|sqlite3|curl|promtool|openssl|kube[\w-]+) "
+    r"(?:^|\| )(kcat|memcached|nats-server|etcdctl|sqlite3|curl|promtool|openssl|kube[\w-]+) "
 )
 COPIED = ("cluster", "node", "wal", "dashboard", "scripts", "tests", "docs")
 

@@ -1,0 +1,95 @@
+"""Makes docs/explanation/documents.md and its charts from documents.toml. scripts/performance.py writes them."""
+
+from __future__ import annotations
+
+import textwrap
+from collections.abc import Mapping
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from cluster.bench.charts import Bars, Chart, side_by_side
+from cluster.bench.claims import claims
+from cluster.bench.claims import page as claims_page
+from cluster.bench.claims.claims import Measurement
+
+
+class Panel(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """One chart. The head of documents.toml explains the fields."""
+
+    title: str
+    values: str
+    axis: str = ""
+
+
+class Document(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """One section of the page."""
+
+    title: str
+    claim: str
+    run: str
+    let: dict[str, str]
+    panel: list[Panel]
+    result: str
+    holds: str
+
+
+class Overview(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The content of documents.toml."""
+
+    introduction: str
+    document: list[Document]
+
+
+@cache
+def overview() -> Overview:
+    """Return documents.toml."""
+    return msgspec.toml.decode(Path(__file__).with_suffix(".toml").read_bytes(), type=Overview)
+
+
+def values(document: Document, stored: Mapping[str, Measurement]) -> dict[str, Any]:
+    """Return the document's `let` and `holds`, and the values of each panel under its title."""
+    panels = {panel.title: panel.values for panel in document.panel}
+    return claims.values_of(
+        document.let | panels | {"holds": document.holds}, stored[document.run].rows
+    )
+
+
+def files(stored: Mapping[str, Measurement], command: str) -> dict[str, str]:
+    """Return the page and its pictures, by their paths in the checkout. `command` writes them."""
+    documents = overview().document
+    machines = dict.fromkeys(claims_page.machine_text(stored[x.run]) for x in documents)
+    parts = [f"<!-- Made from scripts/documents.toml by: {command} -->", overview().introduction]
+    parts.append(f"Measured on {'; '.join(machines)}.")
+    pictures = {}
+    for number, document in enumerate(documents, 1):
+        names, picture = values(document, stored), f"pictures/document-{number}.svg"
+        pictures[f"docs/{picture}"] = side_by_side(
+            [_chart(x, names[x.title]) for x in document.panel]
+        )
+        run = stored[document.run]
+        parts += [
+            f"## {number}. {document.title}",
+            document.claim,
+            f"![{'. '.join(panel.title for panel in document.panel)}](../{picture})",
+            f"    {run.command}    # not tested: it takes about {max(1, round(run.seconds / 60))} min",
+            textwrap.fill(claims.filled(document.result, names), 120, break_on_hyphens=False),
+        ]
+    found = claims.findings(claims.table().claim, stored, {})
+    parts += [
+        "## All claims",
+        "Each link leads to the document's claims, with their figures and rules.",
+    ]
+    parts.append("\n".join(claims_page.summary(found, "../reference/claims.md")))
+    text = "\n\n".join(part.strip("\n") for part in parts) + "\n"
+    return {"docs/explanation/documents.md": text, **pictures}
+
+
+def _chart(panel: Panel, shown: Any) -> Chart | Bars:
+    return (
+        Chart(panel.title, shown, panel.axis, linear=True)
+        if panel.axis
+        else Bars(panel.title, shown)
+    )
