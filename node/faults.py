@@ -182,7 +182,7 @@ class DiskFaults:
             case "flip":
                 lines = [self._flip(request, log)]
             case "torn" | "powercut":
-                lines = [self._cut(request)]
+                lines = [self._cut(request, log)]
             case _:
                 lines = [self._set(request.standing())]
         return {"lines": lines, "faults": [_encoded(each) for each in self._board.reports()]}
@@ -195,12 +195,17 @@ class DiskFaults:
         say(f"disk fault: {fault.kind}: {fault}")
         return str(fault)
 
-    def _cut(self, request: FaultRequest) -> str:
-        """End this process during the next write or sync, as `seed` decides, or after STRIKE_S without one."""
+    def _cut(self, request: FaultRequest, log: Log | None) -> str:
+        """End this process during the next write or sync, as `seed` decides, or after STRIKE_S without one.
+
+        A buffered log is cut during a write. If it waited for a sync, it would outlive the other nodes of the same
+        cut, and then store its unsynced writes together with its vote for their successor.
+        """
         cache = self._cache
         assert cache is not None, "checked"
         seed = Stream(request.number("seed", 0), "node", self._config.node).bits()
-        moments: tuple[Moment, ...] = get_args(Moment)
+        is_buffered = log is not None and log.policy.commit == "buffered"
+        moments: tuple[Moment, ...] = ("mid-write",) if is_buffered else get_args(Moment)
         wanted = Stream(seed, "moment").pick(moments)
 
         def strike(moment: Moment | None) -> None:

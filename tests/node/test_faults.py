@@ -181,12 +181,12 @@ def cut(config: NodeConfig, monkeypatch: pytest.MonkeyPatch) -> Callable[[str, i
     monkeypatch.setattr("node.faults._end", end)
     monkeypatch.setattr("node.faults.threading", SimpleNamespace(Timer=Patience))
 
-    def act(kind: str, seed: int) -> str:
+    def act(kind: str, seed: int, log=None) -> str:
         disk = DiskFaults(replace(config, power_loss=True), OsFilesystem())
         config.data_dir.mkdir(exist_ok=True)
         file = disk.filesystem.open(str(config.data_dir / f"{kind}{seed}"), create=True)
         try:
-            disk.apply({"kind": kind, "seed": seed}, None)  # type: ignore[arg-type]  # not asked
+            disk.apply({"kind": kind, "seed": seed}, log)
             file.pwritev([b"x" * 1000], 0)
             file.datasync()
         except KeyboardInterrupt as words:
@@ -203,6 +203,15 @@ def test_a_power_cut_strikes_in_mid_write_or_in_mid_sync_as_its_seed_draws(
     told = [cut(kind, seed) for seed in range(10)]
     assert all("1,000 unsynced bytes" in text for text in told)
     assert {text.split(": ")[1] for text in told} == {"in mid-write", "in mid-sync"}
+
+
+def test_a_power_cut_of_a_buffered_log_does_not_wait_for_a_sync(cut):
+    """The next sync would be that of the election which the cut of other nodes causes."""
+    log = SimpleNamespace(policy=SyncPolicy(commit="buffered"))
+    for seed in range(10):
+        told = cut("powercut", seed, log)
+        assert "in mid-write" in told
+        assert told.endswith("none of it reached the disk")
 
 
 def test_a_power_cut_of_an_idle_node_does_not_wait_for_ever(cut: Callable[[str, int], str]) -> None:
