@@ -34,19 +34,24 @@ from node.dlog.ids import Snowflake, SparseCounter, document_id
 from node.raft.types import NodeId
 
 OUTAGE_S: Final = 5.0
-"""How long `outage` waits for a write: more than eight election timeouts."""
+"""How long `outage` waits for a write at least."""
+OUTAGE_TIMEOUTS: Final = 16
+"""It also waits this many times the shortest election timeout in force, which an overloaded node stretches."""
 HOURS_PER_YEAR: Final = 8_766
 
 
 def outage(lab: Lab, fault: str) -> Iterator[str]:
     """Run a command, and show how long the lab's writer had to wait."""
     lab.writer.wait(OUTAGE_S)
-    before = lab.cluster.frame().leader()
+    frame = lab.cluster.frame()
+    before = frame.leader()
+    timeouts_s = [x.snapshot.election_timeout_ns / 1e9 for x in frame.nodes if x.snapshot]
+    patience_s = max(OUTAGE_S, OUTAGE_TIMEOUTS * max(timeouts_s, default=0))
     lab.writer.take_longest_s()
     yield f"$ raftdeck {fault}"
     yield lab.must(fault).partition("\n")[0]
-    if not lab.writer.wait(OUTAGE_S):
-        yield f"writes have stopped: none was acknowledged in {OUTAGE_S:.0f} s"
+    if not lab.writer.wait(patience_s):
+        yield f"writes have stopped: none was acknowledged in {patience_s:.0f} s"
         return
     yield f"writes go on; the slowest one took {lab.writer.take_longest_s() * 1e3:,.0f} ms"
     after = lab.cluster.wait_for("leader=1", PATIENCE_S).leader()

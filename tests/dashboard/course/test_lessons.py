@@ -17,6 +17,7 @@ from cluster.system.paths import list_runs
 from dashboard.cli.common.screens import wall_clock_ms
 from dashboard.cli.main import main
 from dashboard.course.clicker import Room
+from dashboard.course.experiments import outage
 from dashboard.course.lab import Lab, LessonCluster
 from dashboard.course.lesson import Lesson, Step, course, load
 from dashboard.course.player import play
@@ -348,3 +349,11 @@ def test_a_lost_key_of_the_writer_fails_the_lesson(tmp_path: Path) -> None:
         assert lab.writer.wait(30)
         with pytest.raises(CommandError, match=r"1 of \d+ keys do not have their last"):
             list(play(lesson, lab, Learner(waits=False)))
+
+
+@pytest.mark.long("manual")
+def test_a_failover_that_takes_long_election_timeouts_is_no_outage(tmp_path, home):
+    """An overloaded node stretches its timeouts too."""
+    with Lab(tmp_path, LessonCluster(3, election_ms_min=3_000, election_ms_max=6_000)) as lab:
+        *_, last = outage(lab, "net deaf leader --for 1h")
+    assert last.endswith("leads now")
