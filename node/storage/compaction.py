@@ -381,7 +381,7 @@ class Compactor:
         assert term is not None
         place = LogStart(Index(group.applied), term)
         group_id = group.core.config.group
-        needed, free = group.machine.snapshot_bytes, self._store.free_bytes
+        needed, free = group.machine.snapshot_bytes, max(0, self._store.free_bytes)
         if needed > max(free, SMALL_BYTES):
             error = OSError(
                 errno.ENOSPC, f"it needs {needed:,} bytes, and the disk has {free:,} free"
