@@ -38,8 +38,11 @@ class EventLog:
 
     @contextlib.contextmanager
     def credited(self, nodes: Iterable[int], step: str) -> Iterator[None]:
-        """While the block runs, add the scenario's step to every event that a command causes."""
-        credited = dict.fromkeys(nodes, step) if step else {}
+        """While the block runs, add the scenario's step to every event that a command causes.
+
+        A node that another block has credited keeps that step.
+        """
+        credited = {node: step for node in nodes if step and node not in self._steps}
         self._steps |= credited
         try:
             yield

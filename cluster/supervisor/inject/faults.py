@@ -53,6 +53,8 @@ class Running(ActiveFault):
     client_rule: ClientRule | None = field(default=None, kw_only=True)
     tally: Tally | None = field(default=None, kw_only=True)
     """Where the ports count the strikes of `client_rule`."""
+    step: str = field(default="", kw_only=True)
+    """The scenario's step that asked for the fault. It also accounts for what the fault does later."""
 
     def read_tally(self) -> None:
         """Take the strikes that the ports have counted."""
@@ -143,8 +145,9 @@ class Faults:
         if self._proxies and verb.group == "net":
             verb = replace(verb, counts=LINK_STRIKES)
         fault = Running(
-            self._number, verb, nodes, request.options, seed, now, _unix_ms(), names=names
-        )
+            self._number, verb, nodes, request.options, seed, now, _unix_ms(), names=names,
+            step=request.step,
+        )  # fmt: skip
         procedure = self._procedures.get(verb.name) or self._procedures[verb.group]
         self._running[fault.number] = fault, procedure(self, fault)
         self._step(fault.number)
@@ -166,7 +169,8 @@ class Faults:
     def _step(self, number: int) -> None:
         fault, procedure = self._running[number]
         try:
-            next(procedure)
+            with self.operations.events.credited(fault.nodes, "" if fault.healed else fault.step):
+                next(procedure)
             self.count(fault)
             return
         except CommandError as error:

@@ -135,6 +135,15 @@ def test_events_tell_what_they_did_and_which_step_of_a_scenario_wanted_it(cluste
     assert caught.value.exit_code is Exit.USAGE
 
 
+@pytest.mark.long("extended")
+def test_the_start_at_the_end_of_a_fault_belongs_to_the_step_of_that_fault(cluster):
+    with cluster.as_step("2: kill for a while"):
+        cluster.node.kill("n1", seconds=0.5)
+    cluster.wait_for(lambda frame: not frame.faults, 60)
+    started = [event for event in cluster.events() if event.kind == "started"][-1]
+    assert (started.node, started.by) == (1, "step 2: kill for a while")
+
+
 def test_a_mark_is_an_event_with_its_words_its_effect_and_its_step(cluster):
     with cluster.as_step("3/6 kill leader"):
         marked = cluster.mark("n1 measured", "next write acked after 121 ms")
