@@ -285,9 +285,9 @@ def test_ctrl_z_does_not_hang_a_terminal_without_a_shell(cluster, terminal):
 
 
 def rows_of(screen: Terminal) -> dict[int, list[str]]:
-    """Each node's row of the table as words, from its shape on."""
-    rows = re.finditer(r"(?m)^[│ ▸]+n(\d+) +([▲○] (?:LEADER|follow)[^│\n]*)", screen.text)
-    return {int(row[1]): row[2].split() for row in rows}
+    """Each node's first row as words, from its shape on. Below it, the previous page may still be visible."""
+    rows = re.findall(r"(?m)^[│ ▸]+n(\d+) +([▲○] (?:LEADER|follow)[^│\n]*)", screen.text)
+    return {int(node): row.split() for node, row in reversed(rows)}
 
 
 @pytest.mark.long("dashboard")
