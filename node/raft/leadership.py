@@ -264,7 +264,7 @@ class Leadership:
         if progress is None:
             return
         progress.active = True
-        progress.received = max(progress.received, message.received)
+        progress.has_received(message.received)
         progress.restarted = message.received < progress.match
         progress.full, progress.commit = message.full, message.commit
         self.offer.take_answer(message)

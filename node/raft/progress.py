@@ -100,6 +100,14 @@ class Progress:
         self.was_alive = alive
         return alive
 
+    def has_received(self, index: Index) -> None:
+        """Take the index from a heartbeat reply.
+
+        Replies may arrive out of order, so it normally only grows. But a follower that must be probed may
+        have restarted, and then it has lost what it had not stored.
+        """
+        self.received = max(self.match if self.state is _PROBE else self.received, index)
+
     def _outstanding(self) -> Index:
         """Return the index up to which entries should have arrived by now."""
         if self.state is _REPLICATE:

@@ -149,6 +149,17 @@ def test_a_leader_whose_followers_have_slow_disks_leads_on():
     assert lone.core.commit == 1
 
 
+def test_what_followers_had_received_before_their_restart_does_not_keep_the_leader():
+    """On a full disk they restart to drop an entry, and then refuse to take it again."""
+    lone = make_leader()
+    lone.propose()
+    lone.sync()
+    assert pass_check(lone, 2, 3, received=2)
+    lone.step(refusal((2, 1), 1, 2, (1, 1)), refusal((3, 1), 1, 2, (1, 1)))
+    assert not all(pass_check(lone, 2, 3, received=1) for _ in range(5))
+    assert lone.core.cause.reason.name == "NO_PROGRESS"
+
+
 def test_one_follower_with_entries_arriving_is_a_quorum_of_three():
     lone = make_leader()
     lone.propose()
