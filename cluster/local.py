@@ -65,6 +65,7 @@ from cluster.system.paths import (
     remove_leftover,
     run_dir_of,
 )
+from cluster.system.sizes import LOAD_S_MAX, load_allowance_s
 from cluster.view.states import ProcessState
 from node.config import lane_endpoint
 from node.exits import NodeExit
@@ -332,10 +333,12 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         """Wait until every node answers and knows the leader of every group; with `hold` or guests, until all answer.
 
         If a node ends before that, its error is raised. With `most`, this happens only if
-        too few nodes remain to elect a leader. The timeout is 20 s, or that of a server's recipe.
+        too few nodes remain to elect a leader. The timeout is 20 s, or that of a server's recipe, plus 30 s
+        for each whole GiB in the data directory, up to 10 GiB.
         """
         if timeout_s is None:
             timeout_s = self.spec.start_timeout_ms / 1000 if self.spec.server else READY_TIMEOUT_S
+            timeout_s += load_allowance_s(self.spec.data_dir)
         check_seconds("timeout_s", timeout_s)
 
         def ready(frame: view.frames.ClusterFrame) -> bool:
@@ -413,7 +416,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
             seed = self.seeds.randrange(1 << 32)
         if seed is not None:
             args["seed"] = seed
-        done = self._control.request("act", args, ACT_TIMEOUT_S)
+        done = self._control.request("act", args, ACT_TIMEOUT_S + LOAD_S_MAX)
         return ActionResult(
             verb,
             selector,

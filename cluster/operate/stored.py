@@ -29,6 +29,7 @@ from cluster.system.paths import (
     holder_of_data,
     how_to_end,
 )
+from cluster.system.sizes import file_states
 
 _NODE: Final = re.compile(r"n([1-9][0-9]{0,9})", re.ASCII)
 _MADE: Final = re.compile(
@@ -94,7 +95,7 @@ def look_at(data_dir: Path) -> StoredCluster | None:
     document = _document(data_dir)
     if document is None:
         return None
-    files = _sizes(data_dir)
+    files = file_states(data_dir)
     return StoredCluster(
         document["name"],
         document["cluster_id"],
@@ -176,7 +177,7 @@ def _remove(data_dir: Path) -> Removed:
     freed = 0
     for name in sorted(ours, key=lambda name: (name == SPEC_FILE, name)):
         path = data_dir / name
-        freed += sum(found.st_blocks * 512 for found in _sizes(path))
+        freed += sum(found.st_blocks * 512 for found in file_states(path))
         if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path)
         else:
@@ -187,18 +188,6 @@ def _remove(data_dir: Path) -> Removed:
 def _is_node(name: str, last: int) -> bool:
     found = _NODE.fullmatch(name)
     return found is not None and int(found[1]) <= last
-
-
-def _sizes(path: Path) -> list[os.stat_result]:
-    """Return the state of every file at or below a path. Links are not followed."""
-    if path.is_symlink() or not path.is_dir():
-        return [path.lstat()]
-    found = []
-    for root, _, names in os.walk(path):
-        for name in names:
-            with contextlib.suppress(FileNotFoundError):  # a running node removed it meanwhile
-                found.append(os.lstat(os.path.join(root, name)))
-    return found
 
 
 def _remove_empty(directory: Path) -> None:

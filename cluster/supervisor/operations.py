@@ -39,6 +39,7 @@ from cluster.system.exits import (
 from cluster.system.features import require
 from cluster.system.names import NUMBERED
 from cluster.system.paths import DATA_LOCK_FILE, FileLock
+from cluster.system.sizes import load_allowance_s
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.selectors import NoPartitionLeaderError, Selection, refuse_coordinators, select
 from cluster.view.servers import is_ready
@@ -55,7 +56,9 @@ REPLICATE_S: Final = 3.0
 KILL_TIMEOUT_S: Final = 10.0
 FREEZE_TIMEOUT_S: Final = 5.0
 START_TIMEOUT_S: Final = 30.0
-"""Recovery of four full segments of 64 MiB takes less than 5 s on the slowest disk that was measured."""
+"""Recovery of four full segments of 64 MiB takes less than 5 s on the slowest disk that was measured.
+
+More data gets more time, by `load_allowance_s`."""
 HINDERED_START_S: Final = 1.0
 """Most servers that cannot start say so within this time."""
 BUSY_TIMEOUT_S: Final = 60.0
@@ -288,8 +291,13 @@ class Operations:
         timeout_s = START_TIMEOUT_S + (KEEPERS_S if self.spec.on else 0)
         if not process.alive:  # the end of a fault may have been faster
             self.spawn(node)
+        is_extended = False
         while process.alive and not self.observer.answered_since(node, started_at):
-            if time.monotonic() > started_at + timeout_s:
+            is_late = time.monotonic() > started_at + timeout_s
+            if is_late and not is_extended:  # not sooner: measuring holds up the supervisor's loop
+                timeout_s += load_allowance_s(self.spec.data_dir)
+                is_extended = True
+            elif is_late:
                 raise UnfitEnvironmentError(
                     f"{self.spec.names(node)} runs but does not answer after {timeout_s:.0f} s; see"
                     f" {process.log.path}",

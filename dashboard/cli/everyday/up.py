@@ -58,7 +58,8 @@ _POLICY: Final[tuple[str, ...]] = ("segment_bytes", "fill_step_bytes", "prepare"
     "--timeout",
     type=float,
     metavar="S",
-    help="Seconds to wait until the cluster is ready; with --on, 80 more. [20, or the recipe's]",
+    help="Seconds to wait until the cluster is ready; with --on, 80 more."
+    " [20 or the recipe's, and 30 for each GiB of data]",
 )
 @click.option(
     "--most",

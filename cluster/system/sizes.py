@@ -1,0 +1,34 @@
+"""How much a directory holds, and how long nodes may take to load that at their start."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from pathlib import Path
+from typing import Final
+
+GIB_BYTES: Final = 1 << 30
+LOAD_S_PER_GIB: Final = 30.0
+"""Nodes load a gibibyte in a few seconds on a quiet machine, and several times slower on a busy one."""
+LOAD_S_MAX: Final = 300.0
+
+
+def file_states(path: Path) -> list[os.stat_result]:
+    """Return the state of every file at or below a path. Links are not followed."""
+    if path.is_symlink() or not path.is_dir():
+        return [path.lstat()]
+    found = []
+    for root, _, names in os.walk(path):
+        for name in names:
+            with contextlib.suppress(FileNotFoundError):  # a running node removed it meanwhile
+                found.append(os.lstat(os.path.join(root, name)))
+    return found
+
+
+def load_allowance_s(data_dir: Path) -> float:
+    """Return how much longer a start may take for the data of all nodes, which share the machine."""
+    try:
+        stored = sum(file.st_size for file in file_states(data_dir.resolve()))
+    except OSError:  # the start itself reports a directory that cannot be read
+        return 0.0
+    return min(stored // GIB_BYTES * LOAD_S_PER_GIB, LOAD_S_MAX)
