@@ -3,7 +3,7 @@ global:
   scrape_interval: 5s
   evaluation_interval: 5s
 rule_files:
-  - ../../cluster/metrics/alerts.yml
+  - alerts.yml  # made by: raftdeck metrics --rules > alerts.yml
 scrape_configs:
   - job_name: raftdeck
     http_sd_configs:

@@ -1,5 +1,5 @@
 # For `promtool test rules`: each alert of cluster/gateways/metrics/alerts.yml is silent first, and then fires.
-rule_files: [../../cluster/metrics/alerts.yml]
+rule_files: [../../../cluster/gateways/metrics/alerts.yml]
 evaluation_interval: 15s
 tests:
   - name: three voters lose one node after a minute, and a second one after three

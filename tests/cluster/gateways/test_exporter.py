@@ -48,7 +48,8 @@ def query(cluster, home):
         pytest.skip("not installed: prometheus")
     text = (ROOT / "docs" / "examples" / "prometheus.yml").read_text()
     text = text.replace("http://127.0.0.1:9464", cluster.metrics_url().removesuffix("/metrics"))
-    (home / "p.yml").write_text(text.replace("../..", str(ROOT)).replace(": 5s", ": 1s"))
+    (home / "p.yml").write_text(text.replace(": 5s", ": 1s"))
+    (home / "alerts.yml").write_text(run_raftdeck("metrics", "--rules").stdout)
     with socket.create_server(("127.0.0.1", 0)) as free:
         address = "{}:{}".format(*free.getsockname())
 
