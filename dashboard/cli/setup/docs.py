@@ -20,6 +20,7 @@ _PLACES: Final = (_ROOT / "raftdeck" / "docs", _ROOT / "docs")
 """Where the manual is in an installed wheel (pyproject.toml), and in a checkout."""
 _INDEX: Final = "README.md"
 _TEXTS: Final = (".md", ".py", ".toml", ".yml", ".json")
+_PICTURES: Final = (".svg", ".png")
 _SAMPLES: Final = (
     "cluster/servers/recipes/etcd.toml",
     "cluster/servers/recipes/kafka.toml",
@@ -40,16 +41,16 @@ def _directory() -> Path:
 
 def _name(path: str) -> str:
     """The index of a folder has the folder's name."""
-    return path.removesuffix(f"/{_INDEX}").removesuffix(".md")
+    return path.removesuffix(".md").removesuffix("/README")
 
 
 def _pages() -> dict[str, Path]:
-    """Return the pages and examples by their names, such as "how-to/run"."""
+    """Return the pages, examples and pictures by their names, such as "how-to/run"."""
     directory = _directory()
     pages = {
         _name(path.relative_to(directory).as_posix()): path
         for path in sorted(directory.rglob("*"))
-        if path.suffix in _TEXTS
+        if path.suffix in _TEXTS + _PICTURES
     }
     samples = {name: _ROOT / name for name in _SAMPLES}
     return {**pages, **samples, "CHANGELOG": directory.parent / "CHANGELOG.md"}
@@ -60,6 +61,7 @@ def _find(page: str) -> Path:
     pages = _pages()
     wanted = _name(page.partition("#")[0].strip("./").removeprefix("docs/"))
     found = [name for name in pages if wanted.lower() in (name.lower(), Path(name).name.lower())]
+    found = found or [name for name in pages if name.startswith(f"{wanted}/")]
     if len(found) == 1:
         return pages[found[0]]
     if found:
@@ -86,13 +88,17 @@ def _advice(wanted: str, pages: dict[str, Path]) -> str:
 
 def _text(file: Path) -> str:
     """A pipe gets the file unchanged, so that an example can be saved."""
+    if file.suffix in _PICTURES:
+        raise CommandError(Exit.USAGE, f"{file.name} is a picture; open this file: {file}")
     text = file.read_text("utf-8").removesuffix("\n")
     if file.suffix != ".md" or not sys.stdout.isatty():
         return text
     from dashboard.cli.setup.page_layout import laid_out
 
-    width = min(shutil.get_terminal_size().columns, _WIDTH_MAX)
-    return laid_out(text, os.path.relpath(file.parent, _directory()), width)
+    def name_of(target: str) -> str:
+        return _name(os.path.relpath(file.parent / target, _directory()).lstrip("./"))
+
+    return laid_out(text, name_of, min(shutil.get_terminal_size().columns, _WIDTH_MAX))
 
 
 def _complete(_context: click.Context, _parameter: click.Parameter, begun: str) -> list[str]:

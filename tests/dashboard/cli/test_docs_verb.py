@@ -17,6 +17,7 @@ from tests.support.paths import ROOT
         ([], "README.md"),
         (["tutorial"], "tutorial.md"),
         (["python"], "reference/python/README.md"),
+        (["reference/python/README"], "reference/python/README.md"),
         (["own-raft"], "how-to/own-raft.md"),
         (["docs/how-to/run.md"], "how-to/run.md"),
         (["../reference/faults.md#net"], "reference/faults.md"),
@@ -38,6 +39,8 @@ def test_a_name_a_path_or_a_link_prints_its_file_unchanged(words, file, capsys):
         ("tutorail", "did you mean: tutorial"),
         ("queue", "how-to/write-ahead-log"),
         ("Go", "how-to/run"),
+        ("contributing/adr", "contributing/adr/0001-click-for-the-command-line"),
+        ("pictures/report.png", str(ROOT / "docs/pictures/report.png")),
         ("../pyproject.toml", "has no page"),
     ],
 )
@@ -73,6 +76,17 @@ def test_a_terminal_gets_code_that_can_be_copied(on_terminal):
 
 def test_a_table_that_is_wider_than_the_terminal_keeps_whole_words(on_terminal):
     assert "RAFTDECK_KAFKA_DEAD_BROKERS" in on_terminal("settings")
+
+
+def test_a_line_break_in_a_cell_stays_one(on_terminal):
+    assert re.search(r"Abstract, §1, §2\s*\n\s+“SMR ensures", on_terminal("reference/claims"))
+
+
+@pytest.mark.parametrize("page", ["README", "documents", "reference/python/wal"])
+def test_each_page_and_picture_that_a_terminal_names_can_be_found(page, on_terminal, monkeypatch):
+    monkeypatch.setattr("dashboard.cli.setup.page_layout._wrapped", lambda source, _: source)
+    names = set(re.findall(r"\(`((?:reference|how-to|pictures)/[^`]+)`\)", on_terminal(page)))
+    assert {main(["docs", name, "--path"]) for name in names} == {0}
 
 
 def test_an_error_names_its_page_once(capsys):
