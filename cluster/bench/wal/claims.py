@@ -29,7 +29,7 @@ class ArticleCase:
 
     name: str
     ms: float
-    """What it claims for the whole run."""
+    """What it prints for the whole run. Its program counts microseconds, and labels them ms."""
     variant: Variant
     batch: int
     """With `variant`: how `bench wal` runs it on our log."""
@@ -92,7 +92,7 @@ def workshop_rows(measured: Mapping[str, Mapping[str, Any]]) -> list[dict[str, A
 
 
 def article_rows(measured_ms: Sequence[float]) -> list[dict[str, Any]]:
-    """Compare CWal's table with ours. Both are in ms for 1,000 records, and relative to its own "flush"."""
+    """Compare CWal's table with ours. Both are for 1,000 records, and relative to its own "flush"."""
     claimed_flush, measured_flush = ARTICLE[1].ms, measured_ms[1]
     return [
         {

@@ -6,7 +6,7 @@ of the BookKeeper workshop: 1,000 records of 1 KiB in batches of 100.
 
 Each part gives rows with a `section`: `workshop` and `policies` (the naive log, each optimisation alone, all
 together), `shapes` (record and batch sizes), `raw`, `prepare` and `recovery` (`raw`), `cwal`
-(`claims`), `method` and `tuning` (`workshop`), `fragments`, `library`, `cost`, `strace`, `scan`, `peers`.
+(`claims`), `method`, `tuning` and `slow tuning` (`workshop`), `fragments`, `library`, `cost`, `strace`, `scan`, `peers`.
 """
 
 from __future__ import annotations

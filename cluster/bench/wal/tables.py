@@ -16,19 +16,22 @@ _Rows = Sequence[Mapping[str, Any]]
 def sections(report: BenchReport) -> Iterator[Section]:
     """Yield the tables of a report."""
     part = report.section
+    for disk in ("this disk", "slow syncs"):
+        pair = [row for row in part("method") if row["case"].endswith(disk)]
+        yield from _speeds(f"The workshop's own method, single appends: {disk}", pair)
     yield from _speeds("The workshop's case: 1,000 records of 1 KiB, batches of 100", part("case"))
     columns: Columns = {"CASE": "case"} | {
         name.upper() + suffix: f"{side}.{name}"
         for side, suffix in (("claimed", ""), ("measured", " HERE"))
         for name in ("naive", "optimised", "ratio")
     }
-    yield from table("The workshop's table: claimed, and measured here", part("workshop"), columns)
-    for disk in ("this disk", "slow syncs"):
-        pair = [row for row in part("method") if row["case"].endswith(disk)]
-        yield from _speeds(f"The workshop's own method, single appends: {disk}", pair)
+    title = "The workshop's table: claimed, and measured here with batches by the caller"
+    text = "The workshop's caller makes single appends. The tables of its own method compare like with like."
+    yield from table(title, part("workshop"), columns, text)
     for load in sorted({row["batch"] for row in part("tuning")}):
         presets = [row for row in part("tuning") if row["batch"] == load]
         yield from _speeds(f"The workshop's presets, {load:,} outstanding", presets)
+    yield from _speeds("The workshop's presets, with slow syncs", part("slow tuning"))
     columns = {
         "CASE": "case",
         "EXTENTS": "extents",
@@ -57,13 +60,16 @@ def sections(report: BenchReport) -> Iterator[Section]:
         **_bars(rows, "per_s"),
     }
     yield from table("Blocks prepared in four ways, writes and syncs per second", rows, columns)
-    title = 'CWal\'s table: ms for 1,000 records of 1,000 B, and over its line "flush, no sync"'
-    text = "Its text says that fsync costs 35 % more; its own lines 2 and 3 say 30 times as much."
+    title = 'CWal\'s table: µs per record of 1,000 B, and over its line "flush, no sync"'
+    text = (
+        "Its program counts microseconds, and prints them as ms."
+        " Its text says that fsync costs 35 % more; its own lines 2 and 3 say 30 times as much."
+    )
     columns = {
         "CASE": "case",
-        "CLAIMED ms": "claimed_ms",
+        "CLAIMED µs": lambda row: row["claimed_ms"] / 1_000,
         "OVER FLUSH": "claimed_vs_flush",
-        "MEASURED ms": "measured_ms",
+        "MEASURED µs": "measured_ms",  # for 1,000 records
         "OVER FLUSH HERE": "measured_vs_flush",
         **_bars(part("cwal"), "measured_ms"),
     }

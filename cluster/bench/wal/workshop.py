@@ -2,7 +2,7 @@
 
 `method` is its comparison: single appends that do not wait, and one flush at the end. The gain depends on the time
 of a sync, so it also runs with syncs as slow as the workshop's. `tuning` gives the guide's three presets a light and a
-heavy load.
+heavy load, and `slow tuning` repeats the heavy one with those slow syncs.
 """
 
 from __future__ import annotations
@@ -41,6 +41,13 @@ PARTS: Final[dict[str, dict[str, tuple[Variant, WriteCase]]]] = {
             load,
         )
         for load in _LOADS
+        for name in _PRESETS
+    },
+    "slow tuning": {
+        f"{name}, slow syncs, {_LOADS[-1].batch:,} outstanding": (
+            replace(BY_NAME[name], giving="periods", sync_delay_us=SLOW_SYNC_US),
+            _LOADS[-1],
+        )
         for name in _PRESETS
     },
 }

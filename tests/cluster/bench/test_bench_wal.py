@@ -456,6 +456,11 @@ def report() -> BenchReport:
     return BenchReport("wal", rows, ratios(rows), {"cpu": "x"}, "abc")
 
 
+def test_the_times_of_cwals_article_stand_in_their_true_unit():
+    lines = as_text(list(sections(report())), 110).splitlines()
+    assert next(line for line in lines if "sync, period 1 " in line).split()[3] == "108"
+
+
 def test_the_charts_show_every_section() -> None:
     text = as_text(list(sections(report())), 110)
     for words in (
@@ -546,6 +551,7 @@ def test_the_quick_bench_covers_every_section(tmp_path: Path) -> None:
         "cwal",
         "method",
         "tuning",
+        "slow tuning",
         "fragments",
     }
     assert not list(tmp_path.iterdir())
