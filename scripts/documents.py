@@ -22,6 +22,7 @@ class Panel(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     title: str
     values: str
     axis: str = ""
+    top: str = "0"
 
 
 class Document(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -50,8 +51,8 @@ def overview() -> Overview:
 
 
 def values(document: Document, stored: Mapping[str, Measurement]) -> dict[str, Any]:
-    """Return the document's `let` and `holds`, and the values of each panel under its title."""
-    panels = {panel.title: panel.values for panel in document.panel}
+    """Return the document's `let` and `holds`, and each panel's `values` and `top` under its title."""
+    panels = {panel.title: f"({panel.values}), ({panel.top})" for panel in document.panel}
     return claims.values_of(
         document.let | panels | {"holds": document.holds}, stored[document.run].rows
     )
@@ -67,7 +68,7 @@ def files(stored: Mapping[str, Measurement], command: str) -> dict[str, str]:
     for number, document in enumerate(documents, 1):
         names, picture = values(document, stored), f"pictures/document-{number}.svg"
         pictures[f"docs/{picture}"] = side_by_side(
-            [_chart(x, names[x.title]) for x in document.panel]
+            [_chart(x, *names[x.title]) for x in document.panel]
         )
         run = stored[document.run]
         parts += [
@@ -87,9 +88,9 @@ def files(stored: Mapping[str, Measurement], command: str) -> dict[str, str]:
     return {"docs/explanation/documents.md": text, **pictures}
 
 
-def _chart(panel: Panel, shown: Any) -> Chart | Bars:
+def _chart(panel: Panel, shown: Any, top: float) -> Chart | Bars:
     return (
         Chart(panel.title, shown, panel.axis, linear=True)
         if panel.axis
-        else Bars(panel.title, shown)
+        else Bars(panel.title, shown, top)
     )

@@ -71,10 +71,11 @@ class Chart:
 
 @dataclass(frozen=True, slots=True)
 class Bars:
-    """Values by name, as bars on a linear scale from 0 to the greatest."""
+    """Values by name, as bars on a linear scale from 0 to the greatest, or to `top` if that is greater."""
 
     title: str
     values: Mapping[str, float]
+    top: float = 0
 
 
 def figure(value: str | float | None) -> str:
@@ -122,7 +123,7 @@ def _legend(chart: Chart) -> Iterator[Element]:
 
 
 def _draw_bars(bars: Bars) -> Iterator[Element]:
-    top = max(bars.values.values()) or 1
+    top = max(bars.top, *bars.values.values()) or 1
     for number, (name, value) in enumerate(bars.values.items()):
         y, width = _BAR_STEP * number, max(1, _BAR_WIDTH * value / top)
         yield element("text", "soft", name, x=0, y=y + 4)

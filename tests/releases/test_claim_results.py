@@ -1,6 +1,7 @@
 """A release's file of `raftdeck claims --run` is still complete, although the benches have changed."""
 
 import json
+import os
 
 import pytest
 
@@ -32,3 +33,18 @@ def test_a_run_that_the_release_knew_is_still_missed(results, tmp_path, capfd):
     del results["runs"]["partitions"]
     code, rows = judged(results, tmp_path / "old.json", capfd)
     assert (code, rows["smr-is-consistent"]["verdict"]) == (3, "not measured")
+
+
+def test_a_quick_run_that_only_its_command_shows_gives_no_verdict(results, tmp_path, capfd):
+    _, rows = judged(results, tmp_path / "old.json", capfd)
+    assert rows["scattered-copysets"]["command"] == "raftdeck dlog lab --rounds 1"
+    assert rows["scattered-copysets"]["undecided"] == "inconclusive"
+
+
+@pytest.mark.parametrize("release", ["a8dceb0", "01cf2b89"])
+def test_the_results_of_each_earlier_release_are_complete(release, tmp_path, capfd):
+    skip_without(release)
+    names = git("ls-tree", "-r", "--name-only", release).split()
+    (name,) = (name for name in map(os.fsdecode, names) if name.endswith("/claims.json"))
+    results = json.loads(git("show", f"{release}:{name}"))
+    assert judged(results, tmp_path / "old.json", capfd)[0] == 0

@@ -7,6 +7,7 @@ commands printed in one run. No file stores a verdict: `judge` computes it from 
 from __future__ import annotations
 
 import functools
+import math
 import statistics
 import string
 from collections.abc import Iterable, Mapping, Sequence
@@ -25,7 +26,7 @@ from cluster.system.text import TextError, read_json
 SHIPPED: Final = Path(__file__).with_suffix(".json")
 """The results that come with raftdeck."""
 EDITION: Final = 2
-"""Of the benches' output. It rises when a rule needs a run or a field that the last release did not have."""
+"""The edition of the benches' output. It rises when a rule needs a run or a field that the last release lacked."""
 
 
 class ClaimVerdict(StrEnum):
@@ -94,8 +95,16 @@ class Measurement(msgspec.Struct, frozen=True):
 
     @property
     def is_quick(self) -> bool:
-        """Whether `--quick` shortened it."""
-        return bool(self.machine.get("quick")) or "--quick" in self.command.split()
+        """Whether `--quick` shortened it. In the first edition, only the command tells."""
+        shortened = {f"{run.command} {run.quick}" for run in table().run.values()}
+        is_marked = bool(self.machine.get("quick")) or "--quick" in self.command.split()
+        return is_marked or self.command in shortened
+
+    @property
+    def lacks_disk(self) -> bool:
+        """Whether its files were in memory. A scenario needs no disk, because it injects the disk's faults."""
+        is_scenario = self.command.startswith("raftdeck test ")
+        return self.machine.get("file_system") in ("tmpfs", "ramfs") and not is_scenario
 
 
 class Results(msgspec.Struct, frozen=True):
@@ -168,19 +177,23 @@ def judge(claim: Claim, measurement: Measurement | None, failure: str = "") -> C
         names = values_of(claim.let, measurement.rows if measurement else ())
         is_reproduced = _evaluate(claim.reproduced or "False", names)
         is_refuted = _evaluate(claim.refuted or "False", names)
-    except (_MissingError, ZeroDivisionError, TypeError) as error:
+        if is_reproduced and is_refuted:
+            raise _MissingError("its numbers meet both rules")
+        text = filled(claim.figure, names)
+    except (_MissingError, ArithmeticError, LookupError, TypeError, ValueError) as error:
         reason = f"The run gave no figure: {error}. {table().run[claim.run].peers}"
         return ClaimFinding(claim, ClaimVerdict.NOT_MEASURED, "", reason.strip(), measurement)
-    assert not (is_reproduced and is_refuted), f"both rules of {claim.name} hold"
-    text = filled(claim.figure, names)
-    if is_reproduced or is_refuted:
-        verdict = ClaimVerdict.REPRODUCED if is_reproduced else ClaimVerdict.REFUTED
-        if not (measurement and measurement.is_quick and claim.run):
-            return ClaimFinding(claim, verdict, text, claim.why, measurement)
+    verdict = ClaimVerdict.REPRODUCED if is_reproduced else ClaimVerdict.REFUTED
+    if not (is_reproduced or is_refuted):
+        undecided, beyond = claim.undecided, claim.beyond
+    elif claim.run and measurement and measurement.is_quick:
         undecided = Undecided.INCONCLUSIVE
         beyond = f"A quick run gives no verdict. In a full run, this figure would mean: {verdict}."
+    elif claim.run and measurement and measurement.lacks_disk:
+        undecided = Undecided.HARDWARE
+        beyond = "The run's files were in memory, where a sync costs nothing. Give --data a directory on a disk."
     else:
-        undecided, beyond = claim.undecided, claim.beyond
+        return ClaimFinding(claim, verdict, text, claim.why, measurement)
     reason = f"{beyond} {claim.why}".strip()
     return ClaimFinding(claim, ClaimVerdict.OUT_OF_REACH, text, reason, measurement, undecided)
 
@@ -203,7 +216,7 @@ def findings(
     claims: Iterable[Claim], runs: Mapping[str, Measurement], failures: Mapping[str, str]
 ) -> list[ClaimFinding]:
     """Judge some claims. `failures` has the reason for each run that failed."""
-    oldest = min((run.edition for run in runs.values()), default=EDITION)
+    oldest = min((runs[name].edition for name in table().run if name in runs), default=EDITION)
     found = [judge(claim, runs.get(claim.run), failures.get(claim.run, "")) for claim in claims]
     return [_excused(x, oldest) if x.verdict is ClaimVerdict.NOT_MEASURED else x for x in found]
 
@@ -230,7 +243,7 @@ def _vocabulary(rows: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     def each(field: str, **wanted: object) -> list[Any]:
         values: list[Any] = [row for row in rows if wanted.items() <= row.items()]
         for part in field.split("."):
-            values = [value[part] for value in values if value.get(part) is not None]
+            values = [value[part] for value in values if _is_known(value.get(part))]
         if not values:
             place = ", ".join(f"{name} {value}" for name, value in wanted.items())
             raise _MissingError(f"there is no {field}" + (place and f" for {place}"))
@@ -240,13 +253,23 @@ def _vocabulary(rows: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
         values = each(field, **wanted)
         return values[0] if len(values) == 1 else statistics.median(values)
 
+    def positive(count: float) -> float:
+        if count <= 0:
+            raise _MissingError("it counted nothing")
+        return count
+
     return {
         "each": each,
         "one": one,
+        "positive": positive,
         "median": statistics.median,
         "pairwise": pairwise,
         "paper_tables": CLAIMED,
     }
+
+
+def _is_known(value: object) -> bool:
+    return math.isfinite(value) if isinstance(value, float) else value is not None
 
 
 def _evaluate(expression: str, names: dict[str, Any]) -> Any:

@@ -59,7 +59,7 @@ of ten large hosts. Text in “quotation marks” is the document's own.
 `peers`, [a real Kafka](../how-to/real-servers.md) or [kube-apiserver](../how-to/kubernetes.md).
 The rows on BadgerDB need Debian's packages `golang-go`, `golang-github-dgraph-io-badger-dev` and
 `golang-github-coreos-bbolt-dev`. With `--quick`, the benches have less data and fewer rounds. They then show their
-figures, but give no verdict.
+figures, but give no verdict. The same holds if `--data` is in memory, as on tmpfs.
 
 `--out` saves after each command. It keeps an earlier result, and says so, if the new run fails or fills fewer rows.
 [The performance page](performance.md#renewing-this-page) tells how to renew the results that come with raftdeck.
@@ -119,6 +119,8 @@ def paper_sections(report: BenchReport) -> list[Section]:
 
 def as_text(found: Sequence[ClaimFinding], width: int) -> str:
     """Return the findings for a terminal."""
+    if not found:
+        return "0 claims have this verdict."
     lines, indent = [], " " * 24
     for source, own in _by_source(found):
         lines += [f"From {source}", ""]
@@ -137,6 +139,7 @@ def as_text(found: Sequence[ClaimFinding], width: int) -> str:
     if runs:
         loads = [load for run in runs for load in run.load if load is not None]
         lines.append(f"The load average was {min(loads):.1f} to {max(loads):.1f}.")
+    lines.append("For the rule behind each verdict, run: raftdeck docs claims")
     return "\n".join([*lines, f"{len(found)} claims: {tally(found)}."])
 
 

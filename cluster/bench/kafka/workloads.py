@@ -19,7 +19,7 @@ from cluster.bench.dlog.stage import TIMEOUT_S, VALUE
 from cluster.bench.kafka.client import reported
 
 PRODUCERS: Final = 20
-"""Of transactions. DLog's 100 would need more than the usual limit of 1,024 descriptors."""
+"""So many make transactions. DLog's 100 would need more than the usual limit of 1,024 descriptors."""
 _RUN_RECORDS: Final = 500
 """A writer sends so many to one partition, and then takes the next."""
 _QUEUED_RECORDS_MAX: Final = 20_000

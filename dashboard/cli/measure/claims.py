@@ -98,7 +98,8 @@ def claims_command(
         print_json(claims_page.as_document(shown))
     else:
         width = min(110, max(60, shutil.get_terminal_size().columns))
-        click.echo(encoding.shown(claims_page.as_text(shown, width)))
+        show = click.echo if run or markdown else click.echo_via_pager
+        show(encoding.shown(claims_page.as_text(shown, width)))
     if markdown:
         write_whole(markdown, claims_page.as_markdown(claims.findings(every, stored, {})).encode())
     is_complete = all(finding.verdict is not claims.ClaimVerdict.NOT_MEASURED for finding in found)

@@ -117,7 +117,9 @@ def _end(child: subprocess.Popen[bytes]) -> None:
 
 
 def lost_claims(name: str, old: Measurement, new: Measurement) -> list[str]:
-    """Return the claims of a run that have a verdict with the old measurement, and none with the new one."""
+    """Return the claims of a run that only the old measurement covers. A full run loses nothing to a quick one."""
+    if old.is_quick and not new.is_quick:
+        return []
     return [
         claim.name
         for claim in table().claim

@@ -1,1 +1,1 @@
-"""How release 0.2.0 ran other products, kept for programs that import it. The benches now use recipes."""
+"""Deprecated ways to run other products, kept for programs that import them. The benches use recipes."""

@@ -1,0 +1,116 @@
+"""Results that are incomplete, empty or taken in the wrong place give no verdict, and never a wrong one."""
+
+import copy
+import json
+import math
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.bench.claims.claims import (
+    SHIPPED,
+    ClaimVerdict,
+    Undecided,
+    encode_results,
+    judge,
+    read_results,
+    table,
+)
+from dashboard.cli.main import main
+from dashboard.cli.measure.claims_run import lost_claims
+
+CLAIMS = {claim.name: claim for claim in table().claim}
+STORED = read_results(SHIPPED)
+BOTH = {ClaimVerdict.REPRODUCED, ClaimVerdict.REFUTED}
+
+
+def changed(name, change, **where):
+    """Return the finding on a claim, after `change` has replaced each value of the rows that have `where`."""
+
+    def deep(value):
+        if isinstance(value, dict):
+            return {key: x if key in where else deep(x) for key, x in value.items()}
+        return change(value) if type(value) in (int, float) else value
+
+    run = STORED[CLAIMS[name].run]
+    rows = [deep(row) if where.items() <= row.items() else row for row in run.rows]
+    return judge(CLAIMS[name], replace(run, rows=rows))
+
+
+@pytest.mark.long("extended")
+@pytest.mark.parametrize("name", sorted(table().run))
+def test_a_missing_row_never_reverses_a_verdict(name):
+    run = STORED[name]
+    for claim in (claim for claim in CLAIMS.values() if claim.run == name):
+        whole = judge(claim, run).verdict
+        for number, row in enumerate(run.rows):
+            others = replace(run, rows=run.rows[:number] + run.rows[number + 1 :])
+            assert {whole, judge(claim, others).verdict} != BOTH, (claim.name, row)
+
+
+@pytest.mark.parametrize("unknown", [None, math.nan, math.inf])
+def test_an_unknown_value_is_not_replaced_by_that_of_another_row(unknown):
+    finding = changed("smr-falls", lambda _: unknown, nodes=11, value_bytes=128)
+    assert finding.verdict is ClaimVerdict.NOT_MEASURED
+    finding = changed("tuning-latency", lambda _: unknown, case="balanced, 1 outstanding")
+    assert finding.verdict is ClaimVerdict.NOT_MEASURED
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "split-and-merge", "wal-is-reliable", "fewer-syncs", "fewer-calls", "preallocation", "bloom-filters",
+        "kubernetes-on-other-engines", "parallel-failover", "distributed-oracles",
+    ],
+)  # fmt: skip
+def test_a_run_that_counted_nothing_gives_no_verdict(name):
+    assert changed(name, lambda _: 0).verdict is ClaimVerdict.NOT_MEASURED
+
+
+@pytest.mark.parametrize(
+    ("eleven", "outcome"), [(10, "reproduced"), (27, "needs other hardware"), (110, "refuted")]
+)
+def test_a_fall_that_the_shared_machine_explains_does_not_reproduce_the_paper(eleven, outcome):
+    rows = [
+        {"nodes": nodes, "value_bytes": size, "grouped": {"mb_per_s": speed}}
+        for nodes, speed in ((3, 100), (11, eleven))
+        for size in (128, 2**14, 2**20)
+    ]
+    assert judge(CLAIMS["smr-falls"], replace(STORED["smr-vs-wal"], rows=rows)).outcome == outcome
+
+
+def test_many_more_extents_refute_the_gain_of_preallocation():
+    rows = [{"case": "growing", "extents": 2}, {"case": "pre-allocated", "extents": 200}]
+    assert judge(CLAIMS["preallocation"], replace(STORED["wal"], rows=rows)).outcome == "refuted"
+
+
+def test_files_in_memory_decide_only_scenarios():
+    def in_memory(name):
+        run = copy.deepcopy(STORED[CLAIMS[name].run])
+        run.machine["file_system"] = "tmpfs"
+        return judge(CLAIMS[name], run)
+
+    assert in_memory("page-cache").undecided is Undecided.HARDWARE
+    assert "--data" in in_memory("page-cache").reason
+    assert in_memory("log-is-durable").verdict is ClaimVerdict.REPRODUCED
+
+
+def test_a_full_run_without_a_peer_replaces_a_quick_run_with_it():
+    full = STORED["engines"]
+    alone = replace(full, rows=[row for row in full.rows if row.get("engine") != "badger"])
+    assert lost_claims("engines", full, alone)
+    assert not lost_claims("engines", replace(full, machine={"quick": True}), alone)
+
+
+def test_an_older_run_without_claims_does_not_excuse_a_missing_one(tmp_path, capfd):
+    runs = STORED | {"sim": replace(STORED["sim"], edition=1)}
+    del runs["real-kafka"]
+    (path := tmp_path / "results.json").write_bytes(encode_results(runs))
+    assert main(["claims", "--results", str(path), "--json"]) == 3
+    rows = {row["name"]: row for row in json.loads(capfd.readouterr().out)["claims"]}
+    assert rows["kafka-failover"]["verdict"] == "not measured"
+
+
+def test_an_empty_choice_says_so(capsys):
+    assert main(["claims", "cwal", "--verdict", "not-built"]) == 0
+    assert capsys.readouterr().out == "0 claims have this verdict.\n"
