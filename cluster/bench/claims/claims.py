@@ -269,6 +269,8 @@ def _vocabulary(rows: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
 
 
 def _is_known(value: object) -> bool:
+    if isinstance(value, list):
+        return all(math.isfinite(x) for x in value if isinstance(x, float))
     return math.isfinite(value) if isinstance(value, float) else value is not None
 
 

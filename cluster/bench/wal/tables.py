@@ -16,29 +16,7 @@ _Rows = Sequence[Mapping[str, Any]]
 def sections(report: BenchReport) -> Iterator[Section]:
     """Yield the tables of a report."""
     part = report.section
-    for disk in ("this disk", "slow syncs"):
-        pair = [row for row in part("method") if row["case"].endswith(disk)]
-        yield from _speeds(f"The workshop's own method, single appends: {disk}", pair)
-    yield from _speeds("The workshop's case: 1,000 records of 1 KiB, batches of 100", part("case"))
-    columns: Columns = {"CASE": "case"} | {
-        name.upper() + suffix: f"{side}.{name}"
-        for side, suffix in (("claimed", ""), ("measured", " HERE"))
-        for name in ("naive", "optimised", "ratio")
-    }
-    title = "The workshop's table: claimed, and measured here with batches by the caller"
-    text = "The workshop's caller makes single appends. The tables of its own method compare like with like."
-    yield from table(title, part("workshop"), columns, text)
-    for load in sorted({row["batch"] for row in part("tuning")}):
-        presets = [row for row in part("tuning") if row["batch"] == load]
-        yield from _speeds(f"The workshop's presets, {load:,} outstanding", presets)
-    yield from _speeds("The workshop's presets, with slow syncs", part("slow tuning"))
-    columns = {
-        "CASE": "case",
-        "EXTENTS": "extents",
-        "WAIT P50 µs": "wait_p50_us",
-        "P99 µs": "wait_p99_us",
-    }
-    yield from table("Fragmentation of files that grow side by side", part("fragments"), columns)
+    yield from _workshop(report)
     yield from _speeds("Each optimisation alone, and together", part("policies"))
     yield from _speeds("Record and batch sizes", part("shapes"))
     yield from _beside_bare("Beside the raw disk: blocks, each synced", part("raw"), "per_s")
@@ -52,7 +30,7 @@ def sections(report: BenchReport) -> Iterator[Section]:
         for row in part("prepare")
         for name in PREPARATIONS
     ]
-    columns = {
+    columns: Columns = {
         "CASE": "case",
         "PER SECOND": "per_s",
         "± %": spread_of("rounds"),
@@ -85,6 +63,33 @@ def sections(report: BenchReport) -> Iterator[Section]:
         **_bars(part("peers"), "ops_per_s"),
     }
     yield from table("Peers, each commit synced", part("peers"), columns)
+
+
+def _workshop(report: BenchReport) -> Iterator[Section]:
+    part = report.section
+    for disk in ("this disk", "slow syncs"):
+        pair = [row for row in part("method") if row["case"].endswith(disk)]
+        yield from _speeds(f"The workshop's own method, single appends: {disk}", pair)
+    yield from _speeds("The workshop's case: 1,000 records of 1 KiB, batches of 100", part("case"))
+    columns: Columns = {"CASE": "case"} | {
+        name.upper() + suffix: f"{side}.{name}"
+        for side, suffix in (("claimed", ""), ("measured", " HERE"))
+        for name in ("naive", "optimised", "ratio")
+    }
+    title = "The workshop's table: claimed, and measured here with batches by the caller"
+    text = "The workshop's caller makes single appends. The tables of its own method compare like with like."
+    yield from table(title, part("workshop"), columns, text)
+    for load in sorted({row["batch"] for row in part("tuning")}):
+        presets = [row for row in part("tuning") if row["batch"] == load]
+        yield from _speeds(f"The workshop's presets, {load:,} outstanding", presets)
+    yield from _speeds("The workshop's presets, with slow syncs", part("slow tuning"))
+    columns = {
+        "CASE": "case",
+        "EXTENTS": "extents",
+        "WAIT P50 µs": "wait_p50_us",
+        "P99 µs": "wait_p99_us",
+    }
+    yield from table("Fragmentation of files that grow side by side", part("fragments"), columns)
 
 
 def _bars(rows: _Rows, figure: str) -> Columns:

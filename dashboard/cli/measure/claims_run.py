@@ -151,6 +151,9 @@ def measure_all(
         if name in stored and runs[name].is_quick and not stored[name].is_quick:
             runner.say(f"  {out} keeps the earlier result, because that run was a full one")
             continue
+        if name in stored and runs[name].lacks_disk and not stored[name].lacks_disk:
+            runner.say(f"  {out} keeps the earlier result, because that run had a disk")
+            continue
         stored[name] = runs[name]
         if out:
             write_whole(out, encode_results(stored))

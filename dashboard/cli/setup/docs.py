@@ -95,8 +95,12 @@ def _text(file: Path) -> str:
         return text
     from dashboard.cli.setup.page_layout import laid_out
 
+    pages = _pages()
+
     def name_of(target: str) -> str:
-        return _name(os.path.relpath(file.parent / target, _directory()).lstrip("./"))
+        path = os.path.relpath(file.parent / target, _directory())
+        name = _name(path.lstrip("./"))
+        return f"{name} in the source" if path.startswith("..") and name not in pages else name
 
     return laid_out(text, name_of, min(shutil.get_terminal_size().columns, _WIDTH_MAX))
 

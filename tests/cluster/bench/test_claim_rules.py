@@ -60,7 +60,8 @@ def test_an_unknown_value_is_not_replaced_by_that_of_another_row(unknown):
     "name",
     [
         "split-and-merge", "wal-is-reliable", "fewer-syncs", "fewer-calls", "preallocation", "bloom-filters",
-        "kubernetes-on-other-engines", "parallel-failover", "distributed-oracles",
+        "kubernetes-on-other-engines", "parallel-failover", "distributed-oracles", "no-duplicate-ids",
+        "views-are-faster", "range-queries", "smr-is-consistent",
     ],
 )  # fmt: skip
 def test_a_run_that_counted_nothing_gives_no_verdict(name):

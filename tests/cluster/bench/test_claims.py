@@ -1,5 +1,6 @@
 """`raftdeck claims`: the table, its rules, its page, and what a failed run does."""
 
+import dataclasses
 import json
 import os
 import re
@@ -235,6 +236,14 @@ def test_a_quick_run_does_not_replace_a_full_one(tmp_path):
     stored = {"x": (full := with_rows([]))}
     runs, _ = measure_all(runner, {"x": Run("raftdeck bench x", quick="--rounds 1")}, stored, None)
     assert (runs["x"].is_quick, stored) == (True, {"x": full})
+
+
+def test_a_run_in_memory_does_not_replace_one_on_a_disk(tmp_path):
+    runner = shell_runner(tmp_path, """echo '{"rows": [], "ratios": [], "machine": {}}'""")
+    runner = dataclasses.replace(runner, facts={"file_system": "tmpfs"})
+    stored = {"x": (on_disk := with_rows([]))}
+    runs, _ = measure_all(runner, {"x": Run("raftdeck bench x")}, stored, None)
+    assert (runs["x"].lacks_disk, stored) == (True, {"x": on_disk})
 
 
 @pytest.mark.parametrize("kind", list(Undecided))

@@ -89,6 +89,10 @@ def test_each_page_and_picture_that_a_terminal_names_can_be_found(page, on_termi
     assert {main(["docs", name, "--path"]) for name in names} == {0}
 
 
+def test_a_link_to_source_code_does_not_look_like_a_page(on_terminal):
+    assert "(node/raft/core.py in the source)" in " ".join(on_terminal("explanation/raft").split())
+
+
 def test_an_error_names_its_page_once(capsys):
     assert main(["up", "--server", "no-such-server"]) == Exit.USAGE
     assert capsys.readouterr().err.count("reference/recipes") == 1
