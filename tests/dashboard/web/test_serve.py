@@ -66,10 +66,11 @@ class Tab:
     def __init__(self, websocket):
         self.websocket, self.screen = websocket, Emulator(120, 30)
 
-    async def sees(self, text):
+    async def sees(self, text, *, is_shown=True):
+        """Wait until a text is there, or gone. A new screen may arrive in several messages."""
         deadline = time.monotonic() + WAIT_S
-        while text not in self.screen.text:
-            assert time.monotonic() < deadline, f"no {text!r} in\n{self.screen.text}"
+        while (text in self.screen.text) != is_shown:
+            assert time.monotonic() < deadline, f"{text!r}, {is_shown=}:\n{self.screen.text}"
             self.screen.feed((await self.websocket.receive_bytes(timeout=WAIT_S)).decode())
 
     async def types(self, keys, then):
@@ -212,6 +213,7 @@ def test_with_allow_faults_the_same_keys_kill_a_node_but_run_no_sql(cluster, pla
             await tab.types("Q", then="no SQL in a browser")
             await tab.types("S", then="no screenshot from a browser")
             await tab.types("xk", then="KILLED")
+            await tab.sees("▲ LEADER", is_shown=False)
             await tab.types("u", then="▲ LEADER")
             await tab.types("\r", then="Threads")
 
