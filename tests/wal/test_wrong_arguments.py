@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ctypes
 import math
+import struct
 from array import array
 
 import pytest
@@ -17,6 +18,7 @@ from wal import (
     OpenOptions,
     Record,
     RecordHeader,
+    RecordTooLargeError,
     SyncPolicy,
     batch_record,
     hard_state_record,
@@ -24,6 +26,7 @@ from wal import (
     recover,
 )
 from wal.arguments import as_timeout
+from wal.bounds import checked_records
 from wal.compression import Codec, compress, decompress
 from wal.cwal.format import CwalStop
 from wal.cwal.reader import read_file
@@ -31,7 +34,7 @@ from wal.cwal.writer import AsyncCwalWriter, CwalOptions, CwalWriter
 from wal.faults.faults import DiskFault, FaultBoard
 from wal.faults.filesystem import FaultFilesystem
 from wal.faults.memory_disk import MemoryDisk
-from wal.frame import record_of, truncate_record
+from wal.frame import SharedRecord, batch_of_bytes, record_of, truncate_record
 
 OWNER = LogIdentity(bytes(16), 1)
 BUFFERS = [
@@ -78,6 +81,36 @@ def test_a_buffer_that_changes_while_it_is_queued_is_stored_as_it_was():
     assert recover(fs, "/log").groups[0].last_index == 1
 
 
+def test_a_shared_record_is_stored_without_a_copy():
+    fs, record = MemoryDisk(), batch_record(0, 1, 1, [b"a", b"b"])
+    shared = SharedRecord(record.header, memoryview(bytearray(record.body)))
+    assert checked_records([shared])[0].body is shared.body
+    log, _ = Log.open(fs, "/log", OWNER, OpenOptions(SMALL))
+    log.append([shared]).wait()
+    log.seal_and_close()
+    assert recover(fs, "/log").groups[0].last_index == 2
+
+
+def test_an_entry_of_four_gib_is_too_large():
+    class FourGib(bytes):
+        def __len__(self):
+            return 1 << 32
+
+    with pytest.raises(RecordTooLargeError, match="4 GiB"):
+        batch_of_bytes(0, 1, 1, [FourGib()])
+
+
+def test_a_header_that_does_not_pack_fails_also_if_no_field_is_to_blame():
+    class WrongOnce:
+        values = iter((-1, 0))
+
+        def __index__(self):
+            return next(self.values)
+
+    with pytest.raises(struct.error):
+        RecordHeader(Kind.BATCH, term=WrongOnce()).pack()
+
+
 WRONG_FOR_LOG = {
     "result of batch_record, not bytes": lambda log: log.append([b"x"]),
     "a list of results": lambda log: log.append(batch_record(0, 1, 4, [b"x"])),
@@ -112,6 +145,8 @@ WRONG_AT_START = {
     "recovery": lambda fs: open_wal("/log", recovery="stict", fs=fs),
     "a file system": lambda _: Log.open(MemoryDisk, "/log", OWNER),
     "a LogIdentity": lambda fs: Log.open(fs, "/log", None),
+    "identity must be a LogIdentity": lambda fs: recover(fs, "/log", bytes(16)),
+    "a RecordHeader": lambda _: record_of(Kind.BATCH, b"x"),
     "OpenOptions, not SyncPolicy": lambda fs: Log.open(fs, "/log", OWNER, SMALL),
     "result of clock": lambda fs: Log.open(fs, "/log", OWNER, OpenOptions(clock=float)),
     "cluster_id": lambda _: LogIdentity("sixteen letters!", 1),
