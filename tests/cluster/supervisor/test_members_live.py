@@ -54,7 +54,8 @@ def writes(cluster: LocalCluster) -> Iterator[dict[bytes, bytes]]:
     finally:
         ended.set()
         thread.join()
-    assert not failures
+        if failures:  # also if the block has failed, perhaps only because the writes had ended
+            raise failures[0]
     gaps_ms = sorted(round((later - earlier) * 1000) for earlier, later in pairwise(times_s))
     print(f"{len(times_s):,} writes; longest waits: {gaps_ms[-5:]} ms")
 
