@@ -25,6 +25,8 @@ Say = Callable[[str], None]
 """Takes a line of progress."""
 LEAST_S: Final = 1.0
 """In a full run, a rate is measured for so long in each round."""
+LEAST_ROUNDS: Final = 3
+"""A verdict needs a median of so many rounds."""
 _Side = TypeVar("_Side")
 _Sample = TypeVar("_Sample")
 
@@ -66,6 +68,11 @@ class Bench(ABC):
         """Return what a run needs. Raise `CommandError` for wrong settings or a missing program."""
         return Needs()
 
+    @property
+    def is_quick(self) -> bool:
+        """Whether the settings are too small for a verdict on a document's claims."""
+        return False
+
     @abstractmethod
     def measure(self, say: Say) -> Results:
         """Measure all cases, and leave no process behind."""
@@ -78,6 +85,8 @@ def run_bench(bench: Bench, say: Say) -> BenchReport:
         features.require("benches that read the kernel's counters", f"bench {bench.name}")
     with running(bench.directory, needs.disk_bytes, say) as facts:
         found = bench.measure(say)
+    if bench.is_quick:
+        facts["quick"] = True
     report = BenchReport(bench.name, found.rows, found.ratios, facts | found.facts, commit())
     return report.with_nodes_on(bench.on) if bench.has_nodes else report
 

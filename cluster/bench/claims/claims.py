@@ -95,7 +95,7 @@ class Measurement(msgspec.Struct, frozen=True):
 
     @property
     def is_quick(self) -> bool:
-        """Whether `--quick` shortened it. In the first edition, only the command tells."""
+        """Whether it was shortened. In the first edition, only the command tells."""
         shortened = {f"{run.command} {run.quick}" for run in table().run.values()}
         is_marked = bool(self.machine.get("quick")) or "--quick" in self.command.split()
         return is_marked or self.command in shortened

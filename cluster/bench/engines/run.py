@@ -28,7 +28,7 @@ import psutil
 
 from cluster.bench.children import Child
 from cluster.bench.engines.worker import KEY_BYTES, SELF_TEST, VALUE_BYTES
-from cluster.bench.harness import Bench, Needs, Results, Row, Say, by_turns, temporary
+from cluster.bench.harness import LEAST_ROUNDS, Bench, Needs, Results, Row, Say, by_turns, temporary
 from cluster.bench.report import Ratio, judge, limit, median, quotient, required
 from cluster.spec import require_extra
 from cluster.system.exits import UnfitEnvironmentError
@@ -41,6 +41,8 @@ from wal.common.system.counters import (
 )
 
 SIZES_GB: Final = (16, 24, 32, 40, 48, 64)
+VERDICT_SCALE_MAX: Final = 512
+"""The verdicts that come with raftdeck use this scale. A run with smaller stores gives none."""
 PEERS: Final = ("badger", "bbolt", "ledger-go")
 PAPER_STORES: Final = ("ledger", "ledger-go", "badger", "rocksdb-blob")
 """The paper's two stores and their stand-ins. Only these take single puts."""
@@ -82,6 +84,11 @@ class EnginesBench(Bench):
                 f"a store of {largest / 1e9:.1f} GB is too large for the engine memory; raise --scale",
             )
         return Needs(5 * largest, linux=True)
+
+    @property
+    def is_quick(self) -> bool:
+        """See `Bench`."""
+        return self.rounds < LEAST_ROUNDS or self.scale > VERDICT_SCALE_MAX
 
     def measure(self, say: Say) -> Results:
         """Measure a store that writes everything three times, and then the engines."""

@@ -15,7 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from cluster.bench.harness import LEAST_S, Bench, Needs, Results, Row, Say, run_bench
+from cluster.bench.harness import LEAST_ROUNDS, LEAST_S, Bench, Needs, Results, Row, Say, run_bench
 from cluster.bench.paper import programs
 from cluster.bench.paper.logs import Logs
 from cluster.bench.paper.tables import FEWEST, GROUPED, LOGS, NODES, PER_ENTRY, ratios
@@ -56,6 +56,11 @@ class PaperBench(Bench):
     def needs(self) -> Needs:
         """See `Bench`."""
         return Needs(2 * max(self.nodes, default=0) * NODE_BYTES)
+
+    @property
+    def is_quick(self) -> bool:
+        """See `Bench`."""
+        return bool(self.nodes) and (self.rounds < LEAST_ROUNDS or self.seconds < LEAST_S)
 
     def measure(self, say: Say) -> Results:
         """Measure the three systems, and run the two programs."""

@@ -6,7 +6,8 @@ import inspect
 import click
 import pytest
 
-from cluster.bench.harness import by_turns, mean_seconds, medians_of
+from cluster.bench.claims.claims import table
+from cluster.bench.harness import Needs, Results, by_turns, mean_seconds, medians_of, run_bench
 from cluster.system.exits import Exit
 from dashboard.cli.main import main
 from dashboard.cli.measure import bench as commands
@@ -88,3 +89,25 @@ def test_a_bench_that_needs_linux_is_refused_by_name(name, tmp_path, monkeypatch
     assert main(["bench", name, "--data", str(tmp_path)]) == Exit.UNFIT
     assert f"bench {name} needs Linux" in capfd.readouterr().err
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize(
+    ("words", "is_quick"),
+    [
+        *((table().run[name].command.removeprefix("raftdeck "), False) for name in ("engines", "smr-vs-wal")),
+        ("bench engines", False),
+        ("bench engines --scale 513", True),
+        ("bench engines --rounds 2", True),
+        ("bench smr-vs-wal", False),
+        ("bench smr-vs-wal --programs --rounds 1", False),
+        ("bench smr-vs-wal --rounds 2", True),
+        ("bench smr-vs-wal --seconds 0.9", True),
+    ],
+)  # fmt: skip
+def test_a_run_that_its_options_shorten_is_marked_as_quick(
+    words, is_quick, bench_of, tmp_path, monkeypatch
+):
+    bench = dataclasses.replace(bench_of(words), directory=tmp_path)
+    monkeypatch.setattr(type(bench), "needs", lambda _: Needs())
+    monkeypatch.setattr(type(bench), "measure", lambda *_: Results([], []))
+    assert run_bench(bench, print).machine.get("quick", False) is is_quick
