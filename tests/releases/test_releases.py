@@ -1,6 +1,7 @@
 """Each release, taken from git history, stores data. The present code opens it and continues with it."""
 
 import json
+import signal
 import subprocess
 from contextlib import contextmanager
 
@@ -50,6 +51,10 @@ def check_first_formats(stored):
         raftdeck("sim", "run", "--seeds", 1, "--jobs", 1, option, stored / name)
 
 
+@pytest.mark.skipif(
+    not hasattr(signal, "pidfd_send_signal"),
+    reason="the first release needs a Python with pidfds; test_samples.py still opens what it stored",
+)
 def test_what_the_first_release_stored_opens(tmp_path):
     store_with("b343ef3", tmp_path)
     originals = {path: path.read_bytes() for path in tmp_path.glob("memory/recording/*")}
