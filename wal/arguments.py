@@ -80,12 +80,21 @@ def as_count(name: str, value: object) -> int:
 
 
 def as_path(name: str, value: object) -> str:
-    """Return a path as text."""
+    """Return a path as text, with a leading `~` expanded."""
     if not isinstance(value, str | os.PathLike):
         raise wrong_type(name, "a str or a Path", value)
     if not (path := os.fsdecode(value)):
         raise ValueError(f"{name} must not be empty")
-    return path
+    return expand_home(path)
+
+
+def expand_home(path: str | os.PathLike[str]) -> str:
+    """Replace a leading `~` or `~user` by the home directory.
+
+    A path that exists as it is written stays: earlier releases stored data below a directory named `~`.
+    """
+    text = os.fsdecode(path)
+    return os.path.expanduser(text) if text.startswith("~") and not os.path.lexists(text) else text
 
 
 def as_paths(paths: object) -> list[str]:

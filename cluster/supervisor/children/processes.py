@@ -36,6 +36,7 @@ from cluster.view.frames import Cause, ProcessState, ProcessTruth
 from node.config import EntryOption, NodeConfig
 from node.exits import NodeExit
 from node.guest.program import Command
+from wal.arguments import expand_home
 
 if TYPE_CHECKING:
     from cluster.servers.placeholders import Server
@@ -57,6 +58,7 @@ def guest_command(command: Sequence[str | os.PathLike[str]], init_timeout_s: flo
     """Find a user's program, to run in the current directory. Raises `UsageError`."""
     words = [command] if isinstance(command, str | os.PathLike) else command
     name, *arguments = [os.fspath(word) for word in words] or [""]
+    name = expand_home(name)
     is_here = os.path.lexists(name) and not os.path.isdir(name)
     path = name if is_here else shutil.which(name) or name
     if not os.path.isfile(path):
