@@ -8,7 +8,7 @@ import functools
 import logging
 import secrets
 
-import aetcd
+import aetcd  # type: ignore[import-untyped]
 import pytest
 
 pytestmark = pytest.mark.parametrize("mended", [False, True], ids=["careless", "mended"])
@@ -89,7 +89,7 @@ async def test_watch_skips_a_compaction(cluster, mended):
     """The events before a compaction are gone, so a cache must read the keys again."""
 
     async def menus(etcd, revision):
-        menu = set()
+        menu: set[bytes] = set()
         while True:
             try:
                 async for event in await etcd.watch_prefix(b"menu/", start_revision=revision):

@@ -37,7 +37,7 @@ def consumer_of(cluster, config=None):
 
 def send(producer, topic, value, wait_s=WAIT_S):
     """Return the future delivery report of a record: its error, or None if it is acknowledged."""
-    report = Future()
+    report: Future[KafkaError | None] = Future()
     producer.produce(topic, value, on_delivery=lambda error, _: report.set_result(error))
     producer.flush(wait_s)
     return report
@@ -108,7 +108,7 @@ def test_commit_before_the_work(cluster, mended):
 
 def test_work_after_a_rebalance(cluster, mended):
     """The next owner of a partition gets all uncommitted records, even if it is the same consumer."""
-    to_cook = []
+    to_cook: list[bytes] = []
 
     def on_revoke(_consumer, _partitions):
         if mended:

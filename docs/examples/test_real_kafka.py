@@ -1,6 +1,6 @@
 """The real Kafka loses records that it has acknowledged with acks=1. Run it with: pytest test_real_kafka.py."""
 
-from kafka import KafkaConsumer, KafkaProducer
+from kafka import KafkaConsumer, KafkaProducer  # type: ignore[import-untyped]
 
 
 def test_kafka_keeps_what_it_acknowledges(raftdeck):
