@@ -192,7 +192,7 @@ def _empty(cluster: LocalCluster) -> str:
                 admin.remove(log.name)
             await_all(cluster)  # a node must read the removals before the catalog is deleted
             cluster.wait_for(lambda x: not any(y.total for y in reports(x).values()), RECOVERY_S)
-        _empty_map(store, client)
+        _empty_map(store, client.allowing_reserved())
         await_all(cluster)
         if client.range(Range(limit=1)).items or store.do(ReadSummary(leases=True)).leases:
             return "a client of an earlier test was still writing"

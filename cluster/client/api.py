@@ -19,6 +19,7 @@ with what it has applied.
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, cast
@@ -27,6 +28,7 @@ from cluster.client.bulk import BulkResult, KeyList, OperationList, PutList
 from cluster.client.connections import Endpoints, check_endpoints
 from cluster.client.engine import Call, Engine, Subject
 from cluster.client.future import ClientFuture as ClientFuture  # noqa: PLC0414 - users import it from here
+from cluster.client.reserved import check_write
 from cluster.client.types import (
     ArgumentError,
     ClientConfig,
@@ -118,6 +120,9 @@ class Client(Closing):
     A retry never applies an operation twice. Operations that are pending at the same time may be applied in any order.
     """
 
+    allows_reserved = False
+    """Whether it may change raftdeck's own keys."""
+
     def __init__(
         self,
         endpoints: Endpoints,
@@ -136,6 +141,15 @@ class Client(Closing):
         """
         self._engine.stop()
         self._engine.join()
+
+    def allowing_reserved(self) -> Self:
+        """Return a view of this client that may change raftdeck's own keys and leases. Closing one closes both.
+
+        Otherwise such a write raises `DefiniteError`, because it can stop logs or hide their records.
+        """
+        view = copy.copy(self)
+        view.allows_reserved = True
+        return view
 
     def put(self, key: bytes, value: bytes, timeout: float | None = None) -> Outcome:
         """Set a key. Returns OK with the new revision."""
@@ -320,6 +334,8 @@ class Client(Closing):
     ) -> ClientFuture[Any]:
         """Start any operation or query."""
         _check_call(subject, node, mode)
+        if not self.allows_reserved:
+            check_write(subject)
         deadline = _deadline(self._timeout if timeout is None else timeout)
         future: ClientFuture[Any] = ClientFuture(subject, deadline, node, mode)
         self._engine.submit(future)
@@ -361,6 +377,9 @@ class AsyncClient:
     applied.
     """
 
+    allows_reserved = False
+    """Whether it may change raftdeck's own keys."""
+
     def __init__(
         self,
         endpoints: Endpoints,
@@ -392,6 +411,12 @@ class AsyncClient:
         await asyncio.to_thread(self._engine.join)  # blocks until a commit
         # Let the loop run once, so that the last completions reach their futures.
         await asyncio.sleep(0)
+
+    def allowing_reserved(self) -> Self:
+        """As `Client.allowing_reserved`."""
+        view = copy.copy(self)
+        view.allows_reserved = True
+        return view
 
     async def put(self, key: bytes, value: bytes, timeout: float | None = None) -> Outcome:
         """As `Client.put`."""
@@ -526,6 +551,8 @@ class AsyncClient:
     ) -> asyncio.Future[Any]:
         """Start any operation or query."""
         _check_call(subject, node, mode)
+        if not self.allows_reserved:
+            check_write(subject)
         deadline = _deadline(self._timeout if timeout is None else timeout)
         future: asyncio.Future[Any] = self._loop.create_future()
         self._engine.submit(_AsyncCall(subject, deadline, (node, mode), future))

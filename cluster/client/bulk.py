@@ -101,6 +101,10 @@ class Writes(Listed):
     def entries(self, places: Sequence[int], stamp: tuple[int, int, int]) -> Iterator[bytes]:
         """Yield the entries at `places` in pieces. `stamp` is (session, first seq, acked_below)."""
 
+    def all_keys(self) -> Sequence[bytes]:
+        """Return the keys of all operations."""
+        return [key for place in range(len(self)) for key in self.keys(place)]
+
 
 class PutList(Writes):
     """Puts, given as pairs of key and value. Raises TypeError or EncodeError if a pair is invalid."""
@@ -114,6 +118,10 @@ class PutList(Writes):
         self._keys = list(map(itemgetter(0), pairs))
         self._values = list(map(itemgetter(1), pairs))
         super().__init__(put_sizes(self._keys, self._values))
+
+    def all_keys(self) -> Sequence[bytes]:
+        """See `Writes`."""
+        return self._keys
 
     def keys(self, place: int) -> Sequence[bytes]:
         """See `Listed`."""

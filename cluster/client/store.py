@@ -19,7 +19,9 @@ from dataclasses import dataclass, field
 from typing import Any, SupportsBytes, TypeVar
 
 import msgspec
+from msgspec.structs import astuple, replace
 
+from cluster.client import reserved
 from cluster.client.api import Client
 from cluster.client.paging import WAIT_MS, changed, read_all
 from cluster.client.types import (
@@ -43,6 +45,7 @@ from cluster.system.arguments import (
 from node.kv import commands
 from node.kv.model import (
     TO_THE_END,
+    Access,
     Compare,
     Delete,
     Grant,
@@ -50,6 +53,7 @@ from node.kv.model import (
     Put,
     Read,
     ReadEvents,
+    ReadPage,
     ReadSummary,
     RefusedError,
     Revoke,
@@ -96,6 +100,45 @@ def _check_fields(request: Any, kind: type[ValueError]) -> None:
             raise kind(f"a malformed request: {where}: {error}") from None
 
 
+class _FalseResult(StoreResult, frozen=True):
+    """Differs from its base only in its truth.
+
+    The fields cannot decide that: a failed transaction without steps has the same ones as a put.
+    """
+
+    def __bool__(self) -> bool:
+        return False
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, StoreResult) and astuple(self) == astuple(other)
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+    def __hash__(self) -> int:
+        return hash(StoreResult(*astuple(self)))
+
+    def __repr__(self) -> str:
+        return repr(StoreResult(*astuple(self)))
+
+
+def _with_truth(request: Write | Read, result: StoreResult) -> StoreResult:
+    """Make a result false if its condition failed or it found nothing, and likewise those of its steps."""
+    match request:
+        case Txn():
+            steps = request.then if result.succeeded else request.otherwise
+            if results := list(map(_with_truth, steps, result.results)):
+                result = replace(result, results=results)
+            holds = result.succeeded
+        case Access():
+            holds = result.succeeded
+        case Select() | Delete() | ReadPage():
+            holds = result.count > 0
+        case _:
+            holds = True
+    return result if holds else _FalseResult(*astuple(result))
+
+
 def with_prefix(prefix: bytes) -> tuple[bytes, bytes]:
     """Return `key` and `end` for all keys that begin with a prefix."""
     return prefix or b"\0", prefix_end(prefix) or TO_THE_END
@@ -139,7 +182,7 @@ class Store:
     def do(self, request: Write | Read) -> StoreResult:
         """Send a request. A retry never applies it twice. Raises ValueError if a field has a wrong type."""
         try:
-            return self._do(request)
+            return _with_truth(request, self._do(request))
         except RefusedError:
             raise
         except (TypeError, ValueError, AttributeError, OverflowError, DefiniteError) as error:
@@ -153,6 +196,8 @@ class Store:
             request = Grant(request.ttl_s, secrets.choice(LEASE_IDS))
         if not isinstance(request, Select | Read):
             operation = commands.request(request, scope=self.scope)
+            if self.scope is Scope.NATIVE and not getattr(self.client, "allows_reserved", False):
+                reserved.check_request(request)
             return result_of(self.client.submit(operation, self.timeout).result())
         return _finished(read_all(request, self._ask))
 

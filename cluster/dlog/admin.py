@@ -78,8 +78,8 @@ class Admin(Closing):
         if not 0 < timeout <= TIMEOUT_S_MAX:
             raise ValueError(f"timeout: more than 0 and at most {TIMEOUT_S_MAX} seconds are needed")
         self.timeout = timeout
-        self.map = Client(with_fields(endpoints, groups=1), timeout=timeout)
-        """A client of group 0."""
+        self.map = Client(with_fields(endpoints, groups=1), timeout=timeout).allowing_reserved()
+        """A client of group 0. It may change raftdeck's own keys."""
         self.session = Session(endpoints)
         self.endpoints = endpoints
         shared = self.session.map_of(self.map)

@@ -59,7 +59,8 @@ def register(client: Client, subject: str, text: str, rule: Compatibility = "bac
                     raise LogError(
                         f"not {direction} compatible with version {each.version}: {why} ({where})"
                     )
-        outcome = client.cas(_prefix(subject) + b"%08d" % (len(known) + 1), None, str(new).encode())
+        key = _prefix(subject) + b"%08d" % (len(known) + 1)
+        outcome = client.allowing_reserved().cas(key, None, str(new).encode())
         if outcome.code == OutcomeCode.OK:
             return Schema(outcome.revision, len(known) + 1, str(new))
 

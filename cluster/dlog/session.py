@@ -72,7 +72,8 @@ class Session:
         return future
 
     def map_of(self, client: Client) -> Map:
-        """Let the coroutines of this session use a client of the replicated map."""
+        """Let the coroutines of this session use a client of the replicated map, also for raftdeck's own keys."""
+        client = client.allowing_reserved()
 
         def submit(subject: Subject) -> Later[Any]:
             later: Later[Any] = Later()

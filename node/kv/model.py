@@ -286,7 +286,10 @@ Read = ReadPage | ReadUserPage | ReadEvents | ReadSummary | ReadProof | ReadAcce
 
 
 class StoreResult(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
-    """The answer to any request. Only the fields that belong to the request are set."""
+    """The answer to any request. Only the fields that belong to the request are set.
+
+    A result of `Store.do` is false if a transaction did not succeed, or if a read or a delete found no key.
+    """
 
     revision: int
     """The revision of the map after the request."""

@@ -15,7 +15,7 @@ import msgspec
 
 
 class Outcome(msgspec.Struct, frozen=True, gc=False):
-    """The state machine's answer to one entry (codes: docs/reference/formats.md)."""
+    """The state machine's answer to one entry (codes: docs/reference/formats.md). It is true only if it is OK."""
 
     code: int
     """A value of `OutcomeCode`. Only OK means that something has changed."""
@@ -23,6 +23,10 @@ class Outcome(msgspec.Struct, frozen=True, gc=False):
     """The revision of the key's group after the write."""
     detail: bytes = b""
     """With CONFLICT: the current value, or its beginning if it is long."""
+
+    def __bool__(self) -> bool:
+        """Let `if client.cas(…)` hold only for the winner."""
+        return self.code == 0
 
 
 class OkRun(msgspec.Struct, frozen=True):

@@ -19,6 +19,8 @@ _PATTERNS: Final = {
 }
 """By prefix: how the rest of a reserved key begins."""
 _match: Final = re.compile(b"|".join(b"%b(?:%b)" % each for each in _PATTERNS.items())).match
+RESERVED_BELOW: Final = b"0"
+"""No key from this one on is reserved. A comparison is much faster than `is_reserved`."""
 _RANGES: Final = [(prefix, prefix[:-1] + b"0") for prefix in _PATTERNS]
 
 LEASE_IDS: Final = range(0x72646B << 40, 0x72646C << 40)

@@ -276,7 +276,7 @@ def _as_client(faults: Faults, fault: Running, work: Callable[[Store], int]) -> 
 
     def run() -> int:
         with Client(endpoints, timeout_for(endpoints)) as client:
-            return work(Store(client))
+            return work(Store(client.allowing_reserved()))
 
     return _in_thread(fault, run)
 

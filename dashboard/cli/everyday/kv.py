@@ -16,7 +16,7 @@ from cluster.system.exits import CommandError, Exit
 from cluster.system.text import printable
 from dashboard.cli.common.clusters import attach, why_no_quorum
 from dashboard.cli.common.commands import LazyVerb, verb, verb_group
-from dashboard.cli.common.options import cluster_option, json_option, mode_option
+from dashboard.cli.common.options import cluster_option, json_option, mode_option, yes_option
 from dashboard.cli.common.output import note, print_json
 
 if TYPE_CHECKING:
@@ -98,36 +98,40 @@ def kv() -> None:
 @click.argument("value", required=False)
 @_file
 @click.option("--lease", callback=lease_id, metavar="ID", help="Delete KEY when this lease ends.")
+@yes_option
 @timeout_option
 @cluster_option
 @json_option
 def put(
     key: str, value: str | None, path: Path | None, *, timeout: float | None, cluster: str | None,
-    lease: int, as_json: bool,
+    lease: int, as_json: bool, yes: bool = False,
 ) -> None:  # fmt: skip
     """Set KEY to VALUE, to a file's content, or to standard input. Prints the new revision."""
     from node.kv.model import Put
     from node.kv.outcomes import Outcome
 
-    name, content = key_of(key), _value(value, path)
+    name, content, found = key_of(key), _value(value, path), attach(cluster)
     if lease:
-        with store_of(attach(cluster), timeout) as store:
+        with store_of(found, timeout) as store:
             revision = store.do(Put(name, content, lease)).revision
         _print_outcome("put", name, Outcome(0, revision), as_json=as_json)
         return
-    with _client(attach(cluster)) as client:
+    with _writer(found, name, timeout, yes=yes) as client:
         _print_outcome("put", name, client.put(name, content, timeout), as_json=as_json)
 
 
 @verb("del", example="raftdeck kv del colour")
 @click.argument("key")
+@yes_option
 @timeout_option
 @cluster_option
 @json_option
-def delete(key: str, timeout: float | None, cluster: str | None, as_json: bool) -> None:
+def delete(
+    key: str, timeout: float | None, cluster: str | None, as_json: bool, *, yes: bool = False
+) -> None:
     """Remove KEY. It is no error if KEY does not exist."""
     name = key_of(key)
-    with _client(attach(cluster)) as client:
+    with _writer(attach(cluster), name, timeout, yes=yes) as client:
         _print_outcome("del", name, client.delete(name, timeout), as_json=as_json)
 
 
@@ -135,12 +139,13 @@ def delete(key: str, timeout: float | None, cluster: str | None, as_json: bool) 
 @click.argument("key")
 @click.argument("values", nargs=-1, required=True, metavar="[EXPECTED] VALUE")
 @click.option("--absent", is_flag=True, help="Set KEY only if it does not exist.")
+@yes_option
 @timeout_option
 @cluster_option
 @json_option
 def cas(
     key: str, values: tuple[str, ...], absent: bool, *, timeout: float | None, cluster: str | None,
-    as_json: bool,
+    as_json: bool, yes: bool = False,
 ) -> None:  # fmt: skip
     """Set KEY to VALUE, but only if its value is EXPECTED now.
 
@@ -151,7 +156,7 @@ def cas(
         raise click.UsageError("give EXPECTED and VALUE, or --absent and VALUE")
     name, content = key_of(key), _bounded(os.fsencode(values[-1]))
     expected = None if absent else _bounded(os.fsencode(values[0]))
-    with _client(attach(cluster)) as client:
+    with _writer(attach(cluster), name, timeout, yes=yes) as client:
         outcome = client.cas(name, expected, content, timeout)
     _print_outcome("cas", name, outcome, as_json=as_json)
     if outcome.code != 0:
@@ -372,6 +377,35 @@ def _client(cluster: LocalCluster, effect: str = "") -> Iterator[Client]:
 
 
 @contextlib.contextmanager
+def _writer(
+    cluster: LocalCluster, key: bytes, timeout: float | None, *, yes: bool
+) -> Iterator[Client]:
+    """Yield a client that may change a key, as in `_client`. Of a reserved key, first keep the value in a file.
+
+    It asks only on a terminal, because scripts have always been able to change such a key by its name.
+    """
+    from node.kv.reserved import is_reserved
+
+    if not is_reserved(key):
+        with _client(cluster) as client:
+            yield client
+        return
+    from cluster.operate.replaced import keep_value
+
+    name, place = shlex.quote(legible(key)), cluster.spec.data_dir
+    note(f"warning: {name} is reserved for raftdeck; changing it can stop logs")
+    if not yes and sys.stdin.isatty() and not click.confirm("Change it?", err=True):
+        raise CommandError(Exit.FAILED, "nothing was changed")
+    with _client(cluster, "nothing was changed") as client:
+        item = client.get(key, timeout).item
+    if item is not None:
+        file, where = shlex.quote(str(keep_value(place, item))), shlex.quote(str(place))
+        note(f"this puts its value back:\n  raftdeck kv put {name} --file {file} -c {where} --yes")
+    with _client(cluster) as client:
+        yield client.allowing_reserved()
+
+
+@contextlib.contextmanager
 def store_of(cluster: LocalCluster, timeout: float | None, effect: str = "") -> Iterator[Store]:
     """Yield a `Store` whose errors become exit codes, as in `_client`."""
     from cluster.client.core import NEEDS_ONE_GROUP
@@ -407,16 +441,7 @@ def _past(
 
 
 def _print_outcome(operation: str, key: bytes, outcome: Outcome, *, as_json: bool) -> None:
-    from node.kv.reserved import is_reserved
-
     code = _CODES[outcome.code]
-    if code == "OK" and is_reserved(key):
-        name, file = shlex.quote(legible(key)), f"undo-{outcome.revision}.bin"
-        note(
-            f"warning: {name} is reserved for raftdeck; changing it can stop logs or hide their records."
-            f" If it had a value, this undoes the change:\n  raftdeck kv get {name}"
-            f" --revision {max(1, outcome.revision - 1)} >{file} && raftdeck kv put {name} --file {file}"
-        )
     if as_json:
         document = {"schema": KV_SCHEMA, "op": operation, "code": code}
         document |= _bytes("key", key) | _bytes("found", outcome.detail)

@@ -101,8 +101,7 @@ def test_records_outlive_a_lost_catalog_and_keep_their_node(home, capsys, comman
         admin.create("log")
         write(admin, numbered(0, 2))
         run(cluster, command)
-        run(cluster, re.search(r"raftdeck (kv get .*) >", capsys.readouterr().err)[1])
-        catalog = capsys.readouterr().out.encode()
+        undo = re.search(r"raftdeck (kv put .*) -c ", capsys.readouterr().err)[1]
         cluster.wait_for(lambda x: [y.total for y in dlog.reports(x).values()] == [0], WAIT_S)
         cluster.wait_for(lambda x: "all logs are stopped" in str(dlog.troubles(x)), WAIT_S)
         run(cluster, f"snapshot save {home}/backup")  # after a snapshot, no catalog is replayed
@@ -110,7 +109,7 @@ def test_records_outlive_a_lost_catalog_and_keep_their_node(home, capsys, comman
         cluster.wait_for(lambda x: "all logs are stopped" in str(dlog.troubles(x)), WAIT_S)
         assert main(["node", "replace", "n1", "-c", str(cluster.spec.data_dir)])
         assert "lists no log" in capsys.readouterr().err
-        admin.map.put(CATALOG_KEY, catalog)
+        run(cluster, undo)
         write(admin, numbered(2, 4))
         assert read(admin) == [0, 1, 2, 3]
 

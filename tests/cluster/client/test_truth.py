@@ -1,0 +1,75 @@
+"""A result is true only if its operation took effect, or found something."""
+
+import asyncio
+import pickle
+
+import pytest
+
+from cluster.client.api import AsyncClient
+from cluster.client.store import Store, with_prefix
+from cluster.client.types import Range
+from node.kv.commands import cas
+from node.kv.model import Compare, Delete, Grant, Put, ReadSummary, Revoke, Select, StoreResult, Txn
+from tests.support.dlog import WAIT_S, launched
+
+pytestmark = pytest.mark.process
+
+
+@pytest.fixture(scope="module")
+def client(module_home):
+    with launched(module_home, 1) as (cluster, _), cluster.client() as client:
+        yield client
+
+
+def test_only_the_winner_of_a_compare_and_set_is_true(client):
+    assert [x for x in (b"ada", b"bob") if client.cas(b"lock", None, x, WAIT_S)] == [b"ada"]
+    assert not client.cas(b"no lock", b"ada", b"bob")
+    assert not client.batch([cas(b"lock", b"bob", b"eve")])
+    assert client.batch([cas(b"lock", b"ada", b"eve")])
+    bulk = client.submit_many([cas(b"lock", None, b""), cas(b"free", None, b"")]).result()
+    assert list(map(bool, bulk)) == [False, True]
+
+
+def test_a_read_or_delete_that_finds_nothing_is_false(client):
+    assert client.put(b"empty", b"", WAIT_S)
+    for is_there in (True, False):
+        assert list(map(bool, client.get_many([b"empty"]))) == [is_there]
+        assert bool(client.get(b"empty")) is is_there
+        assert bool(client.range(Range(b"empty", b"emptz"))) is is_there
+        assert bool(client.delete(b"empty")) is is_there
+
+
+def test_the_results_of_an_async_client_have_the_same_truth(client):
+    async def results():
+        async with AsyncClient(client.endpoints, WAIT_S) as own:
+            tries = [await own.cas(b"async", None, b"") for _ in range(2)]
+            return [*tries, await own.get(b"async"), await own.get(b"none")]
+
+    assert list(map(bool, asyncio.run(results()))) == [True, False, True, False]
+
+
+def test_a_transaction_and_each_of_its_steps_have_their_own_truth(client):
+    store, absent = Store(client, WAIT_S), [Compare(b"owner", "version", "=", 0)]
+    create = Txn(absent, [Put(b"owner", b"me")])
+    assert [bool(store.do(create)) for _ in range(2)] == [True, False]
+    lost = store.do(Txn(absent, [], [Select(b"owner"), Select(b"x"), Txn(absent), Put(b"y")]))
+    assert not lost
+    assert list(map(bool, lost.results)) == [True, False, False, True]
+
+
+def test_a_request_of_the_store_is_false_only_if_it_finds_no_key(client):
+    store = Store(client, WAIT_S)
+    assert store.do(Put(b"dir/key"))
+    for is_there in (True, False):
+        assert bool(store.do(Select(*with_prefix(b"dir/"), count_only=True))) is is_there
+        assert bool(store.do(Delete(b"dir/key"))) is is_there
+    assert store.do(Revoke(store.do(Grant(60)).lease))
+    assert store.do(ReadSummary())
+
+
+def test_a_false_result_of_the_store_is_otherwise_an_ordinary_one(client):
+    result = Store(client, WAIT_S).do(Delete(b"never"))
+    plain = StoreResult(result.revision, result.items)
+    assert (result == plain, plain == result, result != plain) == (True, True, False)
+    assert repr(result) == repr(plain)
+    assert not pickle.loads(pickle.dumps(result))
