@@ -6,12 +6,15 @@ partition stays behind it. Times are ns on the machine's monotonic clock, so a r
 
 The sender of a message applies the rules of a link. `FaultRules` only decides, and does no I/O. So the
 simulator uses it too. It counts how often each fault struck, which is the fault's proof.
+
+Each fault decides its own `Wait` for a message, whatever the other faults of the link do. So when one of them
+ends, `leaves_at` can take its share out, and the messages under way go on as under the others alone.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final, Literal, NamedTuple
@@ -94,6 +97,25 @@ def read_rules(run_dir: Path) -> list[Rule]:
     return [Rule(**rule) for rule in found]
 
 
+class Wait(NamedTuple):
+    """One fault keeps a message until `until_ns`, or delays it by `by_ns` after all faults have let it go."""
+
+    fault: int
+    until_ns: int = 0
+    by_ns: int = 0
+
+
+class Transit(NamedTuple):
+    """One copy of a message: when it was sent, and what it waits for."""
+
+    sent_ns: int
+    waits: tuple[Wait, ...] = ()
+
+    def after(self, wait: Wait) -> Transit:
+        """Return it with a further wait."""
+        return Transit(self.sent_ns, (*self.waits, wait))
+
+
 class Fate(NamedTuple):
     """When each copy of a message leaves (ns; no copy: it is lost), and the bit that flips in it."""
 
@@ -101,6 +123,8 @@ class Fate(NamedTuple):
     bit: int | None
     faults: set[int]
     """The faults that have hit it."""
+    transits: Sequence[Transit] = ()
+    """The reasons for `leaves`, to be asked again when the rules change."""
 
 
 class FaultRules:
@@ -181,62 +205,94 @@ class FaultRules:
         A paced message meets a limit of the bandwidth later, in `crossed_at`.
         """
         now = self.true_ns()
-        leaves, bit, faults = [now], None, set()
+        copies, bit, faults = [Transit(now)], None, set()
         for rule in self.links.get(peer, ()):
             if not rule.hits(kind, now):
                 continue
             draws = self._draws[rule.fault]
-            if draws.below(100) >= rule.odds or not (leaves or rule.effect == "cut"):
+            if draws.below(100) >= rule.odds or not (copies or rule.effect == "cut"):
                 continue
             self._count(rule)
             faults.add(rule.fault)
             if rule.effect == "corrupt":
                 bit = draws.below(8 * size)
             elif not (is_paced and rule.effect == "bandwidth"):
-                leaves = [at for one in leaves for at in self._moved(rule, one, peer, size)]
-                del leaves[_COPIES_MAX:]
-        return Fate(leaves, bit, faults)
+                copies = [new for one in copies for new in self._moved(rule, one, peer, size)]
+                del copies[_COPIES_MAX:]
+        return Fate([self.leaves_at(one) for one in copies], bit, faults, copies)
+
+    def leaves_at(self, transit: Transit) -> int:
+        """Return when a message leaves, without the waits of faults that have ended."""
+        at_ns, by_ns = transit.sent_ns, 0
+        for wait in transit.waits:
+            if wait.fault in self._draws:
+                at_ns, by_ns = max(at_ns, wait.until_ns), by_ns + wait.by_ns
+        return at_ns + by_ns
+
+    def late_cuts(self, peer: int, kind: str, transit: Transit) -> set[int]:
+        """Return the cuts that began while a fault kept a message, and count them. They drop it as it leaves."""
+        if not transit.waits:
+            return set()
+        now, rules = self.true_ns(), self.links.get(peer, ())
+        late = [x for x in rules if x.effect == "cut" and x.from_ns > transit.sent_ns]
+        cuts = [rule for rule in late if rule.hits(kind, now)]
+        for rule in cuts:
+            self._count(rule)
+        return {rule.fault for rule in cuts}
 
     def narrows(self, peer: int, kind: str) -> bool:
         """Tell whether a rule limits the bandwidth for a type of message."""
-        now = self.true_ns()
-        return any(x.effect == "bandwidth" and x.hits(kind, now) for x in self.links.get(peer, ()))
+        return bool(self._narrowing(peer, kind))
 
     def crossed_at(self, peer: int, kind: str, size: int) -> int | None:
         """Return when a piece of a paced message has crossed its link; 0: at once; None: the link is cut."""
-        now, at = self.true_ns(), 0
-        for rule in self.links.get(peer, ()):
-            if rule.effect == "cut" and rule.hits(kind, now):
-                return None
-            if rule.effect == "bandwidth" and rule.hits(kind, now):
-                at = self._occupy(rule, max(at, now), peer, size)
-        return at
+        now, rules = self.true_ns(), self.links.get(peer, ())
+        if any(rule.effect == "cut" and rule.hits(kind, now) for rule in rules):
+            return None
+        narrow = self._narrowing(peer, kind)
+        return max((self._occupy(rule, now, peer, size).until_ns for rule in narrow), default=0)
 
-    def _occupy(self, rule: Rule, at: int, peer: int, size: int) -> int:
-        begin = max(at, self._free_ns.get((rule.fault, peer), 0))
-        end = self._free_ns[rule.fault, peer] = begin + size * 1_000_000_000 // rule.rate
-        return end
+    def last_piece(self, peer: int, kind: str) -> Transit:
+        """Return what the piece waits for that `crossed_at` has just taken."""
+        waits = tuple(self._in_turn(rule, peer) for rule in self._narrowing(peer, kind))
+        return Transit(self.true_ns(), waits)
 
-    def _moved(self, rule: Rule, at: int, peer: int, size: int) -> list[int]:
-        """Return the new times of a message. Without this rule, it would leave at `at`."""
-        draws, key = self._draws[rule.fault], (rule.fault, peer)
+    def _narrowing(self, peer: int, kind: str) -> list[Rule]:
+        now = self.true_ns()
+        return [
+            x for x in self.links.get(peer, ()) if x.effect == "bandwidth" and x.hits(kind, now)
+        ]
+
+    def _occupy(self, rule: Rule, now: int, peer: int, size: int) -> Wait:
+        begin = max(now, self._free_ns.get((rule.fault, peer), 0))
+        self._free_ns[rule.fault, peer] = begin + size * 1_000_000_000 // rule.rate
+        return self._in_turn(rule, peer)
+
+    def _in_turn(self, rule: Rule, peer: int) -> Wait:
+        """Return the wait of the last message in the queue of a fault."""
+        return Wait(rule.fault, min(self._free_ns.get((rule.fault, peer), 0), rule.until_ns))
+
+    def _moved(self, rule: Rule, transit: Transit, peer: int, size: int) -> list[Transit]:
+        """Return the copies of a message after a rule."""
+        draws, key, now = self._draws[rule.fault], (rule.fault, peer), transit.sent_ns
         free = self._free_ns.get(key, 0)
         match rule.effect:
             case "jam":
-                return [max(at, rule.until_ns)]
+                wait = Wait(rule.fault, rule.until_ns)
             case "duplicate" | "replay":
-                return [at, at + rule.by_ns]
+                return [transit, transit.after(Wait(rule.fault, by_ns=rule.by_ns))]
             case "delay":
-                return [at + rule.by_ns]
+                wait = Wait(rule.fault, by_ns=rule.by_ns)
             case "reorder":
-                return [at + draws.below(rule.by_ns)]
+                wait = Wait(rule.fault, by_ns=draws.below(rule.by_ns))
             case "jitter":
-                self._free_ns[key] = max(free, at + draws.below(rule.by_ns))
-            case "bandwidth" if free < at + _QUEUE_NS:
-                self._occupy(rule, at, peer, size)
+                self._free_ns[key] = max(free, now + draws.below(rule.by_ns))
+                wait = self._in_turn(rule, peer)
+            case "bandwidth" if free < now + _QUEUE_NS:
+                wait = self._occupy(rule, now, peer, size)
             case _:
                 return []
-        return [self._free_ns[key]]
+        return [transit.after(wait)]
 
     def _count(self, rule: Rule) -> None:
         self.strikes[rule.fault] = self.strikes.get(rule.fault, 0) + 1

@@ -12,7 +12,7 @@ from dataclasses import replace
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -32,7 +32,8 @@ from cluster.sim.campaigns.campaign import SeedFailure, outcome_of
 from cluster.sim.campaigns.history import history_of
 from cluster.sim.checks.oracle import Op
 from cluster.sim.record import Life, frame_of_node
-from cluster.sim.world.network import LinkProfile, Network
+from cluster.sim.world.heap import EventHeap
+from cluster.sim.world.network import Deliver, LinkProfile, Network
 from cluster.sim.world.node import CLUSTER_ID, SimNode
 from cluster.sim.world.noting import NotingWorld
 from cluster.sim.world.plan import Plan, draw_plan
@@ -43,10 +44,10 @@ from cluster.view.ballots import EventFilter
 from cluster.view.frames import ClusterFrame, Event
 from cluster.view.knobs import TUNED, Knobs
 from cluster.view.messages import MessageRecord
-from node.fault_rules import FaultRules
+from node.fault_rules import FaultRules, Transit
 from node.lanes.codec import decode_peer_frame
 from node.lanes.faulty import with_flipped_bit
-from node.raft.types import FOREVER, NodeId
+from node.raft.types import FOREVER, Buffer, NodeId
 from node.storage.compaction import CompactionPolicy
 from wal.common.quantities import MS, SECOND
 
@@ -118,10 +119,24 @@ def _plan_of(scenario: Scenario, seed: int) -> Plan:
     )  # fmt: skip
 
 
+class _Waiting(NamedTuple):
+    at_ns: int
+    transit: Transit
+    source: int
+    target: int
+    kind: str
+    parts: Sequence[Buffer]
+    is_bulk: bool
+
+
 class _RuledNetwork(Network):
     """Links between nodes that follow `FaultRules`."""
 
-    rules: dict[int, FaultRules]
+    def __init__(self, heap: EventHeap, seed: int, profile: LinkProfile, deliver: Deliver) -> None:
+        super().__init__(heap, seed, profile, deliver)
+        self.rules: dict[int, FaultRules] = {}
+        self._waiting: dict[int, _Waiting] = {}
+        self._numbers = count()
 
     def is_slow(self, source: int, target: int) -> bool:
         own = self.rules.get(source)
@@ -141,8 +156,25 @@ class _RuledNetwork(Network):
             self.on_fault(frame, "a bit was flipped" if fate.leaves else "a fault of the link")
         for _ in fate.leaves[1:]:
             self.on_fault(frame, "")
-        for at_ns in fate.leaves:
-            self._heap.at(at_ns, super().send, source, target, parts, bulk)
+        for at_ns, transit in zip(fate.leaves, fate.transits, strict=True):
+            number, kind = next(self._numbers), type(message).__name__
+            self._waiting[number] = _Waiting(at_ns, transit, source, target, kind, parts, bulk)
+            self._heap.at(at_ns, self._leave, number)
+
+    def follow_rules(self) -> None:
+        """Let the delayed frames leave earlier if one of their faults has ended."""
+        for number, one in self._waiting.items():
+            if (at_ns := self.rules[one.source].leaves_at(one.transit)) < one.at_ns:
+                self._waiting[number] = one._replace(at_ns=at_ns)
+                self._heap.at(max(at_ns, self._heap.now), self._leave, number)
+
+    def _leave(self, number: int) -> None:
+        if (one := self._waiting.pop(number, None)) is None:
+            return  # it has left earlier
+        if self.rules[one.source].late_cuts(one.target, one.kind, one.transit):
+            self.on_fault(one.parts, "a fault of the link")
+        else:
+            super().send(one.source, one.target, one.parts, one.is_bulk)
 
 
 class _ScenarioWorld(NotingWorld):
@@ -151,8 +183,7 @@ class _ScenarioWorld(NotingWorld):
     def __init__(self, plan: Plan, evidence: Evidence, tell: Callable[[str], None]) -> None:
         super().__init__(plan, watched=False)
         self.network = ruled = _RuledNetwork(self.heap, plan.seed, plan.links, self._deliver)
-        self.system = _SimulatedSystem(self, evidence.events)
-        ruled.rules = self.system.rules
+        self.system = _SimulatedSystem(self, ruled, evidence.events)
         self._evidence = evidence
         self._tell = tell
         self._newest_write = -1
@@ -212,10 +243,11 @@ class _ScenarioWorld(NotingWorld):
 class _SimulatedSystem(SteppedSystem):
     """The verbs of real clusters, on a world."""
 
-    def __init__(self, world: World, events: list[Event]) -> None:
+    def __init__(self, world: World, network: _RuledNetwork, events: list[Event]) -> None:
         super().__init__()
         self._events = events
-        self.rules: dict[int, FaultRules] = {}
+        self.rules = network.rules
+        self._network = network
         self._world = world
         self._numbers = count()
         self._knobs = with_policy(Knobs(), world.plan.policy)
@@ -326,6 +358,7 @@ class _SimulatedSystem(SteppedSystem):
             own.replace(rules)
             node.clock.run_at(1 if own.clock_rules else 1000)
             node.clock_changed()
+        self._network.follow_rules()
 
     def _set_clocks(self) -> None:
         """A clock with a fault is held still between two steps. Here it moves as its rules say."""

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from itertools import count
 from typing import Final, NamedTuple
 
-from node.fault_rules import FaultRules, Rule
+from node.fault_rules import FaultRules, Rule, Transit
 from node.lanes.held import HELD_BYTES_MAX, HeldMessages, Label
 from node.lanes.ring import NO_ROUTE, MessageRing, State, kind_of
 from node.raft.messages import Message, Relay
@@ -41,6 +41,8 @@ class _Queued(NamedTuple):
     order: int
     frame: _Frame
     faults: set[int]
+    transit: Transit
+    latency_ns: int
 
 
 class FaultyLinks:
@@ -88,11 +90,12 @@ class FaultyLinks:
         self.ring.watch_always(always=self.takes_all)
 
     def replace(self, rules: Iterable[Rule]) -> None:
-        """Take new rules. A delayed frame leaves at once if all faults that hit it have ended."""
+        """Take new rules. A delayed frame no longer waits for the faults that have ended."""
         self.rules.replace(rules)
-        standing = {rule.fault for own in self.rules.links.values() for rule in own}
         self._queue = sorted(
-            one._replace(at_ns=0) if one.faults and not one.faults & standing else one
+            one._replace(at_ns=self.rules.leaves_at(one.transit) + one.latency_ns)
+            if one.faults
+            else one
             for one in self._queue
         )
         self.follow_hold()
@@ -122,10 +125,13 @@ class FaultyLinks:
     def release(self) -> None:
         """Pass on the frames whose time has come."""
         while self._queue and self._queue[0].at_ns <= self.rules.true_ns():
-            frame = heapq.heappop(self._queue).frame
+            queued = heapq.heappop(self._queue)
+            frame, message = queued.frame, queued.frame.message
             self._queued_bytes -= frame.size
             if self.is_holding and not frame.is_delivered:
                 self._hold(frame)
+            elif cuts := self.rules.late_cuts(message.to, kind_of(message), queued.transit):
+                self.ring.update(frame.number, "dropped", faults=cuts)
             else:
                 self.ring.update(frame.number, "left")
                 self._leave(frame)
@@ -192,8 +198,10 @@ class FaultyLinks:
                     self.release()  # older frames that are due must not be overtaken
                 self._leave(own)
             elif state != "dropped":
-                queued = _Queued(at_ns + latency_ns, next(self._order), own, fate.faults)
-                heapq.heappush(self._queue, queued)
+                causes = fate.faults, fate.transits[copy], latency_ns
+                heapq.heappush(
+                    self._queue, _Queued(at_ns + latency_ns, next(self._order), own, *causes)
+                )
                 self._queued_bytes += own.size
 
     def _leave(self, frame: _Frame) -> None:

@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from node.config import PeerLane
-from node.fault_rules import FaultRules
+from node.fault_rules import FaultRules, Transit
 from node.lanes.codec import Sender, WireError
 from node.lanes.pacer import SILENCE_NS, WAITING_BYTES_MAX, Flow, Pacer, Piece, flow_of
 from node.raft.messages import MESSAGE_TYPES, Append, Message
@@ -59,8 +59,8 @@ class Header(NamedTuple):
 @dataclass(slots=True)
 class _Outgoing:
     pacer: Pacer[bytes]
-    wire: deque[tuple[int, PeerLane, Sequence[Buffer]]] = field(default_factory=deque)
-    """What `net bandwidth` delays, and until when. The window limits it."""
+    wire: deque[tuple[Transit, str, PeerLane, Sequence[Buffer]]] = field(default_factory=deque)
+    """What `net bandwidth` delays. The window limits it."""
 
 
 @dataclass(slots=True)
@@ -111,7 +111,8 @@ class PacedLinks:
         """When `release` has something to do, on the machine's clock."""
         due = FOREVER
         for link in self._out.values():
-            due = min(due, link.wire[0][0] if link.wire else link.pacer.next_ns)
+            own = self._rules.leaves_at(link.wire[0][0]) if link.wire else link.pacer.next_ns
+            due = min(due, own)
         return due
 
     def is_crossing(self, peer: int, flow: Flow) -> bool:
@@ -159,15 +160,19 @@ class PacedLinks:
         """Send what is due, and stop pacing the local links that are wide and idle again."""
         now = self._rules.true_ns()
         for peer, link in list(self._out.items()):
-            is_healed = peer not in self._rules.links
-            while link.wire and (is_healed or link.wire[0][0] <= now):
-                _, lane, parts = link.wire.popleft()
-                self._send(lane, NodeId(peer), parts)
+            while link.wire and self._rules.leaves_at(link.wire[0][0]) <= now:
+                transit, kind, lane, parts = link.wire.popleft()
+                if not self._rules.late_cuts(peer, kind, transit):
+                    self._send(lane, NodeId(peer), parts)
             if not link.wire:
                 link.pacer.pump(now)
-            if is_healed and not self._paces_all and link.pacer.next_ns == FOREVER:
+            is_idle = not link.wire and link.pacer.next_ns == FOREVER
+            if is_idle and not self._paces_all and self._is_wide(peer):
                 del self._out[peer]
         self.is_used = self._paces_all or bool(self._out)
+
+    def _is_wide(self, peer: int) -> bool:
+        return all(rule.effect != "bandwidth" for rule in self._rules.links.get(peer, ()))
 
     def _send_piece(self, peer: NodeId, piece: Piece[bytes]) -> bool:
         kind, group = piece.flow
@@ -185,7 +190,7 @@ class PacedLinks:
             return False
         if not at and not wire:
             return self._send(lane, peer, parts)
-        wire.append((at, lane, parts))
+        wire.append((self._rules.last_piece(peer, kind.__name__), kind.__name__, lane, parts))
         return True
 
     def _packed(self, header: Header) -> bytes:

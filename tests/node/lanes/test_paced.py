@@ -176,7 +176,7 @@ def test_a_change_of_the_faults_applies_to_a_frame_that_is_crossing(rules, arriv
     pair.rules.replace(rules)
     pair.run(700)
     assert (pair.arrived, pair.crossing()) == (arrived, [False, False])
-    assert pair.ends[1].is_used == bool(rules)
+    assert not pair.ends[1].is_used
 
 
 def test_a_full_queue_still_takes_the_first_frame_of_a_flow(monkeypatch):
