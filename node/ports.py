@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Container, Generator, Iterator, Sequence
 from typing import Protocol
 
 import msgspec
@@ -100,6 +100,9 @@ class LogStore(Protocol):
 
     def completions(self) -> Sequence[WriteDone]:
         """Return the completions since the last call."""
+
+    def always_sync(self, groups: Container[int]) -> None:
+        """Sync the entries of these groups even while syncs are off (`node.storage.syncs`)."""
 
     def uncache(self, group: GroupId, base_index: Index) -> None:
         """Note that a batch will probably not be read again. It stays readable."""

@@ -30,11 +30,17 @@ class Router:
         """An offset that each partition has reached."""
 
     async def locate(
-        self, partition: int, offset: int | None, deadline: int, *, committed: bool = False
+        self,
+        partition: int,
+        offset: int | None,
+        deadline: int,
+        *,
+        committed: bool = False,
+        is_producer: bool = False,
     ) -> Place | Failed:
         """See `Locate`."""
         wait_ms = max(0, min(WAIT_MS, (deadline - self.loop.now) // MS))
-        reply = await self.ask(Locate(partition, offset, wait_ms, committed), deadline)
+        reply = await self.ask(Locate(partition, offset, wait_ms, committed, is_producer), deadline)
         assert isinstance(reply, Place | Failed)
         if isinstance(reply, Place):
             self.reached[partition] = reply.released

@@ -180,7 +180,7 @@ class _Lane:
         while self._batches or self._waiting:
             node, failure = self._router.sequencers.get(self._id), None
             if node is None:
-                place = await self._router.locate(self._id, None, self._deadline)
+                place = await self._router.locate(self._id, None, self._deadline, is_producer=True)
                 failure = place if isinstance(place, Failed) else None
             elif failure := await self._stream(node, next(timeouts)):
                 self._router.failed(self._id, node, failure)

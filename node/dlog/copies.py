@@ -120,7 +120,7 @@ async def store(
     """
 
     def take_late(node: int, reply: Reply) -> None:
-        if late is not None and isinstance(reply, Done):
+        if late is not None and type(reply) is Done:  # not `Buffered`
             late.add(node)
 
     return await loop.ask_all(

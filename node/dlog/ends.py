@@ -1,4 +1,7 @@
-"""Answers the readers that ask, or wait, for the end of a partition. `sequencers` may change while they wait."""
+"""Answers the readers that ask, or wait, for the end of a partition. `sequencers` may change while they wait.
+
+They learn only of durable records (`node.dlog.syncs`).
+"""
 
 from __future__ import annotations
 
@@ -21,19 +24,27 @@ async def locate(host: Host, sequencers: Mapping[int, Sequencer], request: m.Loc
     if known is None:
         raise RefusalError(Problem.NOT_SEQUENCER)
 
+    def is_in_checkpoint() -> bool:
+        checkpoint = known.state.checkpoint
+        end = checkpoint.stable if request.committed else checkpoint.offset
+        return offset is not None and offset < end
+
     def has_answer() -> bool:
         sequencer = sequencers.get(request.partition)
         if sequencer is not None and sequencer.knows_end:
             end = sequencer.stable if request.committed else sequencer.released
             return offset is None or not end <= offset <= sequencer.released or known.state.ended
-        checkpoint = known.state.checkpoint
-        end = checkpoint.stable if request.committed else checkpoint.offset
-        return offset is not None and offset < end
+        return is_in_checkpoint()
 
     answers = await host.loop.until(has_answer, known.changed, request.wait_ms * MS)
     state, sequencer = known.state, sequencers.get(request.partition)
+    has_unsynced = sequencer is not None and not sequencer.syncs.has(sequencer.released)
+    if has_unsynced and answers and is_in_checkpoint() and not request.is_producer:
+        sequencer = None  # a reader of older records need not wait for a sync
     if sequencer is not None and sequencer.knows_end:
         released, node, oldest = sequencer.released, host.node, sequencer.oldest
+        if not request.is_producer:
+            await sequencer.syncs.require(released)
     elif answers:
         released, node, oldest = (
             state.checkpoint.offset,
@@ -71,4 +82,5 @@ async def follow(host: Host, sequencers: Mapping[int, Sequencer], request: m.Fol
     ends = sequencer.ends()
     if request.confirm:
         await sequencer.confirm_term(request.wait_ms * MS)
+    await sequencer.syncs.require(ends.released)
     return ends

@@ -55,7 +55,7 @@ class Append(Request, frozen=True):
     """The only offset that the batch may get."""
 
 
-class Locate(Request, frozen=True):
+class Locate(Request, frozen=True, omit_defaults=True):
     """Ask for the `Place` of a record, and wait for it. Below the checkpoint, any node answers.
 
     Without an offset, only the sequencer answers, and at once.
@@ -65,6 +65,8 @@ class Locate(Request, frozen=True):
     wait_ms: Annotated[int, msgspec.Meta(ge=0, le=WAIT_MS_MAX)] = 0
     committed: bool = False
     """Whether to wait until the record is below the last stable offset."""
+    is_producer: bool = False
+    """The sender reads no records, so they need not be durable (`node.dlog.syncs`)."""
 
 
 class Follow(Request, frozen=True):
@@ -122,6 +124,10 @@ class Describe(Span, frozen=True):
     """Ask for the `Heads` of the batches that the node has."""
 
 
+class Sync(Describe, frozen=True):
+    """As `Describe`, but first make those batches durable, even while syncs are off."""
+
+
 class Search(Span, frozen=True):
     """`Done` has the end of the last batch whose total is below `limit`; without one, `start`."""
 
@@ -143,7 +149,10 @@ class Compact(Request, frozen=True):
 
 
 class Store(Request, frozen=True):
-    """Make a batch durable; then `Done`. `term` is the sender's. In a recovery it is above `head.epoch`."""
+    """Make a batch durable; then `Done`. `term` is the sender's. In a recovery it is above `head.epoch`.
+
+    While syncs are off, the reply is `Buffered`, except in a recovery.
+    """
 
     term: Natural
     head: Head
@@ -151,7 +160,7 @@ class Store(Request, frozen=True):
 
 
 class Seal(Request, frozen=True):
-    """Refuse all senders below `term` from now on. Then tell all `Heads` of `epoch` from `start` on."""
+    """Refuse all senders below `term` from now on. Then sync, and tell all `Heads` of `epoch` from `start` on."""
 
     term: Natural
     epoch: int
@@ -165,6 +174,10 @@ class Done(Reply, frozen=True):
     """The request has succeeded."""
 
     offset: int = 0
+
+
+class Buffered(Done, frozen=True):
+    """A node has written a batch, but not synced it. Only sequencers get this."""
 
 
 class Numbered(Reply, frozen=True):
@@ -280,6 +293,7 @@ ClientRequest = (
     | Inspect
     | ListProducers
     | Describe
+    | Sync
     | Search
     | Read
     | Compact
@@ -288,7 +302,8 @@ _Replies = (
     Done | Numbered | Failed | Place | Ends | ProducerList | Heads | Batches | PartitionReport
 )
 _WITH_PAYLOAD: Final = (Append, Store, Batches)
-_DECODER: Final = msgspec.msgpack.Decoder(tuple[int, ClientRequest | Store | Seal | _Replies])
+_BETWEEN_NODES = Store | Seal | Buffered
+_DECODER: Final = msgspec.msgpack.Decoder(tuple[int, ClientRequest | _BETWEEN_NODES | _Replies])
 
 
 def encode(number: int, message: Request | Reply) -> tuple[Buffer, Buffer]:

@@ -1,6 +1,7 @@
 """A storage node copies the batches that it has missed, those of a node that it replaces, and those with too few copies.
 
 It walks through each partition up to the checkpoint. It asks other nodes only where it has no batch itself.
+Records count as checked only when its copies are durable, because then a leaving node stops.
 """
 
 from __future__ import annotations
@@ -126,6 +127,7 @@ class Repair:
             if self._host.node in nodes or is_short or self._has_former_members(epoch):
                 span = Describe(known.partition.id, epoch.number, start, end)
                 end, gaps = await self._check(epoch, span)
+                await self._storage.sync()
         assert end >= start, "a step never goes back"
         kept = (gap for gap in walk.gaps.values() if not walk.offset <= gap.start < end)
         if gaps or walk.offset < walk.reached:

@@ -27,6 +27,7 @@ from node.dlog.host import Host, Known, names
 from node.dlog.loop import Later, only, patience
 from node.dlog.messages import (
     Append,
+    Buffered,
     Done,
     EndEpoch,
     Ends,
@@ -43,6 +44,7 @@ from node.dlog.recovery import Recovery
 from node.dlog.refusals import Problem, RefusalError
 from node.dlog.retention import Retention
 from node.dlog.status import Phase
+from node.dlog.syncs import Syncs
 from node.lanes.write_meter import WriteMeter, Writes
 from node.limits import MIB
 from node.raft.types import Buffer
@@ -73,6 +75,8 @@ class _Flight(msgspec.Struct):
     answer: Later[Reply]
     arrived_ns: int
     has_quorum: bool = False
+    is_buffered: bool = False
+    """Whether that quorum may have a copy that is not durable."""
 
 
 class Sequencer:
@@ -100,6 +104,7 @@ class Sequencer:
         self._window: deque[_Flight] = deque()
         self._window_bytes = self._tail_batches = 0
         self.retention = Retention(host, known, self)
+        self.syncs = Syncs(host, self._id)
         self._unconfirmed_at: int | None = None
         self._repair_due = 0
         self._young: deque[tuple[int, int]] = deque()
@@ -158,7 +163,7 @@ class Sequencer:
             return (
                 f"n{self._host.node} must first catch up with group 0, which has the log's settings"
             )
-        return self._recovery.problem if self._recovery else self._problem
+        return self._recovery.problem if self._recovery else self._problem or self.syncs.problem
 
     def ends(self) -> Ends:
         """Return the answer to `Follow`."""
@@ -186,6 +191,7 @@ class Sequencer:
     def depose(self) -> None:
         """Stop, because the term is over. The next recovery decides about the batches in flight."""
         self._loop.cancel(self)
+        self.syncs.close()
         for flight in self._window:
             flight.answer.set(Failed(Problem.DEPOSED))
 
@@ -272,6 +278,7 @@ class Sequencer:
         await self._commit()
         self._enter("active")
         self._loop.spawn(self._write_checkpoints(), self)
+        self._loop.spawn(self.syncs.run(opening, self._avoid_dead_nodes), self)
         await self._loop.until(
             lambda: (
                 settings != (known.log.nodes, known.log.replication, host.members)
@@ -295,11 +302,15 @@ class Sequencer:
         self.began_ns.setdefault(phase, self._loop.now)
         self._known.changed.fire()
 
-    async def _commit(self) -> None:
-        """Write our state with a new checkpoint, and wait until Raft has applied it."""
+    async def _commit(self, start: int = 0) -> None:
+        """Write our state with a new checkpoint, trimmed to `start`, and wait until Raft has applied it."""
         producers, opened = self.producers()
         checkpoint = Checkpoint(self.released, self.totals, producers, opened)
         assert checkpoint.offset >= self._state.checkpoint.offset, "released offsets stay released"
+        await self.syncs.reach(checkpoint.offset)
+        checkpoint = max(checkpoint, self._state.checkpoint, key=attrgetter("offset"))
+        if start > self._state.start:
+            self._state = replace(self._state, start=start)
         assert self._state.start <= checkpoint.offset, "only released records are trimmed"
         assert checkpoint.stable <= checkpoint.offset
         self._state = replace(self._state, checkpoint=checkpoint).next_version()
@@ -426,6 +437,7 @@ class Sequencer:
             replies = await copies.store(self._loop, nodes, request, needed, timeout, late=late)
             stored = set(only(Done, replies)) | (late & lacking)
             needed, lacking = needed - len(stored), lacking - stored
+            flight.is_buffered |= Buffered in map(type, replies.values())
             if needed <= 0:
                 break
             why = "; ".join(f"n{node}: {replies.get(node, 'down')}" for node in sorted(lacking))
@@ -458,6 +470,8 @@ class Sequencer:
             self._window_bytes -= flight.head.size
             self._problem = ""
             self._count(head := flight.head)
+            if flight.is_buffered:
+                self.syncs.note_buffered(head)
             if not head.origin.marker:
                 self._meter.acknowledge(Writes(head.count, head.size, flight.arrived_ns))
             flight.answer.set(Done(flight.head.offset))
@@ -473,8 +487,7 @@ class Sequencer:
     def trim(self, offset: int) -> None:
         """Begin to give up the stable records below an offset. This works in any phase."""
         if self._state.start < offset <= self.stable:
-            self._state = replace(self._state, start=offset)
-            self._loop.spawn(self._commit(), self)
+            self._loop.spawn(self._commit(offset), self)
 
     async def search(self, total: Total, limit: int) -> int:
         """Return an offset before which a total is below a limit. If nodes are down, it may be too low."""

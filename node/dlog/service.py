@@ -88,6 +88,7 @@ class Dlog:
         self.storage: Storage | None = None
         self._raft, self._groups, self._ports = raft, groups, ports
         self._transport, self._replies, self._disk = shared
+        self._disk.always_sync(groups)
         self._root = raft.groups[_FIRST_GROUP]
         self._barrier = ReadBarrier(self.loop, self._root)
         self._removed: set[int] = set()
@@ -400,12 +401,14 @@ class Dlog:
     async def _ask_storage(self, request: m.Request) -> m.Reply:
         storage, group = self._opened(), self._group_of(request.partition)
         if isinstance(request, m.Store):
-            await storage.store(group, request)
-            return m.Done()
+            return await storage.store(group, request)
         if isinstance(request, m.Seal):
             return await storage.seal(group, request)
         if isinstance(request, m.Describe):
-            return storage.describe(request)
+            found = storage.describe(request)
+            if isinstance(request, m.Sync):
+                await storage.sync(found.heads)
+            return found
         if isinstance(request, m.Search):
             return m.Done(storage.search(request))
         assert isinstance(request, m.Read)
@@ -434,12 +437,18 @@ class Dlog:
         sequencer = self.sequencers.get(request.partition)
         if isinstance(request, m.Append) and request.partition in self.partitions:
             group = self._raft.groups[self._group_of(request.partition)]
-            return await self._handovers.append(group, sequencer, request)
+            reply = await self._handovers.append(group, sequencer, request)
+            if request.origin.transaction and sequencer and isinstance(reply, m.Done):
+                # A decision in group 0 relies on the records, and the end of it on the markers.
+                await sequencer.syncs.require(sequencer.released, Problem.DEPOSED)
+            return reply
         if sequencer is None:
             raise RefusalError(Problem.NOT_SEQUENCER)
         known = self.partitions[request.partition]
         if isinstance(request, m.FindTime):
-            return m.Done(await sequencer.search("time_ms", request.time_ms))
+            found = await sequencer.search("time_ms", request.time_ms)
+            await sequencer.syncs.require(found)
+            return m.Done(found)
         if isinstance(request, m.ListProducers):
             if not sequencer.knows_end:
                 raise RefusalError(Problem.NOT_READY, sequencer.problem)

@@ -23,7 +23,18 @@ import msgspec
 from node.dlog.copies import READ_BYTES
 from node.dlog.epochs import PartitionState
 from node.dlog.loop import Later
-from node.dlog.messages import HEADS_MAX, Batches, Describe, Heads, Read, Seal, Search, Store
+from node.dlog.messages import (
+    HEADS_MAX,
+    Batches,
+    Buffered,
+    Describe,
+    Done,
+    Heads,
+    Read,
+    Seal,
+    Search,
+    Store,
+)
 from node.dlog.records import Batch, Head, Nodes, pack, unpack_head
 from node.dlog.refusals import Problem, RefusalError
 from node.limits import MIB
@@ -57,7 +68,7 @@ class _Copy(msgspec.Struct, gc=False):
 
 
 class Storage:
-    """Only durable batches can be read. Main thread."""
+    """Only written batches can be read. They are durable, unless syncs are off. Main thread."""
 
     def __init__(
         self,
@@ -89,6 +100,9 @@ class Storage:
         self.log.on_complete = self._on_complete
         found = recovered.groups.get(_BATCHES)
         self._index = found.last_index if found else 0
+        self._written_index = self._synced_index = self._index
+        """The log's records are written up to the first, and durable up to the second."""
+        self._flushed: Later[None] | None = None
         for payload, head in pairwise(found.batches if found else ()):
             if not head.term:
                 self._add(_Copy(unpack_head(self.log.read(_BATCHES, head).body), payload))
@@ -114,11 +128,33 @@ class Storage:
 
     # ---- writing --------------------------------------------------------------------------
 
-    async def store(self, group: int, request: Store) -> None:
-        """Return when the batch is durable. Raises `RefusalError`."""
+    async def store(self, group: int, request: Store) -> Done:
+        """See `Store`. Raises `RefusalError`."""
         if request.term < self.seals.get(group, 0):
             raise RefusalError(Problem.SEALED)
         await self._keep(Batch(request.head, request.payload), self._disk.free_bytes)
+        if self._synced_index >= self._written_index:
+            return Done()
+        if request.term == request.head.epoch:
+            return Buffered()
+        await self.sync()
+        return Done()
+
+    async def sync(self, heads: Sequence[Head] | None = None) -> None:
+        """Make some written batches durable, or all of them. This costs nothing while syncs are on."""
+        index = self._written_index
+        if heads is not None and self._synced_index < index:
+            found = (self._find(x.partition, x.epoch, x.offset) for x in heads)
+            index = max((copy.payload.base_index + 1 for copy in found if copy), default=0)
+        while self._synced_index < index:
+            if self._flushed is None:
+                self._flushed = Later()
+                self.log.flush(partial(self._on_flushed, self._flushed))
+            await self._flushed
+
+    def _on_flushed(self, flushed: Later[None], _: AppendHandle) -> None:
+        self._synced_index, self._flushed = self._written_index, None
+        flushed.set(None)
 
     def keep(self, batch: Batch) -> Later[None]:
         """Write a missing copy, but leave the space that `collect` needs. Raises `RefusalError`."""
@@ -140,7 +176,7 @@ class Storage:
         return self.write(batch)
 
     def write(self, batch: Batch) -> Later[None]:
-        """Write a batch. Once it is durable, it replaces an earlier copy."""
+        """Write a batch. Once it is written, it replaces an earlier copy."""
         head, index = batch.head, self._index + 1
         assert len(batch.payload) == head.size, "the receiver of a payload has checked it"
         self._index += 2
@@ -154,6 +190,9 @@ class Storage:
 
     def _written(self, head: Head, index: int, durable: Later[None], handle: AppendHandle) -> None:
         self._writing.pop((head.partition, head.epoch, head.offset), None)
+        self._written_index = index + 1
+        if handle.synced:
+            self._synced_index = self._written_index
         self._add(_Copy(head, BatchRef(head.epoch, index, 1, head.size, handle.positions[0])))
         self._prune(head.partition, head.epoch)
         durable.set(None)
@@ -170,9 +209,9 @@ class Storage:
             await self._sealing[group]
         assert self.seals.get(group, 0) >= request.term, "a seal is never lowered"
         copies = self._of(request.partition, request.epoch)
-        return Heads(
-            [copy.head for copy in copies[bisect_right(copies, request.start, key=_end) :]]
-        )
+        heads = [copy.head for copy in copies[bisect_right(copies, request.start, key=_end) :]]
+        await self.sync(heads)
+        return Heads(heads)
 
     # ---- reading --------------------------------------------------------------------------
 

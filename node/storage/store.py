@@ -16,7 +16,8 @@ thread before the main thread has heard of the new one.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import takewhile
 from struct import Struct
@@ -38,7 +39,8 @@ from node.raft.types import (
     NodeId,
     Term,
 )
-from wal import AppendHandle, BatchRef, Log, Record, Recovered
+from node.storage.syncs import needs_sync
+from wal import AppendHandle, BatchRef, ClosedLogError, Log, Record, Recovered
 from wal.filesystem import Space
 from wal.frame import RecordHeader, SharedRecord, hard_state_record, release_record, truncate_record
 from wal.segment import number_of_position
@@ -57,6 +59,8 @@ SHARES: Final = 8
 another eighth. So three nodes on one disk leave some space free."""
 
 
+_FORCED: Final = object()
+"""The context of a flush for `node.storage.syncs`."""
 _CHANGE: Final = Struct("<QQI")
 """Index and term of a membership entry, and the length of the packed membership that follows."""
 
@@ -84,6 +88,8 @@ class _GroupSlots:
     by_base: dict[int, _Slot] = field(default_factory=dict)
     segments: dict[int, int] = field(default_factory=dict)
     """Segment number → number of batches, never 0."""
+    last_term: int = 0
+    """Of the batch that was appended last."""
 
     def put(self, slot: _Slot, number: int) -> None:
         """Count a batch in a segment, and no longer in the previous one."""
@@ -112,6 +118,8 @@ class _Request(msgspec.Struct, frozen=True):
 
     number: int
     slots: tuple[tuple[_GroupSlots, _Slot] | None, ...]
+    writes: list[tuple[GroupWrite, int]]
+    """Each with the term of its group's batch before it."""
 
 
 class _Copies(msgspec.Struct, frozen=True):
@@ -201,19 +209,25 @@ class WalStore:
             for ref in found.batches:
                 slot = group.by_base[ref.base_index] = _Slot(None, ref, 64 + ref.size)
                 group.put(slot, number_of_position(ref.position))
+                group.last_term = ref.term
         self._cached: deque[_Slot] = deque()
         self._cached_bytes = 0
         self._numbers = 0
         self._completed: deque[AppendHandle] = deque()
         self._is_awaited = True
         self._copies: _Copies | None = None
+        self._always_synced: Container[int] = ()
+        self._syncing: deque[list[WriteDone]] = deque()
+        """For each forced sync under way: the write that needs it, and the later ones."""
+        self._unsynced_at = -1
+        """The position of the last record that completed without a sync."""
         self._starved = False
         self._space = Space(0, 0)
         self._room = 0
         self.working = WorkingSpace()
         self._look_at = self._written = self._moved_at = 0
         self.stalled_ns = 0
-        """How long entries have waited for the disk, without any progress."""
+        """How long entries or a sync have waited for the disk, without any progress."""
         self.look_at_disk(0)
         self.failure: Exception | None = None
         log.on_complete = self._on_complete
@@ -226,7 +240,8 @@ class WalStore:
     def look_at_disk(self, now: int) -> None:
         """See `LogStore.look_at_disk`."""
         written = self._log.bytes_written
-        if written != self._written or not self._log.queued_bytes or not self._moved_at:
+        is_waiting = self._log.queued_bytes or (self._unsynced_at >= 0 and self._awaits_sync())
+        if written != self._written or not is_waiting or not self._moved_at:
             self._written, self._moved_at = written, now
         self.stalled_ns = now - self._moved_at
         if now < self._look_at:
@@ -237,6 +252,17 @@ class WalStore:
         except OSError:
             return  # the log will find the problem itself and report it
         self._room = self._space.room_beside(self.working.total)
+
+    def _awaits_sync(self) -> bool:
+        """Tell whether a flush is under way: a forced one, or that which ends the time without syncs."""
+        if self._log.durable > self._unsynced_at:
+            self._unsynced_at = -1
+            return False
+        return bool(self._syncing) or self._log.policy.commit != "buffered"
+
+    def always_sync(self, groups: Container[int]) -> None:
+        """See `LogStore.always_sync`."""
+        self._always_synced = groups
 
     @property
     def older_bytes(self) -> int:
@@ -324,11 +350,15 @@ class WalStore:
         """
         records: list[Record] = []
         slots: list[tuple[_GroupSlots, _Slot] | None] = []
+        with_terms: list[tuple[GroupWrite, int]] = []
         for write in writes:
             if write.group not in self._groups:
                 self._groups[write.group] = _GroupSlots()
             group = self._groups[write.group]
             by_base = group.by_base
+            with_terms.append((write, group.last_term))
+            if write.append:
+                group.last_term = write.append[-1].meta.term
             if write.truncate_from is not None:
                 records.append(truncate_record(write.group, write.truncate_from))
                 slots.append(None)
@@ -349,7 +379,7 @@ class WalStore:
                 by_base[batch.meta.base_index] = slot
                 self._remember(slot)
         self._numbers += 1
-        self._log.append(records, context=_Request(self._numbers, tuple(slots)))
+        self._log.append(records, context=_Request(self._numbers, tuple(slots), with_terms))
         return self._numbers
 
     def release(self, group: GroupId, index: Index, term: Term) -> None:
@@ -424,6 +454,7 @@ class WalStore:
     def completions(self) -> Sequence[WriteDone]:
         """Return the completions, and remember where the batches are. Sets `failure` on error."""
         done: list[WriteDone] = []
+        waiting = self._syncing
         while self._completed:
             handle = self._completed.popleft()
             if handle.error is not None:
@@ -434,14 +465,27 @@ class WalStore:
             if isinstance(request, _Copies):
                 self._copies_durable(request, handle.positions)
                 continue
+            if request is _FORCED:
+                done += waiting.popleft()
+                continue
             assert isinstance(request, _Request)
             for place, position in zip(request.slots, handle.positions, strict=True):
                 if place is not None:
                     self._placed(*place, position)
-            done.append(WriteDone(request.number))
+            if not handle.synced:
+                self._note_unsynced(request, handle)
+            (waiting[-1] if waiting else done).append(WriteDone(request.number))
         if self._cached_bytes > CACHE_BYTES_MAX:
             self._forget()
         return done
+
+    def _note_unsynced(self, request: _Request, handle: AppendHandle) -> None:
+        """Begin a sync if a write needs one (`node.storage.syncs`)."""
+        self._unsynced_at = handle.positions[-1]
+        if any(needs_sync(write, term, self._always_synced) for write, term in request.writes):
+            self._syncing.append([])
+            with suppress(ClosedLogError):  # then nobody waits for the write
+                self._log.flush(_FORCED)
 
     def _placed(self, group: _GroupSlots, slot: _Slot, position: int) -> None:
         """Note where a batch is."""

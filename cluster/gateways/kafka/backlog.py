@@ -214,7 +214,8 @@ class _Backlog:
 
     async def _released(self) -> int | None:
         """Return the end that the node knows, with markers and the records of earlier leaders. None if it hangs."""
-        place = await self._loop.ask(self._port.brokers.node, m.Locate(self._partition, 0), SECOND)
+        locate = m.Locate(self._partition, 0, is_producer=True)
+        place = await self._loop.ask(self._port.brokers.node, locate, SECOND)
         if isinstance(place, m.Failed) and place.problem in (Problem.SILENT, Problem.UNREACHABLE):
             return None
         return place.released if isinstance(place, m.Place) else 0

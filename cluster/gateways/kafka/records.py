@@ -255,7 +255,7 @@ class Records:
 
     async def _append_early(self, request: Append, records: int, timeout: int) -> Fields:
         assert self._backlogs is not None
-        place = self._leaders.ask(Locate(request.partition), SECOND)
+        place = self._leaders.ask(Locate(request.partition, is_producer=True), SECOND)
         taken = await self._backlogs.add(request, records, timeout)
         if isinstance(taken, Failed):
             raise CodeError(_REFUSALS.get(taken.problem, errors.RequestTimedOutError), str(taken))
@@ -276,7 +276,9 @@ class Records:
         appended = self._leaders.ask(request, SECOND if request.origin.producer else timeout)
         if self._backlogs is not None:
             self._backlogs.track(request, records, appended)
-        return _Attempt(appended, self._leaders.ask(Locate(request.partition), SECOND))
+        return _Attempt(
+            appended, self._leaders.ask(Locate(request.partition, is_producer=True), SECOND)
+        )
 
     async def _append(
         self, lane: _Lane, request: Append, records: int, timeout: int, ahead: _Attempt | None

@@ -1,0 +1,101 @@
+"""Makes released records durable while syncs are off.
+
+Then a storage node answers `Buffered`, and the producer gets its acknowledgement. A power cut may take such a
+record, and another one then gets its offset. So nothing else may rely on it: a consumer group would skip that other
+record, and retention, compaction and the archiver would give up durable records for a lost one.
+
+Therefore the sequencer syncs the records on W nodes before it commits a checkpoint, tells a reader of them, or
+acknowledges a part of a transaction. With syncs on they are durable when they are released, and nothing happens here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from node.dlog import copies
+from node.dlog.epochs import Epoch
+from node.dlog.host import Host, names
+from node.dlog.loop import Signal, patience
+from node.dlog.messages import Sync
+from node.dlog.records import Head
+from node.dlog.refusals import Problem, RefusalError
+from wal.common.quantities import SECOND
+
+WAIT_NS: Final = 4 * SECOND
+"""After this time no client waits for its answer any more."""
+
+
+class Syncs:
+    """The durable end of one partition in one term. `run` does the work."""
+
+    def __init__(self, host: Host, partition: int) -> None:
+        self.problem = ""
+        """Why a sync does not end."""
+        self._host, self._id = host, partition
+        self._start = self._end = 0
+        """The released offsets in this range may lack W durable copies."""
+        self._wanted = 0
+        self._is_over = False
+        self._changed = Signal()
+
+    def note_buffered(self, head: Head) -> None:
+        """Take note of a batch that is released without W durable copies."""
+        if self._start >= self._end:
+            self._start = head.offset
+        self._end = head.end
+
+    def has(self, offset: int) -> bool:
+        """Tell whether the released records below an offset are durable."""
+        return self._start >= min(offset, self._end)
+
+    async def reach(self, offset: int, timeout: int | None = None) -> bool:
+        """Wait until `has` holds. Return False after the timeout, or if the term ends."""
+        if not self.has(offset):
+            self._wanted = max(self._wanted, offset)
+            self._changed.fire()
+            await self._host.loop.until(
+                lambda: self.has(offset) or self._is_over, self._changed, timeout
+            )
+        return self.has(offset)
+
+    async def require(self, offset: int, problem: Problem = Problem.NOT_READY) -> None:
+        """As `reach`, for the request of a client. Raises `RefusalError`."""
+        if not await self.reach(offset, WAIT_NS):
+            raise RefusalError(problem, self.problem or "its newest records are not synced yet")
+
+    def close(self) -> None:
+        """End all waits, because the term is over."""
+        self._is_over = True
+        self._changed.fire()
+
+    async def run(self, epoch: Epoch, renew: Callable[[], None]) -> None:
+        """Sync what is wanted, for ever. If copies are gone, `renew` the epoch: its recovery handles that."""
+        loop = self._host.loop
+        while await loop.until(lambda: not self.has(self._wanted), self._changed):
+            for attempt, timeout in enumerate(patience()):
+                start, up = self._start, self._host.up()
+                silent = await self._sync(epoch, timeout)
+                if self._start > start:
+                    break
+                if attempt:  # at first, a copy may still be on its way
+                    why = f"no sync on {names(silent)}" if silent else "they were lost"
+                    self.problem = f"offset {start} lacks durable copies ({why})"
+                    if silent.isdisjoint(up):
+                        renew()
+                await loop.sleep(timeout // 16)
+            self.problem = ""
+            self._changed.fire()
+
+    async def _sync(self, epoch: Epoch, timeout: int) -> set[int]:
+        """Move the durable end as far as one answer of the nodes allows. Return the silent ones."""
+        nodes, needed = set(epoch.placement.nodes), epoch.placement.replication.w
+        span = Sync(self._id, epoch.number, self._start, self._end)
+        stretch, answered = await copies.survey(
+            self._host.loop, nodes & self._host.up(), span, timeout, needed
+        )
+        for each in stretch:
+            if isinstance(each, copies.Gap) or len(each.holders) < needed:
+                break
+            self._start = each.end
+        return nodes - answered

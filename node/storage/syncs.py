@@ -1,0 +1,44 @@
+"""What a Raft log syncs even while syncs are off. Only the writes of clients may be lost then.
+
+Nodes and tools give up durable data because Raft has committed something: a node retires, a storage node deletes
+records, the archiver trims a log. That must never be undone by a power cut. So a node syncs these writes before it
+reports them as stored, and they are durable on a majority when they commit:
+
+* A term, a vote or a membership, with the entries that come with it.
+* The first entry of a term. It commits earlier entries, which another leader could overwrite without it (Raft §5.4.2).
+* All entries of the partitions' groups: epochs, checkpoints and trims.
+* The keys of logs and of the archive in group 0.
+
+`node.dlog.syncs` does the same for records.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Container
+from typing import Final
+
+from node.limits import BATCH_BODY_BYTES_MAX
+from node.ports import GroupWrite
+from node.raft.types import Batch
+from wal.compression import codec_of, decompress
+from wal.frame import flags_of
+
+_find_own_key: Final = re.compile(rb"/(?:dlog/|archive/[0-9a-f]{32}/)").search
+"""Searching is faster than decoding the entries. A value with such a text only costs a sync."""
+
+
+def needs_sync(write: GroupWrite, last_term: int, always: Container[int]) -> bool:
+    """Tell whether a write must be synced. `last_term` is that of its group's batch before it."""
+    if write.hard_state is not None or write.group in always:
+        return True
+    if write.append and write.append[-1].meta.term != last_term:
+        return True
+    return write.group == 0 and any(map(_has_own_key, write.append))
+
+
+def _has_own_key(batch: Batch) -> bool:
+    body = batch.body
+    if flags := flags_of(batch.header):
+        body = decompress(codec_of(flags), body, BATCH_BODY_BYTES_MAX)
+    return _find_own_key(body) is not None
