@@ -22,6 +22,10 @@ HASHES: Final = 1 << 32
 PARTITIONS_MAX: Final = limits.PARTITIONS_MAX
 REMOVED_MAX: Final = 4 * PARTITIONS_MAX
 """A node that misses the removal of more partitions than this keeps the records of the first ones."""
+UNLISTED: Final = (
+    f"the nodes store records, but the key {CATALOG_KEY.decode()} lists no log for them; put its earlier value"
+    " back, or restore a backup; to give the records up: raftdeck dlog forget"
+)
 
 
 class Partition(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -140,6 +144,11 @@ class Catalog(msgspec.Struct, frozen=True):
     logs: tuple[LogSpec, ...] = ()
     removed: tuple[Natural, ...] = ()
     """The ids of the partitions of removed logs. So a catalog that is deleted by mistake deletes no record."""
+
+    @property
+    def partition_ids(self) -> set[int]:
+        """The partitions of all logs, also of removed ones."""
+        return {*self.removed, *(each.id for log in self.logs for each in log.partitions)}
 
     def encode(self) -> bytes:
         """Return the value for `CATALOG_KEY`."""

@@ -124,6 +124,8 @@ class DlogSnapshot:
     """The partitions that it leads, and whose retention waits for an open transaction."""
     lacks_catalog: bool = field(default=False, kw_only=True)
     """Whether it stores records although the catalog is damaged or deleted."""
+    unlisted: tuple[int, ...] = field(default=(), kw_only=True)
+    """The ids of the partitions whose records it stores, although its catalog does not know them."""
     checked: tuple[tuple[int, int], ...] = field(default=(), kw_only=True)
     """The id of each partition, and the offset up to which it has repaired its copies."""
     due: tuple[tuple[int, int], ...] = field(default=(), kw_only=True)
