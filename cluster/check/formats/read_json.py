@@ -37,7 +37,7 @@ from cluster.system.text import Decoder, TextError, unique_fields
 HISTORY_SCHEMA: Final = "raftdeck.history/1"
 _HELD: Final = re.compile(r'\s*\{\s*"history"\s*:\s*\[')
 """An object that contains the list of events."""
-_COMMENT_LINES: Final = re.compile(r"\A(?:\s*+(?:#|//)[^\n]*+\n)++")
+_COMMENT_LINES: Final = re.compile(r"\A(?:\s*+(?:#|//)[^\n]*+\n)+")
 _FIRST: Final = re.compile(r"\s*")
 _NEXT: Final = re.compile(r"\s*,\s*")
 _END: Final = re.compile(r"\s*\]")
