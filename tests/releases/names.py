@@ -20,7 +20,7 @@ from typing import NamedTuple
 from tests.releases.history import HERE, ROOT, git
 from wal.common.redirect import REDIRECTS
 
-COMMITS = ("b343ef3", "a8dceb0", "01cf2b8", "b5828a6", "a2e4876", "5b2de18")
+COMMITS = ("b343ef3", "a8dceb0", "01cf2b8", "b5828a6", "a2e4876", "5b2de18", "c2ccc13")
 PACKAGES = ("wal", "node", "cluster", "dashboard")
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 

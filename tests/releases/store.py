@@ -116,6 +116,36 @@ def store_simulator_files():
     Path("schedule.json").write_text(encode_plan(draw_plan(4)))
 
 
+def store_replaced_members():
+    """No first member is left. One group of the distributed log is in use, and the others only changed members."""
+    with cluster_with_keys("replaced", nodes=1) as cluster:
+        raftdeck("dlog", "produce", "orders", "pizza", "soup", "--cluster", "replaced")
+        cluster.node.replace("n1")
+        cluster.wait_for("caughtup=all", 60)
+
+
+def store_queue():
+    from wal.plain import open_wal
+
+    with open_wal("queue", SMALL) as log:
+        log.append_many([b"job %d" % number for number in range(1, 10)])
+        log.trim(6)
+
+
+def store_program_schedule():
+    from cluster.sim.guests.plan import draw_guest_plan
+    from cluster.sim.guests.processes import Processes, command_for
+    from cluster.sim.guests.world import run_guest
+    from cluster.sim.world.plan_file import encode_plan
+    from dashboard.course.own_raft import REFERENCE
+
+    plan = draw_guest_plan(4)
+    Path("raft.py").write_bytes(REFERENCE.read_bytes())
+    with Processes(command_for([sys.executable, "-S", "raft.py"], 60)) as processes:
+        digest = run_guest(plan, processes).digest
+    Path("program-schedule.json").write_text(encode_plan(plan, f"digest {digest}"))
+
+
 def main():
     if sys.argv[1:] == ["keys"]:
         with cluster_with_keys("memory", nodes=1):
@@ -139,6 +169,10 @@ def main():
         ports = {"etcd": True, "etcd_port": 0, "kafka": True, "kafka_port": 0}
         with cluster_with_keys("ports", nodes=1, **ports) as cluster:
             store_through_ports(cluster)
+    if find_spec("wal.plain"):  # the release that brought `open_wal`
+        store_replaced_members()
+        store_queue()
+        store_program_schedule()
 
 
 main()

@@ -74,7 +74,7 @@ def test_no_stored_format_changes_without_the_version_of_the_directory():
     assert stored_formats() == STORED[SPEC_FORMAT], "raise SPEC_FORMAT, and add a row to STORED"
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", RELEASES[:4])  # the later ones wrote today's version
 def test_a_start_marks_the_directory_although_no_setting_changes(release, tmp_path):
     data = unpack(release, tmp_path) / "memory"
     spec = load_spec(data)

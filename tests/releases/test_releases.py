@@ -3,6 +3,7 @@
 import json
 import signal
 import subprocess
+import sys
 from contextlib import contextmanager
 
 import pytest
@@ -11,6 +12,10 @@ from kafka import KafkaConsumer
 from cluster.client.types import Range
 from cluster.local import LocalCluster
 from cluster.recording.reader import list_recordings
+from cluster.sim.guests.plan import GuestPlan
+from cluster.sim.guests.processes import Processes, command_for
+from cluster.sim.guests.world import run_guest
+from cluster.sim.world.plan_file import decode_as
 from cluster.spec import load_spec
 from node.config import DISK_ENGINES
 from tests.cluster.gateways.etcd.auth.caller import Caller
@@ -76,14 +81,39 @@ def test_what_a_later_release_stored_opens(release, tmp_path):
         assert raftdeck("kv", "get", "leased").strip() == "yes"
 
 
-def test_users_compressed_records_and_offsets_of_a_release_are_served(tmp_path):
-    with with_all_keys(unpack("b5828a6", tmp_path) / "ports") as cluster:
+@pytest.mark.parametrize("release", RELEASES[3:])
+def test_users_compressed_records_and_offsets_of_a_release_are_served(release, tmp_path):
+    with with_all_keys(unpack(release, tmp_path) / "ports") as cluster:
         with Caller(cluster.etcd_endpoints()[1]) as etcd:
             assert "user name is empty" in etcd("Range", key=b"key/00")
             assert etcd("Range", etcd.login(), key=b"key/00").kvs[0].value == b"changed"
         servers = cluster.kafka_bootstrap()
         with KafkaConsumer("orders", bootstrap_servers=servers, group_id="kitchen") as consumer:
             assert next(consumer).value == b"soup" * 100
+
+
+def test_a_backup_with_records_is_restored_whole(tmp_path):
+    backup = unpack("c2ccc13", tmp_path) / "ledger.backup"
+    raftdeck("snapshot", "restore", backup, "--data", tmp_path / "copy")
+    with with_all_keys(tmp_path / "copy"):
+        check_logs(raftdeck)
+
+
+def test_groups_that_only_changed_their_members_take_logs_and_further_members(tmp_path):
+    with with_all_keys(unpack("c2ccc13", tmp_path) / "replaced") as cluster:
+        cluster.node.replace("n2")
+        raftdeck("dlog", "create", "wide", "--partitions", 16)
+        raftdeck("dlog", "produce", "wide", "tea")
+        cluster.wait_for("healthy=all,caughtup=all", 60)
+        assert raftdeck("dlog", "consume", "wide").split() == ["tea"]
+        assert raftdeck("dlog", "consume", "orders").split() == ["pizza", "soup"]
+
+
+def test_a_programs_schedule_gives_the_run_that_it_gave_in_its_release(tmp_path):
+    text = (unpack("c2ccc13", tmp_path) / "program-schedule.json").read_text()
+    with Processes(command_for([sys.executable, "-S", tmp_path / "raft.py"], 60)) as processes:
+        outcome = run_guest(decode_as(GuestPlan, text), processes)
+    assert f"digest {outcome.digest}" == json.loads(text)["expect"]
 
 
 def check_logs(run):

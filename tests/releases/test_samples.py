@@ -33,6 +33,7 @@ from node.storage.store import stored_groups
 from tests.releases.history import KEYS, RELEASES, SNAPSHOT_FORMATS, unpack
 from wal import Log, LogIdentity, OsFilesystem
 from wal.frame import RecordHeader
+from wal.plain import open_wal
 
 NEWER = "format 9 is newer than [12], the newest this version reads; update raftdeck"
 
@@ -133,6 +134,12 @@ def test_the_distributed_log_has_its_catalog_epochs_and_records(second):
     ]  # fmt: skip
     assert (second / "ledger/n1/dlog/FORMAT").read_text() == "format 1\n"
     assert (second / "ledger/log-ends/FORMAT").read_text() == "format 1\n"
+
+
+def test_a_queue_has_its_live_records_and_continues_their_indexes(tmp_path):
+    with open_wal(unpack("c2ccc13", tmp_path) / "queue") as log:
+        assert list(log.replay()) == [(7, b"job 7"), (8, b"job 8"), (9, b"job 9")]
+        assert log.append(b"next") == 10
 
 
 def test_the_archive_has_its_rows(second):
