@@ -56,11 +56,12 @@ _OF_GUESTS: Final = ("guests", "latency_ms", "latency_dist", "workload", "worklo
 """Stored only for a cluster of guests."""
 _OF_SERVERS: Final = ("server", "start_timeout_ms")
 """Stored only for real servers. Earlier releases refuse these keys, and so leave such a directory alone."""
+_OF_MEMBERS: Final = ("members", "leaving", "last_node", "last_voters")
 _FIXED: Final = ("cluster_id", "name", "nodes", "groups", "dlog_groups", "engine", "server")
 _TYPES: Final = (
     (("name", "cluster_id", "compression", "metrics", "workload"), str, "a text"),
     (("power_loss", "is_scratch", "strict", "archive", "telemetry", *APIS), bool, "true or false"),
-    (("members", "leaving"), (tuple, list), "a list of node numbers"),
+    (("members", "leaving", "last_voters"), (tuple, list), "a list of node numbers"),
     (("data_dir",), (str, os.PathLike), "a path"),
     (("wal",), SyncPolicy, "a SyncPolicy"),
 )
@@ -108,6 +109,9 @@ class ClusterSpec(NodeSettings):
     """Its operations per second. The default is slow enough to follow on the page of messages."""
     start_timeout_ms: int = 30_000
     """With `server`: how long it may take to become ready. Its recipe sets this, and `stop_timeout_ms`."""
+    last_voters: tuple[int, ...] = ()
+    """The voters after the last complete change, with which a new group for logs begins. Empty: the first nodes.
+    Only the supervisor writes this."""
     # The earlier way to give `LocalCluster.launch` a `NodeProgram`. These three are never stored.
     entry_module: str = field(default="node", repr=False, compare=False)
     entry_paths: tuple[Path, ...] = field(default=(), repr=False, compare=False)
@@ -118,6 +122,8 @@ class ClusterSpec(NodeSettings):
     def __post_init__(self) -> None:
         """Check every field. The first wrong one raises `UsageError`."""
         self._check_types()
+        if not self.members:  # as in a restored cluster
+            object.__setattr__(self, "last_voters", ())
         check_name(self.name)
         _require("nodes", self.nodes, 1, self.nodes_max)
         _require("stop_timeout_ms", self.stop_timeout_ms, 1, STOP_TIMEOUT_MS_MAX)
@@ -214,6 +220,9 @@ class ClusterSpec(NodeSettings):
         unused = (() if self.guests else _OF_GUESTS) + (() if self.server else _OF_SERVERS)
         for name in ("data_dir", *_IGNORED, *unused):
             del document[name]
+        # Earlier releases refuse this key. They would begin new groups with nodes that have left.
+        if not self.last_voters:
+            del document["last_voters"]
         return json.dumps(document, indent=2, sort_keys=True) + "\n"
 
     @classmethod
@@ -302,9 +311,7 @@ def prepare_data_dir(spec: ClusterSpec) -> ClusterSpec:
                     " directory, or remove this cluster with: raftdeck rm"
                     f" {shlex.quote(str(spec.data_dir))}",
                 )
-        spec = replace(
-            spec, members=found.members, leaving=found.leaving, last_node=found.last_node
-        )
+        spec = replace(spec, **{name: getattr(found, name) for name in _OF_MEMBERS})
     try:
         _store(spec, found)
     except OSError as error:
@@ -331,7 +338,7 @@ def _typed(document: dict[str, Any]) -> dict[str, Any]:
     if unknown := sorted(document.keys() - known - _IGNORED):
         raise UsageError(f"unknown key {unknown[0]!r}")
     typed = {name: value for name, value in document.items() if name in known}
-    for name in ("members", "leaving"):
+    for name in ("members", "leaving", "last_voters"):
         if name in typed:
             typed[name] = _node_numbers(name, typed[name])
     if typed.get("members"):  # in an earlier version, the groups for logs have missed that change

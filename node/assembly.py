@@ -204,7 +204,7 @@ def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports
         for group in map(GroupId, further):
             node.unused[group] = partial(create, group, encode_noop(), stored.get(group))
             if group in stored:
-                node.start_group(group)
+                node.join_group(group)
         node.service = Dlog(
             node, further, ports.dlog, (ports.transport, ports.replies, ports.store)
         )

@@ -16,12 +16,17 @@ per turn. `pulse` sends the heartbeats of the node for them.
 Writes to the log complete in order. Messages in `send_after_sync` wait for the latest write, even
 if their own group wrote nothing. Otherwise a reply could overtake the fsync of an entry that an
 earlier message brought.
+
+A group for partitions does not exist until a log needs it. Its first voters are the cluster's first
+nodes if the log of group 0 proves that the members had not changed when the need arose. Otherwise the
+supervisor names them (`cluster.supervisor.members`). A message or a stored vote proves nothing, so a
+node that knows of the group only in that way does not campaign.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Protocol
 
 import msgspec
@@ -157,13 +162,29 @@ class MultiRaft:
             group.writes_max = min(writes_max, BATCH_ENTRIES_MAX)
             group.writes_ahead = writes_max * max(1, SYNCS_AHEAD // self.key_groups)
 
-    def start_group(self, number: GroupId) -> GroupRuntime | None:
-        """Return a group. If it is `unused`, it begins now."""
+    def join_group(self, number: GroupId) -> GroupRuntime | None:
+        """Return a group. If it is `unused`, create it, so that it can vote and follow."""
         if number in self.unused:
             group = self.groups[number] = self._awake[number] = self.unused.pop(number)()
             group.attention, group.core.disk_full = self._awake, self.disk_full
+            group.core.timeouts, group.core.knows_first_voters = self.pulse.timeouts, False
             group.core.remark_in(self._ring.remarks)
         return self.groups.get(number)
+
+    def start_group(self, number: GroupId) -> GroupRuntime | None:
+        """Return a group that group 0 says is in use. It may campaign if the members have never changed."""
+        group, root = self.join_group(number), self._first.core
+        if group is not None and not (root.memberships.changes or root.log.start.index):
+            group.core.knows_first_voters = True
+        return group
+
+    def begin_groups(
+        self, numbers: Iterable[GroupId], voters: tuple[NodeId, ...], now: int
+    ) -> None:
+        """Tell groups their first voters (see `Core.begin_with`)."""
+        for number in numbers:
+            if (group := self.join_group(number)) is not None:
+                group.core.begin_with(voters, now)
 
     def take_request(self, request: Request) -> None:
         """Pass a client's request on. Raises `RequestError`."""
@@ -185,9 +206,6 @@ class MultiRaft:
         change, and could not go back.
         """
         wanted = Membership(voters)
-        if self.unused and voters != self.groups[GroupId(0)].core.config.voters:
-            for number in list(self.unused):  # later, their first voters may be gone
-                self.start_group(number)
         for number, group in self.groups.items():
             core = group.core
             silent = set(core.membership.members) - self.pulse.alive(now) - {core.config.node}
@@ -327,7 +345,7 @@ class MultiRaft:
                 if self.service is not None:
                     self.service.receive(message)
                 continue
-            group = self.groups.get(message.group) or self.start_group(message.group)
+            group = self.groups.get(message.group) or self.join_group(message.group)
             if group is None:
                 self.dropped += 1
                 continue

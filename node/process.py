@@ -143,6 +143,7 @@ class NodeProcess:
                 "hand": lambda args, _: self._hand.serve(args),
                 "tune": lambda args, _: self.tuner.tune(args),
                 "members": self._members,
+                "begin": self._begin,
                 "transfer": self._transfer,
                 "stay": self._stay,
                 "snapshot": self._snapshot,
@@ -530,19 +531,17 @@ class NodeProcess:
 
     def _members(self, args: Mapping[str, Any], _: int) -> bool:
         """Change the voters of all groups that this node leads. The supervisor repeats it until done."""
-        voters, leaving = args.get("voters", 0), args.get("leaving", [])
-        for nodes in (voters, leaving):
-            if not isinstance(nodes, list) or not all(type(node) is int for node in nodes):
-                raise AdminError("members: a list of node numbers is needed")
-        try:
-            check_members(tuple(voters))
-        except ConfigError as error:
-            raise AdminError(str(error)) from None
+        leaving = _numbers(args.get("leaving", []), "members: a list of node numbers")
+        voters = _voters(args, "members")
         if self._node.service is not None:
-            self._node.service.note_leaving(tuple(leaving[:NODES_MAX]))
-        self._node.change_voters(
-            tuple(NodeId(node) for node in sorted(voters)), self._clock.now_ns()
-        )
+            self._node.service.note_leaving(leaving[:NODES_MAX])
+        self._node.change_voters(voters, self._clock.now_ns())
+        return True
+
+    def _begin(self, args: Mapping[str, Any], _: int) -> bool:
+        """Take the first `voters` of those `groups` that have no entry here yet."""
+        groups = map(GroupId, _numbers(args.get("groups"), "begin: a list of group numbers"))
+        self._node.begin_groups(groups, _voters(args, "begin"), self._clock.now_ns())
         return True
 
     def _transfer(self, args: Mapping[str, Any], _: int) -> str:
@@ -588,6 +587,21 @@ class NodeProcess:
     def _stop(self, _: Mapping[str, Any], _now: int) -> str:
         self._stopping = True
         return "stopping"
+
+
+def _numbers(value: object, needed: str) -> tuple[int, ...]:
+    if not isinstance(value, list) or not all(type(number) is int for number in value):
+        raise AdminError(f"{needed} is needed")
+    return tuple(value)
+
+
+def _voters(args: Mapping[str, Any], verb: str) -> tuple[NodeId, ...]:
+    voters = _numbers(args.get("voters"), f"{verb}: a list of node numbers")
+    try:
+        check_members(voters)
+    except ConfigError as error:
+        raise AdminError(str(error)) from None
+    return tuple(map(NodeId, sorted(voters)))
 
 
 def _monitor_name(peer: NodeId) -> str:

@@ -8,6 +8,16 @@ consensus changes the voters.
 
 A node that shall leave runs until no group needs it (`cluster.view.voters`).
 
+A group for logs that nobody uses does not exist, so it takes no part in a change. When it is first needed, it
+begins with `last_voters`: the voters that all groups had when the last change was complete. If a change is under
+way, that change then moves it like any other group. `last_voters` moves on only when every group that may have
+begun has the wanted voters. So all nodes are told the same first voters, or else voters of which a majority
+already has the group's log and refuses an empty one. The supervisor knows of a group that may have begun,
+
+* because it has named the voters itself (`_begun`),
+* or because the catalog named it before the change (`_has_applied`),
+* or because a node stores it (`_sees_all_groups`). Earlier releases began all groups at the first change.
+
 A number is never used again. So a replaced node can never vote as the one that took its place, whatever
 its old directory still says.
 """
@@ -60,9 +70,11 @@ class Members:
         self._settled = not spec.kind.runs_raft  # the members of a program never change
         self._change_index = 0
         """An index of group 0 from when the wanted voters were committed; 0 before that."""
+        self._begun: set[int] = set()
+        """The groups whose first voters this supervisor has named."""
         self._retiring: dict[int, Operation] = {}
         self._hindrances: dict[int, str] = {}
-        """Why a node could not leave, as last reported."""
+        """Why a node could not leave, or (0) the change could not end, as last reported."""
         self._awaited: dict[int, set[tuple[int, ...]]] = {}
         """The leaving nodes that have run during the change, with the copysets of their log records."""
         operations.further |= {"remove": self.leave, "replace": self.replace}
@@ -171,27 +183,31 @@ class Members:
         """The nodes that shall vote."""
         return tuple(node for node in self.spec.node_ids if node not in self.spec.leaving)
 
+    @property
+    def _last_voters(self) -> tuple[int, ...]:
+        return self.spec.last_voters or tuple(range(1, self.spec.nodes + 1))
+
     def step(self) -> None:
-        """Repeat the wish if a group does not have the wanted voters yet. Called once per turn."""
+        """Begin new groups, and repeat the wish if a group does not have it yet. Called once per turn."""
         self._step_retiring()
-        if self._settled or time.monotonic() < self._look_at:
+        observer = self._operations.observer
+        if self._settled and not any(x.dlog for x in observer.snapshots()):
+            return
+        if time.monotonic() < self._look_at:
             return
         self._look_at = time.monotonic() + LOOK_S
-        observer = self._operations.observer
         rows = {node: observer.groups_of(node) for node in self.spec.node_ids}
-        # With the first voters, the groups of partitions need not begin.
-        further = (
-            0 if self.wanted == tuple(range(1, self.spec.nodes + 1)) else self.spec.dlog_groups
-        )
-        groups = {
-            *range(self.spec.groups + further),
-            *(x.group for own in rows.values() for x in own),
-        }
+        self._begin_groups(rows)
+        if self._settled:
+            return
+        seen = (x.group for own in rows.values() for x in own)
+        groups = {*range(self.spec.groups), *self._begun, *seen}
         answering = {node for node, own in rows.items() if own}
         self._note_leaving()
         if (
             groups_with(self.wanted, rows) == groups
             and self._has_applied(rows)
+            and self._sees_all_groups(groups, answering)
             and self._records_have_moved(answering)
         ):
             self._finish()
@@ -201,11 +217,40 @@ class Members:
                 observer.tell(node, "members", wish)
         observer.poll()
 
+    def _begin_groups(self, rows: Mapping[int, Sequence[GroupSnapshot]]) -> None:
+        """Name the first voters of the groups for logs that have no entry on some node.
+
+        Every node is told, because those that have left group 0 do not learn of new logs.
+        """
+        for own in rows.values():
+            self._begun.update(x.group for x in own if not x.last and x.group >= self.spec.groups)
+        for node, own in rows.items():
+            if own and (empty := self._begun.difference(x.group for x in own if x.last)):
+                args = {"groups": sorted(empty), "voters": list(self._last_voters)}
+                self._operations.observer.tell(node, "begin", args)
+
     def _has_applied(self, rows: Mapping[int, Sequence[GroupSnapshot]]) -> bool:
-        """Tell whether a staying node has applied the change. Before that, it may not know of any log."""
-        roots = [row for node in self.wanted for row in rows[node] if row.group == 0]
-        self._change_index = self._change_index or max(row.commit for row in roots)
-        return any(row.applied >= self._change_index for row in roots)
+        """Tell whether a staying node has applied the change, and read the catalog since.
+
+        Before that, it may not know of every log.
+        """
+        roots = {node: row for node in self.wanted for row in rows[node] if row.group == 0}
+        self._change_index = self._change_index or max(row.commit for row in roots.values())
+        logs = {x.node: x.dlog for x in self._operations.observer.snapshots() if x.dlog}
+        return any(
+            row.applied >= self._change_index
+            and (node not in logs or logs[node].members == self.wanted)
+            for node, row in roots.items()
+        )
+
+    def _sees_all_groups(self, groups: set[int], answering: set[int]) -> bool:
+        """Tell whether no silent node can return with a group that the others have never heard of."""
+        before = set(self._last_voters)
+        return (
+            len(groups) == self.spec.groups + self.spec.dlog_groups
+            or len(before & answering) >= quorum_size(len(before))
+            or before.intersection(self.wanted) <= answering
+        )
 
     def _note_leaving(self) -> None:
         """Remember what the leaving nodes store, because their status ends with their process."""
@@ -256,6 +301,13 @@ class Members:
 
     def _finish(self) -> None:
         """Stop the nodes that no group needs any more. Begin again with those for which that failed."""
+        if self.spec.dlog_groups and self._last_voters != self.wanted:
+            try:
+                self._write(replace(self.spec, last_voters=self.wanted))
+            except CommandError as error:
+                self._report(0, f"the change of the members cannot end yet: {error}")
+                return
+            self._hindrances.pop(0, None)
         for node in self.spec.leaving:
             if node not in self._retiring:
                 self._retiring[node] = self._retire(node)
@@ -270,9 +322,12 @@ class Members:
                 self._hindrances.pop(node, None)
             except CommandError as error:
                 del self._retiring[node]  # `_finish` repeats what failed
-                if (text := f"n{node} cannot leave yet: {error}") != self._hindrances.get(node):
-                    self._hindrances[node] = text
-                    self._operations.events.add("hindered", text, cause="user", node=node)
+                self._report(node, f"n{node} cannot leave yet: {error}")
+
+    def _report(self, node: int, hindrance: str) -> None:
+        if hindrance != self._hindrances.get(node):
+            self._hindrances[node] = hindrance
+            self._operations.events.add("hindered", hindrance, cause="user", node=node or None)
 
     def _retire(self, node: int) -> Operation:
         """Stop a node and forget it."""

@@ -63,7 +63,7 @@ def take_over(state: State, reason: Reason, now: int) -> None:
 
 
 def _become_pre_candidate(state: State, now: int) -> None:
-    if not state.memberships.may_campaign(state.config.node):
+    if not state.may_campaign:
         state.reset_election_timer(now)  # a learner, or removed: it waits to be told more
         return
     assert now >= state.promised_until, "a node does not campaign against a lease"

@@ -176,6 +176,17 @@ class Core(State):
         else:
             self.leadership.reads.add(context, self.lease_ns, lease=True)
 
+    def begin_with(self, voters: tuple[NodeId, ...], now: int) -> None:
+        """Learn the first voters of a group that has no entry here yet. Otherwise do nothing.
+
+        All nodes must be told the same voters, or those to which the group has completely changed since.
+        """
+        if not (self.knows_first_voters or self.log.last_index):
+            self.knows_first_voters = True
+            self.memberships.base = Membership(voters)
+            # We have waited for a leader already, so only the random part of the timeout is left.
+            self.reset_election_timer(max(now, self.promised_until) - self.timeouts.low)
+
     def change_voters(self, voters: tuple[NodeId, ...]) -> None:
         """Begin to change the voters to `voters` (sorted), if we lead and no other change is under way.
 

@@ -61,7 +61,9 @@ def become_leader(state: State, now: int) -> None:
         now=now,
     )
     state.leadership.quorum_check.arm(now + state.timeouts.high)
-    _propose_own(state, None)
+    # The others would take a log without a membership for that of the cluster's first voters.
+    begins_late = not state.log.last_index and state.membership.voters != state.config.voters
+    _propose_own(state, state.membership if begins_late else None)
 
 
 def step_down(state: State, reason: Reason, now: int, after_ns: int) -> None:

@@ -111,6 +111,8 @@ class State:
 
         The caller sets it if we may have lost acknowledged entries, because then a majority proves nothing.
         """
+        self.knows_first_voters = True
+        """If false, we vote and follow, but do not campaign while our log is empty (`Core.begin_with`)."""
         self.disk_full = False
         """Whether our disk has no space for clients' writes (`Core.note_disk`)."""
         self.stays = False
@@ -162,6 +164,12 @@ class State:
     def peers(self) -> tuple[NodeId, ...]:
         """The other members, also learners."""
         return tuple(node for node in self.membership.members if node != self.config.node)
+
+    @property
+    def may_campaign(self) -> bool:
+        """Whether we know the voters, and may be one of them."""
+        knows_voters = self.knows_first_voters or self.log.last_index > NO_INDEX
+        return knows_voters and self.memberships.may_campaign(self.config.node)
 
     @property
     def votes(self) -> tuple[NodeId, ...]:
