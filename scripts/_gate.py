@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -50,6 +51,8 @@ STATIC_CHECKS = {
 CI_CHECKS = {
     "mypy for macOS": ["mypy", "--platform", "darwin", "--cache-dir", ".mypy_cache/darwin"],
 }
+_CLOSING_LINE = re.compile(r"(\d+) passed, (\d+) failed(?:, (\d+) skipped)?")
+_MADE = re.compile(r"\.venv.*|\.\w+_cache|\.hypothesis|build|dist|runs|raftdeck-(runs|sim)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,13 +90,41 @@ def main(arguments: Sequence[str]) -> int:
 
     With arguments the exit code is pytest's own: a filter that matches nothing is no success.
     """
-    if list(arguments) in ([], ["--ci"]):
+    if not arguments or arguments[0] == "--ci":
         total, exit_code = _run_all(with_guards=bool(arguments)), 0
+        for python in arguments[1:]:
+            total += run_with(python)
     else:
         total, exit_code, _ = _run_pytest(with_suite(arguments))
     sys.stderr.flush()
     print(total, flush=True)
     return exit_code or (1 if total.failed else 0)
+
+
+def run_with(python: str) -> Tally:
+    """Run the default checks and tests with another Python, in a copy of the checkout that has its own `.venv`."""
+    found = shutil.which(python)
+    if found is None:
+        return count_checks([(python, "this Python is not installed")])
+    if os.path.samefile(found, _setup.interpreter_of(_setup.VENV)):
+        return Tally()
+    _headline(f"scripts/test with {found}")
+    with tempfile.TemporaryDirectory(prefix="raftdeck-python-") as directory:
+        copy = Path(directory) / "checkout"
+        shutil.copytree(_setup.ROOT, copy, symlinks=True, ignore=_made_by_tools)
+        last = ""
+        command = [found, "scripts/test"]
+        with subprocess.Popen(command, cwd=copy, stdout=subprocess.PIPE, text=True) as gate:
+            for last in gate.stdout or ():
+                print(f"| {last}", end="", flush=True)
+    counts = _CLOSING_LINE.fullmatch(last.strip())
+    tally = Tally(*map(int, counts.groups("0"))) if counts else Tally(failed=1)
+    return tally + Tally(failed=1) if gate.returncode and not tally.failed else tally
+
+
+def _made_by_tools(directory: str, names: list[str]) -> list[str]:
+    is_top = Path(directory) == _setup.ROOT
+    return [name for name in names if name == "__pycache__" or (is_top and _MADE.fullmatch(name))]
 
 
 def long_options(arguments: Sequence[str]) -> list[str]:

@@ -12,8 +12,8 @@ the difference while it holds `.venv.lock`. It removes no package. Two files in 
 An environment is replaced only if it cannot work: its interpreter has changed, or the checkout has moved.
 It does not matter which `python3` runs this file.
 
-crcmod exists only as source code. Its build tools are in the lock too and are installed first, so
-that no step downloads packages that are not in the lock.
+crcmod exists only as source code, and so do lz4, zstandard and lmdb for Python 3.15. Their build tools are in
+the lock too and are installed first, so that no step downloads packages that are not in the lock.
 
 This file uses only the standard library and syntax of Python 3.6, so that an old Python can at
 least say which version is needed.
@@ -34,7 +34,7 @@ from pathlib import Path
 from typing import Any, Dict, Iterable, Iterator, List, NoReturn, Optional, Sequence, Set
 
 PYTHON_MIN = (3, 11)
-PYTHON_NAMES = ("python3.12", "python3.13", "python3.11", "python3.14", "python3")
+PYTHON_NAMES = ("python3.12", "python3.13", "python3.11", "python3.14", "python3.15", "python3")
 ROOT = Path(__file__).resolve().parent.parent
 # In an activated environment, sys.executable is a link that goes when the environment is rebuilt.
 _PYTHON = os.path.realpath(sys.executable)
@@ -49,7 +49,7 @@ ALWAYS = (
     "hatchling",
     "editables",
 )  # for the README's examples, and to build raftdeck
-BUILD_BACKENDS = ("packaging", "setuptools", "wheel")  # what crcmod's sdist is built with
+BUILD_BACKENDS = ("packaging", "setuptools", "setuptools-scm", "vcs-versioning", "wheel")
 EXIT_UNFIT = 4  # the environment is unfit, as everywhere in raftdeck
 OUTPUT_LINES_MAX = 15  # of a failed installer, shown to the user
 
@@ -63,6 +63,9 @@ _UNREACHABLE = re.compile(
     r"|Connection (refused|reset)|ProxyError|dns error|error sending request|Failed to fetch"
     r"|client error \(Connect\)|No matching distribution|Could not find a version",
     re.IGNORECASE,
+)
+_NO_COMPILER = re.compile(
+    r"command .{0,80}cc'? failed|No such file or directory: '\S*cc'|Python\.h: No such file"
 )
 
 
@@ -479,7 +482,12 @@ def _run(command: Sequence[str], failure: str) -> None:
     lines = answer.stdout.strip().splitlines()[-OUTPUT_LINES_MAX:]
     text = "%s (%s ended with %d)\n" % (failure, Path(command[0]).name, answer.returncode)
     text += "\n".join("    " + line for line in lines)
-    if _UNREACHABLE.search(answer.stdout):
+    if _NO_COMPILER.search(answer.stdout):
+        text += (
+            "\nA library has no wheel for this Python, and could not be compiled. Install a C compiler and "
+            "Python's headers, or remove .venv and run this again with Python 3.11 to 3.14."
+        )
+    elif _UNREACHABLE.search(answer.stdout):
         text += (
             "\nThe package index cannot be reached. Check the network and the proxy variables, or set a "
             "mirror in PIP_INDEX_URL (pip) or UV_DEFAULT_INDEX (uv). Then run this again."

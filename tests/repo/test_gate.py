@@ -212,6 +212,31 @@ def test_a_stage_without_tests_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     assert _gate.run_tests(["-q"], []) == _gate.Tally(failed=1)
 
 
+@pytest.mark.parametrize(
+    ("script", "expected"),
+    [
+        ("echo '7 passed, 2 failed, 1 skipped'; exit 1", _gate.Tally(7, 2, 1)),
+        ("test -f scripts/test -a ! -e .venv && echo '7 passed, 0 failed'", _gate.Tally(7)),
+        ("echo '7 passed, 0 failed'; exit 4", _gate.Tally(7, 1)),
+        ("echo '7 passed, 0 failed'; echo more", _gate.Tally(failed=1)),
+        (None, _gate.Tally(failed=1)),
+    ],
+)
+def test_another_python_counts_by_its_closing_line_and_its_exit_code(
+    script, expected, tmp_path, monkeypatch
+):
+    checkout, python = tmp_path / "checkout", tmp_path / "python"
+    for name in ("scripts/test", ".venv/bin/python"):
+        (checkout / name).parent.mkdir(parents=True)
+        (checkout / name).touch()
+    monkeypatch.setattr(_setup, "ROOT", checkout)
+    monkeypatch.setattr(_setup, "VENV", checkout / ".venv")
+    if script:
+        python.write_text(f"#!/bin/sh\n{script}\n")
+        python.chmod(0o700)
+    assert _gate.run_with(str(python)) == expected
+
+
 def test_children_store_bytecode_and_search_no_other_path(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("PYTHONDONTWRITEBYTECODE", "PYTHONPATH"):
         monkeypatch.setenv(name, "1")

@@ -145,7 +145,7 @@ def test_a_name_that_is_not_locked_is_refused(part, remedy):
 def test_a_selection_from_the_lock_has_the_dependencies_of_its_packages():
     names = _setup.packages_for(["etcd"])
     assert not names & {"pyarrow", "mypy", "rocksdict"}
-    for name in names - {"colorama"}:
+    for name in names.difference(_setup._read_stamp()["other_platforms"]):
         for needed in map(Requirement, requires(name) or ()):
             if needed.marker is None or needed.marker.evaluate({"extra": ""}):
                 assert canonicalize_name(needed.name) in names

@@ -78,6 +78,11 @@ def require(extra: str, module: str | None = None, *, install: bool = True) -> N
             command = _setup_command(needed) if _can_install(needed) else ()
             raise ExtraError(f"{each.package} is missing; {install_hint(extra, command)}")
     if module is not None and find_spec(module) is None:
+        for each, marker in _requirements():
+            if each.package == module and (limit := _reached_limit(marker)):
+                raise ExtraError(
+                    f"{module} is not available for Python {limit}; use an older Python"
+                )
         raise ExtraError(f"{module} is missing; {install_hint(extra)}")
 
 
@@ -90,19 +95,32 @@ def would_install(extra: str) -> bool:
 
 def declared() -> Mapping[str, Sequence[Dependency]]:
     """Return the dependencies of `CORE` and of each extra; none if raftdeck itself is not installed."""
+    found: dict[str, list[Dependency]] = {}
+    for dependency, marker in _requirements():
+        extra = re.search(r"extra *== *['\"](.+?)['\"]", marker)
+        if not _reached_limit(marker):
+            found.setdefault(extra[1] if extra else CORE, []).append(dependency)
+    return found
+
+
+def _requirements() -> list[tuple[Dependency, str]]:
+    """Return each line of raftdeck's metadata with its environment marker."""
     from importlib.metadata import PackageNotFoundError, requires
 
     try:
-        lines = requires("raftdeck") or []
+        lines = [line.partition(";") for line in requires("raftdeck") or []]
     except PackageNotFoundError:
-        return {}
-    found: dict[str, list[Dependency]] = {}
-    for line in lines:
-        requirement, _, marker = line.partition(";")
-        extra = re.search(r"extra *== *['\"](.+?)['\"]", marker)
-        dependency = Dependency(re.split(r"[^\w.-]", requirement)[0], requirement.strip())
-        found.setdefault(extra[1] if extra else CORE, []).append(dependency)
-    return found
+        return []
+    return [
+        (Dependency(re.split(r"[^\w.-]", text)[0], text.strip()), marker)
+        for text, _, marker in lines
+    ]
+
+
+def _reached_limit(marker: str) -> str | None:
+    """Return the version in `python_version < "3.15"`, if this Python is too new for the marker."""
+    limit = re.search(r"python_version *< *['\"](.+?)['\"]", marker)
+    return limit[1] if limit and list(sys.version_info[:2]) >= _release(limit[1])[:2] else None
 
 
 def install_hint(extra: str, command: Sequence[str] = ()) -> str:

@@ -7,7 +7,7 @@ import pytest
 from packaging.requirements import Requirement
 
 from tests.support.installing import PROJECT
-from wal.common.extras import CORE, Dependency, ExtraError, require
+from wal.common.extras import CORE, Dependency, ExtraError, declared, require
 
 
 @pytest.fixture
@@ -57,13 +57,28 @@ def test_another_environment_gets_only_the_command(tmp_path, monkeypatch, capsys
     assert capsys.readouterr().err == ""
 
 
+@pytest.mark.parametrize(
+    ("python", "is_needed"), [((3, 14), True), ((3, 15), False), ((4, 0), False)]
+)
+def test_a_package_for_older_pythons_is_needed_only_there(python, is_needed, monkeypatch):
+    monkeypatch.setattr(sys, "version_info", python)
+    assert ("rocksdict" in [each.package for each in declared()["engines"]]) == is_needed
+
+
+def test_a_package_for_older_pythons_is_refused_with_that_reason(monkeypatch):
+    monkeypatch.setattr(sys, "version_info", (3, 15))
+    monkeypatch.setattr("importlib.util.find_spec", lambda _: None)
+    with pytest.raises(ExtraError, match=r"rocksdict is not available for Python 3\.15"):
+        require("engines", "rocksdict")
+
+
 def test_every_declared_bound_is_read_as_pip_reads_it():
     for line in chain(PROJECT["dependencies"], *PROJECT["optional-dependencies"].values()):
         parsed = Requirement(line)
-        assert parsed.marker is None
+        assert parsed.marker is None or str(parsed.marker).startswith("python_version < ")
         for bound in parsed.specifier:
             assert bound.operator in (">=", "<")
             for version in ("0.0.1", "100", *(bound.version + x for x in ("", ".0", ".post0"))):
-                assert Dependency(parsed.name, line).allows(version) == (
+                assert Dependency(parsed.name, line.partition(";")[0]).allows(version) == (
                     version in parsed.specifier
                 )
