@@ -70,6 +70,7 @@ from cluster.view.states import ProcessState
 from node.config import lane_endpoint
 from node.exits import NodeExit
 from node.kinds import NO_MESSAGES
+from wal.arguments import expand_home
 from wal.common.system.clock import monotonic
 
 if TYPE_CHECKING:
@@ -104,7 +105,7 @@ def find_run_dir(where: str | None) -> Path:
         remedy = f"choose one of {listing} with --cluster" if running else how_to_begin()
         raise NoClusterError(f"{problem}; {remedy}")
     if names_directory(where):
-        holder = holder_of_data(Path(where))
+        holder = holder_of_data(Path(expand_home(where)))
         if holder is not None:
             run_dir = Path(holder.run_dir)
             if FileLock.is_held(run_dir) and FileLock.read_holder(run_dir) in (None, holder):

@@ -14,10 +14,10 @@ ends, `leaves_at` can take its share out, and the messages under way go on as un
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import Final, Literal, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 from wal.faults.draws import Stream
 
@@ -78,19 +78,41 @@ class Rule:
         return -(passed % self.every_ns) if now < self.until_ns else 0
 
 
+def encode_rules(rules: Iterable[Rule]) -> str:
+    """Return rules as JSON."""
+    return json.dumps([asdict(rule) for rule in rules])
+
+
 def write_rules(run_dir: Path, rules: Iterable[Rule]) -> None:
     """Replace the rules of a cluster. They need not survive a crash. Raises OSError."""
     temporary = run_dir / f"{RULES_FILE}.new"
-    temporary.write_text(json.dumps([asdict(rule) for rule in rules]), encoding="ascii")
+    temporary.write_text(encode_rules(rules), encoding="ascii")
     temporary.replace(run_dir / RULES_FILE)
 
 
 def read_rules(run_dir: Path) -> list[Rule]:
     """Return the rules of a cluster. Raises OSError."""
     try:
-        found = json.loads((run_dir / RULES_FILE).read_bytes())
+        return _decoded((run_dir / RULES_FILE).read_bytes())
     except FileNotFoundError:
         return []
+
+
+def rules_for(args: Mapping[str, Any], run_dir: Path) -> list[Rule]:
+    """Return the rules that the admin verb `rules` means. Raises OSError.
+
+    A node under `node descriptors` cannot open the file, so it gets them in the request.
+    """
+    if "rules" not in args:
+        return read_rules(run_dir)
+    try:
+        return _decoded(args["rules"])
+    except (KeyError, TypeError, ValueError, AttributeError, RecursionError) as error:
+        raise OSError(f"the rules are malformed: {error}") from None
+
+
+def _decoded(text: str | bytes) -> list[Rule]:
+    found = json.loads(text)
     for rule in found:
         rule.update({name: tuple(rule[name]) for name in ("clocks", "messages")})
         rule["links"] = tuple(map(tuple, rule["links"]))

@@ -34,6 +34,7 @@ from cluster.system.endpoints import APIS
 from cluster.system.exits import UnsupportedFaultError, UsageError
 from cluster.system.text import printable
 from wal import SyncPolicy
+from wal.arguments import expand_home
 
 _TEST: Final = "the test"
 _COLOUR: Final = re.compile(r"\x1b\[[0-9;]*m")
@@ -109,7 +110,7 @@ class Deck:
         real_nodes = None if server is None else take_server(server, properties, settings)
         scenario = self._scenario({**settings, "nodes": nodes}, workload, bin, real_nodes)
         program = real_nodes or program_for(scenario, bin)
-        directory = new_directory(Path(self.out), self.name, self.seed)
+        directory = new_directory(Path(expand_home(self.out)), self.name, self.seed)
         evidence = Evidence(scenario, self.seed, command=command_of(bin))
         defaults: dict[str, Any] = {"power_loss": not real_nodes, "server": scenario.cluster.server}
         spec = replace(spec_of(scenario, self.seed, directory), **defaults | settings)
@@ -174,7 +175,7 @@ class Deck:
         if real_server := server_of(program):
             found = for_nodes(adapted(found, real_server[1]), program)
         check_apis(found)
-        directory = new_directory(Path(self.out), found.name, self.seed)
+        directory = new_directory(Path(expand_home(self.out)), found.name, self.seed)
         return self._demand(run_scenario(found, self.seed, directory, program=program, bin=bin))
 
     def _server(

@@ -52,6 +52,7 @@ from node.config import (
 )
 from node.faults import FOR_MS_MAX, NEEDS_POWER_LOSS
 from node.kinds import BUILT_IN, GUEST, SERVER, NodeKind
+from wal.arguments import expand_home
 from wal.common.quantities import is_unit
 from wal.faults.draws import Stream
 
@@ -371,7 +372,7 @@ def stages() -> list[str]:
 
 def load(where: str | Path) -> Scenario:
     """Read and check a scenario, by its name or its path. Raises `CommandError` (usage)."""
-    path = SCENARIOS / f"{where}.toml" if where in names() else Path(where)
+    path = SCENARIOS / f"{where}.toml" if where in names() else Path(expand_home(where))
     path = STAGES / f"{where}.toml" if where in (*stages(), *OPTIONAL_STAGES) else path
     if not path.is_file():
         hint = did_you_mean(str(where), [*names(), *stages(), *OPTIONAL_STAGES])

@@ -1,4 +1,10 @@
-"""The client side of the supervisor's control socket and frame stream. One thread for each."""
+"""The client side of the supervisor's control socket and frame stream. One thread for each.
+
+A request belongs to the supervisor that runs when it is made, and it cannot begin after it has failed. ZeroMQ would
+keep it for whoever binds the socket next, and a frozen supervisor would read it when it runs again. So a request names
+its supervisor and its deadline, and after a failure the socket is replaced. The next request goes to the supervisor
+that runs then.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +25,8 @@ from cluster.system.exits import CommandError, NoClusterError, UnfitEnvironmentE
 from cluster.system.names import NUMBERED
 from cluster.system.paths import FileLock, control_path, frames_path
 from node.config import lane_path
-from node.lanes.admin import MESSAGE_BYTES_MAX, Malformed, decode_reply, encode_request
+from node.lanes.admin import MESSAGE_BYTES_MAX, Malformed, Reply, decode_reply, encode_request
+from node.raft.types import FOREVER
 from node.sockets import wait_for_event
 from wal.common.system.clock import monotonic
 
@@ -31,6 +38,15 @@ LEASE_S = 3.0
 """For this time after a feed's request, the nodes note appends, heartbeats and syncs."""
 
 
+RESTARTED = "the supervisor that this command was meant for is gone, so nothing was done"
+
+
+def supervisor_of(run_dir: Path) -> int:
+    """Return the pid of the last supervisor that has locked a run directory; 0 if none is known."""
+    holder = FileLock.read_holder(run_dir)
+    return holder.pid if holder else 0
+
+
 class Control(Closing):
     """Requests to one supervisor. `CommandError`: it refused the request, or it is gone.
 
@@ -39,12 +55,14 @@ class Control(Closing):
 
     def __init__(self, run_dir: Path, node: int = 0) -> None:
         self._run_dir = run_dir
-        path = lane_path(run_dir, node, "admin") if node else control_path(run_dir)
+        self._path = lane_path(run_dir, node, "admin") if node else control_path(run_dir)
+        self._is_for_node = bool(node)
         self._to = NUMBERED(node) if node else "the supervisor"
         self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
-        self._socket = _connected(self._context, zmq.DEALER, path)
-        close_if_forgotten(self, self._context, [self._socket])
-        self._number = 0
+        self._socket = _connected(self._context, zmq.DEALER, self._path)
+        self._sockets = [self._socket]
+        close_if_forgotten(self, self._context, self._sockets)
+        self._number = self._supervisor = 0
         self._pid = os.getpid()
 
     def close(self) -> None:
@@ -61,12 +79,31 @@ class Control(Closing):
         """Send one request and return its payload."""
         self.refuse_fork()
         self._number += 1
+        if (pid := supervisor_of(self._run_dir)) or FileLock.is_held(self._run_dir):
+            self._supervisor = pid  # otherwise the request names the one that is gone
         deadline = monotonic() + timeout_s
-        self._wait(zmq.POLLOUT, deadline, verb)
         try:
-            request = encode_request(self._number, verb, args)
+            request = encode_request(self._number, verb, {**(args or {}), **self._limits(deadline)})
         except (OverflowError, TypeError, ValueError) as error:
             raise UsageError(f"{verb}: an argument cannot be sent: {error}") from None
+        try:
+            reply = self._exchange(request, deadline, verb)
+        except BaseException:
+            self._drop_unsent()
+            raise
+        if not reply.ok:
+            raise CommandError.decode(reply.payload)
+        return reply.payload
+
+    def _limits(self, deadline: float) -> dict[str, int]:
+        """Return the arguments that say who may begin a request, and until when."""
+        if self._is_for_node:  # its host may have another clock, and its verbs can be repeated
+            return {}
+        limits = {"until_ns": int(min(deadline * 1e9, FOREVER))}
+        return limits | ({"supervisor": self._supervisor} if self._supervisor else {})
+
+    def _exchange(self, request: bytes, deadline: float, verb: str) -> Reply:
+        self._wait(zmq.POLLOUT, deadline, verb)
         self._socket.send(request)
         while True:
             self._wait(zmq.POLLIN, deadline, verb)
@@ -75,10 +112,17 @@ class Control(Closing):
             except Malformed as error:
                 raise UnfitEnvironmentError(f"supervisor of {self._name}: {error}") from None
             if reply.number == self._number:
-                break  # others are late answers to requests that timed out here
-        if not reply.ok:
-            raise CommandError.decode(reply.payload)
-        return reply.payload
+                return reply
+
+    def _drop_unsent(self) -> None:
+        """Replace the socket, because its queue may still hold a request."""
+        if not self._socket.closed:
+            self._socket.close()
+            self._sockets[0] = self._socket = _connected(self._context, zmq.DEALER, self._path)
+
+    def _is_gone(self) -> bool:
+        is_replaced = self._supervisor and supervisor_of(self._run_dir) not in (0, self._supervisor)
+        return bool(is_replaced) or not FileLock.is_held(self._run_dir)
 
     def refuse_fork(self) -> None:
         """Raise `CommandError` in a forked child."""
@@ -100,7 +144,7 @@ class Control(Closing):
                 self._socket, int(max(0, min(remaining, LOOK_INTERVAL_S)) * 1000), flag
             ):
                 return
-            if not FileLock.is_held(self._run_dir):
+            if self._is_gone():
                 # The last answer may have arrived between the two checks.
                 if wait_for_event(self._socket, LAST_WORDS_MS, flag):
                     return
@@ -112,7 +156,8 @@ class Control(Closing):
                 )
             if remaining <= 0:
                 raise UnfitEnvironmentError(
-                    f"{self._name}: {self._to} did not answer {verb!r} in time"
+                    f"{self._name}: {self._to} did not answer {verb!r} in time; the request may"
+                    " have begun, see: raftdeck status"
                 )
 
 

@@ -16,7 +16,7 @@ Control (ROUTER, the layouts of `node/lanes/admin`): `hello`, `spec`, `frame {fr
 `faults {since}`, `messages {since, watch_ms, fresh}`, `started {pid}` (from a companion),
 `tune {options, unsafe, restart, step}`, `load {figures, audits, stop}` (from the cluster's own load),
 `guests`, `add {count, logs}`, `act {action, selector, seed, step, options}`, `mark {text, effect, step}`. The answer to a refused
-request has the payload `{exit, text}`. The supervisor counts the requests that it serves, refuses, or
+request has the payload `{exit, text}`. Any request may name the pid of its `supervisor`, and another one refuses it. The supervisor counts the requests that it serves, refuses, or
 cannot decode (`malformed`); `hello` returns these numbers. It publishes frames on an XPUB socket, see
 `cluster.supervisor.observe.publisher`.
 """
@@ -48,6 +48,7 @@ from cluster.supervisor.children.companions import companions_of
 from cluster.supervisor.children.ports import Ports
 from cluster.supervisor.children.processes import NodeProcess, NodeProgram
 from cluster.supervisor.children.starter import Starter
+from cluster.supervisor.control import RESTARTED
 from cluster.supervisor.events import EventLog, MessageEvents
 from cluster.supervisor.guests import Guests
 from cluster.supervisor.hosts.connection import connect
@@ -95,6 +96,7 @@ from node.config import lane_endpoint
 from node.console import say
 from node.lanes.admin import (
     MESSAGE_BYTES_MAX,
+    TOO_LATE,
     AdminPool,
     Malformed,
     Reply,
@@ -402,6 +404,10 @@ class Supervisor:
     def _serve(self, client: bytes, request: Request) -> None:
         """Answer at once, or begin an operation that answers later."""
         args = request.args
+        if integer(args, "supervisor", None) not in (None, os.getpid()):
+            raise NoClusterError(f"cluster {self._spec.name!r}: {RESTARTED}")
+        if request.has_expired:
+            raise UnfitEnvironmentError(TOO_LATE)
         payload: Any
         match request.verb:
             case "hello":
@@ -533,13 +539,16 @@ class Supervisor:
     # --- leaving ----------------------------------------------------------------------
 
     def _leave(self, why: str) -> None:
-        """Begin to stop the cluster. Running operations are refused."""
+        """Begin to stop the cluster. Running operations are given up."""
         if self._leaving is not None:
             return
         self._events.add("down", f"cluster goes down: {why}", cause="user")
         for pending in self._pending:
             pending.operation.close()
-            error = NoClusterError("the cluster is going down")
+            error = NoClusterError(
+                "the cluster is going down; the command may have begun, and a change of members or"
+                " settings that has begun goes on at the next start"
+            )
             self._refuse(pending.client, pending.number, error)
         self._pending.clear()
         self._faults.close()

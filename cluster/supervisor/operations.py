@@ -453,13 +453,18 @@ class Operations:
         if process is None:
             return
         with contextlib.suppress(CommandError):  # it has ended, or it still reads its log
-            for _ in self.asked(node, verb, args):
+            for _ in self._exchange(node, verb, args):
                 if process.state is ProcessState.FROZEN:
                     return
                 yield
 
     def asked(self, node: int, verb: str, args: Mapping[str, Any]) -> Operation:
-        """Send a request, and return its answer. Raises `CommandError`."""
+        """Send a request, and return its answer. Raises `CommandError`; the node does not begin it after that."""
+        ahead_ns = self.processes[node].home.clock_ahead_ns if node in self.processes else 0
+        until_ns = time.monotonic_ns() + ahead_ns + round(ANSWER_TIMEOUT_S * 1e9)
+        return (yield from self._exchange(node, verb, {**args, "until_ns": until_ns}))
+
+    def _exchange(self, node: int, verb: str, args: Mapping[str, Any]) -> Operation:
         observer, process = self.observer, self.processes.get(node)
         if process is None:
             raise OperationFailedError(f"{self.spec.names(node)} has left the cluster")

@@ -116,12 +116,14 @@ class Faults:
 
     def collect(self) -> bool:
         """Show the results of the verbs that have ended. Tell whether there are any."""
-        told = (
-            self.undo_list.finish(self._deck.clock_ms(), self._deck.names) if self.undo_list else []
-        )
+        if self.undo_list is None:
+            return False
+        deck, latest = self._deck, self._deck.source.latest()
+        pid = latest.supervisor_pid if latest else 0
+        told = self.undo_list.finish(deck.clock_ms(), deck.names, supervisor_pid=pid)
         for words in told:
             self._deck.say(words)
-        while self._undos and self.undo_list and not self.undo_list.awaits_fault:
+        while self._undos and not self.undo_list.awaits_fault:
             self._undos -= 1
             self._undo_last(self.undo_list)
         return bool(told)

@@ -1,6 +1,9 @@
 """Runs verbs on a running cluster, one at a time, in a thread.
 
 The thread ends with the process. So a supervisor that no longer answers does not keep the dashboard open.
+
+A verb belongs to the supervisor that runs when it is submitted. If the cluster is restarted while the verb
+waits in the queue, the verb is refused.
 """
 
 from __future__ import annotations
@@ -17,6 +20,8 @@ from cluster.chaos.scenario import parse_command
 from cluster.faults.actions import Action, ActionResult
 from cluster.knobs.table import KNOBS, Changes
 from cluster.local import LocalCluster
+from cluster.supervisor.control import RESTARTED, supervisor_of
+from cluster.system.exits import NoClusterError
 from cluster.view.frames import Event
 from cluster.view.knobs import Knobs
 from dashboard.screen.writer import LiveWriter
@@ -34,7 +39,8 @@ class LiveRunner:
         """It connects when the first verb comes."""
         self.writer = LiveWriter(run_dir)
         self._run_dir = run_dir
-        self._owns_load = False
+        self._load_at: int | None = None
+        """The supervisor whose load was started from here."""
         self._cluster: LocalCluster | None = None
         self._wishes: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
         self._thread = threading.Thread(target=self._work, name="runner", daemon=True)
@@ -68,7 +74,8 @@ class LiveRunner:
             "unsafe": any(KNOBS[name].warning(value) for name, value in changes.items()),
             "restart": any(KNOBS[name].needs_restart for name in changes),
         }
-        self._owns_load = bool(changes.get("load", self._owns_load))
+        if "load" in changes:
+            self._load_at = supervisor_of(self._run_dir) if changes["load"] else None
         # Other changes wait for the nodes, which may need a later verb.
         run = self._wish if all(KNOBS[name].part == "load" for name in changes) else self._aside
         return run(lambda cluster: cluster.tune(**options))
@@ -79,7 +86,7 @@ class LiveRunner:
 
     def close(self) -> None:
         """Stop a load that was started from here, and disconnect. A verb that does not end is left alone."""
-        if self._owns_load:
+        if self._load_at == supervisor_of(self._run_dir):
             self.tune({"load": False})
         self._wishes.put(None)
         self.writer.close()
@@ -87,10 +94,12 @@ class LiveRunner:
 
     def _wish(self, what: Callable[[LocalCluster], _Value]) -> Future[_Value]:
         future: Future[_Value] = Future()
+        supervisor = supervisor_of(self._run_dir)
 
         def work() -> None:
             try:
-                future.set_result(what(self._connected()))
+                self._require(supervisor)
+                future.set_result(what(self._connected(supervisor)))
             except Exception as error:  # the caller gets every error
                 future.set_exception(error)
 
@@ -100,9 +109,11 @@ class LiveRunner:
     def _aside(self, what: Callable[[LocalCluster], _Value]) -> Future[_Value]:
         """Run a change of members in its own thread. It may wait for a quorum that a later verb restores."""
         future: Future[_Value] = Future()
+        supervisor = supervisor_of(self._run_dir)
 
         def work() -> None:
             try:
+                self._require(supervisor)
                 with contextlib.closing(LocalCluster(self._run_dir)) as cluster:
                     future.set_result(what(cluster))
             except Exception as error:  # the caller gets every error
@@ -111,7 +122,14 @@ class LiveRunner:
         self._wishes.put(threading.Thread(target=work, name="members", daemon=True).start)
         return future
 
-    def _connected(self) -> LocalCluster:
+    def _require(self, supervisor: int) -> None:
+        if supervisor_of(self._run_dir) not in (0, supervisor):
+            raise NoClusterError(RESTARTED)
+
+    def _connected(self, supervisor: int) -> LocalCluster:
+        if self._cluster is not None and supervisor not in (0, self._cluster.supervisor_pid):
+            self._cluster.close()  # its specification is that of an earlier cluster
+            self._cluster = None
         if self._cluster is None:
             self._cluster = LocalCluster(self._run_dir)
         return self._cluster

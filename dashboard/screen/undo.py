@@ -54,11 +54,15 @@ class Done:
     nodes: tuple[int, ...]
     fault: int
     at_ms: int
+    supervisor_pid: int = 0
+    """The next supervisor gives the same numbers to other faults. 0: unknown."""
 
     def is_over(self, frame: ClusterFrame | None) -> bool:
         """Tell whether a later frame shows that nothing is left to undo."""
         if frame is None or frame.unix_ms <= self.at_ms:
             return False
+        if self.supervisor_pid not in (0, frame.supervisor_pid):
+            return True
         if self.opposite.ends_faults:
             return all(fault.number != self.fault for fault in frame.faults)
         states = {part.process.state for part in frame.nodes if part.node in self.nodes}
@@ -114,7 +118,9 @@ class UndoList:
         """Add a note to the recording."""
         self._marks.append(self._runner.mark(text))
 
-    def finish(self, now_ms: int, names: NodeNames = NUMBERED) -> list[str]:
+    def finish(
+        self, now_ms: int, names: NodeNames = NUMBERED, *, supervisor_pid: int = 0
+    ) -> list[str]:
         """Find the verbs that have ended. Return a text about each."""
         ended = [work for work in self._at_work if work.future.done()]
         marked = [future for future in self._marks if future.done()]
@@ -123,9 +129,9 @@ class UndoList:
         for other in [other for other in self._others if other.done()]:
             name, error = self._others.pop(other), other.exception()
             told.append(f"{name}: {error}" if error else other.result())
-        return [*told, *(self._finished(work, now_ms, names) for work in ended)]
+        return [*told, *(self._finished(work, now_ms, names, supervisor_pid) for work in ended)]
 
-    def _finished(self, work: _AtWork, now_ms: int, names: NodeNames) -> str:
+    def _finished(self, work: _AtWork, now_ms: int, names: NodeNames, supervisor_pid: int) -> str:
         self._at_work.remove(work)
         action, error = work.action, work.future.exception()
         result = None if error else work.future.result()
@@ -138,7 +144,7 @@ class UndoList:
         undo = ""
         if action.undone_by and not work.undoing:
             opposite = ACTIONS_BY_NAME[action.undone_by]
-            self._done.append(Done(opposite, result.nodes, result.fault, now_ms))
+            self._done.append(Done(opposite, result.nodes, result.fault, now_ms, supervisor_pid))
             undo = f"   u: {'end it' if opposite.ends_faults else opposite.name}"
         if action.name == "disk-powercut" and len(nodes) > 2:  # the fault's event has the details
             return f"{action.name}: {len(nodes)} nodes lost power{undo}"

@@ -47,6 +47,7 @@ class LiveWriter(OldLoadVerbs):
         self._run_dir = run_dir
         self._lock = threading.Lock()
         self._client: Client | None = None
+        self._supervisor = 0
 
     def put(self, key: str, value: str) -> None:
         """See `Writer.put`."""
@@ -67,10 +68,15 @@ class LiveWriter(OldLoadVerbs):
             self._client.close()
 
     def _connected(self, cluster: LocalCluster) -> Client:
+        """Return a client of the cluster's present run. It may have other members, or be another cluster."""
         with self._lock:
-            if self._client is None:
-                self._client = Client(cluster.endpoints(), TIMEOUT_S, _PATIENT)
-            return self._client
+            earlier = client = self._client
+            if client is None or self._supervisor != cluster.supervisor_pid:
+                self._client = client = Client(cluster.endpoints(), TIMEOUT_S, _PATIENT)
+                self._supervisor = cluster.supervisor_pid
+        if earlier is not None and earlier is not client:
+            earlier.close()  # without the lock, which the answers of its writes take
+        return client
 
     def _put(self, write: Write, key: bytes, value: bytes) -> None:
         try:

@@ -3,6 +3,10 @@
     request   msgpack [1, request_id, verb, args]        request_id: u64, verb: str, args: map
     reply     msgpack [1, request_id, ok, payload]       ok: bool; not ok: payload is a text
 
+Any request may have the argument `until_ns`: the time on the receiver's monotonic clock at which its sender gives
+up. A receiver that reads it later refuses it. So a request that has timed out cannot strike when a frozen process
+runs again. The receiver's verbs never see this argument.
+
 `status` with an `interval_ns` is a standing request: the node answers it again and again, at each
 common instant, until it lapses. Instants are the multiples of the interval on the machine's monotonic
 clock, so all nodes tell of the same ones. A node answers between two turns, as soon as an instant has
@@ -51,6 +55,8 @@ INTERVAL_NS_MIN: Final = 10_000_000
 LAPSE_NS: Final = 3_000_000_000
 """A standing request ends after this time, unless the supervisor renews it."""
 
+TOO_LATE: Final = "the request was read after its timeout, so nothing was done"
+
 REPORT_NUMBER: Final = 0
 """No request has this id."""
 
@@ -82,6 +88,12 @@ class Request(msgspec.Struct, frozen=True):
     number: int
     verb: str
     args: Mapping[str, Any]
+    until_ns: int = FOREVER
+
+    @property
+    def has_expired(self) -> bool:
+        """Whether its sender has given up."""
+        return time.monotonic_ns() > self.until_ns
 
 
 class Reply(msgspec.Struct, frozen=True):
@@ -109,7 +121,9 @@ def decode_request(frame: bytes) -> Request:
         raise Malformed("a request is [1, id, verb, args]")
     if not all(isinstance(name, str) for name in args):
         raise Malformed("argument names are strings")
-    return Request(number, verb, args)
+    if type(until_ns := args.pop("until_ns", FOREVER)) is not int:
+        raise Malformed("`until_ns` is a whole number")
+    return Request(number, verb, args, until_ns)
 
 
 def decode_reply(frame: bytes) -> Reply:
@@ -292,6 +306,8 @@ class AdminLane:
         return True
 
     def _reply_to(self, request: Request, at_ns: int) -> Reply:
+        if request.has_expired:
+            return Reply(request.number, False, TOO_LATE)
         verb = self._verbs.get(request.verb)
         if verb is None:
             known = ", ".join(sorted(self._verbs))

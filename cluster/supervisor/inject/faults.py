@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import contextlib
 import random
+import resource
 import time
 import traceback
 from collections import deque
@@ -22,13 +23,14 @@ from typing import TYPE_CHECKING, Final
 from cluster.faults.actions import ACTIONS_BY_NAME, Action
 from cluster.faults.client_rules import ClientRule, Tally, write_client_rules
 from cluster.faults.fault import ActiveFault
+from cluster.supervisor.children.processes import NodeProcess
 from cluster.supervisor.inject.proxies import LINK_STRIKES, Proxies
 from cluster.supervisor.members import Members
 from cluster.supervisor.operations import ActionRequest, Operation, Operations, together
 from cluster.system.exits import CommandError, OperationFailedError, UnfitEnvironmentError
 from cluster.view.frames import HOLD, FaultTruth
 from node.config import lane_endpoint
-from node.fault_rules import COUNTED_MAX, Rule, write_rules
+from node.fault_rules import COUNTED_MAX, Rule, encode_rules, write_rules
 from node.raft.types import FOREVER, NodeId
 
 if TYPE_CHECKING:
@@ -269,7 +271,19 @@ class Faults:
         if self._proxies:
             yield from self._proxies.tell_rules(node)
         else:
-            yield from self.operations.tell(node, "rules", {})
+            yield from self.operations.tell(node, "rules", self._rules_request(process))
+
+    def _rules_request(self, process: NodeProcess | None) -> dict[str, str]:
+        """Return the arguments of the admin verb `rules`, see `rules_for`."""
+        if process is None or process.soft_limit(resource.RLIMIT_NOFILE) is None:
+            return {}
+        if not self.operations.spec.kind.runs_raft:  # the limit is on the program, not on its host
+            return {}
+        ahead = process.home.clock_ahead_ns
+        own = [
+            replace(x, from_ns=x.from_ns + ahead, until_ns=x.until_ns + ahead) for x in self._rules
+        ]
+        return {"rules": encode_rules(own)}
 
     def share_client_rules(self) -> None:
         """Send the ports the rules of all faults of clients."""

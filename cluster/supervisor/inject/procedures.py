@@ -94,6 +94,8 @@ def _pause(faults: Faults, fault: Running) -> Operation:
         yield from _once(faults, fault)
     except CommandError:
         if none_is_frozen():  # otherwise one has ended meanwhile, and the others must be thawed
+            for each in _processes(faults, fault):
+                each.thaw()  # the signal may still be pending
             raise
     yield from fault.hold(none_is_frozen)
     if not none_is_frozen():
@@ -132,7 +134,7 @@ def _shortage(faults: Faults, fault: Running) -> Operation:
         each.limit(
             kind, fault.number, 16
         )  # `poll` needs a limit above the number that it waits for
-    for _ in fault.hold():
+    for _ in fault.hold(lambda: not lives.items() & faults.lives(fault).items()):
         yield
         for each in [each for each in said if each.starts == lives[each.node]]:
             lines = [line for line in each.log.last_lines(LAST_LINES) if line not in said[each]]
@@ -270,11 +272,18 @@ def _disk(faults: Faults, fault: Running) -> Operation:
             if process.alive:  # otherwise the fault may have been faster than the answer
                 raise
 
-    yield from together([inject(each) for each in living])
+    def heal() -> Operation:
+        request = {"kind": "heal", "number": fault.number}
+        return together([operations.tell(each.node, "fault", request) for each in living])
+
+    try:
+        yield from together([inject(each) for each in living])
+    except CommandError:
+        yield from heal()  # a refused fault must not stand on the nodes that took it
+        raise
     fault.last_from(time.monotonic_ns())
     yield from fault.hold(is_gone)
-    heal = {"kind": "heal", "number": fault.number}
-    yield from together([operations.tell(each.node, "fault", heal) for each in living])
+    yield from heal()
     yield from operations.fresh_frame()
     is_gone()
     if "for_ms" in fault.given:

@@ -37,11 +37,14 @@ class Proxies:
     def tell_rules(self, node: int) -> Operation:
         """Wait until a proxy applies the written rules to all connections. A frozen or dead one does so later."""
         process, deadline = self._operations.processes[node], time.monotonic() + ANSWER_TIMEOUT_S
-        with contextlib.suppress(CommandError):  # it has ended
+        with contextlib.suppress(CommandError):  # it has ended, or is late
             for _ in self._settle(node):
                 if process.state is ProcessState.FROZEN or time.monotonic() > deadline:
-                    return
+                    break
                 yield
+            else:
+                return
+        self._operations.observer.tell(node, "rules", {})  # unlike the first, it does not expire
 
     def _settle(self, node: int) -> Operation:
         order = yield from self._operations.asked(node, "rules", {})

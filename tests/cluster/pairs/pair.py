@@ -17,7 +17,7 @@ from tests.support.waiting import wait_until
 TIMEOUT_S = 40
 """Only finds a hang. It is shorter than what a harsh fault could leave behind."""
 OVERLAP_S = 1
-"""A fault can hide the other, so the wait for their strikes is short."""
+"""A fault can hide the other, or stop the writes, so the wait for these is short."""
 VALUE_BYTES = 3_000
 """More than a narrow link takes in one piece."""
 _LIMITS = {"descriptors": resource.RLIMIT_NOFILE, "memory": resource.RLIMIT_AS}
@@ -36,14 +36,17 @@ class Trial:
     def run(self):
         """Return what was checked. Raises AssertionError."""
         pair = self.pair
+        expect(self.takes_the_lead, f"n{pair.leader} does not take over")
         if pair.ending_is_first:
             ending, staying = self.begin(pair.ending), self.begin(pair.staying)
         else:
             staying, ending = self.begin(pair.staying), self.begin(pair.ending)
-        for _ in range(3):
-            self.client.put_nowait(b"meanwhile", os.urandom(VALUE_BYTES))
+        writes = [self.client.put_nowait(b"meanwhile", os.urandom(VALUE_BYTES)) for _ in range(3)]
         self.knock(pair.ending)
-        wait_until(lambda: all(one.strikes for one in self.cluster.frame().faults), OVERLAP_S)
+        wait_until(
+            lambda: writes[-1].done() and all(x.strikes for x in self.cluster.frame().faults),
+            OVERLAP_S,
+        )
         self.end(ending, expires=pair.expires)
         outcome = "ok" if ending and staying else "ok, but one was refused"
         if self.standing(staying):
@@ -54,6 +57,10 @@ class Trial:
         self.end(staying)
         self.check_whole()
         return outcome
+
+    def takes_the_lead(self):
+        with suppress(OperationFailedError):  # a busy machine may cause another election
+            return self.cluster.node.lead(f"n{self.pair.leader}")
 
     def begin(self, fault):
         """Return the number of a fault; None if it cannot strike a node in this state."""

@@ -64,6 +64,7 @@ class Pair:
     ending: Fault
     staying: Fault
     ending_is_first: bool
+    leader: int
 
     @property
     def expires(self):
@@ -71,7 +72,7 @@ class Pair:
 
     def __str__(self):
         order = "first" if self.ending_is_first else "second"
-        return f"`{self.ending}` (set {order}) ends under `{self.staying}`"
+        return f"`{self.ending}` (set {order}) ends under `{self.staying}`, n{self.leader} leads"
 
 
 class Plan:
@@ -106,4 +107,6 @@ class Plan:
         )
         place = rng.choice((node, rng.randint(1, size)))
         staying = fault_of(other, place, size, is_mild=can_be_mild(other) and rng.random() < 0.7)
-        return Pair(ending, staying, rng.random() < 0.5)
+        return Pair(
+            ending, staying, rng.random() < 0.5, rng.choice((node, place, rng.randint(1, size)))
+        )

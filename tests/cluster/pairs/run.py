@@ -34,6 +34,8 @@ def try_pairs(plan, pairs, evidence, tell=print):
         with LocalCluster.launch(spec) as cluster:
             cluster.seeds = Random(plan.seed)
             cluster.wait_ready(2 * TIMEOUT_S)
+            with cluster.client() as client:  # enough for a snapshot
+                client.put_many([(b"key", bytes(100_000))] * 30, TIMEOUT_S)
             for pair in pairs:
                 try:
                     with Client(cluster.endpoints(), TIMEOUT_S) as client:
