@@ -35,6 +35,7 @@ from cluster.system.exits import (
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.system.paths import SPEC_FILE, check_name
 from node.config import ConfigError, EntryOption, NodeConfig, NodeSettings, policy_from
+from wal.arguments import expand_home
 from wal.common import extras
 from wal.policy import SyncPolicy
 
@@ -144,7 +145,7 @@ class ClusterSpec(NodeSettings):
             )
             _require("tcp_port", self.tcp_port, 1, 65_000)
         # Processes with another working directory use it, and get it as JSON.
-        object.__setattr__(self, "data_dir", Path(self.data_dir).absolute())
+        object.__setattr__(self, "data_dir", Path(expand_home(self.data_dir)).absolute())
         try:
             str(self.data_dir).encode()
         except UnicodeEncodeError:

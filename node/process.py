@@ -36,7 +36,7 @@ from node.drain import Drain
 from node.engines.directory import EngineDirectory
 from node.engines.protocol import EngineError
 from node.exits import NodeExit, StartError
-from node.fault_rules import read_rules
+from node.fault_rules import read_rules, rules_for
 from node.faults import DiskFaults, FaultError
 from node.lanes.admin import AdminError, AdminLane
 from node.lanes.admission import CLIENTS_SHARE, PEERS_SHARE, Admission
@@ -514,10 +514,10 @@ class NodeProcess:
         contents = self._entries.words(group.core, now)
         return group_row(group, now, self._started_ns + self._clock.offset_ns, contents)
 
-    def _rules(self, _: Mapping[str, Any], _now: int) -> bool:
+    def _rules(self, args: Mapping[str, Any], _now: int) -> bool:
         """Read the faults of links and clocks again."""
         try:
-            self._transport.faulty.replace(read_rules(self._config.run_dir))
+            self._transport.faulty.replace(rules_for(args, self._config.run_dir))
         except OSError as error:
             raise AdminError(str(error)) from None
         self._hand.follow()
