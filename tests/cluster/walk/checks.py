@@ -8,9 +8,13 @@ from raftdeck import FOLLOWER, Consumer, GroupConsumer, Range, TrimmedError
 
 from tests.cluster.walk import ports
 from tests.cluster.walk.desk import TIMEOUT_S
+from wal import OsFilesystem
+from wal.policy import policy_of_text
+from wal.tools.survey import recovered
 
 USER_KEYS = Range(b"a", b"z")
 """The walk's keys begin with a letter, and raftdeck's own keys do not."""
+COMMITS = {"naive": "record", "group": "group", "off": "buffered"}
 
 
 def check_all(desk):
@@ -19,12 +23,34 @@ def check_all(desk):
     desk.abort_open_transaction()
     members = sorted(part.node for part in desk.cluster.frame().nodes)
     assert members == desk.members, f"the members are {members}, not {desk.members}"
+    check_knobs(desk)
     check_catalog(desk)
     check_keys(desk)
     for log in desk.model.logs.values():
         check_records(desk, log)
         if log.archived:
             check_archive(desk, log)
+
+
+def check_knobs(desk):
+    """The status shows what was accepted, and every node uses it, however it has started or joined."""
+    knobs = desk.knobs
+    wanted = COMMITS[knobs["sync"]], round(1000 * knobs["sync_ms"]), knobs["compression"]
+
+    def compare():
+        frame = desk.cluster.frame()
+        for name in knobs.keys() - {"nodes", "load"}:  # the load may switch itself off
+            shown = getattr(frame.knobs, name)
+            assert shown == knobs[name], f"the knob {name} is {shown}, not {knobs[name]}"
+        for part in frame.nodes:
+            assert part.snapshot, f"n{part.node} has no status"
+            wal, codec = part.snapshot.wal, part.snapshot.compression.codec
+            used = policy_of_text(wal.policy).commit, wal.sync_delay_us, codec
+            assert used == wanted, f"n{part.node} runs with {used}, not with {wanted}"
+
+    desk.retry(
+        "the comparison of the knobs", compare, AssertionError
+    )  # a thawed node gets them late
 
 
 def check_keys(desk):
@@ -47,9 +73,8 @@ def check_catalog(desk):
 
 
 def check_records(desk, log):
-    with Consumer(desk.cluster.endpoints(), log.name, follow=False, timeout=TIMEOUT_S) as consumer:
-        log.compare("consumer", read_to_end(consumer))
-    if log.group_offsets:
+    log.compare("consumer", read_log(desk, log))
+    if log.has_group:
         with group_of(desk, log) as consumer:
             log.compare("group", read_to_end(consumer))
 
@@ -62,6 +87,17 @@ def check_archive(desk, log):
     log.compare("query", [((x["partition"], x["offset"]), x["value"].encode()) for x in rows])
 
 
+def stop_and_check_files(desk):
+    spec = desk.cluster.spec
+    desk.down()
+    check_no_traceback(desk)
+    used = {spec.groups + x % spec.dlog_groups for x in desk.model.partition_ids}
+    for node in desk.members:
+        stored = recovered(OsFilesystem(), str(desk.data / f"n{node}" / "wal")).groups
+        unused = sorted(stored.keys() - used - {*range(spec.groups)})
+        assert not unused, f"n{node} has Raft groups that no partition has used: {unused}"
+
+
 def check_no_traceback(desk):
     for path in [*desk.data.glob("*.log"), *desk.data.glob("n*/node.log")]:
         found = re.search(r"Traceback .*\n(?: .*\n)*(.*)", path.read_text(errors="replace"))
@@ -71,6 +107,18 @@ def check_no_traceback(desk):
 def group_of(desk, log):
     options = {"follow": False, "session_s": TIMEOUT_S, "timeout": TIMEOUT_S}
     return GroupConsumer(desk.cluster.endpoints(), log.name, f"{log.name}-readers", **options)
+
+
+def read_log(desk, log):
+    with Consumer(desk.cluster.endpoints(), log.name, follow=False, timeout=TIMEOUT_S) as consumer:
+        return read_to_end(consumer)
+
+
+def read_with_spans(desk, log):
+    """Return the rows, and then the readable offsets, so that no trim in between looks like a loss."""
+    rows = read_log(desk, log)
+    with desk.admin() as admin:
+        return rows, admin.offsets(log.name)
 
 
 def read_to_end(consumer):

@@ -3,6 +3,7 @@
 import shlex
 import threading
 import time
+from dataclasses import asdict
 
 from raftdeck import Admin, Client, LocalCluster, TransactionalProducer
 
@@ -12,6 +13,9 @@ from tests.support.commands import call_raftdeck, run_raftdeck
 
 TIMEOUT_S = 90
 """Only finds a hang: on a quiet machine, nothing takes a tenth of it."""
+UNAVAILABLE = 6
+FAILURES = (1, 3, UNAVAILABLE)
+"""The exit codes of a command that was right, and met a fault."""
 
 
 class Desk:
@@ -25,6 +29,10 @@ class Desk:
         """The one node that is dead, frozen or cut off."""
         self.backup = None
         """The newest backup's file, and the model of that moment."""
+        self.knobs = {}
+        """What `tune` has accepted. The walk changes the members in other ways too, so `nodes` means nothing."""
+        self.obstacle = None
+        """The fault that the next `insist` meets."""
         self.cluster = None
         self._journal, self._began = journal, time.monotonic()
 
@@ -32,16 +40,42 @@ class Desk:
     def present(self):
         return [node for node in self.members if node != self.absent]
 
+    @property
+    def may_lose_writes(self):
+        """Whether a kill of nodes can take acknowledged writes with it."""
+        return bool(self.model.durable) and self.knobs["power_loss"]
+
+    @property
+    def syncs_slowly(self):
+        return self.knobs["sync"] == "naive" or any(self.knobs[x] for x in ("batch", "sync_ms"))
+
     def note(self, text):
         print(f"{time.monotonic() - self._began:6.1f} {text}", file=self._journal, flush=True)
 
     def run(self, *words, codes=(0,)):
         """Run a command as a process."""
-        return self._command(run_raftdeck, words, codes)
+        return self._command(run_raftdeck, words, codes).stdout
 
     def call(self, *words, codes=(0,)):
         """Run a command in this process, which saves the start of Python."""
-        return self._command(call_raftdeck, words, codes)
+        return self._command(call_raftdeck, words, codes).stdout
+
+    def succeeds(self, *words, failures=FAILURES):
+        return self._command(call_raftdeck, words, (0, *failures)).returncode == 0
+
+    def insist(self, *words, has_timeout=True):
+        """Run a command that can be repeated. It gets two attempts under the obstacle, and then one without.
+
+        If an early attempt succeeds, the fault still stands on return.
+        """
+        short, long = (("--timeout", x) if has_timeout else () for x in (1, TIMEOUT_S))
+        if obstacle := self.obstacle:
+            self.obstacle = None
+            self.call(*obstacle)
+            if self.succeeds(*words, *short) or self.succeeds(*words, *short):
+                return
+            self.call("node", "heal", "all")
+        self.call(*words, *long)
 
     def _command(self, runner, words, codes):
         line = shlex.join(map(str, words)).replace(f"{self.home}/", "")
@@ -50,13 +84,16 @@ class Desk:
         for each in output.splitlines()[:20]:
             self.note(f"    {each[:300]}")
         assert code in codes, f"`{line}` exits with {code}, not with {codes[0]}: {output}"
-        return done.stdout
+        return done
 
     def up(self, *options):
         fixed = ("--detach", "--no-record", "--data", self.data, "--timeout", TIMEOUT_S)
         self.run("up", *fixed, *self.plan.services, *options)
         self.cluster = LocalCluster.attach(str(self.data))
         self.absent = None
+        self.knobs = asdict(self.cluster.frame().knobs)
+        assert self.knobs["sync"] != "off", "the cluster has come up without syncs"
+        self.model.note_sync()  # a clean stop syncs, and so does a restore
 
     def down(self):
         self.note("  down")

@@ -2,41 +2,58 @@
 
 import copy
 import json
+import math
 import shutil
 from contextlib import suppress
 
-from raftdeck import FOLLOWER, ClientError, Record
+from raftdeck import FOLLOWER, ClientError, Producer, Record
 
-from tests.cluster.walk import checks, disk, key_steps, log_steps, node_steps
+from tests.cluster.walk import (
+    checks,
+    disk,
+    key_steps,
+    knob_steps,
+    log_steps,
+    node_steps,
+    power_steps,
+)
 from tests.cluster.walk.desk import TIMEOUT_S
-from tests.cluster.walk.model import Log
+from tests.cluster.walk.model import UNACKNOWLEDGED, Log
+from tests.support.waiting import wait_until
 
 HEAP_VALUES, HEAP_VALUE_BYTES = 400, 100_000
 """Three copies take 120 MB, so deleting them frees almost twice the reserve of 64 MiB."""
 
 
 def save_backup(desk, rng):
+    """A backup has all that the cluster serves, synced or not. Only a restore compares it exactly."""
     path = desk.home / f"{rng.getrandbits(32):08x}.backup"
-    desk.call("snapshot", "save", path, "--timeout", TIMEOUT_S)
-    desk.call("snapshot", "status", path)
+    desk.insist("snapshot", "save", path)
+    summary = json.loads(desk.call("snapshot", "status", path, "--json"))
+    losses = [x["text"] for x in summary["not_kept"] if x["kind"] != "transaction"]
+    assert not losses, f"the backup has not kept: {losses}"
+    counts = {x["name"]: x["records"] + x["archived_rows"] for x in summary["logs"]}
+    assert counts.keys() == desk.model.logs.keys(), f"the backup has the logs {list(counts)}"
+    for log in log_steps.all_logs(desk):
+        count, served = counts[log.name], len(log.required("query"))
+        assert count >= served, f"the backup has {count} of the {served} records of {log.name}"
     desk.backup = path, copy.deepcopy(desk.model)
 
 
 def restore_backup(desk, rng):
     path, model = desk.backup
-    desk.down()
-    checks.check_no_traceback(desk)
+    checks.stop_and_check_files(desk)
     shutil.rmtree(desk.data)
     nodes = rng.choice([3, 3, 4])
     desk.call("snapshot", "restore", path, "--data", desk.data, "--nodes", nodes)
     desk.model = copy.deepcopy(model)
     start_new_cluster(desk, nodes)
+    checks.check_all(desk)
 
 
 def start_new_cluster(desk, nodes):
     desk.members = list(range(1, nodes + 1))
     desk.up()
-    checks.check_all(desk)
 
 
 def stop_with_fresh_value(desk, rng):
@@ -48,8 +65,7 @@ def stop_with_fresh_value(desk, rng):
         if not log.expires and not log.archiver_trims:
             log_steps.send(desk, log, [Record(value, b"fresh")])
     checks.check_all(desk)
-    desk.down()
-    checks.check_no_traceback(desk)
+    checks.stop_and_check_files(desk)
     return value
 
 
@@ -68,11 +84,68 @@ def recover_from_lost_majority(desk, rng):
         if not (store and damage(desk, node, store, value)):
             desk.note(f"  n{node} loses its directory")
             shutil.rmtree(desk.data / f"n{node}")
-    desk.call("recover", desk.data, "--yes", "--nodes", 3)
+    recover(desk)
+    checks.check_all(desk)
+
+
+def recover(desk):
+    """Return what the command says that it has not kept."""
+    report = json.loads(desk.call("recover", desk.data, "--yes", "--nodes", 3, "--json"))
     for log in log_steps.all_logs(desk):  # a survivor's retention may be outdated
         log.retain_s = log.retain_bytes = 0
     start_new_cluster(desk, 3)
     shutil.rmtree(f"{desk.data}.before-recovery")
+    return report["not_kept"]
+
+
+def recover_from_outdated_node(desk, rng):
+    """The only survivor has missed the last writes. Each record must be there, or `recover` must name it."""
+    knob_steps.switch_syncs_on(desk, rng)
+    checks.check_all(desk)
+    survivor = die_with_unacknowledged_record(desk, rng)
+    desk.model.stop_syncing()  # as far as the survivor is concerned
+    key_steps.put_keys(desk, rng)
+    log_steps.produce(desk, rng)
+    checks.stop_and_check_files(desk)
+    for node in desk.present:
+        shutil.rmtree(desk.data / f"n{node}")
+    desk.note(f"  only n{survivor} keeps its directory")
+    durable, writes = desk.model.durable, desk.model.unsynced_writes
+    losses = recover(desk)
+    desk.model.durable, desk.model.unsynced_writes = durable, writes
+    power_steps.adopt_keys(desk)
+    for log in log_steps.all_logs(desk):
+        named = {x for x in log.records if any(names(loss, log, x) for loss in losses)}
+        early = named & desk.model.durable_part(log).required("consumer")
+        log.adopt_records(*checks.read_with_spans(desk, log), named - early)
+    desk.model.note_sync()
+    checks.check_all(desk)
+
+
+def names(loss, log, place):
+    is_in_partition = (loss.get("log"), loss.get("partition")) == (log.name, place[0])
+    if loss["kind"] not in ("records", "tail") or not is_in_partition:
+        return False
+    return loss["start"] <= place[1] < (loss.get("end") or math.inf)
+
+
+def die_with_unacknowledged_record(desk, rng):
+    """Kill a node, most often the sequencer, while a record cannot reach the others. Return that node."""
+    log = rng.choice(log_steps.all_logs(desk))
+    partition = rng.choice(list(log.records) or [(0, 0)])[0]
+
+    def state():
+        return admin.describe(log.name, [partition])[partition].now
+
+    with desk.admin() as admin, Producer(desk.cluster.endpoints(), log.name) as producer:
+        desk.call("net", "cut", "all", "--messages", "Parcel", "--for", "3000s")
+        producer.send_many([Record(UNACKNOWLEDGED, b"unacknowledged")], partition)
+        wait_until(lambda: state().lag, 2)
+        desk.absent = state().sequencer if rng.random() < 0.7 else rng.choice(desk.members)
+        producer.abandon()
+    desk.call("node", rng.choice(["kill", "stop"]), desk.absent)
+    desk.call("net", "heal", "all")
+    return desk.absent
 
 
 def damage_log_file(desk, rng):
@@ -81,7 +154,7 @@ def damage_log_file(desk, rng):
     is_damaged = damage(desk, node, store, stop_with_fresh_value(desk, rng))
     desk.call("check", desk.data, codes=(1 if is_damaged else 0,))
     desk.up("--most")
-    node_steps.change_members(desk, "replace", node)
+    node_steps.replace(desk, [node])
     checks.check_all(desk)
 
 
@@ -130,7 +203,7 @@ def fill_disk(desk, rng):
 
 def delete_on_full_disk(desk, rng, kind):
     if rng.random() < 0.5:
-        node_steps.kill_and_start_all(desk)
+        power_steps.cut_power(desk, desk.members)
     with desk.client() as client, suppress(ClientError):  # `await_writes` writes the same again
         client.put(b"probe", b"fits", 2)
     if kind == "keys":
@@ -148,5 +221,5 @@ def await_writes(desk):
 
     with desk.client() as client:
         desk.retry("after the deletes, a put", has_room, ClientError)
-    desk.model.keys[b"probe"] = b"fits"
+    desk.model.write([(b"probe", b"fits")])
     desk.cluster.wait_for("healthy=all", TIMEOUT_S)

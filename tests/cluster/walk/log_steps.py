@@ -21,6 +21,10 @@ def plain_logs(desk):
     return [x for x in all_logs(desk) if not x.archived and not x.compact]
 
 
+def compacted_logs(desk):
+    return [x for x in all_logs(desk) if x.compact]
+
+
 def archivable_logs(desk):
     return [x for x in all_logs(desk) if not x.expires and not x.compact]
 
@@ -33,10 +37,14 @@ def new_records(rng):
     ]
 
 
-def note_written(desk, log, records, receipt):
+def note_written(desk, log, records, receipt, *, in_transaction=False):
     desk.note(f"  {len(records)} records in {log.name}, first at {tuple(receipt.result())}")
     for place, record in sorted(zip(receipt.outcomes(), records, strict=True), key=lambda x: x[0]):
-        log.append(tuple(place), record.key, record.value)
+        log.append(tuple(place), record.key, record.value, in_transaction=in_transaction)
+
+
+def send_in_transaction(desk, producer, log, records):
+    note_written(desk, log, records, producer.send_many(log.name, records), in_transaction=True)
 
 
 def send(desk, log, records):
@@ -48,19 +56,21 @@ def create(desk, log, copysets="partition"):
     desk.note(f"  create {log} with copysets by {copysets}")
     replication = Replication(3, 2, log.read_quorum, copysets)
     with desk.admin() as admin:
-        admin.create(log.name, log.partitions, replication=replication, compact=log.compact)
+        spec = admin.create(log.name, log.partitions, replication=replication, compact=log.compact)
+    log.id = spec.partitions[0].id
+    desk.model.partition_ids |= {x.id for x in spec.partitions}
     desk.model.logs[log.name] = log
 
 
 def remove(desk, log):
     desk.call("dlog", "rm", log.name, "--yes", "--timeout", TIMEOUT_S)
-    del desk.model.logs[log.name]
+    desk.model.remove(log)
 
 
 def create_log(desk, rng):
     """Names come again, so a new log can meet what a removed one has left."""
-    name = next(x for x in ("orders", "clicks", "prices") if x not in desk.model.logs)
-    log = Log(name, rng.choice([1, 2, 4]), rng.choice([1, 3]), compact=name == "prices")
+    name = rng.choice([x for x in ("orders", "clicks", "prices") if x not in desk.model.logs])
+    log = Log(name, rng.choice([1, 1, 2, 4, 16]), rng.choice([1, 3]), compact=name == "prices")
     create(desk, log, rng.choice(["partition", "partition", "record"]))
     send(desk, log, new_records(rng))
 
@@ -78,7 +88,7 @@ def commit_transaction(desk, rng):
     batches = [(log, new_records(rng)) for log in all_logs(desk)]
     with desk.transactional_producer() as producer, producer.transaction():
         for log, records in batches:
-            note_written(desk, log, records, producer.send_many(log.name, records))
+            send_in_transaction(desk, producer, log, records)
 
 
 def abort_transaction(desk, rng):
@@ -117,7 +127,7 @@ def consume_in_group(desk, rng):
         else:
             records = new_records(rng)
             with desk.transactional_producer() as producer, producer.transaction(consumer):
-                note_written(desk, target, records, producer.send_many(target.name, records))
+                send_in_transaction(desk, producer, target, records)
     log.commit(place for place, _ in rows)
 
 
@@ -125,24 +135,39 @@ def trim_log(desk, rng):
     log = rng.choice(plain_logs(desk))
     partition, offset = rng.choice(list(log.records) or [(0, 0)])
     desk.abort_open_transaction()
-    desk.call("dlog", "trim", log.name, "-p", partition, "--before", offset, "--timeout", TIMEOUT_S)
-    log.trim(partition, offset)
+    trim(desk, log, partition, offset)
+
+
+def trim(desk, log, partition, before):
+    desk.insist("dlog", "trim", log.name, "-p", partition, "--before", before)
+    log.trim(partition, before)
+
+
+def compact_log(desk, rng):
+    desk.settle()
+    desk.abort_open_transaction()
+    desk.insist("dlog", "compact", rng.choice(compacted_logs(desk)).name)
 
 
 def seal_log(desk, rng):
-    desk.call("dlog", "seal", rng.choice(all_logs(desk)).name, "--timeout", TIMEOUT_S)
+    desk.insist("dlog", "seal", rng.choice(all_logs(desk)).name)
 
 
 def toggle_retention(desk, rng):
     log = rng.choice([x for x in all_logs(desk) if x.expires] or plain_logs(desk))
     log.apply_settings()
     log.retain_s, log.retain_bytes = (0, 0) if log.expires else rng.choice([(1, 0), (0, 100)])
-    if "kafka" in desk.plan.features and not desk.absent:
+    set_retention(desk, log)
+
+
+def set_retention(desk, log):
+    log.unsynced_settings.add("retention")
+    if "kafka" in desk.plan.features and not desk.absent and not desk.obstacle:
         desk.note(f"  through Kafka: {log.name} keeps {log.retain_s} s, {log.retain_bytes} bytes")
         ports.set_kafka_retention(desk, log)
     else:
         limits = ("--retain-s", log.retain_s, "--retain-bytes", log.retain_bytes)
-        desk.call("dlog", "alter", log.name, *limits, "--timeout", TIMEOUT_S)
+        desk.insist("dlog", "alter", log.name, *limits)
 
 
 def archive_log(desk, rng):
@@ -152,5 +177,10 @@ def archive_log(desk, rng):
     desk.abort_open_transaction()
     log.apply_settings()
     log.archived, log.archiver_trims = True, not log.archiver_trims
-    trim = "--trim" if log.archiver_trims else "--no-trim"
-    desk.call("archive", "add", log.name, trim, "--segment-s", 1, "--timeout", TIMEOUT_S)
+    set_archiving(desk, log)
+
+
+def set_archiving(desk, log):
+    log.unsynced_settings.add("archive")
+    trims = "--trim" if log.archiver_trims else "--no-trim"
+    desk.insist("archive", "add", log.name, trims, "--segment-s", 1)

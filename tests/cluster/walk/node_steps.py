@@ -2,7 +2,7 @@
 
 import shutil
 
-from tests.cluster.walk import checks, key_steps
+from tests.cluster.walk import checks, key_steps, power_steps
 
 SETTINGS = {
     "--compression": ("none", "lz4", "zstd"),
@@ -19,20 +19,13 @@ def some_settings(rng):
     return [word for name in names for word in (name, rng.choice(SETTINGS[name]))]
 
 
-def kill_and_start_all(desk):
-    desk.call("node", "heal", "all")
-    desk.call("node", "kill", "up")
-    desk.call("node", "start", "all")
-    desk.absent = None
-
-
 def restart(desk, rng):
     if rng.random() < 0.3:
         key_steps.write_backlog(desk, rng)
     if rng.random() < 0.5:
-        kill_and_start_all(desk)
+        power_steps.cut_power(desk, desk.members)
     else:
-        desk.down()
+        checks.stop_and_check_files(desk)
         desk.up(*some_settings(rng))
     if rng.random() < 0.5:  # otherwise the next step meets nodes that still replay their logs
         checks.check_all(desk)
@@ -44,27 +37,37 @@ def take_node_away(desk, rng):
     desk.call(*rng.choice(OUTAGES), desk.absent, "--for", "3000s")
 
 
-def change_members(desk, verb, node=None):
-    """Run `node add`, `node remove` or `node replace`."""
-    desk.call("node", verb, node or 1)
-    staying = [x for x in desk.members if x != node]
-    desk.members = sorted(part.node for part in desk.cluster.frame().nodes)
-    old = desk.members if verb == "remove" else desk.members[:-1]
-    assert old == staying, f"after `node {verb}`, the members are {desk.members}"
-    if node:
-        checks.check_no_traceback(desk)
+def change_members(desk, words, count, leaving=None):
+    """Run a command that leads to `count` members. The disks of those that leave are destroyed."""
+    desk.call(*words)
+    before, desk.members = desk.members, sorted(x.node for x in desk.cluster.frame().nodes)
+    left = [x for x in before if x not in desk.members]
+    is_right = len(desk.members) == count and leaving in (None, left)
+    assert is_right, f"the members were {before}, and are {desk.members}"
+    checks.check_no_traceback(desk)
+    for node in left:
         shutil.rmtree(desk.data / f"n{node}")
+
+
+def replace(desk, nodes):
+    words = "node", "replace", ",".join(map(str, nodes))
+    change_members(desk, words, len(desk.members), nodes)
 
 
 def resize(desk, rng):
     """Keep two to four nodes: fewer than a record has copies, as many, and more."""
     desk.settle()
-    if len(desk.members) < rng.choice([3, 3, 4]):
-        change_members(desk, "add")
+    count = len(desk.members) + (1 if len(desk.members) < rng.choice([3, 3, 4]) else -1)
+    if rng.random() < 0.3:
+        change_members(desk, ("tune", "--nodes", count), count)
+    elif count > len(desk.members):
+        change_members(desk, ("node", "add", 1), count, [])
     else:
-        change_members(desk, "remove", rng.choice(desk.members))
+        node = rng.choice(desk.members)
+        change_members(desk, ("node", "remove", node), count, [node])
 
 
-def replace_node(desk, rng):
+def replace_nodes(desk, rng):
     desk.settle()
-    change_members(desk, "replace", rng.choice(desk.members))
+    count = rng.choice([1, 2, len(desk.members), len(desk.members)])
+    replace(desk, sorted(rng.sample(desk.members, count)))

@@ -10,6 +10,7 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 
 from tests.cluster.walk.desk import TIMEOUT_S
 
+LOAD_PREFIX = b"/raftdeck/load/"
 ALL_KEYS = json.dumps(dict.fromkeys(("key", "range_end"), base64.b64encode(b"\0").decode()))
 
 
@@ -28,7 +29,8 @@ def etcd_on_all_keys(desk, method):
 
 def etcd_keys(desk):
     items = etcd_on_all_keys(desk, "range").get("kvs", [])
-    return {base64.b64decode(x["key"]): base64.b64decode(x.get("value", "")) for x in items}
+    found = {base64.b64decode(x["key"]): base64.b64decode(x.get("value", "")) for x in items}
+    return {key: value for key, value in found.items() if not key.startswith(LOAD_PREFIX)}
 
 
 def set_kafka_retention(desk, log):

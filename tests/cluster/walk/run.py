@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 
 from tests.cluster.walk import disk
-from tests.cluster.walk.plan import Plan
+from tests.cluster.walk.plan import FEATURES, POWER, Plan
 from tests.support.paths import ROOT
 
 STEPS = 30
@@ -43,11 +43,22 @@ def main():
     parser.add_argument("--minutes", type=float, default=0, help="begin further walks for so long")
     parser.add_argument("--steps", type=int, default=STEPS, help="steps of each walk")
     parser.add_argument("--disk", choices=("tmpfs", "injected"), help="how a disk gets full")
+    parser.add_argument(
+        "--feature",
+        action="append",
+        default=[],
+        choices=(*FEATURES, POWER),
+        help="skip the seeds that lack this feature; can be repeated",
+    )
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    disk_kind, failed = options.disk or best_disk(), []
+    if {POWER, "full-disk"} <= {*options.feature}:
+        parser.error(f"no walk has both {POWER} and full-disk")
+    seeds = (x for x in itertools.count(options.seed) if {*options.feature} <= {*Plan(x).features})
+    disk_kind, walks, failed = options.disk or best_disk(), 0, []
     deadline = time.monotonic() + 60 * options.minutes
-    for seed in itertools.count(options.seed):
+    for seed in seeds:
+        walks += 1
         began, evidence = time.monotonic(), Path(tempfile.mkdtemp(prefix=f"walk-{seed}-"))
         if failure := run_walk(seed, evidence, disk_kind, options.steps):
             failed.append(seed)
@@ -58,7 +69,7 @@ def main():
         print(f"{Plan(seed)}, {time.monotonic() - began:.0f} s: {verdict}", flush=True)
         if time.monotonic() >= deadline:
             break
-    print(f"walks: {seed - options.seed + 1}; disk: {disk_kind}; failed seeds: {failed or 'none'}")
+    print(f"walks: {walks}; disk: {disk_kind}; failed seeds: {failed or 'none'}")
     return bool(failed)
 
 

@@ -27,9 +27,8 @@ def finish(desk, rng):
     key_steps.put_keys(desk, rng)
     log_steps.produce(desk, rng)
     checks.check_all(desk)
-    desk.down()
+    checks.stop_and_check_files(desk)
     desk.call("check", desk.data)
-    checks.check_no_traceback(desk)
 
 
 def walk(desk, steps):

@@ -1,0 +1,88 @@
+"""Steps that turn the knobs of `raftdeck tune`."""
+
+import json
+
+from tests.cluster.walk import checks, key_steps, log_steps, power_steps
+
+EVERYDAY = {
+    "batch": (0, 1, 10),
+    "wait_ms": (0, 1, 5),
+    "sync_ms": (0, 1, 5),
+    "compression": ("none", "lz4", "zstd"),
+    "load": (False, True),
+}
+EXTREME = {
+    "sync": ("naive", "naive", "group"),
+    "batch": (0, 1, 1_000_000),
+    "wait_ms": (0, 0, 0, 45, 140),
+    "sync_ms": (0, 30, 100, 100, 145),
+}
+"""Some of these combinations are refused. The others must work."""
+POLICIES = ("natural", "io=direct", "sync=fsync", "driver=inline")
+LOAD = {"rate": 30, "writers": 2}
+USAGE_ERROR = 2
+
+
+def words_for(changes):
+    def word(name, value):
+        if isinstance(value, bool):
+            return "on" if value else "off"
+        return "unlimited" if (name, value) == ("batch", 0) else value
+
+    return [x for name, value in changes.items() for x in (flag(name), word(name, value))]
+
+
+def flag(name):
+    return "--" + name.replace("_", "-")
+
+
+def tune(desk, changes, *options):
+    desk.insist("tune", *words_for(changes), *options, has_timeout=False)
+    desk.knobs |= changes
+    if desk.knobs["sync"] == "off":
+        desk.model.stop_syncing()
+    else:
+        desk.model.note_sync()
+
+
+def switch_syncs_off(desk, _rng):
+    tune(desk, {"sync": "off"}, "--unsafe")
+
+
+def switch_syncs_on(desk, rng):
+    tune(desk, {"sync": rng.choice(["group", "group", "naive"])})
+
+
+def turn_knobs(desk, rng):
+    changes = {name: rng.choice(EVERYDAY[name]) for name in rng.sample(list(EVERYDAY), 2)}
+    tune(desk, changes | LOAD)
+
+
+def roll_out_policy(desk, rng):
+    """Change what needs a rolling restart. Its stops are clean, so they lose nothing."""
+    desk.settle()
+    changes = {"wal": rng.choice(POLICIES)}
+    if "full-disk" not in desk.plan.features:
+        changes["power_loss"] = rng.random() < 0.8
+    desk.call("tune", *words_for(changes | {"sync": desk.knobs["sync"]}), "--restart")
+    desk.knobs = json.loads(desk.call("tune", "--json"))["knobs"] | {"sync": desk.knobs["sync"]}
+    assert desk.knobs["power_loss"] == changes.get("power_loss", False)
+
+
+def try_extreme_knobs(desk, rng):
+    """Settings that `tune` accepts must work, also after all nodes have restarted. A refusal changes nothing."""
+    desk.settle()
+    changes = {name: rng.choice(values) for name, values in EXTREME.items()}
+    before = {name: desk.knobs[name] for name in changes}
+    tune(desk, {"load": False})
+    if not desk.call("tune", *words_for(changes), codes=(0, USAGE_ERROR)):
+        checks.check_knobs(desk)
+        return
+    desk.knobs |= changes
+    desk.model.note_sync()
+    power_steps.cut_power(desk, desk.members)
+    key_steps.put(desk, [(b"tuned", rng.randbytes(8))])
+    for log in log_steps.all_logs(desk):
+        log_steps.send(desk, log, log_steps.new_records(rng)[:1])
+    checks.check_knobs(desk)
+    tune(desk, before, "--unsafe")

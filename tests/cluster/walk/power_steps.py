@@ -1,0 +1,72 @@
+"""Steps that cut the power, and what the operator does afterwards."""
+
+from cluster.client.core import group_of
+from tests.cluster.walk import checks, log_steps
+from tests.cluster.walk.desk import TIMEOUT_S
+
+KILL = ("node", "kill")
+CUTS = (KILL, KILL, ("disk", "powercut"), ("disk", "torn"))
+"""In power-loss mode, a kill is a power cut too, and it does not wait for a write."""
+
+
+def cut_some_or_all(desk, rng):
+    """An election just before the cut syncs the Raft log, but no records, so the two logs lose different times."""
+    count = rng.choice([1, 2, 4, 4, 4])
+    victims = sorted(rng.sample(desk.members, min(count, len(desk.members))))
+    if rng.random() < 0.4 and not desk.absent:
+        desk.call("node", "lead", rng.choice(desk.members), codes=(0, 1, 6))
+    cut_power(desk, victims, rng.choice(CUTS) if desk.knobs["power_loss"] else KILL)
+    if rng.random() < 0.5:
+        checks.check_all(desk)
+
+
+def cut_power(desk, victims, verb=KILL):
+    """Cut the power, end all faults, and start the nodes again."""
+    if desk.absent and verb != KILL:  # a frozen node cannot play the fault
+        verb = KILL
+    if alive := [node for node in victims if desk.is_alive(node)]:
+        desk.call(*verb, ",".join(map(str, alive)))
+    desk.call("node", "heal", "all")
+    if not all(map(desk.is_alive, desk.members)):
+        desk.call("node", "start", "down")
+    desk.absent = None
+    if desk.may_lose_writes:
+        adopt_what_survived(desk)
+
+
+def adopt_what_survived(desk):
+    model = desk.model
+    with desk.admin() as admin:
+        catalog = {x.partitions[0].id: x.name for x in admin.logs()}
+    for name in model.adopt_catalog(catalog):
+        desk.call("dlog", "rm", name, "--yes", "--timeout", TIMEOUT_S)
+    desk.settle()
+    adopt_keys(desk)
+    model.has_open_transaction |= "transactions" in desk.plan.features or any(
+        log.has_group for log in model.logs.values()
+    )  # its end may be lost
+    desk.abort_open_transaction()
+    for log in log_steps.all_logs(desk):
+        log.doubt_changes_since(model.durable_part(log))
+        repeat_unsynced_commands(desk, log)
+        lost = model.adopt_records(log, *checks.read_with_spans(desk, log))
+        desk.note(f"  {log.name} has lost {lost} unsynced records")
+
+
+def adopt_keys(desk):
+    with desk.client() as client:
+        found = {x.key: x.value for x in client.scan(checks.USER_KEYS)}
+    lost = desk.model.adopt_keys(found, lambda key: group_of(key, desk.cluster.spec.groups))
+    desk.note(f"  the keys have lost {lost} writes")
+
+
+def repeat_unsynced_commands(desk, log):
+    """Whether they are lost or not, the result is then known."""
+    if "retention" in log.unsynced_settings:
+        log_steps.set_retention(desk, log)
+    if "archive" in log.unsynced_settings:
+        log_steps.set_archiving(desk, log)
+    with desk.admin() as admin:
+        for partition, span in admin.offsets(log.name).items():
+            if before := min(log.unsynced_trims.pop(partition, 0), span.stop):
+                log_steps.trim(desk, log, partition, before)

@@ -1,0 +1,89 @@
+"""Steps that hold raftdeck to its word while something is wrong: a fault, or a careless client."""
+
+import time
+from concurrent.futures import wait
+
+from raftdeck import Producer, Range
+
+from cluster.view.conditions import parse_conditions
+from node.kv.reserved import is_reserved
+from tests.cluster.walk import checks, disaster_steps, key_steps, knob_steps, log_steps, power_steps
+from tests.cluster.walk.desk import TIMEOUT_S
+
+OBSTACLES = (
+    ("disk", "stall"),
+    ("disk", "stall"),
+    ("net", "isolate"),
+    ("net", "cut", "--messages", "Parcel"),
+    ("net", "cut", "--messages", "Append"),
+)
+FAULTS = (
+    *OBSTACLES,
+    ("net", "mute", "--messages", "Parcel"),
+    ("net", "deaf", "--messages", "Parcel"),
+    ("net", "cut", "--messages", "AppendReply"),
+    ("net", "loss", "--odds", 100, "--messages", "Parcel"),
+    ("net", "jam", "--messages", "Parcel"),
+    ("net", "jam", "--messages", "Append"),
+    ("disk", "stall", "--on", "write"),
+)
+HEALTHY_WITHOUT_WRITES_S = 20
+"""The status needs a second or two to notice a fault. The rest is for a busy machine."""
+
+
+def fault_of(desk, rng, kinds):
+    nodes = rng.sample(desk.members, min(rng.choice([1, 2, 4, 4]), len(desk.members)))
+    return (*rng.choice(kinds), ",".join(map(str, sorted(nodes))), "--for", "3000s")
+
+
+def repeat_obstructed_command(desk, rng):
+    """A command meets a fault, and the operator repeats it. Once it has succeeded, the power fails."""
+    steps = [key_steps.put_by_command, disaster_steps.save_backup]
+    if log_steps.plain_logs(desk):
+        steps += log_steps.trim_log, log_steps.toggle_retention, log_steps.seal_log
+    if desk.model.durable:
+        steps += [knob_steps.switch_syncs_on] * 2 * len(steps)
+    desk.settle()
+    key_steps.put_keys(desk, rng)
+    log_steps.produce(desk, rng)
+    desk.obstacle = fault_of(desk, rng, OBSTACLES)
+    rng.choice(steps)(desk, rng)
+    desk.obstacle = None
+    power_steps.cut_power(desk, desk.members)
+    checks.check_all(desk)
+
+
+def write_while_healthy(desk, rng):
+    """Under any fault, a key and a record are written, or the status denies `healthy=all`."""
+    desk.settle()
+    log, is_healthy = rng.choice(log_steps.all_logs(desk)), parse_conditions("healthy=all")
+    pair, records = (b"healthy", rng.randbytes(8)), log_steps.new_records(rng)
+    with (
+        desk.client() as client,
+        Producer(desk.cluster.endpoints(), log.name, timeout=TIMEOUT_S) as producer,
+    ):
+        desk.call(*fault_of(desk, rng, FAULTS))
+        receipt, put = producer.send_many(records), client.put_nowait(*pair)
+        deadline = time.monotonic() + HEALTHY_WITHOUT_WRITES_S
+        while wait([put, *receipt.futures], 0.1).not_done and is_healthy(desk.cluster.frame()):
+            if time.monotonic() > deadline:
+                producer.abandon()
+                waiting = "a record" if put.done() else "a key"
+                raise AssertionError(f"healthy=all holds, but {waiting} cannot be written")
+        desk.call("node", "heal", "all")
+        log_steps.note_written(desk, log, records, receipt)
+        put.result()
+    desk.model.write([pair])
+
+
+def touch_own_keys(desk, rng):
+    """A careless client deletes or overwrites one of raftdeck's keys, or a range. No data may suffer."""
+    with desk.client() as client:
+        found = [x.key for x in client.scan(Range(b"/", b"0")) if is_reserved(x.key)]
+        kinds = sorted({tuple(key.split(b"/")[1:3]) for key in found})
+        kind = rng.choice([(b"dlog", b"catalog"), rng.choice(kinds)])
+        key = rng.choice([x for x in found if tuple(x.split(b"/")[1:3]) == kind])
+    words = rng.choice([("del", key.decode()), ("put", key.decode(), "mine")])
+    desk.call("kv", *words, "--timeout", TIMEOUT_S, codes=(0, 1, 2))
+    log_steps.produce(desk, rng)
+    checks.check_all(desk)
