@@ -8,6 +8,7 @@ from typing import Any
 
 from node.config import ConfigError, NodeConfig, policy_from
 from node.dlog.directory import DlogDirectory
+from node.dlog.service import Dlog
 from node.faults import DiskFaults
 from node.lanes.admin import AdminError
 from node.multiraft import MultiRaft
@@ -47,4 +48,11 @@ class Tuner:
         self.node.limit_batches(policy.writes_per_sync)
         self.node.compression.codec = CODECS[config.compression]
         self.disk.filesystem.board.delay_syncs(config.sync_delay_us)
-        return all(flush.durable for flush in self._flushes)
+        return policy.commit == "buffered" or self._has_synced()
+
+    def _has_synced(self) -> bool:
+        """A record may also need a new copy, because a node that had one has lost its power."""
+        service = self.node.service
+        sequencers = service.sequencers.values() if isinstance(service, Dlog) else ()
+        pending = [x for x in sequencers if not x.syncs.request(x.released)]
+        return not pending and all(flush.durable for flush in self._flushes)

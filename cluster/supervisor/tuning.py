@@ -4,6 +4,9 @@ Theory of operation. A change is checked as a whole before any part of it is app
 go two ways: into the configuration with which each node starts next, and as a request to each living process. That
 request is repeated until the process answers or ends, so a frozen or starting node gets it too.
 
+The cluster is durable again only when every living process has synced, and a quorum has the earlier writes.
+Frames and the command `tune` both follow `Tuning._has_unsynced`, so they cannot disagree.
+
 Only the members are stored. So a cluster never comes up without syncs because of an earlier experiment.
 """
 
@@ -12,7 +15,7 @@ from __future__ import annotations
 import contextlib
 import os
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, Final
@@ -34,6 +37,7 @@ from cluster.system.exits import (
 )
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.knobs import TUNED, Knobs
+from node.raft.quorum import quorum_size
 from wal.policy import fixed_changes
 
 HEALTHY_TIMEOUT_S: Final = 30.0
@@ -44,6 +48,7 @@ LOAD_NOTICE_S: Final = 0.2
 """The load hears of a slower policy this long before the nodes, so it leaves no long queue at the leader."""
 SLOW_RATE: Final = 0.5
 """The first rate of the load in a cluster whose messages people follow."""
+_QUORUM_LOOK_S: Final = 0.25
 _SETTINGS: Final = ("wal", "compression", "power_loss")
 """The fields of `NodeSettings` that knobs change."""
 
@@ -64,9 +69,14 @@ class Tuning:
         self._deliveries: dict[int, Operation] = {}
         self._refusals: dict[int, str] = {}
         """Why a node has refused the last request of its delivery."""
+        self._syncing: set[int] = set()
+        """The nodes that have answered their delivery, but have not synced yet."""
         self._is_restarting = False
         self._has_unsynced = not self._knobs.is_durable
-        """Whether a node may still run without syncs. Frames say so until the last one has the new policy."""
+        """Whether a power cut may take acknowledged writes."""
+        self._lives: dict[int, int] = {}
+        """The processes when syncs were switched off. Later nodes count from their first start."""
+        self._securing: Operation | None = None
         operations.observer.with_knobs = self._with_knobs
 
     @property
@@ -87,8 +97,12 @@ class Tuning:
         for node, delivery in list(self._deliveries.items()):
             if next(delivery, True):
                 del self._deliveries[node]
-        if not self._deliveries and not self._is_restarting:
-            self._has_unsynced = not self._knobs.is_durable
+        if self._deliveries or self._is_restarting or not self._knobs.is_durable:
+            self._securing = None
+        elif self._has_unsynced:
+            self._securing = self._securing or self._until_quorum_has_writes()
+            if next(self._securing, True):
+                self._has_unsynced, self._securing = False, None
 
     def close(self) -> None:
         """End the load for good."""
@@ -124,12 +138,15 @@ class Tuning:
         if after.nodes != before.nodes:
             self._resize(frame, after.nodes)
         is_new = spec != self._operations.spec or after.sync_ms != before.sync_ms
+        is_repeated = bool(self._deliveries) and any(KNOBS[x].part == "log" for x in changes)
         self._adopt(before, after, by)
         if fixed:
             yield from self._restart_or_undo(before, by)
-        elif is_new:
+        elif is_new or is_repeated:
             is_limited = before.load and spec.wal.writes_per_sync > 0
             yield from self._tell_nodes(LOAD_NOTICE_S * is_limited)
+        if after.is_durable and not changes.keys().isdisjoint(("sync", "wal")):
+            yield from self._until_durable()
         if "nodes" in changes:
             yield from self._members.until_settled(f"the cluster changes to {after.nodes} nodes")
         return asdict(self.knobs)
@@ -154,7 +171,9 @@ class Tuning:
         self._knobs, self._operations.spec = after, self._spec_of(after)
         for process in self._operations.processes.values():
             process.home.configure(self.settings)
-        self._has_unsynced |= not after.is_durable
+        if not (after.is_durable or self._has_unsynced):
+            self._has_unsynced = True
+            self._lives = {node: x.starts for node, x in self._operations.processes.items()}
         if after.load:
             self._load.start()
         if text := describe_change(before, after):
@@ -181,6 +200,7 @@ class Tuning:
         self._operations.observer.look()  # a node may have thawed since the last look
         self._deliveries = {node: self._deliver(node, after_s) for node in processes}
         self._refusals.clear()
+        self._syncing.clear()
         while late := [
             node for node, process in processes.items()
             if node in self._deliveries and process.state is not ProcessState.FROZEN
@@ -189,6 +209,11 @@ class Tuning:
                 if refusals := [self._refusals[node] for node in late if node in self._refusals]:
                     advice = "turn the knob back, or restart that node"
                     raise OperationFailedError(f"{refusals[0]}; {advice}")
+                if syncing := self._syncing.intersection(late):
+                    names = self._first.names.join(sorted(syncing), ", ")
+                    raise _not_durable(
+                        f"earlier writes are not synced on {names}; see: raftdeck status"
+                    )
                 names = self._first.names.join(late, ", ")
                 raise UnavailableError(
                     f"no answer from {names}; the change takes effect there later"
@@ -211,11 +236,62 @@ class Tuning:
                     if (yield from self._operations.asked(node, "tune", request)):
                         return
                     self._refusals.pop(node, None)
+                    self._syncing.add(node)
                 except OperationFailedError as error:
                     self._refusals[node] = str(error)
                 except CommandError:  # it still reads its log
                     self._refusals.pop(node, None)
             yield from _pause()
+
+    # --- switching syncs on -----------------------------------------------------------
+
+    def _until_durable(self) -> Operation:
+        """Wait until frames say that the cluster is durable. Raises `CommandError`."""
+        deadline = time.monotonic() + DELIVERY_TIMEOUT_S
+        while self._has_unsynced:
+            if not self._knobs.is_durable:
+                raise OperationFailedError("another command has switched syncs off again")
+            if frozen := self._nodes_in(ProcessState.FROZEN) & self._deliveries.keys():
+                names = self._first.names.join(sorted(frozen), ", ")
+                raise _not_durable(f"a frozen node cannot sync; resume {names}")
+            if time.monotonic() > deadline:
+                raise _not_durable(
+                    "no quorum has synced the earlier writes; start or heal the nodes that raftdeck status names"
+                )
+            yield
+
+    def _until_quorum_has_writes(self) -> Operation:
+        """All living nodes have synced. But one that has ended may have left a write without its quorum."""
+        operations = self._operations
+        if not operations.spec.kind.runs_raft or not self._may_lack_copies():
+            return
+        commits: dict[int, int] = {}
+        while not self._is_all_on_disk():
+            frame = yield from operations.fresh_frame()
+            for group in range(frame.groups):
+                leader = frame.leader(group)
+                if leader in frame.caught_up(group) and (row := frame.node(leader).group(group)):
+                    commits.setdefault(group, row.commit)
+            if len(commits) == frame.groups and all(
+                _has_quorum(frame, *x) for x in commits.items()
+            ):
+                return
+            yield from _pause(_QUORUM_LOOK_S)
+
+    def _may_lack_copies(self) -> bool:
+        lives = ((x.starts, self._lives.get(n, 1)) for n, x in self._operations.processes.items())
+        has_died = self._nodes_in(ProcessState.KILLED, ProcessState.CRASHED)
+        return bool(has_died) or any(now != then for now, then in lives)
+
+    def _is_all_on_disk(self) -> bool:
+        """Tell whether no node lives, and none has left unsynced data in the page cache."""
+        if any(x.alive for x in self._operations.processes.values()):
+            return False
+        has_died = self._nodes_in(ProcessState.KILLED, ProcessState.CRASHED)
+        return self._knobs.power_loss or not has_died
+
+    def _nodes_in(self, *states: ProcessState) -> set[int]:
+        return {node for node, x in self._operations.processes.items() if x.state in states}
 
     # --- rolling restart --------------------------------------------------------------
 
@@ -227,7 +303,9 @@ class Tuning:
         try:
             yield from self._members.until_settled("the members change")
             leader = operations.observer.newest_frame(os.getpid()).leader()
+            yield from self._until_healthy()
             for node in sorted(self._members.wanted, key=lambda node: node == leader):
+                lives[node] = 0  # it needs the undo even if it only stops
                 yield from self._restart(node, by)
                 yield from self._until_healthy()
         except CommandError as error:
@@ -235,22 +313,44 @@ class Tuning:
                 name: x.of(before) for name, x in KNOBS.items() if x.part == "log"
             }
             self._adopt(self._knobs, replace(self._knobs, **old), by)
-            for node, process in sorted(operations.processes.items(), key=lambda x: x[1].alive):
-                if process.starts != lives.get(node):
-                    with contextlib.suppress(CommandError):  # the node's own event has the cause
-                        yield from self._restart(node, by)
-            raise CommandError(
-                error.exit_code, f"the rolling restart failed and was undone: {error}"
-            ) from None
+            new = [node for node, x in operations.processes.items() if x.starts != lives.get(node)]
+            text = f"the rolling restart failed and was undone: {error}"
+            if left := (yield from self._undo(new, by)):
+                text += (
+                    f"; the new settings stay on {self._first.names.join(left, ', ')}, because another"
+                    " restart could take the quorum. When all nodes are healthy, restart these one by one"
+                )
+            raise CommandError(error.exit_code, text) from None
         finally:
             self._is_restarting = False
+
+    def _undo(self, nodes: Collection[int], by: str) -> Operation:
+        """Restart nodes, the sick ones first. Return those that must keep running because others are sick."""
+        processes, left = self._operations.processes, []
+        healthy = (yield from self._operations.fresh_frame()).healthy()
+        for node in sorted(
+            processes.keys() & nodes, key=lambda x: (processes[x].alive, x in healthy, x)
+        ):
+            with contextlib.suppress(CommandError):  # the node's own event has the cause
+                if node in processes and processes[node].alive:
+                    left.append(node)
+                    if left[:-1] or processes.keys() - self._nodes_in(ProcessState.RUNNING) - {
+                        node
+                    }:
+                        continue
+                    yield from self._until_healthy(but=node)
+                    left.remove(node)
+                yield from self._restart(node, by)
+        # While a delivery lasts, frames do not count the node as durable.
+        self._deliveries |= {node: self._deliver(node, 0) for node in left}
+        return sorted(left)
 
     def _restart(self, node: int, by: str) -> Operation:
         yield from self._operations.act(ActionRequest("restart", self._first.names(node), step=by))
 
-    def _until_healthy(self) -> Operation:
+    def _until_healthy(self, but: int = 0) -> Operation:
         deadline = time.monotonic() + HEALTHY_TIMEOUT_S
-        while names := _unhealthy((yield from self._operations.fresh_frame())):
+        while names := _unhealthy((yield from self._operations.fresh_frame()), but):
             if time.monotonic() > deadline:
                 raise UnavailableError(f"not healthy after {HEALTHY_TIMEOUT_S:.0f} s: {names}")
             yield from _pause()
@@ -274,8 +374,22 @@ def _check_restart(frame: ClusterFrame, fixed: list[str], args: Mapping[str, Any
         )
 
 
-def _unhealthy(frame: ClusterFrame) -> str:
-    healthy = frame.healthy()
+def _has_quorum(frame: ClusterFrame, group: int, index: int) -> bool:
+    """Tell whether a quorum of running nodes has stored a committed entry."""
+    voters = frame.voters(group)
+    rows = (x.group(group) for x in frame.nodes if x.fresh and x.node in voters)
+    holders = sum(min(row.commit, row.durable) >= index for row in rows if row)
+    return holders >= quorum_size(len(voters))
+
+
+def _not_durable(why: str) -> UnavailableError:
+    return UnavailableError(
+        f"NOT DURABLE yet: {why}. The change goes on; repeat the command to wait for it"
+    )
+
+
+def _unhealthy(frame: ClusterFrame, but: int = 0) -> str:
+    healthy = (*frame.healthy(), but)
     return frame.names.join([x.node for x in frame.nodes if x.node not in healthy], ", ")
 
 

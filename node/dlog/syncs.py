@@ -49,11 +49,16 @@ class Syncs:
         """Tell whether the released records below an offset are durable."""
         return self._start >= min(offset, self._end)
 
-    async def reach(self, offset: int, timeout: int | None = None) -> bool:
-        """Wait until `has` holds. Return False after the timeout, or if the term ends."""
-        if not self.has(offset):
+    def request(self, offset: int) -> bool:
+        """Begin to sync up to an offset, and return `has`."""
+        if is_needed := not self.has(offset):
             self._wanted = max(self._wanted, offset)
             self._changed.fire()
+        return not is_needed
+
+    async def reach(self, offset: int, timeout: int | None = None) -> bool:
+        """Wait until `has` holds. Return False after the timeout, or if the term ends."""
+        if not self.request(offset):
             await self._host.loop.until(
                 lambda: self.has(offset) or self._is_over, self._changed, timeout
             )

@@ -14,7 +14,7 @@ from cluster.client.types import Range
 from cluster.load.audit import key_of
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec, load_spec
-from cluster.system.exits import CommandError, UsageError
+from cluster.system.exits import CommandError, UnavailableError, UsageError
 from dashboard.screen.writer import LiveWriter
 from tests.support.commands import call_raftdeck
 from wal import SyncPolicy
@@ -92,8 +92,10 @@ def test_running_frozen_restarted_and_added_nodes_all_get_the_settings(cluster):
     cluster.tune(sync="off", unsafe=True)
     cluster.node.pause("n1")
     cluster.node.kill("n2")
-    cluster.tune(sync="naive", compression="lz4", sync_ms=1, rate=50)
-    assert not cluster.frame().knobs.is_durable
+    for _ in range(2):
+        with pytest.raises(UnavailableError, match=r"NOT DURABLE yet.*resume n1"):
+            cluster.tune(sync="naive", compression="lz4", sync_ms=1, rate=50)
+        assert not cluster.frame().knobs.is_durable
     cluster.node.resume("n1")
     cluster.node.start("n2")
     cluster.tune(nodes=4)
@@ -107,6 +109,20 @@ def test_running_frozen_restarted_and_added_nodes_all_get_the_settings(cluster):
     assert any("sync policy: off → naive" in event.text for event in cluster.events())
     assert cluster.tune(nodes=3).nodes == len(cluster.frame().nodes) == 3
     assert write(cluster, 10).lost == 0
+
+
+def test_syncs_are_on_only_when_a_quorum_has_synced_the_earlier_writes(cluster):
+    cluster.tune(sync="off", unsafe=True)
+    cluster.node.kill("n1")
+    with cluster.client() as client:
+        client.put(b"key", b"value", timeout=60)
+    cluster.node.kill("n2")  # one of the two copies is now only in the page cache
+    with pytest.raises(UnavailableError, match="NOT DURABLE yet: no quorum"):
+        cluster.tune(sync="group")
+    assert not cluster.frame().knobs.is_durable
+    cluster.node.start("n1")
+    cluster.tune(sync="group")
+    assert cluster.frame().knobs.is_durable
 
 
 def test_the_released_verbs_of_the_screens_writer_steer_the_load(cluster):
@@ -145,12 +161,20 @@ def test_a_rolling_restart_changes_the_log_under_load_and_is_undone_if_a_node_ca
     assert starts(cluster) == [2, 2, 2]
     assert write(cluster).lost == 0
 
+    cluster.node.lead("n3")
     (cluster.run_dir / "n2.json").unlink()
     (cluster.run_dir / "n2.json").mkdir()
-    with pytest.raises(CommandError, match="undone: n2 cannot be started"):
-        cluster.tune(wal="natural", restart=True)
+    with pytest.raises(CommandError, match=r"undone: n2 cannot be started.*stay on n1"):
+        cluster.tune(wal="natural", sync="off", unsafe=True, restart=True)
     assert cluster.tune() == before
-    for name in ("n1.json", "n3.json"):
+    assert starts(cluster) == [3, 2, 2], "without n2, a restart of n1 would take the quorum"
+    assert not cluster.frame().knobs.is_durable, "n1 runs without syncs"
+
+    (cluster.run_dir / "n2.json").rmdir()
+    cluster.node.start("n2")
+    cluster.node.restart("n1")
+    cluster.wait_for(lambda x: x.knobs.is_durable, 60)
+    for name in ("n1.json", "n2.json", "n3.json"):
         assert json.loads((cluster.run_dir / name).read_text())["wal"]["prepare"] == "append"
 
 
