@@ -7,7 +7,7 @@ reports them as stored, and they are durable on a majority when they commit:
 * A term, a vote or a membership, with the entries that come with it.
 * The first entry of a term. It commits earlier entries, which another leader could overwrite without it (Raft §5.4.2).
 * All entries of the partitions' groups: epochs, checkpoints and trims.
-* The keys of logs and of the archive in group 0.
+* The keys of logs, of the archive and of Percolator's transactions.
 
 `node.dlog.syncs` does the same for records.
 """
@@ -24,7 +24,7 @@ from node.raft.types import Batch
 from wal.compression import codec_of, decompress
 from wal.frame import flags_of
 
-_find_own_key: Final = re.compile(rb"/(?:dlog/|archive/[0-9a-f]{32}/)").search
+_find_own_key: Final = re.compile(rb"/(?:dlog/|percolator/|archive/[0-9a-f]{32}/)").search
 """Searching is faster than decoding the entries. A value with such a text only costs a sync."""
 
 
@@ -34,7 +34,7 @@ def needs_sync(write: GroupWrite, last_term: int, always: Container[int]) -> boo
         return True
     if write.append and write.append[-1].meta.term != last_term:
         return True
-    return write.group == 0 and any(map(_has_own_key, write.append))
+    return any(map(_has_own_key, write.append))
 
 
 def _has_own_key(batch: Batch) -> bool:
