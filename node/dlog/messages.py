@@ -142,6 +142,10 @@ class Read(Request, frozen=True):
     offsets: Annotated[list[int], msgspec.Meta(max_length=HEADS_MAX)]
 
 
+class CountUnlisted(Request, frozen=True):
+    """`Done` has the number of partitions that the node stores, but the catalog lacks. `partition` is not used."""
+
+
 class Compact(Request, frozen=True):
     """Compact the node's copies now, at least those below `offset`; then `Done`."""
 
@@ -297,6 +301,7 @@ ClientRequest = (
     | Search
     | Read
     | Compact
+    | CountUnlisted
 )
 _Replies = (
     Done | Numbered | Failed | Place | Ends | ProducerList | Heads | Batches | PartitionReport

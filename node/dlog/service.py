@@ -382,9 +382,13 @@ class Dlog:
 
     async def _serve(self, request: m.Request, respond: Callable[[m.Reply], None]) -> None:
         try:
-            if request.partition in self._removed:
+            if isinstance(request, m.CountUnlisted):
+                if self._unlisted():
+                    await self.confirm()
+                respond(m.Done(len(self._unlisted())))
+            elif request.partition in self._removed:
                 raise RefusalError(Problem.REMOVED)
-            if isinstance(request, m.Store | m.Seal | m.Span | m.Read):
+            elif isinstance(request, m.Store | m.Seal | m.Span | m.Read):
                 respond(await self._ask_storage(request))
             elif isinstance(request, m.Compact):
                 respond(await self._compact(request))
@@ -519,6 +523,7 @@ class Dlog:
             moving=tuple(sorted(moving)),
             repairing=sum(map(repair.may_lack_copies, everything)),
             lacks_catalog=repair.has_begun and not self._has_catalog and storage.live_bytes > 0,
+            unlisted=tuple(sorted(self._unlisted())) if repair.has_begun else (),
             checked=tuple((n, repair.checked(x)) for n, x in self.partitions.items()),
             due=tuple((n, x.repair_due()) for n, x in self.sequencers.items()),
             retention_needs=tuple(
@@ -531,6 +536,12 @@ class Dlog:
             groups=self._consumers.groups if tells_groups else (),
             has_more_groups=tells_groups and self._consumers.has_more,
         )
+
+    def _unlisted(self) -> set[int]:
+        """Return the stored partitions that the catalog does not know. The catalog may be old."""
+        if self.storage is None:
+            return set()
+        return self.storage.partitions() - self.partitions.keys()
 
     def _is_working(self, known: Known) -> bool:
         """The status lists the other partitions first, so that its limit never hides a stopped one."""

@@ -215,6 +215,10 @@ class Storage:
 
     # ---- reading --------------------------------------------------------------------------
 
+    def partitions(self) -> set[int]:
+        """Return the partitions of which it has a batch."""
+        return {number for number, epochs in self._copies.items() if any(epochs.values())}
+
     def describe(self, span: Describe) -> Heads:
         """See `Describe`."""
         copies = self._of(span.partition, span.epoch)
