@@ -193,6 +193,8 @@ class FaultBoard:
             healed = [each for each in self._standing if number in (0, each.fault.number)]
             for each in healed:
                 each.over = each.healed = True
+            for each in self._over:  # its last strike may still delay an operation
+                each.healed |= number in (0, each.fault.number)
             self._sweep()
             self._changed.notify_all()
             return [self._report(each) for each in healed]
@@ -223,7 +225,7 @@ class FaultBoard:
             if not self._bite(each, operation, path):
                 continue
             if each.fault.kind == "slow":
-                self._wait(each, self._clock() + each.fault.delay_ms * MS)
+                self._wait(each, min(each.until_ns, self._clock() + each.fault.delay_ms * MS))
             elif each.fault.kind == "stall":
                 self._wait(each, each.until_ns)
             else:

@@ -214,6 +214,21 @@ def test_a_slow_sync_takes_that_much_longer(tmp_path: Path) -> None:
     assert board.bites == 1
 
 
+@pytest.mark.parametrize("for_ms", [100, 600_000], ids=["expires", "is healed"])
+def test_a_delay_ends_with_its_fault(tmp_path: Path, for_ms: int) -> None:
+    fs, board = real_board(tmp_path)
+    file = fs.open(str(tmp_path / "a"), create=True)
+    board.set(DiskFault("slow", for_ms, delay_ms=60_000, times=1))
+    thread = threading.Thread(target=file.datasync, daemon=True)
+    thread.start()
+    while thread.is_alive() and not board.bites:
+        thread.join(0.001)
+    if for_ms > 100:
+        board.heal()
+    thread.join(20)
+    assert not thread.is_alive()
+
+
 def test_a_stall_ends_when_it_is_healed(tmp_path: Path) -> None:
     fs, board = real_board(tmp_path)
     file = fs.open(str(tmp_path / "a"), create=True)
