@@ -116,6 +116,8 @@ class Committer:
         """Continue at `head`; `draw_uid` returns a fresh random u64 per segment use."""
         self.state = CommitterState.RUNNING
         self.head = head
+        self.written = head.durable
+        """Position behind the last completed job. In a buffered log it is ahead of `head.durable`."""
         self.groups = groups
         self.make_group: Callable[[], GroupLog] = GroupLog
         self.remedy = "start the node again"
@@ -256,6 +258,12 @@ class Committer:
         self._refusal = ClosedLogError("the log is being closed")
         return handle
 
+    def finish(self, context: object) -> AppendHandle:
+        """As `seal`, but with a flush instead of the record."""
+        handle = self.flush(context)
+        self._refusal = ClosedLogError("the log is being closed")
+        return handle
+
     def flush(self, context: object = None) -> AppendHandle:
         """Return a handle that completes when everything submitted so far is durable.
 
@@ -319,6 +327,7 @@ class Committer:
             finished.append(self._outstanding.popleft())
         for each in finished:
             head.durable = max(head.durable, each.durable)
+        self.written = job.end
         completed = []
         for each in finished:
             synced = each.end <= head.durable
@@ -363,6 +372,11 @@ class Committer:
         if self.state is CommitterState.POISONED and self._refusal is not None:
             return self._refuse(self._refusal)
         return self._refuse(ClosedLogError("the log was closed before this was durable"))
+
+    @property
+    def has_job(self) -> bool:
+        """Whether a job is under way."""
+        return bool(self._outstanding)
 
     @property
     def is_idle(self) -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Sequence
+from sys import is_finalizing
 from typing import Final, Protocol
 
 from wal.committer import Committer
@@ -16,6 +17,7 @@ from wal.common.quantiles import RecentTimes
 from wal.job import AppendHandle, Job
 from wal.operations import BARRIERS, Operation
 from wal.segment_io import SegmentIO
+from wal.shutdown import STOPPED, settle_at_exit
 
 BUCKETS: Final = 40
 """Buckets of the histograms. The last one begins at 2^38 µs, three days."""
@@ -154,6 +156,14 @@ class InlineDriver:
                 self._on_complete(handles)
 
 
+def take_over(runner: JobRunner, on_complete: OnComplete, lock: threading.Lock) -> InlineDriver:
+    """Return the driver that replaces one with threads while Python exits (`wal.shutdown`)."""
+    if lock.locked() or runner.committer.has_job:
+        for handle in runner.committer.poison(STOPPED):
+            handle.wake_waiter()
+    return InlineDriver(runner, on_complete)
+
+
 class ThreadDriver:
     """One WAL thread. While it syncs a job, the next one gathers."""
 
@@ -169,9 +179,12 @@ class ThreadDriver:
         self._closing = False
         self._thread = threading.Thread(target=self._work, name="wal", daemon=True)
         self._thread.start()
+        settle_at_exit(self)
 
     def submit(self, submit: Callable[[], AppendHandle]) -> AppendHandle:
         """See `Driver.submit`; returns at once."""
+        if is_finalizing():
+            return take_over(self._runner, self._on_complete, self._lock).submit(submit)
         with self._lock:
             handle = submit()
             self._notify()
@@ -179,17 +192,27 @@ class ThreadDriver:
 
     def retry(self) -> None:
         """See `Driver.retry`."""
+        if is_finalizing():
+            take_over(self._runner, self._on_complete, self._lock).retry()
+            return
         with self._lock:
             self._runner.committer.retry()
             self._notify()
 
     def close(self) -> None:
         """See `Driver.close`; joins the thread."""
+        if is_finalizing():
+            take_over(self._runner, self._on_complete, self._lock).close()
+            return
         with self._lock:
             self._closing = True
             self._notify()
         self._thread.join()
         self._runner.io.close()
+
+    def is_settled(self) -> bool:
+        """See `wal.shutdown.Writer`."""
+        return self._sleeps or not self._thread.is_alive()
 
     def _work(self) -> None:
         try:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from sys import is_finalizing
 from threading import Lock
 from typing import Final
 
 from wal.arguments import as_timeout
-from wal.errors import WalError
+from wal.errors import ClosedLogError, WalError
 from wal.frame import FRAME_BYTES_MIN, Buffer, Record, frame_head, frame_size, padding_for
 from wal.operations import Operation
 
@@ -78,6 +79,8 @@ class AppendHandle:
         """
         if self._waiting is None:
             raise ValueError("an append with a context completes through on_complete, not wait()")
+        if not self._woken and is_finalizing():
+            raise ClosedLogError("Python is exiting, and this is not durable; close the log first")
         if not self._woken and not self.ends_within(
             -1 if timeout_s in (None, -1) else as_timeout(timeout_s)
         ):

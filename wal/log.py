@@ -20,6 +20,7 @@ from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from numbers import Integral
+from sys import is_finalizing
 from typing import Final
 
 import msgspec
@@ -115,6 +116,8 @@ class OpenOptions:
     """The owner knows the log to be durable up to this position. A log that ends before it is refused."""
     make_group: Callable[[], GroupLog] = field(default=GroupLog, kw_only=True)
     """Creates the index that is kept in memory for each group."""
+    saves_reserve: bool = field(default=False, kw_only=True)
+    """Whether opening and closing write no frame while `Log.is_reserve_low`. For an owner that opens a log often."""
 
     def __post_init__(self) -> None:
         """Refuse options that would fail later, or be ignored."""
@@ -179,6 +182,7 @@ class Log:
         self._readers: OrderedDict[int, ReadFile] = OrderedDict()
         self._closed = False
         self._missing: tuple[Missing, ...] = ()
+        self._saves_reserve = False
 
     @classmethod
     def open(
@@ -213,12 +217,17 @@ class Log:
             committer = _committer_at(fs, found, identity, replace(options, policy=policy))
             runner = JobRunner(committer, SegmentIO(fs, directory, policy), options.clock)
             log = cls(fs, directory, lock, runner)
-            log._missing = missing
+            log._missing, log._saves_reserve = missing, options.saves_reserve
             log.look_at_disk()  # before the driver, which prepares space at once
-            make_driver = options.make_driver or _DRIVERS[policy.driver]
+            make_driver = (
+                options.make_driver or _DRIVERS["inline" if is_finalizing() else policy.driver]
+            )
             log._driver = make_driver(runner, log._completed)
             undo.callback(log._driver.close)
-            log.append([record_of(RecordHeader(Kind.OPEN))], context=OWN_RECORD)
+            if options.saves_reserve and found.number and log.is_reserve_low:
+                log.flush(OWN_RECORD)
+            else:
+                log.append([record_of(RecordHeader(Kind.OPEN))], context=OWN_RECORD)
             undo.pop_all()
         return log, found
 
@@ -371,6 +380,13 @@ class Log:
         return self._committer.pool.reserve_bytes
 
     @property
+    def is_reserve_low(self) -> bool:
+        """Whether so little is prepared that the rest should be kept for a release that frees a segment."""
+        if not self.reserve_bytes:
+            return self.disk_full
+        return self.prepared_bytes < self.reserve_bytes // 8
+
+    @property
     def segment_bytes(self) -> int:
         """Approximate size of a segment. It is smaller while the disk has little space."""
         return self._committer.pool.segment_bytes
@@ -389,6 +405,11 @@ class Log:
     def durable(self) -> int:
         """Position up to which the log is durable; byte 0 of the first segment before that exists."""
         return self._committer.head.durable
+
+    @property
+    def written(self) -> int:
+        """Position up to which the operating system has the log. In a buffered log it is ahead of `durable`."""
+        return self._committer.written
 
     @property
     def bytes_written(self) -> int:
@@ -456,7 +477,9 @@ class Log:
         assert self._driver is not None
         try:
             with suppress(PoisonedLogError):  # then the state below says so
-                self._driver.submit(lambda: self._committer.seal(OWN_RECORD))
+                is_saving = self._saves_reserve and self.disk_full and self.is_reserve_low
+                end = self._committer.finish if is_saving else self._committer.seal
+                self._driver.submit(partial(end, OWN_RECORD))
             if self.disk_full:
                 self._driver.retry()
             self._driver.close()

@@ -18,11 +18,13 @@ from __future__ import annotations
 import threading
 from collections import deque
 from collections.abc import Callable
+from sys import is_finalizing
 
 from wal.committer import CommitterState
-from wal.driver import JobRunner, OnComplete
+from wal.driver import JobRunner, OnComplete, take_over
 from wal.job import AppendHandle, Job
 from wal.operations import Operation, Sync
+from wal.shutdown import settle_at_exit
 
 
 def split_sync(job: Job) -> tuple[tuple[Operation, ...], Sync | None]:
@@ -45,6 +47,8 @@ class PipelineDriver:
         self._written: deque[tuple[Job, Sync | None, int]] = deque()
         """Jobs that wait for a sync, and when each began (ns). At most `JOBS_MAX`."""
         self._closing = False
+        self._sleeps = False
+        """Whether the writing thread has found no job under way or due, and no call has woken it since."""
         self._ended = False
         """Whether the writing thread has ended."""
         self._threads = [
@@ -53,28 +57,44 @@ class PipelineDriver:
         ]
         for thread in self._threads:
             thread.start()
+        settle_at_exit(self)
 
     def submit(self, submit: Callable[[], AppendHandle]) -> AppendHandle:
         """See `wal.driver.Driver.submit`; returns at once."""
+        if is_finalizing():
+            return take_over(self._runner, self._on_complete, self._lock).submit(submit)
         with self._lock:  # Ctrl-C inside `Condition.__enter__` would leave it locked
             handle = submit()
+            self._sleeps = False
             self._condition.notify_all()
         return handle
 
     def retry(self) -> None:
         """See `wal.driver.Driver.retry`."""
+        if is_finalizing():
+            take_over(self._runner, self._on_complete, self._lock).retry()
+            return
         with self._condition:
             self._runner.committer.retry()
+            self._sleeps = False
             self._condition.notify_all()
 
     def close(self) -> None:
         """See `wal.driver.Driver.close`; joins both threads."""
+        if is_finalizing():
+            take_over(self._runner, self._on_complete, self._lock).close()
+            return
         with self._condition:
             self._closing = True
             self._condition.notify_all()
         for thread in self._threads:
             thread.join()
         self._runner.io.close()
+
+    def is_settled(self) -> bool:
+        """See `wal.shutdown.Writer`."""
+        with self._lock:
+            return self._sleeps or self._ended
 
     def _guarded(self, work: Callable[[], None]) -> None:
         try:
@@ -119,6 +139,7 @@ class PipelineDriver:
             while True:
                 now_ns = None if self._closing else runner.clock()
                 job = runner.committer.next_job(now_ns)
+                self._sleeps = not runner.committer.has_job
                 if job is not None:
                     return job
                 if self._closing and runner.committer.is_idle:

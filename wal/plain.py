@@ -9,8 +9,11 @@ A `Log` releases only whole batches, and its sparse index knows few of their bor
 the nearest known border. If that is not the exact index, it stores the index as the group's configuration,
 which every checkpoint and every tool carries along.
 
-`replay` reads the segments through files of its own and takes no lock. A concurrent `trim` may recycle such a
-file, so a failed read is damage only if the wanted record is still live afterwards.
+When a full disk has left little of the reserve, the rest is kept for releases that free a segment. Other trims
+then go only to the bookmark (`wal.bookmark`), which takes no new space. The trimmed index is the highest of the three.
+
+Before it acknowledges, a call checks once in `wal.guard.INTERVAL_NS` that the log's file still exists, and notes the
+end of the log in the bookmark.
 """
 
 from __future__ import annotations
@@ -18,9 +21,10 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Iterable, Iterator
-from contextlib import closing, suppress
+from contextlib import suppress
 from functools import partial
-from typing import Final, NamedTuple, Self
+from sys import is_finalizing
+from typing import Final, Self
 
 from wal.arguments import (
     as_bytes,
@@ -31,48 +35,37 @@ from wal.arguments import (
     check_filesystem,
     wrong_type,
 )
+from wal.batch_reader import BatchReader
+from wal.bookmark import Bookmark, BookmarkFile
 from wal.common.system.clock import monotonic_ns
 from wal.errors import (
     ClosedLogError,
-    CorruptLogError,
     DiskFullError,
     IdentityMismatchError,
+    LostLogError,
+    PoisonedLogError,
     ReleasedError,
     WalError,
+    is_no_space,
 )
 from wal.filesystem import Filesystem, OsFilesystem
-from wal.frame import (
-    Buffer,
-    Kind,
-    batch_of_bytes,
-    hard_state_record,
-    release_record,
-    split_batch_body,
-)
+from wal.frame import Buffer, batch_of_bytes, hard_state_record, release_record
 from wal.group_log import GroupLog
+from wal.guard import INTERVAL_NS, SegmentWatch
 from wal.job import AppendHandle
 from wal.log import Log, LogStats, OpenOptions
 from wal.policy import RecoveryMode, SyncPolicy, policy_of_text
-from wal.reader import Frame, Stop, read_frames
-from wal.segment import (
-    LOCK_NAME,
-    LogIdentity,
-    number_of_position,
-    offset_of_position,
-    position_at,
-    segment_name,
-)
+from wal.segment import LOCK_NAME, LogIdentity, number_of_position, offset_of_position
+from wal.shutdown import STOPPED
 from wal.sparse import SparseGroupLog
 
 OWNER: Final = LogIdentity(b"raftdeck-openwal", 0)
 GROUP: Final = 0
-_TERM: Final = 1
+TERM: Final = 1
 _BASE_POLICY: Final = SyncPolicy(spare_segments_max=2)
 """A node keeps up to 4 GiB of released segments for reuse. A program expects `trim` to free the disk."""
 _SPACE_CHECK_S: Final = 0.05
 """A call that has waited this long checks whether the disk is full."""
-_CHUNK_BYTES: Final = 64 << 10
-"""Small, because a queue often replays a single record."""
 
 _open_logs: Final[set[Wal]] = set()
 
@@ -92,12 +85,14 @@ def open_wal(
     faults. A log opens only with the `owner` that created it.
 
     Raises LockedError if the log is open already, IdentityMismatchError for the directory of a node,
-    CorruptLogError, TornTailError, OtherFormatError and OSError.
+    CorruptLogError, LostLogError, TornTailError, OtherFormatError and OSError.
     """
     path = os.path.abspath(as_path("directory", directory))
     if isinstance(policy, str):
         policy = policy_of_text(policy, _BASE_POLICY)
-    options = OpenOptions(policy, clock=monotonic_ns, recovery=recovery, make_group=SparseGroupLog)
+    options = OpenOptions(
+        policy, clock=monotonic_ns, recovery=recovery, make_group=SparseGroupLog, saves_reserve=True
+    )
     fs = OsFilesystem() if fs is None else fs
     check_filesystem(fs)
     advice = "give open_wal a directory of its own"
@@ -105,13 +100,13 @@ def open_wal(
         if fs.exists(f"{path}/{inner}/{LOCK_NAME}") and not fs.exists(f"{path}/{LOCK_NAME}"):
             raise IdentityMismatchError(f"{path} already holds a log in {inner}/; {advice}")
     try:
-        log, _ = Log.open(fs, path, owner, options)
+        log, found = Log.open(fs, path, owner, options)
     except IdentityMismatchError as error:
         raise IdentityMismatchError(
             f"{path} holds the log of a node or of another owner; {advice}"
         ) from error
     try:
-        return Wal(log, fs)
+        return Wal(log, fs, trimmed=found._bookmark.trimmed_index if found._bookmark else 0)
     except BaseException:
         log.abort()
         raise
@@ -122,39 +117,43 @@ def trimmed_index(group: GroupLog) -> int:
     return max(group.released_index, int.from_bytes(group.config, "little"))
 
 
-class _Batch(NamedTuple):
-    base_index: int
-    position: int
-    records: list[memoryview]
-
-
 class Wal:
     """An open write-ahead log, from `open_wal`. Records are numbered from 1. Any thread may use it.
 
     A call that writes returns when its change is durable; with the policy "buffered", when the operating
-    system has it. It raises DiskFullError, ClosedLogError, or PoisonedLogError after an error of the disk.
-    After a TimeoutError the change may stay queued, and `flush` waits for it.
+    system has it. It raises DiskFullError, ClosedLogError, PoisonedLogError after an error of the disk, or
+    LostLogError if the log's file was deleted. After a TimeoutError the change may stay queued, and `flush`
+    waits for it.
+
+    `len(log)` is the number of records. Unlike a list, a log is true even if it is empty.
     """
 
-    def __init__(self, log: Log, fs: Filesystem) -> None:
+    def __init__(self, log: Log, fs: Filesystem, *, trimmed: int = 0) -> None:
         """Use `open_wal`."""
         self.raw = log
         """The underlying `Log`, for its policy and counters. Do not write to it."""
         assert log._driver is not None
-        self._fs, self._driver, self._committer = fs, log._driver, log._committer
+        self._driver, self._committer = log._driver, log._committer
         self._committer.remedy = f"close {log.directory} and open it again"
         self._lock = threading.Lock()
         self._closed = ""
         """Why the log takes no more calls; empty while it is open."""
-        group = self._committer.groups.get(GROUP) or GroupLog()
-        self._trimmed = trimmed_index(group)
+        self._failure: WalError | None = None
+        """Why it takes no more writes, if the `Log` below does not know that."""
+        group = self._group()
+        self._trimmed = max(trimmed_index(group), trimmed)
+        self._lost = group.lost
         self._last = max(group.last_index, self._trimmed)
-        self._last_read = _Batch(0, 0, [])
-        """The next replay often starts in this batch, or right behind it."""
+        self._reader = BatchReader(fs, log.directory, self._span_of, lambda: self._trimmed)
+        self._waiters: set[threading.Lock] = set()
+        """One held lock for each `read_next` that waits."""
+        self._watch, self._look_at_ns = SegmentWatch("the program"), 0
+        self._bookmark = BookmarkFile(fs, log.directory)
         self._submitted: AppendHandle | None = None
         """The newest `submit`, until its failure is reported. It fails whenever an earlier one does."""
-        if self._trimmed > group.last_index:  # a repair has lost trimmed records
-            log.release(GROUP, self._trimmed, _TERM)
+        if self._trimmed > group.last_index:  # a power cut or an old repair lost trimmed records
+            log.release(GROUP, self._trimmed, TERM)
+        self._look()
         _open_logs.add(self)
 
     def __enter__(self) -> Self:
@@ -166,10 +165,20 @@ class Wal:
         """Close it."""
         self.close()
 
+    def __len__(self) -> int:
+        """Return how many records `replay` would yield."""
+        first = self._trimmed + 1
+        lost = sum(len(range(max(first, each.start), each.stop)) for each in self._lost)
+        return self._last + 1 - first - lost
+
+    def __bool__(self) -> bool:
+        """Return True, so that `if log:` tells a log from None."""
+        return True
+
     @property
     def first_index(self) -> int:
         """The index of the oldest record; `last_index + 1` if the log is empty."""
-        return self._trimmed + 1
+        return self._live_from(1)
 
     @property
     def last_index(self) -> int:
@@ -214,33 +223,64 @@ class Wal:
         self._check_open()
         if start is None:
             return self._records(1, self._last)
-        start = max(1, self._as_index("start", start, self._last + 1))
-        if start <= self._trimmed:
-            raise ReleasedError(
-                f"{self.raw.directory}: record {start} was trimmed; first_index is {self.first_index}"
-            )
-        return self._records(start, self._last)
+        return self._records(self._as_start(start), self._last)
+
+    def read(self, index: int) -> bytes:
+        """Return one record.
+
+        Raises ReleasedError if it was trimmed or lost in a repair, ValueError if no record had this index yet,
+        and CorruptLogError instead of returning damaged bytes.
+        """
+        self._check_open()
+        if not (index := self._as_index("index", index, self._last)):
+            raise ValueError("index 0 does not exist; records are numbered from 1")
+        for _, record in self._records(index, index):
+            return record
+        raise self._released(index)
+
+    def read_next(
+        self, start: int | None = None, *, timeout_s: float | None = None
+    ) -> tuple[int, bytes]:
+        """Return the first (index, record) of `replay(start)`. If there is none, wait until one is appended.
+
+        The record stays in the log. Raises TimeoutError, ClosedLogError if another thread closes the log, and
+        what `replay` raises.
+        """
+        deadline_ns = _deadline(timeout_s)
+        self._check_open()
+        index = 1 if start is None else self._as_start(start)
+        while (found := next(self._records(index, self._last), None)) is None:
+            self._await_record(index, deadline_ns)
+        return found
 
     def trim(self, index: int, *, timeout_s: float | None = None) -> None:
         """Remove all records up to and including `index`. Their indexes are never used again."""
         deadline_ns = _deadline(timeout_s)
         index = self._as_index("index", index, self._last)
-        if self._is_reserve_low():
+        if self.raw.is_reserve_low:
             with suppress(DiskFullError):
                 self._drain(deadline_ns)
-        with self._lock:
-            self._check_open()
+        with self._locked():
+            self._check_writable()
             # A repeated trim is written again, because the first one may have been interrupted.
-            handle = self._enqueue_trim(max(index, self._trimmed))
+            index = max(index, self._trimmed)
+            if self.raw.disk_full and self.raw.is_reserve_low and not self._frees_segment(index):
+                self._trim_in_place(index)
+                return
+            handle = self._enqueue_trim(index)
         self._wait(handle, deadline_ns)
+        with self._locked():
+            self._note()
+            self._advance(0)
 
     def flush(self, *, timeout_s: float | None = None) -> None:
         """Make all earlier changes durable, also with the policy "buffered"."""
         deadline_ns = _deadline(timeout_s)
-        with self._lock:
-            self._check_open()
+        with self._locked():
+            self._check_writable()
             self._check_submitted()
             handle, last = self.raw.flush(), self.raw.next_index(GROUP) - 1
+            self._look_at_ns = 0
         self._acknowledge(handle, last, deadline_ns)
 
     def stats(self) -> LogStats:
@@ -251,20 +291,27 @@ class Wal:
         """Finish the queued changes, and release the directory. A second call does nothing.
 
         Raises the unreported error of a `submit`, and that of a buffered log that cannot sync what it has
-        acknowledged.
+        acknowledged. Raises LostLogError if it is the first call to find the log's file deleted.
         """
         failure, submitted = None, self._submitted
+        is_reported = self._failure is not None
         try:
             with suppress(ClosedLogError):
                 self.flush()  # Ctrl-C may end this wait; the directory then stays locked
         except WalError as error:
             failure = error
-        with self._lock:
+        with self._locked():
             if self._closed:
                 return
             self._closed = "the log is closed"
             _open_logs.discard(self)
-            is_sealed = self.raw.seal_and_close()
+            self._wake_readers()
+            self._note()
+            self._bookmark.close()
+            is_sealed = self._failure is None and self.raw.seal_and_close()
+            self.raw.abort()
+        if isinstance(failure, LostLogError) and not is_reported:
+            raise failure
         is_dropped = submitted is not None and not submitted.complete
         if failure and (is_dropped or (not is_sealed and self.raw.policy.commit == "buffered")):
             raise failure
@@ -279,14 +326,14 @@ class Wal:
         if self.raw.disk_full:  # the reserve is kept for `trim`
             self._drain(deadline_ns)
         while True:
-            with self._lock:
-                if self._closed:
-                    self._check_open()
+            with self._locked():
+                if self._closed or self._failure:
+                    self._check_writable()
                 if self._submitted is not None:
                     self._check_submitted()
                 # A counter of our own could fall behind at a Ctrl-C.
                 first = committer.next_index(GROUP)
-                batch = batch_of_bytes(GROUP, _TERM, first, entries)
+                batch = batch_of_bytes(GROUP, TERM, first, entries)
                 queued = committer.queued_bytes
                 if not queued or queued + len(batch.body) <= committer.policy.queue_bytes_max:
                     handle = self._driver.submit(partial(committer.insist, (batch,), None))
@@ -297,8 +344,8 @@ class Wal:
 
     def _drain(self, deadline_ns: int | None) -> None:
         """Wait until the queue is written. Raise DiskFullError if the disk has no space for more."""
-        with self._lock:
-            self._check_open()
+        with self._locked():
+            self._check_writable()
             self._look_for_space()
             probe = self.raw.flush()
         with suppress(DiskFullError):
@@ -321,21 +368,15 @@ class Wal:
             raise handle.error
 
     def _enqueue_trim(self, index: int) -> AppendHandle:
-        log, border = self.raw, index
+        border = index
         if index < self._last:
-            base, position = self._span_of(index + 1)
-            border = base - 1
-            if (
-                self._is_reserve_low()
-                and number_of_position(position) == self._committer.head.oldest
-            ):
-                raise self._no_space("nothing was trimmed, because that would free no segment")
+            border = self._span_of(index + 1)[0] - 1
         records = []
         if border < index:
-            records.append(hard_state_record(GROUP, _TERM, 0, index.to_bytes(8, "little")))
-        if border == index or border > self._committer.groups[GROUP].released_index:
-            records.append(release_record(GROUP, border, _TERM))
-            log.look_at_disk()
+            records.append(hard_state_record(GROUP, TERM, 0, index.to_bytes(8, "little")))
+        if border == index or border > self._group().released_index:
+            records.append(release_record(GROUP, border, TERM))
+            self._look_at_disk()
 
         def submit() -> AppendHandle:
             queued = self._committer.queued_bytes
@@ -348,31 +389,65 @@ class Wal:
 
         return self._driver.submit(submit)
 
-    def _is_reserve_low(self) -> bool:
-        """Tell whether the rest of the reserve must be kept for a trim that frees a segment."""
-        return self.raw.disk_full and self.raw.prepared_bytes < self.raw.reserve_bytes // 8
+    def _frees_segment(self, index: int) -> bool:
+        """Tell whether a trim may free a segment. One that empties the log lets a long segment end early."""
+        released = self._group().released_index
+        if index == self._last:
+            return index > released
+        oldest, kept = self._span_of(released + 1)[1], self._span_of(index + 1)[1]
+        return number_of_position(kept) > number_of_position(oldest)
+
+    def _trim_in_place(self, index: int) -> None:
+        """Store a trim only in the bookmark. The caller holds the lock."""
+        self._look()
+        try:
+            self._bookmark.open()
+            self._bookmark.write(self._mark()._replace(trimmed_index=index))
+        except OSError as error:
+            if is_no_space(error):
+                raise self._no_space(
+                    "nothing was trimmed, because that would free no segment"
+                ) from None
+            raise self._fail(error.strerror or str(error)) from error
+        self._trimmed = index
+        try:
+            self._bookmark.sync()
+        except OSError as error:
+            raise self._fail(error.strerror or str(error)) from error
 
     def _acknowledge(self, handle: AppendHandle, last: int, deadline_ns: int | None) -> None:
         if handle.remaining:
             try:
                 self._wait(handle, deadline_ns)
             except WalError as error:
-                with self._lock:
+                with self._locked():
                     newest = self._submitted
                     if newest is not None and newest.error is error:
                         self._submitted = None  # it is reported now
                 raise
-        with self._lock:
-            self._last = max(self._last, last)
+        with self._locked():
+            self._advance(last)
+
+    def _advance(self, last: int) -> None:
+        """Acknowledge the records up to `last`, unless the log's file is gone. The caller holds the lock."""
+        if self._failure is not None:
+            raise self._failure.with_traceback(None)
+        if monotonic_ns() >= self._look_at_ns and not self._closed:
+            self._look()
+        if last > self._last:
+            self._last = last
+            if self._waiters:
+                self._wake_readers()
 
     def _poll(self, handle: AppendHandle, last: int) -> bool:
         """Tell whether a handle has ended, and acknowledge it if it is complete."""
-        with self._lock:
-            if not self._closed and self.raw.waits_for_space:
-                self._look_for_space()
-            if not handle.complete:
-                return handle.error is not None
-            self._last = max(self._last, last)
+        with self._locked():
+            with suppress(LostLogError, PoisonedLogError):  # `wait` raises it
+                if not self._closed and (self.raw.waits_for_space or is_finalizing()):
+                    self._look_for_space()
+                if not handle.complete:
+                    return handle.error is not None
+                self._advance(last)
             return True
 
     def _wait(self, handle: AppendHandle, deadline_ns: int | None) -> None:
@@ -386,10 +461,12 @@ class Wal:
                 raise TimeoutError(
                     f"{self.raw.directory}: the disk did not answer in time; the change may still be stored"
                 )
-            with self._lock:
+            with self._locked():
                 if handle.error or handle.complete:
                     break
-                self._check_open()
+                self._check_writable()
+                if is_finalizing():
+                    self.raw.retry()  # performs what was queued for the thread
                 if not self.raw.waits_for_space:
                     continue
                 if has_retried and not self._withdraw():
@@ -413,68 +490,117 @@ class Wal:
         return bool(victims)
 
     def _look_for_space(self) -> None:
-        self.raw.look_at_disk()
+        self._look_at_disk()
         self.raw.retry()
+
+    def _look_at_disk(self) -> None:
+        try:
+            self.raw.look_at_disk()
+        except FileNotFoundError:
+            self._look()  # says that the directory was deleted
+            raise
 
     def _no_space(self, outcome: str) -> DiskFullError:
         return DiskFullError(
             f"{self.raw.directory}: the disk is full; {outcome}. Free space, or trim more records"
         )
 
+    # ---- guarding ------------------------------------------------------------------------
+
+    def _look(self) -> None:
+        """Raise LostLogError if the log's file was deleted. Update the bookmark in either case."""
+        try:
+            self._watch.check(self.raw)
+            with suppress(OSError):  # as in `_note`
+                self._bookmark.open()
+        except LostLogError as error:
+            self._failure = error
+            raise
+        finally:
+            self._note()
+        self._look_at_ns = monotonic_ns() + INTERVAL_NS
+
+    def _note(self) -> None:
+        with suppress(OSError):  # the old content is still true: it only proves less
+            self._bookmark.write(self._mark())
+
+    def _mark(self) -> Bookmark:
+        end = self.raw.durable  # first, so that the indexes cover it
+        last = max(self._last, self._group().last_index)
+        return Bookmark(
+            self._committer._identity, end if offset_of_position(end) else 0, last, self._trimmed
+        )
+
+    def _locked(self) -> threading.Lock:
+        """Return the lock. While Python exits, a thread that holds it never runs again (`wal.shutdown`)."""
+        if is_finalizing() and self._lock.locked():
+            self._lock = threading.Lock()
+            self._fail(STOPPED)
+        return self._lock
+
+    def _fail(self, reason: str) -> WalError:
+        self._failure = PoisonedLogError(
+            f"{self.raw.directory}: {reason}; nothing more is acknowledged; {self._committer.remedy}"
+        )
+        return self._failure
+
     # ---- reading -------------------------------------------------------------------------
 
     def _records(self, index: int, last: int) -> Iterator[tuple[int, bytes]]:
-        while (index := max(index, self._trimmed + 1)) <= last:
+        while (index := self._live_from(index)) <= last:
             self._check_open()
-            for base, _, records in self._read_from(index):
+            for base, _, records in self._reader.read_from(index):
                 while index < base + len(records):
                     self._check_open()
                     if index > self._trimmed:
                         yield index, bytes(records[index - base])
                     index += 1
                 if index > last:
-                    self._last_read = self._last_read._replace(records=[])  # frees their memory
+                    self._reader.drop_records()
                     return
 
-    def _read_from(self, index: int) -> Iterator[_Batch]:
-        """Yield the batch with a record, and some that follow it; nothing if the record is trimmed."""
-        recent = self._last_read
-        if 0 <= index - recent.base_index < len(recent.records):
-            yield recent
-            return
-        base, position = self._span_of(index)
-        if base < recent.base_index <= index:
-            position = recent.position
-        wanted, stop = index, Stop()
-        for frame in self._batches(position, stop):
-            _, _, count, _, base, _ = frame.fields
-            if base > index:
-                break
-            if base + count > index:
-                index = base + count
-                self._last_read = recent = _Batch(
-                    base, frame.position, split_batch_body(count, frame.body)
-                )
-                yield recent
-        if index == wanted and index > self._trimmed:
-            end = position_at(number_of_position(position), stop.offset)
-            reason = f"record {index} cannot be read: {stop.reason}"
-            raise CorruptLogError(self.raw.directory, end, reason, cause=stop.cause)
+    def _live_from(self, index: int) -> int:
+        """Return the first index from `index` on that is neither trimmed nor lost."""
+        index = max(index, self._trimmed + 1)
+        for lost in self._lost:
+            if index in lost:
+                index = lost.stop
+        return index
 
-    def _batches(self, position: int, stop: Stop) -> Iterator[Frame]:
-        """Yield the batches from a position to the end of its segment, if that still exists."""
-        number, start = number_of_position(position), offset_of_position(position)
-        path = f"{self.raw.directory}/{segment_name(number)}"
-        with suppress(FileNotFoundError), closing(self._fs.open_read(path)) as file:
-            for frame in read_frames(file, number, stop, start=start, chunk_bytes=_CHUNK_BYTES):
-                if frame.fields[0] == Kind.BATCH:
-                    yield frame
+    def _await_record(self, index: int, deadline_ns: int | None) -> None:
+        """Wait until a record at or behind `index` is acknowledged, or the log closes."""
+        waiter = threading.Lock()
+        waiter.acquire()
+        try:
+            with self._locked():
+                self._check_open()
+                if self._live_from(index) <= self._last:
+                    return
+                if is_finalizing():
+                    raise ClosedLogError(
+                        f"{self.raw.directory}: Python is exiting; no record can arrive"
+                    )
+                self._waiters.add(waiter)
+            left_s = None if deadline_ns is None else max(0, deadline_ns - monotonic_ns()) / 1e9
+            if not waiter.acquire(True, as_timeout(left_s)):
+                raise TimeoutError(f"{self.raw.directory}: no record arrived in time")
+        finally:
+            with self._locked():
+                self._waiters.discard(waiter)
+
+    def _wake_readers(self) -> None:
+        for waiter in self._waiters:
+            if waiter.locked():
+                waiter.release()
+
+    def _group(self) -> SparseGroupLog:
+        group = self._committer.groups.get(GROUP) or SparseGroupLog()
+        assert isinstance(group, SparseGroupLog)
+        return group
 
     def _span_of(self, index: int) -> tuple[int, int]:
         """Return base index and position of a batch at most 1 MiB before a record; zeros if it is released."""
-        group = self._committer.groups[GROUP]
-        assert isinstance(group, SparseGroupLog)
-        ref = group.start_for(index)
+        ref = self._group().start_for(index)
         return (0, 0) if ref is None else (ref.base_index, ref.position)
 
     # ---- refusing ------------------------------------------------------------------------
@@ -487,6 +613,22 @@ class Wal:
                 f"{name} {index} is past the end of the log; last_index is {self._last}"
             )
         return index
+
+    def _as_start(self, start: int) -> int:
+        if (start := max(1, self._as_index("start", start, self._last + 1))) <= self._trimmed:
+            raise self._released(start)
+        return start
+
+    def _released(self, index: int) -> ReleasedError:
+        fate = "trimmed" if index <= self._trimmed else "lost in a repair"
+        return ReleasedError(
+            f"{self.raw.directory}: record {index} was {fate}; first_index is {self.first_index}"
+        )
+
+    def _check_writable(self) -> None:
+        self._check_open()
+        if self._failure is not None:
+            raise self._failure.with_traceback(None)
 
     def _check_open(self) -> None:
         if self._closed:

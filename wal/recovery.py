@@ -24,7 +24,7 @@ died with a failed fsync, they may be in the page cache, marked clean, and not o
 Positions only grow, so stale frames in a recycled file carry a `durable_pos` below x and prove
 nothing. What this cannot see: damage within the last flush of a log that was not stopped cleanly,
 and newest segments that vanished whole, with their names. An owner who remembers how far the log was
-durable sees these too (`refuse_lost`).
+durable sees these too (`refuse_lost`). `open_wal` remembers it in the directory (`wal.bookmark`).
 """
 
 from __future__ import annotations
@@ -37,6 +37,7 @@ from typing import Final
 import msgspec
 
 from wal.arguments import as_path, check_filesystem, wrong_type
+from wal.bookmark import BOOKMARK_NAME, Bookmark, read_bookmark
 from wal.common.compat import was_dataclass
 from wal.errors import (
     CorruptLogError,
@@ -103,6 +104,8 @@ class Recovered:
     unstarted: tuple[int, ...] = ()
     """Segments after the end, which will be removed: none or one."""
     frames: int = 0
+    _bookmark: Bookmark | None = field(default=None, kw_only=True, repr=False)
+    """Only a log of `open_wal` has one."""
 
     @property
     def number(self) -> int:
@@ -216,6 +219,7 @@ class _Recovery:
         self._sealed_end: int | None = None
 
     def run(self) -> Recovered:
+        bookmark = read_bookmark(self._fs, self._directory)
         numbers = segment_numbers(self._fs, self._directory)
         self._sealed_end = read_sealed(self._fs, self._directory)
         found = self._found
@@ -227,6 +231,8 @@ class _Recovery:
             self._check_chain(checkpoint)
             self._read_segment(checkpoint)
         self._judge_end()
+        if bookmark is not None:
+            self._take_bookmark(bookmark)
         for group, log in sorted(self._groups.items()):
             if (missing := log.place_copies()) is not None:
                 raise self._corrupt(
@@ -367,6 +373,26 @@ class _Recovery:
                     size += file.size()
             stop = self._stop if head.touched else self._start
             found.torn = TornTail(found.end or position_at(number, 0), size, stop.reason)
+
+    def _take_bookmark(self, bookmark: Bookmark) -> None:
+        """Raise unless the log has the bookmark's owner, and reaches its position."""
+        found = self._found
+        if found.identity not in (None, bookmark.owner):
+            raise IdentityMismatchError(
+                f"{self._directory}: {BOOKMARK_NAME} belongs to another log; put it back there"
+            )
+        if found.end < bookmark.end:
+            known = f"it was durable up to {position_text(bookmark.end)}"
+            if found.torn is not None:
+                reason = f"{found.torn.reason}; {known}"
+                raise self._corrupt(found.torn.position, reason, cause=self._stop.cause)
+            state = f"ends at {position_text(found.end)}" if found.end else "is gone"
+            raise LostLogError(
+                self._directory,
+                f"the log {state}, but {known}; put the missing files back, or accept the loss with"
+                ' "raftdeck wal repair"',
+            )
+        found._bookmark = bookmark
 
     def _trace_head(self) -> _Trace:
         """Search after the end in its segment. Only frames with the segment's uid count."""

@@ -22,6 +22,8 @@ class SparseGroupLog(GroupLog):
 
     _starts: list[BatchRef] = field(default_factory=list)
     """The values of `by_base`. It only grows or is replaced, so other threads can search it."""
+    lost: tuple[range, ...] = ()
+    """The indexes of each batch without a body, which a repair has written for lost records."""
 
     def start_for(self, index: int) -> BatchRef | None:
         """Return the first batch of the span with a written entry; None if that span was released."""
@@ -31,6 +33,8 @@ class SparseGroupLog(GroupLog):
 
     def place(self, ref: BatchRef) -> None:
         """Note a batch if it begins a span."""
+        if not ref.size:
+            self.lost += (range(ref.base_index, ref.last_index + 1),)
         if not self._starts or (self._starts[-1].position ^ ref.position) >> _SPAN_BITS:
             GroupLog.place(self, ref)
             self._starts.append(ref)

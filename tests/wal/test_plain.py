@@ -257,7 +257,7 @@ def test_after_a_failed_sync_the_log_must_be_opened_again():
     assert content(fs)[0] == (1, b"kept")
 
 
-def test_damage_is_reported_and_a_repair_reuses_no_trimmed_index():
+def test_damage_is_reported_and_a_repair_keeps_the_records_behind_a_trimmed_one():
     fs = MemoryDisk()
     with opened(fs) as log:
         for record in (b"first", b"second", b"third"):
@@ -269,7 +269,7 @@ def test_damage_is_reported_and_a_repair_reuses_no_trimmed_index():
     repair(fs, "/log")
     with opened(fs) as log:
         log.append(b"new")
-    assert content(fs) == [(3, b"new")]
+    assert content(fs) == [(3, b"third"), (4, b"new")]
 
 
 def test_the_tools_keep_a_trim_inside_an_append(tmp_path):

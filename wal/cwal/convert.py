@@ -42,6 +42,7 @@ from wal.group_log import GroupLog
 from wal.recovery import Recovered
 from wal.segment import LogIdentity, SegmentCheckpoint, decode_checkpoint
 from wal.tools.excerpt import records_of, write_log
+from wal.tools.plain import bounds_of, live_group
 from wal.tools.survey import Snapshot, recovered
 
 LogContent = Literal["records", "entries"]
@@ -130,7 +131,7 @@ def _as_entries(fs: ReadFilesystem, directory: str, log: GroupLog) -> Iterator[t
     """Yield the data of one group's entries."""
     for record in records_of(fs, directory, {0: log}):
         header = RecordHeader.unpack(record.header)
-        if header.kind is Kind.BATCH:
+        if header.kind is Kind.BATCH and record.body:  # without a body: lost in a repair
             body = decompress(codec_of(header.flags), record.body, PLAIN_BYTES_MAX)
             for entry in split_batch_body(header.count, body):
                 yield (entry,)
@@ -152,6 +153,8 @@ def to_cwal(fs: Filesystem, directory: str, target: str, group: int | None = Non
         known = ", ".join(map(str, sorted(found.groups))) or "none"
         raise CwalError(f"{directory}: no group {group} in this log; there are: {known}")
     snapshot = Snapshot(fs, directory)
+    if (bounds := bounds_of(found)) is not None and 0 in found.groups:
+        found.groups = {0: live_group(snapshot, directory, found.groups[0].batches, *bounds)}
 
     def items() -> Iterator[Sequence[Buffer]]:
         if shape == "records":

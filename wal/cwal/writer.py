@@ -19,6 +19,7 @@ import threading
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from sys import is_finalizing
 from typing import Final, Literal
 
 from wal.arguments import as_bytes, as_bytes_list, as_count, as_paths, check_filesystem, wrong_type
@@ -26,11 +27,13 @@ from wal.cwal.format import CwalError, CwalStop, Empties, encode_entry, entry_si
 from wal.cwal.reader import MirrorReader
 from wal.errors import ClosedLogError, DiskFullError, PoisonedLogError, WalError, is_no_space
 from wal.filesystem import Buffer, File, Filesystem
+from wal.shutdown import settle_at_exit
 
 QUEUED_BYTES_MAX: Final = 64 << 20
 """Data that may wait for the disk in an asynchronous writer: a second of a slow disk."""
 ENTRIES_PER_WRITE_MAX: Final = 1_024
 """Entries in one write: with 3 pieces each, they need three calls of `pwritev`."""
+_EXITING: Final = "Python is exiting, and has stopped the writer's thread"
 
 
 @dataclass(frozen=True, slots=True)
@@ -271,7 +274,9 @@ class CwalHandle:
 
         Raises TimeoutError, and the writer's error.
         """
-        if not self._done.wait(timeout_s):
+        if not self.done and is_finalizing():
+            raise ClosedLogError(_EXITING)
+        if not self.done and not self._done.wait(timeout_s):
             raise TimeoutError("the entry is not durable yet")
         if self.error is not None:
             raise self.error
@@ -297,7 +302,9 @@ class AsyncCwalWriter:
         self._closing = False
         self._failure: Exception | None = None
         self._thread = threading.Thread(target=self._run, name="cwal", daemon=True)
-        self._thread.start()
+        if not is_finalizing():
+            self._thread.start()
+            settle_at_exit(self)
 
     @property
     def writer(self) -> CwalWriter:
@@ -315,6 +322,8 @@ class AsyncCwalWriter:
             raise CwalError(
                 "an empty entry is twelve zero bytes, as a hole in a file is; not written"
             )
+        if is_finalizing():
+            raise ClosedLogError(_EXITING)
         size = entry_size(len(data))
         with self._changed:
             if self._failure is not None:
@@ -331,11 +340,16 @@ class AsyncCwalWriter:
 
     def close(self) -> None:
         """Write and sync what is queued, then close. Errors are in the handles, not raised here."""
-        with self._changed:
-            self._closing = True
-            self._changed.notify()
-        self._thread.join()
+        if not is_finalizing():
+            with self._changed:
+                self._closing = True
+                self._changed.notify()
+            self._thread.join()
         self._writer.abort()
+
+    def is_settled(self) -> bool:
+        """See `wal.shutdown.Writer`."""
+        return not self._queued_bytes or self._failure is not None
 
     def _run(self) -> None:
         while True:

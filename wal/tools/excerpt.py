@@ -18,11 +18,16 @@ from wal.filesystem import Filesystem, ReadFilesystem
 from wal.frame import (
     FRAME_BYTES_MIN,
     PREFIX_BYTES,
+    Kind,
     Record,
     RecordHeader,
+    batch_record,
     decode_prefix,
+    fields_of,
     hard_state_record,
+    record_of,
     release_record,
+    split_batch_body,
 )
 from wal.group_log import BatchRef, GroupLog
 from wal.log import Log, OpenOptions
@@ -65,14 +70,25 @@ def records_of(
         if log.released_index:
             yield release_record(number, log.released_index, log.released_term)
         for ref in log.batches:
-            yield _batch(fs, directory, ref)
+            yield _batch(fs, directory, number, ref)
         if log.term or log.vote or log.config:
             yield hard_state_record(number, log.term, log.vote, log.config)
 
 
-def _batch(fs: ReadFilesystem, directory: str, ref: BatchRef) -> Record:
+def rest_of_batch(batch: Record, index: int) -> Record:
+    """Return an uncompressed batch without its entries before `index`."""
+    _, group, count, term, base, _ = fields_of(batch.header)
+    if not base < index < base + count:
+        return batch
+    return batch_record(group, term, index, split_batch_body(count, batch.body)[index - base :])
+
+
+def _batch(fs: ReadFilesystem, directory: str, group: int, ref: BatchRef) -> Record:
+    """Read a batch. `wal.tools.plain` also refers to the rest of a batch, and to lost records."""
+    if not ref.position:
+        return record_of(RecordHeader(Kind.BATCH, group, ref.count, ref.term, ref.base_index))
     try:
-        return record_at(fs, directory, ref.position)
+        return rest_of_batch(record_at(fs, directory, ref.position), ref.base_index)
     except FrameError as error:
         raise CorruptLogError(directory, ref.position, str(error), cause=error) from None
 

@@ -5,7 +5,8 @@ Theory of operation
 A log that `recover` refuses is left alone by everything but this. What is kept of it is, per group,
 the state that its readable frames tell: the newest term, vote and compaction point, and the batches
 that follow one another without a gap from that point on. What lies behind a gap is of no use to a
-group whose entries are in order; it is counted as lost.
+group whose entries are in order; it is counted as lost. A log of `open_wal` has rules of its own
+(`wal.tools.plain`).
 
 Nothing is changed before a whole copy of the log stands beside it, durably: `DIR.damaged-N`. Then
 
@@ -29,6 +30,8 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Final
 
+from wal.arguments import as_path
+from wal.bookmark import BOOKMARK_NAME, Bookmark, BookmarkFile
 from wal.errors import (
     CorruptLogError,
     FrameError,
@@ -40,6 +43,7 @@ from wal.filesystem import Filesystem, ReadFilesystem
 from wal.frame import Kind, body_of_hard_state
 from wal.group_log import BatchRef, GroupLog
 from wal.log import OpenOptions
+from wal.plain import GROUP
 from wal.recovery import Recovered, recover
 from wal.segment import (
     LOCK_NAME,
@@ -51,6 +55,7 @@ from wal.segment import (
     spare_number,
 )
 from wal.tools.excerpt import record_at, records_of, state_of, write_log
+from wal.tools.plain import Remains, is_plain, live_group, read_remains
 from wal.tools.survey import walk
 
 COPY_BYTES: Final = 4 << 20
@@ -74,6 +79,19 @@ class Loss:
     last: int
 
 
+@dataclass(frozen=True, slots=True)
+class KeptRecords:
+    """What a repaired log of `open_wal` holds."""
+
+    count: int
+    trimmed_index: int
+    next_index: int
+    readable_later: int
+    """Records behind the first loss that can be read, but were not kept."""
+    is_trim_in_doubt: bool
+    """Whether the damage may hide a trim, so that the oldest records may be trimmed ones."""
+
+
 @dataclass(slots=True)
 class Repair:
     """The result of a repair. `copy` is empty if there was nothing to repair."""
@@ -85,6 +103,8 @@ class Repair:
     losses: list[Loss] = field(default_factory=list)
     resumed: bool = False
     """Whether an interrupted repair was finished."""
+    records: KeptRecords | None = None
+    """Only for a log of `open_wal`."""
 
 
 def damage_text(error: CorruptLogError | IdentityMismatchError) -> str:
@@ -103,12 +123,16 @@ def repair(
     directory: str,
     options: OpenOptions | None = None,
     progress: Callable[[str], None] = _silent,
+    *,
+    keep_later: bool = False,
 ) -> Repair:
     """Repair a log that no process has open. The module text explains how.
 
     An undamaged log, also with a torn tail, is left as it is. Raises LockedError, RepairError,
-    OtherFormatError, OSError. After any interruption, it can be run again.
+    OtherFormatError, OSError. After any interruption, it can be run again. With `keep_later`, a log of
+    `open_wal` also keeps the readable records behind a lost one.
     """
+    directory = as_path("directory", directory)
     lock = fs.lock(f"{directory}/{LOCK_NAME}")
     try:
         done = Repair()
@@ -124,7 +148,7 @@ def repair(
             else:
                 return done
         source = done.copy or directory
-        found = salvage(fs, source, done)
+        found = salvage(fs, source, done, keep_later=keep_later)
         if not done.copy:
             progress("copying the damaged log aside")
             done.copy = _copy_aside(fs, directory)
@@ -189,11 +213,67 @@ class _Group:
         return self.log.last_index
 
 
-def salvage(fs: ReadFilesystem, directory: str, done: Repair) -> Recovered:
+def salvage(
+    fs: ReadFilesystem, directory: str, done: Repair, *, keep_later: bool = False
+) -> Recovered:
     """Return the state according to the readable frames of a damaged log. Adds its counts to `done`.
 
     Raises RepairError if the owner of the log is unknown, OtherFormatError.
     """
+    if is_plain(fs, directory):
+        return _salvage_plain(fs, directory, done, keep_later=keep_later)
+    if keep_later:
+        raise RepairError(
+            f"{directory}: only a log of open_wal can keep records behind a gap; nothing was changed"
+        )
+    return _salvage_groups(fs, directory, done)
+
+
+def _salvage_plain(
+    fs: ReadFilesystem, directory: str, done: Repair, *, keep_later: bool
+) -> Recovered:
+    found = read_remains(fs, directory)
+    if len(found.owners) != 1 or found.last is None:
+        problem = (
+            "its files belong to different logs"
+            if len(found.owners) > 1
+            else "nothing readable says whose log it is and where its indexes ended"
+        )
+        raise RepairError(
+            f'{directory}: {problem}; nothing was changed. "raftdeck wal dump --hex" shows what is left'
+        )
+    (owner,) = found.owners
+    live = [ref for ref in found.batches if ref.last_index > found.trimmed]
+    kept = live if keep_later else _before_gap(live, found)
+    following = found.trimmed + 1
+    for base, last in [*((ref.base_index, ref.last_index) for ref in kept), (found.last + 1, 0)]:
+        if base > following:
+            done.losses.append(Loss(GROUP, following, base - 1))
+        following = last + 1
+    group = live_group(fs, directory, kept, found.trimmed, found.last)
+    done.frames_kept, done.frames_damaged = found.frames_kept, found.frames_damaged
+    done.records = KeptRecords(
+        count=sum(ref.count for ref in group.batches if ref.size),
+        trimmed_index=found.trimmed,
+        next_index=found.last + 1,
+        readable_later=sum(ref.count for ref in live[len(kept) :] if ref.size),
+        is_trim_in_doubt=found.is_trim_in_doubt,
+    )
+    bookmark = Bookmark(owner, 0, found.last, found.trimmed)
+    return Recovered(directory, {GROUP: group}, owner, _bookmark=bookmark)
+
+
+def _before_gap(live: list[BatchRef], found: Remains) -> list[BatchRef]:
+    """Return the batches before the first lost record. After a lost trim, the oldest ones are missing rightly."""
+    following = live[0].base_index if live and found.is_trim_in_doubt else found.trimmed + 1
+    for place, ref in enumerate(live):
+        if ref.base_index > following:
+            return live[:place]
+        following = ref.last_index + 1
+    return live
+
+
+def _salvage_groups(fs: ReadFilesystem, directory: str, done: Repair) -> Recovered:
     groups: dict[int, _Group] = {}
     identity: LogIdentity | None = None
     for sight in walk(fs, directory):
@@ -251,9 +331,9 @@ def salvage(fs: ReadFilesystem, directory: str, done: Repair) -> Recovered:
 
 
 def _names(fs: ReadFilesystem, directory: str) -> list[str]:
-    """Return the files of a log: its segments, and the note of a clean stop."""
+    """Return the files of a log: its segments, and the notes of its end."""
     names = fs.listdir(directory)
-    return [name for name in names if segment_number(name) or name == SEALED_NAME]
+    return [name for name in names if segment_number(name) or name in (SEALED_NAME, BOOKMARK_NAME)]
 
 
 def _copy_aside(fs: Filesystem, directory: str) -> str:
@@ -330,11 +410,16 @@ def _rebuild(
     written = recover(fs, fresh, found.identity)
     if state_of(written) != state_of(found):
         raise RepairError(f"{fresh}: reads back as another log than was meant; check the disk")
+    if found._bookmark is not None:
+        with closing(BookmarkFile(fs, fresh)) as file:
+            file.open()
+            file.write(found._bookmark._replace(end=written.end))
+            file.sync()
     for name in fs.listdir(directory):
         if segment_number(name) or spare_number(name):
             fs.unlink(f"{directory}/{name}")
     for name in fs.listdir(fresh):
-        if segment_number(name):
+        if segment_number(name) or name == BOOKMARK_NAME:
             fs.rename(f"{fresh}/{name}", f"{directory}/{name}")
     fs.sync_dir(directory)
     fs.sync_dir(fresh)

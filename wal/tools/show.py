@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any, Final
 
+from wal.bookmark import read_bookmark
 from wal.compression import Codec
-from wal.errors import FrameError, OtherFormatError
+from wal.errors import CorruptLogError, FrameError, OtherFormatError
 from wal.filesystem import ReadFilesystem
-from wal.frame import Kind
+from wal.frame import Kind, body_of_hard_state
 from wal.segment import number_of_position, offset_of_position, segment_name
 from wal.tools.excerpt import record_at
+from wal.tools.plain import is_plain
 from wal.tools.survey import Sight
 
 Document = dict[str, Any]
@@ -110,10 +113,16 @@ class Shower:
         self._fs = fs
         self._directory = directory
         self._as_hex = as_hex
+        self._is_plain, self._trimmed = is_plain(fs, directory), 0
+        with suppress(CorruptLogError):  # `dump` and `verify` report it
+            if (bookmark := read_bookmark(fs, directory)) is not None:
+                self._trimmed = bookmark.trimmed_index
 
     def document(self, sight: Sight) -> Document:
         """Return a frame as a document."""
         document = _document(sight)
+        if self._is_plain:
+            document["meaning"] = self._meaning(sight)
         if self._as_hex:
             body = _body(self._fs, self._directory, sight)
             document["body"] = None if body is None else body.hex()
@@ -121,6 +130,24 @@ class Shower:
 
     def lines(self, sight: Sight) -> Iterator[str]:
         """Yield a frame's line, and those of its body."""
-        yield _line(sight)
+        meaning = self._meaning(sight) if self._is_plain else None
+        yield f"{_line(sight)}, {meaning}" if meaning else _line(sight)
         if self._as_hex:
             yield from hex_lines(_body(self._fs, self._directory, sight) or b"")
+
+    def _meaning(self, sight: Sight) -> str | None:
+        """Return what a frame means in a log of `open_wal`; None for live records and the log's own frames."""
+        header = sight.header
+        if header is None:
+            return None
+        if header.kind is Kind.HARD_STATE and (body := _body(self._fs, self._directory, sight)):
+            return f"trim to {int.from_bytes(body_of_hard_state(body)[1], 'little')}"
+        if header.kind is Kind.RELEASE:
+            return f"trim to {header.base_index}"
+        if header.kind is not Kind.BATCH:
+            return None
+        if not header.payload_len:
+            return "lost in a repair"
+        if header.base_index + header.count - 1 <= self._trimmed:
+            return "trimmed"
+        return f"trimmed to {self._trimmed}" if header.base_index <= self._trimmed else None

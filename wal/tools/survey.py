@@ -15,6 +15,7 @@ from contextlib import closing
 from dataclasses import dataclass
 from typing import Final
 
+from wal.bookmark import BOOKMARK_NAME
 from wal.errors import CorruptLogError, FrameError
 from wal.filesystem import ReadFile, ReadFilesystem
 from wal.frame import FRAME_BYTES_MIN, PREFIX_BYTES, Kind, RecordHeader, decode_prefix, frame_size
@@ -23,6 +24,7 @@ from wal.recovery import Recovered, recover, segment_numbers
 from wal.segment import SEALED_NAME, number_of_position, position_at, segment_name
 
 _PAGE_BYTES: Final = 4096
+_NOTES: Final = (BOOKMARK_NAME, SEALED_NAME)
 _ATTEMPTS_MAX: Final = 5
 """While a log is read, it may begin and release segments. Then the reading starts again. A log may release
 all its segments in a row, and each can end one attempt. So each segment adds one to this number."""
@@ -53,17 +55,16 @@ class Snapshot:
     """
 
     def __init__(self, fs: ReadFilesystem, directory: str) -> None:
-        """Take the snapshot: the note of a clean stop, then the names, then the newest segment."""
+        """Take the snapshot: the notes of the log's end, then the names, then the newest segment."""
         self._fs = fs
         self._directory = directory
         self._contents: dict[str, bytes] = {}
-        sealed = f"{directory}/{SEALED_NAME}"
-        if fs.exists(sealed):
-            with closing(fs.open_read(sealed)) as file:
-                self._contents[sealed] = file.pread(_PAGE_BYTES, 0)
-        self._names = [name for name in fs.listdir(directory) if name != SEALED_NAME]
-        if sealed in self._contents:
-            self._names.append(SEALED_NAME)
+        for name in _NOTES:
+            if fs.exists(path := f"{directory}/{name}"):
+                with closing(fs.open_read(path)) as file:
+                    self._contents[path] = file.pread(_PAGE_BYTES, 0)
+        self._names = [name for name in fs.listdir(directory) if name not in _NOTES]
+        self._names += [name for name in _NOTES if f"{directory}/{name}" in self._contents]
         numbers = segment_numbers(self, directory)
         if numbers:
             newest = f"{directory}/{segment_name(numbers[-1])}"
@@ -78,7 +79,7 @@ class Snapshot:
 
     def exists(self, path: str) -> bool:
         """See `ReadFilesystem.exists`."""
-        return path in self._contents if path.endswith(SEALED_NAME) else self._fs.exists(path)
+        return path in self._contents if path.endswith(_NOTES) else self._fs.exists(path)
 
     def listdir(self, path: str) -> list[str]:
         """See `ReadFilesystem.listdir`. Only for the log's directory."""

@@ -26,14 +26,16 @@ from dashboard.cli.repair.log_files import (
     told,
 )
 from wal import checksum
+from wal.bookmark import read_bookmark
 from wal.errors import CorruptLogError, IdentityMismatchError, LockedError, WalError
 from wal.filesystem import OsFilesystem
 from wal.group_log import GroupLog
-from wal.plain import GROUP, OWNER, trimmed_index
+from wal.plain import GROUP
 from wal.recovery import Recovered, recover
 from wal.sealed import read_sealed
 from wal.segment import position_at, segment_name, segment_number, spare_number
 from wal.tools.follow import Follower, newest
+from wal.tools.plain import bounds_of, is_plain
 from wal.tools.repair import Repair, RepairError, damage_text, repair, salvage
 from wal.tools.show import Document, Shower, group_of, place_document
 from wal.tools.survey import Sight, Snapshot, recovered, walk
@@ -100,6 +102,10 @@ def verify(directory: str, *, reference: bool, as_json: bool) -> int:
             found = recovered(fs, directory)
         except (CorruptLogError, IdentityMismatchError) as error:
             damage = _damage_document(directory, error) | implementation
+            if is_plain(fs, directory):
+                damage["next"] = (
+                    '"raftdeck wal repair --dry-run" shows whether live records are lost'
+                )
             print_document(damage, _damage_lines, as_json=as_json)
             return int(Exit.FAILED)
     print_document(_intact_document(found) | implementation, _intact_lines, as_json=as_json)
@@ -136,6 +142,8 @@ def _damage_lines(document: Document) -> Iterator[str]:
     yield f"what       {damage['reason']}"
     if evidence is not None:
         yield f"evidence   {evidence['segment']}, byte {evidence['byte']}, was written later"
+    if "next" in document:
+        yield f"next       {document['next']}"
 
 
 def _intact_document(found: Recovered) -> Document:
@@ -152,7 +160,29 @@ def _intact_document(found: Recovered) -> Document:
         "torn_tail": None
         if torn is None
         else {"at": place_document(torn.position), "bytes": torn.bytes, "reason": torn.reason},
-    }
+    } | _records_document(found)
+
+
+def _records_document(found: Recovered) -> Document:
+    """Return `first_index` and `last_index` of a log of open_wal, and the records that a repair lost."""
+    if (bounds := bounds_of(found)) is None:
+        return {}
+    first, lost = bounds[0] + 1, []
+    for ref in (found.groups.get(GROUP) or GroupLog()).batches:
+        if not ref.size and ref.last_index >= first:
+            lost.append({"first": max(first, ref.base_index), "last": ref.last_index})
+            first = ref.last_index + 1 if ref.base_index <= first else first
+    return {"records": {"first": first, "last": bounds[1]}, "lost": lost}
+
+
+def _records_lines(document: Document) -> Iterator[str]:
+    if records := document.get("records"):
+        first, last = records["first"], records["last"]
+        yield "records    " + (
+            f"{first} to {last}" if first <= last else f"none; the next is {first}"
+        )
+        for lost in document["lost"]:
+            yield f"lost       {lost['first']} to {lost['last']}, in a repair"
 
 
 def _unstarted_lines(document: Document) -> Iterator[str]:
@@ -163,6 +193,7 @@ def _unstarted_lines(document: Document) -> Iterator[str]:
 def _intact_lines(document: Document) -> Iterator[str]:
     end, torn = document["end"], document["torn_tail"]
     yield f"intact     {document['directory']}"
+    yield from _records_lines(document)
     files = "1 segment" if document["segments"] == 1 else f"{document['segments']} segments"
     yield f"frames     {document['frames']} in {files}"
     yield from _unstarted_lines(document)
@@ -206,10 +237,6 @@ def stat(directory: str, *, as_json: bool) -> None:
         "spare_bytes": sum(spares),
         "groups": [_group_document(number, log) for number, log in sorted(found.groups.items())],
     }
-    if identity == OWNER:
-        group = found.groups.get(GROUP) or GroupLog()
-        trimmed = trimmed_index(group)
-        document["records"] = {"first": trimmed + 1, "last": max(trimmed, group.last_index)}
     print_document(document, _stat_lines, as_json=as_json)
 
 
@@ -236,11 +263,8 @@ def _group_document(number: int, log: GroupLog) -> Document:
 
 def _stat_lines(document: Document) -> Iterator[str]:
     if records := document.get("records"):
-        first, last = records["first"], records["last"]
         yield "owner      open_wal"
-        yield "records    " + (
-            f"{first} to {last}" if first <= last else f"none; the next is {first}"
-        )
+        yield from _records_lines(document)
     elif document["node"] is not None:
         yield f"owner      n{document['node']} of cluster {document['cluster']}"
     yield f"segments   {document['segments']}, {document['segment_bytes']} bytes"
@@ -296,7 +320,7 @@ def dump(
     """Print one line per frame. Damaged parts are skipped.
 
     The columns: position, kind, group, term, index range, bytes, and "ok" or what is wrong; behind
-    "ok" the codec of a compressed body.
+    "ok" the codec of a compressed body. A log of open_wal also shows its trims and trimmed records.
     """
     directory, damaged = log_directory(directory), False
 
@@ -311,6 +335,8 @@ def dump(
         snapshot, sealed_end = Snapshot(OsFilesystem(), directory), 0
         try:
             sealed_end = read_sealed(snapshot, directory) or 0
+            if (bookmark := read_bookmark(snapshot, directory)) is not None:
+                sealed_end = max(sealed_end, bookmark.end)
         except CorruptLogError as error:
             note(f"Error: {error.reason}")
             damaged = True
@@ -363,7 +389,8 @@ def tail(
 ) -> None:
     """Print the newest frames of a log. With --follow, also print new ones."""
     fs, directory = OsFilesystem(), log_directory(directory)
-    show = Shower(fs, directory, as_hex=as_hex)
+    with told(directory):
+        show = Shower(fs, directory, as_hex=as_hex)
 
     def emit(sight: Sight) -> None:
         if group is not None and group_of(sight) != group:
@@ -404,8 +431,13 @@ def _followed(follower: Follower, idle: float | None) -> Iterator[Sight]:
 @verb("repair", example="raftdeck wal repair --dry-run ./data/n1")
 @directory_argument
 @click.option("--dry-run", is_flag=True, help="Show what would be kept and lost; change nothing.")
+@click.option(
+    "--keep-later", is_flag=True, help="For open_wal: keep the records behind a lost one."
+)
 @json_option
-def repair_command(directory: str, *, dry_run: bool, as_json: bool) -> int:
+def repair_command(
+    directory: str, *, dry_run: bool, as_json: bool, keep_later: bool = False
+) -> int:
     """Rebuild a damaged log from the frames that can still be read.
 
     raftdeck keeps the damaged log in DIR.damaged-N. It does not change an intact log, or a log with
@@ -415,11 +447,13 @@ def repair_command(directory: str, *, dry_run: bool, as_json: bool) -> int:
     The lost entries may have been acknowledged to clients. If a majority of the cluster is healthy,
     do not repair the log: replace this node. After a repair the node starts only when you
     accept the loss; its error message says how.
+
+    A log of open_wal keeps its live records up to the first damaged one, and never reuses an index.
     """
     directory = log_directory(directory)
     with told(directory), WatchedFilesystem("reading") as fs:
         try:
-            done = _rehearsed(fs, directory) if dry_run else repair(fs, directory)
+            done = (_rehearsed if dry_run else repair)(fs, directory, keep_later=keep_later)
         except (RepairError, LockedError) as error:
             raise CommandError(Exit.FAILED, str(error)) from None
     if done.damage and not dry_run:
@@ -429,13 +463,13 @@ def repair_command(directory: str, *, dry_run: bool, as_json: bool) -> int:
     return int(Exit.FAILED if done.damage and dry_run else Exit.HELD)
 
 
-def _rehearsed(fs: WatchedFilesystem, directory: str) -> Repair:
+def _rehearsed(fs: WatchedFilesystem, directory: str, *, keep_later: bool) -> Repair:
     done = Repair()
     try:
         recover(fs, directory)
     except (CorruptLogError, IdentityMismatchError) as error:
         done.damage = damage_text(error)
-        salvage(fs, directory, done)
+        salvage(fs, directory, done, keep_later=keep_later)
     return done
 
 
@@ -445,13 +479,31 @@ def _repair_lines(document: Document) -> Iterator[str]:
         return
     yield f"damage     {document['damage']}"
     yield f"frames     {document['frames_kept']} readable, {document['frames_damaged']} not"
-    for loss in document["losses"]:
-        yield f"lost       group {loss['group']}: entries {loss['first']} to {loss['last']}"
-    if not document["losses"]:
-        yield "lost       no entries, as far as the readable frames tell"
+    if document["records"] is not None:
+        yield from _kept_lines(document)
+    else:
+        for loss in document["losses"]:
+            yield f"lost       group {loss['group']}: entries {loss['first']} to {loss['last']}"
+        if not document["losses"]:
+            yield "lost       no entries, as far as the readable frames tell"
     if document["dry_run"]:
         yield "dry run    nothing was changed"
     else:
         yield f"original   {document['copy']}"
         yield f"repaired   {document['directory']}"
-        yield "next       a node refuses a log that became shorter; its error says how to accept the loss"
+        if document["records"] is None:
+            yield "next       a node refuses a log that became shorter; its error says how to accept the loss"
+
+
+def _kept_lines(document: Document) -> Iterator[str]:
+    records = document["records"]
+    yield f"records    {records['count']} kept; the next index is {records['next_index']}"
+    for loss in document["losses"]:
+        yield f"lost       records {loss['first']} to {loss['last']}"
+    if not document["losses"]:
+        yield "lost       no records"
+    if later := records["readable_later"]:
+        where = "" if document["dry_run"] else f" in {document['copy']}"
+        yield f"readable   {later} of the lost records; --keep-later keeps them{where}"
+    if records["is_trim_in_doubt"]:
+        yield f"warning    the damage may hide a trim beyond {records['trimmed_index']}; such records are back"
