@@ -106,9 +106,12 @@ class RunResult:
 
     @property
     def notes(self) -> list[str]:
-        """What the count of successful operations leaves out."""
+        """What the run, or its count of successful operations, leaves out."""
         evidence, rate, notes = self.evidence, self.evidence.scenario.workload.rate, list[str]()
         notes += filter(None, [evidence.scenario.changes, *evidence.notes])
+        if steps := list(dict.fromkeys(evidence.left_out)):
+            more = [f"and {len(steps) - _SHOWN_MAX} more"] if steps[_SHOWN_MAX:] else []
+            notes.append(f"optional steps left out: {'; '.join(steps[:_SHOWN_MAX] + more)}")
         if self.profile.counts_requests and (others := other_outcomes(self.history)):
             is_free = evidence.scenario.invariants.availability_min is None and not self.problems
             notes.append(
@@ -183,7 +186,7 @@ class RunResult:
             "checks": [finding.document() for finding in self.judgement.findings],
             "report": str(self.directory / REPORT),
             **self.measures,
-            **({"notes": evidence.notes} if evidence.notes else {}),
+            **({"notes": notes} if (notes := self.notes) else {}),
             **({"command": client.words, "exit_code": client.exit_code} if client else {}),
         }
 

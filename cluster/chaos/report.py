@@ -86,15 +86,26 @@ def page(result: RunResult) -> str:
     )
 
 
-def junit(documents: Sequence[Mapping[str, Any]], *, missing: int) -> bytes:
-    """Return JUnit XML for the documents of runs. `unknown` is an error, so that no CI takes it for a pass."""
+def junit(
+    documents: Sequence[Mapping[str, Any]],
+    *,
+    missing: int,
+    left_out: Mapping[str, str] | None = None,
+) -> bytes:
+    """Return JUnit XML for the documents of runs. `unknown` is an error, so that no CI takes it for a pass.
+
+    `left_out` has the reason for each scenario that did not run.
+    """
+    left_out = left_out or {}
     if missing:
         check = {"name": "complete", "verdict": "unknown", "reason": f"{missing} runs did not end"}
         rest = {"scenario": "the rest", "seed": "-", "seconds": 0, "report": "none"}
         documents = [*documents, {**rest, "verdict": "unknown", "checks": [check]}]
     verdicts = [run["verdict"] for run in documents]
     counts = {"failures": str(verdicts.count("fail")), "errors": str(verdicts.count("unknown"))}
-    suite = ElementTree.Element("testsuite", counts, name="raftdeck", tests=str(len(documents)))
+    counts |= {"skipped": str(len(left_out))} if left_out else {}
+    tests = str(len(documents) + len(left_out))
+    suite = ElementTree.Element("testsuite", counts, name="raftdeck", tests=tests)
     for run in documents:
         name = f"{run['scenario']}[seed {run['seed']}]"
         case = ElementTree.SubElement(
@@ -109,7 +120,11 @@ def junit(documents: Sequence[Mapping[str, Any]], *, missing: int) -> bytes:
         if wrong:
             tag = "failure" if run["verdict"] == "fail" else "error"
             ElementTree.SubElement(case, tag, message=wrong[0]).text = "\n".join(wrong)
-        ElementTree.SubElement(case, "system-out").text = f"report: {run['report']}"
+        told = [f"report: {run['report']}", *run.get("notes", ())]
+        ElementTree.SubElement(case, "system-out").text = "\n".join(told)
+    for name, reason in left_out.items():
+        case = ElementTree.SubElement(suite, "testcase", classname="raftdeck", name=name, time="0")
+        ElementTree.SubElement(case, "skipped", message=reason)
     text: bytes = ElementTree.tostring(suite, "utf-8", xml_declaration=True)
     return re.sub(rb"[\x00-\x08\x0b-\x1f]", b"?", text)  # XML has no control characters
 

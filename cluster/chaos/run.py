@@ -11,7 +11,7 @@ import secrets
 import shutil
 import threading
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
@@ -31,6 +31,7 @@ from cluster.chaos.report import conclude
 from cluster.chaos.scenario import Scenario, parse_command
 from cluster.chaos.servers.fitting import fitted
 from cluster.chaos.servers.settings import options_for
+from cluster.chaos.traffic import unused_keys
 from cluster.chaos.tuned import tuned
 from cluster.check.verdict import Finding, Verdict
 from cluster.local import LocalCluster
@@ -48,6 +49,8 @@ from wal.common.system.features import lacking, refusal
 
 STRIKE_S: Final = 3.0
 """How long the end waits for a fault that has not struck yet."""
+_OF_ANY_CLUSTER: Final = ("nodes", "nodes_min", "groups", "server")
+"""The keys of `[cluster]` that are fitted to a running cluster."""
 _ONLY_OWN_CLIENTS: Final = (
     "only raftdeck's own clients were judged; for a verdict on your program, use: raftdeck run"
 )
@@ -75,8 +78,8 @@ def run_scenario(
         raise UsageError("a test of your own node needs new nodes that have no state: no --cluster")
     server = program.server if program else None
     scenario = for_nodes(scenario, program, cluster)
-    check_features(scenario)
     evidence = Evidence(scenario, seed, command=command_of(bin))
+    evidence.notes += _omissions(scenario, cluster, on)
     if cluster is not None and cluster.spec.apis:
         evidence.notes.append(_ONLY_OWN_CLIENTS)
     evidence.save_recipe(directory, ending=options_for(server) if server else ())
@@ -101,6 +104,17 @@ def run_scenario(
         evidence.found.insert(0, Finding(KEPT_UP, Verdict.UNKNOWN, reason))
         evidence.save(directory)
     return conclude(directory)
+
+
+def _omissions(scenario: Scenario, cluster: LocalCluster | None, on: str) -> Iterator[str]:
+    """Name what a run on real processes leaves out. Raises as `check_features` does."""
+    yield from (f"left out: {text}" for text in check_features(scenario))
+    if unused := unused_keys(scenario):
+        yield f"the workload {scenario.workload.kind} ignores {', '.join(unused)}"
+    if cluster is not None and (own := scenario.chosen("cluster", without=_OF_ANY_CLUSTER)):
+        yield f"the running cluster keeps its own settings, whatever these say: {', '.join(own.values())}"
+    if (on or (cluster and cluster.spec.on)) and scenario.invariants.descriptors_max is not None:
+        yield "invariants.descriptors_max is not checked for nodes on other hosts"
 
 
 def for_nodes(

@@ -217,7 +217,7 @@ class Scenario(_Table, frozen=True):
     hint: str = ""
     """Advice that is shown if the verdict is not `pass`."""
     changes: str = ""
-    """What raftdeck has changed for a real server. It is shown with the verdict."""
+    """What raftdeck has changed or left out for a way to run it. It is shown with the verdict."""
 
     @property
     def kind(self) -> NodeKind:
@@ -253,6 +253,20 @@ class Scenario(_Table, frozen=True):
         return "powercut" in self.nemesis.faults or any(
             x.group == "disk" and x.word in (*NEEDS_POWER_LOSS, "at", "fail") for x in verbs
         )
+
+    def noting(self, *changes: str) -> Scenario:
+        """Return the scenario with further `changes`. Those that it has already are not repeated."""
+        new = [text for text in changes if text not in self.changes]
+        return replace(self, changes="; ".join(filter(None, [self.changes, *new])))
+
+    def chosen(self, table: str, *, without: Collection[str] = ()) -> dict[str, str]:
+        """Return the keys of a table that differ from their defaults, each with a text: `cluster.engine = "lmdb"`."""
+        given = getattr(self, table)
+        return {
+            key: f"{table}.{key} = {msgspec.json.encode(value).decode()}"
+            for key in given.__struct_fields__
+            if key not in without and (value := getattr(given, key)) != getattr(type(given)(), key)
+        }
 
     def lasting(self, seconds: float) -> Scenario:
         """Return the scenario for another length. Every `at` and `--for` of a step is stretched."""

@@ -2,10 +2,32 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from cluster.chaos.scenario import Scenario
 from cluster.chaos.workloads.options import Options
 from cluster.system.exits import UsageError
 from cluster.system.names import NodeNames
+
+_TRANSACTIONS: Final = ("txn-list-append", "txn-rw-register")
+_USED_BY: Final = {
+    "input": ("files",),
+    "topology": ("broadcast",),
+    "key_count": ("lin-kv", "kafka", *_TRANSACTIONS),
+    "max_txn_length": _TRANSACTIONS,
+    "max_writes_per_key": ("kafka", *_TRANSACTIONS),
+}
+_IGNORED_BY: Final = {"value_bytes": ("bank", "percolator", "list-append", "files")}
+
+
+def unused_keys(scenario: Scenario) -> list[str]:
+    """Return the settings of `[workload]` that its kind has no use for."""
+    kind = scenario.workload.kind
+    return [
+        text
+        for key, text in scenario.chosen("workload").items()
+        if kind not in _USED_BY.get(key, (kind,)) or kind in _IGNORED_BY.get(key, ())
+    ]
 
 
 def options_of(scenario: Scenario, seed: int) -> Options:

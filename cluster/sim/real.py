@@ -5,11 +5,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
+from typing import Final
+
 from cluster.chaos.scenario import Scenario, ScenarioCluster, Step
 from cluster.faults.actions import ACTIONS
 from cluster.sim.world.plan import Plan
 from cluster.sim.world.schedule import LIVES, FaultKind, ScheduledFault
 from wal.common.quantities import MS, SECOND
+
+_REPLACED: Final = (
+    "the defaults of a scenario replace the seed's clients, links, disks and log settings"
+)
 
 
 def scenario_of(plan: Plan) -> Scenario:
@@ -21,7 +28,15 @@ def scenario_of(plan: Plan) -> Scenario:
         seconds=max([plan.safety_ns / SECOND, *(step.at for step in steps)]) + 1,
         cluster=ScenarioCluster(plan.nodes, groups=plan.groups, election_ms=plan.election_ms_min),
         step=steps,
-    )
+    ).noting(_REPLACED, *_omissions(plan, steps))
+
+
+def _omissions(plan: Plan, steps: Sequence[Step]) -> Iterator[str]:
+    if plan.policy_changes:
+        yield f"left out: {len(plan.policy_changes)} changes of the sync policy"
+    kinds = {fault.kind.value for fault, step in zip(plan.faults, steps, strict=True) if step.say}
+    if kinds:
+        yield f"the closest real faults stand for: {', '.join(sorted(kinds))}"
 
 
 def _step(fault: ScheduledFault) -> Step:

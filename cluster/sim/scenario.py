@@ -20,7 +20,7 @@ from cluster.chaos.evidence import HISTORY, SAMPLE_S, SIMULATED, Evidence
 from cluster.chaos.judges import RunResult
 from cluster.chaos.player import STEP_TIMEOUT_S, Player
 from cluster.chaos.report import conclude
-from cluster.chaos.scenario import Scenario, ScenarioCluster, Traffic, parse_command
+from cluster.chaos.scenario import Scenario, Traffic, parse_command
 from cluster.chaos.stepped import SteppedSystem
 from cluster.check.formats.exports import export_history
 from cluster.check.verdict import Finding, Verdict
@@ -52,6 +52,11 @@ from node.storage.compaction import CompactionPolicy
 from wal.common.quantities import MS, SECOND
 
 TICK_NS: Final = 5 * MS
+_FOLLOWED: Final = {
+    "cluster": ("nodes", "nodes_min", "groups", "election_ms"),
+    "invariants": ("elections_max", "gap_s_max"),
+}
+"""By table, the keys of a scenario that the simulator follows. The verdict names every other."""
 RATE: Final = 60
 """About so many operations per second. Each costs a millisecond of real time."""
 
@@ -63,6 +68,10 @@ def simulate_scenario(
     Evidence(scenario, seed, SIMULATED).save_recipe(directory)
     as_run = msgspec.structs.replace(scenario, workload=Traffic("cas", RATE / 2))
     evidence = Evidence(as_run, seed, SIMULATED, model="cas")
+    replaced = {"kind": f'workload.kind = "{scenario.workload.kind}"'} | scenario.chosen("workload")
+    evidence.notes.append(f"the simulator's own clients replace {', '.join(replaced.values())}")
+    found = differences(scenario)
+    evidence.notes += [f"in the simulator: {text}" for text in found]
     world = _ScenarioWorld(_plan_of(scenario, seed), evidence, tell)
     outcome = outcome_of(world)
     world.keep_messages()
@@ -72,8 +81,8 @@ def simulate_scenario(
     else:
         reason = f"Raft's invariants held in {outcome.turns:,} turns, and the healed replicas agree"
         evidence.found.append(Finding("simulator", Verdict.PASS, reason))
-    if found := differences(scenario):
-        reason = "some faults differ from the real ones"
+    if found:
+        reason = "some faults or settings differ from the real ones"
         evidence.found.append(Finding("simulated faults", Verdict.PASS, reason, found))
     evidence.seconds = evidence.seconds or world.heap.now / SECOND
     evidence.take(world.system.faults())
@@ -85,12 +94,11 @@ def simulate_scenario(
 
 
 def differences(scenario: Scenario) -> list[str]:
-    """Return a line for each command that the simulator cannot play, or plays differently."""
-    shape, usual = scenario.cluster, ScenarioCluster()
+    """Return a line for each setting and command that the simulator cannot follow, or follows differently."""
     found = [
-        f"cluster.{name} is ignored"
-        for name in ("slow", "hold", "pre_vote", "append_batches", "realistic")
-        if getattr(shape, name) != getattr(usual, name)
+        f"{text} is ignored"
+        for table, followed in _FOLLOWED.items()
+        for text in scenario.chosen(table, without=followed).values()
     ]
     for line in dict.fromkeys(scenario.faults):
         verb, _, options = parse_command(line)

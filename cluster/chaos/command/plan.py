@@ -124,6 +124,8 @@ def completed(plan: Plan, nodes: int | None, nemesis: Mapping[str, Any]) -> Plan
         scenario = adapted(scenario, api, traffic=traffic)
     elif plan.is_slow and scenario.name in names() and scenario == load(scenario.name):
         scenario = scenario.lasting(STRETCH[api] * scenario.seconds)
+    if unused := plan.scenario.chosen("workload", without=("api",)):
+        scenario = scenario.noting(f"the command replaces {', '.join(unused.values())}")
     if not scenario.nemesis.faults:  # a shorter fault would rarely cause a failover
         nemesis = {"interval_s": max(_INTERVAL_S_MIN, plan.failover_s), **nemesis}
     scenario = replace(
@@ -157,8 +159,4 @@ def _without_checks_of_writes(scenario: Scenario) -> Scenario:
     if not unchecked:
         return scenario
     change = f"not checked, because raftdeck writes nothing: {', '.join(unchecked)}"
-    return replace(
-        scenario,
-        invariants=replace(scenario.invariants, gap_s_max=None),
-        changes="; ".join(filter(None, [scenario.changes, change])),
-    )
+    return replace(scenario, invariants=replace(scenario.invariants, gap_s_max=None)).noting(change)

@@ -48,7 +48,7 @@ def adapted(scenario: Scenario, api: Api | None, *, traffic: Traffic | None = No
         shape = replace(scenario.cluster, nodes=max(3, scenario.cluster.nodes_min))
         traffic = replace(scenario.workload, kind="log", **KAFKA_PACE)
         scenario = replace(scenario, cluster=shape, workload=traffic)
-    return _noting(scenario.lasting(STRETCH[api] * scenario.seconds), changes)
+    return scenario.lasting(STRETCH[api] * scenario.seconds).noting(*changes)
 
 
 def fitted(scenario: Scenario, server: str, api: Api | None) -> Scenario:
@@ -78,11 +78,7 @@ def fitted(scenario: Scenario, server: str, api: Api | None) -> Scenario:
         mix=mix,
     )
     check(scenario)
-    return _noting(scenario, [f"left out: {', '.join(unused)}"] if unused else [])
-
-
-def _noting(scenario: Scenario, changes: list[str]) -> Scenario:
-    return replace(scenario, changes="; ".join(filter(None, [scenario.changes, *changes])))
+    return scenario.noting(f"left out: {', '.join(unused)}") if unused else scenario
 
 
 def _obstacles(scenario: Scenario, api: Api) -> Iterator[str]:

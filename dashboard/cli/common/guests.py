@@ -184,10 +184,10 @@ def with_flags(scenario: Scenario, given: Mapping[str, Any]) -> Scenario:
         table: {key: given[key] for key in keys if given[key] is not None}
         for table, keys in _KEYS.items()
     }
-    nodes = scenario.cluster.nodes
+    nodes, omissions = scenario.cluster.nodes, []
     of_links = [one for one in given["faults"] or () if one in OF_LINKS]
     if scenario.kind.runs_program and nodes == 1 and of_links:
-        note(
+        omissions.append(
             f"left out: the nemesis {','.join(of_links)}, because a single node has no link to cut"
         )
         changes["nemesis"]["faults"] = tuple(one for one in given["faults"] if one not in OF_LINKS)
@@ -204,8 +204,12 @@ def with_flags(scenario: Scenario, given: Mapping[str, Any]) -> Scenario:
         refused = [line for line in mix if refusal(parse_command(line).verb.name)]
         mix = {line: weight for line, weight in mix.items() if line not in refused}
         if refused:
-            note(f"left out of the mix, as they need raftdeck's own nodes: {', '.join(refused)}")
-    scenario = replace(scenario, mix=mix, **tables)
+            omissions.append(
+                f"left out of the mix, as they need raftdeck's own nodes: {', '.join(refused)}"
+            )
+    for text in omissions:
+        note(text)
+    scenario = replace(scenario, mix=mix, **tables).noting(*omissions)
     check(scenario)
     return scenario
 

@@ -174,6 +174,7 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
     if cluster is not None and cluster.spec.kind.runs_program:
         text = "a test of your own node needs new nodes without state: use --bin, not --cluster"
         raise CommandError(Exit.USAGE, text)
+    left_out = given["left_out"] = dict[str, str]()
     scenarios = [one for name in wanted for one in _chosen(name, given, cluster)]
     if not wanted:
         scenarios = [guests.scenario_of_flags(given)]
@@ -196,9 +197,11 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
     verdicts = [run["verdict"] for run in runs]
     verdict = next(one for one in (Verdict.FAIL, Verdict.UNKNOWN, Verdict.PASS) if one in verdicts)
     if as_json:
-        print_json({"schema": runs[0]["schema"], "verdict": verdict.value, "runs": runs})
-    elif len(runs) > 1:
+        document = {"schema": runs[0]["schema"], "verdict": verdict.value, "runs": runs}
+        print_json(document | ({"left_out": left_out} if left_out else {}))
+    elif len(runs) > 1 or left_out:
         counts = ", ".join(f"{verdicts.count(one)} {one}" for one in Verdict)
+        counts += f"; left out: {', '.join(left_out)}" if left_out else ""
         click.echo(f"{counts}; reports: {given['out']}")
     elif verdict is Verdict.PASS:
         click.echo(f"        report: {runs[0]['report']}")
@@ -279,6 +282,10 @@ def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> l
     from cluster.chaos.run import for_nodes, server_of
     from cluster.chaos.servers.fitting import adapted
 
+    def leave_out(scenario: Scenario, reason: str) -> None:
+        note(f"left out: {reason}")
+        given["left_out"][scenario.name] = reason
+
     chosen, server = [], server_of(given["real_nodes"], cluster)
     traffic = {key: given[key] for key in ("kind", "rate") if given[key] is not None}
     for loaded in _loaded(name, given):
@@ -289,23 +296,16 @@ def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> l
             engine=given["engine"] or found.cluster.engine,
         )
         if cluster is not None:
-            if any(
-                parse_command(step.do).verb.name == "remove" for step in found.step if step.fault
-            ):
-                text = f"{found.name} removes nodes for good, so it needs a cluster of its own"
-                raise CommandError(Exit.USAGE, text)
-            if any("nodes" in tune.changes for tune in found.tunes):
-                text = f"{found.name} changes the number of nodes, so it needs a cluster of its own"
-                raise CommandError(Exit.USAGE, text)
-            shape = replace(shape, nodes=len(cluster.frame().nodes), groups=cluster.spec.groups)
+            found = _for_running(replace(found, cluster=shape), cluster)
+            shape = found.cluster
         if name == "all" and shape.nodes < shape.nodes_min:
-            note(f"left out: {found.name} needs at least {shape.nodes_min} nodes")
+            leave_out(found, f"{found.name} needs at least {shape.nodes_min} nodes")
             continue
         if shape.hold and (cluster or given["simulated"] or shape.nodes != found.cluster.nodes):
-            text = f"{found.name} is played by hand, on {found.cluster.nodes} new real nodes"
+            text = f"{found.name} is played by hand, on {loaded.cluster.nodes} new real nodes"
             if name != "all":
                 raise CommandError(Exit.USAGE, f"{text}: no --cluster, --simulated or --nodes")
-            note(f"left out: {text}")
+            leave_out(found, text)
             continue
         mix = found.mix
         if given["on"] or (cluster is not None and cluster.spec.on):
@@ -314,8 +314,10 @@ def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> l
                 text = f"{found.name} damages the files of stopped nodes, which works only on this machine"
                 if name != "all":
                     raise CommandError(Exit.USAGE, text)
-                note(f"left out: {text}")
+                leave_out(found, text)
                 continue
+            if local := [line for line in found.mix if line not in mix]:
+                found = found.noting(f"left out, as they need this machine: {', '.join(local)}")
         scenario = replace(
             found, mix=mix, cluster=shape, workload=replace(found.workload, **traffic)
         )
@@ -326,7 +328,7 @@ def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> l
                 scenario.kind.runs_program or isinstance(error, UnsupportedFaultError)
             ):
                 raise
-            note(f"left out: {found.name}: {error}")
+            leave_out(found, f"{found.name}: {error}")
             continue
         chosen.append(scenario.lasting(given["length"] or scenario.seconds))
         check(chosen[-1])
@@ -335,6 +337,23 @@ def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> l
         for text in warnings(chosen[-1]):
             note(f"warning: {text}")
     return chosen
+
+
+def _for_running(scenario: Scenario, cluster: LocalCluster) -> Scenario:
+    """Return the scenario with the size of a running cluster. Raises `CommandError`."""
+    if any(parse_command(step.do).verb.name == "remove" for step in scenario.step if step.fault):
+        text = f"{scenario.name} removes nodes for good, so it needs a cluster of its own"
+        raise CommandError(Exit.USAGE, text)
+    if any("nodes" in tune.changes for tune in scenario.tunes):
+        text = f"{scenario.name} changes the number of nodes, so it needs a cluster of its own"
+        raise CommandError(Exit.USAGE, text)
+    sizes = {"nodes": len(cluster.frame().nodes), "groups": cluster.spec.groups}
+    changes = [
+        f"{key}: the running cluster's {size}, not {wanted}"
+        for key, size in sizes.items()
+        if size != (wanted := getattr(scenario.cluster, key))
+    ]
+    return replace(scenario, cluster=replace(scenario.cluster, **sizes)).noting(*changes)
 
 
 def _needs_files(line: str) -> bool:
@@ -373,7 +392,9 @@ def _run_all(
     def write_junit() -> None:
         """The file is never green before all runs have ended."""
         if given["junit"]:
-            given["junit"].write_bytes(junit(runs, missing=total - len(runs)))
+            given["junit"].write_bytes(
+                junit(runs, missing=total - len(runs), left_out=given["left_out"])
+            )
 
     write_junit()
     for scenario in () if given["simulated"] else scenarios:

@@ -1,0 +1,118 @@
+"""Whatever a run leaves out is named in its verdict: in the text, the JSON, the JUnit file and the report."""
+
+import html
+import json
+from pathlib import Path
+from xml.etree import ElementTree
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.chaos.command.plan import Plan, completed
+from cluster.chaos.scenario import Invariants, Scenario, ScenarioCluster, Traffic, load
+from cluster.chaos.traffic import unused_keys
+from cluster.local import LocalCluster
+from cluster.sim.real import scenario_of
+from cluster.sim.scenario import differences
+from cluster.sim.world.plan import draw_plan
+from cluster.spec import ClusterSpec
+from tests.support.commands import call_raftdeck
+
+MINE = """
+title = "t"
+seconds = 2
+cluster = { nodes = 3, engine = "lmdb", election_ms = 600 }
+workload = { kind = "bank", rate = 50, value_bytes = [9] }
+invariants = { memory_mb_max = 100000 }
+"""
+
+
+@pytest.fixture(autouse=True)
+def in_a_directory_with_a_scenario(monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    Path("mine.toml").write_text(MINE)
+
+
+def verdicts(*words):
+    """Return the four forms of the verdict of one run."""
+    done = call_raftdeck("test", *words, "--seed", 1, "--json", "--junit", "junit.xml")
+    (run,) = json.loads(done.stdout)["runs"]
+    return {
+        "text": done.stderr[done.stderr.rindex(f"{run['verdict']:<7} mine, seed 1") :],
+        "json": "\n".join(run["notes"]),
+        "junit": ElementTree.parse("junit.xml").findtext("testcase/system-out"),
+        "report": html.unescape(Path(run["report"]).read_text()),
+    }
+
+
+def assert_named(forms, *texts):
+    assert [(form, text) for form in forms for text in texts if text not in forms[form]] == []
+
+
+def test_a_simulated_run_names_the_workload_the_settings_and_the_limits_that_it_drops():
+    assert_named(
+        verdicts("mine.toml", "--simulated"),
+        'own clients replace workload.kind = "bank", workload.rate = 50',
+        'cluster.engine = "lmdb" is ignored',
+        "invariants.memory_mb_max = 100000 is ignored",
+    )
+
+
+@pytest.mark.parametrize(
+    ("table", "kind"), [("cluster", ScenarioCluster), ("invariants", Invariants)]
+)
+def test_the_simulator_follows_or_names_every_key(table, kind):
+    followed = {"nodes", "nodes_min", "groups", "election_ms", "elections_max", "gap_s_max"}
+    for key in kind.__struct_fields__:
+        found = differences(Scenario("t", **{table: replace(kind(), **{key: 77})}))
+        assert found == ([] if key in followed else [f"{table}.{key} = 77 is ignored"])
+
+
+def test_the_scenarios_that_all_leaves_out_are_in_the_json_and_the_junit_file(monkeypatch):
+    monkeypatch.setattr("dashboard.cli.testing.scenarios.names", lambda: ["figure-8", "mine.toml"])
+    words = ("test", "all", "--simulated", "--seed", 1, "--junit", "junit.xml")
+    assert "left out: figure-8; reports" in call_raftdeck(*words).stdout
+    reason = json.loads(call_raftdeck(*words, "--json").stdout)["left_out"]["figure-8"]
+    suite = ElementTree.parse("junit.xml").getroot()
+    assert (suite.get("tests"), suite.get("skipped")) == ("2", "1")
+    assert suite.find("testcase[@name='figure-8']/skipped").get("message") == reason
+
+
+@pytest.mark.process
+@pytest.mark.long("extended")
+def test_a_run_on_a_running_cluster_names_the_settings_that_it_cannot_have(home):
+    with LocalCluster.launch(ClusterSpec(name="own", data_dir=home / "data", nodes=1)) as cluster:
+        cluster.wait_ready(60)
+        forms = verdicts("mine.toml", "--cluster", "own")
+    assert_named(
+        forms,
+        "nodes: the running cluster's 1, not 3",
+        'cluster.election_ms = 600, cluster.engine = "lmdb"',
+        "the workload bank ignores workload.value_bytes = [9]",
+    )
+
+
+@pytest.mark.parametrize(
+    ("traffic", "unused"),
+    [
+        (Traffic("echo", topology="line"), ['workload.topology = "line"']),
+        (Traffic("broadcast", topology="line"), []),
+        (Traffic("lin-kv", key_count=2, max_txn_length=9), ["workload.max_txn_length = 9"]),
+        (Traffic("register", input="notes", skew=1), ['workload.input = "notes"']),
+    ],
+)
+def test_a_key_that_the_workload_has_no_use_for_is_named(traffic, unused):
+    assert unused_keys(Scenario("t", workload=traffic)) == unused
+
+
+def test_a_command_names_the_workload_that_it_replaces():
+    plan = Plan(command=["true"], limit_s=1, scenario=load("mine.toml"), settings={"etcd": True})
+    assert (
+        'the command replaces workload.kind = "bank"' in completed(plan, None, {}).scenario.changes
+    )
+
+
+def test_a_seed_on_real_processes_names_what_only_the_simulator_has():
+    changes = scenario_of(draw_plan(1, "policies")).changes
+    assert "replace the seed's clients" in changes
+    assert "changes of the sync policy" in changes
