@@ -21,6 +21,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from sys import is_finalizing
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, cast
 
@@ -44,7 +45,7 @@ from cluster.client.types import (
     key_after,
 )
 from cluster.system.arguments import check_has, check_seconds, check_type
-from cluster.system.closing import Closing
+from cluster.system.closing import Closing, off_loop
 from cluster.system.late import LateModule
 from node.kv import commands
 from node.kv.commands import EncodeError, Operation
@@ -408,9 +409,10 @@ class AsyncClient:
     async def close(self) -> None:
         """Fail all pending operations and end the client's thread. May be called more than once."""
         self._engine.stop()
-        await asyncio.to_thread(self._engine.join)  # blocks until a commit
-        # Let the loop run once, so that the last completions reach their futures.
-        await asyncio.sleep(0)
+        await off_loop(self._engine.join)  # blocks until a commit
+        if not is_finalizing():
+            # Let the loop run once, so that the last completions reach their futures.
+            await asyncio.sleep(0)
 
     def allowing_reserved(self) -> Self:
         """As `Client.allowing_reserved`."""

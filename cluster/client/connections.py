@@ -7,6 +7,7 @@ import threading
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from sys import is_finalizing
 from typing import Final
 
 import zmq
@@ -75,6 +76,8 @@ class Connections:
 
     def __init__(self, endpoints: Endpoints, messages_max: int) -> None:
         """So many messages may wait for each node and direction. Raises DefiniteError."""
+        if is_finalizing():
+            raise DefiniteError("Python is exiting, so no client can start its thread")
         self.sockets: dict[NodeId, Socket] = {}
         self.awake = False
         """Whether the next `wait` ends at once."""

@@ -22,6 +22,7 @@ import weakref
 from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
+from sys import is_finalizing
 from typing import Final
 
 from cluster.client.bulk import Listed
@@ -38,6 +39,7 @@ from cluster.client.types import (
     ReadMode,
     Ticket,
 )
+from cluster.system.closing import EXITING
 from node.kv.commands import Operation
 from node.lanes.client_wire import ReplyOrigin
 from node.raft.types import NodeId
@@ -133,6 +135,8 @@ class Engine:
         """Queue a call. Raises DefiniteError if the engine is stopped or full."""
         if self._stopping:
             raise DefiniteError(self._ending)
+        if is_finalizing():
+            raise DefiniteError(EXITING)
         if len(self._inbox) >= self._config.pending_operations_max:
             raise DefiniteError(f"{len(self._inbox)} operations wait for the client's thread")
         self._inbox.append(call)
@@ -151,14 +155,15 @@ class Engine:
     def stop(self) -> None:
         """Tell the thread to fail all pending operations and to end. Returns at once."""
         self._stopping = True
-        self._connections.wake()
+        if not is_finalizing():
+            self._connections.wake()
 
     def join(self) -> None:
         """Wait for the thread to end. That takes `_GOODBYE_NS` at most, and usually one commit.
 
         In a callback it returns at once, because two clients could wait for each other.
         """
-        if not on_client_thread():
+        if not (is_finalizing() or on_client_thread()):
             self._thread.join()
 
     def _refuse_inbox(self) -> None:

@@ -4,11 +4,23 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
+from sys import is_finalizing
 from typing import Generic, TypeVar, cast
 
+from cluster.client.bulk import Writes
 from cluster.client.engine import Call, Subject, on_client_thread
-from cluster.client.types import ClientError, Completion, ReadMode, Ticket, WaitInCallbackError
+from cluster.client.types import (
+    ClientError,
+    Completion,
+    DefiniteError,
+    IndefiniteError,
+    ReadMode,
+    Ticket,
+    WaitInCallbackError,
+)
 from cluster.system.arguments import check_seconds
+from cluster.system.closing import EXITING
+from node.kv.commands import Operation
 from wal.arguments import wrong_type
 
 T = TypeVar("T")
@@ -97,6 +109,13 @@ class ClientFuture(Call, Generic[T]):
 
     def _wait(self, timeout: float | None) -> Completion:
         if self._completion is None:
+            if is_finalizing():
+                error = (
+                    IndefiniteError
+                    if isinstance(self.subject, Operation | Writes)
+                    else DefiniteError
+                )
+                return Completion(Ticket(0), None, error(EXITING))
             if on_client_thread():
                 raise WaitInCallbackError(
                     "a callback must not wait for an operation (the operation continues): start it with"

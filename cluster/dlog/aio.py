@@ -15,7 +15,7 @@ from cluster.dlog.producer import Producer, Receipt
 from cluster.dlog.reader import Entry
 from cluster.dlog.writer import Position
 from cluster.system.arguments import check_seconds
-from cluster.system.closing import Closing
+from cluster.system.closing import Closing, off_loop
 from node.dlog.records import Record
 from wal.common.system.clock import monotonic
 
@@ -43,7 +43,7 @@ class _Wrapper(Generic[C]):
         return self
 
     async def __aexit__(self, *error: Any) -> None:
-        await asyncio.to_thread(self.sync.__exit__, *error)
+        await off_loop(self.sync.__exit__, *error)
 
 
 def _threaded(

@@ -13,16 +13,17 @@ from collections.abc import Iterable
 from concurrent.futures import Future, wait
 from functools import cached_property
 from itertools import accumulate
+from sys import is_finalizing
 from typing import Any, Final, NamedTuple
 
 from cluster.client.connections import Endpoints
-from cluster.client.types import ClientError, DefiniteError
+from cluster.client.types import ClientError, DefiniteError, IndefiniteError
 from cluster.dlog.admin import TIMEOUT_S, Admin
 from cluster.dlog.changes import partition_of
 from cluster.dlog.errors import LogError
 from cluster.dlog.writer import BATCH_BYTES, RECORD_OVERHEAD_BYTES, Chunk, LogWriter, Position
 from cluster.system.arguments import check_integer, check_number
-from cluster.system.closing import Closing
+from cluster.system.closing import EXITING, Closing
 from node.dlog.catalog import LogSpec
 from node.dlog.loop import Later
 from node.dlog.records import RECORD_BYTES_MAX, Record, pack, unpack_records
@@ -45,6 +46,8 @@ class _Delivery:
 
     @cached_property
     def results(self) -> list[Position | ClientError]:
+        if is_finalizing() and not self.future.done():
+            return [IndefiniteError(EXITING)] * len(self.chunk.sizes)
         self.future.result()
         return self.chunk.results()
 
@@ -144,6 +147,8 @@ class Producer(Closing):
         """
         records = list(records)
         sizes = _sizes_of(records)
+        if is_finalizing():
+            raise DefiniteError(EXITING)
         if partition is not None:
             self._know(partition)
         parts, start, ends = [], 0, [0, *accumulate(sizes)]
@@ -219,6 +224,12 @@ class Producer(Closing):
 
     def flush(self) -> None:
         """Wait for all records that were sent before. Then `check`."""
+        if is_finalizing():
+            if self._pending:
+                raise IndefiniteError(f"{EXITING}; some records are not acknowledged")
+            if self._errors:
+                raise next(iter(self._errors))
+            return
         with self._changed:
             futures = [delivery.future for delivery in self._pending]
         for future in wait(futures).done:
@@ -235,6 +246,8 @@ class Producer(Closing):
     def abandon(self) -> None:
         """Close the connections at once. Pending records fail with `IndefiniteError`."""
         self._admin.close()
+        if is_finalizing():
+            return
         with self._changed:
             self._gathering.clear()
             self._pending.clear()

@@ -8,6 +8,7 @@ import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
+from sys import is_finalizing
 from typing import Any, Final, ParamSpec, TypeVar
 
 from cluster.client.api import Client, ClientFuture
@@ -15,6 +16,7 @@ from cluster.client.connections import Connections, Endpoints
 from cluster.client.types import DefiniteError, IndefiniteError
 from cluster.dlog.map import Map, Subject
 from cluster.dlog.router import Router
+from cluster.system.closing import EXITING
 from node.dlog import messages
 from node.dlog.loop import Later, Loop
 from node.dlog.messages import Failed, Reply, Request
@@ -50,6 +52,8 @@ class Session:
 
     def submit(self, work: Callable[[], Coroutine[Any, Any, T]]) -> Future[T]:
         """Run a coroutine of `node.dlog.loop`. It cannot be cancelled. Raises DefiniteError after `close`."""
+        if is_finalizing():
+            raise DefiniteError(EXITING)
         future: Future[T] = Future()
         future.set_running_or_notify_cancel()
 
@@ -99,7 +103,7 @@ class Session:
     def close(self) -> None:
         """End the thread. Unfinished work fails with IndefiniteError."""
         self._closed = True
-        if os.getpid() == self._pid:
+        if not is_finalizing() and os.getpid() == self._pid:
             self._connections.wake()
             self._thread.join()
 

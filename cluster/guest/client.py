@@ -15,11 +15,13 @@ from collections import Counter
 from collections.abc import Mapping
 from concurrent.futures import Future
 from pathlib import Path
+from sys import is_finalizing
 from typing import Any, Final, Self
 
 import msgspec
 
 from cluster.system.arguments import check_has, check_number, check_seconds, check_type
+from cluster.system.closing import EXITING
 from node.config import lane_path
 from node.guest.streams import Stream, Streams
 from node.guest.wire import (
@@ -50,6 +52,8 @@ class GuestClient:
     """
 
     def __init__(self, run_dir: Path, nodes: int) -> None:
+        if is_finalizing():
+            raise NodeDownError(EXITING)
         self.name = f"c{secrets.randbelow(10**9) + 10**6}"
         """The default name. Two clients with one name could get each other's replies."""
         self._run_dir, self._nodes = run_dir, nodes
@@ -88,6 +92,8 @@ class GuestClient:
             raise ValueError(f"there is no node {node}; the cluster has 1 to {self._nodes}")
         if not is_client(name) or name == "c0":
             raise ValueError(f"{name!r} is not a client's name; use c1, c2, and so on")
+        if is_finalizing():
+            raise NodeDownError(EXITING)
         node = node or self._nodes
         future: Future[Body] = Future()
         future.set_running_or_notify_cancel()
@@ -118,6 +124,8 @@ class GuestClient:
 
     def close(self) -> None:
         """Disconnect. Open requests end with `TimeoutError`."""
+        if is_finalizing():
+            return
         with self._lock:
             self._is_closed = True
         self._thread.join()
