@@ -96,7 +96,7 @@ def _is_node(directory: Path) -> bool:
     return (directory / "wal").is_dir() or any(directory.glob(f"{SNAPSHOT_DIRECTORY}/*.snap"))
 
 
-def check_directory(directory: Path) -> list[Finding]:
+def check_directory(directory: Path, *, lagging: bool = False) -> list[Finding]:
     """Check every log in the data directory of a cluster or a node. Raises OSError, CommandError."""
     fs = OsFilesystem()
     try:
@@ -107,13 +107,14 @@ def check_directory(directory: Path) -> list[Finding]:
         ]
     except StartError as error:
         raise UnfitEnvironmentError(str(error)) from None
-    return check_logs(places)
+    return check_logs(places, lagging=lagging)
 
 
-def check_logs(places: Sequence[LogPlace]) -> list[Finding]:
+def check_logs(places: Sequence[LogPlace], *, lagging: bool = False) -> list[Finding]:
     """Check the logs of all nodes of a cluster. Raises OSError.
 
     Memory: one `BatchRef` and one header per live batch.
+    `lagging`: the nodes run without syncs, so an entry that their files lack may still be in their memory.
     """
     nodes: list[_Node] = []
     findings: list[Finding] = []
@@ -142,6 +143,9 @@ def check_logs(places: Sequence[LogPlace]) -> list[Finding]:
             again = [_read(place) for place in places if place.name in {n.name for n in nodes}]
             lines = list(_unheld(nodes, again, len(places)))
         findings.append(_judged("released entries are kept", lines, "by a majority", missing))
+        if lines and lagging:
+            findings[-1].verdict = Verdict.UNKNOWN
+            findings[-1].reason += " on disk; syncs are off, so the others may have it in memory"
     return findings
 
 

@@ -28,10 +28,12 @@ from cluster.system.arguments import (
 )
 from cluster.system.closing import Closing
 from cluster.system.paths import nodes_of
-from node.dlog.catalog import CATALOG_KEY, Catalog, LogSpec
+from node.dlog.catalog import CATALOG_KEY, REMOVED_MAX, UNLISTED, Catalog, LogSpec
+from node.dlog.loop import only
 from node.dlog.messages import (
     WAIT_MS_MAX,
     Compact,
+    CountUnlisted,
     Done,
     EndEpoch,
     Ends,
@@ -57,6 +59,8 @@ R = TypeVar("R", bound=Reply)
 TIMEOUT_S: Final = 10.0
 _REMOVAL_NS: Final = SECOND
 """How long the removal of a log waits for a node to learn of it."""
+_COUNT_NS: Final = SECOND
+"""How long the first log of a cluster waits for a frozen node."""
 
 
 def new_id() -> int:
@@ -237,8 +241,31 @@ class Admin(Closing):
         while True:
             value, catalog = self._catalog()
             catalog = change(catalog)
+            if value is None and catalog.logs and self.session.run(self._finds_unlisted):
+                raise LogError(f"no log can be created: {UNLISTED}")
             if self.map.cas(CATALOG_KEY, value, catalog.encode()).code == OutcomeCode.OK:
                 return catalog
+
+    async def _finds_unlisted(self) -> bool:
+        """Tell whether a new catalog would replace a lost one. The status names what a silent node has."""
+        router = self.session.router
+        replies = await router.loop.ask_all(router.nodes(), CountUnlisted(0), _COUNT_NS)
+        return any(done.offset for done in only(Done, replies).values())
+
+    def forget(self, partition_ids: Iterable[int]) -> None:
+        """Delete the records of partitions that the catalog has lost (`DlogSnapshot.unlisted`). Others stay."""
+        check_type("partition_ids", partition_ids, Iterable, "a list of ids")
+        lost = set(partition_ids)
+        for partition in lost:
+            check_integer("each id", partition)
+            if not 0 <= partition < 1 << 63:
+                raise LogError(f"no partition has the id {partition}")
+
+        def forgetting(catalog: Catalog) -> Catalog:
+            removed = (*catalog.removed, *sorted(lost - catalog.partition_ids))
+            return replace(catalog, removed=removed[-REMOVED_MAX:])
+
+        self._change(forgetting)
 
     def update(self, name: str, change: Callable[[LogSpec], LogSpec]) -> LogSpec:
         """Replace a log's settings atomically. `change` is called again if another client comes between."""

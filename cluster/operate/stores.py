@@ -11,12 +11,14 @@ from typing import Final, TypeVar
 from cluster.analytics.catalog import DIRECTORY
 from cluster.check.fsck import node_directories
 from cluster.check.verdict import Finding, Verdict
+from cluster.local import LocalCluster
 from cluster.operate.backup.own_keys import OwnKeys, chunks_of
 from cluster.operate.backup.raft_files import RaftFiles
 from cluster.operate.backup.record_files import read_store
 from cluster.operate.backup.segments import ArchiveFiles
 from cluster.spec import ClusterSpec, load_spec, require_extra
-from cluster.system.paths import FileLock
+from cluster.system.exits import CommandError
+from cluster.system.paths import FileLock, holder_of_data
 from node.config import DISK_ENGINES
 from node.engines.verify import engine_damage
 from node.exits import StartError
@@ -49,11 +51,27 @@ def check_stores(directory: Path, warn: Callable[[str], None]) -> list[Finding]:
     if not nodes:
         return []
     spec = load_spec(nodes[0].absolute().parent)
+    if runs_without_syncs(directory):
+        warn("syncs are off, so the files may lack acknowledged writes; these are not checked")
     findings = [finding for node in nodes for finding in _check_node(node.absolute(), spec, warn)]
     if spec and nodes != [directory] and (spec.archive or (directory / DIRECTORY).exists()):
         with hold_files(directory):
             findings.append(_check_archive(spec, nodes))
     return findings
+
+
+def runs_without_syncs(directory: Path) -> bool:
+    """Tell whether the cluster of a data directory, or of a node's directory, runs with syncs off."""
+    nodes = node_directories(directory)
+    if not nodes or holder_of_data(place := nodes[0].absolute().parent) is None:
+        return False
+    with (
+        contextlib.suppress(CommandError),
+        LocalCluster.attach(place) as cluster,
+    ):  # it has just ended
+        knobs = cluster.last_frame().knobs
+        return knobs is not None and not knobs.is_durable
+    return False
 
 
 def _check_node(

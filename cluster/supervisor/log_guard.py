@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Set
 
 from cluster.system.exits import UnavailableError
-from cluster.view.dlog import awaits_records, reports
+from cluster.view.dlog import awaits_records, reports, unlisted
 from cluster.view.frames import ClusterFrame
-from node.dlog.catalog import CATALOG_KEY
+from node.dlog.catalog import UNLISTED
 from node.dlog.copysets import with_substitutes
 from node.dlog.host import names
 from node.dlog.status import DlogSnapshot, NodeSet
@@ -23,11 +23,9 @@ def check_logs(frame: ClusterFrame, members: Set[int], leaving: Set[int], joinin
     found = reports(frame)
     every = list(found.values())
     current = [report for report in every if report.members] or every
-    if leaving and any(report.lacks_catalog for report in current):
+    if leaving and (unlisted(frame) or any(report.lacks_catalog for report in current)):
         raise UnavailableError(
-            f"{names(leaving)} cannot leave, and nothing was changed: the nodes store records, but the key"
-            f" {CATALOG_KEY.decode()} lists no log, so they would not be copied. Put its value back;"
-            " to give up the records, repeat the command with --logs stop"
+            f"{names(leaving)} cannot leave, and nothing was changed: {UNLISTED}"
         )
     node_sets = dict.fromkeys(each for report in current for each in report.node_sets)
     complete = {x: report for x, report in found.items() if not awaits_records(report, frame)}

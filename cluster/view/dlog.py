@@ -6,7 +6,7 @@ from collections import Counter
 from typing import Final, NamedTuple
 
 from cluster.view.frames import ClusterFrame
-from node.dlog.catalog import CATALOG_KEY
+from node.dlog.catalog import CATALOG_KEY, UNLISTED
 from node.dlog.host import names
 from node.dlog.records import Nodes
 from node.dlog.status import ConsumerGroupSnapshot, DlogSnapshot, PartitionSnapshot
@@ -20,7 +20,7 @@ _PHASES: Final = {
 """The phases in which a partition waits."""
 _NO_CATALOG: Final = (
     f"all logs are stopped: the nodes store records, but the key {CATALOG_KEY.decode()} is deleted"
-    " or damaged; put its value back, or restore a backup"
+    " or damaged; put its value back, or restore a backup; to give the records up: raftdeck dlog forget"
 )
 
 
@@ -112,14 +112,26 @@ def repairs(frame: ClusterFrame) -> list[str]:
     ]
 
 
+def unlisted(frame: ClusterFrame) -> set[int]:
+    """Return the partitions whose records some node stores, but which no node finds in the catalog.
+
+    One node alone may just not have seen a new log yet.
+    """
+    every = reports(frame).values()
+    listed = {partition for report in every for partition, _ in report.checked}
+    return {partition for report in every for partition in report.unlisted} - listed
+
+
 def troubles(frame: ClusterFrame) -> list[str]:
-    """Say what is wrong with the logs, in at most four lines."""
+    """Say what is wrong with the logs, in at most five lines."""
     every = reports(frame).values()
     if any(x.lacks_catalog for x in every) and not any(x.total for x in every):
         return [_NO_CATALOG]
     stuck = [row for row in partitions(frame) if row.problem]
     more = f" (and {len(stuck) - 1} more)" if len(stuck) > 1 else ""
     lines = [f"log {row.log}, partition {row.number}{more}: {row.problem}" for row in stuck[:1]]
+    if unlisted(frame):
+        lines.append(UNLISTED)
     held = {partition for report in every for partition in report.held}
     lines += [
         f"log {row.log}, partition {row.number}: retention waits for an open transaction;"

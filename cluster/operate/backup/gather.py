@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Mapping, Set
+from dataclasses import dataclass, field
 from itertools import chain
 from typing import Final
 
@@ -41,6 +41,8 @@ class Sources:
     files: RecordFiles
     live: bool
     """Whether these three were read in this order from a running cluster. Otherwise any may be outdated."""
+    later: Set[int] = field(default=frozenset(), kw_only=True)
+    """The partitions that were created after `own` was read."""
 
 
 class _ViewState(msgspec.Struct):
@@ -112,12 +114,10 @@ def _totals(partitions: list[Rebuilt], segments: list[Segment]) -> LogTotals:
 
 
 def _without_log(sources: Sources) -> Iterator[Loss]:
-    """Yield the records of partitions that the catalog does not know. In a live cluster, they may just be new."""
-    catalog = sources.own.catalog
-    known = {*catalog.removed, *(x.id for log in catalog.logs for x in log.partitions)}
+    """Yield the records of partitions that the catalog does not know."""
+    known = sources.own.catalog.partition_ids.union(sources.later)
     for partition, copies in sorted(sources.files.copies.items()):
-        is_new = sources.live and catalog.logs and partition not in sources.states
-        if partition not in known and not is_new:
+        if partition not in known:
             count = sum(copy.head.count for copy in copies.values())
             text = f"{count:,} records of the partition with id {partition}: the catalog has no log for it"
             yield Loss("records", text)

@@ -42,7 +42,9 @@ class Rebuilt:
         # Survivors may have missed a whole epoch, which can be on any nodes.
         newest = self._epochs[-1].placement if live and self._epochs else self._anywhere
         self.is_whole = stored.ended or not files.troubles or newest.can_seal(files.intact)
-        """Whether the files surely have the last acknowledged batch."""
+        """Whether the files surely have the last batch that was acknowledged with syncs on."""
+        # No file tells whether syncs were off. Then a survivor may have lost what it had acknowledged.
+        self._has_tail = not self.is_whole if live else bool(files.troubles and not stored.ended)
         with_epochs = replace(stored, epochs=tuple(self._epochs))
         found = [copy for copy in found if _is_in(with_epochs, copy.head)]
         released = stored.checkpoint.offset
@@ -115,12 +117,23 @@ class Rebuilt:
         """Yield what is missing, or may be."""
         for gap in self.gaps:
             yield loss_in(self.log, self.number, "records", gap, "no node has a readable copy")
-        if not self.is_whole:
-            text = (
-                f"log {self.log.name}, partition {self.number}: records from offset {self.end} on,"
-                " if the lost or damaged nodes had any"
-            )
-            yield Loss("tail", text, self.log.name, self.number, self.end)
+        if self._has_tail:
+            yield self._tail()
+
+    def _tail(self) -> Loss:
+        """Name the first offset that the files cannot vouch for.
+
+        Only a checkpoint proves that a batch is in the log for good. A later one may be from a sequencer whose
+        successor gave the same offsets to other records. It is kept, because it may have been acknowledged too.
+        """
+        proven = self.stored.checkpoint.offset
+        start = next((x.head.offset for x in self.copies if x.head.end > proven), self.end)
+        text = f"log {self.log.name}, partition {self.number}: records from offset {start} on, if the lost or damaged nodes had any"
+        if self.is_whole:
+            text += " that were acknowledged with syncs off"
+        if start < self.end:
+            text += f"; offsets {start} to {self.end - 1} may hold other records than the acknowledged ones"
+        return Loss("tail", text, self.log.name, self.number, start)
 
 
 def _closed(epochs: list[Epoch], end: int) -> list[Epoch]:

@@ -146,7 +146,8 @@ def _new_directory(spec: ClusterSpec) -> Iterator[Path]:
     try:
         if place.exists() and (not place.is_dir() or any(place.iterdir())):
             raise UsageError(f"{place} exists and is not empty; choose another --name or --data")
-        temporary.mkdir(parents=True, mode=0o700)
+        OsFilesystem().mkdirs(str(place.parent))
+        temporary.mkdir(mode=0o700)
         for node in spec.node_ids:
             OsFilesystem().mkdirs(str(temporary / f"n{node}"))
         yield temporary

@@ -11,7 +11,8 @@ The moment of group 0 also decides about the logs, because it has the catalog, t
 the outcomes of transactions and the list of the archive. The order of the steps makes the rest agree with it:
 
 1. Hold the files (`node.storage.hold`), so that nothing that is trimmed or compacted from now on disappears.
-2. Read the states of the partitions. They begin at or before every offset that group 0 will need.
+2. Read the states of the partitions. They begin at or before every offset that group 0 will need. While syncs
+   are off, first commit a checkpoint in each partition: that brings its acknowledged records into the files.
 3. Save the groups of keys.
 4. Read the record files of all nodes, also of stopped ones. They end at or after every offset in group 0.
 """
@@ -21,7 +22,7 @@ from __future__ import annotations
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final, TypeVar
@@ -46,6 +47,8 @@ from cluster.spec import load_spec
 from cluster.supervisor.control import Control
 from cluster.system.closing import Closing
 from cluster.system.exits import CommandError, UnavailableError
+from cluster.view.dlog import unlisted
+from node.dlog.catalog import Catalog
 from node.dlog.epochs import PartitionState
 from node.dlog.messages import WAIT_MS_MAX, Failed, Follow, Inspect, PartitionReport
 from node.dlog.refusals import Problem
@@ -88,6 +91,13 @@ def save(
         raise UnavailableError(text) from None
 
 
+def _catalog(admin: Admin) -> Catalog:
+    try:
+        return admin.catalog()
+    except LogError:  # it is overwritten; `gather` reports the records
+        return Catalog()
+
+
 class _Nodes(Closing):
     """Asks the nodes of a cluster for their snapshots, and reads their records."""
 
@@ -108,6 +118,8 @@ class _Nodes(Closing):
         self._timeout_s = timeout_s
         self._deadline = time.monotonic() + timeout_s
         self._frame = cluster.frame()
+        self._is_syncing = self._frame.knobs is None or self._frame.knobs.is_durable
+        self._unlisted = unlisted(self._frame)
         self._controls: dict[int, Control] = {}
 
     def close(self) -> None:
@@ -132,15 +144,18 @@ class _Nodes(Closing):
             self._show(f"reading the records of n{node}")
             files.add(spec.node_dir(node), LogIdentity(bytes.fromhex(spec.cluster_id), node))
         self._show("reading the archive")
-        sources = Sources(spec, self._states, self._own, files, live=True)
+        later = files.copies.keys() - self._own.catalog.partition_ids - self._unlisted
+        if later:
+            with Admin(self._cluster.endpoints(), self._timeout_s) as admin:
+                later &= _catalog(admin).partition_ids
+        sources = Sources(spec, self._states, self._own, files, live=True, later=later)
         return gather(sources, self._fs, self._losses)
 
     def _partitions(self, admin: Admin) -> dict[int, list[int]]:
         """Return the ids of the partitions by their groups."""
         groups = defaultdict[int, list[int]](list)
-        with suppress(LogError):  # the catalog is overwritten; `gather` reports the records
-            for partition in (x.id for log in admin.logs() for x in log.partitions):
-                groups[self.spec.groups + partition % self.spec.dlog_groups].append(partition)
+        for partition in (x.id for log in _catalog(admin).logs for x in log.partitions):
+            groups[self.spec.groups + partition % self.spec.dlog_groups].append(partition)
         return groups
 
     def _retried(self, group: int, attempt: Callable[[int], T]) -> T:
@@ -163,6 +178,8 @@ class _Nodes(Closing):
         """Take a snapshot on the sequencer: unlike a mere leader, it has applied all earlier terms."""
         run, router = admin.session.run, admin.session.router
         wait_ms = min(WAIT_MS_MAX, int(1000 * self._timeout_s))
+        if not self._is_syncing:
+            self._sync_records(admin, partitions, wait_ms)
         for partition in partitions:
             reply = run(router.ask, Inspect(partition), time.monotonic_ns() + SECOND, wait_ms * MS)
             node = reply.now.sequencer if isinstance(reply, PartitionReport) else 0
@@ -174,6 +191,18 @@ class _Nodes(Closing):
             if reply.problem is not Problem.REMOVED:
                 raise UnavailableError(str(reply))
         return {}
+
+    def _sync_records(self, admin: Admin, partitions: Sequence[int], wait_ms: int) -> None:
+        """Commit a checkpoint in each partition. Its sequencer first makes the records durable (`node.dlog.syncs`)."""
+        router = admin.session.router
+        asked = (Follow(partition, wait_ms=wait_ms, confirm=True) for partition in partitions)
+        asks = [router.ask(request, time.monotonic_ns(), wait_ms * MS) for request in asked]
+        for reply in admin.session.run(router.loop.gather, asks):
+            if isinstance(reply, Failed) and reply.problem is not Problem.REMOVED:
+                raise UnavailableError(
+                    f"syncs are off, and a partition cannot sync its records ({reply});"
+                    " start or heal its nodes, or run: raftdeck tune --sync group"
+                )
 
     def _snapshot(self, revision: int, group: int) -> tuple[str, BinaryIO]:
         """Return the name and the open file of a new snapshot that has at least `revision`."""

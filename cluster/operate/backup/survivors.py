@@ -6,7 +6,8 @@ may decide to go on with what is left.
 
 Of the nodes that are left, the one with the latest log has everything that any of them knows to be committed:
 the log whose last entry has the highest term, and of these the longest (Raft §5.4.1). It is chosen for each
-group. All of its log is taken, because its last entries may have been committed. Records come from all
+group. All of its log is taken, because its last entries may have been committed; they may also have been replaced
+on the lost nodes (`KeptKeys`). Records come from all
 nodes, also from the undamaged parts of damaged files.
 
 The result is a new cluster, as after a restore (`cluster.operate.backup.restore`). If the survivors only voted for
@@ -50,6 +51,7 @@ from node.console import say
 from node.dlog.epochs import PartitionState
 from node.engines.directory import EngineDirectory
 from node.exits import StartError
+from node.kv.chunks import SnapshotTotals
 from node.raft.quorum import is_quorum
 from node.raft.types import LogStart, Membership, NodeId
 from node.storage.guard import read_end
@@ -81,6 +83,19 @@ class Survivor:
         """Return a value that is higher for a later log (Raft §5.4.1)."""
         end = self.ends.get(group, LogStart())
         return end.term, end.index
+
+
+@dataclass(frozen=True, slots=True)
+class KeptKeys:
+    """How far the keys of one group are recovered."""
+
+    group: int
+    revision: int
+    unsure_from: int
+    """The first revision that may differ from the acknowledged one.
+
+    The commit index is not stored, so only a snapshot proves that no later leader has replaced an entry.
+    """
 
 
 class LostCluster(Closing):
@@ -165,7 +180,13 @@ class LostCluster(Closing):
                 raise UnfitEnvironmentError(text) from None
             raise
         self._lock.path = aside / DATA_LOCK_FILE
-        self._fs.sync_dir(str(place.parent))
+        try:
+            self._fs.sync_dir(str(place.parent))
+        except OSError as error:
+            raise UnfitEnvironmentError(
+                f"{place.parent}: cannot be synced ({error.strerror}), so a power cut may undo the"
+                f" recovery; the new cluster is in {place}, and the old data in {aside}"
+            ) from None
         return aside
 
     # ---- reading ---------------------------------------------------------------------------
@@ -224,6 +245,19 @@ class LostCluster(Closing):
             sources, self._fs, [*self._lost_states(), *([PERCOLATOR_LOSS] if is_torn else [])]
         )
 
+    @cached_property
+    def keys(self) -> list[KeptKeys]:
+        """What is left of each group of keys."""
+        ends = {state.group: _revision(state.chunks) for state in self.states()}
+        found = []
+        for group in range(self.spec.groups):
+            survivor = self.latest(group)
+            assert survivor.log is not None
+            snapshot = self._raft(survivor.node, survivor.log).snapshot(group)
+            proven = 0 if snapshot is None else _revision(snapshot.chunks)
+            found.append(KeptKeys(group, ends.get(group, 0), proven + 1))
+        return found
+
     def _lost_states(self) -> Iterator[Loss]:
         groups = self._partition_groups
         for log in self.own.catalog.logs:
@@ -262,6 +296,10 @@ class LostCluster(Closing):
             config = replace(self.spec.node_config(1, Path(directory)), data_dir=Path(directory))
             with closing(EngineDirectory(config, group, say)) as disk:
                 yield disk
+
+
+def _revision(chunks: Iterator[bytes]) -> int:
+    return SnapshotTotals.of_chunk(next(chunks, b"")).revision
 
 
 def _free_name(path: Path) -> Path:

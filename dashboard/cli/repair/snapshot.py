@@ -23,7 +23,7 @@ from dashboard.cli.repair.log_files import WatchedFilesystem
 if TYPE_CHECKING:
     from cluster.operate.backup.archive import Backup, GroupTotals
     from cluster.operate.backup.logs import Loss, Manifest
-    from cluster.operate.backup.survivors import LostCluster
+    from cluster.operate.backup.survivors import KeptKeys, LostCluster
     from cluster.spec import ClusterSpec
 
 TIMEOUT_S: Final = 60.0
@@ -100,7 +100,9 @@ def _print_backup(backup: Backup, totals: list[GroupTotals], *, as_json: bool) -
         return
     at = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(backup.unix_ms / 1000))
     keys = sum(each.keys for each in totals)
-    click.echo(f"{backup.path}: intact, {backup.size / 1e6:,.1f} MB, saved {at}")
+    lacks = any(loss.kind in ("records", "tail", "archive") for loss in manifest.losses)
+    state = "readable, but incomplete" if lacks else "intact"
+    click.echo(f"{backup.path}: {state}, {backup.size / 1e6:,.1f} MB, saved {at}")
     click.echo(f"cluster {spec.name}, {_counted(nodes, 'node')}, id {spec.cluster_id}")
     where = f"revision {totals[0].revision:,}"
     if len(totals) > 1:
@@ -218,6 +220,8 @@ def recover(cluster: str, nodes: int | None, yes: bool, as_json: bool) -> None:
     cluster in place of the old one, from the latest log that is left, all readable records, and the archive.
     It lists what it could not keep. Lost nodes that come back can't join it. The old data stays in DIR.before-recovery.
     """
+    from dataclasses import asdict
+
     from cluster.operate.backup.restore import losses_of, new_cluster
     from cluster.operate.backup.survivors import LostCluster
     from cluster.operate.stored import find_stored
@@ -236,6 +240,7 @@ def recover(cluster: str, nodes: int | None, yes: bool, as_json: bool) -> None:
             )
         count = len(members) - len(lost.spec.leaving) if nodes is None else nodes
         losses = losses_of(lost, new_cluster(lost.spec, lost.spec.name, place, count))
+        keys = lost.keys
         fs.clear()
         _warn(lost)
         if not yes:
@@ -253,6 +258,7 @@ def recover(cluster: str, nodes: int | None, yes: bool, as_json: bool) -> None:
         losses if yes or as_json else [],  # they were listed before the question
         as_json=as_json,
         left=left,
+        groups=[asdict(each) for each in keys],
         old_data_dir=str(aside),
     )
     note("Writes that only the lost nodes had are lost. Tell those who use this cluster.")
@@ -280,14 +286,24 @@ def _warn(lost: LostCluster) -> None:
     for each in lost.nodes:
         if each.trouble:
             note(f"n{each.node}: {each.trouble}")
+    for kept in lost.keys:
+        note(_keys_text(kept, f" of group {kept.group}" if count > 1 else ""))
     chosen = ", ".join(f"n{node}" for node in sorted(set(latest)))
     note(
         f"\nUNSAFE: too few voters can start. Recovery takes the"
         f" latest log that is left ({chosen}).\n"
         "Every write after its last entry is LOST, also if a client was told that it had succeeded.\n"
         "That entry may be much older than the time when the node last ran.\n"
+        "If the node was cut off, its last entries may also stand in place of acknowledged writes.\n"
         "If you can get the directory of a lost node back, do that instead.\n"
     )
+
+
+def _keys_text(kept: KeptKeys, which: str) -> str:
+    text = f"keys{which}: recovered up to revision {kept.revision:,}"
+    if kept.unsure_from > kept.revision:
+        return text
+    return f"{text}; nothing proves that those from {kept.unsure_from:,} on were committed"
 
 
 def _ask() -> None:

@@ -13,7 +13,9 @@ import msgspec
 from cluster.dlog import coordinators, schemas
 from cluster.dlog.errors import LogError
 from cluster.system.text import read_stream
+from cluster.view.dlog import unlisted
 from cluster.view.tables import aligned
+from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import LazyVerb, verb, verb_group
 from dashboard.cli.common.options import confirm_removal, yes_option
 from dashboard.cli.common.output import note
@@ -313,6 +315,22 @@ def rm(name: str, yes: bool, **options: Any) -> None:
     show(options, f"removed {name}", name=name)
 
 
+@verb("forget", example="raftdeck dlog forget")
+@yes_option
+@common
+def forget(yes: bool, **options: Any) -> None:
+    """Delete the records that belong to no log, because the catalog was lost or replaced."""
+    with attach(options["cluster"]) as cluster:
+        lost = sorted(unlisted(cluster.frame()))
+    if lost:
+        if not yes:
+            confirm_removal("Delete the records that belong to no log, for good?")
+        with open_admin(options) as admin:
+            admin.forget(lost)
+    text = f"forgot the partitions with the ids {', '.join(map(str, lost))}"
+    show(options, text if lost else "no running node has records without a log", partition_ids=lost)
+
+
 @verb("schema", example="raftdeck dlog schema orders order.avsc\nraftdeck dlog schema orders")
 @click.argument("subject")
 @click.argument("file", type=click.File("rb"), required=False)
@@ -383,5 +401,5 @@ def dlog() -> None:
     """Write and read distributed logs (docs/explanation/dlog.md)."""
 
 
-for _verb in (create, ls, describe, produce, consume, seal, trim, compact, alter, split, merge, rm, schema, coordinator, ids, groups, transactions):  # fmt: skip
+for _verb in (create, ls, describe, produce, consume, seal, trim, compact, alter, split, merge, rm, forget, schema, coordinator, ids, groups, transactions):  # fmt: skip
     dlog.add_command(_verb)

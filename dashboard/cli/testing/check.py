@@ -276,13 +276,14 @@ def _check_logs(directory: Path, budget: Budget, *, as_json: bool) -> int:
     from cluster.check.fsck import check_directory
     from cluster.check.judge import undecided
     from cluster.check.verdict import Verdict, worst
-    from cluster.operate.stores import check_stores
+    from cluster.operate.stores import check_stores, runs_without_syncs
 
     budget.doing = lambda: f"judging the logs in {directory}"
     warnings: list[str] = []
     try:
         with budget.enforced():
-            findings = check_directory(directory) + check_stores(directory, warnings.append)
+            findings = check_directory(directory, lagging=runs_without_syncs(directory))
+            findings += check_stores(directory, warnings.append)
     except OutOfBudgetError as error:
         findings = undecided(str(error)).findings
     except OSError as error:

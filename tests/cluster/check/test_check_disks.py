@@ -109,6 +109,11 @@ def test_a_release_that_no_majority_holds_is_found(nodes):
     assert "n1 released index 6 of term 2, which only n1 of 3" in reasons(directory)
 
 
+def test_a_release_is_not_judged_while_other_nodes_may_hold_it_unsynced(nodes):
+    directory = nodes([*COMMON, release_record(0, 6, 2)], COMMON[:2], COMMON[:2])
+    assert worst(check_directory(directory, lagging=True)) is Verdict.UNKNOWN
+
+
 def test_a_release_that_a_majority_holds_is_right(nodes):
     directory = nodes([*COMMON, release_record(0, 6, 2)], COMMON, COMMON[:2])
     assert verdicts(directory)["released entries are kept"] == "pass"

@@ -10,7 +10,9 @@ from cluster.operate.backup.own_keys import TRANSACTIONS, OwnKeys, chunks_of
 from cluster.operate.backup.record_files import RecordFiles, write_store
 from cluster.spec import ClusterSpec
 from node.dlog.catalog import CATALOG_KEY, Catalog, LogSpec
+from node.dlog.epochs import Checkpoint, PartitionState
 from node.dlog.producers import Producers
+from node.dlog.quorums import Replication
 from node.dlog.records import Batch, Head, Origin, Record, Totals, pack
 from node.kv.machine import KeyValueMachine
 from wal import LogIdentity, OsFilesystem
@@ -36,9 +38,11 @@ def snapshot(keys):
 
 @pytest.fixture
 def gathered(tmp_path):
-    def gathered(batches, state=None, *, live):
+    def gathered(batches, state=None, *, live, proven=0, copies=None):
         """A live cluster has three intact nodes; otherwise two are lost."""
-        keys = {CATALOG_KEY: Catalog((divided(LogSpec("log"), 2, 0),)).encode()}
+        log = LogSpec("log", replication=copies or Replication())
+        keys = {CATALOG_KEY: Catalog((divided(log, 2, 0),)).encode()}
+        states = {0: PartitionState(checkpoint=Checkpoint(proven))}
         keys[TRANSACTIONS + b"7"] = msgspec.json.encode(state or State())
         spec, files = ClusterSpec("deck", tmp_path), RecordFiles(OsFilesystem())
         for node in spec.node_ids:
@@ -46,7 +50,7 @@ def gathered(tmp_path):
             if live or node == 1:
                 write_store(spec.node_dir(node), owner, batches)
             files.add(spec.node_dir(node), owner)
-        return gather(Sources(spec, {}, OwnKeys(snapshot(keys)), files, live), OsFilesystem())
+        return gather(Sources(spec, states, OwnKeys(snapshot(keys)), files, live), OsFilesystem())
 
     return gathered
 
@@ -92,8 +96,33 @@ def test_a_producer_that_retries_after_a_restore_writes_no_duplicate(gathered):
     assert Producers(state.checkpoint.producers).duplicate(Origin(9), 1) == 1
 
 
-def test_records_of_a_log_that_the_catalog_lacks_are_reported(gathered):
-    losses = gathered([batch(0, partition=44)], live=False).manifest.losses
+@pytest.mark.parametrize(
+    ("batches", "proven", "start", "doubt"),
+    [
+        ([batch(0), batch(1)], 2, 2, "had any"),
+        ([batch(0), batch(1)], 1, 1, "offsets 1 to 1 may hold other records"),
+        ([batch(0), batch(1), batch(2, epoch=2)], 1, 1, "offsets 1 to 2 may hold other records"),
+    ],
+)
+def test_recovery_vouches_only_for_the_offsets_below_a_checkpoint(
+    gathered, batches, proven, start, doubt
+):
+    logs = gathered(batches, live=False, proven=proven)
+    [tail] = [x for x in logs.manifest.losses if x.partition == 0]
+    assert (tail.kind, tail.start, doubt in tail.text) == ("tail", start, True)
+    assert f"from offset {start} on" in tail.text
+    assert len(list(logs.batches())) == len(batches)
+
+
+def test_a_survivor_of_every_write_quorum_may_still_lack_unsynced_records(gathered):
+    logs = gathered([batch(0)], live=False, proven=1, copies=Replication(3, 3))
+    [tail] = [x for x in logs.manifest.losses if x.partition == 0]
+    assert (tail.start, "syncs off" in tail.text) == (1, True)
+
+
+@pytest.mark.parametrize("live", [False, True])
+def test_records_of_a_log_that_the_catalog_lacks_are_reported(gathered, live):
+    losses = gathered([batch(0, partition=44)], live=live).manifest.losses
     assert ["id 44" in loss.text for loss in losses if loss.kind == "records"] == [True]
 
 

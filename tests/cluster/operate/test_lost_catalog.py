@@ -1,0 +1,49 @@
+"""Records whose log is missing from the catalog are named until somebody gives them up."""
+
+import pytest
+
+from cluster.dlog.errors import LogError
+from cluster.view import dlog
+from node.dlog.catalog import CATALOG_KEY, UNLISTED
+from tests.support.commands import call_raftdeck
+from tests.support.dlog import WAIT_S, launched, numbered, read, write
+
+pytestmark = [pytest.mark.process, pytest.mark.long("dlog")]
+
+
+def test_no_new_catalog_replaces_a_lost_one_until_its_records_are_forgotten(home):
+    with launched(home, 1, dlog_groups=1) as (cluster, admin):
+        admin.create("log")
+        write(admin, numbered(0, 2))
+        admin.map.delete(CATALOG_KEY)
+        cluster.wait_for(dlog.unlisted, WAIT_S)
+        with pytest.raises(LogError, match="lists no log for them"):
+            admin.create("log")
+        assert call_raftdeck("dlog", "forget", "-c", home / "data")[0] == 2, "it needs --yes"
+        assert call_raftdeck("dlog", "forget", "--yes", "-c", home / "data")[0] == 0
+        cluster.wait_for(lambda frame: not dlog.troubles(frame), WAIT_S)
+        admin.create("log")
+        assert read(admin) == []
+
+
+def test_an_older_catalog_hides_no_records(home):
+    with launched(home, 1, dlog_groups=1) as (cluster, admin):
+        kept = admin.create("kept")
+        write(admin, numbered(0, 1), "kept")
+        older = admin.map.get(CATALOG_KEY).item.value
+        admin.create("log")
+        write(admin, numbered(0, 2))
+        whole = admin.map.get(CATALOG_KEY).item.value
+        admin.map.put(CATALOG_KEY, older)
+        admin.create("later")
+        _, out, _ = call_raftdeck("snapshot", "save", home / "backup", "-c", home / "data")
+        assert ("not kept: 2 records" in out, "intact" in out) == (True, False), out
+        cluster.node.restart("n1")
+        cluster.wait_for(lambda frame: UNLISTED in dlog.troubles(frame), WAIT_S)
+        code, _, error = call_raftdeck("node", "replace", "n1", "-c", home / "data")
+        assert (code, UNLISTED in error) == (6, True)
+        admin.forget([kept.partitions[0].id])
+        assert read(admin, "kept") == [0], "a listed partition is never forgotten"
+        admin.map.put(CATALOG_KEY, whole)
+        assert read(admin) == [0, 1]
+        assert not dlog.troubles(cluster.frame())
