@@ -11,8 +11,7 @@ The position is written before the writes that made it durable are acknowledged:
 and of each segment always, and synced; later ones once in `INTERVAL_NS`, and at a clean stop. A crash
 may leave an older position there. That one is still true, so a healthy node is never refused.
 
-The guard also looks whether the file that the log is written to is still in its directory. A process
-can go on writing to a deleted file, and nobody will ever read that. If its own note was removed, it
+The guard also checks that the log's file still exists (`wal.guard`). If its own note was removed, it
 writes it anew: the node lives, so what it knows is true.
 """
 
@@ -29,17 +28,15 @@ from typing import Final
 from node.exits import NodeExit, StartError
 from node.formats import mark_format, require_known_format
 from node.identity import write_atomically
-from wal import Log, LostLogError, OsFilesystem
+from wal import Log, OsFilesystem
 from wal.common.system.sync import datasync
-from wal.segment import number_of_position, offset_of_position, position_at, segment_name
+from wal.guard import INTERVAL_NS as INTERVAL_NS  # noqa: PLC0414 - its earlier home
+from wal.guard import SegmentWatch
+from wal.segment import number_of_position, offset_of_position, position_at
 
 LOG_ENDS: Final = "log-ends"
 """Name of the directory beside those of the nodes."""
 FORMAT: Final = 1
-INTERVAL_NS: Final = 100_000_000
-"""Time between two checks, and between two notes. For at most this time, writes are acknowledged into a
-deleted file. Each takes 40 µs where system calls are slow: less than a thousandth of a core."""
-
 GONE_NS: Final = 1_000_000_000
 """How long to wait before a removed note is written again. A person who removes the whole data directory
 must find it empty."""
@@ -98,8 +95,7 @@ class LogGuard:
         self._synced_segment = 0
         self._note_at = 0
         self._look_at = 0
-        self._seen = (0, 0, 0)
-        """Segment number, device and inode of the file that the log is written to."""
+        self._watch = SegmentWatch("the node")
 
     @property
     def remedy(self) -> str:
@@ -155,7 +151,7 @@ class LogGuard:
         if now_ns < self._look_at:
             return False
         self._look_at = now_ns + INTERVAL_NS
-        self._look_at_log(log)
+        self._watch.check(log)
         if self._is_there():
             self._gone_at = None
             if log.durable > self._noted:  # the last writes before a pause are noted here
@@ -165,26 +161,6 @@ class LogGuard:
         elif now_ns >= self._gone_at + GONE_NS:
             self._renew(log.durable)
         return True
-
-    def _look_at_log(self, log: Log) -> None:
-        end = log.durable
-        number = number_of_position(end)
-        if not offset_of_position(end):
-            return
-        name = segment_name(number)
-        try:
-            found = os.stat(f"{log.directory}/{name}")
-            seen = (number, found.st_dev, found.st_ino)
-        except FileNotFoundError:
-            seen = (number, 0, 0)
-        if self._seen[0] != number and seen[2]:
-            self._seen = seen
-        elif seen != self._seen and number == number_of_position(log.durable):
-            raise LostLogError(
-                log.directory,
-                f"{name} was removed or replaced while the node was running: nothing more is"
-                " acknowledged",
-            )
 
     def close(self, end: int) -> None:
         """Note the end of the log durably, and close the file."""
