@@ -13,8 +13,7 @@ from tests.support.commands import call_raftdeck, run_raftdeck
 
 TIMEOUT_S = 90
 """Only finds a hang: on a quiet machine, nothing takes a tenth of it."""
-UNAVAILABLE = 6
-FAILURES = (1, 3, UNAVAILABLE)
+FAILURES = (1, 3, 6)
 """The exit codes of a command that was right, and met a fault."""
 
 
@@ -60,8 +59,8 @@ class Desk:
         """Run a command in this process, which saves the start of Python."""
         return self._command(call_raftdeck, words, codes).stdout
 
-    def succeeds(self, *words, failures=FAILURES):
-        return self._command(call_raftdeck, words, (0, *failures)).returncode == 0
+    def succeeds(self, *words):
+        return self._command(call_raftdeck, words, (0, *FAILURES)).returncode == 0
 
     def insist(self, *words, has_timeout=True):
         """Run a command that can be repeated. It gets two attempts under the obstacle, and then one without.

@@ -37,7 +37,13 @@ def flag(name):
 
 
 def tune(desk, changes, *options):
-    desk.insist("tune", *words_for(changes), *options, has_timeout=False)
+    """While a node is away, the command may fail. It is then repeated with all nodes."""
+    words = "tune", *words_for(changes), *options
+    if not desk.absent:
+        desk.insist(*words, has_timeout=False)
+    elif not desk.succeeds(*words):
+        desk.settle()
+        desk.call(*words)
     desk.knobs |= changes
     if desk.knobs["sync"] == "off":
         desk.model.stop_syncing()

@@ -53,6 +53,10 @@ def has_logs_on_three_nodes(desk):
     return len(desk.members) == 3 and all_logs(desk)
 
 
+def has_lasting_logs(desk):
+    return any(not x.expires and not x.archiver_trims for x in all_logs(desk))
+
+
 def is_unsynced(desk):
     return bool(desk.model.durable)
 
@@ -97,7 +101,8 @@ STEPS = (
     Step(knob_steps.try_extreme_knobs, 1.5, "knobs"),
     Step(trouble_steps.repeat_obstructed_command, 2, "faults"),
     Step(trouble_steps.write_while_healthy, 2, "faults", all_logs),
-    Step(trouble_steps.touch_own_keys, 1.5, "carelessness", all_logs),
+    Step(trouble_steps.touch_own_keys, 1, "carelessness", all_logs),
+    Step(trouble_steps.lose_catalog, 1, "carelessness", has_lasting_logs),
     Step(knob_steps.switch_syncs_off, 12, POWER, lambda x: not is_unsynced(x)),
     Step(knob_steps.switch_syncs_on, 1.5, POWER, is_unsynced),
     Step(power_steps.cut_some_or_all, 2, POWER),

@@ -2,13 +2,16 @@
 
 import time
 from concurrent.futures import wait
+from contextlib import suppress
 
-from raftdeck import Producer, Range
+from raftdeck import DefiniteError, Producer, Range
 
 from cluster.view.conditions import parse_conditions
+from node.dlog.catalog import CATALOG_KEY
 from node.kv.reserved import is_reserved
 from tests.cluster.walk import checks, disaster_steps, key_steps, knob_steps, log_steps, power_steps
 from tests.cluster.walk.desk import TIMEOUT_S
+from tests.support.commands import call_raftdeck
 
 OBSTACLES = (
     ("disk", "stall"),
@@ -76,14 +79,47 @@ def write_while_healthy(desk, rng):
     desk.model.write([pair])
 
 
+def own_items(client):
+    return [x for x in client.scan(Range(b"/", b"0")) if is_reserved(x.key)]
+
+
 def touch_own_keys(desk, rng):
-    """A careless client deletes or overwrites one of raftdeck's keys, or a range. No data may suffer."""
+    """A careless program deletes or overwrites every key that a scan shows it. No log may suffer."""
     with desk.client() as client:
-        found = [x.key for x in client.scan(Range(b"/", b"0")) if is_reserved(x.key)]
-        kinds = sorted({tuple(key.split(b"/")[1:3]) for key in found})
-        kind = rng.choice([(b"dlog", b"catalog"), rng.choice(kinds)])
-        key = rng.choice([x for x in found if tuple(x.split(b"/")[1:3]) == kind])
-    words = rng.choice([("del", key.decode()), ("put", key.decode(), "mine")])
-    desk.call("kv", *words, "--timeout", TIMEOUT_S, codes=(0, 1, 2))
-    log_steps.produce(desk, rng)
+        change = rng.choice(
+            [
+                lambda x: client.delete(x.key),
+                lambda x: client.put(x.key, b"mine"),
+                lambda x: client.cas(x.key, x.value, b""),
+            ]
+        )
+        for item in own_items(client)[:50]:
+            with suppress(DefiniteError, ValueError):
+                change(item)
+                desk.note(f"  a client has changed {item.key}")
     checks.check_all(desk)
+
+
+def lose_catalog(desk, rng):
+    """An operator destroys the catalog by name, and work goes on. The stored records are not forgotten in silence."""
+    log_steps.produce(desk, rng)
+    desk.settle()
+    desk.abort_open_transaction()
+    with desk.client() as client:
+        (saved := desk.home / "catalog").write_bytes(client.get(CATALOG_KEY).item.value)
+    key, timeout = CATALOG_KEY.decode(), ("--timeout", TIMEOUT_S)
+    desk.call("kv", *rng.choice([("del", key), ("del", key), ("put", key, "mine")]), *timeout)
+    if rng.random() < 0.3:
+        desk.call("node", "restart", "all")
+    desk.succeeds("dlog", "produce", "newcomer", "value", "--timeout", 5)
+    backup = desk.home / f"{rng.getrandbits(32):08x}.backup"
+    if desk.succeeds("snapshot", "save", backup, *timeout):
+        assert "not kept" in desk.call("snapshot", "status", backup), "the backup names no loss"
+    desk.retry("the warning about the catalog", lambda: expect_warning(desk), AssertionError)
+    desk.call("kv", "put", key, "--file", saved, *timeout)
+    checks.check_all(desk)
+
+
+def expect_warning(desk):
+    done = call_raftdeck("status")
+    assert "catalog" in done.stdout + done.stderr, "the status does not mention the catalog"
