@@ -56,6 +56,7 @@ from node.raft.types import Batch, BatchMeta, Buffer, GroupId, Membership, NodeI
 from node.runtime import GroupRuntime
 from node.storage.compaction import Compactor
 from node.storage.transfer import SnapshotTransfer
+from node.sync_queue import SyncQueue
 from wal.compression import Codec
 
 
@@ -73,6 +74,7 @@ class _Stored(msgspec.Struct, frozen=True):
     """A write to the log that is not durable yet, with the messages that wait for it."""
 
     number: int
+    queued_at: int
     tokens: tuple[tuple[GroupId, PersistToken], ...]
     messages: deque[Message]
     """Limited to the newest, because a disk may stall for hours while every heartbeat needs an answer."""
@@ -143,6 +145,7 @@ class MultiRaft:
         """The membership of each group, as `pulse` knows it."""
         self._applied_last = GroupId(-1)
         self._has_limited = False
+        self._queue = SyncQueue()
         self._ring = MessageRing(clock.now_ns)
         """Nobody reads this one; see `note_in`."""
         self.dropped = 0
@@ -157,10 +160,15 @@ class MultiRaft:
     def limit_batches(self, writes_max: int) -> None:
         """Put at most so many writes of clients into each new batch; 0: no limit."""
         self._has_limited |= writes_max > 0
+        self._queue.writes_max = writes_max
         for number in range(self.key_groups):
             group = self.groups[GroupId(number)]
             group.writes_max = min(writes_max, BATCH_ENTRIES_MAX)
             group.writes_ahead = writes_max * max(1, SYNCS_AHEAD // self.key_groups)
+
+    def expect_sync_delay(self, delay_ns: int) -> None:
+        """Take the time that the settings add to each sync (`node.sync_queue`)."""
+        self._queue.delay_ns = delay_ns
 
     def join_group(self, number: GroupId) -> GroupRuntime | None:
         """Return a group. If it is `unused`, create it, so that it can vote and follow."""
@@ -168,6 +176,7 @@ class MultiRaft:
             group = self.groups[number] = self._awake[number] = self.unused.pop(number)()
             group.attention, group.core.disk_full = self._awake, self.disk_full
             group.core.timeouts, group.core.knows_first_voters = self.pulse.timeouts, False
+            group.core.queue_ns = self._queue.wait_ns
             group.core.remark_in(self._ring.remarks)
         return self.groups.get(number)
 
@@ -285,6 +294,8 @@ class MultiRaft:
             self._note_disk(now)
         if messages:
             self._step(messages, now)
+        if self._has_limited or self._queue.delay_ns or self._queue.wait_ns:
+            self._measure_queue(now, lateness)
         self._take_completions(now)
         if self.pulse.quiescent:
             self._judge_quiescence(lateness, now)
@@ -433,6 +444,13 @@ class MultiRaft:
             for group in self.groups.values():
                 group.core.timeouts = timeouts
 
+    def _measure_queue(self, now: int, lateness: int) -> None:
+        """Tell the groups how long writes wait for their syncs."""
+        age_ns = now - lateness - self._in_flight[0].queued_at if self._in_flight else None
+        if self._queue.look(now, age_ns, len(self.groups), self.pulse.timeouts.low):
+            for group in self.groups.values():
+                group.core.note_queue(self._queue.wait_ns, now)
+
     def _take_completions(self, now: int) -> None:
         for done in self._store.completions():
             stored = self._in_flight.popleft()
@@ -490,7 +508,7 @@ class MultiRaft:
             number = self._store.append(writes)
             tokens = tuple((write.group, write.token) for write in writes)
             waiting = deque(later, maxlen=LATE_MESSAGES_MAX)
-            self._in_flight.append(_Stored(number, tokens, waiting))
+            self._in_flight.append(_Stored(number, now, tokens, waiting))
             self.dropped += len(later) - len(waiting)
         elif later and self._in_flight:
             waiting = self._in_flight[-1].messages

@@ -55,6 +55,7 @@ from node.raft.state import State
 from node.raft.transfer import TransferRefusal
 from node.raft.types import (
     FOREVER,
+    NO_NODE,
     Batch,
     Index,
     LogStart,
@@ -253,6 +254,12 @@ class Core(State):
         self.disk_full = full
         if full and self.leadership is not None:
             self.wake(now)
+
+    def note_queue(self, queue_ns: int, now: int) -> None:
+        """Set `queue_ns`. If the queue grows during an election, the timer begins again."""
+        has_grown, self.queue_ns = queue_ns > self.queue_ns, queue_ns
+        if has_grown and self.leader == NO_NODE:
+            self.reset_election_timer(now)
 
     # ---- timers ------------------------------------------------------------------------------
 

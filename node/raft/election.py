@@ -59,6 +59,14 @@ def timeouts_in_force(config: CoreConfig, lag_ns: int) -> Timeouts:
     return Timeouts(wanted, high * wanted // low)
 
 
+def timeouts_behind_queue(timeouts: Timeouts, queue_ns: int) -> Timeouts:
+    """Return timeouts for an election in which each vote waits `queue_ns` for the writes before it.
+
+    A candidate and then its voters need that time, and no other node should campaign meanwhile.
+    """
+    return Timeouts(timeouts.low + 2 * queue_ns, timeouts.high + 4 * queue_ns)
+
+
 def draw_below(bound: int, seed: int, stream: int, number: int) -> int:
     """Return random number `number` of `stream`, from 0 to `bound` - 1.
 

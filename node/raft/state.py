@@ -11,7 +11,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from node.raft.cause import started
-from node.raft.election import Deadline, election_timeout_ns, timeouts_in_force
+from node.raft.election import (
+    Deadline,
+    election_timeout_ns,
+    timeouts_behind_queue,
+    timeouts_in_force,
+)
 from node.raft.leadership import Leadership
 from node.raft.log_view import LogView
 from node.raft.membership import Memberships
@@ -106,6 +111,8 @@ class State:
         """Create the fields that the caller sets."""
         self.timeouts = timeouts_in_force(self.config, 0)
         """The current election timeouts. The caller raises them if its loop is slow."""
+        self.queue_ns = 0
+        """How long the settings make a write wait for the disk (`Core.note_queue`). Elections allow for that."""
         self.asks_all_until = NEVER
         """Until then we campaign only with the pre-votes of all voters, so that the longest log wins.
 
@@ -138,7 +145,10 @@ class State:
     def reset_election_timer(self, start: int) -> None:
         """Draw a new election timeout, which runs from `start` (§5.2)."""
         self.draws += 1
-        self.election_timer.arm(start + election_timeout_ns(self.config, self.timeouts, self.draws))
+        timeouts = self.timeouts
+        if self.queue_ns and self.leader == NO_NODE:  # heartbeats do not wait for the disk
+            timeouts = timeouts_behind_queue(timeouts, self.queue_ns)
+        self.election_timer.arm(start + election_timeout_ns(self.config, timeouts, self.draws))
 
     def promise(self, now: int) -> None:
         """Vote for no other node during an election timeout, because our leader's lease relies on it.
