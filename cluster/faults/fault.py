@@ -111,7 +111,7 @@ class ActiveFault:
             unnoticed=self.unnoticed,
             links=tuple(link for rule in rules for link in rule.links),
             sign=_sign(rules[0]) if rules else "",
-            cut_messages=rules[0].messages if rules and rules[0].effect == "cut" else (),
+            cut_messages=rules[0].messages if rules and _lets_none_arrive(rules[0]) else (),
         )
 
     def rules(self, members: Sequence[int]) -> list[Rule]:
@@ -213,6 +213,10 @@ def _across_the_ring(ring: Sequence[int]) -> tuple[Link, ...]:
         for one, two in permutations(range(size), 2)
         if reach < (one - two) % size < size - reach
     )
+
+
+def _lets_none_arrive(rule: Rule) -> bool:
+    return rule.effect in ("cut", "jam", "loss", "corrupt") and rule.odds == 100
 
 
 def _sign(rule: Rule) -> str:

@@ -24,6 +24,7 @@ from cluster.system.names import NodeNames
 from cluster.view.brokers import BrokerSessions
 from cluster.view.knobs import Knobs, LoadFigures
 from cluster.view.states import ProcessState as ProcessState  # noqa: PLC0414 - users import it from here
+from node.dlog.status import PartitionSnapshot
 from node.kinds import BUILT_IN, GUEST, SERVER, NodeKind
 from node.raft.progress import ProgressState
 from node.raft.quorum import quorum_size
@@ -67,6 +68,7 @@ class Obstacle(Enum):
     DISK_STALLED = "disk stalled"
     NO_PROGRESS = "replication makes no progress"
     UNHEARD = "not heard by the leader"
+    NO_RECORDS = "cut off from a log's sequencer"
 
 
 @dataclass(frozen=True, slots=True)
@@ -233,11 +235,15 @@ class FaultTruth:
     sign: str = ""
     """What it does to them, in four characters."""
     cut_messages: tuple[str, ...] = field(default=(), kw_only=True)
-    """The types of messages that it cuts, if it lets the others pass."""
+    """The types of messages of which it lets none arrive, if it lets the others pass."""
+
+    def cuts(self, kind: str, sender: int, receiver: int) -> bool:
+        """Tell whether it cuts some types of messages on a link, and `kind` is one of them."""
+        return kind in self.cut_messages and (sender, receiver) in self.links
 
     def cuts_appends(self, sender: int, receiver: int) -> bool:
-        """Tell whether it cuts some types of messages on a link, and Append is one of them."""
-        return "Append" in self.cut_messages and (sender, receiver) in self.links
+        """Tell whether it cuts the Appends of a leader to a follower, or their replies."""
+        return self.cuts("Append", sender, receiver) or self.cuts("AppendReply", receiver, sender)
 
     def __str__(self) -> str:
         """Return one line with the proof."""
@@ -458,10 +464,26 @@ class ClusterFrame:
         if late is not None:
             return late
         if not part.stuck:
-            return None
+            return Obstacle.NO_RECORDS if self._misses_records(node) else None
         leader = self.leader(part.stuck[0])
         is_unheard = leader is not None and self.node(leader).misses(node)
         return Obstacle.UNHEARD if is_unheard else Obstacle.NO_PROGRESS
+
+    def cut_stores(self, row: PartitionSnapshot) -> set[int]:
+        """Return the storage nodes of an active partition to which a fault lets no record travel, or no answer."""
+        return {
+            node
+            for fault in (self.faults if row.phase == "active" else ())
+            for node in row.nodes
+            if fault.cuts("Parcel", row.sequencer, node)
+            or fault.cuts("Parcel", node, row.sequencer)
+        }
+
+    def _misses_records(self, node: int) -> bool:
+        if not any("Parcel" in fault.cut_messages for fault in self.faults):
+            return False
+        logs = (x.snapshot.dlog for x in self.nodes if x.fresh and x.snapshot and x.snapshot.dlog)
+        return any(node in self.cut_stores(row) for log in logs for row in log.partitions)
 
     def _late_peers(self, group: int) -> dict[int, Obstacle]:
         """Return the nodes that lack many entries of the leader's log."""

@@ -64,7 +64,8 @@ class ProgressWatch:
                 continue
             lead, leading = max(claims or members, key=lambda x: (x[1].term, x[1].last))
             for part, state in members:
-                match = _awaited_match(part, lead, leading)
+                is_cut = any(x.cuts_appends(lead.node, part.node) for x in frame.faults)
+                match = _awaited_match(part, lead, leading, is_cut=is_cut)
                 if match is None or part.node in held or lead.node in held:
                     continue
                 ages = part.snapshot_age_ms or 0, lead.snapshot_age_ms or 0
@@ -85,7 +86,6 @@ class ProgressWatch:
                         continue  # a slow disk has its own obstacle
                     # Only the time counts in which both nodes ran, as their statuses prove.
                     is_late = now_ms - max(ages) - wait.since_ms >= _limit_ms(lead)
-                    is_cut = any(x.cuts_appends(lead.node, part.node) for x in frame.faults)
                     wait = wait._replace(is_stuck=is_late or is_cut)
                 self._waits[group, part.node] = wait._replace(match=match) if claims else wait
                 if wait.is_stuck and claims:
@@ -106,15 +106,20 @@ def crossing_appends(frame: ClusterFrame) -> set[tuple[int, int, int]]:
     }
 
 
-def _awaited_match(part: NodeFrame, lead: NodeFrame, leading: GroupSnapshot) -> int | None:
-    """Return the index that a node has confirmed to the leader; None if nobody waits for the node."""
+def _awaited_match(
+    part: NodeFrame, lead: NodeFrame, leading: GroupSnapshot, *, is_cut: bool
+) -> int | None:
+    """Return the index that a node has confirmed to the leader; None if nobody waits for the node.
+
+    If its Appends are cut, the next write would wait, so it counts as awaited already.
+    """
     if leading.role != "leader":
         return 0
     if part is lead:
         is_confirmed = leading.commit >= leading.last or any(peer.match for peer in leading.peers)
         return None if is_confirmed else 0
     match = next((peer.match for peer in leading.peers if peer.node == part.node), None)
-    if match is None or lead.misses(part.node):
+    if match is None or is_cut or lead.misses(part.node):
         return match
     return None if match >= leading.last else match
 

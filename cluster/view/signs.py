@@ -107,6 +107,7 @@ OBSTACLES: Final[Mapping[Obstacle, Standing]] = {
     Obstacle.DISK_STALLED: Standing("", "STALLED", "warn"),
     Obstacle.NO_PROGRESS: Standing("", "STUCK", "warn"),
     Obstacle.UNHEARD: Standing("", "UNHEARD", "warn"),
+    Obstacle.NO_RECORDS: Standing("", "LOGS CUT", "warn"),
 }
 """Without a sign of its own, the node keeps that of its role."""
 MEANINGS: Final = {
@@ -124,6 +125,7 @@ MEANINGS: Final = {
     "STALLED": "waits for its disk",
     "STUCK": "stores no new entries",
     "UNHEARD": "the leader does not hear it",
+    "LOGS CUT": "records do not reach it",
 }
 """What a screen says about the words that do not explain themselves."""
 FAULTS: Final = frozenset(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
+from cluster.view.dlog import partitions
 from cluster.view.frames import ClusterFrame, NodeFrame, Obstacle, ProcessState
 from cluster.view.guests import listed
 from cluster.view.knobs import Knobs, LoadFigures
@@ -80,10 +81,17 @@ def headline(frame: ClusterFrame, group: int = 0) -> str:
         words += f"; NO QUORUM: {frame.quorum(group)} {which} are needed"
     if change := frame.voters_change(group):
         words += f"; voters change: {change}"
+    if stopped := stopped_partitions(frame):
+        words += f"; log partitions STOPPED: {stopped}"
     return (
         f"cluster {frame.name}: {words}{_saved(frame)}"
         f"{'; NOT RECORDED' if frame.recording is False else ''}"
     )
+
+
+def stopped_partitions(frame: ClusterFrame) -> int:
+    """Count the partitions of logs that report a problem. A usual failover is none."""
+    return sum(bool(row.problem) for row in partitions(frame))
 
 
 def knob_lines(knobs: Knobs | None, load: LoadFigures | None, kind: NodeKind) -> list[str]:

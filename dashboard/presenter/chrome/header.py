@@ -7,6 +7,7 @@ from typing import Final
 from cluster.view.frames import ClusterFrame
 from cluster.view.servers import title_of
 from cluster.view.signs import ROLES, UNKNOWN, has_roles, why_no_roles
+from cluster.view.tables import stopped_partitions
 from dashboard.presenter.text import (
     Row,
     Span,
@@ -73,6 +74,8 @@ def _health(frame: ClusterFrame, picture: Picture, view: View, width: int) -> li
         left += [(" ", "head"), (" READ-ONLY ", "readonly")]
     if frame.recording is False:
         left += [(" ", "head"), (" NO REC ", "headwarn")]
+    if stopped_partitions(frame):
+        left += [(" ", "head"), (" LOG STOPPED ", "bad")]
     change = frame.voters_change(view.group)
     if width >= 100 or not change:
         left += [GAP, (f"{states.nodes} nodes: " if width >= 100 else "", "head")]

@@ -14,7 +14,7 @@ from cluster.view.dlog import troubles
 from cluster.view.frames import ClusterFrame, Obstacle
 from cluster.view.progress import ProgressWatch
 from cluster.view.signs import standings
-from cluster.view.tables import status_table
+from cluster.view.tables import headline, status_table
 from dashboard.presenter.chrome.header import quorum_spans
 from node.dlog.status import DlogSnapshot, PartitionSnapshot
 from node.status.metrics import LinkSnapshot, PeerSnapshot, WalSnapshot
@@ -98,14 +98,63 @@ def test_the_time_in_which_an_append_crosses_does_not_count():
     assert healthy(*[crossing(3, 1)] * 3) == healthy(*[crossing(2, 0)] * 3) == [3, 3, 2]
 
 
+def under(command, frame):
+    action, selector, options = parse_command(command)
+    fault = ActiveFault(1, action, (int(selector[1:]),), options, 7, 0, 0).truth((1, 2, 3), 1)
+    return replace(frame, faults=(fault,))
+
+
+@pytest.mark.parametrize("last", [20, 21])
 @pytest.mark.parametrize(
-    ("verb", "messages", "count"),
-    [("cut", "Vote,Append", 2), ("cut", "Vote", 3), ("delay", "Append", 3)],
+    ("command", "count"),
+    [
+        ("cut n1 --messages Vote,Append", 1),
+        ("cut n3 --messages Append", 2),
+        ("mute n3 --messages AppendReply", 2),
+        ("loss n3 --messages Append --odds 100", 2),
+        ("jam n3 --messages Append", 2),
+        ("loss n3 --messages Append --odds 99", 3),
+        ("mute n3 --messages Append", 3),
+        ("cut n1 --messages Vote", 3),
+        ("delay n1 --messages Append", 3),
+    ],
 )
-def test_a_follower_whose_appends_a_fault_cuts_is_stuck_at_once(verb, messages, count):
-    action, _, options = parse_command(f"net {verb} n1 --messages {messages}")
-    fault = ActiveFault(1, action, (1,), options, 7, 0, 0).truth((1, 2, 3), 1)
-    assert healthy(replace(cluster(), faults=(fault,))) == [count]
+def test_a_follower_whose_appends_a_fault_cuts_is_stuck_at_once_even_if_idle(command, count, last):
+    frames = under(f"net {command}", cluster(last, (last, 20))), cluster(last, (last, last))
+    assert healthy(*frames) == [count, 3]
+
+
+def with_partition(**fields):
+    """n2 is the sequencer of a partition that needs two of three copies."""
+    frame = cluster(20, (20, 20))
+    row = PartitionSnapshot(9, "orders", 2, "active", 1, 2, nodes=(1, 2, 3), quorums=(3, 2, 1))
+    return changed(frame, reporting(frame.node(2), dlog=DlogSnapshot((replace(row, **fields),))))
+
+
+@pytest.mark.parametrize(
+    ("command", "cut"),
+    [
+        ("cut n2 --messages Parcel", [1, 3]),
+        ("mute n3 --messages Parcel", [3]),
+        ("deaf n3 --messages Parcel", [3]),
+        ("corrupt n3 --messages Parcel --odds 100", [3]),
+        ("cut n1 --peer n3 --messages Parcel", []),
+        ("delay n2 --messages Parcel", []),
+    ],
+)
+def test_a_node_that_a_fault_cuts_off_from_records_is_not_healthy(command, cut):
+    frame = under(f"net {command}", with_partition())
+    assert [node for node in (1, 2, 3) if node not in frame.healthy()] == cut
+    assert ALL_WELL(frame) == (not cut)
+    for node in cut:
+        assert f"n{node} cut off from a log's sequencer" in ALL_WELL.missing(frame)
+        assert standings(frame, 0)[node].word == "LOGS CUT"
+    assert ALL_WELL(under(f"net {command}", cluster(20, (20, 20)))), "without a log"
+
+
+def test_the_headline_names_stopped_partitions():
+    assert "STOPPED" not in headline(with_partition())
+    assert "log partitions STOPPED: 1" in headline(with_partition(problem="no write quorum"))
 
 
 @pytest.mark.parametrize(("commit", "is_met"), [(20, True), (21, False)])
