@@ -26,6 +26,11 @@ class SegmentWatch:
         self._seen = (0, 0, 0)
         """Segment number, device and inode of the file that the log is written to."""
 
+    @property
+    def number(self) -> int:
+        """The segment of the last check. The replacement of a later one would go unnoticed."""
+        return self._seen[0]
+
     def check(self, log: Log) -> None:
         """Raise LostLogError if the file was removed or replaced. Call it once in `INTERVAL_NS`."""
         end = log.written

@@ -12,7 +12,7 @@ which every checkpoint and every tool carries along.
 When a full disk has left little of the reserve, the rest is kept for releases that free a segment. Other trims
 then go only to the bookmark (`wal.bookmark`), which takes no new space. The trimmed index is the highest of the three.
 
-Before it acknowledges, a call checks once in `wal.guard.INTERVAL_NS` that the log's file still exists, and notes the
+Before it acknowledges, a call checks once in `wal.guard.INTERVAL_NS` and per segment that the log's file still exists, and notes the
 end of the log in the bookmark.
 """
 
@@ -310,7 +310,9 @@ class Wal:
             self._bookmark.close()
             is_sealed = self._failure is None and self.raw.seal_and_close()
             self.raw.abort()
-        if isinstance(failure, LostLogError) and not is_reported:
+        if isinstance(failure, LostLogError):
+            if is_reported:
+                return
             raise failure
         is_dropped = submitted is not None and not submitted.complete
         if failure and (is_dropped or (not is_sealed and self.raw.policy.commit == "buffered")):
@@ -432,7 +434,8 @@ class Wal:
         """Acknowledge the records up to `last`, unless the log's file is gone. The caller holds the lock."""
         if self._failure is not None:
             raise self._failure.with_traceback(None)
-        if monotonic_ns() >= self._look_at_ns and not self._closed:
+        is_new_segment = self._committer.written >> 32 != self._watch.number
+        if (is_new_segment or monotonic_ns() >= self._look_at_ns) and not self._closed:
             self._look()
         if last > self._last:
             self._last = last
@@ -525,7 +528,11 @@ class Wal:
             self._bookmark.write(self._mark())
 
     def _mark(self) -> Bookmark:
-        end = self.raw.durable  # first, so that the indexes cover it
+        # After a loss, the next open must also miss what a buffered log has not synced.
+        is_lost = isinstance(self._failure, LostLogError)
+        end = (
+            self.raw.written if is_lost else self.raw.durable
+        )  # first, so that the indexes cover it
         last = max(self._last, self._group().last_index)
         return Bookmark(
             self._committer._identity, end if offset_of_position(end) else 0, last, self._trimmed

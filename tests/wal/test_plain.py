@@ -7,7 +7,7 @@ import json
 import subprocess
 import sys
 import tracemalloc
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import suppress
 from itertools import count
 from random import Random
@@ -452,3 +452,35 @@ def test_a_second_open_in_one_process_advises_to_close_the_first(tmp_path):
 def test_small_segments_need_no_other_setting():
     with open_wal("/log", "segment_bytes=64KiB", fs=MemoryDisk()) as log:
         assert log.raw.policy.fill_step_bytes == 64 << 10
+
+
+def test_read_and_len_follow_appends_and_trims_and_an_empty_log_is_true():
+    with opened(MemoryDisk()) as log:
+        assert (len(log), bool(log)) == (0, True)
+        log.append_many([b"a", b"", b"c"])
+        log.trim(1)
+        assert (len(log), log.read(3), log.read(2)) == (2, b"c", b"")
+        assert [log.read_next(), log.read_next(3)] == [(2, b""), (3, b"c")]
+        for read in (log.read, log.read_next):
+            with pytest.raises(ReleasedError, match="record 1 was trimmed"):
+                read(1)
+        for index, problem in ((0, "numbered from 1"), (4, "past the end"), (-1, "between 0")):
+            with pytest.raises(ValueError, match=problem):
+                log.read(index)
+        with pytest.raises(TimeoutError, match="no record arrived"):
+            log.read_next(4, timeout_s=0.001)
+
+
+def test_read_next_waits_for_an_append_or_for_close():
+    def waiting(start):
+        reads = [pool.submit(log.read_next, start, timeout_s=60) for _ in range(2)]
+        while len(log._waiters) < 2:
+            assert not wait(reads, 0.001).done
+        return reads
+
+    with ThreadPoolExecutor(2) as pool, opened(MemoryDisk()) as log:
+        reads = waiting(None)
+        log.append(b"job")
+        assert [read.result() for read in reads] == [(1, b"job")] * 2
+        reads = waiting(2)
+    assert all(isinstance(read.exception(), ClosedLogError) for read in reads)
