@@ -16,6 +16,7 @@ import contextlib
 import os
 import shlex
 import signal
+import sys
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -228,7 +229,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         trace: TracebackType | None,
     ) -> None:
         """End the cluster if this object launched it; otherwise only disconnect."""
-        if self._owned:
+        if self._owned and not sys.is_finalizing():  # then `close` ends it
             with contextlib.suppress(CommandError):  # it has ended already
                 self.down()
         self.close()

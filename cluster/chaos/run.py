@@ -38,7 +38,7 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.supervisor.control import MessageFeed
-from cluster.system.closing import Closing
+from cluster.system.closing import Closing, close_before_exit
 from cluster.system.endpoints import Api
 from cluster.system.exits import CommandError, UnfitEnvironmentError, UsageError
 from cluster.system.features import require
@@ -243,6 +243,7 @@ class Run(Closing):
         inspector.begin()
         self._watching = self._open.enter_context(ThreadPoolExecutor(1)).submit(self._watch)
         self._open.callback(self._stopping.set)
+        close_before_exit(self)
 
     def now(self) -> float:
         """Return the seconds since the run began."""
