@@ -180,6 +180,9 @@ class _Queue:
     def set_brake(self, brake: Brake | None) -> None:
         if brake and brake is not self.brake and self._pieces and self._pieces[0][1]:
             brake.count()
+        if brake and brake is not self.brake:  # a jitter may have ended while another fault goes on
+            latest_s = self._loop.time() + brake.jitter_s()
+            self._pieces = deque((min(came_s, latest_s), piece) for came_s, piece in self._pieces)
         self.brake = brake
 
     def put(self, piece: bytes) -> None:

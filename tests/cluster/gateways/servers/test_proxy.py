@@ -221,6 +221,17 @@ def test_a_delay_counts_both_ways_and_all_connections_share_a_links_bandwidth(bo
     assert time.monotonic() - began >= 0.8
 
 
+def test_an_ended_jitter_holds_no_bytes_while_a_delay_goes_on(board):
+    link = warm(board.peer(1, 2))
+    board.begin("net-delay", "all", delay_ms=1)
+    jitter = board.cluster.act("net-jitter", "all", delay_ms=60_000, seed=1, **LONG)
+    link.sendall(b"?")
+    board.await_strikes(1)
+    board.cluster.end_fault(jitter.fault)
+    link.settimeout(10)
+    assert link.recv(1) == b"?"
+
+
 def test_the_faults_of_clients_spare_the_peers_at_the_same_port(board):
     peer = warm(board.peer(2, 1))
     for action, options in (("client-reset", {}), ("client-cut", LONG)):
