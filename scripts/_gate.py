@@ -36,6 +36,7 @@ EXPECTED_SKIPS = (
     r"^(strace is not installed|strace may not trace here|tmux is not on PATH)",
     r"^(there is no|needs|no) /dev/(full|shm)",
     r"^less than 5 GiB are free",
+    r"^rocksdict has no build for this Python",
     r"^this test is process 1 itself",
     r"^no git history with the release ",  # a shallow clone, or an unpacked archive
 )

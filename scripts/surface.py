@@ -105,7 +105,7 @@ def _members(cls: type) -> set[str]:
     """Return the public attributes, also those that only `__init__` sets."""
     names = set(getattr(cls, "__members__", ()))
     for base in filter(_is_ours, cls.__mro__):
-        names |= {*vars(base), *vars(base).get("__annotations__", ())}
+        names |= {*vars(base), *inspect.get_annotations(base)}
         if _is_ours(init := vars(base).get("__init__")) and inspect.isfunction(init):
             with contextlib.suppress(OSError):  # a generated method has no source
                 tree = ast.parse(f"if True:\n{inspect.getsource(init)}")

@@ -22,6 +22,7 @@ import hypothesis
 import pytest
 
 from scripts._suites import GUARDS, SUITES, resolve
+from tests.support.installing import require_rocksdb
 from tests.support.paths import ROOT
 from tests.support.waiting import wait_until
 
@@ -160,6 +161,9 @@ def pytest_make_parametrize_id(val: object, argname: str) -> str | None:
 def pytest_runtest_setup(item: pytest.Item) -> None:
     if item.get_closest_marker("linux"):
         _require_linux()
+    parameters = item.callspec.params.values() if hasattr(item, "callspec") else ()
+    if any(isinstance(x, str) and x.lower().startswith("rocksdb") for x in parameters):
+        require_rocksdb()
 
 
 def pytest_runtest_logreport(report: pytest.TestReport) -> None:

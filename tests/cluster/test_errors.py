@@ -93,7 +93,11 @@ def command_for(extra: str) -> list[str]:
 def test_the_hint_installs_the_dependencies_of_an_extra_into_this_python(extra: str):
     command = command_for(extra)
     assert command[:4] == [sys.executable, "-m", "pip", "install"]
-    assert set(map(Requirement, command[4:])) == set(map(Requirement, EXTRAS[extra]))
+    assert set(map(Requirement, command[4:])) == {
+        Requirement(line.partition(";")[0])
+        for line in EXTRAS[extra]
+        if (marker := Requirement(line).marker) is None or marker.evaluate()
+    }
 
 
 def test_the_hint_fits_environments_without_pip(tmp_path: Path, monkeypatch):

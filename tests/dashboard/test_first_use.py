@@ -10,6 +10,7 @@ import pytest
 from dashboard.cli.main import main
 from dashboard.presenter.view import FIRST_QUERY
 from dashboard.sources import queries
+from tests.support.installing import require_rocksdb
 from tests.support.waiting import until
 from wal.common import extras
 
@@ -44,6 +45,7 @@ def test_an_interrupted_extra_counts_as_missing_and_holds_up_no_other(installer)
 
 
 def test_a_lesson_installs_its_whole_extra_before_it_begins(installer):
+    require_rocksdb()
     installer.pending.write_text("lmdb")
     assert main(["lesson", "write-amplification"]) == 4
     assert installer.asked == [["lmdb", "pynacl", "rocksdict"]]

@@ -12,6 +12,7 @@ import pytest
 
 from scripts._setup import child_environment
 from tests.support.paths import ROOT
+from wal.common.extras import declared
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
 PIP = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check"]
@@ -34,6 +35,12 @@ def require_index() -> None:
     variables = os.environ | {"PIP_FIND_LINKS": "", "PIP_NO_CACHE_DIR": "1"}
     if subprocess.run(probe, env=variables, capture_output=True, check=False).returncode != 0:
         pytest.skip("pip reaches no package index")
+
+
+def require_rocksdb() -> None:
+    """Tests with a parameter "rocksdb" call this by themselves."""
+    if "rocksdict" not in [each.package for each in declared()["engines"]]:
+        pytest.skip("rocksdict has no build for this Python")
 
 
 def copy_checkout(place: Path) -> Path:

@@ -17,13 +17,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import secrets
 import time
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from itertools import count, groupby
+from itertools import count, groupby, takewhile
 from typing import Any, Final
 
 from aetcd.rpc import rpc_pb2
@@ -325,7 +324,8 @@ class Watches:
         """Return a read for some watches. Of several ranges it takes their prefix, to cover new ones too."""
         key, bound = min(watch.key for watch in watches), max(watch.bound for watch in watches)
         if (key, bound) != (watches[0].key, watches[0].bound):
-            key = os.path.commonprefix([key, bound]) or b""  # noqa: RUF071 - keys are not paths
+            equal = takewhile(lambda pair: pair[0] == pair[1], zip(key, bound, strict=False))
+            key = bytes(byte for byte, _ in equal)
             bound = prefix_end(key) or TO_THE_END
         first = min(watch.revision for watch in watches)
         return ReadEvents(key, bound, first, reader=self._reader, watchers=total, wait_ms=wait_ms)

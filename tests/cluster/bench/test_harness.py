@@ -12,6 +12,7 @@ from cluster.system.exits import Exit
 from dashboard.cli.main import main
 from dashboard.cli.measure import bench as commands
 from dashboard.cli.measure.execution import only_given
+from tests.support.installing import require_rocksdb
 from wal.common.system.features import FEATURES, Feature
 
 
@@ -83,6 +84,8 @@ def test_every_option_is_a_field_of_its_bench(name, bench_of):
 
 @pytest.mark.parametrize("name", ["wal", "replication", "engines", "dashboard", "dlog"])
 def test_a_bench_that_needs_linux_is_refused_by_name(name, tmp_path, monkeypatch, capfd):
+    if name == "engines":
+        require_rocksdb()
     for feature in FEATURES:
         monkeypatch.setitem(FEATURES, feature, Feature("counters", lambda: False))
     monkeypatch.setattr("cluster.bench.harness.running", lambda *_: pytest.fail("it has started"))

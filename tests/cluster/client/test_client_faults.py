@@ -171,6 +171,7 @@ def test_a_limit_of_any_size_is_understood(cluster):
         assert len(client.range(Range(limit=1 << 80)).items) == 1
 
 
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
 def test_a_forked_child_is_told_at_once_and_the_parent_goes_on(cluster):
     held(cluster)
     with Client(cluster.endpoints, GENEROUS_S) as client:

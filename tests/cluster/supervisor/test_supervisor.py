@@ -416,6 +416,7 @@ def test_a_directory_of_another_node_or_cluster_is_refused_and_left_alone(spec):
         cluster.wait_ready()
 
 
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
 def test_a_forked_child_cannot_use_its_parents_cluster_and_is_told_at_once(cluster):
     stream = cluster.stream()
     child = os.fork()
