@@ -12,12 +12,19 @@ from cluster.client.types import DefiniteError
 from node.kv.commands import cas, delete, put
 from node.kv.model import Compact, Delete, Grant, Put, Revoke, Txn
 from node.kv.reserved import LEASE_IDS, Scope
-from tests.node.kv.test_reserved import OWN, SIMILAR
 from tests.support.commands import call_raftdeck
 from tests.support.dlog import WAIT_S, launched
 
 pytestmark = pytest.mark.process
 KEY = b"/dlog/schemas/subject/1"
+OWN = [
+    b"/dlog/catalog",
+    b"/dlog/groups/g/roster",
+    b"/archive/%b/owner" % (b"a" * 32),
+    b"/percolator/oracle",
+    b"\0raftdeck/x",
+]
+SIMILAR = [b"/dlog/mine", b"/archive/2024", b"/percolator/coffee", b"\0"]
 WRITES = {
     "put": lambda client, key: client.put(key, b"new"),
     "delete": lambda client, key: client.delete(key),
@@ -92,7 +99,7 @@ def test_a_command_keeps_the_old_value_beyond_the_history(cluster, client, comma
 
 
 @pytest.mark.parametrize(("flags", "left"), [([], b"old"), (["--yes"], None)])
-def test_a_command_asks_on_a_terminal(cluster, client, call, monkeypatch, flags, left):
+def test_a_command_asks_on_a_terminal(cluster, client, call, monkeypatch, *, flags, left):
     monkeypatch.setattr("sys.stdin.isatty", lambda: True)
     monkeypatch.setattr("click.confirm", lambda *_, **__: False)
     code, _, _ = call("kv", "del", KEY.decode(), *flags, "-c", cluster.spec.data_dir)

@@ -7,14 +7,12 @@ import shutil
 import tarfile
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing
 
 import pytest
 
 from cluster import (
-    Admin,
     GroupConsumer,
-    LocalCluster,
     Record,
     TransactionalProducer,
     Warehouse,
@@ -28,10 +26,10 @@ from cluster.dlog.errors import DataLossError
 from cluster.operate.backup import save as saving
 from cluster.operate.backup.archive import Backup
 from cluster.operate.backup.restore import create_cluster, new_cluster
-from cluster.spec import load_spec
 from cluster.view.dlog import reports
 from node.dlog.quorums import Replication
 from node.storage import hold
+from tests.cluster.operate.restored import consumed, started
 from tests.releases.history import unpack
 from tests.support.dlog import WAIT_S, launched, numbered, read, write
 from tests.support.waiting import until
@@ -48,23 +46,6 @@ def ask(call):
         return json.loads(out)
 
     return ask
-
-
-@contextmanager
-def started(data):
-    with LocalCluster.launch(load_spec(data)) as cluster:
-        cluster.wait_ready(WAIT_S)
-        with Admin(cluster.endpoints(), WAIT_S) as admin:
-            yield cluster, admin
-
-
-def consumed(admin, log="log", group="kitchen"):
-    with GroupConsumer(admin.endpoints, log, group, follow=False, timeout=WAIT_S) as consumer:
-        values = []
-        while not consumer.has_ended:
-            values += (entry.value for entry in consumer.poll())
-        consumer.commit()
-    return values
 
 
 def run_archiver(cluster, admin):

@@ -8,7 +8,7 @@ import pytest
 from cluster.dlog.transactional import TransactionalProducer
 from cluster.spec import load_spec
 from node.dlog.quorums import Replication
-from tests.cluster.operate.test_backup_logs import consumed, started
+from tests.cluster.operate.restored import consumed, started
 from tests.support.commands import call_raftdeck
 from tests.support.dlog import launched, numbered, read, write
 
@@ -92,3 +92,16 @@ def test_backup_restore_and_recover_sync_every_file_and_name(home, monkeypatch):
     load_spec(new).node_dir(2).rename(home / "lost")
     ask("recover", new, "--yes")
     assert_synced(new, new.parent)
+
+
+def test_recovery_names_the_first_revision_that_no_snapshot_proves(home):
+    with launched(home, dlog_groups=1) as (cluster, admin):
+        proven = admin.map.put(b"key", b"saved").revision
+        ask("snapshot", "save", home / "backup", "-c", home / "data")
+        survivor = cluster.frame().leader()
+        last = admin.map.put(b"key", b"later").revision
+    for node in {1, 2, 3} - {survivor}:
+        cluster.spec.node_dir(node).rename(home / f"lost{node}")
+    assert f"those from {proven + 1} on" in call_raftdeck("recover", home / "data")[2]
+    told = ask("recover", home / "data", "--yes")
+    assert told["groups"] == [{"group": 0, "revision": last, "unsure_from": proven + 1}]
