@@ -14,10 +14,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.installing import PROJECT
 from tests.support.paths import ROOT
 from tests.support.sources import statements_of
 
 PACKAGES = ("cluster", "node", "wal", "dashboard")
+VERSION = PROJECT["version"]
 FUNCTION_LINES_MAX = 70
 PARAMETERS_MAX = 5
 ADR_LINES_MAX = 40
@@ -126,9 +128,9 @@ def unkept_changelog(source: str) -> Iterator[str]:
     if lines[:1] != ["# Changelog"]:
         yield "the first line is not `# Changelog`"
     versions = [line for line in lines if line.startswith("## ")]
-    if versions[:1] != ["## [Unreleased]"]:
-        yield "the first version is not `## [Unreleased]`"
-    for line in versions[1:]:
+    if not "".join(versions).startswith(f"## [{VERSION}]"):
+        yield f"the first version is not `## [{VERSION}]`, as in pyproject.toml"
+    for line in versions:
         if not re.fullmatch(r"## \[\d+\.\d+\.\d+\] - \d{4}-\d\d-\d\d( \[YANKED\])?", line):
             yield f"not `## [1.2.3] - 2030-12-31`: {line}"
     for line in lines:
@@ -199,6 +201,7 @@ RULES: list[tuple[Rule, Callable[[], list[Path]]]] = [
     (long_decision, lambda: sorted((ROOT / "docs" / "contributing" / "adr").glob("*.md"))),
 ]
 
+KEPT = f"# Changelog\n## [{VERSION}] - 2030-01-01\n"
 SIX = "a, b, c, d, e, f"
 PLANTED: list[tuple[Rule, str, str]] = [
     (long_function, "def f():\n" + "    g()\n" * 70, "def f():\n" + "    g()\n" * 69),
@@ -222,13 +225,10 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (undocumented, '"""M."""\nclass A:\n  "A."\n  def f(self): ...', '"""M."""\nclass A: "A."'),
     (machine_path, "--find-links /opt/wheels", "a/opt/b"),
     (address, "--extra-index-url https://registry/simple", "zstandard==1.0"),
-    (unkept_changelog, "# Changes\n## [Unreleased]", "# Changelog\n## [Unreleased]"),
-    (unkept_changelog, "# Changelog\n## [1.0.0] - 2030-01-01", "# Changelog\n## [Unreleased]"),
-    (
-        unkept_changelog,
-        "# Changelog\n## [Unreleased]\n### News",
-        "# Changelog\n## [Unreleased]\n### Added\n## [1.0.0] - 2030-01-01",
-    ),
+    (unkept_changelog, KEPT.replace("Changelog", "Changes"), KEPT),
+    (unkept_changelog, "# Changelog\n## [0.0.1] - 2030-01-01", KEPT),
+    (unkept_changelog, KEPT + "## [Unreleased]", KEPT + "## [0.0.1] - 2030-01-01"),
+    (unkept_changelog, KEPT + "### News", KEPT + "### Added"),
     (long_decision, "a\n" * 41, "a\n" * 40),
 ]
 
