@@ -58,6 +58,7 @@ from node.storage.compaction import Compactor
 from node.storage.transfer import SnapshotTransfer
 from node.sync_queue import SyncQueue
 from wal.compression import Codec
+from wal.policy import SyncPolicy
 
 
 def _fitting(message: Append, room: int) -> tuple[Append, int]:
@@ -145,7 +146,7 @@ class MultiRaft:
         """The membership of each group, as `pulse` knows it."""
         self._applied_last = GroupId(-1)
         self._has_limited = False
-        self._queue = SyncQueue()
+        self._queue, self._measures_queue = SyncQueue(), False
         self._ring = MessageRing(clock.now_ns)
         """Nobody reads this one; see `note_in`."""
         self.dropped = 0
@@ -160,15 +161,16 @@ class MultiRaft:
     def limit_batches(self, writes_max: int) -> None:
         """Put at most so many writes of clients into each new batch; 0: no limit."""
         self._has_limited |= writes_max > 0
-        self._queue.writes_max = writes_max
         for number in range(self.key_groups):
             group = self.groups[GroupId(number)]
             group.writes_max = min(writes_max, BATCH_ENTRIES_MAX)
             group.writes_ahead = writes_max * max(1, SYNCS_AHEAD // self.key_groups)
 
-    def expect_sync_delay(self, delay_ns: int) -> None:
-        """Take the time that the settings add to each sync (`node.sync_queue`)."""
-        self._queue.delay_ns = delay_ns
+    def expect_syncs(self, policy: SyncPolicy, added_ns: int = 0) -> None:
+        """Take the log's policy, and the time that a setting adds to each sync (`node.sync_queue`)."""
+        self._queue.records_max = policy.records_per_job
+        self._queue.delay_ns = 1000 * policy.gather_us + added_ns
+        self._measures_queue |= self._queue.may_form(len(self.groups) + len(self.unused))
 
     def join_group(self, number: GroupId) -> GroupRuntime | None:
         """Return a group. If it is `unused`, create it, so that it can vote and follow."""
@@ -294,7 +296,7 @@ class MultiRaft:
             self._note_disk(now)
         if messages:
             self._step(messages, now)
-        if self._has_limited or self._queue.delay_ns or self._queue.wait_ns:
+        if self._measures_queue:
             self._measure_queue(now, lateness)
         self._take_completions(now)
         if self.pulse.quiescent:

@@ -160,7 +160,7 @@ class NodeProcess:
             self._node.note_in(self._transport.ring)
             self._node.limit_batches(config.wal.writes_per_sync)
             self.tuner: Tuner = Tuner(config, self._node, log, self._dlog, start.disk)
-            self._expect_sync_delay()
+            self._expect_syncs()
             self._relief = self._make_relief()
             self._groups_in_turn = cycle(map(GroupId, range(config.groups + config.dlog_groups)))
             self._waiter = self._make_waiter()
@@ -528,11 +528,11 @@ class NodeProcess:
         try:
             return self.tuner.tune(args)
         finally:
-            self._expect_sync_delay()
+            self._expect_syncs()
 
-    def _expect_sync_delay(self) -> None:
+    def _expect_syncs(self) -> None:
         config = self.tuner.config
-        self._node.expect_sync_delay(1000 * (config.wal.gather_us + config.sync_delay_us))
+        self._node.expect_syncs(config.wal, 1000 * config.sync_delay_us)
 
     def _fault(self, args: Mapping[str, Any], _: int) -> dict[str, Any]:
         try:

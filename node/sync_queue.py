@@ -21,13 +21,17 @@ _WRITES_PER_GROUP: Final = 3
 class SyncQueue:
     """The estimate of one node. It rises at once, and falls when the queue has been shorter for as long."""
 
-    writes_max: int = 0
-    """The most writes per sync; 0: no limit."""
+    records_max: int = 0
+    """The most records per sync; 0: no limit."""
     delay_ns: int = 0
     """What the settings add to each sync: the wait for a batch, and the sync time."""
     wait_ns: int = 0
     _longest_ns: int = 0
     _since: int = NEVER
+
+    def may_form(self, groups: int) -> bool:
+        """Tell whether syncs are delayed, or an election of all groups needs several."""
+        return bool(self.delay_ns) or 0 < self.records_max < _WRITES_PER_GROUP * groups
 
     def look(self, now: int, age_ns: int | None, groups: int, timeout_ns: int) -> bool:
         """Take the age of the oldest pending write, if there is one. Tell whether `wait_ns` has changed.
@@ -36,7 +40,7 @@ class SyncQueue:
         node, nor the elections after the stall.
         """
         before = self.wait_ns
-        if not (self.writes_max or self.delay_ns):
+        if not self.may_form(groups):
             self.wait_ns = self._longest_ns = 0
         elif age_ns is not None:
             # A working disk syncs in less than this. Smaller changes are not worth a pass over all groups.
@@ -50,7 +54,5 @@ class SyncQueue:
         return self.wait_ns != before
 
     def _syncs_max(self, groups: int) -> int:
-        """Return for how many syncs a write may wait. Without a limit: the running one, and its own."""
-        if not self.writes_max:
-            return 2
-        return SYNCS_AHEAD + _WRITES_PER_GROUP * groups // self.writes_max
+        """Return for how many syncs a write may wait: those for clients, and those for elections."""
+        return SYNCS_AHEAD + (self.records_max and _WRITES_PER_GROUP * groups // self.records_max)

@@ -14,13 +14,20 @@ from tests.wal.support import SMALL
 TIMEOUT = 160 * MS
 
 
-@pytest.mark.parametrize(("sync_ms", "groups"), [(100, 17), (140, 6)])
-def test_many_groups_elect_leaders_with_one_slow_sync_per_write(sync_ms, groups):
-    cluster = Cluster(3, groups, partial(Node, policy=replace(SMALL, commit="record")))
+@pytest.mark.parametrize(
+    ("sync_ms", "groups", "fields"),
+    [
+        (100, 17, {"commit": "record"}),
+        (140, 6, {"commit": "record"}),
+        (120, 9, {"job_records_max": 2}),
+    ],
+)
+def test_many_groups_elect_leaders_with_few_writes_per_slow_sync(sync_ms, groups, fields):
+    policy = replace(SMALL, **fields)
+    cluster = Cluster(3, groups, partial(Node, policy=policy))
     nodes = cluster.nodes.values()
     for node in nodes:
-        node.multi.limit_batches(1)
-        node.multi.expect_sync_delay(sync_ms * MS)
+        node.multi.expect_syncs(policy, sync_ms * MS)
     cores = [group.core for node in nodes for group in node.multi.groups.values()]
     for _ in range(12 * groups):
         for _ in range(2):
@@ -47,9 +54,9 @@ def test_the_estimate_rises_at_once_and_falls_after_the_queue_has_been_short():
 
 
 @pytest.mark.parametrize(
-    ("writes_max", "delay_ms", "wait_ms"), [(0, 0, 0), (0, 80, 240), (1, 0, 280)]
+    ("records_max", "delay_ms", "wait_ms"), [(256, 0, 0), (256, 80, 480), (1, 0, 280)]
 )
-def test_a_stalled_disk_counts_only_as_far_as_the_settings_explain(writes_max, delay_ms, wait_ms):
-    queue = SyncQueue(writes_max, delay_ms * MS)
+def test_a_stalled_disk_counts_only_as_far_as_the_settings_explain(records_max, delay_ms, wait_ms):
+    queue = SyncQueue(records_max, delay_ms * MS)
     queue.look(0, 60_000 * MS, 1, TIMEOUT)
     assert queue.wait_ns == wait_ms * MS
