@@ -163,10 +163,19 @@ class Trial:
 
     def write(self):
         """Return an index that a node must reach to have a new write."""
-        try:
-            self.client.put(b"key", os.urandom(VALUE_BYTES))
-        except ClientError as error:
-            raise AssertionError(f"no write succeeds: {error}") from None
+
+        def is_stored():
+            try:
+                self.client.put(b"key", os.urandom(VALUE_BYTES))
+            except ClientError as error:
+                if "DISK_FULL" in str(
+                    error
+                ):  # such a leader refuses writes until it has handed over
+                    return False
+                raise AssertionError(f"no write succeeds: {error}") from None
+            return True
+
+        expect(is_stored, "a leader with a full disk keeps refusing writes")
         return max(
             (x.commit for part in self.cluster.frame().nodes if (x := part.group())), default=0
         )

@@ -8,13 +8,17 @@ from random import Random
 
 import pytest
 
+from cluster.faults.actions import ACTIONS_BY_NAME
 from cluster.faults.fault import ActiveFault
+from cluster.sim.scenario import _RuledNetwork
+from cluster.sim.world.heap import EventHeap
+from cluster.sim.world.network import LinkProfile
 from node.fault_rules import FaultRules
-from node.lanes.codec import Sender
+from node.lanes.codec import Sender, encode_alone
 from node.lanes.faulty import FaultyLinks
 from node.lanes.paced import PacedLinks
 from node.raft.messages import Append, NodeBeat
-from tests.cluster.pairs.plan import LASTING, can_be_mild, fault_of
+from tests.cluster.pairs.plan import HOUR_MS, LASTING, can_be_mild, fault_of
 from tests.node.rig import CLUSTER
 from tests.support.suites import first_by_default
 from wal.common.quantities import MS
@@ -149,3 +153,21 @@ def test_a_clock_runs_as_it_would_under_the_staying_fault_alone():
     for ending, staying in product(faults_of("clock"), repeat=2):
         ends, stays = rules_of(ending, ENDING), rules_of(staying, STAYING)
         assert advance(ends + stays, stays) == advance(stays, stays), f"{ending}, {staying}"
+
+
+def test_the_simulator_lets_delayed_messages_leave_when_their_fault_ends():
+    heap, arrived = EventHeap(), []
+    network = _RuledNetwork(
+        heap, 1, LinkProfile(in_order=True), lambda *_: arrived.append(heap.now)
+    )
+    network.rules[1] = rules = FaultRules(1, lambda: heap.now)
+    stays = rules_of(fault_of(ACTIONS_BY_NAME["net-jitter"], 1, 5, is_mild=True), STAYING)
+    rules.replace(
+        rules_of(fault_of(ACTIONS_BY_NAME["net-jam"], 1, 5, is_mild=False), ENDING) + stays
+    )
+    network.send(1, 2, encode_alone(Sender(CLUSTER, 1, 1), NodeBeat(0, 1, 2, 0, False)))
+    heap.run_until(END_MS * MS)
+    rules.replace(stays)
+    network.follow_rules()
+    heap.run_until(2 * HOUR_MS * MS)
+    assert [END_MS * MS <= at < SETTLED_MS * MS for at in arrived] == [True]
