@@ -82,7 +82,7 @@ class Head(Value, frozen=True):
     count: int
     copyset: Nodes
     released: int
-    """All lower offsets had their write quorum when this batch was numbered."""
+    """All lower offsets had W durable copies when this batch was numbered."""
     totals: Totals
     """With this batch."""
     origin: Origin

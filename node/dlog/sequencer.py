@@ -417,7 +417,7 @@ class Sequencer:
             self.next_offset,
             len(times),
             copyset,
-            self.released,
+            self.syncs.durable(self.released),
             Totals(before.size + size, now_ms, time_ms),
             request.origin,
             size,

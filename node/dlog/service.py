@@ -442,9 +442,13 @@ class Dlog:
         if isinstance(request, m.Append) and request.partition in self.partitions:
             group = self._raft.groups[self._group_of(request.partition)]
             reply = await self._handovers.append(group, sequencer, request)
-            if request.origin.transaction and sequencer and isinstance(reply, m.Done):
-                # A decision in group 0 relies on the records, and the end of it on the markers.
-                await sequencer.syncs.require(sequencer.released, Problem.DEPOSED)
+            is_done = isinstance(reply, m.Done)
+            if is_done and sequencer and not sequencer.syncs.has(sequencer.released):
+                # A decision in group 0 relies on the records, and the end of it on the markers. And a
+                # recovery drops a durable batch if an unsynced one before it is lost.
+                is_buffered = self.storage and self.storage.log.policy.commit == "buffered"
+                if request.origin.transaction or not is_buffered:
+                    await sequencer.syncs.require(sequencer.released, Problem.DEPOSED)
             return reply
         if sequencer is None:
             raise RefusalError(Problem.NOT_SEQUENCER)

@@ -5,7 +5,10 @@ record, and another one then gets its offset. So nothing else may rely on it: a 
 record, and retention, compaction and the archiver would give up durable records for a lost one.
 
 Therefore the sequencer syncs the records on W nodes before it commits a checkpoint, tells a reader of them, or
-acknowledges a part of a transaction. With syncs on they are durable when they are released, and nothing happens here.
+acknowledges a part of a transaction. A recovery ends the epoch at the first lost batch. So once the sequencer's node
+syncs again, it acknowledges a batch only when all earlier ones are durable too.
+
+With syncs on, records are durable when they are released, and nothing happens here.
 """
 
 from __future__ import annotations
@@ -48,6 +51,10 @@ class Syncs:
     def has(self, offset: int) -> bool:
         """Tell whether the released records below an offset are durable."""
         return self._start >= min(offset, self._end)
+
+    def durable(self, released: int) -> int:
+        """Return the offset below which all released records are durable."""
+        return released if self.has(released) else self._start
 
     def request(self, offset: int) -> bool:
         """Begin to sync up to an offset, and return `has`."""
