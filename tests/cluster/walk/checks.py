@@ -104,9 +104,13 @@ def check_no_traceback(desk):
         assert not found, f"a traceback in {path.relative_to(desk.data)}: {found[1]}"
 
 
+def group_name(log):
+    return f"{log.name}-readers"
+
+
 def group_of(desk, log):
     options = {"follow": False, "session_s": TIMEOUT_S, "timeout": TIMEOUT_S}
-    return GroupConsumer(desk.cluster.endpoints(), log.name, f"{log.name}-readers", **options)
+    return GroupConsumer(desk.cluster.endpoints(), log.name, group_name(log), **options)
 
 
 def read_log(desk, log):

@@ -1,6 +1,9 @@
 """Steps that cut the power, and what the operator does afterwards."""
 
+from raftdeck import Range
+
 from cluster.client.core import group_of
+from cluster.dlog.groups import key_of
 from tests.cluster.walk import checks, log_steps
 from tests.cluster.walk.desk import TIMEOUT_S
 
@@ -49,6 +52,7 @@ def adopt_what_survived(desk):
     for log in log_steps.all_logs(desk):
         log.doubt_changes_since(model.durable_part(log))
         repeat_unsynced_commands(desk, log)
+        dismiss_members(desk, log)
         lost = model.adopt_records(log, *checks.read_with_spans(desk, log))
         desk.note(f"  {log.name} has lost {lost} unsynced records")
 
@@ -58,6 +62,14 @@ def adopt_keys(desk):
         found = {x.key: x.value for x in client.scan(checks.USER_KEYS)}
     lost = desk.model.adopt_keys(found, lambda key: group_of(key, desk.cluster.spec.groups))
     desk.note(f"  the keys have lost {lost} writes")
+
+
+def dismiss_members(desk, log):
+    """A consumer whose leaving is lost would keep its share of the partitions for a whole session."""
+    members = Range(*(key_of(checks.group_name(log), x) for x in ("members/", "members0")))
+    with desk.admin() as admin:
+        for item in list(admin.map.scan(members)):
+            admin.map.delete(item.key)
 
 
 def repeat_unsynced_commands(desk, log):

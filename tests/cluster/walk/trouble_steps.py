@@ -1,7 +1,5 @@
 """Steps that hold raftdeck to its word while something is wrong: a fault, or a careless client."""
 
-import time
-from concurrent.futures import wait
 from contextlib import suppress
 
 from raftdeck import DefiniteError, Producer, Range
@@ -12,6 +10,7 @@ from node.kv.reserved import is_reserved
 from tests.cluster.walk import checks, disaster_steps, key_steps, knob_steps, log_steps, power_steps
 from tests.cluster.walk.desk import TIMEOUT_S
 from tests.support.commands import call_raftdeck
+from tests.support.waiting import wait_until
 
 OBSTACLES = (
     ("disk", "stall"),
@@ -67,12 +66,14 @@ def write_while_healthy(desk, rng):
     ):
         desk.call(*fault_of(desk, rng, FAULTS))
         receipt, put = producer.send_many(records), client.put_nowait(*pair)
-        deadline = time.monotonic() + HEALTHY_WITHOUT_WRITES_S
-        while wait([put, *receipt.futures], 0.1).not_done and is_healthy(desk.cluster.frame()):
-            if time.monotonic() > deadline:
-                producer.abandon()
-                waiting = "a record" if put.done() else "a key"
-                raise AssertionError(f"healthy=all holds, but {waiting} cannot be written")
+
+        def is_truthful():
+            is_written = all(x.done() for x in (put, *receipt.futures))
+            return is_written or not is_healthy(desk.cluster.frame())
+
+        assert wait_until(is_truthful, HEALTHY_WITHOUT_WRITES_S), (
+            f"healthy=all holds, but {'a record' if put.done() else 'a key'} cannot be written"
+        )
         desk.call("node", "heal", "all")
         log_steps.note_written(desk, log, records, receipt)
         put.result()
