@@ -12,6 +12,8 @@ revision; (session, sequence number) identifies the operation. The other checks 
 
 A restore of the whole cluster ends a timeline. The oracle judges each timeline against its own log. So a write
 may be missing later only if its client had the answer before the restore.
+
+If a node has lost unsynced writes, the judges first set aside the answers that this excuses (`checks.exposure`).
 """
 
 from __future__ import annotations
@@ -34,6 +36,7 @@ from cluster.check.replicas import check_replicas
 from cluster.check.verdict import Finding, Verdict
 from cluster.sim.campaigns.history import contents_of, history_of, replicas_of
 from cluster.sim.checks.coverage import Mark
+from cluster.sim.checks.exposure import Exposure
 from cluster.sim.checks.oracle import (
     Applied,
     Op,
@@ -49,7 +52,7 @@ from cluster.sim.world.world import World
 from node.kv.commands import Opcode, OutcomeCode, unpack_prefix, unpack_stamp
 from node.kv.machine import KeyValueMachine
 from node.kv.outcomes import Outcome
-from node.raft.types import GroupId
+from node.raft.types import FOREVER, GroupId
 
 ALL_EVERY: Final = 4
 """One of so many seeds is judged by all judges: that takes 3.7 ms, and a seed of lite takes 90."""
@@ -88,7 +91,7 @@ class JudgeError(AssertionError):
 def judge_run(world: World) -> WorldResult:
     """Judge a world that has run. Every violation is raised as an AssertionError."""
     if world.log is not None:
-        _demand(check_log(world.log.history))
+        _demand(check_log(world.log.judged()))
         if isinstance(world.log, TransactionUsers):
             _demand(
                 check_list_append(
@@ -98,6 +101,9 @@ def judge_run(world: World) -> WorldResult:
         return _result(world, [write.status for write in world.log.history.writes], [])
     history = world.timeline.operations = world.operations()
     timelines = (*world.undone, world.timeline)
+    if world.exposure.has_loss:
+        for timeline in timelines:
+            _doubt_lost(timeline, world.groups, world.exposure)
     replays = [_replays_of(timeline, world.groups) for timeline in timelines]
     digests = [_common_digest(world, group, replays[-1][group]) for group in world.groups]
     for timeline, own in zip(timelines, replays, strict=True):
@@ -116,6 +122,20 @@ def judge_run(world: World) -> WorldResult:
     return _result(world, [statuses.get(op.status, Status.FAIL) for op in history], digests)
 
 
+def _doubt_lost(timeline: Timeline, groups: Sequence[GroupId], exposure: Exposure) -> None:
+    """Count the answers from lost entries as unknown. A write that `exposure` does not excuse keeps its answer."""
+    for group in groups:
+        lost = timeline.lost_revisions(group)
+        operations = [op for op in timeline.operations if op.group == group]
+        for op in operations:
+            is_doubtful = op.status == "ok" and lost.get(op.revision, FOREVER) <= op.completed
+            if is_doubtful and (op.kind == "get" or exposure.excuses(op.invoked, op.completed)):
+                op.status, op.result = "unknown", None
+        answers = [(op.completed, op.revision) for op in operations if op.status == "ok"]
+        for op in operations:
+            op.floor = min(op.floor, max((x for at, x in answers if at <= op.invoked), default=0))
+
+
 def _replays_of(timeline: Timeline, groups: Sequence[GroupId]) -> list[Replay]:
     """Check exactly-once in a timeline, and return the replay of each group's log."""
     history, replays = timeline.operations, []
@@ -123,8 +143,9 @@ def _replays_of(timeline: Timeline, groups: Sequence[GroupId]) -> list[Replay]:
         committed = timeline.committed(group)
         judge_sessions([op for op in history if op.group == group], list(committed.values()))
         replay = Replay()
-        for base, (count, body, _) in committed.items():
-            replay.advance(*timeline.times[group, base])
+        for term, base in timeline.places(group):
+            count, body, _ = timeline.bodies[group][term, base]
+            replay.advance(*timeline.times[group, term, base])
             replay.apply(base, count, body)
         replays.append(replay)
     return replays

@@ -5,6 +5,7 @@ Theory of operation
 The caller (the simulator or a test) reports to `GroupInvariants`:
 
 * `stored` and `synced`: what a node asked its disk to store, and what is really durable
+* `written` and `lost_unsynced`: with syncs off, what is complete without a sync, and when that may be gone (`unsynced`)
 * `observe`: the state of a core after each of its turns
 * `sent`: a message that leaves now
 * `applied`: an entry that a node applied
@@ -43,6 +44,7 @@ from cluster.sim.checks.promises import (
     check_durable_term,
     check_durable_vote,
 )
+from cluster.sim.checks.unsynced import TentativeCommits, holds_majorities
 from node.raft.core import Core
 from node.raft.messages import AppendReply, Message, Vote
 from node.raft.types import (
@@ -51,7 +53,6 @@ from node.raft.types import (
     HardState,
     Index,
     LogStart,
-    Membership,
     NodeId,
     Role,
 )
@@ -170,16 +171,29 @@ def _check_same_commit(group: GroupPicture, node: NodeId, batch: BatchMeta) -> b
     return True
 
 
-def _check_same_outcome(
-    group: GroupPicture, node: NodeId, batch: BatchMeta, outcome: object
-) -> None:
-    """Called when a node applied a batch. `outcome` is comparable."""
+def _check_follows(group: GroupPicture, batch: BatchMeta, term_before: int) -> None:
+    """Called when a tentative commit has become firm."""
+    last = group.committed[-1] if group.committed else None
+    if (term_before, batch.base_index - 1) != (last.term if last else 0, group.committed_index):
+        raise STATE_MACHINE_SAFETY.broken(
+            f"{name_of(batch)} is committed and synced, but does not follow {last and name_of(last)}"
+        )
+
+
+def _check_same_batch(group: GroupPicture, node: NodeId, batch: BatchMeta) -> None:
+    """Called when a node applied a batch."""
     known = group.committed_at(batch.base_index)
     if known is not None and (known.term, known.count) != (batch.term, batch.count):
         raise STATE_MACHINE_SAFETY.broken(
             f"node {node} applies {name_of(batch)}, not {name_of(known)}"
         )
-    elsewhere = group.outcomes.setdefault(batch.base_index, outcome)
+
+
+def _check_same_outcome(
+    group: GroupPicture, node: NodeId, batch: BatchMeta, outcome: object
+) -> None:
+    """Called when a node applied a batch. `outcome` is comparable."""
+    elsewhere = group.outcomes.setdefault((batch.term, batch.base_index), outcome)
     if elsewhere != outcome:
         raise STATE_MACHINE_SAFETY.broken(
             f"node {node}: {name_of(batch)} came out as {outcome}, elsewhere as {elsewhere}"
@@ -212,12 +226,6 @@ COMMIT_ON_A_QUORUM: Final = Rule(
 )
 
 
-def _holds_majorities(membership: Membership, nodes: Sequence[NodeId]) -> bool:
-    """Tell whether `nodes` are most of the voters, and of the voters before. Not the core's own word."""
-    parts = [part for part in (membership.voters, membership.outgoing) if part]
-    return all(2 * len(set(part) & set(nodes)) > len(part) for part in parts)
-
-
 def _check_quorum(group: GroupPicture, core: Core, batch: BatchMeta) -> None:
     """Called when a node is the first to commit `batch`. O(nodes × newer batches).
 
@@ -225,7 +233,7 @@ def _check_quorum(group: GroupPicture, core: Core, batch: BatchMeta) -> None:
     """
     holders = [voter for voter, seen in group.nodes.items() if seen.durable.holds(batch)]
     in_force = core.membership, core.memberships.committed(core.commit)
-    if not any(_holds_majorities(membership, holders) for membership in in_force):
+    if not any(holds_majorities(membership, holders) for membership in in_force):
         raise COMMIT_ON_A_QUORUM.broken(
             f"node {core.config.node} commits {name_of(batch)}, durable on nodes {holders} only"
         )
@@ -381,13 +389,17 @@ RECOVERY: Final = Rule(
 
 def _check_recovery(seen: NodePicture, found: StoredLog) -> None:
     """Compare what a node found at its start with what was written to its disk."""
+    if not _is_recovered(seen, found):
+        raise RECOVERY.broken(f"node {seen.node} found {found}, had {seen.durable}")
+
+
+def _is_recovered(seen: NodePicture, found: StoredLog) -> bool:
     state = seen.durable.copy()
     for change in seen.unsynced:
         if state == found:
             break
         state.change(change)
-    if state != found:
-        raise RECOVERY.broken(f"node {seen.node} found {found}, had {seen.durable}")
+    return state == found
 
 
 INVARIANTS: Final[dict[str, str]] = {
@@ -422,6 +434,7 @@ class GroupInvariants:
         """Observe `voters`. None of them has started yet."""
         self._group = GroupPicture(voters)
         self._seen = self._group.nodes
+        self._tentative = TentativeCommits(self._group)
 
     def join(self, node: NodeId) -> None:
         """Observe a new node, which has an empty disk."""
@@ -445,6 +458,25 @@ class GroupInvariants:
 
     def synced(self, node: NodeId, count: int) -> None:
         """Called when the oldest `count` queued records of a node are durable."""
+        self._complete(node, count)
+        if self._tentative.is_used:
+            self._tentative.synced(node)
+            self._settle()
+
+    def written(self, node: NodeId, count: int) -> None:
+        """Called when they are complete without a sync. Every policy must sync a term or a vote."""
+        changes = self._seen[node].pending[:count]
+        if any(isinstance(change, HardState) for change in changes):
+            self.synced(node, count)
+        else:
+            self._tentative.written(node, changes)
+            self._complete(node, count)
+
+    def lost_unsynced(self, node: NodeId) -> None:
+        """Called when a node that is down may have lost the records that were only `written`."""
+        self._tentative.lost(node)
+
+    def _complete(self, node: NodeId, count: int) -> None:
         seen = self._seen[node]
         for change in seen.pending[:count]:
             for cut in seen.durable.change(change):
@@ -469,9 +501,15 @@ class GroupInvariants:
         seen = self._seen[node]
         # The core may start in a later term than that on disk: the term of its last entry.
         found = StoredLog(core.durable_hard_state, list(core.log.batches), core.log.start)
-        if core.log.start not in seen.stored_starts:
-            # It died between the snapshot of another node and the new beginning of its log.
-            _check_installed(self._group, node, core.log.start)
+        is_behind_snapshot = self._tentative.is_used and not (
+            found.batches or _is_recovered(seen, found)
+        )
+        if core.log.start not in seen.stored_starts or (
+            is_behind_snapshot and found.start.index > seen.durable.start.index
+        ):
+            # It died between the snapshot of another node and the new beginning of its log. Or it has lost
+            # unsynced entries that its own snapshot covers.
+            self._check_snapshot(node, core.log.start)
             found = seen.durable
         else:
             _check_recovery(seen, found)
@@ -487,6 +525,12 @@ class GroupInvariants:
         seen.last_term = core.term
         seen.commit = seen.applied = core.commit
         _check_matching(self._group, seen, 0)
+        self._tentative.synced(node)
+        self._settle()
+
+    def _check_snapshot(self, node: NodeId, start: LogStart) -> None:
+        if (start.term, start.index) not in self._tentative:
+            _check_installed(self._group, node, start)
 
     # ---- cores ---------------------------------------------------------------------------
 
@@ -510,14 +554,15 @@ class GroupInvariants:
             if core.role is Role.LEADER:
                 _check_only_leader(self._group, seen.node, core.term)
                 _check_new_leader(self._group, seen, core.term)
+                for batch in self._tentative.kept(core.term):
+                    _must_hold(seen, batch, core.term)
             seen.role, seen.last_term = core.role, core.term
         if core.commit != seen.commit:
             _check_commit_grows(seen, core)
             if core.log.start.index > seen.commit:
-                _check_installed(self._group, seen.node, core.log.start)
+                self._check_snapshot(seen.node, core.log.start)
                 seen.commit = seen.applied = core.log.start.index
-            for batch in _newly_committed(seen, core):
-                self._take_commit(core, batch)
+            self._take_commits(core, list(_newly_committed(seen, core)))
             seen.commit = core.commit
         _check_order(core, applied)
 
@@ -540,22 +585,40 @@ class GroupInvariants:
 
     # ---- commit and apply ----------------------------------------------------------------
 
+    def _take_commits(self, core: Core, batches: Sequence[BatchMeta]) -> None:
+        if self._tentative.is_used and batches and self._tentative.takes(core, batches):
+            self._settle()
+            return
+        for batch in batches:
+            self._take_commit(core, batch)
+
+    def _settle(self) -> None:
+        for batch, term_before, term in self._tentative.settle():
+            _check_follows(self._group, batch, term_before)
+            self._add_commit(batch, term)
+
     def _take_commit(self, core: Core, batch: BatchMeta) -> None:
         group, node = self._group, core.config.node
         if not _check_same_commit(group, node, batch):
             return
         _check_own_term(core, batch)
         _check_quorum(group, core, batch)
+        self._add_commit(batch, core.term)
+
+    def _add_commit(self, batch: BatchMeta, term: int) -> None:
+        group = self._group
         group.positions[batch.base_index] = len(group.committed)
         group.committed.append(batch)
-        group.commit_terms.append(core.term)
-        _check_later_leaders(group, batch, core.term)
+        group.commit_terms.append(term)
+        _check_later_leaders(group, batch, term)
 
     def applied(self, node: NodeId, batch: BatchMeta, outcome: object) -> None:
         """Check one applied batch. `outcome` is comparable and represents the result."""
         seen = self._seen[node]
         _check_apply_order(seen, batch)
         seen.applied = batch.last_index
+        if not self._tentative.is_used:  # otherwise the check of its commit decides
+            _check_same_batch(self._group, node, batch)
         _check_same_outcome(self._group, node, batch, outcome)
 
     # ---- promises ------------------------------------------------------------------------

@@ -188,7 +188,8 @@ class GroupPicture:
         self.durable_votes: dict[tuple[NodeId, int], NodeId] = {}
         self.previous: dict[tuple[int, int], tuple[int, int, int]] = {}
         """(term, base index) → (count, term and base index of the batch before)."""
-        self.outcomes: dict[int, object] = {}
+        self.outcomes: dict[tuple[int, int], object] = {}
+        """(term, base index) → the result of applying it."""
 
     @property
     def committed_index(self) -> Index:

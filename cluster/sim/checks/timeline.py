@@ -18,10 +18,10 @@ class Timeline:
     watches: list[GroupInvariants]
     floors: list[list[tuple[int, int]]]
     """Each rise of the highest acknowledged revision: when, and to what."""
-    bodies: list[dict[int, Applied]]
-    """The applied batches, by their first index."""
-    times: dict[tuple[GroupId, int], tuple[int, int]] = field(default_factory=dict)
-    """By group and first index: the leader's time in a batch (ms), and when it was first applied (ns)."""
+    bodies: list[dict[tuple[int, int], Applied]]
+    """The applied batches, by term and first index. Without syncs, two may have the same index."""
+    times: dict[tuple[GroupId, int, int], tuple[int, int]] = field(default_factory=dict)
+    """By group, term and first index: the leader's time in a batch (ms), and when it was first applied (ns)."""
     headers: dict[tuple[int, int, int], bytes] = field(default_factory=dict)
     """The header of each stored batch, by group, term and first index."""
     operations: list[Op] = field(default_factory=list)
@@ -36,6 +36,18 @@ class Timeline:
 
     def committed(self, group: GroupId) -> dict[Index, Applied]:
         """Return the committed batches that any node has applied, in order, by their first index."""
-        bodies = self.bodies[group]
-        places = (meta.base_index for meta in self.watches[group].committed)
-        return {base: bodies[base] for base in takewhile(bodies.__contains__, places)}
+        return {Index(base): self.bodies[group][term, base] for term, base in self.places(group)}
+
+    def places(self, group: GroupId) -> list[tuple[int, int]]:
+        """Return term and first index of these batches."""
+        places = ((meta.term, meta.base_index) for meta in self.watches[group].committed)
+        return list(takewhile(self.bodies[group].__contains__, places))
+
+    def lost_revisions(self, group: GroupId) -> dict[int, int]:
+        """Return the revisions after the applied batches that are not among them, and since when (ns) each exists."""
+        lost: dict[int, int] = {}
+        for place in self.bodies[group].keys() - self.places(group):
+            _, at_ns = self.times[group, *place]
+            for outcome in self.bodies[group][place][2]:
+                lost[outcome.revision] = min(at_ns, lost.get(outcome.revision, at_ns))
+        return lost

@@ -75,6 +75,7 @@ class LogUsers:
         self.history = LogHistory(compacted=log.compact)
         self._loop = Loop(self._send)
         self._transactions: Transactions | None = None
+        self._read_pause_ns = 300 * MS
         self._timer_at = FOREVER
         self._healed: Later[None] = Later()
         self._busy = {"the last reader"}
@@ -121,6 +122,10 @@ class LogUsers:
 
         self._last_heads = [head for head in self._last_heads if not is_repaired(head)]
         return [f"{head} is not repaired" for head in self._last_heads[:1]]
+
+    def judged(self) -> LogHistory:
+        """Return the history for `check_log`, after the run."""
+        return self.history
 
     def watch(self, node: SimNode) -> None:
         """Note the closed epochs that a node knows after a turn."""
@@ -209,7 +214,7 @@ class LogUsers:
                 entries += entries_of(batch, number, start)
                 if entries is self.history.final:
                     self._last_heads.append(batch.head)
-            await self._loop.sleep(self._stream.below(300 * MS) if end == FOREVER else 0)
+            await self._loop.sleep(self._stream.below(self._read_pause_ns) if end == FOREVER else 0)
 
     async def _operate(self) -> None:
         """Create the log, and change it from time to time. At the end, read all of it."""

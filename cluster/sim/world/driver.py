@@ -30,7 +30,7 @@ class StorageObserver(Protocol):
         """The records of a handle were queued behind all earlier ones."""
 
     def synced(self, count: int) -> None:
-        """The oldest `count` queued records are durable: the disk has synced them."""
+        """The oldest `count` queued records are complete: synced, unless the driver `has_unsynced`."""
 
     def wrote(self) -> None:
         """A write has reached the cache; nothing of it is synced yet."""
@@ -150,6 +150,8 @@ class HeapDriver:
         self._times = times
         self._stream = stream
         self._observer = observer
+        self.has_unsynced = False
+        """Whether a job has completed without a sync, and none has followed."""
         self._job: Job | None = None
         self._place = 0
         self._began = 0
@@ -249,6 +251,7 @@ class HeapDriver:
         runner = self._runner
         if failure is None:
             runner.count([job], job.syncs, self._heap.now - self._began)
+            self.has_unsynced = job.end > max(job.durable, runner.committer.head.durable)
             self._observer.synced(job.frames)
         handles = runner.finish(job, failure)
         for handle in handles:

@@ -188,6 +188,7 @@ class LifePlay:
         for node in world.nodes:
             world.play.kill(node, fault)
         disks = {number: node.disk.copy() for number, node in world.nodes.items()}
+        unsynced = {number: node.unsynced_in for number, node in world.nodes.items()}
         timeline, copied_at = deepcopy(world.timeline), world.heap.now
         for node in world.nodes:
             world.play.revive(node, fault.number)
@@ -204,7 +205,9 @@ class LifePlay:
             for node in world.nodes:
                 world.play.kill(node, fault)
             for number, disk in disks.items():
+                world.nodes[number].doubt_unsynced()
                 world.nodes[number].disk.restore(disk)
+                world.nodes[number].unsynced_in = unsynced[number]
             self._go_back(timeline, copied_at)
             for node in world.nodes:
                 world.play.revive(node, fault.number)

@@ -8,12 +8,14 @@ nodes that were removed, and some of them run on for a while first: they must do
 Until a change is complete, a group may need a majority of the old voters, of the new ones, or of both. So
 `atlas.voters` has all of these sets, and only a minority of each of them may lose its data.
 
-`cluster.view.voters` tells when a change is complete, as for a real cluster.
+`cluster.view.voters` tells when a change is complete, as for a real cluster. With `Plan.moves_records`, the leaving nodes
+also run until `cluster.view.departures` lets them go, so any number of them may leave. Otherwise a log treats them
+like lost disks.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, Protocol
 
 from cluster.sim.checks.coverage import Mark
@@ -22,8 +24,11 @@ from cluster.sim.world.heap import EventHeap
 from cluster.sim.world.node import SimNode
 from cluster.sim.world.plan import Plan
 from cluster.sim.world.schedule import ScheduledFault
+from cluster.view.departures import Departures
 from cluster.view.voters import groups_with
+from node.dlog.service import Dlog
 from node.raft.types import GroupId, NodeId
+from node.status.metrics import GroupSnapshot
 from node.status.status import group_row
 from wal.common.quantities import MS
 from wal.faults.draws import Stream
@@ -66,14 +71,26 @@ class Operator:
         """The nodes that shall vote, sorted."""
         self.settled = True
         """Whether all groups have the wish, and will keep it."""
-        self._before = self.wish
+        self.last_voters = self.wish
         """The latest voters that all groups had."""
         self._linger_ns = 0
+        self._departures = Departures() if world.plan.moves_records else None
 
     def change(self, fault: ScheduledFault, victims: Sequence[NodeId]) -> bool:
         """Remove `victims` and add `fault.amount` nodes. False if that would leave too few good disks."""
+        nodes = self._world.nodes
+        if self._departures and not all(nodes[node].up or nodes[node].out for node in self.wish):
+            return (
+                False  # the supervisor refuses many such changes (`cluster.supervisor.log_guard`)
+            )
         self._linger_ns = fault.duration_ns
         return self._replace(victims, fault.amount)
+
+    def give_up(self, node: NodeId) -> None:
+        """Replace a node that asks for it, and do not wait for its records."""
+        if self._departures:
+            self._departures.forget([node])
+        self._replace_all(self._lost(self.wish))
 
     def replace_lost(self) -> None:
         """In some seeds, replace the nodes that can't start because they have lost their data."""
@@ -97,6 +114,8 @@ class Operator:
         self.wish = (*kept, *(self._world.join() for _ in range(new)))
         self._atlas.voters.append(self.wish)
         self._world.note(f"the members shall be {list(self.wish)}")
+        if self._departures:
+            self._departures.begin()
         if self.settled:
             self.settled = False
             self._repeat()
@@ -110,19 +129,40 @@ class Operator:
             for node in self._world.nodes.values()
             if node.up
         }
-        if len(groups_with(self.wish, rows)) == len(self._world.groups):
+        has_voters = len(groups_with(self.wish, rows)) == len(self._world.groups)
+        if self._may_leave(rows, has_voters=has_voters):
             self._finish()
             return
-        new = [node for node in self.wish if node not in self._before]
+        new = [node for node in self.wish if node not in self.last_voters]
         self._replace_all(self._lost(new))  # the change would wait until they have caught up
         for node in self._world.nodes.values():
             node.change_voters(self.wish)
         self._world.heap.after(_REPEAT_NS, self._repeat)
 
+    def _may_leave(self, rows: Mapping[int, Sequence[GroupSnapshot]], *, has_voters: bool) -> bool:
+        """Tell whether the change is complete. A frozen node does not answer."""
+        if (departures := self._departures) is None:
+            return has_voters
+        nodes = self._world.nodes
+        leaving = tuple(n for n, node in nodes.items() if n not in self.wish and not node.retired)
+        answering = {number for number in rows if not nodes[NodeId(number)].paused}
+        logs = {}
+        for number in sorted(answering):
+            node = nodes[NodeId(number)]
+            if isinstance(node.multi.service, Dlog) and (report := node.multi.service.snapshot()):
+                logs[number] = report
+            node.note_leaving(leaving)
+        departures.note((number for number in leaving if nodes[number].up), logs)
+        return (
+            has_voters
+            and departures.has_applied(self.wish, rows, logs)
+            and departures.records_have_moved(self.wish, leaving, answering, logs)
+        )
+
     def _finish(self) -> None:
         """Stop the nodes that were removed, now or later."""
         self.settled = True
-        self._before = self.wish
+        self.last_voters = self.wish
         self._atlas.voters[:] = [self.wish]
         self._world.note(f"the members are {list(self.wish)}")
         for node in self._world.nodes.values():

@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import Protocol, cast
+from types import SimpleNamespace
+from typing import Any, Protocol, cast
 
+from cluster.sim.checks.exposure import Period
 from cluster.sim.world.clock import SimClock
 from cluster.sim.world.disk import SimDisk
 from cluster.sim.world.driver import HeapDriver, HeapOperations, StorageObserver, Unwatched
@@ -22,6 +24,7 @@ from cluster.sim.world.network import Network
 from cluster.sim.world.plan import Plan
 from node import identity
 from node.assembly import Member, Ports, assemble
+from node.config import NodeConfig
 from node.dlog.directory import DLOG_DIRECTORY
 from node.dlog.service import DlogPorts
 from node.dlog.storage import Storage
@@ -30,6 +33,7 @@ from node.identity import IDENTITY_FILE, Identity, encode_identity
 from node.kv.machine import KeyValueMachine
 from node.kv.outcomes import Outcome, Outcomes
 from node.kv.state import State
+from node.lanes.admin import AdminError
 from node.lanes.client_wire import decode_request
 from node.lanes.codec import Sender, WireError, decode_peer_frame, encode_alone
 from node.lanes.lives import Freshness, PeerLives, life_number
@@ -37,10 +41,12 @@ from node.limits import DISK_FULL_RETRY_NS, FORGET_SPREAD_NS
 from node.multiraft import MultiRaft
 from node.ports import FrozenState, StateMachine, StoredGroup
 from node.raft.cause import Reason
+from node.raft.follower import LostCommitError
 from node.raft.messages import Bulk, Message, SnapshotPart
 from node.raft.types import BatchMeta, Buffer, GroupId, NodeId
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, SnapshotStore
 from node.storage.store import WalStore, stored_groups
+from node.tuning import Tuner
 from wal import (
     AppendHandle,
     JobRunner,
@@ -64,6 +70,7 @@ _TIGHT_PERMILLE = 250
 """Nodes of a swarm whose disk is always nearly full."""
 _COUNTED = "INCARNATION"
 _CLIENT_BYTES = 4
+_ASK_ALL_NS = 5_000 * MS
 
 Assemble = Callable[[Member, Mapping[GroupId, StoredGroup], Ports], MultiRaft]
 ValueFrame = tuple[Sender, list[Message]]
@@ -77,11 +84,26 @@ class NodeWorld(Protocol):
     network: Network
     plan: Plan
 
+    def last_voters(self) -> tuple[NodeId, ...]:
+        """Return the latest voters that all groups had. A group without entries begins with them."""
+
     def submitted(self, node: NodeId, handle: AppendHandle) -> None:
         """Called when a handle's records were queued in a node's log."""
 
     def synced(self, node: NodeId, count: int) -> None:
         """Called when a node's oldest queued records are durable."""
+
+    def written(self, node: NodeId, count: int) -> None:
+        """Called instead of `synced` when they are complete without a sync, because syncs are off."""
+
+    def lost_unsynced(self, node: NodeId) -> None:
+        """Called when a node that is down may have lost such records."""
+
+    def period_without_syncs(self) -> Period | None:
+        """Return the present one, if the operator has switched syncs off."""
+
+    def diverged(self, node: SimNode, error: LostCommitError) -> None:
+        """Called when a node has ended because its leader lacks an entry that it has committed."""
 
     def stopped(self, node: SimNode) -> None:
         """Called just before a node's process ends."""
@@ -180,6 +202,8 @@ class SimNode:
         """Whether the node was removed from the cluster and stopped for good."""
         self.times = replace(world.plan.disk)
         self.policy = world.plan.policy
+        self.unsynced_in: Period | None = None
+        """While the node is down: the period of which its disk's cache has writes that were acknowledged."""
         self.up = False
         self.paused = False
         self.incarnation = 0
@@ -208,6 +232,7 @@ class SimNode:
         self._multi: MultiRaft | None = None
         self._store: WalStore | None = None
         self._drivers: list[HeapDriver] = []
+        self._tuner: Tuner | None = None
         self.records: Storage | None = None
         """Of the distributed log, in the last life of the node."""
         self._operations: HeapOperations | None = None
@@ -235,6 +260,11 @@ class SimNode:
     def snapshotting(self) -> bool:
         """Whether a snapshot is being written or removed."""
         return self._operations is not None and self._operations.busy
+
+    @property
+    def has_unsynced(self) -> bool:
+        """Whether one of the logs of the process has completed writes without a sync."""
+        return any(driver.has_unsynced for driver in self._drivers)
 
     def machine(self, group: GroupId) -> StateMachine:
         """Return a group's state machine."""
@@ -281,7 +311,7 @@ class SimNode:
             self.out = str(error)
             self._world.refused(self, error)
             return False
-        self.disk.fuse = None
+        self.disk.fuse = self.unsynced_in = None
         self.tore = found.torn is not None
         for number, group in self._multi.groups.items():
             group.machine = _Observed(group.machine, self._world, (self.node, number))
@@ -321,7 +351,11 @@ class SimNode:
         multi = self._build(member, stored_groups(found), ports)
         for number in list(multi.unused):  # the invariants watch all groups from their beginning
             multi.start_group(number)
+        multi.begin_groups(list(multi.groups), self._world.last_voters(), self.clock.now_ns())
         multi.limit_batches(self.policy.writes_per_sync)
+        if self.policy.commit == "buffered" and found.number and not found.sealed:
+            for group in multi.groups.values():
+                group.core.asks_all_until = self.clock.now_ns() + _ASK_ALL_NS
         return multi
 
     def _options(self, observer: StorageObserver, known_end: int = 0) -> OpenOptions:
@@ -339,6 +373,23 @@ class SimNode:
                     log.change_policy(policy)
             self.multi.limit_batches(policy.writes_per_sync)
             self._wake()
+
+    def tune(self) -> bool:
+        """Ask the process to use `policy`, with the admin verb `tune`. Return whether it has confirmed that."""
+        if self._tuner is None:
+            root, log = Path("/"), self.store.log
+            config = NodeConfig(
+                CLUSTER_ID.hex(), "sim", self.node, (self.node,), root, root, wal=log.policy
+            )
+            records: Any = SimpleNamespace(log=self.records and self.records.log)
+            board = SimpleNamespace(delay_syncs=lambda _: None)  # here `times` has the delay
+            disk: Any = SimpleNamespace(filesystem=SimpleNamespace(board=board))
+            self._tuner = Tuner(config, self.multi, log, records, disk)
+        self._wake()
+        try:
+            return self._tuner.tune({"wal": asdict(self.policy)})
+        except AdminError:  # a log has failed, so the node ends in its next turn
+            return False
 
     def _open_records(self) -> DlogPorts:
         options = self._options(Unwatched(self.wrote))
@@ -375,6 +426,13 @@ class SimNode:
             self.kill()
         torn = self._world.plan.torn
         self.disk.power_cut(self._torn if torn else None)
+        self.doubt_unsynced()
+
+    def doubt_unsynced(self) -> None:
+        """Tell the checks that the unsynced writes of the last process may be gone."""
+        if self.unsynced_in is not None:
+            self.unsynced_in.is_lossy, self.unsynced_in = True, None
+            self._world.lost_unsynced(self.node)
 
     def pause(self) -> None:
         """Freeze the process (SIGSTOP)."""
@@ -428,6 +486,11 @@ class SimNode:
             self.multi.change_voters(voters, self.clock.now_ns())
             self._wake()
 
+    def note_leaving(self, nodes: tuple[NodeId, ...]) -> None:
+        """Tell this node which nodes leave, as the supervisor does with `change_voters`."""
+        if self.up and not self.paused and self.multi.service is not None:
+            self.multi.service.note_leaving(nodes)
+
     # ---- ports ---------------------------------------------------------------------------
 
     def send(self, messages: Sequence[Message]) -> None:
@@ -455,7 +518,13 @@ class SimNode:
         self._world.submitted(self.node, handle)
 
     def synced(self, count: int) -> None:
-        """See `StorageObserver`. After the first call, each start must find a log."""
+        """See `StorageObserver`. After the first sync, each start must find a log.
+
+        A write without a sync is taken for a synced one, unless the operator has switched syncs off.
+        """
+        if self._drivers[0].has_unsynced and self._world.period_without_syncs():
+            self._world.written(self.node, count)
+            return
         self.disk.kept.setdefault(_COUNTED, "1")
         self._world.synced(self.node, count)
 
@@ -500,6 +569,10 @@ class SimNode:
             failure = error
         except WalError as error:
             failure = error
+        except LostCommitError as error:
+            self.kill()
+            self._world.diverged(self, error)
+            return
         self._world.turned(self, messages, len(requests))  # the last turn has sent messages too
         if failure is not None:
             self._exit(str(failure))
@@ -565,17 +638,20 @@ class SimNode:
 
     def _exit(self, reason: str) -> None:
         self.kill()
+        self.doubt_unsynced()  # a failed sync drops the pages that it covered
         self._world.died(self, reason)
 
     def _forget(self) -> None:
         """Drop everything that was in the process's memory."""
         self._world.stopped(self)
+        if self.has_unsynced:
+            self.unsynced_in = self._world.period_without_syncs()
         self._world.network.disconnect(self.node)
         self.up = False
         self.paused = False
         for driver in self._drivers:
             driver.close()
-        self._multi = self._store = None
+        self._multi = self._store = self._tuner = None
         self._drivers = []
         if self._operations is not None:
             self._operations.close()

@@ -8,10 +8,11 @@ from typing import Literal, get_args
 
 from cluster.sim.world.driver import DiskTimes
 from cluster.sim.world.network import LinkProfile
-from cluster.sim.world.policies import PolicyChange, draw_policy_changes
+from cluster.sim.world.policies import PolicyChange, SyncTurn, draw_policy_changes
 from cluster.sim.world.schedule import (
     ALL_KINDS,
     CLOCKS,
+    DEATHS,
     LIVES,
     FaultKind,
     ScheduledFault,
@@ -30,7 +31,7 @@ from wal.faults.draws import Stream
 from wal.policy import Prepare
 
 Profile = Literal[
-    "lite", "swarm", "soak", "dlog", "transactions", "settings", "failover", "policies"
+    "lite", "swarm", "soak", "dlog", "transactions", "settings", "failover", "policies", "syncs"
 ]
 DEFAULT_PROFILE: Profile = "lite"
 PROFILES: tuple[Profile, ...] = get_args(Profile)
@@ -38,7 +39,8 @@ PROFILES: tuple[Profile, ...] = get_args(Profile)
 kinds of faults themselves are drawn. soak: a minute of many faults. dlog: producers and consumers of a
 distributed log, instead of clients of the map. transactions: the same in transactions, and Percolator.
 settings: a log whose settings and members change while group 0 lags. failover: three nodes that lose
-one leader after the other. policies: swarm or dlog, while the nodes change their sync policies."""
+one leader after the other. policies: swarm or dlog, while the nodes change their sync policies.
+syncs: swarm or dlog, while syncs are switched off and on, members change and the power fails."""
 
 
 _SEGMENT_BYTES = 64 << 10
@@ -51,6 +53,8 @@ _SOAK_RARE = (2, 3, 4, 5)
 _MODES_PERMILLE = 250
 _LEASES_PERMILLE = 200
 _NARROW_PERMILLE = 150
+_SLOW_SYNCS_PERMILLE = 40
+_LOST_DISKS = (FaultKind.ROT, FaultKind.WIPE, FaultKind.SWAP)
 READS = ("linearizable", "lease", "lease", "follower", "stale:0.2")
 """The modes of reads, in the seeds that use them."""
 _PREPARATIONS: tuple[Prepare, ...] = ("recycle", "append", "zero_fill", "fallocate")
@@ -118,6 +122,12 @@ class Plan:
     log_settings: bool = field(default=False, kw_only=True)
     """Whether the log's settings change while group 0 lags (`cluster.sim.world.log_settings`)."""
     policy_changes: tuple[PolicyChange, ...] = field(default=(), kw_only=True)
+    sync_turns: tuple[SyncTurn, ...] = field(default=(), kw_only=True)
+    """With them, the users of a log are those of `cluster.sim.world.sync_users`."""
+    moves_records: bool = field(default=False, kw_only=True)
+    """Whether leaving nodes run until others have their records (`cluster.sim.world.members`)."""
+    cuts_after_retiring: bool = field(default=False, kw_only=True)
+    """Whether all nodes lose power as soon as a node has left while syncs are off."""
 
     @property
     def keeps_time(self) -> bool:
@@ -361,12 +371,91 @@ def _draw_policies(seed: int) -> Plan:
     return replace(plan, policy_changes=changes, profile="policies")
 
 
+def _draw_syncs(seed: int) -> Plan:
+    """Draw one or two periods without syncs, and a few other faults. No disk is damaged."""
+    stream = Stream(seed, "syncs")
+    if stream.chance(_SLOW_SYNCS_PERMILLE):
+        return _draw_slow_syncs(seed, stream)
+    has_log = stream.chance(600)
+    plan = _draw_dlog(seed) if has_log else _draw_swarm(seed)
+    left_out = (*_LOST_DISKS, FaultKind.MEMBERS) if has_log else _LOST_DISKS
+    others = [fault for fault in plan.faults if fault.kind not in left_out]
+    faults = stream.shuffled(others)[: stream.pick((1, 1, 2, 4))]
+    first, at_ns, turns = max(fault.number for fault in plan.faults) + 1, 0, []
+    for _ in range(stream.pick((1, 1, 2))):
+        off_ns = at_ns + stream.between(300, 2_000) * MS
+        on_ns = off_ns + stream.between(200, 4_000) * MS
+        at_ns = on_ns + stream.between(100, 1_500) * MS
+        turns += [
+            SyncTurn(off_ns, "off"),
+            SyncTurn(on_ns, "naive" if stream.chance(200) else "group"),
+        ]
+        story = _draw_period(stream, plan.nodes, (off_ns, on_ns, at_ns))
+        faults += [ScheduledFault(number, *each) for number, each in enumerate(story, first)]
+        first += len(story)
+    safety_ns = max(at_ns, plan.safety_ns)
+    return replace(
+        plan,
+        safety_ns=safety_ns,
+        operations=plan.operations * safety_ns // plan.safety_ns,
+        faults=tuple(sorted(faults, key=lambda fault: (fault.at_ns, fault.number))),
+        sync_turns=tuple(turns),
+        moves_records=has_log,
+        cuts_after_retiring=stream.chance(700),
+        profile="syncs",
+    )
+
+
+def _draw_slow_syncs(seed: int, stream: Stream) -> Plan:
+    """Draw 16 groups for logs, which restart with one sync per write. A sync takes much of an election timeout."""
+    plan, sync_ns = _draw_dlog(seed), stream.between(40, 120) * MS
+    deaths = [(stream.pick(DEATHS), victims) for victims in ("leader", "majority", "all")]
+    return replace(
+        plan,
+        nodes=3,
+        dlog_groups=16,
+        operations=5,
+        pace_ns=SECOND,
+        heartbeat_ms=50,
+        election_ms_min=150,
+        election_ms_max=300,
+        disk=replace(plan.disk, sync_min=sync_ns, sync_spread=MS),
+        faults=tuple(
+            ScheduledFault(number, (2_500 + 500 * number) * MS, kind, victims, 50 * MS)
+            for number, (kind, victims) in enumerate(deaths)
+        ),
+        sync_turns=(SyncTurn(2 * SECOND, "naive"),),
+        moves_records=True,
+        profile="syncs",
+    )
+
+
+def _draw_period(
+    stream: Stream, nodes: int, times: tuple[int, int, int]
+) -> list[tuple[int, FaultKind, str, int, int]]:
+    """Draw the faults of a period without syncs, and of the time after it. `times`: off, on, and the end."""
+    off_ns, on_ns, end_ns = times
+    story = []
+    if stream.chance(500):
+        victims, new = stream.pick((("all", nodes), ("all", nodes), ("one", 1), ("leader", 1)))
+        story.append((off_ns + stream.below(200 * MS), FaultKind.MEMBERS, victims, 0, new))
+    for begin, end in ((off_ns, on_ns), ((off_ns + on_ns) // 2, on_ns), (on_ns, end_ns)):
+        kind = stream.pick(
+            (FaultKind.POWER, FaultKind.POWER, FaultKind.POWER, FaultKind.CRASH, FaultKind.CUT)
+        )
+        victims = stream.pick(("all", "all", "majority", "minority", "leader"))
+        victims = "leader" if kind is FaultKind.CUT else victims
+        story.append((stream.between(begin, end), kind, victims, stream.between(1, 400) * MS, 0))
+    return story
+
+
 _DRAWN: dict[Profile, Callable[[int], Plan]] = {
     "lite": _draw_lite,
     "swarm": _draw_swarm,
     "soak": _draw_soak,
     "failover": _draw_failover,
     "policies": _draw_policies,
+    "syncs": _draw_syncs,
     "dlog": _draw_dlog,
     "settings": _draw_settings,
     "transactions": lambda seed: replace(

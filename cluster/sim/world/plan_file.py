@@ -77,7 +77,8 @@ def _check_values(plan: Plan) -> None:
             raise ScheduleError(f"plan.reads: {error}") from None
     parts = {"plan.": plan, "plan.links.": plan.links, "plan.disk.": plan.disk}
     faults = {f"plan.faults {number} ": fault for number, fault in enumerate(plan.faults, 1)}
-    for place, part in {**parts, **faults}.items():
+    turns = {f"plan.sync_turns {number} ": turn for number, turn in enumerate(plan.sync_turns, 1)}
+    for place, part in {**parts, **faults, **turns}.items():
         for name, value in msgspec.to_builtins(part).items():
             if isinstance(value, int) and value < 0 and name != "seed":
                 raise ScheduleError(f"{place}{name}: {value} is negative; give 0 or more")

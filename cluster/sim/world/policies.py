@@ -1,8 +1,9 @@
-"""Changes of the sync policy in a running world. All policies are durable, so every invariant must still hold."""
+"""Changes of the sync policy in a running world: of single nodes between durable policies, and turns of the knob."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Literal
 
 from wal.faults.draws import Stream
 
@@ -19,6 +20,14 @@ class PolicyChange:
     at_ns: int
     node: int
     policy: str
+
+
+@dataclass(frozen=True, slots=True)
+class SyncTurn:
+    """At `at_ns`, the operator begins `raftdeck tune --sync` (`cluster.sim.world.syncs`)."""
+
+    at_ns: int
+    sync: Literal["off", "group", "naive"]
 
 
 def draw_policy_changes(seed: int, nodes: int, until_ns: int) -> tuple[PolicyChange, ...]:

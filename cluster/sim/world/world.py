@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from cluster.sim.checks.coverage import Coverage, CoverageWatch, Mark
+from cluster.sim.checks.exposure import Exposure, Period
 from cluster.sim.checks.fetches import FetchProgress, unfinished
 from cluster.sim.checks.invariants import GroupInvariants
 from cluster.sim.checks.onlooker import Change
@@ -30,12 +31,15 @@ from cluster.sim.world.node import Assemble, SimNode
 from cluster.sim.world.plan import Plan
 from cluster.sim.world.policies import PolicyChange
 from cluster.sim.world.probe import Probe
-from cluster.sim.world.schedule import LIVES, ScheduledFault
+from cluster.sim.world.schedule import LIVES, FaultKind, ScheduledFault
 from cluster.sim.world.seals import SealWatch
+from cluster.sim.world.sync_users import SyncUsers
+from cluster.sim.world.syncs import SyncSwitch
 from cluster.sim.world.trace import Trace
 from cluster.sim.world.transactions import TransactionUsers
 from node.assembly import assemble
 from node.kv.outcomes import Outcome
+from node.raft.follower import LostCommitError
 from node.raft.messages import Message, Parcel
 from node.raft.types import (
     BatchMeta,
@@ -58,6 +62,8 @@ from wal.policy import policy_of_text
 FIRST_GROUP = GroupId(0)
 """The group whose leader a fault strikes."""
 _LOOK_NS = 20 * MS
+_AIMED_FROM = 1_000
+"""The faults that follow an event have numbers above this."""
 _TRANSFER_NS_MAX = 4000 * MS
 """Longest time between two requests for a transfer of a leadership."""
 
@@ -101,9 +107,9 @@ class World:
         self.nodes = {node: SimNode(self, node, build) for node in voters}
         """Every node that there ever was, by number."""
         self._seals = SealWatch(plan)
-        plain = SettingsUsers if plan.log_settings else LogUsers
-        users = TransactionUsers if plan.transactions else plain
-        self.log = users(self) if plan.dlog_groups else None
+        self.exposure = Exposure()
+        self._switch = SyncSwitch(self)
+        self.log = self._log_users() if plan.dlog_groups else None
         self.clients = [SimClient(self, n) for n in range(1, plan.clients + 1) if not self.log]
         is_probed = not self.log and any(fault.kind in LIVES for fault in plan.faults)
         self.probes = [Probe(self, plan.clients + n) for n in (1, 2) if is_probed]
@@ -119,6 +125,13 @@ class World:
         """Batches that were appended to the log again, so that old segments can go."""
         self._transfers = Stream(plan.seed, "transfers")
         self._past_elections = 0
+
+    def _log_users(self) -> LogUsers:
+        if self.plan.transactions:
+            return TransactionUsers(self)
+        if self.plan.log_settings:
+            return SettingsUsers(self)
+        return SyncUsers(self) if self.plan.sync_turns else LogUsers(self)
 
     @property
     def watches(self) -> list[GroupInvariants]:
@@ -138,6 +151,7 @@ class World:
         self.play.heal()
         self._lives.heal()
         self.note("healed")
+        self._switch.heal()
         self.operator.replace_lost()
         for client in self.callers:
             client.finish(self.operator.wish)
@@ -160,6 +174,9 @@ class World:
         self.play.schedule(self.plan.faults)
         for change in self.plan.policy_changes:
             self.heap.after(change.at_ns, self._change_policy, change)
+        for turn in self.plan.sync_turns:
+            if turn.at_ns <= self.plan.safety_ns:  # a shrunk plan ends earlier
+                self.heap.after(turn.at_ns, self._switch.turn, turn.sync)
         self._ask_for_transfer()
         self.heap.run_until(self.plan.safety_ns)
 
@@ -182,7 +199,7 @@ class World:
     def _agreed(self) -> bool:
         if not self.operator.settled or not all(client.done for client in self.callers):
             return False
-        if self.log is not None and self.log.missing():
+        if self.exposure.current or (self.log is not None and self.log.missing()):
             return False
         members = self.members()
         if not all(node.up for node in members):
@@ -224,6 +241,7 @@ class World:
         states += unfinished(self._snapshot_transfers())
         states += self.log.missing() if self.log else []
         states += ["a lease does not expire"] if self._has_leases() else []
+        states += ["syncs are not on"] if self.exposure.current else []
         down = [node.node for node in self.present() if not node.up]
         return (
             f"{self.plan.liveness_ns / 1e9:.0f} s after healing: clients {waiting} wait,"
@@ -285,6 +303,7 @@ class World:
         """See `StaffedWorld`."""
         number = NodeId(max(self.nodes) + 1)
         self.nodes[number] = SimNode(self, number, self._build)
+        self.nodes[number].policy = self._switch.policy
         for watch in self.watches:
             watch.join(number)
         self.play.boot(number)
@@ -298,6 +317,11 @@ class World:
         if removed.up:
             removed.kill()
             self.connection_lost(node)
+        if self.plan.cuts_after_retiring and self._switch.policy.commit == "buffered":
+            number = _AIMED_FROM + node
+            self.play.schedule(
+                [ScheduledFault(number, self.heap.now + MS, FaultKind.POWER, "all", MS)]
+            )
 
     def sometimes(self, mark: Mark) -> None:
         """Note that a situation was reached."""
@@ -342,6 +366,10 @@ class World:
             answer = op.revision if op.status == "ok" else 0
             self.note(f"client {op.client} {op.kind} {op.key.decode()}: {op.status} {answer}")
 
+    def last_voters(self) -> tuple[NodeId, ...]:
+        """See `NodeWorld`."""
+        return self.operator.last_voters
+
     def submitted(self, node: NodeId, handle: AppendHandle) -> None:
         """See `NodeWorld`. A copy changes nothing. Its bytes must be those of its batch."""
         for record in handle.records:
@@ -358,6 +386,31 @@ class World:
         """See `NodeWorld`. Every group's model follows the order of the node's log."""
         for watch in self.timeline.watches:
             watch.synced(node, count)
+
+    def written(self, node: NodeId, count: int) -> None:
+        """See `NodeWorld`."""
+        for watch in self.timeline.watches:
+            watch.written(node, count)
+
+    def lost_unsynced(self, node: NodeId) -> None:
+        """See `NodeWorld`."""
+        self.note(f"node {node} may have lost unsynced writes")
+        for watch in self.timeline.watches:
+            watch.lost_unsynced(node)
+
+    def period_without_syncs(self) -> Period | None:
+        """See `NodeWorld`."""
+        return self.exposure.current
+
+    def diverged(self, node: SimNode, error: LostCommitError) -> None:
+        """See `NodeWorld`. A restart drops the lost entries. If a snapshot has them, the node is replaced."""
+        if not self.exposure.has_loss:
+            raise error
+        self.died(node, str(error))
+        if error.is_in_snapshot:
+            node.out = str(error)
+            self.play.atlas.wiped.add(node.node)
+            self.operator.give_up(node.node)
 
     def stopped(self, node: SimNode) -> None:
         """See `NodeWorld`."""
@@ -428,9 +481,9 @@ class World:
         node, group = place
         self.timeline.watches[group].applied(node, meta, outcome)
         bodies = self.timeline.bodies[group]
-        if meta.base_index not in bodies:
-            bodies[meta.base_index] = (meta.count, bytes(body), outcome)
-            self.timeline.times[group, meta.base_index] = (time_ms, self.heap.now)
+        if (meta.term, meta.base_index) not in bodies:
+            bodies[meta.term, meta.base_index] = (meta.count, bytes(body), outcome)
+            self.timeline.times[group, meta.term, meta.base_index] = (time_ms, self.heap.now)
 
     def died(self, node: SimNode, reason: str) -> None:
         """See `NodeWorld`. A process whose log failed ends, and is restarted later."""

@@ -69,7 +69,9 @@ def test_a_long_seed_holds() -> None:
 
 @pytest.mark.long("simulator")
 @pytest.mark.timeout(2400)
-@pytest.mark.parametrize(("profile", "seeds"), [("lite", 10_000), ("swarm", 2_000)])
+@pytest.mark.parametrize(
+    ("profile", "seeds"), [("lite", 10_000), ("swarm", 2_000), ("syncs", 1_000)]
+)
 def test_a_campaign_holds(profile, seeds: int, progress_file) -> None:
     """Ended before its end it goes on where it was; `scripts/test --long simulator` prints the figures."""
     task = Task(1_000_001, seeds, profile)

@@ -120,7 +120,7 @@ def test_a_lease_id_that_comes_again_after_a_restore_is_found(monkeypatch):
 @pytest.mark.parametrize("profile", PROFILES)
 def test_every_profile_draws_them_after_all_other_faults(profile):
     plans = [draw_plan(seed, profile) for seed in range(1, 61)]
-    has_log = bool(plans[0].dlog_groups)
+    has_log = all(plan.dlog_groups for plan in plans)
     kinds = {fault.kind for plan in plans for fault in plan.faults}
     assert set(LIVES) - kinds == ({FaultKind.RESTORE} if has_log else set())
     assert any(plan.leases for plan in plans) != has_log

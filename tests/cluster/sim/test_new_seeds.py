@@ -6,8 +6,8 @@ import pytest
 
 from cluster.sim.campaigns.parallel import Task, run_task
 
-SEEDS = {"lite": 120, "swarm": 80, "dlog": 15, "transactions": 10, "settings": 12}
-"""Together about two minutes of one slow core."""
+SEEDS = {"lite": 120, "swarm": 80, "dlog": 15, "transactions": 10, "settings": 12, "syncs": 24}
+"""Together about two and a half minutes of one slow core."""
 
 
 def assert_holds(task):
