@@ -1,6 +1,6 @@
 """The process of a port.
 
-    python -P -m cluster.gateways.API.gateway RUN_DIR SUPERVISOR_PID NODE
+    python -P -m cluster.gateways.API.gateway RUN_DIR SUPERVISOR_PID NODE DOWN_SINCE_NS
 
 A forker loads the imports of that module beforehand. So they must not create a thread, a ZeroMQ context or an
 object of gRPC.
@@ -53,6 +53,8 @@ class Port:
     """The last one with news: of processes, leaders, voters or health. Its counters may be old."""
     numbers: dict[int, int]
     """The port of each node, also of a dead one."""
+    down_since_ns: int = 0
+    """The Unix time at which this port's last process ended; 0 if this is the first since `up`."""
 
 
 class Server(Protocol):
@@ -98,6 +100,7 @@ class _Link:
             spec, endpoints = cluster.spec, cluster.endpoints().through(NodeId(node))
         faults, view = PortFaults(run_dir, node, api), first.view
         self._port = Port(node, run_dir, spec, endpoints, faults, view.frame, view.numbers)
+        self._port.down_since_ns = int(sys.argv[4])
         self._server = server_for(self._port)
         self._apply(first)
         try:

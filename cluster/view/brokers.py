@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from math import inf
 from typing import Final, NamedTuple
 
 NO_LEADER: Final = -1
@@ -42,6 +44,9 @@ class BrokerSessions:
     """The id of a partition, and the leader that a fault has given it."""
     stalled: tuple[int, ...] = ()
     """The brokers whose disks take no write. A sync that hangs does not count, because Kafka waits for none."""
+    created: tuple[tuple[int, int], ...] | None = None
+    """The id of each known partition, sorted, and its creation among the numbers of `Absence`. Any other partition
+    is newer. None: all are older than the absences."""
 
     def seniors(self, nodes: Iterable[int]) -> list[int]:
         """Return those with the oldest session. So a broker that returns takes no role back."""
@@ -51,11 +56,20 @@ class BrokerSessions:
 
     def roles(self, partition: int, replicas: Sequence[int]) -> Roles:
         """Elect the first replica that is in sync. The last one stays in sync when it is fenced."""
-        if (last := self._awaited(replicas)) is not None:  # there is no unclean election
+        since = self._since_creation(partition)
+        if (last := since._awaited(replicas)) is not None:  # there is no unclean election
             return Roles(NO_LEADER, tuple(replicas), (last,))
         in_sync = tuple(node for node in replicas if node in self.registered)
         chosen = [node for its, node in self.moved if its == partition and node in in_sync]
-        return Roles([*chosen, *self.seniors(in_sync), NO_LEADER][0], tuple(replicas), in_sync)
+        return Roles([*chosen, *since.seniors(in_sync), NO_LEADER][0], tuple(replicas), in_sync)
+
+    def _since_creation(self, partition: int) -> BrokerSessions:
+        """Leave out the absences that had ended before a partition existed."""
+        if not self.absences or self.created is None:
+            return self
+        place = bisect_left(self.created, (partition, 0))
+        at = dict(self.created[place : place + 1]).get(partition, inf)
+        return replace(self, absences=tuple(x for x in self.absences if (x.ended or inf) >= at))
 
     def _awaited(self, replicas: Sequence[int]) -> int | None:
         """Return the last replica in sync, if it is fenced. No other can catch up before it returns."""

@@ -22,7 +22,9 @@ def _server_for(port: Port) -> EtcdServer:
     # gRPC hands calls over one by one. With one request in flight, they form larger batches.
     client = InLoopClient(port.endpoints, timeout_s, ClientConfig(requests_in_flight=1))
     member = Member(port.node, client, port.frame, timeout_s=timeout_s, election_ms=election_ms)
-    return EtcdServer(member, port.run_dir, port.faults, port.spec)
+    return EtcdServer(
+        member, port.run_dir, port.faults, port.spec, down_since_ns=port.down_since_ns
+    )
 
 
 if __name__ == "__main__":

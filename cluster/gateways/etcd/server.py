@@ -44,14 +44,20 @@ class EtcdServer:
     """See `cluster.gateways.ports.Server`."""
 
     def __init__(
-        self, member: Member, run_dir: Path, faults: PortFaults, spec: ClusterSpec
+        self,
+        member: Member,
+        run_dir: Path,
+        faults: PortFaults,
+        spec: ClusterSpec,
+        *,
+        down_since_ns: int = 0,
     ) -> None:
         self._member = member
         self._services = Services(member, run_dir, strict=spec.is_strict, realistic=spec.realistic)
         self._options = (*SERVER_OPTIONS, *(ETCD_PINGS if spec.realistic else ANY_PINGS))
         calls, own = self._services.calls, Loopback(self._services, member)
         calls.add(HEALTH, GrpcHealth())
-        add_auth(calls, member, run_dir, faults)
+        add_auth(calls, member, run_dir, faults, down_since_ns=down_since_ns)
         contests = Contests(Loopback(self._services, member, calls.guard))
         calls.add(LOCK, contests)
         calls.add(ELECTION, contests)

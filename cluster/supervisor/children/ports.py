@@ -55,6 +55,7 @@ class _Process:
         """Orders without a receipt."""
         self.problem = ""
         self.unsent = b""
+        self.ended_unix_ns = 0
         self._receipts = Lines(Receipt)
         self._files_max: int | None = None
         self._usual_files_max = 0
@@ -108,6 +109,7 @@ class _Process:
         """End the process. The starter reaps it."""
         self.is_killed = True
         self.child.send_signal(signal.SIGKILL)
+        self.ended_unix_ns = self.ended_unix_ns or time.time_ns()
         self.channel.close()
 
 
@@ -126,6 +128,8 @@ class _Port:
         self.life = 0
         """The life of the node for which a process was last requested."""
         self.retry_at = 0.0
+        self.down_since_ns = 0
+        """See `cluster.gateways.ports.Port`."""
 
     def reserve(self) -> None:
         """Bind the number, or any if it is 0."""
@@ -213,7 +217,7 @@ class _Gateway:
             port.problem = process.problem
         if process.child.returncode is not None:
             process.kill()
-            port.process = None
+            port.process, port.down_since_ns = None, process.ended_unix_ns
             if is_wanted and not port.problem:
                 text = f"{_name(self.api, port)} {process.child.describe_end()}"
                 port.failure = text if process.child.has_failed and not process.listens else ""
@@ -243,13 +247,13 @@ class _Gateway:
         elif node.starts != port.life or now >= port.retry_at:
             port.life, port.retry_at = node.starts, now + RESTART_S
             try:
-                port.process = self._start(node)
+                port.process = self._start(node, port.down_since_ns)
             except OSError as error:
                 port.failure = f"{_name(self.api, port)} cannot start: {error.strerror}"
                 self._tell(port, port.failure)
 
-    def _start(self, node: NodeProcess) -> _Process:
-        arguments = str(self._run_dir), str(os.getpid()), str(node.node)
+    def _start(self, node: NodeProcess, down_since_ns: int) -> _Process:
+        arguments = str(self._run_dir), str(os.getpid()), str(node.node), str(down_since_ns)
         ours, theirs = socket.socketpair()
         with theirs, contextlib.ExitStack() as undo:
             undo.callback(ours.close)

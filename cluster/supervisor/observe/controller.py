@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from cluster.view.brokers import Absence, BrokerSessions
+from cluster.view.dlog import reports
 from cluster.view.frames import ClusterFrame, FaultTruth, ProcessState
 
 HEARTBEAT_MS: Final = 2_000
@@ -52,6 +53,8 @@ class Controller:
         self._brokers: dict[int, _Broker] = {}
         self._changes = 0
         self._rebalance_at = 0.0
+        self._created: dict[int, int] = {}
+        """By partition: the value of `_changes` when a frame first had it."""
 
     def ended(self, node: int, state: ProcessState, now: float) -> None:
         """Note the end of a process. The next one may run before a frame shows that."""
@@ -81,7 +84,9 @@ class Controller:
                 broker.expires_at = self._end_of_session(now)
             elif now >= broker.expires_at:
                 self._fence(node)
+        self._note_partitions(frame)
         self._register(heard, now)
+        has_absences = any(x.absence for x in brokers.values())
         sessions = BrokerSessions(
             registered=tuple(node for node, x in brokers.items() if not x.is_fenced),
             silent=tuple(node for node, x in brokers.items() if x.expires_at is not None),
@@ -89,8 +94,16 @@ class Controller:
             absences=tuple(one for x in brokers.values() for one in x.absences),
             moved=tuple(x for moves in reversed(self.moved.values()) for x in moves.items()),
             stalled=tuple(node for x in frame.faults if _stalls_writes(x) for node in x.nodes),
+            created=tuple(sorted(self._created.items())) if has_absences else None,
         )
         return replace(frame, brokers=sessions)
+
+    def _note_partitions(self, frame: ClusterFrame) -> None:
+        """Note new partitions. Forget removed ones only while all is well: a node that starts knows none."""
+        listed = {x for report in reports(frame).values() for x, _ in report.checked}
+        if not any(x.absence or x.expires_at for x in self._brokers.values()):
+            self._created.clear()
+        self._created = dict.fromkeys(listed, self._changes) | self._created
 
     def _end_of_session(self, failed_at: float) -> float:
         since_heartbeat_s = failed_at % self._heartbeat_s if self._heartbeat_s else 0

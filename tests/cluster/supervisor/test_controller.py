@@ -1,16 +1,21 @@
 """The sessions of Kafka's brokers, and the roles that follow from them."""
 
+from dataclasses import replace
+
 import pytest
 
 from cluster.supervisor.observe.controller import Controller
 from cluster.view.brokers import coordinator
 from cluster.view.frames import ClusterFrame, ProcessState
+from node.dlog.status import DlogSnapshot
 from tests.support.frames import frame_of, node_frame
 
 
-def frame_at(controller, now, n2="running", n3="running"):
-    nodes = node_frame(1, role="leader"), node_frame(2, n2), node_frame(3, n3)
-    return controller.marked(frame_of(*nodes), now)
+def frame_at(controller, now, n2="running", n3="running", partitions=(7,)):
+    first = node_frame(1, role="leader")
+    logs = DlogSnapshot(checked=tuple((x, 0) for x in partitions))
+    first = replace(first, snapshot=replace(first.snapshot, dlog=logs))
+    return controller.marked(frame_of(first, node_frame(2, n2), node_frame(3, n3)), now)
 
 
 def roles_at(controller, now, **states):
@@ -44,6 +49,20 @@ def test_a_session_counts_from_the_last_heartbeat(state, failed_at, fenced_at):
         controller.ended(2, ProcessState.KILLED, failed_at)
     times = failed_at, fenced_at - 0.1, fenced_at
     assert [roles_at(controller, now, n2=state)[0] for now in times] == [2, 2, 3]
+
+
+def test_a_restarted_broker_leads_only_the_partitions_that_were_created_since(controller):
+    """Kafka 4.3.2 does the same. The port that creates a topic answers before a frame has it."""
+
+    def leaders(now, **known):
+        sessions = frame_at(controller, now, **known).brokers
+        return [sessions.roles(partition, (2, 3)).leader for partition in (7, 5)]
+
+    controller.ended(2, ProcessState.STOPPED, 1)
+    assert leaders(1, n2="stopped") == [3, 3]
+    assert leaders(2) == leaders(3, partitions=(7, 5)) == leaders(4, partitions=()) == [3, 2]
+    controller.ended(2, ProcessState.STOPPED, 5)
+    assert leaders(6) == [3, 3]
 
 
 def test_a_short_freeze_changes_nothing(controller):

@@ -48,9 +48,11 @@ _CONTENDER: Final[ContextVar[str | None]] = ContextVar("contender", default=None
 """The token of the lock or election that this task serves, for its calls through `Loopback`."""
 
 
-def add_auth(calls: Calls, member: Member, run_dir: Path, faults: PortFaults) -> None:
+def add_auth(
+    calls: Calls, member: Member, run_dir: Path, faults: PortFaults, *, down_since_ns: int = 0
+) -> None:
     """Serve the Auth service, guard all calls, and let `client expire-token` reach the tokens."""
-    cache, tokens = AccountCache(member, run_dir), Tokens()
+    cache, tokens = AccountCache(member, run_dir), Tokens(down_since_ns=down_since_ns)
 
     def expire(rule: ClientRule) -> None:
         for _ in range(tokens.expire()):

@@ -1,7 +1,8 @@
 """Tokens that behave like etcd's default ("simple") ones.
 
-Every member accepts a new token. Each member forgets it when it has not seen it for five minutes, and when it
-restarts. A new password, the deletion of the user and `auth disable` end it everywhere.
+Every member accepts a new token, also one that was down, because in etcd a login is an entry of the log. Each member
+forgets it when it has not seen it for five minutes, and when its process ends. A new password, the deletion of the user
+and `auth disable` end it everywhere.
 
 A token names its user and its time of issue, and is signed. So no token is stored, and a port only remembers when it
 last saw each one. All ports run on one machine, and share its clock.
@@ -27,9 +28,11 @@ REMEMBERED_MAX: Final = 100_000
 class Tokens:
     """The tokens at one port."""
 
-    def __init__(self, now_ns: Callable[[], int] = time.time_ns) -> None:
+    def __init__(self, now_ns: Callable[[], int] = time.time_ns, *, down_since_ns: int = 0) -> None:
+        """`down_since_ns` is the Unix time at which the port's last process ended; 0 if there was none."""
         self._now_ns = now_ns
-        self._valid_from_ns = now_ns()
+        self._started_ns = now_ns()
+        self._valid_from_ns = down_since_ns or self._started_ns
         self._seen_ns: OrderedDict[str, int] = OrderedDict()
         """The least recently used token comes first."""
 
@@ -50,7 +53,7 @@ class Tokens:
             raise AuthError(Reason.INVALID_TOKEN) from None
         now_ns = self._now_ns()
         is_genuine = token.isascii() and hmac.compare_digest(token, expected)
-        is_idle = now_ns - self._seen_ns.get(token, issued_ns) > TTL_NS
+        is_idle = now_ns - self._seen_ns.get(token, max(issued_ns, self._started_ns)) > TTL_NS
         if not is_genuine or is_idle or issued_ns < self._valid_from_ns:
             raise AuthError(Reason.INVALID_TOKEN)
         self._remember(token, now_ns)

@@ -45,7 +45,6 @@ KNOWN = [
     _other("a wrong path or method in plain text", "^http: GET /v3/", "404|501", "404|405"),
     _other("Unknown compare targets", "^limits: Txn .*'target': 7", port="INVALID_ARGUMENT"),
     _other("a leader without a quorum renews no lease", "^failover: a leader that was just cut off", "TTL", "UNAVAILABLE"),
-    _other("tokens that were issued while it was down", "^restarted: a token from its downtime", "kvs", "invalid auth token"),
     _other("`snapshot save` needs a quorum", "^offline: no leader: snapshot", port="nothing was saved"),
     _other("Learners,", "^members: one is dead: add a learner", "6", "UNIMPLEMENTED"),
 ]  # fmt: skip

@@ -102,9 +102,6 @@ KNOWN = [
         "",
         f"{_NOT_LEADER}|NOT_ENOUGH_REPLICAS",
     ),
-    _other(
-        "does not lead a new partition", "offline: new topic", "'leader_id': 3", "'leader_id': 1"
-    ),
     _other("Followers serve no Fetch", "from a follower", _OK, _NOT_LEADER),
     _other("the later commit wins", "overlapping transactions", "offset': 30", "offset': 20"),
     _other(

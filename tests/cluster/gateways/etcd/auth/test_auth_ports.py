@@ -74,8 +74,11 @@ def test_all_ports_share_the_users_but_each_forgets_tokens_by_itself(home):
             assert next(responses).cancel_reason.endswith("user name is empty")
         assert [port("Range", token, key=b"\0", range_end=b"\0").count for port in ports] == [0] * 3
         cluster.client.expire_token("n2")
-        cluster.node.restart("n3")
+        cluster.node.stop("n3")
+        while_down = first.login()
+        cluster.node.start("n3")
         cluster.wait_ready(WAIT_S)
+        assert third("Range", while_down, key=b"k").count == 0
         assert second("Put", token, key=b"k") == third("Put", token, key=b"k") == EXPIRED
         assert first("Put", token, key=b"k").header.revision == 2
         cluster.net.isolate("n1", seconds=600)

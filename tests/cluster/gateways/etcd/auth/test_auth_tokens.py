@@ -24,6 +24,14 @@ def test_a_token_expires_at_each_port_that_has_not_seen_it_for_five_minutes():
     assert busy.expire() == 0
 
 
+def test_a_restarted_port_takes_the_tokens_from_its_downtime_and_no_earlier_one():
+    earlier, while_down = (Tokens(lambda x=x: x * 10**9).issue(ACCOUNTS, "ann") for x in (1, 3))
+    restarted = Tokens(lambda: 900 * 10**9, down_since_ns=2 * 10**9)
+    assert restarted.user_of(ACCOUNTS, while_down) == "ann"
+    with pytest.raises(AuthError, match="invalid auth token"):
+        restarted.user_of(ACCOUNTS, earlier)
+
+
 def test_a_changed_or_malformed_token_is_invalid():
     tokens = Tokens(lambda: 0)
     token = tokens.issue(ACCOUNTS, "ann")
