@@ -24,7 +24,7 @@ from tests.node.raft.lone import make_candidate, make_node
 
 
 def test_every_node_starts_as_a_follower_in_its_persisted_term():
-    """Raft §5.2; scenario 1."""
+    """Raft §5.2."""
     core = make_node(term=7, vote_for=3, log=(1, 5)).core
     assert (core.role, core.term, core.vote, core.leader) == (Role.FOLLOWER, 7, 3, 0)
     assert (core.commit, core.durable_index) == (0, 2)
@@ -32,7 +32,7 @@ def test_every_node_starts_as_a_follower_in_its_persisted_term():
 
 @pytest.mark.parametrize("role", [Role.FOLLOWER, Role.PRE_CANDIDATE, Role.CANDIDATE, Role.LEADER])
 def test_a_higher_term_makes_a_follower_and_clears_the_vote(role):
-    """Raft §5.1; scenario 2."""
+    """Raft §5.1."""
     node = make_candidate(3)
     if role is Role.FOLLOWER:
         node.core.step(append((2, 1), 1), START)
@@ -51,7 +51,7 @@ def test_a_higher_term_makes_a_follower_and_clears_the_vote(role):
 
 
 def test_a_message_of_an_older_term_changes_nothing_and_is_answered_with_our_term():
-    """Raft §5.1; scenario 3. The answer frees a leader or candidate that was left behind."""
+    """Raft §5.1. The answer frees a leader or candidate that was left behind."""
     node = make_node(term=5, log=(1,))
     before = (node.core.term, node.core.vote, node.core.leader, node.core.next_deadline)
     stale: list[Message] = [
@@ -92,7 +92,7 @@ def test_messages_for_others_and_of_other_groups_are_ignored():
 
 
 def test_a_voter_grants_one_vote_per_term():
-    """Raft §5.2; scenario 4: first come, first served; the same candidate again is granted."""
+    """Raft §5.2: first come, first served; the same candidate again is granted."""
     node = make_node()
     for candidate in (2, 3, 2):
         node.core.step(vote((candidate, 1), 1), START)
@@ -106,7 +106,7 @@ def test_a_voter_grants_one_vote_per_term():
 
 
 def test_a_voter_remembers_its_vote_over_a_restart():
-    """Raft figure 2 (votedFor is persistent); scenario 4."""
+    """Raft figure 2 (votedFor is persistent)."""
     node = make_node()
     node.core.step(vote((2, 1), 1), START)
     node.take(START)
@@ -121,7 +121,7 @@ def test_a_voter_remembers_its_vote_over_a_restart():
 
 
 def test_a_vote_leaves_only_after_it_is_durable():
-    """Raft figure 2; scenario 58. A vote lost in a crash was never sent."""
+    """Raft figure 2. A vote lost in a crash was never sent."""
     node = make_node()
     node.core.step(vote((2, 1), 1), START)
     assert node.take(START) == []
@@ -145,7 +145,7 @@ def test_a_vote_leaves_only_after_it_is_durable():
     ],
 )
 def test_a_vote_needs_an_up_to_date_log(last, granted):
-    """Raft §5.4.1; scenario 5: (last term, last index) compared as a pair."""
+    """Raft §5.4.1: (last term, last index) compared as a pair."""
     node = make_node(term=3, log=(1, 3))
     node.core.step(pre_vote((2, 1), 5, last), START)
     assert node.take(START) == [pre_vote_reply((1, 2), 5 if granted else 3, granted=granted)]
@@ -185,7 +185,7 @@ def test_a_candidate_asks_for_votes_only_once_its_own_vote_is_durable():
 
 
 def test_a_candidate_leads_only_once_its_own_vote_is_durable():
-    """Thesis §10.2.1's counterpart for votes; scenario 22. Replies may be handled first."""
+    """Thesis §10.2.1's counterpart for votes. Replies may be handled first."""
     node = make_candidate(3)
     for peer in (2, 3):
         node.core.step(vote_reply((peer, 1), 1, granted=True), START)
@@ -224,7 +224,7 @@ def _outcomes() -> list[tuple[int, int, int, Role]]:
 
 
 def test_a_round_of_votes_is_won_lost_or_open():
-    """Raft §5.2; scenario 7: every count of answers for 2 to 9 voters, even sizes too."""
+    """Raft §5.2: every count of answers for 2 to 9 voters, even sizes too."""
     for voters, yes, no, role in _outcomes():
         node = make_candidate(voters)
         node.persist(START)
@@ -236,7 +236,7 @@ def test_a_round_of_votes_is_won_lost_or_open():
 
 
 def test_a_single_voter_elects_itself_and_commits_alone():
-    """Scenario 25, pre-vote included; the own fsync is still waited for."""
+    """Pre-vote included; the own fsync is still waited for."""
     node = make_node(voters=1)
     core = node.core
     core.tick(core.next_deadline)
@@ -269,7 +269,7 @@ def test_two_voters_need_each_other():
 
 
 def test_a_candidate_yields_to_the_leader_of_its_term():
-    """Raft §5.2; scenario 6."""
+    """Raft §5.2."""
     for message in (append((2, 1), 1), heartbeat((2, 1), 1)):
         node = make_candidate(3)
         node.core.step(message, START)
@@ -277,7 +277,6 @@ def test_a_candidate_yields_to_the_leader_of_its_term():
 
 
 def test_votes_that_come_after_the_election_change_nothing():
-    """Scenario 22."""
     node = make_candidate(3)
     node.core.step(append((2, 1), 1), START)
     node.persist(START)
@@ -287,7 +286,7 @@ def test_votes_that_come_after_the_election_change_nothing():
 
 
 def test_a_pre_vote_is_not_a_vote():
-    """Scenario 22: answers to the campaign count neither for nor against the election."""
+    """Answers to the campaign count neither for nor against the election."""
     node = make_candidate(5)
     node.persist(START)
     for peer in (2, 3, 4, 5):
@@ -305,7 +304,7 @@ def test_a_voters_first_answer_counts():
 
 
 def test_a_split_vote_ends_with_the_next_round():
-    """Raft §5.2; scenarios 9 and 14: two candidates in one term, then one leader."""
+    """Raft §5.2: two candidates in one term, then one leader."""
     cluster = Cluster(4)
     for number in (1, 2):
         cluster.at_deadline(number)
@@ -331,7 +330,7 @@ def test_a_split_vote_ends_with_the_next_round():
 
 
 def test_the_loser_of_a_pre_vote_never_raised_its_term():
-    """Thesis §9.6; scenarios 10 and 11: a node with a shorter log cannot disturb."""
+    """Thesis §9.6: a node with a shorter log cannot disturb."""
     cluster = Cluster(3)
     cluster.elect(1)
     cluster.isolate(3)
@@ -380,7 +379,7 @@ def test_granting_a_pre_vote_promises_nothing():
 
 
 def test_a_refused_pre_vote_teaches_the_higher_term():
-    """Scenario 13: a node that comes back with a lower term is not shut out for good."""
+    """A node that comes back with a lower term is not shut out for good."""
     node = make_node(term=2)
     node.core.tick(node.core.next_deadline)
     node.core.step(pre_vote_reply((2, 1), 6, granted=False), START)
@@ -388,7 +387,7 @@ def test_a_refused_pre_vote_teaches_the_higher_term():
 
 
 def test_a_rejoining_node_with_a_lower_term_can_still_be_elected():
-    """Scenario 13: the leader vanishes; the two others differ in term and agree in the end."""
+    """The leader vanishes; the two others differ in term and agree in the end."""
     cluster = Cluster(3)
     cluster.preload(1, [1, 1], term=1)
     cluster.preload(2, [1, 1], term=4)
@@ -400,7 +399,7 @@ def test_a_rejoining_node_with_a_lower_term_can_still_be_elected():
 
 @pytest.mark.parametrize("behind", [True, False])
 def test_a_stuck_node_with_a_higher_term_is_freed(behind):
-    """Scenarios 15 and 17: its answer to the leader's heartbeat moves the cluster to its term."""
+    """Its answer to the leader's heartbeat moves the cluster to its term."""
     cluster = Cluster(3)
     cluster.elect(1)
     cluster.preload(3, [] if behind else [1], term=6)

@@ -33,7 +33,7 @@ def terms_of(node: Node) -> list[int]:
 
 
 def test_a_matching_append_is_stored_and_acknowledged_once_durable():
-    """Raft §5.3 and figure 2; scenarios 30 and 58."""
+    """Raft §5.3 and figure 2."""
     node = make_follower((1,))
     node.core.step(append(TO_ME, 1, (1, 1), [1, 1]), START)
     assert node.take(START) == []
@@ -54,7 +54,7 @@ def test_a_matching_append_is_stored_and_acknowledged_once_durable():
     ],
 )
 def test_a_mismatch_is_refused_with_a_hint(prev, hint):
-    """Raft §5.3 (fast back-up); scenarios 30 and 33. Nothing is stored or cut."""
+    """Raft §5.3 (fast back-up). Nothing is stored or cut."""
     node = make_follower((1, 1, 2, 2))
     node.core.step(append(TO_ME, 3, prev, [3]), START)
     node.take(START)
@@ -65,7 +65,7 @@ def test_a_mismatch_is_refused_with_a_hint(prev, hint):
 
 
 def test_only_a_conflict_cuts_the_log():
-    """Raft §5.3, figure 2 (AppendEntries, rule 3); scenario 31."""
+    """Raft §5.3, figure 2 (AppendEntries, rule 3)."""
     node = make_follower((1, 1, 2, 2))
     node.core.step(append(TO_ME, 3, (2, 1), [3]), START)
     node.take(START)
@@ -76,7 +76,7 @@ def test_only_a_conflict_cuts_the_log():
 
 
 def test_a_shorter_append_does_not_cut_what_was_acknowledged():
-    """Raft §5.3; scenario 31: an old Append comes late, or twice."""
+    """Raft §5.3: an old Append comes late, or twice."""
     node = make_follower((1, 1, 1, 1))
     for message in (append(TO_ME, 1, (0, 0), [1, 1]), append(TO_ME, 1, (2, 1))):
         node.core.step(message, START)
@@ -95,7 +95,7 @@ def test_an_append_may_reach_below_what_is_there_and_beyond():
 
 @pytest.mark.parametrize(("leader_commit", "commit"), [(0, 0), (1, 1), (2, 2), (3, 2), (9, 2)])
 def test_a_follower_commits_only_what_this_leader_has_verified(leader_commit, commit):
-    """Raft figure 2 (AppendEntries, rule 5); scenario 32: not up to its own last index."""
+    """Raft figure 2 (AppendEntries, rule 5): not up to its own last index."""
     node = make_follower((1, 1, 1, 1))
     node.core.step(append(TO_ME, 2, (2, 1), commit=leader_commit), START)
     assert node.core.commit == commit
@@ -104,7 +104,7 @@ def test_a_follower_commits_only_what_this_leader_has_verified(leader_commit, co
 
 
 def test_a_heartbeat_commits_nothing_before_the_first_append_of_the_term():
-    """Scenario 32; research §7.4 (uncapped commit): a new leader's log may differ from ours."""
+    """A new leader's log may differ from ours."""
     node = make_follower((1, 1))
     node.core.step(append(TO_ME, 1, (2, 1), commit=1), START)
     assert node.core.commit == 1
@@ -239,7 +239,7 @@ def test_a_second_cut_above_the_first_touches_only_what_is_not_stored():
 
 
 def test_a_late_completion_of_an_overwritten_append_is_not_believed():
-    """Scenario 59 (etcd append ABA race): same index, same term again, but another write."""
+    """etcd append ABA race: same index, same term again, but another write."""
     node = make_follower()
     core = node.core
     core.step(append(TO_ME, 1, (0, 0), [1]), START)
@@ -268,7 +268,7 @@ def test_a_cut_lowers_the_durable_index():
 
 
 def test_terms_are_durable_before_anything_that_depends_on_them():
-    """Raft figure 2; scenario 62: a torn write may keep the term and lose the entry, never the reverse."""
+    """Raft figure 2: a torn write may keep the term and lose the entry, never the reverse."""
     node = make_follower((1,), term=1)
     node.core.step(append(TO_ME, 4, (1, 1), [4]), START)
     node.take(START)

@@ -44,7 +44,7 @@ def judge(follower: Sequence[int], message: Append) -> Accepted | Refused | None
     ],
 )
 def test_the_first_append_to_the_followers_of_figure_7(name, expected):
-    """Raft §5.3, figure 7; scenario 29: the leader of term 8 appends index 11 behind 10."""
+    """Raft §5.3, figure 7: the leader of term 8 appends index 11 behind 10."""
     assert judge(FIGURE_7[name], append((2, 1), 8, (10, 6), [8])) == expected
 
 
@@ -52,7 +52,7 @@ def test_the_first_append_to_the_followers_of_figure_7(name, expected):
     ("name", "probes"), [("a", 1), ("b", 1), ("c", 0), ("d", 0), ("e", 1), ("f", 1)]
 )
 def test_each_follower_of_figure_7_converges_in_few_probes(name, probes):
-    """Raft §5.3: whole terms are skipped; scenarios 29 and 33."""
+    """Raft §5.3: whole terms are skipped."""
     leader, log = make_view([*LEADER, 8]), list(FIGURE_7[name])
     prev, refusals = 10, 0
     while True:
@@ -85,7 +85,7 @@ def test_each_follower_of_figure_7_converges_in_few_probes(name, probes):
     ],
 )
 def test_what_is_stored_cut_and_verified(follower, prev, entries, expected):
-    """Raft figure 2 (AppendEntries, rules 2 to 4); scenarios 30 and 31."""
+    """Raft figure 2 (AppendEntries, rules 2 to 4)."""
     verified, cut, new = expected
     outcome = judge(follower, append((2, 1), 2, prev, entries))
     assert isinstance(outcome, Accepted)

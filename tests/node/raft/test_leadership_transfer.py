@@ -45,7 +45,7 @@ def test_a_node_with_the_whole_log_takes_over_at_once(three):
 
 
 def test_a_node_that_lacks_entries_gets_them_first(three):
-    """Scenario 53: until then the leader accepts nothing, so the target can catch up."""
+    """Until then the leader accepts nothing, so the target can catch up."""
     three.isolate(3)
     three.propose(1, "x")
     three.settle()
@@ -85,7 +85,6 @@ def test_a_transfer_that_fails_ends_after_an_election_timeout(three):
 
 
 def test_another_target_replaces_the_first_and_the_same_gets_no_more_time(three):
-    """Scenario 54."""
     three.isolate(2, 3)
     three.propose(1, "x")
     transfer(three, 3)

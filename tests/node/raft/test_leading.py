@@ -52,7 +52,7 @@ def state_of(cluster: Cluster, peer: int) -> ProgressState:
 
 
 def test_a_new_leader_appends_an_empty_batch_at_once():
-    """Raft §8; scenario 26. It is the first Append to everybody, and their first heartbeat."""
+    """Raft §8. It is the first Append to everybody, and their first heartbeat."""
     lone = Lone(3, make_log([1, 1]))
     sent = lone.lead()
     batch = make_batch(2, 3)
@@ -73,7 +73,7 @@ def test_an_entry_commits_on_a_majority_of_disks():
 
 
 def test_the_leader_counts_its_own_disk_like_any_other():
-    """Thesis §10.2.1; scenario 58: its entry is not held by itself before the fsync."""
+    """Thesis §10.2.1: its entry is not held by itself before the fsync."""
     lone = make_lone()
     assert appends(lone.propose()), "the network does not wait for the disk"
     lone.step(ack((2, 1), 1, 2))
@@ -83,7 +83,7 @@ def test_the_leader_counts_its_own_disk_like_any_other():
 
 
 def test_a_leader_with_a_stalled_disk_commits_through_its_followers():
-    """Thesis §10.2.1; scenario 61."""
+    """Thesis §10.2.1."""
     lone = make_lone()
     lone.propose()
     lone.step(ack((2, 1), 1, 2))
@@ -92,7 +92,7 @@ def test_a_leader_with_a_stalled_disk_commits_through_its_followers():
 
 
 def test_an_entry_of_an_earlier_term_is_not_committed_by_counting():
-    """Raft §5.4.2, figure 8; scenario 27. And 28: the leader's own entry commits it along."""
+    """Raft §5.4.2, figure 8: the leader's own entry commits it along."""
     lone = Lone(5, make_log([1, 2]))
     lone.lead()
     lone.sync()
@@ -106,7 +106,7 @@ def test_an_entry_of_an_earlier_term_is_not_committed_by_counting():
 
 
 def test_followers_learn_the_commit_index_from_the_next_append_or_heartbeat():
-    """Raft §5.3; scenario 38."""
+    """Raft §5.3."""
     cluster = Cluster(3)
     cluster.elect(1)
     assert cluster.core(1).commit == 1
@@ -116,7 +116,7 @@ def test_followers_learn_the_commit_index_from_the_next_append_or_heartbeat():
 
 
 def test_a_leader_overwrites_uncommitted_entries_even_of_a_higher_term():
-    """Raft §5.3, §5.4; scenario 24: what no quorum holds may go."""
+    """Raft §5.3, §5.4: what no quorum holds may go."""
     cluster = Cluster(3)
     cluster.preload(1, [1, 1], term=5)
     cluster.preload(2, [1], term=5)
@@ -134,7 +134,7 @@ def test_a_leader_overwrites_uncommitted_entries_even_of_a_higher_term():
 
 
 def test_a_refusal_moves_the_probe_back_by_a_whole_term():
-    """Raft §5.3; scenario 33: their last term at or below 5 is 2, and ours is not, above 3."""
+    """Raft §5.3: their last term at or below 5 is 2, and ours is not, above 3."""
     lone = Lone(3, make_log([1, 1, 1, 4, 4, 4]))
     lone.lead()
     sent = lone.step(refusal((2, 1), 5, 6, (5, 2)))
@@ -142,7 +142,6 @@ def test_a_refusal_moves_the_probe_back_by_a_whole_term():
 
 
 def test_a_refusal_of_what_was_acknowledged_is_an_old_one():
-    """Scenario 35."""
     lone = make_lone(log=(1, 1, 1))
     for prev in (0, 3, 4):
         assert appends(lone.step(refusal((2, 1), 2, prev))) == []
@@ -159,7 +158,7 @@ def test_a_hint_beyond_the_refused_place_is_not_followed():
 
 @pytest.mark.parametrize("prev", [0, 1, 2, 9])
 def test_a_stale_refusal_changes_nothing_while_probing(prev):
-    """Scenario 35: only the answer to the outstanding probe counts."""
+    """Only the answer to the outstanding probe counts."""
     lone = Lone(3, make_log([1, 1, 1]))
     lone.lead()
     assert appends(lone.step(refusal((2, 1), 2, prev))) == []
@@ -181,7 +180,6 @@ def test_replies_to_a_former_leader_are_ignored():
 
 
 def test_acks_in_the_wrong_order_leave_match_monotonic():
-    """Scenarios 34 and 35."""
     lone = make_lone()
     for _ in range(3):
         lone.propose()
@@ -194,7 +192,7 @@ def test_acks_in_the_wrong_order_leave_match_monotonic():
 
 
 def test_while_probing_one_append_is_under_way():
-    """Raft §5.3 as in etcd's tracker; scenario 37."""
+    """Raft §5.3 as in etcd's tracker."""
     lone = make_lone()
     for _ in range(3):
         lone.propose()
@@ -209,7 +207,7 @@ def test_while_probing_one_append_is_under_way():
 
 
 def test_a_probe_is_repeated_at_a_heartbeat_reply():
-    """Scenario 37: the probe or its answer was lost."""
+    """The probe or its answer was lost."""
     lone = make_lone()
     lone.propose()
     first = lone.step(refusal((2, 1), 1, 2, (1, 1)))
@@ -220,7 +218,7 @@ def test_a_probe_is_repeated_at_a_heartbeat_reply():
 
 @pytest.mark.parametrize("state", [ProgressState.PROBE, ProgressState.REPLICATE])
 def test_heartbeat_replies_in_quick_succession_repeat_nothing(state):
-    """Scenario 37: read rounds bring a reply per turn; a probe may carry a megabyte each time."""
+    """Read rounds bring a reply per turn; a probe may carry a megabyte each time."""
     lone = make_lone()
     lone.propose()
     if state is ProgressState.PROBE:
@@ -250,7 +248,7 @@ def test_a_lost_append_is_found_by_the_next_append():
 
 
 def test_a_lost_append_with_nothing_behind_it_is_found_at_heartbeats():
-    """Scenario 37; sends are lossy, and the window stays open until then."""
+    """Sends are lossy, and the window stays open until then."""
     cluster = make_leader()
     cluster.propose(1, "a")
     assert cluster.drop(to=2, kind=Append)
@@ -277,7 +275,7 @@ def test_a_lost_ack_is_found_at_heartbeats():
 
 
 def test_a_full_window_reopens_after_everything_in_it_was_lost():
-    """Scenario 36: a heartbeat reply frees exactly one probe, and the answer the rest."""
+    """A heartbeat reply frees exactly one probe, and the answer the rest."""
     cluster = make_leader(3, window_messages_max=3)
     for number in range(6):
         cluster.propose(1, str(number))
@@ -289,7 +287,6 @@ def test_a_full_window_reopens_after_everything_in_it_was_lost():
 
 
 def test_the_window_bounds_messages_in_flight():
-    """Scenario 36."""
     lone = make_lone(window_messages_max=2)
     sent = [appends(lone.propose()) for _ in range(4)]
     assert [len(part) for part in sent] == [1, 1, 0, 0]
@@ -307,7 +304,6 @@ def test_the_window_bounds_small_batches_in_flight():
 
 
 def test_the_window_bounds_bytes_in_flight():
-    """Scenario 36."""
     window = 2 * BATCH_BYTES
     lone = make_lone(window_bytes_max=window, message_bytes_max=window)
     sent = [appends(lone.propose()) for _ in range(4)]
@@ -396,7 +392,6 @@ def test_a_follower_that_needs_compacted_entries_is_not_sent_any():
 
 
 def test_a_refusal_may_show_that_entries_are_gone():
-    """Scenario 45."""
     lone = Lone(3, make_log([1, 1, 1]))
     lone.step(append((2, 1), 1, (3, 1), commit=3))
     lone.core.log.compact(Index(2))
@@ -424,7 +419,7 @@ def test_compaction_may_overtake_a_probe():
 
 
 def test_a_leader_has_a_budget_of_uncommitted_bytes():
-    """Scenario 39: refused above it, given back by commits."""
+    """Refused above it, given back by commits."""
     lone = make_lone(uncommitted_bytes_max=3 * BATCH_BYTES)
     core = lone.core
     for _ in range(3):
@@ -440,7 +435,6 @@ def test_a_leader_has_a_budget_of_uncommitted_bytes():
 
 
 def test_a_new_leader_takes_over_the_uncommitted_bytes_and_its_empty_batch_always_fits():
-    """Scenario 39."""
     cluster = Cluster(3, uncommitted_bytes_max=BATCH_BYTES)
     cluster.preload(1, [1, 1, 1])
     cluster.isolate(3)
@@ -452,7 +446,6 @@ def test_a_new_leader_takes_over_the_uncommitted_bytes_and_its_empty_batch_alway
 
 
 def test_the_budget_ends_with_the_leadership():
-    """Scenario 39."""
     cluster = make_leader()
     cluster.isolate(1)
     cluster.propose(1)
@@ -465,7 +458,7 @@ def test_the_budget_ends_with_the_leadership():
 
 
 def test_only_a_leader_appends():
-    """Scenario 40: refused loudly, never lost silently."""
+    """Refused loudly, never lost silently."""
     core: Core = Cluster(3).core(1)
     assert not core.accepts(0)
     with pytest.raises(AssertionError, match="only a leader"):
@@ -481,7 +474,7 @@ def test_a_proposal_is_built_for_the_leaders_term_and_next_index():
 
 
 def test_a_deposed_and_re_elected_leader_believes_its_disk_about_the_same_entries():
-    """Scenario 60: a completion of an earlier term is true as long as nothing was cut."""
+    """A completion of an earlier term is true as long as nothing was cut."""
     cluster = make_leader()
     cluster.propose(1, "a")
     cluster.network.clear()

@@ -23,7 +23,7 @@ from tests.node.raft.lone import Lone, make_candidate, make_node
 
 
 def test_a_follower_that_hears_its_leader_refuses_to_help_others():
-    """Thesis §4.2.3; scenario 12: refused within the shortest timeout, granted after it."""
+    """Thesis §4.2.3: refused within the shortest timeout, granted after it."""
     node = make_node(term=1)
     node.core.step(heartbeat((2, 1), 1), START)
     silence = node.core.config.election_ns_min
@@ -49,7 +49,7 @@ def test_a_leader_grants_no_pre_vote():
 
 
 def test_a_quorum_of_pre_candidates_may_replace_a_leader_that_they_do_not_hear():
-    """Scenario 12. The old leader can send nothing but hears everybody."""
+    """The old leader can send nothing but hears everybody."""
     cluster = Cluster(3)
     cluster.elect(1)
     cluster.cut_links |= {(1, 2), (1, 3)}
@@ -59,7 +59,7 @@ def test_a_quorum_of_pre_candidates_may_replace_a_leader_that_they_do_not_hear()
 
 
 def test_a_follower_behind_a_slow_link_does_not_depose_the_leader():
-    """Scenario 16: with PreVote the term stays."""
+    """With PreVote the term stays."""
     cluster = Cluster(3)
     cluster.elect(1)
     cluster.cut_links.add((1, 3))
@@ -69,7 +69,7 @@ def test_a_follower_behind_a_slow_link_does_not_depose_the_leader():
 
 
 def test_a_leader_without_a_quorum_steps_down():
-    """Thesis §6.2; scenario 18: within two checks, keeping its term and vote."""
+    """Thesis §6.2: within two checks, keeping its term and vote."""
     cluster = Cluster(5)
     cluster.elect(1)
     cluster.isolate(2, 3, 4)
@@ -82,7 +82,7 @@ def test_a_leader_without_a_quorum_steps_down():
 
 
 def test_a_leader_with_a_quorum_stays_however_long():
-    """Scenario 18: two of four silent peers are not enough to depose it."""
+    """Two of four silent peers are not enough to depose it."""
     cluster = Cluster(5)
     cluster.elect(1)
     cluster.isolate(4, 5)
@@ -107,7 +107,7 @@ def test_any_answer_of_the_term_proves_that_a_peer_lives(answer):
 
 
 def test_an_isolated_leader_is_replaced_and_follows_when_it_returns():
-    """Raft §5.2 and thesis §6.2; scenario 9."""
+    """Raft §5.2 and thesis §6.2."""
     cluster = Cluster(3)
     cluster.elect(1)
     cluster.isolate(1)
@@ -183,7 +183,7 @@ def test_a_leader_that_slept_gives_its_followers_time_to_answer():
 
 
 def test_forgetting_the_leader_leads_to_an_early_campaign_in_the_same_term():
-    """Scenario 21 (etcd ForgetLeader): term and vote stay, pre-votes pass for good logs only."""
+    """etcd ForgetLeader: term and vote stay, pre-votes pass for good logs only."""
     node = make_node(term=1, log=(1, 1))
     core = node.core
     core.step(heartbeat((2, 1), 1), START)
@@ -208,7 +208,7 @@ def test_forgetting_never_delays_a_campaign_and_its_jitter_is_bounded():
 
 
 def test_only_a_follower_of_a_leader_forgets_it():
-    """Scenario 21: no-op on leaders, candidates and nodes without a leader."""
+    """No-op on leaders, candidates and nodes without a leader."""
     node = make_candidate(3)
     before = node.core.next_deadline
     node.core.forget_leader(START, 0)

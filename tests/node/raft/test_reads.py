@@ -60,7 +60,7 @@ def test_reads_of_one_turn_share_a_round():
 
 
 def test_an_answer_to_an_older_round_proves_nothing_for_a_newer_read():
-    """Scenario 56 (etcd#20418): late, repeated and reordered answers."""
+    """etcd#20418: late, repeated and reordered answers."""
     lone = make_leader()
     ask(lone, 1)
     ask(lone, 2)
@@ -97,7 +97,7 @@ def test_a_lost_round_is_repeated_by_the_next_heartbeat():
 
 
 def test_a_read_waits_for_the_first_commit_of_the_term():
-    """Thesis §6.4, step 1; scenario 55 (etcd#7331): before it the commit index may lag."""
+    """Thesis §6.4, step 1 (etcd#7331): before it the commit index may lag."""
     lone = Lone(3)
     lone.lead()
     assert rounds(ask(lone, 1)) == []
@@ -121,7 +121,7 @@ def test_a_read_sees_what_was_committed_before_it_was_asked():
 
 
 def test_reads_are_refused_when_the_lead_is_lost():
-    """Scenario 57: those that wait for a round and those that wait for a commit."""
+    """Those that wait for a round and those that wait for a commit."""
     lone = make_leader()
     ask(lone, 1)
     lone.core.read(ReadContext(2))
@@ -166,7 +166,6 @@ def test_only_a_leader_grants_reads():
 
 
 def test_a_single_voter_grants_at_once():
-    """Scenario 25."""
     lone = make_leader(1)
     assert ask(lone, 5) == []
     assert granted(lone) == [(5, 1, True)]

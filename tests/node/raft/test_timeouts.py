@@ -29,7 +29,7 @@ def timeouts(node: int, seed: int = 1) -> list[int]:
 
 
 def test_timeouts_lie_within_their_range_and_fill_it_evenly():
-    """Scenario 8. Ten equal parts of the range; 1,000 draws; ±5 standard deviations of 9.5."""
+    """Ten equal parts of the range; 1,000 draws; ±5 standard deviations of 9.5."""
     config = make_config()
     drawn = timeouts(1)
     assert config.election_ns_min <= min(drawn) <= max(drawn) <= config.election_ns_max
@@ -42,7 +42,7 @@ def test_timeouts_lie_within_their_range_and_fill_it_evenly():
 
 @pytest.mark.parametrize("nodes", [(1, 2), (1, 15), (7, 8)])
 def test_two_nodes_rarely_collide(nodes):
-    """Scenario 8: with 150 ms of spread, two draws lie within 10 ms in about 13 % of rounds."""
+    """With 150 ms of spread, two draws lie within 10 ms in about 13 % of rounds."""
     pairs = zip(*(timeouts(node) for node in nodes), strict=True)
     collisions = sum(abs(one - other) < 10 * MS for one, other in pairs)
     assert 80 <= collisions <= 200, collisions
