@@ -344,9 +344,11 @@ def test_a_full_disk_refuses_and_nothing_counts_as_appended() -> None:
 def test_asynchronous_appends_are_durable_when_their_handles_say_so() -> None:
     fs = MemoryDisk()
     writer = AsyncCwalWriter(fs, COPIES[:2])
-    handles = [writer.append(b"%d" % n * 30) for n in range(200)]
+    before = writer.writer.syncs
+    with writer._changed:  # the writer's thread takes nothing until all are queued
+        handles = [writer.append(b"%d" % n * 30) for n in range(200)]
     offsets = [handle.wait(20) for handle in handles]
-    assert writer.writer.syncs <= 200
+    assert writer.writer.syncs == before + 1
     writer.close()
     assert [entry.offset for entry in read_entries(fs.open_read(PATH), CwalStop())] == offsets
     assert (
