@@ -6,7 +6,8 @@ wanted voters: the leader of a group may change at any time, and the supervisor 
 halfway. Raft takes the steps (`node.raft.types.Membership`): a new node gets the log first, then joint
 consensus changes the voters.
 
-A node that shall leave runs until no group needs it (`cluster.view.voters`).
+A node that shall leave runs until no group needs it (`cluster.view.voters`), and others have its log records
+(`cluster.view.departures`).
 
 A group for logs that nobody uses does not exist, so it takes no part in a change. When it is first needed, it
 begins with `last_voters`: the voters that all groups had when the last change was complete. If a change is under
@@ -36,13 +37,14 @@ from cluster.supervisor.log_guard import check_logs
 from cluster.supervisor.operations import Operation, Operations
 from cluster.system.exits import CommandError, UnavailableError, UnfitEnvironmentError, UsageError
 from cluster.system.paths import SPEC_FILE
+from cluster.view.departures import Departures
 from cluster.view.dlog import troubles
 from cluster.view.frames import ClusterFrame, Obstacle, ProcessState
 from cluster.view.hosts import crowded_hosts
 from cluster.view.tables import lost_quorum
 from cluster.view.voters import groups_with
 from node.config import NODES_MAX
-from node.dlog.copysets import with_substitutes
+from node.dlog.status import DlogSnapshot
 from node.identity import write_atomically
 from node.raft.quorum import quorum_size
 from node.status.metrics import GroupSnapshot
@@ -68,15 +70,12 @@ class Members:
         self._remove = remove
         self._look_at = 0.0
         self._settled = not spec.kind.runs_raft  # the members of a program never change
-        self._change_index = 0
-        """An index of group 0 from when the wanted voters were committed; 0 before that."""
+        self._departures = Departures()
         self._begun: set[int] = set()
         """The groups whose first voters this supervisor has named."""
         self._retiring: dict[int, Operation] = {}
         self._hindrances: dict[int, str] = {}
         """Why a node could not leave, or (0) the change could not end, as last reported."""
-        self._awaited: dict[int, set[tuple[int, ...]]] = {}
-        """The leaving nodes that have run during the change, with the copysets of their log records."""
         operations.further |= {"remove": self.leave, "replace": self.replace}
         operations.checks |= {
             "remove": lambda nodes, options: self.check(0, nodes, options),
@@ -137,7 +136,8 @@ class Members:
         for node in new:
             self._create(self.spec, node)
             self._operations.begin(node)
-        self._settled, self._change_index = False, 0
+        self._settled = False
+        self._departures.begin()
         return new
 
     def check(self, count: int, leaving: tuple[int, ...], options: Options) -> None:
@@ -147,7 +147,7 @@ class Members:
             frame = self._operations.observer.newest_frame(os.getpid())
             check_logs(frame, set(self.wanted), set(leaving), count)
         else:
-            self._awaited = {x: own for x, own in self._awaited.items() if x not in leaving}
+            self._departures.forget(leaving)
 
     def _check(self, count: int, leaving: tuple[int, ...]) -> None:
         """Refuse a change that would leave no cluster, or too large a one."""
@@ -230,18 +230,7 @@ class Members:
                 self._operations.observer.tell(node, "begin", args)
 
     def _has_applied(self, rows: Mapping[int, Sequence[GroupSnapshot]]) -> bool:
-        """Tell whether a staying node has applied the change, and read the catalog since.
-
-        Before that, it may not know of every log.
-        """
-        roots = {node: row for node in self.wanted for row in rows[node] if row.group == 0}
-        self._change_index = self._change_index or max(row.commit for row in roots.values())
-        logs = {x.node: x.dlog for x in self._operations.observer.snapshots() if x.dlog}
-        return any(
-            row.applied >= self._change_index
-            and (node not in logs or logs[node].members == self.wanted)
-            for node, row in roots.items()
-        )
+        return self._departures.has_applied(self.wanted, rows, self._logs())
 
     def _sees_all_groups(self, groups: set[int], answering: set[int]) -> bool:
         """Tell whether no silent node can return with a group that the others have never heard of."""
@@ -253,51 +242,16 @@ class Members:
         )
 
     def _note_leaving(self) -> None:
-        """Remember what the leaving nodes store, because their status ends with their process."""
-        logs = {x.node: x.dlog for x in self._operations.observer.snapshots() if x.dlog}
-        for node in self.spec.leaving:
-            if self._operations.processes[node].state.alive:
-                copysets = self._awaited.setdefault(node, set())
-                copysets.update(x for x, _ in (logs[node].copysets if node in logs else ()))
+        processes = self._operations.processes
+        alive = (node for node in self.spec.leaving if processes[node].state.alive)
+        self._departures.note(alive, self._logs())
 
     def _records_have_moved(self, answering: set[int]) -> bool:
-        """Tell whether the nodes have copied the log records of those that leave.
+        leaving = self.spec.leaving
+        return self._departures.records_have_moved(self.wanted, leaving, answering, self._logs())
 
-        They give up only on nodes that were dead before the change, which `check_logs` has allowed. One
-        that is slow, or has died since, may have the only copy.
-        """
-        logs = {x.node: x.dlog for x in self._operations.observer.snapshots() if x.dlog}
-        staying = answering & set(self.wanted)
-        if not self.spec.leaving:
-            return True
-        awaited = self._awaited.keys() & self.spec.leaving
-        if not staying or not staying <= logs.keys():
-            # Without a catalog, a new node never reports.
-            if not all(logs[node].members for node in staying & logs.keys()):
-                return False
-            has_died_with_records = any(self._awaited[node] for node in awaited - logs.keys())
-            return not (has_died_with_records or any(log.total for log in logs.values()))
-        for copyset in (each for node in awaited for each in self._awaited[node]):
-            holders = with_substitutes(copyset, self.wanted)
-            if 2 * len(staying.intersection(holders)) <= len(holders):
-                return False
-        # A partition that cannot be sealed never finishes moving. But it can be sealed later if it needs
-        # only nodes that stay, and until then an awaited node may have the only copies of earlier epochs.
-        blocked = {
-            partition
-            for log in map(logs.__getitem__, staying)
-            if not (awaited and set(log.needed) <= set(self.wanted))
-            for partition in log.blocked
-        }
-        total = max(logs[node].total for node in staying)
-        return all(
-            set(log.members) == set(self.wanted)
-            and log.total == total  # a node that has just started may not know every partition yet
-            and blocked.issuperset(log.moving)
-            and awaited.issubset(log.leaving)
-            and awaited.isdisjoint(log.needed)
-            for log in map(logs.__getitem__, staying)
-        )
+    def _logs(self) -> dict[int, DlogSnapshot]:
+        return {x.node: x.dlog for x in self._operations.observer.snapshots() if x.dlog}
 
     def _finish(self) -> None:
         """Stop the nodes that no group needs any more. Begin again with those for which that failed."""
@@ -339,7 +293,7 @@ class Members:
         leaving = tuple(each for each in self.spec.leaving if each != node)
         self._write(replace(self.spec, members=members, leaving=leaving))
         self._remove(node)
-        self._awaited.pop(node, None)
+        self._departures.forget([node])
         text = f"n{node} left the cluster"
         self._operations.events.add("removed", text, cause="user", node=node)
 
