@@ -6,7 +6,9 @@ from contextlib import AbstractContextManager
 
 from node.dlog import ends
 from node.dlog.repair import Repair
+from node.dlog.sequencer import Sequencer
 from node.raft import election
+from node.sync_queue import SyncQueue
 from node.tuning import Tuner
 from tests.planted.clues import Clue
 from tests.planted.dlog_bugs import Edit, edited
@@ -15,6 +17,8 @@ from wal.committer import Committer
 BUGS: dict[str, tuple[Edit, Clue]] = {
     "nodes retire on unsynced copies": ((Repair._step, "await self._storage.sync()", "pass"), Clue(4, "are lost|is gone|fewer than W")),
     "consumers read unsynced records": ((ends.locate, "if not request.is_producer:", "if False:"), Clue(6, "GroupError")),
+    "recovery trusts unsynced copies": ((Sequencer._number, "self.syncs.durable(self.released)", "self.released"), Clue(4, "fewer than W|are lost")),
+    "elections ignore the queue of syncs": ((SyncQueue.look, "not self.may_form(groups)", "True"), Clue(34, "LivenessError")),
     "the switch does not wait for its sync": ((Tuner._has_synced, "flush.durable for", "True for"), Clue(7, "confirms syncs")),
     "a log never syncs again": ((Committer._build, 'policy.commit == "buffered"', "self._was_buffered"), Clue(7, "confirms syncs")),
     "a vote ignores the length of the log": ((election.is_up_to_date, "(last_term, last_index) >= (log.last_term, log.last_index)", "last_term >= log.last_term"), Clue(7, "leader completeness")),

@@ -201,6 +201,7 @@ class SimNode:
         self.retired = False
         """Whether the node was removed from the cluster and stopped for good."""
         self.times = replace(world.plan.disk)
+        self.times.sync_min += world.plan.sync_delay_ns
         self.policy = world.plan.policy
         self.unsynced_in: Period | None = None
         """While the node is down: the period of which its disk's cache has writes that were acknowledged."""
@@ -353,6 +354,8 @@ class SimNode:
             multi.start_group(number)
         multi.begin_groups(list(multi.groups), self._world.last_voters(), self.clock.now_ns())
         multi.limit_batches(self.policy.writes_per_sync)
+        if plan.sync_turns:  # other plans keep their runs
+            multi.expect_syncs(self.policy, plan.sync_delay_ns)
         if self.policy.commit == "buffered" and found.number and not found.sealed:
             for group in multi.groups.values():
                 group.core.asks_all_until = self.clock.now_ns() + _ASK_ALL_NS
@@ -386,6 +389,7 @@ class SimNode:
             disk: Any = SimpleNamespace(filesystem=SimpleNamespace(board=board))
             self._tuner = Tuner(config, self.multi, log, records, disk)
         self._wake()
+        self.multi.expect_syncs(self.policy, self._world.plan.sync_delay_ns)
         try:
             return self._tuner.tune({"wal": asdict(self.policy)})
         except AdminError:  # a log has failed, so the node ends in its next turn

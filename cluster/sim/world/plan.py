@@ -124,6 +124,8 @@ class Plan:
     policy_changes: tuple[PolicyChange, ...] = field(default=(), kw_only=True)
     sync_turns: tuple[SyncTurn, ...] = field(default=(), kw_only=True)
     """With them, the users of a log are those of `cluster.sim.world.sync_users`."""
+    sync_delay_ns: int = field(default=0, kw_only=True)
+    """The knob `sync_ms`: it is added to each sync. With `sync_turns`, the nodes know of it."""
     moves_records: bool = field(default=False, kw_only=True)
     """Whether leaving nodes run until others have their records (`cluster.sim.world.members`)."""
     cuts_after_retiring: bool = field(default=False, kw_only=True)
@@ -419,7 +421,8 @@ def _draw_slow_syncs(seed: int, stream: Stream) -> Plan:
         heartbeat_ms=50,
         election_ms_min=150,
         election_ms_max=300,
-        disk=replace(plan.disk, sync_min=sync_ns, sync_spread=MS),
+        disk=DiskTimes(),
+        sync_delay_ns=sync_ns,
         faults=tuple(
             ScheduledFault(number, (2_500 + 500 * number) * MS, kind, victims, 50 * MS)
             for number, (kind, victims) in enumerate(deaths)
