@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from dataclasses import replace
 from typing import Final, NamedTuple
 
 from cluster.view.frames import ClusterFrame
@@ -35,7 +36,17 @@ def partitions(frame: ClusterFrame) -> list[PartitionSnapshot]:
     """Return the newest row of each partition, by log and number."""
     rows = (row for report in reports(frame).values() for row in report.partitions)
     newest = {row.id: row for row in sorted(rows, key=lambda row: (row.term, row.sequencer))}
-    return sorted(newest.values(), key=lambda row: (row.log, row.number))
+    found = (_with_cuts(row, frame) for row in newest.values())
+    return sorted(found, key=lambda row: (row.log, row.number))
+
+
+def _with_cuts(row: PartitionSnapshot, frame: ClusterFrame) -> PartitionSnapshot:
+    """An idle sequencer cannot know that a fault would stop its next record."""
+    cut = frame.cut_stores(row)
+    able = {x.node for x in frame.nodes if x.fresh} - cut
+    if row.problem or not cut or row.placement.can_write(able):
+        return row
+    return replace(row, problem=f"a fault cuts the records from n{row.sequencer} to {names(cut)}")
 
 
 class Lag(NamedTuple):
@@ -87,11 +98,18 @@ def is_repaired(frame: ClusterFrame) -> bool:
 
 def stopped(frame: ClusterFrame) -> list[str]:
     """Say of each partition that takes no records now which one it is, and why."""
+    if _lacks_catalog(frame):
+        return [_NO_CATALOG]
     return [
         f"log {row.log}, partition {row.number} is stopped: {row.problem or _PHASES[row.phase]}"
         for row in partitions(frame)
         if row.problem or row.phase in _PHASES
     ]
+
+
+def _lacks_catalog(frame: ClusterFrame) -> bool:
+    every = reports(frame).values()
+    return any(x.lacks_catalog for x in every) and not any(x.total for x in every)
 
 
 def repairs(frame: ClusterFrame) -> list[str]:
@@ -125,7 +143,7 @@ def unlisted(frame: ClusterFrame) -> set[int]:
 def troubles(frame: ClusterFrame) -> list[str]:
     """Say what is wrong with the logs, in at most five lines."""
     every = reports(frame).values()
-    if any(x.lacks_catalog for x in every) and not any(x.total for x in every):
+    if _lacks_catalog(frame):
         return [_NO_CATALOG]
     stuck = [row for row in partitions(frame) if row.problem]
     more = f" (and {len(stuck) - 1} more)" if len(stuck) > 1 else ""

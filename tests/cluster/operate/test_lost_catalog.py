@@ -16,7 +16,7 @@ def test_no_new_catalog_replaces_a_lost_one_until_its_records_are_forgotten(home
         admin.create("log")
         write(admin, numbered(0, 2))
         admin.map.delete(CATALOG_KEY)
-        cluster.wait_for(dlog.unlisted, WAIT_S)
+        assert "all logs" in dlog.stopped(cluster.wait_for(dlog.unlisted, WAIT_S))[0]
         with pytest.raises(LogError, match="lists no log for them"):
             admin.create("log")
         assert call_raftdeck("dlog", "forget", "-c", home / "data")[0] == 2, "it needs --yes"
