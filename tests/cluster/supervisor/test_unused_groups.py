@@ -39,7 +39,9 @@ class Growth:
         )
         self.events = []
         events = SimpleNamespace(add=lambda _, text, **__: self.events.append(text))
-        operations = SimpleNamespace(further={}, checks={}, observer=observer, events=events)
+        operations = SimpleNamespace(
+            further={}, checks={}, processes={}, observer=observer, events=events
+        )
         spec = ClusterSpec("a", directory, members=GROWN, last_node=7)
         self.members = Members(spec, operations, None, None)
 
