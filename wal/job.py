@@ -90,7 +90,9 @@ class AppendHandle:
 
     def ends_within(self, seconds: float) -> bool:
         """Wait at most this long, and tell whether the handle has completed or failed."""
-        if not self._woken and self._waiting is not None and self._waiting.acquire(True, seconds):
+        if self._woken or self._waiting is None or is_finalizing():  # then no thread can end it
+            return self._woken
+        if self._waiting.acquire(True, seconds):
             self._waiting.release()  # for other waiting threads
         return self._woken
 
