@@ -152,6 +152,14 @@ def test_a_node_that_a_fault_cuts_off_from_records_is_not_healthy(command, cut):
     assert ALL_WELL(under(f"net {command}", cluster(20, (20, 20)))), "without a log"
 
 
+@pytest.mark.parametrize(("node", "stops"), [("n2", True), ("n3", False)])
+def test_a_partition_is_stopped_if_a_cut_of_records_leaves_no_write_quorum(node, stops):
+    frame = under(f"net cut {node} --messages Parcel", with_partition())
+    line = "log orders, partition 2: a fault cuts the records from n2 to n1, n3"
+    assert troubles(frame) == [line] * stops
+    assert [x.value for x in own_points(frame) if x.family is STOPPED] == [stops]
+
+
 def test_the_headline_names_stopped_partitions():
     assert "STOPPED" not in headline(with_partition())
     assert "log partitions STOPPED: 1" in headline(with_partition(problem="no write quorum"))
