@@ -44,6 +44,8 @@ from node.raft.core import Core
 from node.raft.messages import (
     Append,
     HeartbeatReply,
+    LogSync,
+    LogSyncReply,
     Message,
     NodeBeat,
     Parcel,
@@ -351,7 +353,7 @@ class MultiRaft:
             if type(message) is NodeBeat:
                 self.pulse.asked(message)
                 continue
-            if isinstance(message, (SnapshotFetch, SnapshotPart)):
+            if isinstance(message, (SnapshotFetch, SnapshotPart, LogSync, LogSyncReply)):
                 self._copy_snapshot(message, now)
                 continue
             if type(message) is Parcel:
@@ -377,10 +379,14 @@ class MultiRaft:
             group.core.step(message, now)
             self._awake[message.group] = group
 
-    def _copy_snapshot(self, message: SnapshotFetch | SnapshotPart, now: int) -> None:
-        """Send, or take, a piece of a snapshot's file."""
-        if self.snapshot_transfer is None:
+    def _copy_snapshot(
+        self, message: SnapshotFetch | SnapshotPart | LogSync | LogSyncReply, now: int
+    ) -> None:
+        """Send, or take, a piece of a snapshot's file, or a message about the sync before a snapshot."""
+        if self.snapshot_transfer is None or self.compactor is None:
             self.dropped += 1
+        elif isinstance(message, (LogSync, LogSyncReply)):
+            self.compactor.quorum_sync.take(message)
         elif isinstance(message, SnapshotFetch):
             group = self.groups.get(message.group)
             is_newest = group is not None and group.snapshot_index == message.index
@@ -506,6 +512,9 @@ class MultiRaft:
                 self.snapshot_transfer.take_offer(ready.offer, now)
         if self.snapshot_transfer is not None:
             leaving += self.snapshot_transfer.step(now)
+        if self.compactor is not None and (asking := self.compactor.quorum_sync.outbox):
+            leaving += asking
+            asking.clear()
         if writes:
             number = self._store.append(writes)
             tokens = tuple((write.group, write.token) for write in writes)

@@ -104,6 +104,13 @@ class LogStore(Protocol):
     def always_sync(self, groups: Container[int]) -> None:
         """Sync the entries of these groups even while syncs are off (`node.storage.syncs`)."""
 
+    @property
+    def is_buffered(self) -> bool:
+        """Whether syncs are off, or a completed write is not durable for that reason."""
+
+    def sync(self, done: Callable[[], None]) -> None:
+        """Make the completed writes durable. `done` is called at once, or within `completions`."""
+
     def uncache(self, group: GroupId, base_index: Index) -> None:
         """Note that a batch will probably not be read again. It stays readable."""
 

@@ -72,6 +72,8 @@ _WORDS: Final[Mapping[str, tuple[str, Callable[[Fields], str]]]] = {
     "ReadIndexReply": ("reads", "term {term}, index {index}".format_map),
     "SnapshotFetch": ("snapshots", "of {index}, from byte {offset:,}".format_map),
     "SnapshotPart": ("snapshots", "of {index}, {bytes:,} of {size:,} bytes".format_map),
+    "LogSync": ("snapshots", "to {index} of term {last_term}".format_map),
+    "LogSyncReply": ("snapshots", "to {index} of term {last_term}".format_map),
     "Parcel": ("parcels", "{bytes:,} bytes".format_map),
     "Relay": ("relays", "{bytes:,} bytes".format_map),
     "RelayReply": ("relays", "{bytes:,} bytes".format_map),

@@ -190,6 +190,28 @@ class SnapshotPart(msgspec.Struct, frozen=True):
     content: Buffer
 
 
+class LogSync(msgspec.Struct, frozen=True):
+    """Asks a node without syncs to sync its log up to an entry (`node.storage.quorum_sync`). `term` is 0."""
+
+    group: GroupId
+    sender: NodeId
+    to: NodeId
+    term: Term
+    index: Index
+    last_term: Term
+
+
+class LogSyncReply(msgspec.Struct, frozen=True):
+    """The entry is durable on the sender. A node that lacks it does not answer."""
+
+    group: GroupId
+    sender: NodeId
+    to: NodeId
+    term: Term
+    index: Index
+    last_term: Term
+
+
 class ReadIndex(msgspec.Struct, frozen=True):
     """A follower asks the leader: how far must I have applied the log to serve my reads? Thesis §6.4."""
 
@@ -260,6 +282,8 @@ Message = (
     | SnapshotOffer
     | SnapshotFetch
     | SnapshotPart
+    | LogSync
+    | LogSyncReply
     | ReadIndex
     | ReadIndexReply
     | Parcel
@@ -284,5 +308,7 @@ MESSAGE_TYPES: dict[int, type[Message]] = {
     18: Parcel,
     19: Relay,
     20: RelayReply,
+    21: LogSync,
+    22: LogSyncReply,
 }
 """Number in frames → type."""

@@ -5,9 +5,9 @@ Theory of operation
 A group is due when the log has grown by `CompactionPolicy.log_bytes`: three times a large state, eight times a
 small one. So snapshots add at most a third to what is written, while the disk has room. A start reads at
 most four times a large state, and what the log got while the snapshot was written.
-The machine is frozen at `applied`, which is a batch
-end and must be durable here (after a crash the log must reach the snapshot); its chunks are read
-out in slices between turns, and the file is written and synced in the background. Only then the
+The machine is frozen at `applied`, which is a batch end. It must be durable here, because after a crash the log
+must reach the snapshot. While syncs are off, a quorum syncs it first (`node.storage.quorum_sync`). The chunks are
+read out in slices between turns, and the file is written and synced in the background. Only then the
 log releases its prefix, and never beyond
 
 * what the leader says that some voter still needs (`Core.release_limit`, bounded by
@@ -53,6 +53,7 @@ from node.limits import QUEUED_BYTES_MAX as LOG_QUEUED_BYTES_MAX
 from node.ports import Clock, FrozenState, LogStore, SnapshotDone, Snapshots, SnapshotSink
 from node.raft.types import GroupId, Index, LogStart
 from node.runtime import GroupRuntime
+from node.storage.quorum_sync import QuorumSync
 from node.storage.shortage import Shortage
 
 _ALWAYS_DUE: Final = 1 << 62
@@ -201,6 +202,7 @@ class Compactor:
         self._snapshots = ports.snapshots
         self._clock = ports.clock
         self._shortage = Shortage(groups, ports.store, ports.snapshots)
+        self.quorum_sync = QuorumSync(groups, ports.store)
         self._policy = policy
         self._limits = policy
         """The policy, reduced to what the disk had room for at the last check."""
@@ -216,6 +218,8 @@ class Compactor:
     @property
     def busy(self) -> bool:
         """Whether there is work for another slice now."""
+        if self.quorum_sync.outbox:
+            return True
         if self._active is None and not self._copies:
             return self._releasing
         return self._can_read_out or self._can_copy or self._releasing
@@ -236,6 +240,7 @@ class Compactor:
         return (
             active is not None
             and not active.read
+            and not self.quorum_sync.is_waiting
             and active.writer.queued_bytes <= QUEUED_BYTES_MAX
         )
 
@@ -265,6 +270,8 @@ class Compactor:
             self._look()
         if self._copies and self._can_copy:
             self._copy_slice()
+        if self._active is not None and not self.quorum_sync.step(now):
+            self._give_up(self._active)
         if self._active is not None and self._can_read_out:
             self._read_out(self._clock.now_ns() + slice_ns)
 
@@ -282,6 +289,14 @@ class Compactor:
         self._look_at = 0  # so that the log is released, and because another group may be due
         group.core.log.snapshot = done.place
         self.snapshots_taken += 1
+
+    def _give_up(self, active: _Active) -> None:
+        active.frozen.close()
+        active.writer.drop()
+        self._active = None
+        self._groups[active.group].bytes_at_snapshot = active.bytes_before
+        error = TimeoutError("syncs are off, and no quorum has synced its entries")
+        self._failed(SnapshotDone(active.group, active.place, error))
 
     def _failed(self, done: SnapshotDone) -> None:
         """Count a failure, and start a pause for the group."""
@@ -394,6 +409,7 @@ class Compactor:
         self._active = _Active(group_id, place, frozen, writer, before)
         group.bytes_at_snapshot = group.bytes_applied
         self._shortage.snapshot_begun(group)
+        self.quorum_sync.begin(group.core, place, self._clock.now_ns())
 
     def _read_out(self, stop_at: int) -> None:
         active = self._active

@@ -21,7 +21,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import takewhile
 from struct import Struct
-from typing import Final
+from typing import Final, cast
 
 import msgspec
 
@@ -265,6 +265,18 @@ class WalStore:
         self._always_synced = groups
 
     @property
+    def is_buffered(self) -> bool:
+        """See `LogStore.is_buffered`."""
+        return self._log.policy.commit == "buffered" or self._log.durable <= self._unsynced_at
+
+    def sync(self, done: Callable[[], None]) -> None:
+        """See `LogStore.sync`."""
+        if self._log.durable > self._unsynced_at:
+            done()
+        else:
+            self._log.flush(done)
+
+    @property
     def older_bytes(self) -> int:
         """See `LogStore.older_bytes`."""
         return self._log.older_bytes
@@ -468,7 +480,9 @@ class WalStore:
             if request is _FORCED:
                 done += waiting.popleft()
                 continue
-            assert isinstance(request, _Request)
+            if not isinstance(request, _Request):
+                cast("Callable[[], None]", request)()  # see `sync`
+                continue
             for place, position in zip(request.slots, handle.positions, strict=True):
                 if place is not None:
                     self._placed(*place, position)

@@ -10,6 +10,8 @@ from node.raft.messages import (
     AppendReply,
     Heartbeat,
     HeartbeatReply,
+    LogSync,
+    LogSyncReply,
     Message,
     NodeBeat,
     Parcel,
@@ -25,7 +27,7 @@ from node.raft.messages import (
 from node.raft.types import NodeId, Role
 
 PROMISES_NOTHING: Final = (
-    PreVote, PreVoteReply, NodeBeat, ReadIndex, SnapshotFetch, SnapshotPart,
+    PreVote, PreVoteReply, NodeBeat, ReadIndex, SnapshotFetch, SnapshotPart, LogSync, LogSyncReply,
 )  # fmt: skip
 """Messages whose term need not be durable."""
 PROMISES_A_TERM: Final = (
