@@ -152,7 +152,7 @@ class Plan:
             if is_unsynced(desk) and step.take in AFTER_WRITES and rng.random() < 0.7:
                 yield from (key_steps.put_keys, log_steps.produce)
             yield step.take
-            if POWER in self.features and step.take in EXPOSED_STEPS and rng.random() < 0.5:
+            if POWER in self.features and step.take in EXPOSED_STEPS and rng.random() < 0.7:
                 yield power_steps.cut_some_or_all
             if step.take in METADATA_STEPS:
                 traffic = (log_steps.produce, key_steps.write_backlog)

@@ -14,7 +14,7 @@ CUTS = (KILL, KILL, ("disk", "powercut"), ("disk", "torn"))
 
 def cut_some_or_all(desk, rng):
     """An election just before the cut syncs the Raft log, but no records, so the two logs lose different times."""
-    count = rng.choice([1, 2, 4, 4, 4])
+    count = rng.choice([1, 2, 4, 4, 4, 4, 4])
     victims = sorted(rng.sample(desk.members, min(count, len(desk.members))))
     if rng.random() < 0.4 and not desk.absent:
         desk.call("node", "lead", rng.choice(desk.members), codes=(0, 1, 6))

@@ -29,8 +29,10 @@ FAULTS = (
     ("net", "jam", "--messages", "Append"),
     ("disk", "stall", "--on", "write"),
 )
-HEALTHY_WITHOUT_WRITES_S = 20
-"""The status needs a second or two to notice a fault. The rest is for a busy machine."""
+CUTS = ("isolate", "cut", "mute", "deaf")
+"""The status must know of these at once. Other faults show only when a write meets them."""
+NOTICE_S, WRITE_S = 2, 20
+"""A write or a warning takes a second or two. The rest is for a busy machine."""
 
 
 def fault_of(desk, rng, kinds):
@@ -58,20 +60,25 @@ def repeat_obstructed_command(desk, rng):
 def write_while_healthy(desk, rng):
     """Under any fault, a key and a record are written, or the status denies `healthy=all`."""
     desk.settle()
-    log, is_healthy = rng.choice(log_steps.all_logs(desk)), parse_conditions("healthy=all")
+
+    def is_unhealthy():
+        return not parse_conditions("healthy=all")(desk.cluster.frame())
+
+    log = rng.choice(log_steps.all_logs(desk))
     pair, records = (b"healthy", rng.randbytes(8)), log_steps.new_records(rng)
     with (
         desk.client() as client,
         Producer(desk.cluster.endpoints(), log.name, timeout=TIMEOUT_S) as producer,
     ):
-        desk.call(*fault_of(desk, rng, FAULTS))
+        desk.call(*(fault := fault_of(desk, rng, FAULTS)))
+        has_promised = fault[1] in CUTS and not wait_until(is_unhealthy, NOTICE_S)
         receipt, put = producer.send_many(records), client.put_nowait(*pair)
 
         def is_truthful():
             is_written = all(x.done() for x in (put, *receipt.futures))
-            return is_written or not is_healthy(desk.cluster.frame())
+            return is_written or (not has_promised and is_unhealthy())
 
-        assert wait_until(is_truthful, HEALTHY_WITHOUT_WRITES_S), (
+        assert wait_until(is_truthful, WRITE_S), (
             f"healthy=all holds, but {'a record' if put.done() else 'a key'} cannot be written"
         )
         desk.call("node", "heal", "all")
