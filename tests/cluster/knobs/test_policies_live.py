@@ -12,6 +12,7 @@ import pytest
 from cluster.bench.clusters import launched
 from cluster.client.api import Client
 from cluster.client.types import FOLLOWER
+from cluster.system.exits import UnavailableError
 from dashboard.cli.main import main
 
 pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
@@ -113,7 +114,8 @@ def test_with_syncs_on_a_survivor_stops_and_keeps_the_writes_that_the_majority_h
         cluster.tune(sync="off", unsafe=True)
         write(cluster, b"last copy", 1)
         cluster.node.kill("n2,n3")
-        cluster.tune(sync="group")
+        with pytest.raises(UnavailableError, match="NOT DURABLE yet"):
+            cluster.tune(sync="group")  # n1 syncs, but it is no quorum
         cluster.net.isolate("n1", seconds=600)
         cluster.node.start("n2,n3")
         with Client(cluster.endpoints(), WAIT_S) as client:
