@@ -3,6 +3,7 @@
 import json
 
 from tests.cluster.walk import checks, key_steps, log_steps, power_steps
+from tests.cluster.walk.model import Log
 
 EVERYDAY = {
     "batch": (0, 1, 10),
@@ -81,6 +82,8 @@ def try_extreme_knobs(desk, rng):
     changes = {name: rng.choice(values) for name, values in EXTREME.items()}
     before = {name: desk.knobs[name] for name in changes}
     tune(desk, {"load": False})
+    if "wide" not in desk.model.logs and len(desk.members) >= 3 and rng.random() < 0.5:
+        log_steps.create(desk, Log("wide", partitions=16))  # each group has its own elections
     if not desk.call("tune", *words_for(changes), codes=(0, USAGE_ERROR)):
         checks.check_knobs(desk)
         return
