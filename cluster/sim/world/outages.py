@@ -65,6 +65,8 @@ def victims_of(
     match fault.victims:
         case "leader":
             return (leader or order[0],)
+        case "followers":
+            return tuple(node for node in nodes if node != (leader or order[0]))
         case "one":
             return (order[0],)
         case "minority":

@@ -54,6 +54,9 @@ _MODES_PERMILLE = 250
 _LEASES_PERMILLE = 200
 _NARROW_PERMILLE = 150
 _SLOW_SYNCS_PERMILLE = 40
+_SCRIPTED_PERMILLE = 200
+_Unnumbered = tuple[int, FaultKind, str, int, int]
+"""The fields of a `ScheduledFault` after its number."""
 _LOST_DISKS = (FaultKind.ROT, FaultKind.WIPE, FaultKind.SWAP)
 READS = ("linearizable", "lease", "lease", "follower", "stale:0.2")
 """The modes of reads, in the seeds that use them."""
@@ -393,6 +396,14 @@ def _draw_syncs(seed: int) -> Plan:
             SyncTurn(on_ns, "naive" if stream.chance(200) else "group"),
         ]
         story = _draw_period(stream, plan.nodes, (off_ns, on_ns, at_ns))
+        scripted = Stream(seed, "late leader", len(turns))
+        if is_late := scripted.chance(_SCRIPTED_PERMILLE):
+            story = _draw_late_leader(scripted, on_ns)
+            at_ns = max(at_ns, on_ns + 1_500 * MS)
+        if is_replaced := has_log and not is_late and scripted.chance(_SCRIPTED_PERMILLE):
+            story = [(off_ns + 60 * MS, FaultKind.MEMBERS, "all", 0, plan.nodes), *story[-2:]]
+        if is_late or is_replaced:
+            plan = replace(plan, value_bytes=(8, 60))  # the end of a segment would sync
         faults += [ScheduledFault(number, *each) for number, each in enumerate(story, first)]
         first += len(story)
     safety_ns = max(at_ns, plan.safety_ns)
@@ -433,9 +444,7 @@ def _draw_slow_syncs(seed: int, stream: Stream) -> Plan:
     )
 
 
-def _draw_period(
-    stream: Stream, nodes: int, times: tuple[int, int, int]
-) -> list[tuple[int, FaultKind, str, int, int]]:
+def _draw_period(stream: Stream, nodes: int, times: tuple[int, int, int]) -> list[_Unnumbered]:
     """Draw the faults of a period without syncs, and of the time after it. `times`: off, on, and the end."""
     off_ns, on_ns, end_ns = times
     story = []
@@ -450,6 +459,20 @@ def _draw_period(
         victims = "leader" if kind is FaultKind.CUT else victims
         story.append((stream.between(begin, end), kind, victims, stream.between(1, 400) * MS, 0))
     return story
+
+
+def _draw_late_leader(stream: Stream, on_ns: int) -> list[_Unnumbered]:
+    """Draw a leader that returns with entries which the others have lost and replaced.
+
+    They restart after the switch to syncs, because otherwise their election would wait for it.
+    """
+    at_ns = on_ns - stream.between(1, 100) * MS
+    kind = stream.pick((FaultKind.POWER, FaultKind.CUT, FaultKind.PAUSE))
+    return [
+        (at_ns, FaultKind.POWER, "followers", 110 * MS, 0),
+        (at_ns, kind, "leader", stream.between(800, 1_400) * MS, 0),
+        (on_ns + 1_450 * MS, FaultKind.POWER, "all", MS, 0),
+    ]
 
 
 _DRAWN: dict[Profile, Callable[[int], Plan]] = {

@@ -123,7 +123,7 @@ _DAMAGE_WEIGHTS = (
     (FaultKind.SWAP, 2),
 )
 ALL_KINDS = (*(kind for kind, _ in (*_WEIGHTS, *_DAMAGE_WEIGHTS)), FaultKind.MEMBERS)
-ROLES = ("leader", "one", "minority", "majority", "all", "none", "lost")
+ROLES = ("leader", "one", "minority", "majority", "all", "none", "lost", "followers")
 """The words that can name the victims of a fault."""
 _VICTIMS = ("leader", "leader", "leader", "one", "one", "minority", "majority", "all")
 MID_WRITE_PERMILLE = 500
@@ -167,7 +167,7 @@ _IN_WORDS = {
 
 @dataclass(frozen=True, slots=True)
 class ScheduledFault:
-    """One fault. `victims`: leader, one, minority, majority, all; `number` names its streams.
+    """One fault. `victims`: leader, followers, one, minority, majority, all; `number` names its streams.
 
     For MEMBERS also: none, and lost (nodes that can't start, because their data is damaged).
     """

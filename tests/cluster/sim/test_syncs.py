@@ -6,7 +6,7 @@ from unittest.mock import patch
 
 import pytest
 
-from cluster.sim.campaigns.campaign import SeedFailure, outcome_of, run_seed
+from cluster.sim.campaigns.campaign import SeedFailure, outcome_of, run_seed, traced
 from cluster.sim.checks.exposure import Exposure, Period
 from cluster.sim.world.plan import draw_plan
 from cluster.sim.world.plan_file import ScheduleError, decode_plan, encode_plan
@@ -70,6 +70,17 @@ def test_a_power_cut_after_the_switch_to_syncs_excuses_nothing(profile):
     (period,) = world.exposure.periods
     assert period.end < 900 * MS
     assert not period.is_lossy
+
+
+def test_a_leader_that_has_applied_lost_writes_restarts_and_follows_the_others():
+    faults = (
+        ScheduledFault(0, 600 * MS, FaultKind.POWER, "followers", 20 * MS),
+        ScheduledFault(1, 600 * MS, FaultKind.CUT, "leader", 390 * MS),
+    )
+    plan = replace(cut_of_all("swarm", (0, "off"), (610, "group")).plan, faults=faults)
+    outcome, trace = traced(World(plan, tracing=True))
+    assert_holds(outcome)
+    assert "exits: group 0: the cluster has lost entry" in trace
 
 
 @pytest.mark.parametrize(
