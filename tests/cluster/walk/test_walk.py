@@ -6,8 +6,11 @@ from tests.cluster.walk.run import best_disk, run_walk
 
 pytestmark = [pytest.mark.process, pytest.mark.long("walk"), pytest.mark.timeout(900)]
 
+WALKS = [(240, 23), (844, 15), (1094, 13), (1125, 13), (1366, 15), (682, 4), (669, 2)]
+"""Seeds and their steps. Together they take nearly every kind of step, and switch syncs off and on."""
 
-@pytest.mark.parametrize(("seed", "steps"), [(5, 30), (55, 20), (58, 20)])
+
+@pytest.mark.parametrize(("seed", "steps"), WALKS)
 def test_a_cluster_holds_what_the_model_holds_after_an_operators_actions(seed, steps, tmp_path):
     if failure := run_walk(seed, tmp_path, best_disk(), steps):
         journal = "".join(path.read_text() for path in tmp_path.glob("journal.txt"))

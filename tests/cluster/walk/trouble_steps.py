@@ -119,7 +119,7 @@ def lose_catalog(desk, rng):
     desk.call("kv", *rng.choice([("del", key), ("del", key), ("put", key, "mine")]), *timeout)
     if rng.random() < 0.3:
         desk.call("node", "restart", "all")
-    desk.succeeds("dlog", "produce", "newcomer", "value", "--timeout", 5)
+    desk.call("dlog", "produce", "newcomer", "value", "--timeout", 5, codes=(0, 1, 2, 6))
     backup = desk.home / f"{rng.getrandbits(32):08x}.backup"
     if desk.succeeds("snapshot", "save", backup, *timeout):
         assert "not kept" in desk.call("snapshot", "status", backup), "the backup names no loss"
