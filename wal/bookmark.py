@@ -1,7 +1,8 @@
 """The file BOOKMARK of an `open_wal` log: its owner, how far it was written, and how far it was trimmed.
 
     0  6  magic "RDMARK"  ·  6  2  version "01"  ·  8  16  cluster id  ·  24  4  node  ·  28  8  durable position
-    36  8  last index  ·  44  8  trimmed index  ·  52  4  CRC-32C of bytes 0..51  ·  a second copy at byte 256
+    36  8  last index  ·  44  8  trimmed index  ·  52  8  uid of the position's segment, or 0
+    60  4  CRC-32C of bytes 0..59  ·  a second copy at byte 256
 
 The file is one sector, and is overwritten in place. So a write is atomic, and needs no free space. It has three uses:
 
@@ -9,7 +10,8 @@ The file is one sector, and is overwritten in place. So a write is atomic, and n
 * A repair learns from it what damaged frames no longer tell: the last index, and the trimmed one.
 * When the reserve of a full disk runs low, a trim is stored only here.
 
-Only the last use syncs it. A power cut may leave an older or an empty file, which is still true but proves less.
+It is synced when it is created, and for the last use. A power cut may leave older content, which is still true but
+proves less.
 """
 
 from __future__ import annotations
@@ -19,12 +21,13 @@ from struct import Struct
 from typing import Final, NamedTuple
 
 from wal.checksum import crc32c
-from wal.errors import CorruptLogError, OtherFormatError
+from wal.errors import CorruptLogError, FrameError, OtherFormatError
 from wal.filesystem import File, Filesystem, ReadFilesystem
-from wal.segment import LogIdentity
+from wal.frame import FRAME_BYTES_MIN, decode_prefix
+from wal.segment import LogIdentity, number_of_position, segment_name
 
 BOOKMARK_NAME: Final = "BOOKMARK"
-_BODY: Final = Struct("<6s2s16sIQQQ")
+_BODY: Final = Struct("<6s2s16sIQQQQ")
 _CRC: Final = Struct("<I")
 _MAGIC: Final = b"RDMARK"
 _VERSION: Final = b"01"
@@ -39,9 +42,10 @@ class Bookmark(NamedTuple):
     last_index: int
     trimmed_index: int
 
-    def pack(self) -> bytes:
+    def pack(self, segment_uid: int) -> bytes:
         """Return the content of the file."""
-        body = _BODY.pack(_MAGIC, _VERSION, self.owner.cluster_id, self.owner.node, *self[1:])
+        owner = self.owner
+        body = _BODY.pack(_MAGIC, _VERSION, owner.cluster_id, owner.node, *self[1:], segment_uid)
         return 2 * (body + _CRC.pack(crc32c(body))).ljust(_COPY_BYTES, b"\0")
 
 
@@ -51,11 +55,9 @@ def read_bookmark(fs: ReadFilesystem, directory: str) -> Bookmark | None:
     if not fs.exists(path):
         return None
     with closing(fs.open_read(path)) as file:
-        content = file.pread(2 * _COPY_BYTES, 0)
-    is_unwritten = len(content) < 2 * _COPY_BYTES or not any(content)
-    content = content.ljust(2 * _COPY_BYTES, b"\0")
+        content = file.pread(2 * _COPY_BYTES, 0).ljust(2 * _COPY_BYTES, b"\0")
     for start in (0, _COPY_BYTES):
-        magic, version, cluster_id, node, *places = _BODY.unpack_from(content, start)
+        magic, version, cluster_id, node, *places, uid = _BODY.unpack_from(content, start)
         (stored,) = _CRC.unpack_from(content, start + _BODY.size)
         if magic == _MAGIC and stored == crc32c(content[start : start + _BODY.size]):
             if version != _VERSION:
@@ -63,10 +65,22 @@ def read_bookmark(fs: ReadFilesystem, directory: str) -> Bookmark | None:
                     f"{path}: version {version.decode('ascii', 'replace')} is newer than"
                     f" {_VERSION.decode()}; update raftdeck"
                 )
-            return Bookmark(LogIdentity(cluster_id, node), *places)
-    if is_unwritten:  # a power cut or a full disk interrupted its first write
-        return None
+            bookmark = Bookmark(LogIdentity(cluster_id, node), *places)
+            if uid and _uid_of(fs, directory, number_of_position(bookmark.end)) not in (0, uid):
+                raise CorruptLogError(
+                    directory, 0, f"the file {BOOKMARK_NAME} belongs to another log"
+                )
+            return bookmark
     raise CorruptLogError(directory, 0, f"the file {BOOKMARK_NAME} is damaged")
+
+
+def _uid_of(fs: ReadFilesystem, directory: str, number: int) -> int:
+    """Return the uid of a segment; 0 if it is missing or its first frame is damaged."""
+    try:
+        with closing(fs.open_read(f"{directory}/{segment_name(number)}")) as file:
+            return decode_prefix(file.pread(FRAME_BYTES_MIN, 0)).segment_uid
+    except (FileNotFoundError, FrameError):
+        return 0
 
 
 class BookmarkFile:
@@ -79,29 +93,36 @@ class BookmarkFile:
         """Open nothing yet."""
         self._fs, self._directory = fs, directory
         self._file: File | None = None
-        self._is_name_durable = False
+        self._segment = self._uid = 0
 
-    def open(self) -> None:
-        """Open the file, or create it, also if it was deleted since the last call."""
+    def open(self, bookmark: Bookmark) -> None:
+        """Open the file. If it is missing, also since the last call, create it durably with this content."""
         path = f"{self._directory}/{BOOKMARK_NAME}"
-        exists = self._fs.exists(path)
-        if self._file is None or not exists:
+        if not self._fs.exists(path):
             self.close()
-            self._file = self._fs.open(path, create=not exists)
-            self._is_name_durable = False
+            new = f"{path}.tmp"
+            with closing(self._fs.open(new, create=not self._fs.exists(new))) as file:
+                file.pwritev([self._content(bookmark)], 0)
+                file.sync()
+            self._fs.rename(new, path)
+        if self._file is None:
+            self._fs.sync_dir(self._directory)
+            self._file = self._fs.open(path)
 
     def write(self, bookmark: Bookmark) -> None:
         """Overwrite the file if it is open."""
         if self._file is not None:
-            self._file.pwritev([bookmark.pack()], 0)
+            self._file.pwritev([self._content(bookmark)], 0)
+
+    def _content(self, bookmark: Bookmark) -> bytes:
+        if (number := number_of_position(bookmark.end)) != self._segment:
+            self._segment, self._uid = number, _uid_of(self._fs, self._directory, number)
+        return bookmark.pack(self._uid)
 
     def sync(self) -> None:
         """Make the open file durable."""
         assert self._file is not None
         self._file.datasync()
-        if not self._is_name_durable:
-            self._fs.sync_dir(self._directory)
-            self._is_name_durable = True
 
     def close(self) -> None:
         """Close the file."""

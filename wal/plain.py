@@ -12,8 +12,8 @@ which every checkpoint and every tool carries along.
 When a full disk has left little of the reserve, the rest is kept for releases that free a segment. Other trims
 then go only to the bookmark (`wal.bookmark`), which takes no new space. The trimmed index is the highest of the three.
 
-Before it acknowledges, a call checks once in `wal.guard.INTERVAL_NS` and per segment that the log's file still exists, and notes the
-end of the log in the bookmark.
+Before it acknowledges, a call notes a new durable end in the bookmark. Once in `wal.guard.INTERVAL_NS` and per segment,
+it also checks that the log's file still exists.
 """
 
 from __future__ import annotations
@@ -148,7 +148,7 @@ class Wal:
         self._waiters: set[threading.Lock] = set()
         """One held lock for each `read_next` that waits."""
         self._watch, self._look_at_ns = SegmentWatch("the program"), 0
-        self._bookmark = BookmarkFile(fs, log.directory)
+        self._bookmark, self._noted_end = BookmarkFile(fs, log.directory), 0
         self._submitted: AppendHandle | None = None
         """The newest `submit`, until its failure is reported. It fails whenever an earlier one does."""
         if self._trimmed > group.last_index:  # a power cut or an old repair lost trimmed records
@@ -403,7 +403,7 @@ class Wal:
         """Store a trim only in the bookmark. The caller holds the lock."""
         self._look()
         try:
-            self._bookmark.open()
+            self._bookmark.open(self._mark())
             self._bookmark.write(self._mark()._replace(trimmed_index=index))
         except OSError as error:
             if is_no_space(error):
@@ -437,6 +437,8 @@ class Wal:
         is_new_segment = self._committer.written >> 32 != self._watch.number
         if (is_new_segment or monotonic_ns() >= self._look_at_ns) and not self._closed:
             self._look()
+        elif self.raw.durable != self._noted_end:
+            self._note()
         if last > self._last:
             self._last = last
             if self._waiters:
@@ -515,7 +517,7 @@ class Wal:
         try:
             self._watch.check(self.raw)
             with suppress(OSError):  # as in `_note`
-                self._bookmark.open()
+                self._bookmark.open(self._mark())
         except LostLogError as error:
             self._failure = error
             raise
@@ -524,8 +526,10 @@ class Wal:
         self._look_at_ns = monotonic_ns() + INTERVAL_NS
 
     def _note(self) -> None:
+        mark = self._mark()
+        self._noted_end = mark.end
         with suppress(OSError):  # the old content is still true: it only proves less
-            self._bookmark.write(self._mark())
+            self._bookmark.write(mark)
 
     def _mark(self) -> Bookmark:
         # After a loss, the next open must also miss what a buffered log has not synced.
@@ -559,7 +563,7 @@ class Wal:
             for base, _, records in self._reader.read_from(index):
                 while index < base + len(records):
                     self._check_open()
-                    if index > self._trimmed:
+                    if self._trimmed < index <= last:
                         yield index, bytes(records[index - base])
                     index += 1
                 if index > last:

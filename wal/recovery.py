@@ -390,7 +390,7 @@ class _Recovery:
             raise LostLogError(
                 self._directory,
                 f"the log {state}, but {known}; put the missing files back, or accept the loss with"
-                ' "raftdeck wal repair"',
+                f' "raftdeck wal repair". If this is an older copy on purpose, delete its {BOOKMARK_NAME}',
             )
         found._bookmark = bookmark
 

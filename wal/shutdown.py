@@ -20,7 +20,7 @@ from weakref import WeakSet
 from wal.common.system.clock import monotonic
 
 SETTLE_S: Final = 2.0
-"""A disk that stalls delays the exit by at most this time."""
+"""The longest wait for the threads. A later write of the caller itself waits for the disk without a limit."""
 _POLL_S: Final = 0.002
 STOPPED: Final = "Python is exiting, and has stopped a thread in the middle of a write"
 

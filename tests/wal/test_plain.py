@@ -484,3 +484,18 @@ def test_read_next_waits_for_an_append_or_for_close():
         assert [read.result() for read in reads] == [(1, b"job")] * 2
         reads = waiting(2)
     assert all(isinstance(read.exception(), ClosedLogError) for read in reads)
+
+
+def test_a_read_of_a_record_that_is_trimmed_meanwhile_never_returns_the_next_one(tmp_path):
+    with open_wal(tmp_path) as log:
+        log.append_many([b"one", b"two"])
+        read_from = log._reader.read_from
+
+        def trim_after_reading(index):
+            batch = next(read_from(index))
+            log.trim(1)
+            yield batch
+
+        log._reader.read_from = trim_after_reading
+        with pytest.raises(ReleasedError):
+            log.read(1)

@@ -73,3 +73,34 @@ def test_a_deleted_bookmark_is_written_again(tmp_path):
     (tmp_path / "00000001.wal").unlink()
     with pytest.raises(LostLogError, match="the log is gone"):
         open_wal(tmp_path)
+
+
+def test_a_kill_directly_after_an_append_into_a_deleted_file_is_noticed(tmp_path, clock):
+    with open_wal(tmp_path, SMALL) as log:
+        log.append(b"before")
+        (tmp_path / "00000001.wal").unlink()
+        last = log.append(b"within the interval")
+        noted = (tmp_path / "BOOKMARK").read_bytes()
+        with pytest.raises(LostLogError):
+            log.flush()
+    (tmp_path / "BOOKMARK").write_bytes(noted)
+    repair(OsFilesystem(), str(tmp_path))
+    with open_wal(tmp_path, SMALL) as log:
+        assert log.append(b"next") == last + 1
+
+
+@pytest.mark.parametrize("damage", ["foreign", "zeros", "cut"])
+def test_a_foreign_or_blank_bookmark_is_refused_and_its_repair_loses_no_record(tmp_path, damage):
+    with open_wal(tmp_path / "other", SMALL) as log:
+        log.trim(log.append(b"gone"))
+    with open_wal(tmp_path / "log", SMALL) as log:
+        for _ in range(9):
+            log.append(b"kept")
+    foreign = (tmp_path / "other/BOOKMARK").read_bytes()
+    content = {"foreign": foreign, "zeros": bytes(512), "cut": foreign[:40]}[damage]
+    (tmp_path / "log/BOOKMARK").write_bytes(content)
+    with pytest.raises(CorruptLogError, match=r"BOOKMARK (is damaged|belongs to another log)"):
+        open_wal(tmp_path / "log")
+    repair(OsFilesystem(), str(tmp_path / "log"))
+    with open_wal(tmp_path / "log", SMALL) as log:
+        assert len(log) == 9

@@ -43,7 +43,7 @@ from wal.filesystem import Filesystem, ReadFilesystem
 from wal.frame import Kind, body_of_hard_state
 from wal.group_log import BatchRef, GroupLog
 from wal.log import OpenOptions
-from wal.plain import GROUP
+from wal.plain import GROUP, TERM
 from wal.recovery import Recovered, recover
 from wal.segment import (
     LOCK_NAME,
@@ -220,13 +220,30 @@ def salvage(
 
     Raises RepairError if the owner of the log is unknown, OtherFormatError.
     """
-    if is_plain(fs, directory):
+    if is_plain(fs, directory) or _stores_a_trim(fs, directory):
         return _salvage_plain(fs, directory, done, keep_later=keep_later)
     if keep_later:
         raise RepairError(
             f"{directory}: only a log of open_wal can keep records behind a gap; nothing was changed"
         )
     return _salvage_groups(fs, directory, done)
+
+
+def _stores_a_trim(fs: ReadFilesystem, directory: str) -> bool:
+    """Tell whether the log's only group has an index as its configuration, as only `open_wal` stores it.
+
+    This finds the logs of release 0.3.0 that have an owner of their own, and no bookmark yet.
+    """
+    try:
+        found = _salvage_groups(fs, directory, done := Repair())
+    except RepairError:
+        return False
+    if list(found.groups) != [GROUP]:
+        return False
+    log = found.groups[GROUP]
+    last = max([log.last_index, *(loss.last for loss in done.losses)])
+    is_shaped = (log.term, log.vote, len(log.config)) == (TERM, 0, 8)
+    return is_shaped and int.from_bytes(log.config, "little") <= last
 
 
 def _salvage_plain(
@@ -412,9 +429,7 @@ def _rebuild(
         raise RepairError(f"{fresh}: reads back as another log than was meant; check the disk")
     if found._bookmark is not None:
         with closing(BookmarkFile(fs, fresh)) as file:
-            file.open()
-            file.write(found._bookmark._replace(end=written.end))
-            file.sync()
+            file.open(found._bookmark._replace(end=written.end))
     for name in fs.listdir(directory):
         if segment_number(name) or spare_number(name):
             fs.unlink(f"{directory}/{name}")

@@ -229,3 +229,15 @@ def test_the_commands_speak_of_records(tmp_path):
     from_cwal(OsFilesystem(), [tmp_path / "file"], tmp_path / "copy")
     with open_wal(tmp_path / "copy", POLICY, owner=OTHER) as log:
         assert list(log.replay()) == [*jobs(3, 3), *jobs(5, 6)]
+
+
+def test_an_earlier_releases_log_of_another_owner_is_known_by_its_trim():
+    fs = MemoryDisk()
+    with opened(fs, OTHER) as log:
+        for index in range(1, LAST + 1):
+            log.append(job(index))
+        log.trim(TRIMMED)
+    fs.unlink(BOOKMARK)
+    flip_job(fs, 3)
+    assert not repaired(fs).losses
+    assert after_repair(fs, OTHER) == (jobs(TRIMMED + 1, LAST), LAST + 1)
