@@ -34,6 +34,8 @@ def scenario_of(plan: Plan) -> Scenario:
 def _omissions(plan: Plan, steps: Sequence[Step]) -> Iterator[str]:
     if plan.policy_changes:
         yield f"left out: {len(plan.policy_changes)} changes of the sync policy"
+    if plan.sync_turns:
+        yield f"left out: {len(plan.sync_turns)} turns of the knob sync, so syncs stay on"
     kinds = {fault.kind.value for fault, step in zip(plan.faults, steps, strict=True) if step.say}
     if kinds:
         yield f"the closest real faults stand for: {', '.join(sorted(kinds))}"

@@ -8,6 +8,7 @@ import pytest
 
 from cluster.sim.campaigns.campaign import SeedFailure, outcome_of, run_seed, traced
 from cluster.sim.checks.exposure import Exposure, Period
+from cluster.sim.real import scenario_of
 from cluster.sim.world.plan import draw_plan
 from cluster.sim.world.plan_file import ScheduleError, decode_plan, encode_plan
 from cluster.sim.world.policies import SyncTurn
@@ -108,6 +109,11 @@ def test_only_this_profile_turns_the_knob_and_a_schedule_keeps_the_turns():
         decode_plan(encode_plan(plan).replace('"off"', '"never"'))
     with pytest.raises(ScheduleError, match="sync_turns 1 at_ns: -1 is negative"):
         decode_plan(encode_plan(replace(plan, sync_turns=(SyncTurn(-1, "off"),))))
+
+
+def test_a_seed_on_real_processes_says_that_its_syncs_stay_on():
+    plans = (draw_plan(seed, "syncs") for seed in range(1, 9))
+    assert all("syncs stay on" in scenario_of(plan).changes for plan in plans)
 
 
 def test_the_planted_bugs_still_fit_the_code():
