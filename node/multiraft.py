@@ -354,7 +354,7 @@ class MultiRaft:
                 self.pulse.asked(message)
                 continue
             if isinstance(message, (SnapshotFetch, SnapshotPart, LogSync, LogSyncReply)):
-                self._copy_snapshot(message, now)
+                self._take_snapshot_message(message, now)
                 continue
             if type(message) is Parcel:
                 if self.service is not None:
@@ -379,7 +379,7 @@ class MultiRaft:
             group.core.step(message, now)
             self._awake[message.group] = group
 
-    def _copy_snapshot(
+    def _take_snapshot_message(
         self, message: SnapshotFetch | SnapshotPart | LogSync | LogSyncReply, now: int
     ) -> None:
         """Send, or take, a piece of a snapshot's file, or a message about the sync before a snapshot."""

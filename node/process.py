@@ -141,7 +141,7 @@ class NodeProcess:
                 "fault": self._fault,
                 "rules": self._rules,
                 "hand": lambda args, _: self._hand.serve(args),
-                "tune": self._tune,
+                "tune": lambda args, _: self.tuner.tune(args),
                 "members": self._members,
                 "begin": self._begin,
                 "transfer": self._transfer,
@@ -160,7 +160,6 @@ class NodeProcess:
             self._node.note_in(self._transport.ring)
             self._node.limit_batches(config.wal.writes_per_sync)
             self.tuner: Tuner = Tuner(config, self._node, log, self._dlog, start.disk)
-            self._expect_syncs()
             self._relief = self._make_relief()
             self._groups_in_turn = cycle(map(GroupId, range(config.groups + config.dlog_groups)))
             self._waiter = self._make_waiter()
@@ -523,16 +522,6 @@ class NodeProcess:
             raise AdminError(str(error)) from None
         self._hand.follow()
         return True
-
-    def _tune(self, args: Mapping[str, Any], _: int) -> bool:
-        try:
-            return self.tuner.tune(args)
-        finally:
-            self._expect_syncs()
-
-    def _expect_syncs(self) -> None:
-        config = self.tuner.config
-        self._node.expect_syncs(config.wal, 1000 * config.sync_delay_us)
 
     def _fault(self, args: Mapping[str, Any], _: int) -> dict[str, Any]:
         try:

@@ -4,18 +4,27 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import Any, Protocol
 
 from node.config import ConfigError, NodeConfig, policy_from
-from node.dlog.directory import DlogDirectory
 from node.dlog.service import Dlog
 from node.faults import DiskFaults
 from node.lanes.admin import AdminError
 from node.multiraft import MultiRaft
-from wal import AppendHandle, Log, WalError
+from wal import AppendHandle, Log, SyncPolicy, WalError
 from wal.compression import CODECS, require
 
 _TYPES = {"wal": dict, "compression": str, "sync_delay_us": int}
+
+
+class RecordLog(Protocol):
+    """The log of a node's records, which may open later (`node.dlog.directory`)."""
+
+    policy: SyncPolicy
+
+    @property
+    def log(self) -> Log | None:
+        """The log, if it is open."""
 
 
 @dataclass(slots=True)
@@ -25,9 +34,16 @@ class Tuner:
     config: NodeConfig
     node: MultiRaft
     log: Log
-    dlog: DlogDirectory
-    disk: DiskFaults
+    dlog: RecordLog
+    disk: DiskFaults | None = None
+    """Delays the syncs. The simulator's disk does that itself."""
     _flushes: list[AppendHandle] = field(default_factory=list)
+
+    def __post_init__(self) -> None:
+        self._expect_syncs()
+
+    def _expect_syncs(self) -> None:
+        self.node.expect_syncs(self.config.wal, 1000 * self.config.sync_delay_us)
 
     def tune(self, args: Mapping[str, Any]) -> bool:
         """Apply the settings. Return False, and expect the request again, while acknowledged writes are unsynced."""
@@ -47,12 +63,16 @@ class Tuner:
         self.config, self.dlog.policy = config, policy
         self.node.limit_batches(policy.writes_per_sync)
         self.node.compression.codec = CODECS[config.compression]
-        self.disk.filesystem.board.delay_syncs(config.sync_delay_us)
+        self._expect_syncs()
+        if self.disk is not None:
+            self.disk.filesystem.board.delay_syncs(config.sync_delay_us)
         return policy.commit == "buffered" or self._has_synced()
 
     def _has_synced(self) -> bool:
         """A record may also need a new copy, because a node that had one has lost its power."""
         service = self.node.service
         sequencers = service.sequencers.values() if isinstance(service, Dlog) else ()
-        pending = [x for x in sequencers if not x.syncs.request(x.released)]
+        pending = [x for x in sequencers if not x.syncs.has(x.released)]
+        for sequencer in pending:
+            sequencer.syncs.request(sequencer.released)
         return not pending and all(flush.durable for flush in self._flushes)

@@ -326,24 +326,29 @@ class Tuning:
 
     def _undo(self, nodes: Collection[int], by: str) -> Operation:
         """Restart nodes, the sick ones first. Return those that must keep running because others are sick."""
-        processes, left = self._operations.processes, []
+        processes = self._operations.processes
         healthy = (yield from self._operations.fresh_frame()).healthy()
-        for node in sorted(
-            processes.keys() & nodes, key=lambda x: (processes[x].alive, x in healthy, x)
-        ):
+        left = sorted(processes.keys() & nodes, key=lambda x: (processes[x].alive, x in healthy, x))
+        while left and (yield from self._may_restart(left[0])):
             with contextlib.suppress(CommandError):  # the node's own event has the cause
-                if node in processes and processes[node].alive:
-                    left.append(node)
-                    if left[:-1] or processes.keys() - self._nodes_in(ProcessState.RUNNING) - {
-                        node
-                    }:
-                        continue
-                    yield from self._until_healthy(but=node)
-                    left.remove(node)
-                yield from self._restart(node, by)
+                yield from self._restart(left.pop(0), by)
         # While a delivery lasts, frames do not count the node as durable.
         self._deliveries |= {node: self._deliver(node, 0) for node in left}
         return sorted(left)
+
+    def _may_restart(self, node: int) -> Operation:
+        """Tell whether a node is down, or all others are healthy. Wait for those that run."""
+        processes = self._operations.processes
+        if node not in processes or not processes[node].alive:
+            return True
+        others = processes.keys() - {node}
+        if not others <= self._nodes_in(ProcessState.RUNNING):
+            return False
+        try:
+            yield from self._until_healthy(but=node)
+        except CommandError:
+            return False
+        return True
 
     def _restart(self, node: int, by: str) -> Operation:
         yield from self._operations.act(ActionRequest("restart", self._first.names(node), step=by))

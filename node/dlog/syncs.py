@@ -56,16 +56,15 @@ class Syncs:
         """Return the offset below which all released records are durable."""
         return released if self.has(released) else self._start
 
-    def request(self, offset: int) -> bool:
-        """Begin to sync up to an offset, and return `has`."""
-        if is_needed := not self.has(offset):
-            self._wanted = max(self._wanted, offset)
-            self._changed.fire()
-        return not is_needed
+    def request(self, offset: int) -> None:
+        """Begin to sync up to an offset."""
+        self._wanted = max(self._wanted, offset)
+        self._changed.fire()
 
     async def reach(self, offset: int, timeout: int | None = None) -> bool:
         """Wait until `has` holds. Return False after the timeout, or if the term ends."""
-        if not self.request(offset):
+        if not self.has(offset):
+            self.request(offset)
             await self._host.loop.until(
                 lambda: self.has(offset) or self._is_over, self._changed, timeout
             )

@@ -21,7 +21,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import takewhile
 from struct import Struct
-from typing import Final, cast
+from typing import Final
 
 import msgspec
 
@@ -59,8 +59,6 @@ SHARES: Final = 8
 another eighth. So three nodes on one disk leave some space free."""
 
 
-_FORCED: Final = object()
-"""The context of a flush for `node.storage.syncs`."""
 _CHANGE: Final = Struct("<QQI")
 """Index and term of a membership entry, and the length of the packed membership that follows."""
 
@@ -120,6 +118,12 @@ class _Request(msgspec.Struct, frozen=True):
     slots: tuple[tuple[_GroupSlots, _Slot] | None, ...]
     writes: list[tuple[GroupWrite, int]]
     """Each with the term of its group's batch before it."""
+
+
+class _Flush(msgspec.Struct, frozen=True):
+    """A sync of all earlier writes while syncs are off."""
+
+    done: Callable[[], None]
 
 
 class _Copies(msgspec.Struct, frozen=True):
@@ -219,6 +223,8 @@ class WalStore:
         self._always_synced: Container[int] = ()
         self._syncing: deque[list[WriteDone]] = deque()
         """For each forced sync under way: the write that needs it, and the later ones."""
+        self._done: list[WriteDone] = []
+        """What `completions` returns next."""
         self._unsynced_at = -1
         """The position of the last record that completed without a sync."""
         self._starved = False
@@ -274,7 +280,8 @@ class WalStore:
         if self._log.durable > self._unsynced_at:
             done()
         else:
-            self._log.flush(done)
+            with suppress(ClosedLogError):  # then nobody waits any more
+                self._log.flush(_Flush(done))
 
     @property
     def older_bytes(self) -> int:
@@ -465,8 +472,7 @@ class WalStore:
 
     def completions(self) -> Sequence[WriteDone]:
         """Return the completions, and remember where the batches are. Sets `failure` on error."""
-        done: list[WriteDone] = []
-        waiting = self._syncing
+        done, waiting = self._done, self._syncing
         while self._completed:
             handle = self._completed.popleft()
             if handle.error is not None:
@@ -477,29 +483,30 @@ class WalStore:
             if isinstance(request, _Copies):
                 self._copies_durable(request, handle.positions)
                 continue
-            if request is _FORCED:
-                done += waiting.popleft()
+            if isinstance(request, _Flush):
+                request.done()
                 continue
-            if not isinstance(request, _Request):
-                cast("Callable[[], None]", request)()  # see `sync`
-                continue
+            assert isinstance(request, _Request)
             for place, position in zip(request.slots, handle.positions, strict=True):
                 if place is not None:
                     self._placed(*place, position)
-            if not handle.synced:
-                self._note_unsynced(request, handle)
-            (waiting[-1] if waiting else done).append(WriteDone(request.number))
+            if handle.synced or not self._needs_sync(request, handle):
+                (waiting[-1] if waiting else done).append(WriteDone(request.number))
+            else:
+                waiting.append([WriteDone(request.number)])
+                self.sync(self._report_synced)
         if self._cached_bytes > CACHE_BYTES_MAX:
             self._forget()
+        self._done = []
         return done
 
-    def _note_unsynced(self, request: _Request, handle: AppendHandle) -> None:
-        """Begin a sync if a write needs one (`node.storage.syncs`)."""
+    def _needs_sync(self, request: _Request, handle: AppendHandle) -> bool:
+        """Note a write that has completed without a sync. Tell whether it must have one."""
         self._unsynced_at = handle.positions[-1]
-        if any(needs_sync(write, term, self._always_synced) for write, term in request.writes):
-            self._syncing.append([])
-            with suppress(ClosedLogError):  # then nobody waits for the write
-                self._log.flush(_FORCED)
+        return any(needs_sync(write, term, self._always_synced) for write, term in request.writes)
+
+    def _report_synced(self) -> None:
+        self._done += self._syncing.popleft()
 
     def _placed(self, group: _GroupSlots, slot: _Slot, position: int) -> None:
         """Note where a batch is."""

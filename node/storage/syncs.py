@@ -9,6 +9,9 @@ reports them as stored, and they are durable on a majority when they commit:
 * All entries of the partitions' groups: epochs, checkpoints and trims.
 * The keys of logs, of the archive and of Percolator's transactions.
 
+The end of a lease is not synced, although it deletes such keys. If it is lost, the lease only expires again, and
+whatever relies on it comes later in the same log.
+
 `node.dlog.syncs` does the same for records.
 """
 
