@@ -53,7 +53,6 @@ from node.kv.model import (
     Put,
     Read,
     ReadEvents,
-    ReadPage,
     ReadSummary,
     RefusedError,
     Revoke,
@@ -123,7 +122,7 @@ class _FalseResult(StoreResult, frozen=True):
 
 
 def _with_truth(request: Write | Read, result: StoreResult) -> StoreResult:
-    """Make a result false if its condition failed or it found nothing, and likewise those of its steps."""
+    """Make a result false if its condition failed, and likewise those of its steps."""
     match request:
         case Txn():
             steps = request.then if result.succeeded else request.otherwise
@@ -132,8 +131,6 @@ def _with_truth(request: Write | Read, result: StoreResult) -> StoreResult:
             holds = result.succeeded
         case Access():
             holds = result.succeeded
-        case Select() | Delete() | ReadPage():
-            holds = result.count > 0
         case _:
             holds = True
     return result if holds else _FalseResult(*astuple(result))

@@ -265,28 +265,22 @@ def key_after(key: bytes) -> bytes:
 
 
 class GetResult(msgspec.Struct, frozen=True):
-    """The item, or None, and the revision of its group at the time of the read. It is false without an item."""
+    """The item, or None, and the revision of its group at the time of the read."""
 
     revision: int
     item: KeyValue | None
-
-    def __bool__(self) -> bool:
-        return self.item is not None
 
 
 class RangeResult(msgspec.Struct, frozen=True):
     """Items in key order. If `more` is true, there are further items after the last key.
 
     `revisions` has one revision per group. The part of each group is linearizable by itself, but
-    the groups are not read at the same instant. The result is false without items.
+    the groups are not read at the same instant.
     """
 
     revisions: tuple[int, ...]
     items: tuple[KeyValue, ...]
     more: bool
-
-    def __bool__(self) -> bool:
-        return bool(self.items)
 
 
 Result = Outcome | GetResult | RangeResult | bytes | Sequence[Outcome | GetResult]

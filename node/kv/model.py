@@ -288,7 +288,7 @@ Read = ReadPage | ReadUserPage | ReadEvents | ReadSummary | ReadProof | ReadAcce
 class StoreResult(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """The answer to any request. Only the fields that belong to the request are set.
 
-    A result of `Store.do` is false if a transaction did not succeed, or if a read or a delete found no key.
+    A result of `Store.do` is false if a transaction did not succeed.
     """
 
     revision: int

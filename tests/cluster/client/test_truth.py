@@ -1,15 +1,16 @@
-"""A result is true only if its operation took effect, or found something."""
+"""The result of a write is true only if it took effect. That of a read is always true, as in earlier releases."""
 
 import asyncio
 import pickle
 
 import pytest
+from msgspec.structs import astuple
 
 from cluster.client.api import AsyncClient
-from cluster.client.store import Store, with_prefix
+from cluster.client.store import Store
 from cluster.client.types import Range
 from node.kv.commands import cas
-from node.kv.model import Compare, Delete, Grant, Put, ReadSummary, Revoke, Select, StoreResult, Txn
+from node.kv.model import Compare, Put, Select, StoreResult, Txn
 from tests.support.dlog import WAIT_S, launched
 
 pytestmark = pytest.mark.process
@@ -30,22 +31,18 @@ def test_only_the_winner_of_a_compare_and_set_is_true(client):
     assert list(map(bool, bulk)) == [False, True]
 
 
-def test_a_read_or_delete_that_finds_nothing_is_false(client):
-    assert client.put(b"empty", b"", WAIT_S)
-    for is_there in (True, False):
-        assert list(map(bool, client.get_many([b"empty"]))) == [is_there]
-        assert bool(client.get(b"empty")) is is_there
-        assert bool(client.range(Range(b"empty", b"emptz"))) is is_there
-        assert bool(client.delete(b"empty")) is is_there
+def test_a_read_that_finds_nothing_is_true(client):
+    assert client.get(b"absent", timeout=WAIT_S)
+    assert client.range(Range(b"absent", b"absenz"))
+    assert Store(client, WAIT_S).do(Select(b"absent"))
 
 
 def test_the_results_of_an_async_client_have_the_same_truth(client):
     async def results():
         async with AsyncClient(client.endpoints, WAIT_S) as own:
-            tries = [await own.cas(b"async", None, b"") for _ in range(2)]
-            return [*tries, await own.get(b"async"), await own.get(b"none")]
+            return [await own.cas(b"async", None, b"") for _ in range(2)]
 
-    assert list(map(bool, asyncio.run(results()))) == [True, False, True, False]
+    assert list(map(bool, asyncio.run(results()))) == [True, False]
 
 
 def test_a_transaction_and_each_of_its_steps_have_their_own_truth(client):
@@ -54,22 +51,12 @@ def test_a_transaction_and_each_of_its_steps_have_their_own_truth(client):
     assert [bool(store.do(create)) for _ in range(2)] == [True, False]
     lost = store.do(Txn(absent, [], [Select(b"owner"), Select(b"x"), Txn(absent), Put(b"y")]))
     assert not lost
-    assert list(map(bool, lost.results)) == [True, False, False, True]
-
-
-def test_a_request_of_the_store_is_false_only_if_it_finds_no_key(client):
-    store = Store(client, WAIT_S)
-    assert store.do(Put(b"dir/key"))
-    for is_there in (True, False):
-        assert bool(store.do(Select(*with_prefix(b"dir/"), count_only=True))) is is_there
-        assert bool(store.do(Delete(b"dir/key"))) is is_there
-    assert store.do(Revoke(store.do(Grant(60)).lease))
-    assert store.do(ReadSummary())
+    assert list(map(bool, lost.results)) == [True, True, False, True]
 
 
 def test_a_false_result_of_the_store_is_otherwise_an_ordinary_one(client):
-    result = Store(client, WAIT_S).do(Delete(b"never"))
-    plain = StoreResult(result.revision, result.items)
+    result = Store(client, WAIT_S).do(Txn([Compare(b"never", "version", "=", 1)]))
+    plain = StoreResult(*astuple(result))
     assert (result == plain, plain == result, result != plain) == (True, True, False)
     assert repr(result) == repr(plain)
     assert not pickle.loads(pickle.dumps(result))
