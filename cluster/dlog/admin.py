@@ -224,7 +224,7 @@ class Admin(Closing):
 
         await loop.gather(stop(partition.id) for partition in removed.partitions)
 
-    def _catalog(self) -> tuple[bytes | None, Catalog]:
+    def _catalog(self, *, if_damaged: Catalog | None = None) -> tuple[bytes | None, Catalog]:
         item = self.map.get(CATALOG_KEY).item
         value = item.value if item else None
         try:
@@ -232,14 +232,18 @@ class Admin(Closing):
         except NewerFormatError as error:
             raise LogError(str(error)) from None
         except ValueError as error:
+            if if_damaged is not None:
+                return value, if_damaged
             key = CATALOG_KEY.decode()
             raise LogError(
                 f"somebody has overwritten the key {key} ({error}); put it back"
             ) from None
 
-    def _change(self, change: Callable[[Catalog], Catalog]) -> Catalog:
+    def _change(
+        self, change: Callable[[Catalog], Catalog], *, if_damaged: Catalog | None = None
+    ) -> Catalog:
         while True:
-            value, catalog = self._catalog()
+            value, catalog = self._catalog(if_damaged=if_damaged)
             catalog = change(catalog)
             if value is None and catalog.logs and self.session.run(self._finds_unlisted):
                 raise LogError(f"no log can be created: {UNLISTED}")
@@ -265,7 +269,7 @@ class Admin(Closing):
             removed = (*catalog.removed, *sorted(lost - catalog.partition_ids))
             return replace(catalog, removed=removed[-REMOVED_MAX:])
 
-        self._change(forgetting)
+        self._change(forgetting, if_damaged=Catalog())
 
     def update(self, name: str, change: Callable[[LogSpec], LogSpec]) -> LogSpec:
         """Replace a log's settings atomically. `change` is called again if another client comes between."""

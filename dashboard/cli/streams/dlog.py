@@ -319,7 +319,10 @@ def rm(name: str, yes: bool, **options: Any) -> None:
 @yes_option
 @common
 def forget(yes: bool, **options: Any) -> None:
-    """Delete the records that belong to no log, because the catalog was lost or replaced."""
+    """Delete the records that belong to no log.
+
+    They remain when the catalog was lost or replaced.
+    """
     with attach(options["cluster"]) as cluster:
         lost = sorted(unlisted(cluster.frame()))
     if lost:

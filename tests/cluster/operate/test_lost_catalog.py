@@ -47,3 +47,13 @@ def test_an_older_catalog_hides_no_records(home):
         admin.map.put(CATALOG_KEY, whole)
         assert read(admin) == [0, 1]
         assert not dlog.troubles(cluster.frame())
+
+
+def test_forgetting_the_records_of_an_overwritten_catalog_lets_logs_be_created(home):
+    with launched(home, 1, dlog_groups=1) as (cluster, admin):
+        admin.create("log")
+        write(admin, numbered(0, 2))
+        admin.map.put(CATALOG_KEY, b"mine")
+        admin.forget(dlog.unlisted(cluster.wait_for(dlog.unlisted, WAIT_S)))
+        admin.create("log")
+        assert read(admin) == []
