@@ -106,7 +106,7 @@ def open_wal(
             f"{path} holds the log of a node or of another owner; {advice}"
         ) from error
     try:
-        return Wal(log, fs, trimmed=found._bookmark.trimmed_index if found._bookmark else 0)
+        return Wal(log, fs, trimmed=found.bookmark.trimmed_index if found.bookmark else 0)
     except BaseException:
         log.abort()
         raise
@@ -147,13 +147,13 @@ class Wal:
         self._reader = BatchReader(fs, log.directory, self._span_of, lambda: self._trimmed)
         self._waiters: set[threading.Lock] = set()
         """One held lock for each `read_next` that waits."""
-        self._watch, self._look_at_ns = SegmentWatch("the program"), 0
+        self._watch, self._check_at_ns = SegmentWatch("the program"), 0
         self._bookmark, self._noted_end = BookmarkFile(fs, log.directory), 0
         self._submitted: AppendHandle | None = None
         """The newest `submit`, until its failure is reported. It fails whenever an earlier one does."""
         if self._trimmed > group.last_index:  # a power cut or an old repair lost trimmed records
             log.release(GROUP, self._trimmed, TERM)
-        self._look()
+        self._check_file()
         _open_logs.add(self)
 
     def __enter__(self) -> Self:
@@ -270,7 +270,7 @@ class Wal:
             handle = self._enqueue_trim(index)
         self._wait(handle, deadline_ns)
         with self._locked():
-            self._note()
+            self._update_bookmark()
             self._advance(0)
 
     def flush(self, *, timeout_s: float | None = None) -> None:
@@ -280,7 +280,7 @@ class Wal:
             self._check_writable()
             self._check_submitted()
             handle, last = self.raw.flush(), self.raw.next_index(GROUP) - 1
-            self._look_at_ns = 0
+            self._check_at_ns = 0
         self._acknowledge(handle, last, deadline_ns)
 
     def stats(self) -> LogStats:
@@ -306,7 +306,7 @@ class Wal:
             self._closed = "the log is closed"
             _open_logs.discard(self)
             self._wake_readers()
-            self._note()
+            self._update_bookmark()
             self._bookmark.close()
             is_sealed = self._failure is None and self.raw.seal_and_close()
             self.raw.abort()
@@ -401,10 +401,10 @@ class Wal:
 
     def _trim_in_place(self, index: int) -> None:
         """Store a trim only in the bookmark. The caller holds the lock."""
-        self._look()
+        self._check_file()
         try:
-            self._bookmark.open(self._mark())
-            self._bookmark.write(self._mark()._replace(trimmed_index=index))
+            self._bookmark.open(self._bookmark_now())
+            self._bookmark.write(self._bookmark_now()._replace(trimmed_index=index))
         except OSError as error:
             if is_no_space(error):
                 raise self._no_space(
@@ -434,11 +434,11 @@ class Wal:
         """Acknowledge the records up to `last`, unless the log's file is gone. The caller holds the lock."""
         if self._failure is not None:
             raise self._failure.with_traceback(None)
-        is_new_segment = self._committer.written >> 32 != self._watch.number
-        if (is_new_segment or monotonic_ns() >= self._look_at_ns) and not self._closed:
-            self._look()
+        is_new_segment = number_of_position(self._committer.written) != self._watch.number
+        if (is_new_segment or monotonic_ns() >= self._check_at_ns) and not self._closed:
+            self._check_file()
         elif self.raw.durable != self._noted_end:
-            self._note()
+            self._update_bookmark()
         if last > self._last:
             self._last = last
             if self._waiters:
@@ -502,7 +502,7 @@ class Wal:
         try:
             self.raw.look_at_disk()
         except FileNotFoundError:
-            self._look()  # says that the directory was deleted
+            self._check_file()  # says that the directory was deleted
             raise
 
     def _no_space(self, outcome: str) -> DiskFullError:
@@ -512,26 +512,26 @@ class Wal:
 
     # ---- guarding ------------------------------------------------------------------------
 
-    def _look(self) -> None:
+    def _check_file(self) -> None:
         """Raise LostLogError if the log's file was deleted. Update the bookmark in either case."""
         try:
             self._watch.check(self.raw)
-            with suppress(OSError):  # as in `_note`
-                self._bookmark.open(self._mark())
+            with suppress(OSError):  # as in `_update_bookmark`
+                self._bookmark.open(self._bookmark_now())
         except LostLogError as error:
             self._failure = error
             raise
         finally:
-            self._note()
-        self._look_at_ns = monotonic_ns() + INTERVAL_NS
+            self._update_bookmark()
+        self._check_at_ns = monotonic_ns() + INTERVAL_NS
 
-    def _note(self) -> None:
-        mark = self._mark()
+    def _update_bookmark(self) -> None:
+        mark = self._bookmark_now()
         self._noted_end = mark.end
         with suppress(OSError):  # the old content is still true: it only proves less
             self._bookmark.write(mark)
 
-    def _mark(self) -> Bookmark:
+    def _bookmark_now(self) -> Bookmark:
         # After a loss, the next open must also miss what a buffered log has not synced.
         is_lost = isinstance(self._failure, LostLogError)
         end = (

@@ -104,7 +104,7 @@ class Recovered:
     unstarted: tuple[int, ...] = ()
     """Segments after the end, which will be removed: none or one."""
     frames: int = 0
-    _bookmark: Bookmark | None = field(default=None, kw_only=True, repr=False)
+    bookmark: Bookmark | None = field(default=None, kw_only=True, repr=False)
     """Only a log of `open_wal` has one."""
 
     @property
@@ -392,7 +392,7 @@ class _Recovery:
                 f"the log {state}, but {known}; put the missing files back, or accept the loss with"
                 f' "raftdeck wal repair". If this is an older copy on purpose, delete its {BOOKMARK_NAME}',
             )
-        found._bookmark = bookmark
+        found.bookmark = bookmark
 
     def _trace_head(self) -> _Trace:
         """Search after the end in its segment. Only frames with the segment's uid count."""

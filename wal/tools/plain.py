@@ -51,7 +51,7 @@ def _names_default_owner(fs: ReadFilesystem, directory: str) -> bool:
 
 def bounds_of(found: Recovered) -> tuple[int, int] | None:
     """Return the trimmed and the last index of an intact log; None unless `open_wal` wrote it."""
-    bookmark = found._bookmark
+    bookmark = found.bookmark
     if bookmark is None and found.identity != OWNER:
         return None
     group = found.groups.get(GROUP) or GroupLog()

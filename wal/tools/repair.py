@@ -277,7 +277,7 @@ def _salvage_plain(
         is_trim_in_doubt=found.is_trim_in_doubt,
     )
     bookmark = Bookmark(owner, 0, found.last, found.trimmed)
-    return Recovered(directory, {GROUP: group}, owner, _bookmark=bookmark)
+    return Recovered(directory, {GROUP: group}, owner, bookmark=bookmark)
 
 
 def _before_gap(live: list[BatchRef], found: Remains) -> list[BatchRef]:
@@ -427,9 +427,9 @@ def _rebuild(
     written = recover(fs, fresh, found.identity)
     if state_of(written) != state_of(found):
         raise RepairError(f"{fresh}: reads back as another log than was meant; check the disk")
-    if found._bookmark is not None:
+    if found.bookmark is not None:
         with closing(BookmarkFile(fs, fresh)) as file:
-            file.open(found._bookmark._replace(end=written.end))
+            file.open(found.bookmark._replace(end=written.end))
     for name in fs.listdir(directory):
         if segment_number(name) or spare_number(name):
             fs.unlink(f"{directory}/{name}")
