@@ -256,7 +256,7 @@ class Scenario(_Table, frozen=True):
 
     def noting(self, *changes: str) -> Scenario:
         """Return the scenario with further `changes`. Those that it has already are not repeated."""
-        new = [text for text in changes if text not in self.changes]
+        new = [text for text in changes if f"; {text}; " not in f"; {self.changes}; "]
         return replace(self, changes="; ".join(filter(None, [self.changes, *new])))
 
     def chosen(self, table: str, *, without: Collection[str] = ()) -> dict[str, str]:
