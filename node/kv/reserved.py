@@ -19,6 +19,11 @@ _PATTERNS: Final = {
 }
 """By prefix: how the rest of a reserved key begins."""
 _match: Final = re.compile(b"|".join(b"%b(?:%b)" % each for each in _PATTERNS.items())).match
+find_reserved: Final = re.compile(
+    b"/(?:%b)"
+    % b"|".join(b"(?<=%b)(?:%b)" % (x, rest.replace(rb"\Z", b"")) for x, rest in _PATTERNS.items())
+).search
+"""Finds the start of a reserved key anywhere in a buffer. It scans for the slash that ends each prefix."""
 RESERVED_BELOW: Final = b"0"
 """No key from this one on is reserved. A comparison is much faster than `is_reserved`."""
 _RANGES: Final = [(prefix, prefix[:-1] + b"0") for prefix in _PATTERNS]

@@ -7,7 +7,7 @@ reports them as stored, and they are durable on a majority when they commit:
 * A term, a vote or a membership, with the entries that come with it.
 * The first entry of a term. It commits earlier entries, which another leader could overwrite without it (Raft §5.4.2).
 * All entries of the partitions' groups: epochs, checkpoints and trims.
-* The keys of logs, of the archive and of Percolator's transactions.
+* The reserved keys (`node.kv.reserved`).
 
 The end of a lease is not synced, although it deletes such keys. If it is lost, the lease only expires again, and
 whatever relies on it comes later in the same log.
@@ -17,18 +17,14 @@ whatever relies on it comes later in the same log.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Container
-from typing import Final
 
+from node.kv.reserved import find_reserved
 from node.limits import BATCH_BODY_BYTES_MAX
 from node.ports import GroupWrite
 from node.raft.types import Batch
 from wal.compression import codec_of, decompress
 from wal.frame import flags_of
-
-_find_own_key: Final = re.compile(rb"/(?:dlog/|percolator/|archive/[0-9a-f]{32}/)").search
-"""Searching is faster than decoding the entries. A value with such a text only costs a sync."""
 
 
 def needs_sync(write: GroupWrite, last_term: int, always: Container[int]) -> bool:
@@ -41,7 +37,8 @@ def needs_sync(write: GroupWrite, last_term: int, always: Container[int]) -> boo
 
 
 def _has_own_key(batch: Batch) -> bool:
+    """Searching is faster than decoding the entries. A value with such a text only costs a sync."""
     body = batch.body
     if flags := flags_of(batch.header):
         body = decompress(codec_of(flags), body, BATCH_BODY_BYTES_MAX)
-    return _find_own_key(body) is not None
+    return find_reserved(body) is not None

@@ -12,8 +12,7 @@ from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from functools import partial
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any, Protocol, cast
+from typing import Protocol, cast
 
 from cluster.sim.checks.exposure import Period
 from cluster.sim.world.clock import SimClock
@@ -184,6 +183,14 @@ class _Observed:
     @property
     def leader_time_ms(self) -> int:
         return self.machine.leader_time_ms
+
+
+@dataclass(slots=True)
+class _RecordLog:
+    """See `node.tuning.RecordLog`."""
+
+    policy: SyncPolicy
+    log: Log | None
 
 
 class SimNode:
@@ -382,14 +389,18 @@ class SimNode:
         if self._tuner is None:
             root, log = Path("/"), self.store.log
             config = NodeConfig(
-                CLUSTER_ID.hex(), "sim", self.node, (self.node,), root, root, wal=log.policy
+                CLUSTER_ID.hex(),
+                "sim",
+                self.node,
+                (self.node,),
+                root,
+                root,
+                wal=log.policy,
+                sync_delay_us=self._world.plan.sync_delay_ns // 1000,
             )
-            records: Any = SimpleNamespace(log=self.records and self.records.log)
-            board = SimpleNamespace(delay_syncs=lambda _: None)  # here `times` has the delay
-            disk: Any = SimpleNamespace(filesystem=SimpleNamespace(board=board))
-            self._tuner = Tuner(config, self.multi, log, records, disk)
+            records = _RecordLog(log.policy, self.records.log if self.records else None)
+            self._tuner = Tuner(config, self.multi, log, records)
         self._wake()
-        self.multi.expect_syncs(self.policy, self._world.plan.sync_delay_ns)
         try:
             return self._tuner.tune({"wal": asdict(self.policy)})
         except AdminError:  # a log has failed, so the node ends in its next turn

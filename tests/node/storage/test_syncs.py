@@ -56,7 +56,9 @@ class Node:
     [
         ({}, False),
         ({"key": b"/archive/2024"}, False),
+        ({"key": b"/dlog/notes"}, False),
         ({"key": b"/dlog/catalog"}, True),
+        ({"key": b"\0raftdeck/any"}, True),
         ({"key": b"/dlog/catalog", "codec": Codec.LZ4}, True),
         ({"key": b"/archive/" + 32 * b"a" + b"/segments/1"}, True),
         ({"key": b"/percolator/central/a", "group": 1}, True),
