@@ -46,10 +46,12 @@ ALWAYS = (
     "kafka",
     "threads",  # the simulator imports gevent inside a node, where nothing can be installed
     "pytest",
+    "pytest-timeout",  # pyproject.toml sets its option, also for a user's test in this checkout
     "hatchling",
     "editables",
 )  # for the README's examples, and to build raftdeck
 BUILD_BACKENDS = ("packaging", "setuptools", "setuptools-scm", "vcs-versioning", "wheel")
+COMPILED = frozenset({"lmdb", "lz4", "zstandard"})  # they have no wheels for Python 3.15
 EXIT_UNFIT = 4  # the environment is unfit, as everywhere in raftdeck
 OUTPUT_LINES_MAX = 15  # of a failed installer, shown to the user
 
@@ -360,6 +362,11 @@ def _update(names: Set[str]) -> None:
     with _pending(missing | (set() if is_current else {"raftdeck"}), postponed):
         if missing:
             say("installing %d locked package%s" % (len(missing), "s" * (len(missing) > 1)))
+        if missing & COMPILED and sys.version_info >= (3, 15):
+            say(
+                "compiling %s for this Python, which takes a minute or two"
+                % ", ".join(sorted(missing & COMPILED))
+            )
         uv = _install_with_uv_or_pip(missing)
         if not is_current:
             _install_raftdeck(uv)

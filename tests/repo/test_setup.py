@@ -151,6 +151,10 @@ def test_a_selection_from_the_lock_has_the_dependencies_of_its_packages():
                 assert canonicalize_name(needed.name) in names
 
 
+def test_the_first_installation_knows_every_option_that_the_checkout_gives_pytest():
+    assert "pytest-timeout" in _setup.packages_for([])
+
+
 def test_every_locked_extra_is_installed_at_first_or_by_an_import():
     extras = PROJECT["optional-dependencies"].keys() - {"ray", *_first_use.EXTRA_OF_MODULE.values()}
     assert _setup.packages_for(list(extras)) == _setup.packages_for([])
