@@ -245,13 +245,19 @@ class Admin(Closing):
         while True:
             value, catalog = self._catalog(if_damaged=if_damaged)
             catalog = change(catalog)
-            if value is None and catalog.logs and self.session.run(self._finds_unlisted):
+            if value is None and catalog.logs and self.has_unlisted_records():
                 raise LogError(f"no log can be created: {UNLISTED}")
             if self.map.cas(CATALOG_KEY, value, catalog.encode()).code == OutcomeCode.OK:
                 return catalog
 
+    def has_unlisted_records(self) -> bool:
+        """Tell whether a node stores records that belong to no log, because the catalog was lost or replaced.
+
+        A silent node is not asked again; the status names what it has when it returns.
+        """
+        return self.session.run(self._finds_unlisted)
+
     async def _finds_unlisted(self) -> bool:
-        """Tell whether a new catalog would replace a lost one. The status names what a silent node has."""
         router = self.session.router
         replies = await router.loop.ask_all(router.nodes(), CountUnlisted(0), _COUNT_NS)
         return any(done.offset for done in only(Done, replies).values())

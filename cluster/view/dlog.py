@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from cluster.view.frames import ClusterFrame
-from node.dlog.catalog import CATALOG_KEY, UNLISTED
+from node.dlog.catalog import CATALOG_KEY, REMEDY, UNLISTED
 from node.dlog.host import names
 from node.dlog.records import Nodes
 from node.dlog.status import ConsumerGroupSnapshot, DlogSnapshot, PartitionSnapshot
@@ -19,9 +19,9 @@ _PHASES: Final = {
     "opening": "its sequencer is opening an epoch",
 }
 """The phases in which a partition waits."""
-_NO_CATALOG: Final = (
+NO_CATALOG: Final = (
     f"all logs are stopped: the nodes store records, but the key {CATALOG_KEY.decode()} is deleted"
-    " or damaged; put its value back, or restore a backup; to give the records up: raftdeck dlog forget"
+    f" or damaged; {REMEDY}"
 )
 
 
@@ -46,7 +46,9 @@ def _with_cuts(row: PartitionSnapshot, frame: ClusterFrame) -> PartitionSnapshot
     able = {x.node for x in frame.nodes if x.fresh} - cut
     if row.problem or not cut or row.placement.can_write(able):
         return row
-    return replace(row, problem=f"a fault cuts the records from n{row.sequencer} to {names(cut)}")
+    return replace(
+        row, problem=f"a fault cuts the records from {frame.names(row.sequencer)} to {names(cut)}"
+    )
 
 
 class Lag(NamedTuple):
@@ -98,8 +100,8 @@ def is_repaired(frame: ClusterFrame) -> bool:
 
 def stopped(frame: ClusterFrame) -> list[str]:
     """Say of each partition that takes no records now which one it is, and why."""
-    if _lacks_catalog(frame):
-        return [_NO_CATALOG]
+    if lacks_catalog(frame):
+        return [NO_CATALOG]
     return [
         f"log {row.log}, partition {row.number} is stopped: {row.problem or _PHASES[row.phase]}"
         for row in partitions(frame)
@@ -107,7 +109,8 @@ def stopped(frame: ClusterFrame) -> list[str]:
     ]
 
 
-def _lacks_catalog(frame: ClusterFrame) -> bool:
+def lacks_catalog(frame: ClusterFrame) -> bool:
+    """Tell whether the nodes store records, but know of no log at all."""
     every = reports(frame).values()
     return any(x.lacks_catalog for x in every) and not any(x.total for x in every)
 
@@ -143,8 +146,8 @@ def unlisted(frame: ClusterFrame) -> set[int]:
 def troubles(frame: ClusterFrame) -> list[str]:
     """Say what is wrong with the logs, in at most five lines."""
     every = reports(frame).values()
-    if _lacks_catalog(frame):
-        return [_NO_CATALOG]
+    if lacks_catalog(frame):
+        return [NO_CATALOG]
     stuck = [row for row in partitions(frame) if row.problem]
     more = f" (and {len(stuck) - 1} more)" if len(stuck) > 1 else ""
     lines = [f"log {row.log}, partition {row.number}{more}: {row.problem}" for row in stuck[:1]]

@@ -132,7 +132,7 @@ class Rebuilt:
         if self.is_whole:
             text += " that were acknowledged with syncs off"
         if start < self.end:
-            text += f"; offsets {start} to {self.end - 1} may hold other records than the acknowledged ones"
+            text += f"; offsets {start} to {self.end - 1} are in the new cluster, but may hold other records than the acknowledged ones"
         return Loss("tail", text, self.log.name, self.number, start)
 
 

@@ -303,7 +303,7 @@ def _keys_text(kept: KeptKeys, which: str) -> str:
     text = f"keys{which}: recovered up to revision {kept.revision:,}"
     if kept.unsure_from > kept.revision:
         return text
-    return f"{text}; nothing proves that those from {kept.unsure_from:,} on were committed"
+    return f"{text}; revisions from {kept.unsure_from:,} on are kept, but may differ from the acknowledged ones"
 
 
 def _ask() -> None:

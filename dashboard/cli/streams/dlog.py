@@ -31,7 +31,7 @@ from dashboard.cli.streams.dlog_support import (
     settings_of,
     show,
 )
-from node.dlog.catalog import HASHES, PARTITIONS_MAX, LogSpec
+from node.dlog.catalog import HASHES, PARTITIONS_MAX, UNLISTED, LogSpec
 from node.dlog.copysets import RULES
 from node.dlog.host import names
 from node.dlog.ids import TWITTER
@@ -136,9 +136,12 @@ def ls(**options: Any) -> None:
     """List the logs."""
     with open_admin(options) as admin:
         logs = admin.logs()
+        is_lost = not logs and admin.has_unlisted_records()
     rows = [[x.name, str(sum(not p.closed for p in x.partitions)), settings_of(x)] for x in logs]
     show(options, aligned(("LOG", "PARTITIONS", "SETTINGS"), rows) if rows else "", logs=logs)
-    if not logs:
+    if is_lost:
+        note(f"warning: {UNLISTED}")
+    elif not logs:
         note("there is no log yet; create one with: raftdeck dlog create NAME")
 
 

@@ -11,12 +11,12 @@ import msgspec
 
 from cluster.client.types import ClientError, IndefiniteError
 from cluster.dlog.admin import TIMEOUT_S, Admin
-from cluster.dlog.errors import LogError, QueryError
+from cluster.dlog.errors import LogError, NoSuchLogError, QueryError
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common.clusters import attach, why_no_quorum
 from dashboard.cli.common.options import cluster_option, json_option
-from dashboard.cli.common.output import print_json
-from node.dlog.catalog import PARTITIONS_MAX, LogSpec
+from dashboard.cli.common.output import note, print_json
+from node.dlog.catalog import PARTITIONS_MAX, UNLISTED, LogSpec
 from node.dlog.host import names
 
 SCHEMA: Final = "raftdeck.dlog/1"
@@ -44,7 +44,12 @@ def open_admin(options: Options) -> Iterator[Admin]:
         raise CommandError(Exit.USAGE, "this cluster has no groups for logs; start a new one")
     try:
         with Admin(cluster.endpoints(), options["timeout"]) as admin:
-            yield admin
+            try:
+                yield admin
+            except NoSuchLogError:
+                if admin.has_unlisted_records():
+                    note(f"warning: {UNLISTED}")
+                raise
     except ClientError as error:
         text = str(error).removesuffix("; see: raftdeck status")
         code = Exit.USAGE if type(error) in (LogError, QueryError) else Exit.FAILED

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.view.dlog import lacks_catalog
 from cluster.view.frames import ClusterFrame
 from cluster.view.servers import title_of
 from cluster.view.signs import ROLES, UNKNOWN, has_roles, why_no_roles
@@ -74,7 +75,7 @@ def _health(frame: ClusterFrame, picture: Picture, view: View, width: int) -> li
         left += [(" ", "head"), (" READ-ONLY ", "readonly")]
     if frame.recording is False:
         left += [(" ", "head"), (" NO REC ", "headwarn")]
-    if stopped_partitions(frame):
+    if stopped_partitions(frame) or lacks_catalog(frame):
         left += [(" ", "head"), (" LOG STOPPED ", "bad")]
     change = frame.voters_change(view.group)
     if width >= 100 or not change:

@@ -100,8 +100,13 @@ def test_a_producer_that_retries_after_a_restore_writes_no_duplicate(gathered):
     ("batches", "proven", "start", "doubt"),
     [
         ([batch(0), batch(1)], 2, 2, "had any"),
-        ([batch(0), batch(1)], 1, 1, "offsets 1 to 1 may hold other records"),
-        ([batch(0), batch(1), batch(2, epoch=2)], 1, 1, "offsets 1 to 2 may hold other records"),
+        ([batch(0), batch(1)], 1, 1, "offsets 1 to 1 are in the new cluster, but may hold other"),
+        (
+            [batch(0), batch(1), batch(2, epoch=2)],
+            1,
+            1,
+            "offsets 1 to 2 are in the new cluster, but may hold other",
+        ),
     ],
 )
 def test_recovery_vouches_only_for_the_offsets_below_a_checkpoint(

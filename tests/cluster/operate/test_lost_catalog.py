@@ -19,6 +19,7 @@ def test_no_new_catalog_replaces_a_lost_one_until_its_records_are_forgotten(home
         assert "all logs" in dlog.stopped(cluster.wait_for(dlog.unlisted, WAIT_S))[0]
         with pytest.raises(LogError, match="lists no log for them"):
             admin.create("log")
+        assert "lists no log" in str(call_raftdeck("dlog", "ls", "-c", home / "data"))
         assert call_raftdeck("dlog", "forget", "-c", home / "data")[0] == 2, "it needs --yes"
         assert call_raftdeck("dlog", "forget", "--yes", "-c", home / "data")[0] == 0
         cluster.wait_for(lambda frame: not dlog.troubles(frame), WAIT_S)

@@ -72,6 +72,8 @@ def dlog_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
 def _nothing(frame: ClusterFrame, view: View, width: int) -> list[Row]:
     if not frame.kind.serves_clients:
         return advice("Only raftdeck's own nodes have distributed logs:", width, "demo")
+    if dlog.lacks_catalog(frame):
+        return advice(dlog.NO_CATALOG, width)
     if view.mode == "replay":
         return advice("No node reports a log at this moment of the recording.", width)
     words = "No node reports a log. Write and read one in another terminal:"
