@@ -219,6 +219,8 @@ CACHE_BYTES_MAX: Final = 64 * MIB
 """Durable batches kept in memory for followers that are behind: 4 windows of 16 MiB. Large ones that
 all followers have got leave earlier, but still count."""
 
+ASK_ALL_NS: Final = 5_000_000_000
+"""After a crash without syncs, elections wait so long for all nodes. Reading a log takes seconds."""
 FORGET_SPREAD_NS: Final = 30_000_000
 """Followers of a dead leader campaign within this time, at different moments, so that they rarely
 collide.

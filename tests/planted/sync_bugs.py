@@ -8,6 +8,7 @@ from node.dlog import ends
 from node.dlog.repair import Repair
 from node.dlog.sequencer import Sequencer
 from node.raft import election
+from node.storage.quorum_sync import QuorumSync
 from node.sync_queue import SyncQueue
 from node.tuning import Tuner
 from tests.planted.clues import Clue
@@ -19,9 +20,10 @@ BUGS: dict[str, tuple[Edit, Clue]] = {
     "consumers read unsynced records": ((ends.locate, "if not request.is_producer:", "if False:"), Clue(6, "GroupError")),
     "recovery trusts unsynced copies": ((Sequencer._number, "self.syncs.durable(self.released)", "self.released"), Clue(28, "fewer than W|are lost")),
     "elections ignore the queue of syncs": ((SyncQueue.look, "not self.may_form(groups)", "True"), Clue(34, "LivenessError")),
+    "a snapshot has unsynced entries": ((QuorumSync.begin, "self._store.is_buffered", "False"), Clue(49, "LostCommitError")),
     "the switch does not wait for its sync": ((Tuner._has_synced, "flush.durable for", "True for"), Clue(7, "confirms syncs")),
     "a log never syncs again": ((Committer._build, 'policy.commit == "buffered"', "self._was_buffered"), Clue(7, "confirms syncs")),
-    "a vote ignores the length of the log": ((election.is_up_to_date, "(last_term, last_index) >= (log.last_term, log.last_index)", "last_term >= log.last_term"), Clue(49, "leader completeness")),
+    "a vote ignores the length of the log": ((election.is_up_to_date, "(last_term, last_index) >= (log.last_term, log.last_index)", "last_term >= log.last_term"), Clue(90, "leader completeness")),
 }  # fmt: skip
 
 

@@ -86,12 +86,6 @@ class Operator:
         self._linger_ns = fault.duration_ns
         return self._replace(victims, fault.amount)
 
-    def give_up(self, node: NodeId) -> None:
-        """Replace a node that asks for it, and do not wait for its records."""
-        if self._departures:
-            self._departures.forget([node])
-        self._replace_all(self._lost(self.wish))
-
     def replace_lost(self) -> None:
         """In some seeds, replace the nodes that can't start because they have lost their data."""
         plan = self._world.plan  # a log may need all its nodes

@@ -36,7 +36,7 @@ from node.lanes.admin import AdminError
 from node.lanes.client_wire import decode_request
 from node.lanes.codec import Sender, WireError, decode_peer_frame, encode_alone
 from node.lanes.lives import Freshness, PeerLives, life_number
-from node.limits import DISK_FULL_RETRY_NS, FORGET_SPREAD_NS
+from node.limits import ASK_ALL_NS, DISK_FULL_RETRY_NS, FORGET_SPREAD_NS
 from node.multiraft import MultiRaft
 from node.ports import FrozenState, StateMachine, StoredGroup
 from node.raft.cause import Reason
@@ -69,7 +69,6 @@ _TIGHT_PERMILLE = 250
 """Nodes of a swarm whose disk is always nearly full."""
 _COUNTED = "INCARNATION"
 _CLIENT_BYTES = 4
-_ASK_ALL_NS = 5_000 * MS
 
 Assemble = Callable[[Member, Mapping[GroupId, StoredGroup], Ports], MultiRaft]
 ValueFrame = tuple[Sender, list[Message]]
@@ -361,11 +360,10 @@ class SimNode:
             multi.start_group(number)
         multi.begin_groups(list(multi.groups), self._world.last_voters(), self.clock.now_ns())
         multi.limit_batches(self.policy.writes_per_sync)
-        if plan.sync_turns:  # other plans keep their runs
-            multi.expect_syncs(self.policy, plan.sync_delay_ns)
+        multi.expect_syncs(self.policy, plan.sync_delay_ns)
         if self.policy.commit == "buffered" and found.number and not found.sealed:
             for group in multi.groups.values():
-                group.core.asks_all_until = self.clock.now_ns() + _ASK_ALL_NS
+                group.core.asks_all_until = self.clock.now_ns() + ASK_ALL_NS
         return multi
 
     def _options(self, observer: StorageObserver, known_end: int = 0) -> OpenOptions:
@@ -500,6 +498,14 @@ class SimNode:
         if self.up and not self.paused:
             self.multi.change_voters(voters, self.clock.now_ns())
             self._wake()
+
+    def take_snapshots(self) -> None:
+        """Ask this node for a snapshot of each group, as the admin verb `snapshot` does."""
+        assert self.multi.compactor is not None
+        for number, group in self.multi.groups.items():
+            if group.snapshot_index < group.applied:
+                self.multi.compactor.hurry(number)
+        self._wake()
 
     def note_leaving(self, nodes: tuple[NodeId, ...]) -> None:
         """Tell this node which nodes leave, as the supervisor does with `change_voters`."""

@@ -87,6 +87,8 @@ def _check_values(plan: Plan) -> None:
             raise ScheduleError(f"{place}kind: {fault.kind.value} needs a program (--bin)")
     if plan.nodes < 1 or plan.clients < 1 or plan.groups < 1 or not plan.value_bytes:
         raise ScheduleError("plan: at least one node, one client, one group and one size of values")
+    if (at_ns := min(plan.snapshots_at_ns, default=0)) < 0:
+        raise ScheduleError(f"plan.snapshots_at_ns: {at_ns} is negative; give 0 or more")
     if (size := min(plan.value_bytes)) < 0:
         raise ScheduleError(f"plan.value_bytes: {size} is negative; give 0 or more")
     if not plan.dlog_groups and not (plan.keys and plan.reads):

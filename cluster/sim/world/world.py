@@ -177,6 +177,8 @@ class World:
         for turn in self.plan.sync_turns:
             if turn.at_ns <= self.plan.safety_ns:  # a shrunk plan ends earlier
                 self.heap.after(turn.at_ns, self._switch.turn, turn.sync)
+        for at_ns in self.plan.snapshots_at_ns:
+            self.heap.after(at_ns, self._ask_for_snapshots)
         self._ask_for_transfer()
         self.heap.run_until(self.plan.safety_ns)
 
@@ -184,6 +186,11 @@ class World:
         if node := self.nodes.get(NodeId(change.node)):  # a shrunk plan has fewer nodes
             self.note(f"node {node.node} gets the policy {change.policy}")
             node.change_policy(policy_of_text(change.policy, self.plan.policy))
+
+    def _ask_for_snapshots(self) -> None:
+        if (leader := self.leader()) is not None:
+            self.note(f"node {leader} is asked for snapshots")
+            self.nodes[leader].take_snapshots()
 
     def _ask_for_transfer(self) -> None:
         """From time to time, until the faults end, ask a leader to hand over to any node."""
@@ -403,14 +410,10 @@ class World:
         return self.exposure.current
 
     def diverged(self, node: SimNode, error: LostCommitError) -> None:
-        """See `NodeWorld`. A restart drops the lost entries. If a snapshot has them, the node is replaced."""
-        if not self.exposure.has_loss:
+        """See `NodeWorld`. A restart drops the lost entries. No snapshot may have them."""
+        if error.is_in_snapshot or not self.exposure.has_loss:
             raise error
         self.died(node, str(error))
-        if error.is_in_snapshot:
-            node.out = str(error)
-            self.play.atlas.wiped.add(node.node)
-            self.operator.give_up(node.node)
 
     def stopped(self, node: SimNode) -> None:
         """See `NodeWorld`."""
