@@ -74,7 +74,7 @@ def check_catalog(desk):
 
 def check_records(desk, log):
     log.compare("consumer", read_log(desk, log))
-    if log.has_group:
+    if log.group_offsets:
         with group_of(desk, log) as consumer:
             log.compare("group", read_to_end(consumer))
 

@@ -103,6 +103,7 @@ def recover_from_outdated_node(desk, rng):
     knob_steps.switch_syncs_on(desk, rng)
     checks.check_all(desk)
     survivor = die_with_unacknowledged_record(desk, rng)
+    shared = {log.name: set(log.records) for log in log_steps.all_logs(desk)}
     desk.model.stop_syncing()  # as far as the survivor is concerned
     key_steps.put_keys(desk, rng)
     log_steps.produce(desk, rng)
@@ -116,8 +117,7 @@ def recover_from_outdated_node(desk, rng):
     power_steps.adopt_keys(desk)
     for log in log_steps.all_logs(desk):
         named = {x for x in log.records if any(names(loss, log, x) for loss in losses)}
-        early = named & desk.model.durable_part(log).required("consumer")
-        log.adopt_records(*checks.read_with_spans(desk, log), named - early)
+        log.adopt_records(*checks.read_with_spans(desk, log), named - shared[log.name])
     desk.model.note_sync()
     checks.check_all(desk)
 

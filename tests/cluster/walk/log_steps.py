@@ -38,9 +38,10 @@ def new_records(rng):
 
 
 def note_written(desk, log, records, receipt, *, in_transaction=False):
+    is_durable = in_transaction or not desk.model.durable
     desk.note(f"  {len(records)} records in {log.name}, first at {tuple(receipt.result())}")
     for place, record in sorted(zip(receipt.outcomes(), records, strict=True), key=lambda x: x[0]):
-        log.append(tuple(place), record.key, record.value, in_transaction=in_transaction)
+        log.append(tuple(place), record.key, record.value, is_durable=is_durable)
 
 
 def send_in_transaction(desk, producer, log, records):
@@ -57,14 +58,13 @@ def create(desk, log, copysets="partition"):
     replication = Replication(3, 2, log.read_quorum, copysets)
     with desk.admin() as admin:
         spec = admin.create(log.name, log.partitions, replication=replication, compact=log.compact)
-    log.id = spec.partitions[0].id
     desk.model.partition_ids |= {x.id for x in spec.partitions}
     desk.model.logs[log.name] = log
 
 
 def remove(desk, log):
     desk.call("dlog", "rm", log.name, "--yes", "--timeout", TIMEOUT_S)
-    desk.model.remove(log)
+    del desk.model.logs[log.name]
 
 
 def create_log(desk, rng):
@@ -135,12 +135,8 @@ def trim_log(desk, rng):
     log = rng.choice(plain_logs(desk))
     partition, offset = rng.choice(list(log.records) or [(0, 0)])
     desk.abort_open_transaction()
-    trim(desk, log, partition, offset)
-
-
-def trim(desk, log, partition, before):
-    desk.insist("dlog", "trim", log.name, "-p", partition, "--before", before)
-    log.trim(partition, before)
+    desk.insist("dlog", "trim", log.name, "-p", partition, "--before", offset)
+    log.trim(partition, offset)
 
 
 def compact_log(desk, rng):
@@ -157,11 +153,6 @@ def toggle_retention(desk, rng):
     log = rng.choice([x for x in all_logs(desk) if x.expires] or plain_logs(desk))
     log.apply_settings()
     log.retain_s, log.retain_bytes = (0, 0) if log.expires else rng.choice([(1, 0), (0, 100)])
-    set_retention(desk, log)
-
-
-def set_retention(desk, log):
-    log.unsynced_settings.add("retention")
     if "kafka" in desk.plan.features and not desk.absent and not desk.obstacle:
         desk.note(f"  through Kafka: {log.name} keeps {log.retain_s} s, {log.retain_bytes} bytes")
         ports.set_kafka_retention(desk, log)
@@ -177,10 +168,5 @@ def archive_log(desk, rng):
     desk.abort_open_transaction()
     log.apply_settings()
     log.archived, log.archiver_trims = True, not log.archiver_trims
-    set_archiving(desk, log)
-
-
-def set_archiving(desk, log):
-    log.unsynced_settings.add("archive")
     trims = "--trim" if log.archiver_trims else "--no-trim"
     desk.insist("archive", "add", log.name, trims, "--segment-s", 1)

@@ -3,12 +3,11 @@
 The steps keep a quorum and wait long for each answer, so every write has a known outcome. Retention,
 compaction and the archiver may or may not have removed a record yet.
 
-A write is durable or only acknowledged. When syncs go off, the model keeps a copy of itself, which is
-what no power cut may take. After a cut, the `adopt_*` methods judge what has survived of the later
-writes, and make the model exact again. The copy stays until the cluster has synced.
+While syncs are off, a power cut may take changes of keys and leases, and plain records that nobody has
+read. The `adopt_*` methods judge what has survived of those, and make the model exact again. Everything
+else is always durable: the catalog, settings, trims, transactions and group offsets.
 """
 
-import copy
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 
@@ -25,11 +24,9 @@ class Stored:
 
     key: bytes
     value: bytes
-    in_transaction: bool = False
+    is_durable: bool
     may_be_deleted: bool = False
     may_be_archived: bool = False
-    may_be_consumed: bool = False
-    """The group has committed it, but a power cut may have undone that."""
 
 
 @dataclass
@@ -42,46 +39,39 @@ class Log:
     retain_bytes: int = 0
     archived: bool = False
     archiver_trims: bool = False
-    has_group: bool = False
-    id: int = 0
-    """The id of its first partition, which tells it from other logs of this name."""
     records: dict[Place, Stored] = field(default_factory=dict, repr=False)
     group_offsets: dict[int, int] = field(default_factory=dict)
     """For each partition, the offset after the last record that the log's group has committed."""
-    unsynced_trims: dict[int, int] = field(default_factory=dict, repr=False)
-    unsynced_settings: set[str] = field(default_factory=set, repr=False)
-    """"retention" and "archive", if they have changed since the cluster has synced."""
 
     @property
     def expires(self):
         return bool(self.retain_s or self.retain_bytes)
 
-    def append(self, place, key, value, *, in_transaction=False):
+    def append(self, place, key, value, *, is_durable=True):
         last = max((x for x in self.records if x[0] == place[0]), default=(place[0], -1))
         assert place > last, f"{self.name}: a record got the place {place} after {last}"
-        self.records[place] = Stored(key, value, in_transaction)
+        self.records[place] = Stored(key, value, is_durable)
+
+    def note_durable(self, places):
+        """These places are durable, and so is everything before them in their partitions."""
+        last = dict(sorted(places))
+        for (partition, offset), record in self.records.items():
+            record.is_durable |= offset <= last.get(partition, -1)
 
     def trim(self, partition, before):
-        self.unsynced_trims[partition] = max(before, self.unsynced_trims.get(partition, 0))
         for place in [x for x in self.records if x[0] == partition and x[1] < before]:
             del self.records[place]
 
     def commit(self, places):
-        self.has_group = True
         for partition, offset in sorted(places):
             self.group_offsets[partition] = offset + 1
 
     def apply_settings(self):
         """Mark the records that today's settings may remove. Earlier settings reach no later record."""
-        self._mark(expires=self.expires, archiver_trims=self.archiver_trims)
-
-    def _mark(self, *, expires, archiver_trims):
         for place, record in self.records.items():
-            record.may_be_deleted |= expires
+            record.may_be_deleted |= self.expires
             group_needs_it = place[0] in self.group_offsets and self.is_unread(place)
-            record.may_be_archived |= archiver_trims and (
-                record.may_be_consumed or not group_needs_it
-            )
+            record.may_be_archived |= self.archiver_trims and not group_needs_it
 
     def is_unread(self, place):
         return place[1] >= self.group_offsets.get(place[0], 0)
@@ -103,7 +93,7 @@ class Log:
             for place, x in self.records.items()
             if not x.may_be_deleted
             and (reader == "query" or not x.may_be_archived)
-            and (reader != "group" or (self.is_unread(place) and not x.may_be_consumed))
+            and (reader != "group" or self.is_unread(place))
         } - self.replaced(self.records)
 
     def compare(self, reader, rows):
@@ -117,18 +107,7 @@ class Log:
             changed=[p for p, value in rows if p in allowed and allowed[p].value != value],
         )
         assert not differences, f"records of {self.name}, as the {reader} reads them: {differences}"
-
-    def doubt_changes_since(self, durable):
-        """Allow for a cut that has undone any of the later commits of the group and changes of settings."""
-        self.apply_settings()
-        for place, record in self.records.items():
-            record.may_be_consumed |= not self.is_unread(place) and durable.is_unread(place)
-        self.group_offsets = dict(durable.group_offsets)
-        changed = self.unsynced_settings  # so each was on at some time, and may be on again
-        self._mark(
-            expires="retention" in changed,
-            archiver_trims=self.archiver_trims or "archive" in changed,
-        )
+        self.note_durable(seen)
 
     def adopt_records(self, rows, spans, doubtful):
         """Forget the `doubtful` places that are lost, and return them. `spans` are the readable offsets."""
@@ -138,8 +117,6 @@ class Log:
         lost = {place for place in absent if place[1] >= spans[place[0]].start}
         for place in lost:
             del self.records[place]
-        for partition, offset in self.group_offsets.items():
-            self.group_offsets[partition] = min(offset, spans[partition].stop)
         return lost
 
 
@@ -155,10 +132,8 @@ class Model:
     partition_ids: set[int] = field(default_factory=set)
     """Those of removed and lost logs too."""
     durable: "Model | None" = None
-    """The model when syncs went off. None: everything is durable."""
+    """The keys and leases when syncs went off. None: everything is durable."""
     unsynced_writes: list[tuple[bytes, bytes | None]] = field(default_factory=list)
-    unsynced_removals: set[int] = field(default_factory=set)
-    """The ids of removed logs."""
 
     def write(self, pairs):
         """Put keys, or delete those whose value is None."""
@@ -166,24 +141,16 @@ class Model:
         if self.durable:
             self.unsynced_writes += pairs
 
-    def remove(self, log):
-        del self.logs[log.name]
-        self.unsynced_removals.add(log.id)
-
     def stop_syncing(self):
         """From now on, writes are only acknowledged."""
         if not self.durable:
-            self.note_sync()
-            self.durable = copy.deepcopy(self)
+            self.durable = Model(dict(self.keys), dict(self.leases))
 
     def note_sync(self):
         """Everything is durable, and so are further writes."""
-        self.durable, self.unsynced_writes, self.unsynced_removals = None, [], set()
+        self.durable, self.unsynced_writes = None, []
         for log in self.logs.values():
-            log.unsynced_trims, log.unsynced_settings = {}, set()
-
-    def durable_part(self, log):
-        return next((x for x in self.durable.logs.values() if x.id == log.id), Log(log.name))
+            log.note_durable(log.records)
 
     def compare_keys(self, reader, found):
         differences = describe_keys(self.keys, found)
@@ -210,20 +177,13 @@ class Model:
         self.leases = {x: key for x, key in self.leases.items() if x in self.durable.leases}
         return lost
 
-    def adopt_catalog(self, found):
-        """Forget the logs whose creation is lost. Return the names in `found` (by id) whose removal is lost."""
-        for log in [x for x in self.logs.values() if x.id not in found]:
-            assert not self.durable_part(log).id, f"the durable log {log.name} is gone"
-            del self.logs[log.name]
-        return [name for id_, name in found.items() if id_ in self.unsynced_removals]
-
     def adopt_records(self, log, rows, spans):
         """Each partition must have its durable records, and a prefix of the later ones. Return how many are lost."""
-        doubtful = log.records.keys() - self.durable_part(log).records.keys()
-        plain = {x for x in log.required("consumer") if not log.records[x].in_transaction}
+        doubtful = {place for place, x in log.records.items() if not x.is_durable}
+        required = log.required("consumer")
         lost = log.adopt_records(rows, spans, doubtful)
         last = dict(sorted(place for place, _ in rows))
-        holes = [place for place in lost & plain if place[1] < last.get(place[0], 0)]
+        holes = [place for place in lost & required if place[1] < last.get(place[0], 0)]
         assert not holes, (
             f"records of {log.name} before others that survive: {describe(lost=holes)}"
         )

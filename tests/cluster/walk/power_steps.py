@@ -5,7 +5,6 @@ from raftdeck import Range
 from cluster.client.core import group_of
 from cluster.dlog.groups import key_of
 from tests.cluster.walk import checks, log_steps
-from tests.cluster.walk.desk import TIMEOUT_S
 
 KILL = ("node", "kill")
 CUTS = (KILL, KILL, ("disk", "powercut"), ("disk", "torn"))
@@ -39,19 +38,11 @@ def cut_power(desk, victims, verb=KILL):
 
 def adopt_what_survived(desk):
     model = desk.model
-    with desk.admin() as admin:
-        catalog = {x.partitions[0].id: x.name for x in admin.logs()}
-    for name in model.adopt_catalog(catalog):
-        desk.call("dlog", "rm", name, "--yes", "--timeout", TIMEOUT_S)
     desk.settle()
+    checks.check_catalog(desk)
     adopt_keys(desk)
-    model.has_open_transaction |= "transactions" in desk.plan.features or any(
-        log.has_group for log in model.logs.values()
-    )  # its end may be lost
     desk.abort_open_transaction()
     for log in log_steps.all_logs(desk):
-        log.doubt_changes_since(model.durable_part(log))
-        repeat_unsynced_commands(desk, log)
         dismiss_members(desk, log)
         lost = model.adopt_records(log, *checks.read_with_spans(desk, log))
         desk.note(f"  {log.name} has lost {lost} unsynced records")
@@ -70,15 +61,3 @@ def dismiss_members(desk, log):
     with desk.admin() as admin:
         for item in list(admin.map.scan(members)):
             admin.map.delete(item.key)
-
-
-def repeat_unsynced_commands(desk, log):
-    """Whether they are lost or not, the result is then known."""
-    if "retention" in log.unsynced_settings:
-        log_steps.set_retention(desk, log)
-    if "archive" in log.unsynced_settings:
-        log_steps.set_archiving(desk, log)
-    with desk.admin() as admin:
-        for partition, span in admin.offsets(log.name).items():
-            if before := min(log.unsynced_trims.pop(partition, 0), span.stop):
-                log_steps.trim(desk, log, partition, before)

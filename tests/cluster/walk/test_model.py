@@ -104,10 +104,10 @@ def test_a_write_that_one_cut_has_taken_does_not_return_after_the_next():
 
 def unsynced_log(**settings):
     """A is durable, and B and C are only acknowledged."""
-    model = Model(logs={"orders": (log := log_with(A, id=7, **settings))})
+    model = Model(logs={"orders": (log := log_with(A, **settings))})
     model.stop_syncing()
     for place, value in (B, C):
-        log.append(place, b"key", value)
+        log.append(place, b"key", value, is_durable=False)
     return model, log
 
 
@@ -129,28 +129,16 @@ def test_the_records_that_survive_a_cut_are_required_from_then_on(rows):
 )
 def test_a_cut_takes_no_durable_record_and_leaves_no_hole(rows, settings, complaint):
     model, log = unsynced_log(**settings)
-    log.compare("consumer", [A, B, C])
     with pytest.raises(AssertionError, match=complaint):
         model.adopt_records(log, rows, {0: range(3)})
 
 
-def test_a_group_gets_the_new_record_at_an_offset_that_it_had_committed_before_the_cut():
+def test_a_cut_takes_no_record_that_was_read_or_synced():
     model, log = unsynced_log()
-    log.commit([A[0], B[0], C[0]])
-    log.doubt_changes_since(model.durable_part(log))
-    model.adopt_records(log, [A], {0: range(1)})
-    log.append(B[0], b"key", B[1])
-    log.compare("group", [A, B])
-    log.compare("group", [B])
+    log.compare("consumer", [A, B, C])
     with pytest.raises(AssertionError, match="1 missing"):
-        log.compare("group", [])
-
-
-def test_a_cut_may_undo_the_creation_or_removal_of_a_log_but_takes_no_durable_log():
+        model.adopt_records(log, [A, B], {0: range(2)})
     model, log = unsynced_log()
-    with pytest.raises(AssertionError, match="durable log orders is gone"):
-        model.adopt_catalog({})
-    model.remove(log)
-    model.logs["orders"] = Log("orders", id=8)
-    assert model.adopt_catalog({7: "orders"}) == ["orders"]
-    assert not model.logs
+    model.note_sync()
+    with pytest.raises(AssertionError, match="1 missing"):
+        model.adopt_records(log, [A, B], {0: range(2)})
