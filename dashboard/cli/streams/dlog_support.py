@@ -11,7 +11,8 @@ import msgspec
 
 from cluster.client.types import ClientError, IndefiniteError
 from cluster.dlog.admin import TIMEOUT_S, Admin
-from cluster.dlog.errors import LogError, NoSuchLogError, QueryError
+from cluster.dlog.changes import NoSuchLogError
+from cluster.dlog.errors import LogError, QueryError
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common.clusters import attach, why_no_quorum
 from dashboard.cli.common.options import cluster_option, json_option
