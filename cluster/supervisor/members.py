@@ -10,8 +10,8 @@ A node that shall leave runs until no group needs it (`cluster.view.voters`), an
 (`cluster.view.departures`).
 
 A group for logs that nobody uses does not exist, so it takes no part in a change. When it is first needed, it
-begins with `last_voters`: the voters that all groups had when the last change was complete. If a change is under
-way, that change then moves it like any other group. `last_voters` moves on only when every group that may have
+begins with `last_voters`: the latest voters that all groups had. If they are just
+changing, that change then moves it like any other group. `last_voters` moves on only when every group that may have
 begun has the wanted voters. So all nodes are told the same first voters, or else voters of which a majority
 already has the group's log and refuses an empty one. The supervisor knows of a group that may have begun,
 
@@ -208,6 +208,7 @@ class Members:
             groups_with(self.wanted, rows) == groups
             and self._has_applied(rows)
             and self._sees_all_groups(groups, answering)
+            and self._keep_last_voters()
             and self._records_have_moved(answering)
         ):
             self._finish()
@@ -253,15 +254,19 @@ class Members:
     def _logs(self) -> dict[int, DlogSnapshot]:
         return {x.node: x.dlog for x in self._operations.observer.snapshots() if x.dlog}
 
-    def _finish(self) -> None:
-        """Stop the nodes that no group needs any more. Begin again with those for which that failed."""
+    def _keep_last_voters(self) -> bool:
+        """Let new groups begin with the wanted voters, also while records still move. Tell whether that is stored."""
         if self.spec.dlog_groups and self._last_voters != self.wanted:
             try:
                 self._write(replace(self.spec, last_voters=self.wanted))
             except CommandError as error:
                 self._report(0, f"the change of the members cannot end yet: {error}")
-                return
+                return False
             self._hindrances.pop(0, None)
+        return True
+
+    def _finish(self) -> None:
+        """Stop the nodes that no group needs any more. Begin again with those for which that failed."""
         for node in self.spec.leaving:
             if node not in self._retiring:
                 self._retiring[node] = self._retire(node)

@@ -74,6 +74,15 @@ def test_a_group_that_is_needed_during_a_change_begins_with_the_old_voters(growt
     assert growth.ends()
 
 
+def test_new_groups_need_no_leaving_node_while_its_records_still_move(growth, monkeypatch):
+    monkeypatch.setattr(growth.members, "_records_have_moved", lambda _: False)
+    assert growth.ends()
+    assert not growth.members._settled
+    growth.rows[5] = [MOVED, EMPTY]
+    growth.ends()
+    assert growth.begun[1] == {"groups": [1], "voters": list(GROWN)}
+
+
 def test_a_change_waits_until_a_node_has_read_the_catalog(growth):
     growth.logs |= dict.fromkeys(GROWN, DlogSnapshot())
     assert not growth.ends()
