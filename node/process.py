@@ -47,6 +47,7 @@ from node.lanes.relay import RelayingLane
 from node.lanes.tcp import CurveLanes
 from node.limits import (
     APPLY_SLICE_NS,
+    ASK_ALL_NS,
     DISK_FULL_RETRY_NS,
     FORGET_SPREAD_NS,
     PEER_FRAME_BYTES_MAX,
@@ -75,8 +76,6 @@ _WAIT_S_MAX: Final = 1.0
 _WRONG_CLOCK_S: Final = 0.005
 """A clock with a fault does not tell how long to wait, so the node looks at it this often."""
 _TELL_NS: Final = 1_000_000_000
-_ASK_ALL_NS: Final = 5_000_000_000
-"""After a crash without syncs, elections wait so long for all nodes. Reading a log takes seconds."""
 _LANE_NAMES: Final = frozenset(LANES)
 _NOT_MONITORS: Final = _LANE_NAMES | {"wake"}
 _LAST_REPLIES_MS: Final = 100
@@ -211,7 +210,7 @@ class NodeProcess:
         found = self._recovered
         if self._config.wal.commit == "buffered" and found.number and not found.sealed:
             for group in self._node.groups.values():
-                group.core.asks_all_until = self._clock.now_ns() + _ASK_ALL_NS * self._config.pace
+                group.core.asks_all_until = self._clock.now_ns() + ASK_ALL_NS * self._config.pace
         try:
             self._run_turns()
             self._admin.report_notes(last=True)
