@@ -109,6 +109,13 @@ def stopped(frame: ClusterFrame) -> list[str]:
     ]
 
 
+def without_sequencer(frame: ClusterFrame) -> list[str]:
+    """Name the first partition that waits for an election. `troubles` leaves these out, as most end at once."""
+    rows = [row for row in partitions(frame) if row.phase == "electing" and not row.problem]
+    more = f" (and {len(rows) - 1} more)" if len(rows) > 1 else ""
+    return [f"log {x.log}, partition {x.number}{more}: {_PHASES[x.phase]}" for x in rows[:1]]
+
+
 def lacks_catalog(frame: ClusterFrame) -> bool:
     """Tell whether the nodes store records, but know of no log at all."""
     every = reports(frame).values()

@@ -100,7 +100,7 @@ def status(
 
 def _print(frame: ClusterFrame, group: int, *, ascii_only: bool) -> None:
     from cluster.view import kafka
-    from cluster.view.dlog import troubles
+    from cluster.view.dlog import troubles, without_sequencer
     from cluster.view.figures import figure_lines
     from cluster.view.signs import in_ascii
     from cluster.view.tables import aligned, headline, knob_lines, status_table
@@ -115,7 +115,11 @@ def _print(frame: ClusterFrame, group: int, *, ascii_only: bool) -> None:
     if kafka.is_real(frame):
         note(shown(kafka.summary(frame)))
     knobs = knob_lines(frame.knobs, frame.load, frame.kind) + figure_lines(frame, group)
-    note(shown("\n".join([headline(frame, group), *troubles(frame), *knobs])))
+    note(
+        shown(
+            "\n".join([headline(frame, group), *troubles(frame), *without_sequencer(frame), *knobs])
+        )
+    )
     for fault in frame.faults:
         if fault.left_ms is not None:
             note(shown(f"fault: {fault.text} ({fault.left_ms / 1000:.1f} s left)"))

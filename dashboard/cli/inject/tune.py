@@ -70,5 +70,8 @@ def tune(
         return
     shown = [KNOBS[name] for name in changes or KNOBS if not KNOBS[name].refusal(frame.kind)]
     click.echo(aligned(("KNOB", "VALUE"), [(x.flag, x.show(x.of(knobs))) for x in shown]))
-    for line in knob_lines(knobs, None if changes else frame.load, frame.kind):
+    in_force = (
+        knobs if changes else frame.knobs or knobs
+    )  # the frame also knows of nodes that do not sync yet
+    for line in knob_lines(in_force, None if changes else frame.load, frame.kind):
         note(line)

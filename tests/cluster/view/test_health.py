@@ -10,7 +10,7 @@ from cluster.chaos.scenario import parse_command
 from cluster.faults.fault import ActiveFault
 from cluster.gateways.metrics.families import OBSTACLE, STOPPED, own_points
 from cluster.view.conditions import parse_conditions
-from cluster.view.dlog import troubles
+from cluster.view.dlog import troubles, without_sequencer
 from cluster.view.frames import ClusterFrame, Obstacle
 from cluster.view.progress import ProgressWatch
 from cluster.view.signs import standings
@@ -238,6 +238,9 @@ def test_a_cluster_with_a_stopped_log_is_not_all_healthy(phase, problem, why):
         assert conditions(frame) is not bool(why)
         assert conditions.missing(frame) == (why and f"log orders, partition 2 is stopped: {why}")
     assert parse_conditions("up=all,healthy>=2")(frame)
+    assert without_sequencer(frame) == (
+        [f"log orders, partition 2: {why}"] if phase == "electing" else []
+    )
     assert [x.value for x in own_points(frame) if x.family is STOPPED] == [bool(why)]
 
 
