@@ -106,7 +106,7 @@ class LogStore(Protocol):
 
     @property
     def is_buffered(self) -> bool:
-        """Whether syncs are off, or a completed write is not durable for that reason."""
+        """Whether syncs are off, or this process has ever completed a write without one."""
 
     def sync(self, done: Callable[[], None]) -> None:
         """Make the completed writes durable. `done` is called at once, or within `completions`."""

@@ -225,6 +225,8 @@ class WalStore:
         """For each forced sync under way: the write that needs it, and the later ones."""
         self._done: list[WriteDone] = []
         """What `completions` returns next."""
+        self._has_buffered = False
+        """It stays set after a sync here, because the other nodes may have lost those writes before theirs."""
         self._unsynced_at = -1
         """The position of the last record that completed without a sync."""
         self._starved = False
@@ -273,7 +275,7 @@ class WalStore:
     @property
     def is_buffered(self) -> bool:
         """See `LogStore.is_buffered`."""
-        return self._log.policy.commit == "buffered" or self._log.durable <= self._unsynced_at
+        return self._log.policy.commit == "buffered" or self._has_buffered
 
     def sync(self, done: Callable[[], None]) -> None:
         """See `LogStore.sync`."""
@@ -502,7 +504,7 @@ class WalStore:
 
     def _needs_sync(self, request: _Request, handle: AppendHandle) -> bool:
         """Note a write that has completed without a sync. Tell whether it must have one."""
-        self._unsynced_at = handle.positions[-1]
+        self._unsynced_at, self._has_buffered = handle.positions[-1], True
         return any(needs_sync(write, term, self._always_synced) for write, term in request.writes)
 
     def _report_synced(self) -> None:

@@ -84,6 +84,15 @@ def test_a_leader_that_has_applied_lost_writes_restarts_and_follows_the_others()
     assert "exits: group 0: the cluster has lost entry" in trace
 
 
+def test_a_node_that_syncs_again_takes_no_snapshot_of_what_the_others_have_lost():
+    faults = (
+        ScheduledFault(0, 600 * MS, FaultKind.POWER, "followers", 120 * MS),
+        ScheduledFault(1, 690 * MS, FaultKind.CUT, "leader", 305 * MS),
+    )
+    plan = cut_of_all("swarm", (0, "off"), (601, "group")).plan
+    assert_holds(outcome_of(World(replace(plan, faults=faults, snapshots_at_ns=(670 * MS,)))))
+
+
 @pytest.mark.parametrize(
     ("invoked", "completed", "is_excused"),
     [
