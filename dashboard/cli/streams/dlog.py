@@ -328,13 +328,20 @@ def forget(yes: bool, **options: Any) -> None:
     """
     with attach(options["cluster"]) as cluster:
         lost = sorted(unlisted(cluster.frame()))
-    if lost:
-        if not yes:
-            confirm_removal("Delete the records that belong to no log, for good?")
-        with open_admin(options) as admin:
+    text = "no running node has records without a log"
+    with open_admin(options) as admin:
+        try:
+            admin.logs()
+            is_damaged = False
+        except LogError:
+            is_damaged, text = True, "replaced the damaged catalog with an empty one"
+        if lost or is_damaged:
+            if not yes:
+                confirm_removal("Give up the logs that the catalog has lost, for good?")
             admin.forget(lost)
-    text = f"forgot the partitions with the ids {', '.join(map(str, lost))}"
-    show(options, text if lost else "no running node has records without a log", partition_ids=lost)
+    if lost:
+        text = f"forgot the partitions with the ids {', '.join(map(str, lost))}"
+    show(options, text, partition_ids=lost)
 
 
 @verb("schema", example="raftdeck dlog schema orders order.avsc\nraftdeck dlog schema orders")

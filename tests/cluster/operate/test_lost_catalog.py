@@ -58,3 +58,7 @@ def test_forgetting_the_records_of_an_overwritten_catalog_lets_logs_be_created(h
         admin.forget(dlog.unlisted(cluster.wait_for(dlog.unlisted, WAIT_S)))
         admin.create("log")
         assert read(admin) == []
+        admin.map.put(CATALOG_KEY, b"mine, and no record is left")
+        cluster.wait_for(lambda frame: not dlog.unlisted(frame), WAIT_S)
+        assert call_raftdeck("dlog", "forget", "--yes", "-c", home / "data")[0] == 0
+        assert not admin.logs()
