@@ -24,7 +24,7 @@ from wal.checksum import crc32c
 from wal.errors import CorruptLogError, FrameError, OtherFormatError
 from wal.filesystem import File, Filesystem, ReadFilesystem
 from wal.frame import FRAME_BYTES_MIN, decode_prefix
-from wal.segment import LogIdentity, number_of_position, segment_name
+from wal.segment import LogIdentity, number_of_position, segment_name, segment_number
 
 BOOKMARK_NAME: Final = "BOOKMARK"
 _BODY: Final = Struct("<6s2s16sIQQQQ")
@@ -65,13 +65,20 @@ def read_bookmark(fs: ReadFilesystem, directory: str) -> Bookmark | None:
                     f"{path}: version {version.decode('ascii', 'replace')} is newer than"
                     f" {_VERSION.decode()}; update raftdeck"
                 )
-            bookmark = Bookmark(LogIdentity(cluster_id, node), *places)
-            if uid and _uid_of(fs, directory, number_of_position(bookmark.end)) not in (0, uid):
-                raise CorruptLogError(
-                    directory, 0, f"the file {BOOKMARK_NAME} belongs to another log"
-                )
-            return bookmark
+            return _matched(fs, directory, Bookmark(LogIdentity(cluster_id, node), *places), uid)
     raise CorruptLogError(directory, 0, f"the file {BOOKMARK_NAME} is damaged")
+
+
+def _matched(fs: ReadFilesystem, directory: str, bookmark: Bookmark, uid: int) -> Bookmark:
+    """Refuse the bookmark of another log. If its segment was released, a later frame has its trim."""
+    number = number_of_position(bookmark.end)
+    found = _uid_of(fs, directory, number)
+    if uid and found not in (0, uid):
+        raise CorruptLogError(directory, 0, f"the file {BOOKMARK_NAME} belongs to another log")
+    numbers = () if found else filter(None, map(segment_number, fs.listdir(directory)))
+    if number and number < min(numbers, default=0):
+        return bookmark._replace(trimmed_index=0)
+    return bookmark
 
 
 def _uid_of(fs: ReadFilesystem, directory: str, number: int) -> int:

@@ -104,3 +104,16 @@ def test_a_foreign_or_blank_bookmark_is_refused_and_its_repair_loses_no_record(t
     repair(OsFilesystem(), str(tmp_path / "log"))
     with open_wal(tmp_path / "log", SMALL) as log:
         assert len(log) == 9
+
+
+def test_a_bookmark_of_a_released_segment_trims_nothing(tmp_path):
+    with open_wal(tmp_path / "other", SMALL) as log:
+        log.trim(log.append_many([b""] * 90)[-1])
+    with open_wal(tmp_path / "log", SMALL) as log:
+        for _ in range(40):
+            log.append(bytes(10_000))
+        log.trim(30)
+    assert not (tmp_path / "log/00000001.wal").exists()
+    shutil.copy(tmp_path / "other/BOOKMARK", tmp_path / "log")
+    with open_wal(tmp_path / "log", SMALL) as log:
+        assert (log.first_index, log.last_index) == (31, 40)

@@ -220,8 +220,13 @@ def salvage(
 
     Raises RepairError if the owner of the log is unknown, OtherFormatError.
     """
-    if is_plain(fs, directory) or _stores_a_trim(fs, directory):
+    if is_plain(fs, directory):
         return _salvage_plain(fs, directory, done, keep_later=keep_later)
+    if _stores_a_trim(fs, directory):
+        found = _salvage_plain(fs, directory, done, keep_later=keep_later)
+        trimmed = found.groups[GROUP].released_index
+        done.damage += f"; taken for a log of open_wal that was trimmed up to {trimmed}"
+        return found
     if keep_later:
         raise RepairError(
             f"{directory}: only a log of open_wal can keep records behind a gap; nothing was changed"
@@ -230,9 +235,10 @@ def salvage(
 
 
 def _stores_a_trim(fs: ReadFilesystem, directory: str) -> bool:
-    """Tell whether the log's only group has an index as its configuration, as only `open_wal` stores it.
+    """Tell whether the log's only group has an index as its configuration, as `open_wal` stores a trim.
 
-    This finds the logs of release 0.3.0 that have an owner of their own, and no bookmark yet.
+    This finds the logs of release 0.3.0 that have an owner of their own, and no bookmark yet. A program could store
+    the same with `Log`, so the report names this reading.
     """
     try:
         found = _salvage_groups(fs, directory, done := Repair())
