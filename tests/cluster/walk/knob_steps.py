@@ -62,6 +62,8 @@ def switch_syncs_on(desk, rng):
 
 def turn_knobs(desk, rng):
     changes = {name: rng.choice(EVERYDAY[name]) for name in rng.sample(list(EVERYDAY), 2)}
+    if "driver=inline" in desk.knobs["wal"]:  # that driver cannot wait
+        changes.pop("wait_ms", None)
     tune(desk, changes | LOAD)
 
 
@@ -69,6 +71,8 @@ def roll_out_policy(desk, rng):
     """Change what needs a rolling restart. Its stops are clean, so they lose nothing."""
     desk.settle()
     changes = {"wal": rng.choice(POLICIES)}
+    if changes["wal"] == "driver=inline":
+        changes["wait_ms"] = 0
     if "full-disk" not in desk.plan.features:
         changes["power_loss"] = rng.random() < 0.8
     desk.call("tune", *words_for(changes | {"sync": desk.knobs["sync"]}), "--restart")
