@@ -102,6 +102,6 @@ def test_recovery_names_the_first_revision_that_no_snapshot_proves(home):
         last = admin.map.put(b"key", b"later").revision
     for node in {1, 2, 3} - {survivor}:
         cluster.spec.node_dir(node).rename(home / f"lost{node}")
-    assert f"those from {proven + 1} on" in call_raftdeck("recover", home / "data")[2]
+    assert f"revisions from {proven + 1} on" in call_raftdeck("recover", home / "data")[2]
     told = ask("recover", home / "data", "--yes")
     assert told["groups"] == [{"group": 0, "revision": last, "unsure_from": proven + 1}]
