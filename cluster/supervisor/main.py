@@ -3,7 +3,7 @@
     python -P -m cluster.supervisor.main --spec FILE|- --data-dir DIR --run-dir DIR
         [--lifeline-fd N] [--report-fd N] [--node-program JSON]
 
-It has one thread and one poller. The poller waits for the control socket, frame subscriptions, the
+Its main thread has one poller. The poller waits for the control socket, frame subscriptions, the
 nodes' admin lanes, the launcher's lifeline, and a pipe that signals write to (SIGCHLD among them).
 Nothing in the loop blocks. Work that takes time is an `Operation`, and the loop runs one step of it
 per turn.
