@@ -255,12 +255,14 @@ def _disk(faults: Faults, fault: Running) -> Operation:
 
     def is_gone() -> bool:
         # A node that the fault has ended could not report that, but its output says it.
-        for each in [each for each in living if not each.alive]:
+        # The end of another fault may already have started it again.
+        for each in [each for each in living if not each.lives(lives[each.node])]:
             living.remove(each)
             lines = each.log.last_lines(LAST_LINES)
             if any(line.endswith(f"(fault {fault.number})") for line in lines):
                 fault.struck(not any(fault.strikes.values()))
-                fault.notes.append(f"{fault.names(each.node)} ended with {each.exited}")
+                how = f" with {each.exited}" if each.exited else ""
+                fault.notes.append(f"{fault.names(each.node)} ended{how}")
         awaits_restart = "for_ms" in fault.given and lives.items() & faults.lives(fault).items()
         return not living and not awaits_restart
 
@@ -269,7 +271,8 @@ def _disk(faults: Faults, fault: Running) -> Operation:
             text = yield from operations.on_disk(process.node, args)
             fault.notes.append(text)
         except CommandError:
-            if process.alive:  # otherwise the fault may have been faster than the answer
+            # Otherwise the fault may have been faster than the answer.
+            if process.lives(lives[process.node]):
                 raise
 
     def heal() -> Operation:

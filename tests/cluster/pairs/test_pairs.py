@@ -26,6 +26,7 @@ def test_the_pairs_that_once_failed_pass_whatever_the_seeds_draw(tmp_path):
         Pair(fault("disk-slow", for_ms=500), delay, False, 2),
         Pair(fault("net-isolate"), fault("descriptors"), True, 2),
         Pair(fault("stop"), fault("memory"), False, 2),
+        Pair(fault("disk-at"), fault("disk-fail"), True, 2),
     ]
     plan = Plan(0)
     plan.size, plan.has_ports = 3, False
