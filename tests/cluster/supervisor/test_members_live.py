@@ -197,9 +197,16 @@ def test_a_node_that_leaves_disturbs_no_other_request(spec: ClusterSpec) -> None
 
 
 @pytest.mark.long("extended")
-def test_a_removal_that_cannot_be_written_down_is_finished_later(spec: ClusterSpec) -> None:
-    """The disk may fill up after the command has begun. That must not end the cluster."""
-    with LocalCluster.launch(replace(spec, nodes=4)) as cluster:
+@pytest.mark.parametrize(
+    ("dlog_groups", "state", "words"),
+    [(0, ProcessState.STOPPED, "n4 cannot leave yet"), (1, ProcessState.RUNNING, "cannot end yet")],
+)
+def test_a_removal_that_cannot_be_written_down_is_finished_later(spec, dlog_groups, state, words):
+    """The disk may fill up after the command has begun. That must not end the cluster.
+
+    A group for logs would begin with the stored voters, so the node runs until the new ones are stored.
+    """
+    with LocalCluster.launch(replace(spec, nodes=4, dlog_groups=dlog_groups)) as cluster:
         frame = cluster.wait_ready()
         obstacle = spec.data_dir / f".{SPEC_FILE}.{frame.supervisor_pid}.tmp"
         cluster.net.cut("all", messages="Append", seconds=600)  # so that the removal has to wait
@@ -209,10 +216,10 @@ def test_a_removal_that_cannot_be_written_down_is_finished_later(spec: ClusterSp
             other.wait_for(lambda _: _leaving(spec) == "[4]", 60)
             obstacle.mkdir()
             other.net.heal()
-            other.wait_for(lambda seen: seen.nodes[-1].process.state is ProcessState.STOPPED, 60)
+            other.wait_for(lambda x: any(words in e.text for e in x.events), 60)
             with other.client() as client:
                 client.put(b"k", b"v")
-            other.wait_for(lambda x: any("n4 cannot leave yet" in e.text for e in x.events), 60)
+            assert other.frame().node(4).process.state is state
             obstacle.rmdir()
         removing.join()
         assert _leaving(spec) == "[]"
