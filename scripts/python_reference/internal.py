@@ -36,6 +36,7 @@ INTERNAL: Final[dict[str, str]] = {
     "Placement": "pick",
     "Producer": "writer",
     "Receipt": "parts errors",
+    "Recovered": "__init__ bookmark",
     "RunResult": "evidence history profile",
     "Stage": "count_from_now play play_step system evidence now newest_write tell",
     "Store": "scope",
