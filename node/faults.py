@@ -48,6 +48,9 @@ STRIKE_S: Final = 0.5
 """How long a power cut waits for a write or sync to interrupt. A node under load starts one every few
 ms.
 """
+RELEASE_SIGNAL: Final = signal.SIGURG
+"""Lets a stalled disk operation go on, so that a main thread which waits in it can read a request to heal.
+Processes without a handler ignore this signal."""
 
 
 class FaultError(ValueError):

@@ -22,7 +22,7 @@ from node.assertions import NO_ASSERTIONS
 from node.config import NodeConfig
 from node.console import say
 from node.exits import NodeExit, StartError
-from node.faults import DiskFaults
+from node.faults import RELEASE_SIGNAL, DiskFaults
 from node.identity import Identity, claim_directory, recognise_directory, write_atomically
 from node.memory import keep_freed_memory
 from node.process import NodeProcess, Start
@@ -87,7 +87,9 @@ def main(
             say(f"process {parsed.parent_pid} is not the parent process of this node: stopping")
             return NodeExit.CLEAN
         config = NodeConfig.load(parsed.config)
-        return run(config, parsed, DiskFaults(config, make_filesystem(config)))
+        disk = DiskFaults(config, make_filesystem(config))
+        signal.signal(RELEASE_SIGNAL, lambda *_: disk.filesystem.board.release())
+        return run(config, parsed, disk)
     except StartError as error:
         return _fail(error.exit_code, str(error))
     except WalError as error:

@@ -44,6 +44,7 @@ from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.selectors import NoPartitionLeaderError, Selection, refuse_coordinators, select
 from cluster.view.servers import is_ready
 from node.exits import NodeExit
+from node.faults import RELEASE_SIGNAL
 from wal.common.system.features import FEATURES
 
 Operation = Generator[None, None, Any]
@@ -62,6 +63,8 @@ More data gets more time, by `load_allowance_s`."""
 HINDERED_START_S: Final = 1.0
 """Most servers that cannot start say so within this time."""
 BUSY_TIMEOUT_S: Final = 60.0
+RELEASE_S: Final = 0.2
+"""Time between two signals to a node that may wait in a stalled disk operation."""
 ANSWER_TIMEOUT_S: Final = 5.0
 """A node answers in about 1 ms; one that recovers from a stall may take a second."""
 KAFKA_SELECT_S: Final = 10.0
@@ -470,6 +473,9 @@ class Operations:
             raise OperationFailedError(f"{self.spec.names(node)} has left the cluster")
         deadline, life = time.monotonic() + ANSWER_TIMEOUT_S, process.starts
         number: int | None = None
+        # With the inline driver, the thread that reads requests may itself wait in a stalled sync.
+        may_wait = self.spec.wal.driver == "inline" and args.get("kind") == "heal"
+        release_at = time.monotonic() + RELEASE_S
         try:
             while time.monotonic() < deadline:
                 if not process.lives(life):
@@ -481,6 +487,9 @@ class Operations:
                     if not reply.ok:
                         raise OperationFailedError(f"{self.spec.names(node)}: {reply.payload}")
                     return reply.payload
+                elif may_wait and time.monotonic() > release_at:
+                    release_at = time.monotonic() + RELEASE_S
+                    process.home.signal(RELEASE_SIGNAL)
                 yield
         finally:
             if number is not None:

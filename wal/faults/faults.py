@@ -163,6 +163,7 @@ class FaultBoard:
         self._end = end
         self._tell = tell
         self._changed = threading.Condition()
+        self._releases = 0
         self._standing: list[_Standing] = []
         self._over: deque[_Standing] = deque(maxlen=REPORTS_MAX)
 
@@ -198,6 +199,12 @@ class FaultBoard:
             self._sweep()
             self._changed.notify_all()
             return [self._report(each) for each in healed]
+
+    def release(self) -> None:
+        """Let the operations go on that wait now. The faults stay. A signal handler may call this."""
+        with self._changed:
+            self._releases += 1
+            self._changed.notify_all()
 
     def reports(self) -> list[FaultReport]:
         """Return the ended faults, then the active ones."""
@@ -326,8 +333,11 @@ class FaultBoard:
     def _wait(self, each: _Standing, until_ns: int) -> None:
         """Wait until a time, or until the fault ends."""
         with self._changed:
+            releases = self._releases
             while not each.healed and (left := until_ns - self._clock()) > 0:
                 self._changed.wait(left / 1e9)
+                if self._releases != releases:
+                    return
 
     def _sweep(self) -> None:
         """Move ended faults to the list of ended ones. The lock is held."""
