@@ -41,7 +41,7 @@ from node.raft.quorum import quorum_size
 from wal.policy import fixed_changes
 
 HEALTHY_TIMEOUT_S: Final = 30.0
-"""How long a rolling restart waits until all nodes are healthy again."""
+"""How long a rolling restart waits until all nodes are healthy: before it begins, and after each node."""
 DELIVERY_TIMEOUT_S: Final = 10.0
 LOOK_S: Final = 0.05
 LOAD_NOTICE_S: Final = 0.2
@@ -125,6 +125,8 @@ class Tuning:
             )
         if "nodes" in changes:
             yield from self._operations.replayed()
+        if args.get("restart") is True and self._needs_restart(changes):
+            yield from self._let_nodes_recover()
         if self._is_restarting and any(KNOBS[name].part != "load" for name in changes):
             raise OperationFailedError("a rolling restart is under way; try again after it")
         before, by = self.knobs, step(args)
@@ -295,6 +297,19 @@ class Tuning:
 
     # --- rolling restart --------------------------------------------------------------
 
+    def _needs_restart(self, changes: Mapping[str, Any]) -> bool:
+        after = self._spec_of(changed(self.knobs, changes, self._first.wal))
+        return bool(_fixed_changes(self._operations.spec, after))
+
+    def _let_nodes_recover(self) -> Operation:
+        """Wait for nodes that are unhealthy only for a moment, as after an election or a start."""
+        deadline = time.monotonic() + HEALTHY_TIMEOUT_S
+        while not self._is_restarting and time.monotonic() < deadline:
+            frame = yield from self._operations.fresh_frame()
+            if not _unhealthy(frame) or _needs_repair(frame):
+                return
+            yield from _pause()
+
     def _restart_or_undo(self, before: Knobs, by: str) -> Operation:
         """Restart the nodes one by one, the leader last. If that fails, return to the earlier settings."""
         operations = self._operations
@@ -377,6 +392,12 @@ def _check_restart(frame: ClusterFrame, fixed: list[str], args: Mapping[str, Any
         raise UnavailableError(
             f"a rolling restart needs all nodes healthy; first start or heal {names}"
         )
+
+
+def _needs_repair(frame: ClusterFrame) -> bool:
+    """Tell whether a node is down or frozen, or a link is cut."""
+    is_down = any(part.process.state is not ProcessState.RUNNING for part in frame.nodes)
+    return is_down or any(fault.sign == "CUT" for fault in frame.faults)
 
 
 def _has_quorum(frame: ClusterFrame, group: int, index: int) -> bool:

@@ -73,7 +73,7 @@ def test_a_full_disk_stops_the_recording_and_nothing_else(cluster, dashboard):
     assert "NOT RECORDED" in headline(cluster.frame()), "status says so, too"
     with cluster.client() as client:
         client.put(b"key", b"all the same")
-    assert len(cluster.frame().healthy()) == 3
+    cluster.wait_for(lambda frame: len(frame.healthy()) == 3, 60)
     resource.prlimit(cluster.supervisor_pid, resource.RLIMIT_FSIZE, (hard, hard))
     screen.await_text("recorded again: [0-9,]+ frames are missi", 60)
     until(lambda: cluster.frame().recording)

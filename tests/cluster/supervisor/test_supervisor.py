@@ -435,7 +435,7 @@ def test_a_forked_child_cannot_use_its_parents_cluster_and_is_told_at_once(clust
     assert os.waitstatus_to_exitcode(status) == 0
     assert stream.newest(20) is not None
     stream.close()
-    assert cluster.frame().healthy() == (1, 2, 3)
+    cluster.wait_for(lambda frame: frame.healthy() == (1, 2, 3), 60)
 
 
 # --- locks ----------------------------------------------------------------------------
@@ -450,7 +450,7 @@ def test_a_data_directory_has_one_cluster_and_the_error_names_it(cluster):
     assert f"cluster 'deck' (supervisor pid {cluster.supervisor_pid})" in str(caught.value)
     assert sorted(path for path in spec.data_dir.rglob("*")) == before
     assert [run.name for run in list_runs()] == ["deck"]
-    assert cluster.frame().healthy() == (1, 2, 3)
+    cluster.wait_for(lambda frame: frame.healthy() == (1, 2, 3), 60)
 
 
 @pytest.mark.long("extended")
@@ -460,7 +460,7 @@ def test_a_name_is_used_once_and_the_error_names_its_holder(cluster, tmp_path):
     with pytest.raises(CommandError, match=hint) as caught:
         launch(replace(spec, data_dir=tmp_path / "elsewhere"))
     assert caught.value.exit_code is Exit.UNFIT
-    assert cluster.frame().healthy() == (1, 2, 3)
+    cluster.wait_for(lambda frame: frame.healthy() == (1, 2, 3), 60)
     assert not (tmp_path / "elsewhere").exists()
 
 
@@ -515,7 +515,7 @@ def test_garbage_on_the_control_socket_is_dropped(cluster):
         with pytest.raises(CommandError) as caught:
             cluster._control.request(verb, args)
         assert caught.value.exit_code is Exit.USAGE
-    assert cluster.frame().healthy() == (1, 2, 3)
+    cluster.wait_for(lambda frame: frame.healthy() == (1, 2, 3), 60)
 
 
 @pytest.mark.long("extended")

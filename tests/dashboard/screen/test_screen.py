@@ -163,13 +163,13 @@ def test_a_crash_inside_and_a_closed_window_leave_the_cluster_alone(cluster, ter
     assert screen.ends() == 4
     assert screen.restored()
     assert "planted" in screen.said
-    assert len(cluster.frame().healthy()) == 3
+    cluster.wait_for(lambda frame: len(frame.healthy()) == 3, 60)
 
     screen = terminal([*RAFTDECK, "dash"])
     screen.await_text("LEADER")
     screen.hang_up()
     assert screen.process.wait(90) in (128 + signal.SIGHUP, -signal.SIGHUP, 4)
-    assert len(cluster.frame().healthy()) == 3
+    cluster.wait_for(lambda frame: len(frame.healthy()) == 3, 60)
 
 
 @pytest.mark.long("dashboard")
