@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterator
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
 from cluster.recording.reader import Recording
 from cluster.system.exits import CommandError, Exit
 from cluster.system.paths import FileLock
-from cluster.view.frames import ClusterFrame
+from cluster.view.frames import ClusterFrame, Event
+from cluster.view.knobs import TUNED
+from cluster.view.signs import FAULTS
 from dashboard.presenter.history import Sample, sample_of
 
 FINE_MS: Final = 70_000
@@ -41,14 +44,26 @@ def open_life(run_dir: Path, frame: ClusterFrame) -> Recording | None:
     return None
 
 
+def last_before_changes(moments: Sequence[int], events: Iterable[Event]) -> set[int]:
+    """Return the last moment before each fault and each change of knobs.
+
+    A history that skips frames must keep these. One may be the only frame with the effect of the previous change.
+    """
+    changes = (event for event in events if event.kind == TUNED or event.kind in FAULTS)
+    places = (bisect_left(moments, event.unix_ms) for event in changes)
+    return {moments[place - 1] for place in places if place}
+
+
 def samples_of(
     recording: Recording, start_ms: int, end_ms: int, stopping: threading.Event
 ) -> Iterator[Sample]:
     """Yield the samples for the charts from `start_ms` to before `end_ms`."""
     last = 0
-    for moment in recording.moments(start_ms - 1, end_ms - 1):
+    moments = recording.moments(start_ms - 1, end_ms - 1)
+    kept = last_before_changes(moments, recording.events())
+    for moment in moments:
         step = FINE_STEP_MS if moment > end_ms - FINE_MS else COARSE_STEP_MS
-        if moment < last + step:
+        if moment < last + step and moment not in kept:
             continue
         frame = recording.frame_at(moment)
         if frame is not None:

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Sequence
+from heapq import merge
 from typing import Final
 
 from cluster.view.frames import ClusterFrame, Event
 from cluster.view.signs import MARK
 from dashboard.presenter.history import History
+from dashboard.sources.past import last_before_changes
 from dashboard.sources.source import FrameSource
 
 WARM_UP_MS: Final = 70_000
@@ -104,7 +106,12 @@ class Timeline:
             self.history = History()
             newest = start
         step = 0 if cursor_ms - newest < GAP_MS else STEP_MS
-        for frame in self.source.between(newest, cursor_ms, step):
+        frames = self.source.between(newest, cursor_ms, step)
+        if step:
+            kept = last_before_changes(self.source.moments(newest, cursor_ms), self.source.events())
+            further = filter(None, map(self.source.at, sorted(kept)))
+            frames = iter(merge(frames, further, key=lambda frame: frame.unix_ms))
+        for frame in frames:
             self.history.add(frame)
 
     def event_moment(self, step: int, kinds: frozenset[str] | None) -> int | None:

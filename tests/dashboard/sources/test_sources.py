@@ -15,8 +15,13 @@ import zmq
 from cluster.recording.schema import RECORDING_DIRECTORY, RECORDING_FILE, RunHeader
 from cluster.recording.writer import Recorder
 from cluster.system.paths import FileLock, Holder, frames_path
+from cluster.view.frames import Event
+from cluster.view.knobs import TUNED
 from cluster.view.signs import FAULTS
+from dashboard.presenter.history import History, sample_of
+from dashboard.presenter.pages.lab.effects import SETTLE_MS, changes_of
 from dashboard.sources.live import NOT_RECORDED, LiveSource
+from dashboard.sources.past import samples_of
 from dashboard.sources.replay import ReplaySource
 from dashboard.sources.timeline import Timeline
 from tests.dashboard.fake_source import FakeSource
@@ -260,3 +265,27 @@ def test_live_scripted_and_replayed_sources_agree():
     assert script.decoded == 10, "frames between the steps are not decoded"
     replay.close()
     assert script.closed
+
+
+@pytest.mark.parametrize("next_kind", [TUNED, "killed"])
+@pytest.mark.parametrize("start_ms", [1_050, 1_150, 1_250])
+def test_a_thinned_history_keeps_the_only_frame_that_shows_the_effect_of_a_knob(
+    start_ms, next_kind
+):
+    first_ms, end_ms = START_MS + start_ms, START_MS + 8_000
+    events = (
+        Event(1, first_ms, "user", TUNED, None, "sync policy: naive → group"),
+        Event(2, first_ms + SETTLE_MS + 100, "user", next_kind, None, "writers: 64 → 1"),
+    )
+    frames = [replace(frame, events=events) for frame in frames_of("healthy", 3, end_ms=8_000)]
+    script: Any = Script(frames)
+    change, live = changes_of(events)[0], History(map(sample_of, frames))
+    assert len(live.between(first_ms + SETTLE_MS, change.end_ms)) == 1
+
+    replay = Timeline(ReplaySource(script))
+    replay.seek(end_ms)
+    attached_late = History(samples_of(script, START_MS, end_ms, threading.Event()))
+    for history in (replay.history, attached_late):
+        assert len(history) < len(live) / 2
+        assert history.between(first_ms + SETTLE_MS, change.end_ms)
+        assert change.after(history, end_ms) == change.after(live, end_ms)
