@@ -77,7 +77,7 @@ from wal.common.system.clock import monotonic
 if TYPE_CHECKING:
     from cluster.client.api import Client
     from cluster.client.connections import Endpoints
-    from cluster.guest.client import GuestClient
+    from cluster.kinds.program.client import GuestClient
     from cluster.supervisor.children import processes
 else:
     processes = LateModule("cluster.supervisor.children.processes")
@@ -138,7 +138,7 @@ def end_cluster_of(data_dir: Path) -> Holder | None:
 
 def _end_supervisor(pid: int, run_dir: str, name: str) -> bool:
     """Ask a supervisor to end, and wait until it has. Return False if it was gone already."""
-    from wal.common.system.processes import Process
+    from node.system.processes import Process
 
     try:
         supervisor = Process(pid)
@@ -295,7 +295,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
 
     def guest_client(self) -> GuestClient:
         """Return a new client of a user's program. The caller closes it."""
-        from cluster.guest.client import GuestClient
+        from cluster.kinds.program.client import GuestClient
 
         if not self.spec.kind.runs_program:
             raise UsageError(f"cluster {self.spec.name!r} runs no program of your own")
@@ -365,7 +365,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         for name in self._starting_companions():
             self._await_companion(name, timeout_s)
         if self.spec.server:
-            from cluster.servers.starting import await_servers
+            from cluster.kinds.server.starting import await_servers
 
             spare = (self.spec.nodes - 1) // 2 if most else 0
             return await_servers(self.spec, self.frame, timeout_s, spare)
@@ -492,7 +492,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
 
     def server_endpoints(self, port: str = "") -> dict[int, str]:
         """Return "HOST:PORT" for each node of a real server. `port` is a name in its recipe; default: the first."""
-        from cluster.servers.layout import addresses_of
+        from cluster.kinds.server.layout import addresses_of
 
         return addresses_of(self.spec, port)
 

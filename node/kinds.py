@@ -149,4 +149,4 @@ SERVER: Final = NodeKind(
         **{f"client-{word}": "the proxy sees connections, not single requests" for word in _OF_REQUESTS},
     },
 )  # fmt: skip
-"""A real server (`cluster.gateways.servers`)."""
+"""A real server (`cluster.kinds.server.host`)."""

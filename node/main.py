@@ -27,6 +27,8 @@ from node.identity import Identity, claim_directory, recognise_directory, write_
 from node.memory import keep_freed_memory
 from node.process import NodeProcess, Start
 from node.storage.guard import LogGuard
+from node.system.orphans import die_with_parent
+from node.system.waiting import Wake
 from wal import (
     CorruptLogError,
     DiskFullError,
@@ -43,9 +45,7 @@ from wal import (
     TornTailError,
     WalError,
 )
-from wal.common.system.orphans import die_with_parent
 from wal.common.system.sync import sync
-from wal.common.system.waiting import Wake
 from wal.compression import CODECS, require
 from wal.filesystem import TunableFilesystem
 

@@ -66,11 +66,11 @@ from node.status.wire import RowTable, encode_status
 from node.storage.guard import LogGuard
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, OperationThread, SnapshotStore
 from node.storage.store import WalStore, stored_groups
+from node.system.waiting import Wake
 from node.tuning import Tuner
 from node.waiter import Waiter
 from wal import Log, LogIdentity, Recovered, SegmentIO, checksum
 from wal.common.quantities import MS
-from wal.common.system.waiting import Wake
 
 _WAIT_S_MAX: Final = 1.0
 _WRONG_CLOCK_S: Final = 0.005

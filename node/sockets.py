@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import zmq
 
+from node.system.waiting import readable
 from wal.common.system.clock import monotonic
-from wal.common.system.waiting import readable
 
 if TYPE_CHECKING:
     Socket = zmq.Socket[bytes]

@@ -33,7 +33,7 @@ from cluster.local import LocalCluster
 from cluster.supervisor.control import report_start
 from cluster.system.exits import OperationFailedError
 from node.console import say
-from wal.common.system.orphans import die_with_parent
+from node.system.orphans import die_with_parent
 
 IDLE_S: Final = 0.25
 RETRY_S: Final = 2.0

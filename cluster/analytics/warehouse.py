@@ -45,8 +45,8 @@ from cluster.local import LocalCluster
 from cluster.system.arguments import check_has, check_type
 from cluster.system.closing import Closing
 from node.dlog.catalog import LogSpec
+from node.system.machine import run_only_when_idle, usable_cpus
 from wal.arguments import as_unsigned
-from wal.common.system.machine import run_only_when_idle, usable_cpus
 
 if TYPE_CHECKING:
     import polars

@@ -15,7 +15,7 @@ from typing import Any, Final, TypeVar
 from cluster.supervisor.children.processes import module_environment
 from cluster.system.closing import Closing
 from cluster.system.endpoints import HOST
-from wal.common.system.waiting import readable
+from node.system.waiting import readable
 
 ANSWER_TIMEOUT_S: Final = 60.0
 STOP_TIMEOUT_S: Final = 10.0

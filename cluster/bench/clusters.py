@@ -20,7 +20,7 @@ from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import OperationFailedError
 from node.raft.types import NodeId
-from wal.common.system.counters import cpu_seconds
+from node.system.counters import cpu_seconds
 
 READY_TIMEOUT_S: Final = 120.0
 

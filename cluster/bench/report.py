@@ -24,8 +24,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.system.exits import Exit
-from wal.common.system.counters import cpu_model
-from wal.common.system.machine import usable_cpus
+from node.system.counters import cpu_model
+from node.system.machine import usable_cpus
 
 BENCH_SCHEMA: Final = "raftdeck.bench/1"
 _GIT_TIMEOUT_S: Final = 10.0

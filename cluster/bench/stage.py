@@ -15,8 +15,8 @@ import psutil
 from cluster.bench.children import ANSWER_TIMEOUT_S
 from cluster.bench.replication.contestants import LoadedCluster
 from cluster.bench.replication.driver import PacedPlan
+from node.system.counters import cpu_seconds, waited_seconds
 from wal import SyncPolicy
-from wal.common.system.counters import cpu_seconds, waited_seconds
 
 SEGMENT_BYTES: Final = 16 << 20
 """A quarter of the default, so that a log reuses its segments after seconds, not minutes."""

@@ -31,8 +31,8 @@ from cluster.bench.report import BenchReport, Ratio, median, quotient
 from cluster.chaos.etcd_client import Gateway
 from cluster.client.api import Client
 from cluster.client.types import ClientError
+from cluster.kinds.server.layout import read_layout
 from cluster.local import LocalCluster, end_cluster_of
-from cluster.servers.layout import read_layout
 from cluster.spec import require_extra
 from cluster.system.endpoints import Published
 from node.limits import MIB

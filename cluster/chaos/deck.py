@@ -17,16 +17,16 @@ import msgspec
 
 from cluster.chaos.client_apis import check_apis
 from cluster.chaos.evidence import REPORT, Evidence, new_directory
-from cluster.chaos.guests.settings import Program, command_of, program_for
 from cluster.chaos.inspector import PRELUDE_MS
 from cluster.chaos.judges import RunResult
 from cluster.chaos.pool import Borrowed, ClusterPool, can_share
 from cluster.chaos.report import conclude
 from cluster.chaos.run import Run, for_nodes, run_scenario, server_of, spec_of
 from cluster.chaos.scenario import Scenario, check, load
-from cluster.chaos.servers.fitting import KAFKA_PACE, adapted
-from cluster.chaos.servers.settings import take_server
 from cluster.check.verdict import Finding, Verdict
+from cluster.kinds.program.settings import Program, command_of, program_for
+from cluster.kinds.server.fitting import KAFKA_PACE, adapted
+from cluster.kinds.server.settings import take_server
 from cluster.local import LocalCluster
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.arguments import check_integer, check_type

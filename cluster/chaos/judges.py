@@ -10,17 +10,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.chaos.built_in.judges import finding_of
-from cluster.chaos.built_in.lost_records import ACKS
 from cluster.chaos.evidence import HISTORY, REPORT, Evidence, read_evidence
-from cluster.chaos.guests.judges import (
-    figures,
-    measures,
-    traffic_note,
-    warnings,
-    without_traffic,
-)
-from cluster.chaos.guests.overload import excused, overload_at
 from cluster.chaos.last_reads import is_change
 from cluster.chaos.profiles import Profile, profile_of
 from cluster.chaos.workloads.verdicts import other_outcomes
@@ -31,6 +21,16 @@ from cluster.check.history import History, HistoryError, Status
 from cluster.check.judge import Judgement
 from cluster.check.verdict import Finding, Verdict, worst
 from cluster.faults.fault import BYPASSED
+from cluster.kinds.built_in.judges import finding_of
+from cluster.kinds.built_in.lost_records import ACKS
+from cluster.kinds.program.judges import (
+    figures,
+    measures,
+    traffic_note,
+    warnings,
+    without_traffic,
+)
+from cluster.kinds.program.overload import excused, overload_at
 from cluster.system.text import printable
 from cluster.view.frames import Event, FaultTruth, without_duration
 

@@ -13,7 +13,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from cluster.chaos.built_in.inspector import await_all
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.inspector import RECOVERY_S
 from cluster.client.api import Client
@@ -23,6 +22,7 @@ from cluster.dlog.admin import Admin
 from cluster.dlog.groups import TENURES
 from cluster.faults.actions import ACTIONS_BY_NAME
 from cluster.faults.client_rules import MARKER_KEY
+from cluster.kinds.built_in.inspector import await_all
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec, load_spec
 from cluster.system.closing import Closing

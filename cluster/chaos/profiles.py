@@ -7,8 +7,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from cluster.chaos.built_in import judges as built_in
-from cluster.chaos.built_in.inspector import BuiltInInspector
 from cluster.chaos.episodes import (
     Episode,
     around_elections,
@@ -17,15 +15,17 @@ from cluster.chaos.episodes import (
     around_statuses,
 )
 from cluster.chaos.evidence import Evidence
-from cluster.chaos.guests import judges as guests
-from cluster.chaos.guests.inspector import GuestInspector
 from cluster.chaos.inspector import Inspector
 from cluster.chaos.scenario import Scenario
-from cluster.chaos.servers import inspector as servers
 from cluster.check.budget import Budget
 from cluster.check.history import History
 from cluster.check.judge import Judgement
 from cluster.check.verdict import Finding
+from cluster.kinds.built_in import judges as built_in
+from cluster.kinds.built_in.inspector import BuiltInInspector
+from cluster.kinds.program import judges as guests
+from cluster.kinds.program.inspector import GuestInspector
+from cluster.kinds.server import inspector as servers
 from node.kinds import BUILT_IN, GUEST, SERVER
 
 

@@ -17,7 +17,6 @@ from cluster.chaos.episodes import (
     Episode,
 )
 from cluster.chaos.evidence import EVIDENCE, REPORT, RESULTS, SIMULATED
-from cluster.chaos.guests.judges import figures as guest_figures
 from cluster.chaos.judges import RunResult, culprits_of, judge_directory
 from cluster.check.budget import Budget
 from cluster.check.history import Status
@@ -25,6 +24,7 @@ from cluster.check.linearizable.methods import Counterexample
 from cluster.check.linearizable.picture import Window, window
 from cluster.check.verdict import Verdict
 from cluster.faults.actions import ACTIONS_BY_NAME, Group
+from cluster.kinds.program.judges import figures as guest_figures
 from cluster.system.text import printable
 from cluster.view.frames import without_duration
 from cluster.view.page import render

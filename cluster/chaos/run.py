@@ -21,19 +21,19 @@ import psutil
 
 from cluster.chaos.clients import Clients
 from cluster.chaos.evidence import HISTORY, Evidence
-from cluster.chaos.guests.overload import ADVICE, KEPT_UP
-from cluster.chaos.guests.settings import Program, command_of, program_for
 from cluster.chaos.inspector import PRELUDE_MS, TICK_S, Inspector
 from cluster.chaos.judges import RunResult
 from cluster.chaos.player import heal_all
 from cluster.chaos.profiles import profile_of
 from cluster.chaos.report import conclude
 from cluster.chaos.scenario import Scenario, parse_command
-from cluster.chaos.servers.fitting import fitted
-from cluster.chaos.servers.settings import options_for
 from cluster.chaos.traffic import unused_keys
 from cluster.chaos.tuned import tuned
 from cluster.check.verdict import Finding, Verdict
+from cluster.kinds.program.overload import ADVICE, KEPT_UP
+from cluster.kinds.program.settings import Program, command_of, program_for
+from cluster.kinds.server.fitting import fitted
+from cluster.kinds.server.settings import options_for
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
@@ -43,9 +43,9 @@ from cluster.system.endpoints import Api
 from cluster.system.exits import CommandError, UnfitEnvironmentError, UsageError
 from cluster.system.features import require
 from cluster.system.names import NUMBERED
+from node.system.features import lacking, refusal
 from wal import SyncPolicy
 from wal.common.system.clock import monotonic_ns, time_ns
-from wal.common.system.features import lacking, refusal
 
 STRIKE_S: Final = 3.0
 """How long the end waits for a fault that has not struck yet."""

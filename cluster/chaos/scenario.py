@@ -68,7 +68,7 @@ DIRECTED: Final = (
     "reads", "one leader", "no leader", "no new leader", "campaigns", "caught up", "compacted",
 )  # fmt: skip
 LEADER_NOT: Final = "leader not "
-"""These too, with a user's Raft (`cluster.chaos.directed`). A selector follows `LEADER_NOT`."""
+"""These too, with a user's Raft (`cluster.kinds.program.directed`). A selector follows `LEADER_NOT`."""
 _OF_GUESTS: Final = {
     "cluster": ("latency_ms", "latency_dist"),
     "workload": (
@@ -193,7 +193,7 @@ class Step(_Table, frozen=True):
 
     @property
     def is_directed(self) -> bool:
-        """Whether only a `cluster.chaos.directed.DirectedPlayer` can play it."""
+        """Whether only a `cluster.kinds.program.directed.DirectedPlayer` can play it."""
         return bool(self.send) or self.expect in DIRECTED or self.expect.startswith(LEADER_NOT)
 
 

@@ -23,9 +23,9 @@ from node.lanes.tcp import connect
 from node.limits import WRITE_DETAILS_BYTES_MAX
 from node.raft.types import Buffer, NodeId
 from node.sockets import Socket, receive_parts, send_parts, wait_for_event
+from node.system.waiting import Wake
 from node.waiter import Waiter
 from wal.common.system.clock import monotonic_ns
-from wal.common.system.waiting import Wake
 
 _RECONNECT_MS: Final = 10
 _MEMBERS_NS: Final = 250_000_000

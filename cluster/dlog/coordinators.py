@@ -26,8 +26,8 @@ from node.kv.commands import OutcomeCode
 from node.kv.model import Compare, Put, Txn
 from node.kv.reserved import Scope
 from node.sockets import Socket
+from node.system.sockets import temporary_endpoint
 from wal.common.system.clock import monotonic, time_ns
-from wal.common.system.sockets import temporary_endpoint
 
 LEASE_S: Final = 2
 ANSWER_MS: Final = 200

@@ -25,15 +25,15 @@ from pathlib import Path
 from typing import Final, NoReturn, Protocol
 
 from cluster.client.connections import Endpoints
-from cluster.gateways.faults import PortFaults
 from cluster.local import LocalCluster
+from cluster.proxy.faults import PortFaults
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.port_channel import Lines, Order, Receipt, line_of
 from cluster.system.endpoints import Api
 from cluster.view.frames import ClusterFrame
 from node.raft.types import NodeId
-from wal.common.system.machine import raise_descriptor_limit
-from wal.common.system.orphans import die_with_parent
+from node.system.machine import raise_descriptor_limit
+from node.system.orphans import die_with_parent
 
 TICK_S: Final = 0.5
 """Without news, a server gets its last frame again after this time, with the present `unix_ms`."""

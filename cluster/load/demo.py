@@ -116,7 +116,7 @@ class Acknowledged:
     value_bytes: int = 0
     overwrites_acked: Counter[bytes] = field(default_factory=Counter, kw_only=True)
     overwrites_sent: Counter[bytes] = field(default_factory=Counter, kw_only=True)
-    """Puts by key of `cluster.chaos.demo.waves`. A key's version must lie between the two numbers."""
+    """Puts by key of `cluster.kinds.built_in.demo.waves`. A key's version must lie between the two numbers."""
 
 
 class DemoWriter(AckTimes):

@@ -30,14 +30,14 @@ from cluster.system.paths import (
     run_dir_of,
     run_root,
 )
+from node.system.features import lacking
+from node.system.machine import usable_cpus
+from node.system.orphans import kernel_ends_orphans
+from node.system.pidfd import pidfd_open, pidfd_send_signal
+from node.system.sockets import temporary_directory
+from node.system.waiting import readable
 from wal.common import extras
-from wal.common.system.features import lacking
-from wal.common.system.machine import usable_cpus
-from wal.common.system.orphans import kernel_ends_orphans
-from wal.common.system.pidfd import pidfd_open, pidfd_send_signal
-from wal.common.system.sockets import temporary_directory
 from wal.common.system.sync import datasync, sync
-from wal.common.system.waiting import readable
 
 DOCTOR_SCHEMA: Final = "raftdeck.doctor/1"
 PACKAGES: Final = ("cluster", "node", "wal", "dashboard")

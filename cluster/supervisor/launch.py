@@ -26,9 +26,9 @@ from cluster.system.paths import (
     run_dir_of,
 )
 from node.config import DISK_ENGINES
+from node.system.machine import raise_descriptor_limit
+from node.system.waiting import readable
 from wal.common.extras import NO_INSTALL
-from wal.common.system.machine import raise_descriptor_limit
-from wal.common.system.waiting import readable
 
 if TYPE_CHECKING:
     from cluster.supervisor.children.processes import NodeProgram
@@ -53,7 +53,7 @@ def start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProgr
     if program is not None and program.is_guest:
         spec = replace(spec, guests=True)
     elif program is not None and (server := program.server):
-        from cluster.servers.find import spec_for
+        from cluster.kinds.server.find import spec_for
 
         spec = spec_for(server, spec)
     elif spec.kind.flag:

@@ -42,6 +42,7 @@ from typing import Any, Final
 
 import zmq
 
+from cluster.kinds.program.services import Guests
 from cluster.spec import ClusterSpec
 from cluster.supervisor.arguments import integer, options, step, text
 from cluster.supervisor.children.companions import companions_of
@@ -50,7 +51,6 @@ from cluster.supervisor.children.processes import NodeProcess, NodeProgram
 from cluster.supervisor.children.starter import Starter
 from cluster.supervisor.control import RESTARTED
 from cluster.supervisor.events import EventLog, MessageEvents
-from cluster.supervisor.guests import Guests
 from cluster.supervisor.hosts.connection import connect
 from cluster.supervisor.hosts.homes import Hosts
 from cluster.supervisor.inject.damage import put_back
@@ -107,7 +107,7 @@ from node.lanes.admin import (
 from node.lanes.admission import CLIENTS_SHARE, Admission
 from node.lanes.tcp import make_key
 from node.status.metrics import plain
-from wal.common.system.machine import raise_descriptor_limit
+from node.system.machine import raise_descriptor_limit
 
 LOOK_NS_WATCHED: Final = 100_000_000
 LOOK_NS_ALONE: Final = 1_000_000_000

@@ -21,7 +21,7 @@ from cluster.faults.actions import ACTIONS_BY_NAME, Action
 from cluster.faults.fault import with_peers
 from cluster.faults.guests import check_fits
 from cluster.faults.options import SELECTING, Options
-from cluster.servers.starting import last_lines, start_error
+from cluster.kinds.server.starting import last_lines, start_error
 from cluster.spec import KEEPERS_S, ClusterSpec
 from cluster.supervisor.children.ports import Ports
 from cluster.supervisor.children.processes import NodeProcess
@@ -45,7 +45,7 @@ from cluster.view.selectors import NoPartitionLeaderError, Selection, refuse_coo
 from cluster.view.servers import is_ready
 from node.exits import NodeExit
 from node.faults import RELEASE_SIGNAL
-from wal.common.system.features import FEATURES
+from node.system.features import FEATURES
 
 Operation = Generator[None, None, Any]
 """A generator that yields while it waits, and returns the reply. Raises `CommandError` to refuse."""

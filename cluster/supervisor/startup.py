@@ -27,7 +27,7 @@ from cluster.system.paths import (
     remove_run_files,
 )
 from cluster.system.timeline import running_timeline
-from wal.common.system.waiting import nonblocking_pipe
+from node.system.waiting import nonblocking_pipe
 
 STOP_SIGNALS: Final = frozenset({signal.SIGTERM, signal.SIGINT, signal.SIGHUP})
 
@@ -86,7 +86,7 @@ def occupy_ports(spec: ClusterSpec, run_dir: Path, program: NodeProgram) -> Iter
     if (server := program.server) is None:
         yield
         return
-    from cluster.servers.layout import reserved_layout
+    from cluster.kinds.server.layout import reserved_layout
 
     with reserved_layout(spec, names := server.recipe.ports) as layout:
         for api in spec.apis:

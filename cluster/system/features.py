@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cluster.system.exits import UnfitEnvironmentError
-from wal.common.system.features import refusal
+from node.system.features import refusal
 
 
 def require(feature: str, what: str = "") -> None:

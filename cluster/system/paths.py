@@ -35,8 +35,8 @@ from typing import Final
 
 from cluster.system.exits import UnfitEnvironmentError, UsageError
 from node.config import LANES, lane_path
+from node.system.sockets import SOCKET_PATH_BYTES_MAX, temporary_directory
 from wal.common.system.clock import monotonic
-from wal.common.system.sockets import SOCKET_PATH_BYTES_MAX, temporary_directory
 
 DEFAULT_NAME: Final = "deck"
 """Name of a cluster without `--name`."""
@@ -44,7 +44,7 @@ LOCK_BYTES_MAX: Final = 16 << 10
 LOCK_FILE: Final = "supervisor.lock"
 """In the run directory. It names the process that holds the directory."""
 LAYOUT_FILE: Final = "ports.json"
-"""Only a cluster of real servers has it (`cluster.servers.layout`)."""
+"""Only a cluster of real servers has it (`cluster.kinds.server.layout`)."""
 DEMO_RUN_DIR: Final = "demo-run"
 """In the data directory of a demo: its evidence and its report."""
 SPEC_FILE: Final = "CLUSTER.json"

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.system.exits import UnfitEnvironmentError
-from wal.common.system.identity import file_identity
+from node.system.identity import file_identity
 
 TIMELINE_FILE: Final = "timeline"
 _STAMP_FILE: Final = "timeline.stamp"

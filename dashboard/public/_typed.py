@@ -80,11 +80,11 @@ from cluster.faults.typed_verbs import NetVerbs
 from cluster.faults.typed_verbs import NodeVerbs
 from cluster.faults.typed_verbs import Selector
 from cluster.faults.typed_verbs import Time
-from cluster.guest.client import GuestClient
-from cluster.guest.client import NodeDownError
+from cluster.kinds.program.client import GuestClient
+from cluster.kinds.program.client import NodeDownError
 from cluster.knobs.typed import KnobValues
 from cluster.local import LocalCluster
-from cluster.servers.find import MissingServerError
+from cluster.kinds.server.find import MissingServerError
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.supervisor.control import FrameStream

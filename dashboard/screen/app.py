@@ -21,7 +21,7 @@ from dashboard.screen.dialogs import Dialog
 from dashboard.screen.look import Look, StyledApp
 from dashboard.screen.svg import self_contained
 from dashboard.screen.themes import THEMES
-from wal.common.system.waiting import writable
+from node.system.waiting import writable
 
 __all__ = ["DeckApp", "Look"]
 

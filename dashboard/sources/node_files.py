@@ -18,7 +18,7 @@ from cluster.system.names import NUMBERED
 from dashboard.presenter.pages.node import NodeFiles, ThreadTime
 from dashboard.presenter.pages.wal import FrameSight, WalSight
 from node.kv.commands import Opcode, decode
-from wal.common.system.machine import thread_name
+from node.system.machine import thread_name
 from wal.errors import OtherFormatError
 from wal.filesystem import OsFilesystem, ReadFile
 from wal.frame import Kind, split_batch_body

@@ -16,8 +16,8 @@ import lmdb
 
 from node.engines.arguments import byte_changes
 from node.engines.protocol import Change, Engine, EngineError, EngineStats, Row
+from node.system.machine import written_by_this_thread
 from wal.arguments import as_bytes
-from wal.common.system.machine import written_by_this_thread
 
 MAP_BYTES: Final = 1 << 39
 """The largest state: 512 GiB. This takes addresses, and neither memory nor space on the disk."""

@@ -35,8 +35,8 @@ from node.engines.overflow import OverflowEngine, has_space, is_disk_full
 from node.engines.protocol import FORMAT, Engine, EngineError
 from node.formats import FORMAT_FILE, has_known_format, mark_format
 from node.identity import write_atomically
+from node.system.machine import boot_id
 from wal.arguments import as_path
-from wal.common.system.machine import boot_id
 from wal.common.system.sync import sync
 
 ENGINE_DIRECTORY: Final = "engine"

@@ -44,11 +44,11 @@ from node.sockets import Socket, has_message
 from node.status.log import log_snapshot
 from node.status.metrics import NodeSnapshot, WalSnapshot, plain
 from node.storage.guard import read_end
+from node.system.machine import raise_descriptor_limit
+from node.system.orphans import die_with_parent
+from node.system.waiting import Wake
 from wal import CorruptLogError, OsFilesystem, WalError
 from wal.common.quantities import MS, SECOND
-from wal.common.system.machine import raise_descriptor_limit
-from wal.common.system.orphans import die_with_parent
-from wal.common.system.waiting import Wake
 
 if TYPE_CHECKING:
     from node.guest.wal_service import WalService

@@ -22,8 +22,8 @@ import psutil
 
 from node.guest.streams import OnLine, Stream, Streams
 from node.guest.wire import DIRECTORY_VARIABLE, LINE_BYTES_MAX, LineReader, MistakeError, quoted
-from wal.common.system.family import Family
-from wal.common.system.orphans import GroupGuard, adopt_orphans, new_group, reap_children
+from node.system.family import Family
+from node.system.orphans import GroupGuard, adopt_orphans, new_group, reap_children
 
 STOP_S: Final = 1.0
 """How long a guest may take to end after SIGTERM."""

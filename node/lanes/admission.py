@@ -26,8 +26,8 @@ from typing import Any, Final
 import zmq
 
 from node.sockets import Socket
-from wal.common.system.machine import descriptors_in_use, raise_descriptor_limit
-from wal.common.system.waiting import Wake
+from node.system.machine import descriptors_in_use, raise_descriptor_limit
+from node.system.waiting import Wake
 
 CLIENTS_SHARE: Final = 1 / 4
 """New clients are accepted while less than this part of the descriptors is in use: up to 2,048. 15 nodes

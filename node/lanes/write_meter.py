@@ -7,8 +7,8 @@ from typing import Final, NamedTuple
 
 from node.kv.commands import ENTRY_HEADER_BYTES, Opcode
 from node.lanes.client_wire import WriteRequest
+from node.system.machine import written_to_files
 from wal.common.quantiles import RecentTimes
-from wal.common.system.machine import written_to_files
 
 _LENGTH_BYTES: Final = 4
 _NO_WRITES: Final = frozenset({Opcode.NOOP, Opcode.OPEN_SESSION, Opcode.CLOSE_SESSION})

@@ -14,9 +14,9 @@ from tests.support.paths import ROOT
 from wal.common.system import clock
 
 IN_THE_USERS_PROCESS = (
-    "cluster/chaos/*.py cluster/chaos/built_in/*.py cluster/chaos/guests/*.py cluster/chaos/servers/*.py"
-    " cluster/check/**/*.py cluster/client/*.py cluster/dlog/**/*.py cluster/guest/*.py cluster/local.py"
-    " cluster/servers/*.py cluster/supervisor/control.py cluster/supervisor/launch.py cluster/system/*.py wal/**/*.py"
+    "cluster/chaos/*.py cluster/kinds/built_in/*.py cluster/kinds/program/*.py cluster/kinds/server/*.py"
+    " cluster/check/**/*.py cluster/client/*.py cluster/dlog/**/*.py cluster/local.py"
+    " cluster/supervisor/control.py cluster/supervisor/launch.py cluster/system/*.py node/system/*.py wal/**/*.py"
 )
 
 

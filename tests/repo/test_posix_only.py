@@ -83,7 +83,7 @@ def test_kafka(raftdeck):
 MANY_FILES = """
 import os
 
-from wal.common.system.machine import raise_descriptor_limit
+from node.system.machine import raise_descriptor_limit
 
 raise_descriptor_limit()
 HELD = [os.open(os.devnull, os.O_RDONLY) for _ in range(1100)]
@@ -128,13 +128,14 @@ def run_pytest(directory, text):
 
 def test_only_the_system_package_names_the_paths_and_addresses_of_linux():
     literal = re.compile(r"""["']/(proc|sys)[/"']|ipc://@|unix-abstract:""")
+    homes = [ROOT / name for name in ("wal/common/system", "node/system", "node/disk")]
     found = [
         str(path.relative_to(ROOT))
         for package in ("wal", "node", "cluster", "dashboard")
         for path in (ROOT / package).rglob("*.py")
-        if path.parent != ROOT / "wal/common/system" and literal.search(path.read_text("utf-8"))
+        if path.parent not in homes and literal.search(path.read_text("utf-8"))
     ]
-    assert not found, "move these uses to wal/common/system"
+    assert not found, "move these uses to node/system or wal/common/system"
 
 
 @pytest.mark.process

@@ -31,8 +31,8 @@ from cluster.bench.harness import Row, Say, by_turns, timed, with_rounds
 from cluster.bench.report import median, quotient
 from cluster.system.exits import OperationFailedError
 from node.dlog.records import Batch, Head, Origin, Record, Totals, pack
+from node.system.machine import usable_cpus
 from wal.common.extras import install_hint
-from wal.common.system.machine import usable_cpus
 
 SEGMENT_ROWS: Final = 250_000
 LARGE_SEGMENT_ROWS: Final = 2_000_000

@@ -33,8 +33,8 @@ from cluster.dlog.producer import Producer
 from cluster.supervisor.children.processes import module_environment
 from node.dlog.records import Record
 from node.limits import MIB
+from node.system.orphans import die_with_parent
 from wal.common.quantiles import quantile
-from wal.common.system.orphans import die_with_parent
 
 RATE: Final = 10_000
 """Records a second, while freshness is measured."""

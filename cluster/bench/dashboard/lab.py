@@ -26,8 +26,8 @@ from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, judge, limit, median, quotient, rounded
 from cluster.bench.stage import Stage
 from cluster.supervisor.children.processes import module_environment
+from node.system.counters import cpu_seconds
 from wal.common.quantiles import quantile
-from wal.common.system.counters import cpu_seconds
 
 NODES: Final = 3
 LOAD_SHARE_MIN: Final = 0.9

@@ -19,7 +19,7 @@ from typing import Final
 
 from cluster.bench.children import ChildError, wait_until
 from cluster.supervisor.children.processes import module_environment
-from wal.common.system.waiting import readable
+from node.system.waiting import readable
 
 COLUMNS: Final = 120
 LINES: Final = 36
@@ -31,7 +31,7 @@ CARRIED_BYTES: Final = 256
 """The beginning of a row may arrive in two reads."""
 _PROGRAM: Final = """
 import fcntl, sys, termios
-from wal.common.system.orphans import die_with_parent
+from node.system.orphans import die_with_parent
 fcntl.ioctl(0, termios.TIOCSCTTY, 0)
 if not die_with_parent(int(sys.argv.pop(1))):
     sys.exit(0)

@@ -14,8 +14,8 @@ from typing import Any
 
 from cluster.bench.children import ChildError, free_ports
 from cluster.bench.dlog.stage import TIMEOUT_S, VALUE
+from node.system.orphans import die_with_parent
 from wal.common.extras import ExtraError, require
-from wal.common.system.orphans import die_with_parent
 
 
 def program() -> str | None:

@@ -33,7 +33,7 @@ from cluster.bench.report import Ratio, judge, limit, median, quotient, required
 from cluster.spec import require_extra
 from cluster.system.exits import UnfitEnvironmentError
 from node.config import DISK_ENGINES, ENGINES
-from wal.common.system.counters import (
+from node.system.counters import (
     device_written_bytes,
     dirtied_bytes,
     unshared_bytes,

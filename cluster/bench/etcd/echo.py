@@ -17,7 +17,7 @@ from aetcd.rpc import rpc_pb2, rpc_pb2_grpc
 from cluster.gateways.etcd.gateway import COLLECT_EVERY
 from cluster.gateways.etcd.server import ANY_PINGS, SERVER_OPTIONS
 from cluster.system.endpoints import HOST
-from wal.common.system.machine import raise_descriptor_limit
+from node.system.machine import raise_descriptor_limit
 
 
 async def serve() -> None:

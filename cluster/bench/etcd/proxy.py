@@ -16,7 +16,7 @@ from cluster.bench.peers.speed import EtcdSide, require_etcd
 from cluster.bench.report import judge, limit, quotient
 from cluster.bench.start import await_put, scratch, up
 from cluster.chaos.etcd_client import TIMEOUT_S, post
-from cluster.servers.layout import read_layout
+from cluster.kinds.server.layout import read_layout
 from cluster.system.endpoints import HOST
 
 

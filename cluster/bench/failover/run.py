@@ -38,9 +38,9 @@ from cluster.bench.page import Section, table
 from cluster.bench.peers.etcd import find_etcd
 from cluster.bench.report import BenchReport, Ratio, limit, rounded
 from cluster.system.exits import MissingExtraError
+from node.system.machine import usable_cpus
 from wal.common.extras import install_hint
 from wal.common.quantiles import quantile
-from wal.common.system.machine import usable_cpus
 
 CASES: Final = ("kill", "freeze", "stall", "transfer")
 _LIMITS: Final = (

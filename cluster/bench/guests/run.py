@@ -26,7 +26,7 @@ from cluster.bench.guests.lockstep import steps_per_s
 from cluster.bench.harness import LEAST_S, Bench, Results, Row, Say, by_turns
 from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, judge, limit, median
-from cluster.guest.client import GuestClient
+from cluster.kinds.program.client import GuestClient
 from cluster.local import LocalCluster
 from cluster.supervisor.children.processes import NodeProgram
 

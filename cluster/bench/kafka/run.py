@@ -30,8 +30,8 @@ from cluster.bench.page import Columns, Section, spread_of, table
 from cluster.bench.report import BenchReport, judge, quotient
 from cluster.dlog.admin import Admin
 from cluster.dlog.consumer import Consumer
+from cluster.kinds.server.find import find_server
 from cluster.local import LocalCluster
-from cluster.servers.find import find_server
 from cluster.spec import require_extra
 from cluster.system.exits import CommandError, Exit
 from cluster.view import dlog as view

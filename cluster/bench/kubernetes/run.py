@@ -32,8 +32,8 @@ from cluster.bench.report import BenchReport, judge, limit, median, quotient, re
 from cluster.spec import require_extra
 from cluster.system.exits import UnfitEnvironmentError
 from node.config import DISK_ENGINES, ENGINES
+from node.system.counters import device_written_bytes, written_bytes
 from wal import SyncPolicy
-from wal.common.system.counters import device_written_bytes, written_bytes
 
 ETCD: Final = "etcd"
 WRITES_PER_S: Final = 50

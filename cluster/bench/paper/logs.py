@@ -24,8 +24,8 @@ from cluster.bench.harness import temporary
 from cluster.bench.replication.bare_pipe import KEY_BYTES, Plan, encode_plan, make_values, tell
 from cluster.bench.replication.contestants import Case, Sample
 from node.limits import MIB
+from node.system.orphans import die_with_parent
 from wal import AppendHandle, Log, LogIdentity, OsFilesystem
-from wal.common.system.orphans import die_with_parent
 from wal.frame import batch_record
 
 _GROUP: Final = 0

@@ -29,8 +29,8 @@ from cluster.chaos.judges import RunResult
 from cluster.chaos.report import conclude
 from cluster.chaos.run import Run, run_scenario, spec_of
 from cluster.chaos.scenario import Scenario, ScenarioCluster, Traffic, load
-from cluster.chaos.servers.inspector import ServerInspector
 from cluster.check.verdict import Verdict
+from cluster.kinds.server.inspector import ServerInspector
 from cluster.local import LocalCluster
 from cluster.system.exits import UnfitEnvironmentError
 

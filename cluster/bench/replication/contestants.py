@@ -28,8 +28,8 @@ from cluster.bench.report import median, rounded
 from cluster.view.frames import ClusterFrame
 from node.limits import KIB, MIB
 from node.storage.snapshots import SNAPSHOT_DIRECTORY
+from node.system.counters import cpu_seconds, written_bytes
 from wal import SyncPolicy
-from wal.common.system.counters import cpu_seconds, written_bytes
 
 WRITE_SECONDS_MAX: Final = 300.0
 """Time for a load that ends after a number of bytes."""

@@ -25,7 +25,7 @@ from cluster.load.run import OUTSTANDING_MAX, Load, LoadPlan
 from cluster.load.workload import Item, Workload
 from node.limits import REPLIES_PER_SESSION_MAX
 from node.raft.types import NodeId
-from wal.common.system.orphans import die_with_parent
+from node.system.orphans import die_with_parent
 
 TIMEOUT_S: Final = 30.0
 """Timeout of one put. It is much longer than any election, so a stall appears as a long latency and not

@@ -275,7 +275,7 @@ def _reading_s(paths: Sequence[Path]) -> float:
 _VERIFY: Final = """\
 import sys
 from wal import OsFilesystem
-from wal.common.system.counters import peak_rss_bytes
+from node.system.counters import peak_rss_bytes
 from wal.tools.survey import recovered
 try:
     recovered(OsFilesystem(), sys.argv[1])

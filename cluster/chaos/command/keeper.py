@@ -24,16 +24,16 @@ from typing import Final
 import psutil
 
 from cluster.chaos.command.orders import ENDING_SIGNALS, RELEASE, Ending, Start, Stop
-from wal.common.system.family import Family
-from wal.common.system.machine import raise_descriptor_limit
-from wal.common.system.orphans import (
+from node.system.family import Family
+from node.system.machine import raise_descriptor_limit
+from node.system.orphans import (
     GroupGuard,
     adopt_orphans,
     die_with_parent,
     kernel_ends_orphans,
     reap_children,
 )
-from wal.common.system.processes import Process
+from node.system.processes import Process
 
 GRACE_S: Final = 5.0
 """From Ctrl-C or the time limit until SIGKILL."""

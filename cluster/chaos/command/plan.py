@@ -23,7 +23,7 @@ from cluster.chaos.scenario import (
     load,
     names,
 )
-from cluster.chaos.servers.fitting import STRETCH, adapted, fitted
+from cluster.kinds.server.fitting import STRETCH, adapted, fitted
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.endpoints import APIS, Api

@@ -24,7 +24,7 @@ from cluster.chaos.command.orders import ENDING_SIGNALS, RELEASE, Ending, Start,
 from cluster.chaos.command.streams import STDOUT, Streams
 from cluster.supervisor.children.environment import module_environment
 from cluster.system.closing import Closing
-from wal.common.system.family import Family
+from node.system.family import Family
 
 _CENSUS_S: Final = 0.5
 """How often raftdeck lists the command's processes itself, in case the keeper is killed."""

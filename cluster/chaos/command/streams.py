@@ -15,7 +15,7 @@ from typing import Final
 
 from cluster.chaos.command.transcript import Transcript
 from cluster.system.closing import Closing
-from wal.common.system.waiting import readable
+from node.system.waiting import readable
 
 STDOUT: Final = 1
 STDERR: Final = 2

@@ -28,7 +28,7 @@ from cluster.gateways.etcd.member import Member
 from cluster.gateways.etcd.messages import CallError
 from cluster.gateways.etcd.protos import ELECTION, HEALTH, LOCK
 from cluster.gateways.etcd.watches import EMPTY_WATCH, Watches
-from cluster.gateways.faults import PortFaults
+from cluster.proxy.faults import PortFaults
 from node.kv.model import upper_bound
 
 CANCEL_REASON: Final = "raftdeck: ended by client end-watch"

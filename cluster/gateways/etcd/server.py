@@ -10,7 +10,6 @@ from urllib.parse import quote
 
 import grpc
 
-from cluster.gateways.door import Door
 from cluster.gateways.etcd.auth.guard import add_auth
 from cluster.gateways.etcd.concurrency import Contests
 from cluster.gateways.etcd.faults import apply_faults
@@ -21,7 +20,8 @@ from cluster.gateways.etcd.protos import ELECTION, HEALTH, LOCK
 from cluster.gateways.etcd.services import Services
 from cluster.gateways.etcd.site import Site
 from cluster.gateways.etcd.splice import Switch
-from cluster.gateways.faults import PortFaults
+from cluster.proxy.door import Door
+from cluster.proxy.faults import PortFaults
 from cluster.spec import ClusterSpec
 from cluster.view.frames import ClusterFrame
 from node.limits import VALUE_BYTES_MAX

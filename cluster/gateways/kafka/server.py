@@ -22,7 +22,6 @@ from kafka.protocol import producer as p
 
 from cluster.dlog.admin import Admin
 from cluster.faults.kafka_codes import KAFKA_ERRORS
-from cluster.gateways.door import Door, has_hung_up
 from cluster.gateways.kafka.audit import check_answer, codes_in
 from cluster.gateways.kafka.backlog import Backlogs
 from cluster.gateways.kafka.leaders import Leaders
@@ -30,6 +29,7 @@ from cluster.gateways.kafka.records import EARLY, NEWEST_VERSION, Records
 from cluster.gateways.kafka.requests import Broker, Connection
 from cluster.gateways.kafka.wire import Fields, framed
 from cluster.gateways.ports import Port
+from cluster.proxy.door import Door, has_hung_up
 from cluster.system.early_acks import EarlyAcks
 from cluster.view.frames import ClusterFrame
 from node.console import say

@@ -31,7 +31,7 @@ from cluster.system.endpoints import WHOLE_CLUSTER, Published
 from cluster.system.exits import CommandError
 from cluster.view.frames import ClusterFrame, ProcessState
 from node.console import say
-from wal.common.system.orphans import die_with_parent
+from node.system.orphans import die_with_parent
 
 TEXT: Final = "text/plain; version=0.0.4; charset=utf-8"
 ASK_S: Final = 3.0

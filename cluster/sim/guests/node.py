@@ -10,6 +10,7 @@ from typing import Final, NoReturn
 
 import msgspec
 
+from cluster.kinds.program.services import STDERR_LINES
 from cluster.sim.guests.clock import NodeClock
 from cluster.sim.guests.context import Run
 from cluster.sim.guests.exercised import count
@@ -18,7 +19,6 @@ from cluster.sim.guests.outcome import Sent, Step
 from cluster.sim.guests.post import Post
 from cluster.sim.guests.processes import Process
 from cluster.sim.guests.storage import SimWal
-from cluster.supervisor.guests import STDERR_LINES
 from cluster.system.text import printable
 from cluster.view.guests import Mistake
 from node.guest.addresses import INIT_CLIENT, INIT_ID, check_dest, check_init_reply, check_src

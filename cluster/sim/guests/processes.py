@@ -31,8 +31,8 @@ from cluster.system.text import printable
 from node.guest.flood import SENT_MAX
 from node.guest.program import Command, ended, environment_of, overrun, spawn, why_silent
 from node.guest.wire import RAFTDECK, Envelope, Head, LineReader, MistakeError, decode_line, quoted
-from wal.common.system.orphans import GroupGuard
-from wal.common.system.waiting import READABLE, WRITABLE, poller
+from node.system.orphans import GroupGuard
+from node.system.waiting import READABLE, WRITABLE, poller
 
 HOW_TO_OPT_IN: Final = """\
 raftdeck has adapters for Python, Node.js and WASI, but not for a native binary or a wrapper script.

@@ -27,7 +27,7 @@ def companions_of(
     """Return the companions that a cluster shall have."""
     modules = {"the archiver": "cluster.analytics.main"} if spec.has_archiver else {}
     modules |= {"the exporter": "cluster.gateways.metrics.exporter"} if spec.metrics else {}
-    modules |= {"the workload": "cluster.chaos.guests.load"} if spec.workload else {}
+    modules |= {"the workload": "cluster.kinds.program.load"} if spec.workload else {}
     return [
         Companion(name, launch_of(module, run_dir), events, starter)
         for name, module in modules.items()

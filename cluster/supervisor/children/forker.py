@@ -27,9 +27,9 @@ from typing import Final, NoReturn
 
 import msgspec
 
-from wal.common.system.machine import raise_descriptor_limit
-from wal.common.system.orphans import die_with_parent
-from wal.common.system.processes import show_command
+from node.system.machine import raise_descriptor_limit
+from node.system.orphans import die_with_parent
+from node.system.processes import show_command
 
 _REQUEST_BYTES_MAX: Final = 1 << 16
 _DESCRIPTORS_MAX: Final = 8

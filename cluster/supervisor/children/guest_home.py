@@ -13,8 +13,8 @@ import psutil
 from cluster.supervisor.children.home import MEASURE_INTERVAL_S, LocalHome, Usage
 from cluster.supervisor.children.starter import Starter
 from node.config import NodeConfig
-from wal.common.system.family import Family
-from wal.common.system.processes import first_free_descriptor, set_soft_limit
+from node.system.family import Family
+from node.system.processes import first_free_descriptor, set_soft_limit
 
 
 class GuestHome(LocalHome):

@@ -28,7 +28,7 @@ from cluster.system.names import NUMBERED
 from node.config import NodeConfig
 from node.fault_rules import Rule
 from node.identity import write_atomically
-from wal.common.system.processes import set_soft_limit
+from node.system.processes import set_soft_limit
 
 MEASURE_INTERVAL_S: Final = 0.5
 

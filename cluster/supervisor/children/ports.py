@@ -34,8 +34,8 @@ from cluster.supervisor.children.starter import Starter
 from cluster.supervisor.events import EventLog
 from cluster.system.endpoints import HOST, Api, Published
 from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState
-from wal.common.system.processes import is_frozen, set_soft_limit
-from wal.common.system.sockets import CAN_RESERVE_PORTS
+from node.system.processes import is_frozen, set_soft_limit
+from node.system.sockets import CAN_RESERVE_PORTS
 
 SETTLE_S: Final = 10.0
 """A port follows within milliseconds, but loading its code takes a second."""

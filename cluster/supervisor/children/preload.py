@@ -12,7 +12,7 @@ import sys
 from pathlib import Path
 
 from cluster.supervisor.children.forker import serve
-from wal.common.system.orphans import die_with_parent
+from node.system.orphans import die_with_parent
 
 if __name__ == "__main__" and die_with_parent(int(sys.argv[3])):
     gc.disable()  # until the code is loaded, a collection finds next to nothing

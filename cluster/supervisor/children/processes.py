@@ -25,11 +25,11 @@ from typing import TYPE_CHECKING, Final, Literal
 
 import msgspec
 
+from cluster.kinds.program.wasm import is_wasm, wasm_command
 from cluster.supervisor.children.environment import module_environment as module_environment  # noqa: PLC0414
 from cluster.supervisor.children.guest_home import GuestHome
 from cluster.supervisor.children.home import Home, LocalHome
 from cluster.supervisor.children.starter import Starter
-from cluster.supervisor.children.wasm import is_wasm, wasm_command
 from cluster.system.arguments import check_seconds
 from cluster.system.exits import UsageError
 from cluster.view.frames import Cause, ProcessState, ProcessTruth
@@ -39,12 +39,12 @@ from node.guest.program import Command
 from wal.arguments import expand_home
 
 if TYPE_CHECKING:
-    from cluster.servers.placeholders import Server
+    from cluster.kinds.server.placeholders import Server
 
 CRASH_LINES: Final = 8
 INIT_TIMEOUT_S: Final = 10.0
 _HOST_MODULE: Final = "node.guest"
-_SERVER_MODULE: Final = "cluster.gateways.servers"
+_SERVER_MODULE: Final = "cluster.kinds.server.host"
 _SHARED_MODULES: Final = {
     "node": "node.main",
     _HOST_MODULE: "node.guest.host",
@@ -135,7 +135,7 @@ class NodeProgram:
 
         `args` are further flags, as a list or in one string, and `properties` further lines of its configuration.
         """
-        from cluster.servers.find import find_server
+        from cluster.kinds.server.find import find_server
 
         found = msgspec.to_builtins(find_server(server, args, properties))
         return cls(_SERVER_MODULE, options={"server": json.dumps(found)})
@@ -145,7 +145,7 @@ class NodeProgram:
         """The real server, if this is one."""
         if self.module != _SERVER_MODULE:
             return None
-        from cluster.servers.placeholders import Server
+        from cluster.kinds.server.placeholders import Server
 
         return msgspec.convert(json.loads(str(self.options["server"])), Server)
 

@@ -25,14 +25,14 @@ from cluster.supervisor.children.child import Child
 from cluster.supervisor.children.environment import module_environment
 from cluster.supervisor.children.forker import Launch, serve
 from node.console import say
-from wal.common.system.orphans import (
+from node.system.orphans import (
     Watchdog,
     adopt_orphans,
     kernel_ends_orphans,
     leave_orphans,
     reap_children,
 )
-from wal.common.system.processes import is_frozen
+from node.system.processes import is_frozen
 
 FORK_TIMEOUT_S: Final = 2.0
 """A fork takes about 5 ms. The supervisor waits this long at most once, because it then ends the forker."""

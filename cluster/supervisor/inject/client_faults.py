@@ -1,4 +1,4 @@
-"""The procedures of the faults between clients and ports. The ports apply them: `cluster.gateways.faults`.
+"""The procedures of the faults between clients and ports. The ports apply them: `cluster.proxy.faults`.
 
 Leases, history, groups, transactions and partitions belong to the whole cluster. So the supervisor acts on them itself.
 """

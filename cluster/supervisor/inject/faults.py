@@ -23,8 +23,8 @@ from typing import TYPE_CHECKING, Final
 from cluster.faults.actions import ACTIONS_BY_NAME, Action
 from cluster.faults.client_rules import ClientRule, Tally, write_client_rules
 from cluster.faults.fault import ActiveFault
+from cluster.kinds.server.proxies import LINK_STRIKES, Proxies
 from cluster.supervisor.children.processes import NodeProcess
-from cluster.supervisor.inject.proxies import LINK_STRIKES, Proxies
 from cluster.supervisor.members import Members
 from cluster.supervisor.operations import ActionRequest, Operation, Operations, together
 from cluster.system.exits import CommandError, OperationFailedError, UnfitEnvironmentError

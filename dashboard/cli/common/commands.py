@@ -242,7 +242,7 @@ class Verb(_Documented):
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the verb. If it prints data, no character of it is replaced by a similar one."""
-        from wal.common.system.machine import raise_descriptor_limit
+        from node.system.machine import raise_descriptor_limit
 
         raise_descriptor_limit()  # macOS starts with 256, and a client of five nodes takes 45
         is_json = ctx.params.get("as_json") or ctx.params.get("jsonl")

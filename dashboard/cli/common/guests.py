@@ -216,7 +216,7 @@ def with_flags(scenario: Scenario, given: Mapping[str, Any]) -> Scenario:
 
 def check_program(scenarios: Sequence[Scenario], command: Sequence[str] | None) -> None:
     """Raise `UsageError` unless the program can play every scenario, before any run begins."""
-    from cluster.chaos.guests.settings import program_for
+    from cluster.kinds.program.settings import program_for
 
     for scenario in scenarios:
         program_for(scenario, command)

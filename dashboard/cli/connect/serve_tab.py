@@ -14,7 +14,7 @@ from typing import Final
 
 from dashboard.cli.common.screens import data_dir_of, live_controller, look_of
 from dashboard.screen.app import DeckApp
-from wal.common.system.orphans import die_with_parent
+from node.system.orphans import die_with_parent
 
 ALWAYS_REFUSED: Final = {
     "sql": "no SQL in a browser: a query can read any file of the host",

@@ -22,7 +22,7 @@ from dashboard.cli.common.output import note, print_json
 from dashboard.cli.common.screens import live_controller, look_of, run_app
 
 if TYPE_CHECKING:
-    from cluster.chaos.demo.summary import DemoSummary
+    from cluster.kinds.built_in.demo.summary import DemoSummary
     from cluster.load.demo import DemoPlan
     from cluster.local import LocalCluster
     from cluster.spec import ClusterSpec
@@ -240,7 +240,7 @@ def _run(spec: ClusterSpec, plan: DemoPlan, seconds: float) -> DemoSummary:
 
 def _work(cluster: LocalCluster, plan: DemoPlan, seconds: float, screen: Screen) -> DemoSummary:
     """Write, tour, heal, read back."""
-    from cluster.chaos.demo.conduct import Demo
+    from cluster.kinds.built_in.demo.conduct import Demo
 
     run = Demo(cluster, plan, screen.say)
     writer = run.writer
@@ -281,7 +281,7 @@ def _on_screen(
     large: bool,
 ) -> int:
     """Start a cluster, show the tour on it, and end it when the dashboard is left."""
-    from cluster.chaos.demo.waves import LOG_POLICY
+    from cluster.kinds.built_in.demo.waves import LOG_POLICY
     from cluster.local import LocalCluster
     from dashboard.screen.live_tour import LiveTour
 

@@ -253,7 +253,7 @@ def _endpoints(cluster: LocalCluster) -> dict[str, dict[int, str]]:
     """Return the addresses by API; for a recipe without one, by port."""
     spec = cluster.spec
     if spec.server and not spec.apis:
-        from cluster.servers.layout import read_layout
+        from cluster.kinds.server.layout import read_layout
 
         return {name: cluster.server_endpoints(name) for name in read_layout(spec.data_dir)[1]}
     return {api: cluster.api_endpoints(api) for api in spec.apis}
@@ -273,7 +273,7 @@ def _give_up(cluster: LocalCluster, error: BaseException) -> None:
 
 def _watch(cluster: LocalCluster) -> None:
     """Show events until the cluster ends."""
-    from wal.common.system.processes import Process
+    from node.system.processes import Process
 
     note("Ctrl-C ends the cluster; its data stays.")
     with contextlib.suppress(ProcessLookupError):  # it has ended already

@@ -22,8 +22,8 @@ _INDEX: Final = "README.md"
 _TEXTS: Final = (".md", ".py", ".toml", ".yml", ".json")
 _PICTURES: Final = (".svg", ".png")
 _SAMPLES: Final = (
-    "cluster/servers/recipes/etcd.toml",
-    "cluster/servers/recipes/kafka.toml",
+    "cluster/kinds/server/recipes/etcd.toml",
+    "cluster/kinds/server/recipes/kafka.toml",
     "cluster/gateways/metrics/alerts.yml",
     "dashboard/course/durable_kv.py",
 )

@@ -30,8 +30,8 @@ from dashboard.cli.common.output import note
 from dashboard.cli.streams.dlog_support import Options, common, log_argument, open_admin, show
 from dashboard.cli.streams.sql_output import RAW_CSV, write_result
 from node.dlog.catalog import LogSpec
+from node.system.orphans import die_with_parent
 from wal.common.quantities import read_quantity
-from wal.common.system.orphans import die_with_parent
 
 if TYPE_CHECKING:
     from cluster.analytics.warehouse import Warehouse

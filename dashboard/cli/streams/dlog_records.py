@@ -38,7 +38,7 @@ from dashboard.cli.streams.dlog_support import (
     show,
 )
 from node.dlog.records import RECORD_BYTES_MAX, Record
-from wal.common.system.waiting import readable
+from node.system.waiting import readable
 
 _PROGRESS_S: Final = 2.0
 

@@ -92,7 +92,7 @@ def _plan(command: tuple[str, ...], given: dict[str, Any]) -> Plan:
     """Check the options, and warn of those without an effect. Raises `CommandError`."""
     from cluster.chaos.command.plan import Plan, check_command, completed, scenario_for
     from cluster.chaos.run import check_features
-    from cluster.chaos.servers.settings import take_server
+    from cluster.kinds.server.settings import take_server
 
     check_command(command)
     settings = {name: given[name] for name in _SETTINGS if given[name] is not None}

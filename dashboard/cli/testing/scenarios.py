@@ -280,7 +280,7 @@ def _loaded(name: str, given: dict[str, Any]) -> list[Scenario]:
 def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> list[Scenario]:
     """Return the scenarios of one argument, with the options applied."""
     from cluster.chaos.run import for_nodes, server_of
-    from cluster.chaos.servers.fitting import adapted
+    from cluster.kinds.server.fitting import adapted
 
     def leave_out(scenario: Scenario, reason: str) -> None:
         note(f"left out: {reason}")

@@ -12,8 +12,8 @@ from cluster.system.exits import Exit
 from dashboard.cli.main import main
 from dashboard.cli.measure import bench as commands
 from dashboard.cli.measure.execution import only_given
+from node.system.features import FEATURES, Feature
 from tests.support.installing import require_rocksdb
-from wal.common.system.features import FEATURES, Feature
 
 
 @pytest.fixture

@@ -17,12 +17,6 @@ from typing import Any, cast
 
 import pytest
 
-from cluster.chaos.built_in.audit import SourceAudit, StoreAudit, check_audit, verify
-from cluster.chaos.demo.conduct import Demo
-from cluster.chaos.demo.inspector import NodeTotals
-from cluster.chaos.demo.summary import DemoSummary
-from cluster.chaos.demo.tour import TourEvent, TourPlayer, check_steps, load_tour
-from cluster.chaos.demo.waves import KEYS, step_at
 from cluster.chaos.judges import judge_directory
 from cluster.chaos.player import heal_all
 from cluster.chaos.scenario import Scenario, Step
@@ -30,6 +24,12 @@ from cluster.check.budget import Budget
 from cluster.client.api import Client
 from cluster.client.types import KeyValue, RangeResult
 from cluster.faults.actions import ActionResult
+from cluster.kinds.built_in.audit import SourceAudit, StoreAudit, check_audit, verify
+from cluster.kinds.built_in.demo.conduct import Demo
+from cluster.kinds.built_in.demo.inspector import NodeTotals
+from cluster.kinds.built_in.demo.summary import DemoSummary
+from cluster.kinds.built_in.demo.tour import TourEvent, TourPlayer, check_steps, load_tour
+from cluster.kinds.built_in.demo.waves import KEYS, step_at
 from cluster.load.demo import (
     BYTES_TARGET,
     FULL_S,
@@ -343,7 +343,7 @@ def test_a_writer_goes_on_after_its_input_until_it_is_told_to_finish() -> None:
 
 @pytest.mark.process
 def test_a_long_tour_keeps_only_the_samples_in_which_a_node_changes(home, monkeypatch):
-    monkeypatch.setattr("cluster.chaos.demo.inspector.CHARTED_SAMPLES", 1)
+    monkeypatch.setattr("cluster.kinds.built_in.demo.inspector.CHARTED_SAMPLES", 1)
     with (
         LocalCluster.launch(ClusterSpec("paused", home / "data", 1)) as cluster,
         closing(Demo(cluster, plan_rounds(synthetic(1, 1), 1.0), print)) as demo,
@@ -438,8 +438,8 @@ def test_a_kill_from_outside_is_only_a_note_if_a_person_attends(writing_demo, is
 @pytest.mark.process
 @pytest.mark.long("extended")
 def test_a_program_for_the_demo_that_was_an_inspector_runs(writing_demo):
-    from cluster.chaos.demo.judges import judge_demo
-    from cluster.chaos.demo.report import Report
+    from cluster.kinds.built_in.demo.judges import judge_demo
+    from cluster.kinds.built_in.demo.report import Report
 
     said = []
     writing_demo.tell = said.append

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from cluster.chaos import run
 from cluster.chaos.evidence import Evidence
-from cluster.chaos.guests.judges import check_leaders, figures, measures
 from cluster.chaos.scenario import (
     GuestKind,
     LatencyDist,
@@ -25,6 +24,7 @@ from cluster.chaos.scenario import (
 )
 from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.check.verdict import Finding, Verdict
+from cluster.kinds.program.judges import check_leaders, figures, measures
 from cluster.system.exits import CommandError, Exit
 from cluster.view.guests import GuestReport, StatusChange
 from dashboard.cli.main import main

@@ -9,7 +9,6 @@ from random import Random
 
 import pytest
 
-from cluster.chaos.built_in.transport import call_store
 from cluster.chaos.evidence import HISTORY, Evidence, Sample
 from cluster.chaos.report import conclude
 from cluster.chaos.scenario import Invariants, Scenario, Traffic
@@ -17,6 +16,7 @@ from cluster.chaos.traffic import options_of
 from cluster.chaos.workloads import BUILT_IN_WORKLOADS, WORKLOADS
 from cluster.chaos.workloads.base import drive
 from cluster.check.recorder import HistoryRecorder
+from cluster.kinds.built_in.transport import call_store
 from cluster.view.frames import Event, FaultTruth
 from tests.cluster.chaos.memory import Memory
 

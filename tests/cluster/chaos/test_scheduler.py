@@ -8,7 +8,6 @@ from functools import partial
 
 import pytest
 
-from cluster.chaos.built_in.transport import call_store
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.scenario import Scenario, Traffic
 from cluster.chaos.scheduler import Scheduler, recorder_for
@@ -18,6 +17,7 @@ from cluster.chaos.workloads.base import Pause
 from cluster.chaos.workloads.requests import Get, Put
 from cluster.check.judge import JUDGES
 from cluster.client.types import IndefiniteError, Range
+from cluster.kinds.built_in.transport import call_store
 from tests.cluster.chaos.memory import Memory
 
 

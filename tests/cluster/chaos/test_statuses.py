@@ -5,11 +5,11 @@ from typing import get_args
 
 import pytest
 
-from cluster.chaos.directed import new_leader
-from cluster.chaos.guests.catching_up import catch_up
 from cluster.chaos.kinds import NemesisKind
 from cluster.chaos.nemesis import aimed
 from cluster.chaos.scenario import AimedStep, Nemesis, Scenario, check_step
+from cluster.kinds.program.catching_up import catch_up
+from cluster.kinds.program.directed import new_leader
 from cluster.system.names import NUMBERED
 from cluster.view.guests import GuestReport, StatusChange
 from node.guest.rules import Claim

@@ -16,8 +16,8 @@ from typing import Any
 
 import pytest
 
-from cluster.chaos.built_in.audit import StoreAudit, verify
 from cluster.client.api import Client
+from cluster.kinds.built_in.audit import StoreAudit, verify
 from cluster.load.demo import DemoPlan, DemoWriter
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec

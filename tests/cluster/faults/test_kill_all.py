@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.chaos.built_in.audit import verify
 from cluster.client.api import Client
+from cluster.kinds.built_in.audit import verify
 from cluster.load.demo import DemoPlan, DemoWriter
 from cluster.load.workload import Workload
 from cluster.local import LocalCluster

@@ -10,8 +10,8 @@ from cluster.operate import doctor
 from cluster.operate.doctor import CHECKS, Diagnosis, document, examine, judge_packages
 from cluster.system.paths import LOCK_FILE, make_private, run_dir_of, run_root
 from dashboard.cli.main import main
+from node.system.sockets import SOCKET_PATH_BYTES_MAX
 from wal.common import extras
-from wal.common.system.sockets import SOCKET_PATH_BYTES_MAX
 
 ROOT = Path("/nowhere/raftdeck")
 

@@ -27,7 +27,7 @@ from wal.common.quantities import SECOND
 pytestmark = pytest.mark.process
 slow = pytest.mark.long("simulator")
 guard = pytest.mark.long("extended")
-NODES = ROOT / "tests/cluster/guest/nodes"
+NODES = ROOT / "tests/cluster/kinds/program/nodes"
 PROGRAMS = {
     "ordinary/ids.py": "unique-ids",
     "ordinary/streams.py": "broadcast",

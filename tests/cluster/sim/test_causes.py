@@ -29,7 +29,7 @@ from tests.support.commands import call_raftdeck
 from wal.common.quantities import MS, SECOND
 
 pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
-NODES = Path(__file__).parents[1] / "guest" / "nodes"
+NODES = Path(__file__).parents[1] / "kinds" / "program" / "nodes"
 VOTER = (sys.executable, "-S", str(NODES / "voter.py"))
 ONE = ("-w", "echo", "--nodes=1", "--nemesis=none", "--rate=1")
 STOPS = """

@@ -32,7 +32,7 @@ from wal.faults.draws import Stream
 
 pytestmark = pytest.mark.process
 slow = pytest.mark.long("simulator")
-NODES = ROOT / "tests/cluster/guest/nodes"
+NODES = ROOT / "tests/cluster/kinds/program/nodes"
 PRIMARY = NODES / "primary.py"
 ABSENCE = GuestFault(9, 0, FaultKind.CUT, "leader", 0, after=HEALING)
 TWICE = GuestFault(0, 0, FaultKind.DUPLICATE, "all", 2 * SECOND, 1000)

@@ -35,7 +35,7 @@ from wal.faults.draws import Stream
 
 pytestmark = pytest.mark.process
 slow = pytest.mark.long("simulator")
-NODES = ROOT / "tests/cluster/guest/nodes"
+NODES = ROOT / "tests/cluster/kinds/program/nodes"
 VIRTUAL = NODES / "virtual.py"
 POWER_CUT = GuestFault(0, 1500 * MS, FaultKind.POWER, "all", 10 * MS)
 

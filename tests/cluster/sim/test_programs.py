@@ -36,7 +36,7 @@ from tests.support.waiting import until
 from wal.common.quantities import SECOND
 
 pytestmark = pytest.mark.process
-NODES = Path(__file__).parents[1] / "guest" / "nodes"
+NODES = Path(__file__).parents[1] / "kinds" / "program" / "nodes"
 LIGHT = ("-w", "echo", "--rate", "1", "--nemesis", "delay", "--nodes", "3")
 slow = pytest.mark.long("simulator")
 

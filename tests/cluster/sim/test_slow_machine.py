@@ -11,7 +11,7 @@ from cluster.sim.guests.processes import command_for
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
-ECHO = (sys.executable, "-S", str(ROOT / "tests/cluster/guest/nodes/virtual.py"), "echo")
+ECHO = (sys.executable, "-S", str(ROOT / "tests/cluster/kinds/program/nodes/virtual.py"), "echo")
 # A thread has work for three seconds, but gets little of its processor.
 STARVED = """
 import os, threading, time

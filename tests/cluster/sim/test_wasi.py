@@ -18,7 +18,7 @@ from tests.support.commands import call_raftdeck
 from tests.support.pinned import offline_go
 
 pytestmark = pytest.mark.process
-NODES = Path(__file__).parents[1] / "guest" / "nodes"
+NODES = Path(__file__).parents[1] / "kinds" / "program" / "nodes"
 WASI = {"GOOS": "wasip1", "GOARCH": "wasm"}
 WORKLOADS = {"broadcast": "broadcast", "counter": "g-counter", "ids": "unique-ids"}
 extended, slow = pytest.mark.long("extended"), pytest.mark.long("guests")

@@ -13,12 +13,12 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.child import cause_in
 from cluster.system.exits import CommandError, NoClusterError, UnfitEnvironmentError
+from node.system.machine import raise_descriptor_limit
+from node.system.processes import Process, is_frozen
 from tests.support.commands import call_raftdeck
 from tests.support.paths import ROOT
 from tests.support.puppets import PUPPET, running
 from tests.support.waiting import until, wait_until
-from wal.common.system.machine import raise_descriptor_limit
-from wal.common.system.processes import Process, is_frozen
 
 pytestmark = pytest.mark.process
 extended = pytest.mark.long("extended")

@@ -6,8 +6,8 @@ import shutil
 import pytest
 
 from cluster.system.timeline import continue_timeline, running_timeline, timeline_of
+from node.system.identity import file_identity
 from tests.support.waiting import until
-from wal.common.system.identity import file_identity
 
 
 def started(data):

@@ -8,8 +8,8 @@ from cluster.client.api import Client
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.view.figures import figure_lines
+from node.system.counters import written_bytes
 from tests.support.commands import run_raftdeck
-from wal.common.system.counters import written_bytes
 
 pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
 

@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from cluster.chaos import scenario
-from cluster.chaos.demo.tour import load_tour
+from cluster.kinds.built_in.demo.tour import load_tour
 from cluster.system.exits import CommandError, Exit, WaitTimeoutError
 from dashboard.cli.main import main
 from dashboard.course import experiments, log_experiments

@@ -12,11 +12,11 @@ from xml.etree import ElementTree
 import pytest
 
 from cluster.chaos import run, scenario
-from cluster.chaos.directed import Keys
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.judges import RunResult
 from cluster.chaos.run import run_scenario
 from cluster.check.verdict import Finding, Verdict
+from cluster.kinds.program.directed import Keys
 from cluster.sim.campaigns import grading
 from cluster.system.exits import CommandError, Exit, UsageError
 from dashboard.cli.main import main
@@ -187,7 +187,9 @@ def test_another_correct_raft_passes_too(stage: str, tmp_path: Path) -> None:
 @pytest.mark.skipif(not shutil.which("node"), reason="needs Node.js")
 @pytest.mark.parametrize("stage", STAGES)
 def test_a_raft_of_another_design_in_javascript_passes(stage: str, tmp_path: Path) -> None:
-    result = play(stage, Path(__file__).parents[2] / "cluster/guest/nodes/raft.js", tmp_path)
+    result = play(
+        stage, Path(__file__).parents[2] / "cluster/kinds/program/nodes/raft.js", tmp_path
+    )
     assert result.verdict is Verdict.PASS, str(result)
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from cluster.faults.actions import ACTIONS
 from cluster.faults.guests import refusal
-from cluster.guest.client import NodeDownError
+from cluster.kinds.program.client import NodeDownError
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec, prepare_data_dir
 from cluster.supervisor.children.processes import NodeProgram

@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from cluster.guest.client import GuestClient, NodeDownError
+from cluster.kinds.program.client import GuestClient, NodeDownError
 from node.config import NodeConfig, lane_path
 from node.faults import DiskFaults
 from node.guest.counts import reset_counts

@@ -16,7 +16,7 @@ import zmq
 
 from node.lanes import admission
 from node.lanes.admission import Admission, shut_path
-from wal.common.system.machine import DESCRIPTORS_MAX
+from node.system.machine import DESCRIPTORS_MAX
 
 GENEROUS_S = 20.0
 ROOM = 40

@@ -19,9 +19,9 @@ import psutil
 import pytest
 import zmq
 
-from cluster.chaos.built_in.audit import verify
 from cluster.client.api import Client
 from cluster.client.connections import Endpoints
+from cluster.kinds.built_in.audit import verify
 from cluster.load.demo import Acknowledged
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec

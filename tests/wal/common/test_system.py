@@ -9,11 +9,12 @@ import tempfile
 
 import pytest
 
+from node.system import machine, sockets
+from node.system.waiting import Wake, readable, writable
 from tests.support.waiting import until
 from wal import OsFilesystem
-from wal.common.system import files, machine, sockets
+from wal.common.system import files
 from wal.common.system.sync import sync
-from wal.common.system.waiting import Wake, readable, writable
 
 
 def failing(number):

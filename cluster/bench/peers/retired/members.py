@@ -27,8 +27,8 @@ from cluster.system.endpoints import HOST
 from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState, ProcessTruth
 from node.fault_rules import Rule
 from node.status.metrics import GroupSnapshot, NodeSnapshot
+from node.system.sockets import CAN_RESERVE_PORTS
 from wal.common.quantities import MS
-from wal.common.system.sockets import CAN_RESERVE_PORTS
 
 
 def _reserve_ports(stack: contextlib.ExitStack, count: int) -> list[int]:

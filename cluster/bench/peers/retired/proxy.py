@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from cluster.system.endpoints import HOST
-from wal.common.system.waiting import readable
+from node.system.waiting import readable
 
 _LOOK_S: Final = 0.02
 

@@ -34,7 +34,7 @@ from cluster.gateways.etcd.member import Member
 from cluster.gateways.etcd.messages import CallError, is_read_only, is_serializable, step_of
 from cluster.gateways.etcd.protos import ELECTION, HEALTH, LOCK
 from cluster.gateways.etcd.watches import EMPTY_WATCH
-from cluster.gateways.faults import PortFaults
+from cluster.proxy.faults import PortFaults
 from node.kv import model
 
 _STEPS: Final = frozenset({"Range", "Put", "DeleteRange", "Txn"})

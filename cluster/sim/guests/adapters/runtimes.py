@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from cluster.supervisor.children.wasm import wasm_command, wasm_warnings
+from cluster.kinds.program.wasm import wasm_command, wasm_warnings
 from node.guest.program import Command
 
 REFUSAL: Final = b"raftdeck cannot simulate this: "

@@ -10,7 +10,7 @@ from cluster.gateways.etcd.calls import Call, Calls
 from cluster.gateways.etcd.faults import apply_faults
 from cluster.gateways.etcd.messages import CallError
 from cluster.gateways.etcd.protos import ELECTION, HEALTH
-from cluster.gateways.faults import PortFaults
+from cluster.proxy.faults import PortFaults
 
 
 def test_a_fault_of_etcds_watch_spares_the_watch_of_the_health_service(tmp_path):

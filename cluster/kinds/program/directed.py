@@ -1,0 +1,429 @@
+"""Plays a scenario whose steps decide which node gets which request. The nodes are a user's Raft.
+
+Rare bugs need an exact order of writes, cuts and elections, which a random workload seldom finds. So a step
+can `send` requests of lin-kv to chosen nodes, and `expect` a leader or successful reads. The steps rely only on
+status messages and on answers, so they hold for any correct Raft, whatever its messages are called.
+
+Each key is written once, with its own number as the value. So every read has a known right answer, and a
+wrong one fails the step that saw it, whose hint can then name the rule.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterator, Sequence
+from concurrent.futures import Future
+from dataclasses import dataclass
+from itertools import cycle
+from typing import Any, Final
+
+from cluster.chaos.last_reads import LAST_READS
+from cluster.chaos.player import STEP_TIMEOUT_S, Player, Problem
+from cluster.chaos.scenario import DIRECTED, LEADER_NOT, Step, parse_send
+from cluster.check.verdict import Finding, Verdict
+from cluster.kinds.program.catching_up import REPORT_S, catch_up
+from cluster.kinds.program.client import GuestClient, NodeDownError
+from cluster.system.exits import CommandError
+from cluster.system.names import NUMBERED, NodeNames
+from cluster.view.frames import ProcessState
+from cluster.view.guests import GuestReport, StatusChange
+from cluster.view.selectors import select
+from node.guest.rules import ENTRIES_KEPT, LEADER_COMPLETE, ONE_LEADER, VOTES_KEPT
+from node.guest.services import DEFINITE, ErrorCode
+from node.status.metrics import WalSnapshot
+
+FIRST_KEY: Final = 1_000_000_000
+"""Above the keys of a workload that runs at the same time."""
+STEADY_S: Final = 1.0
+"""For "one leader", the leader must keep its term for so long."""
+NO_LEADER_S: Final = 2.0
+"""How long "no leader" and "no new leader" watch."""
+CAMPAIGN_S: Final = 4.0
+"""How long "campaigns" waits. A node that asks for pre-votes need not become a candidate."""
+SEND_S: Final = 0.5
+"""How long `send` waits for answers. Later ones are still judged."""
+RETRY_S: Final = 2.0
+"""How long "writes" and "reads" wait for an answer before they ask again."""
+COMPACTION_WRITES: Final = 500
+"""After so many writes, "compacted" gives up. That is two snapshots of a node that takes one every 200 entries."""
+_WRITES_AT_ONCE: Final = 10
+_READS_AT_ONCE: Final = 25
+"""A slow node would not answer hundreds of reads within `RETRY_S`, and each retry would add to its backlog."""
+NO_STATUS: Final = (
+    "no node has sent a status, so raftdeck cannot know which one leads\n"
+    'hint: At the start and on every change, send a body such as {"type": "status", "role": "leader", "term": 3}'
+    ' to the dest "raftdeck". To test a Raft without that, name no scenario: -w lin-kv --nemesis partition'
+)
+
+
+@dataclass(slots=True)
+class Request:
+    """One read or write. `present` is what was known about the key when the request was sent."""
+
+    kind: str
+    key: int
+    node: int
+    present: str
+    outcome: str = ""
+    """Empty while it is open. Then "ok", or what came instead."""
+    client: str = ""
+    sent_s: float = 0.0
+    answered_s: float = 0.0
+
+
+class Keys:
+    """What the answers so far say about each key. No I/O."""
+
+    def __init__(self, names: NodeNames = NUMBERED) -> None:
+        self._names = names
+        self.written: list[int] = []
+        self.wrong = ""
+        """The first answer that no correct node gives."""
+        self.culprits: list[Request] = []
+        """The request with that answer, and the one that it contradicts."""
+        self._proofs: dict[int, Request] = {}
+        self._present: dict[int, str] = {}
+        self._refused: dict[int, str] = {}
+
+    @property
+    def has_any(self) -> bool:
+        """Whether any key is known to exist."""
+        return bool(self._present)
+
+    def write(self, node: int) -> Request:
+        """Return the write of a new key."""
+        self.written.append(FIRST_KEY + len(self.written))
+        return Request("write", self.written[-1], node, "")
+
+    def reads(self, node: int) -> list[Request]:
+        """Return a read of every key."""
+        return [Request("read", key, node, self._present.get(key, "")) for key in self.written]
+
+    def take(self, request: Request, reply: dict[str, Any], at_s: float) -> None:
+        """Judge the answer to a request, and set its outcome."""
+        key, who, when = request.key, self._names(request.node), f"at {at_s:.1f} s"
+        code = reply.get("code") if reply.get("type") == "error" else None
+        is_ok, wrong = reply.get("type") == f"{request.kind}_ok", ""
+        request.outcome = "ok" if is_ok else f"{who} answered {str(reply)[:200]}"
+        if request.kind == "write":
+            if is_ok:
+                self._present.setdefault(key, f"{who} had acknowledged its write {when}")
+            elif isinstance(code, int) and code in DEFINITE:
+                self._refused[key] = f"{who} refused its write with error {code} {when}"
+        elif is_ok:
+            self._present.setdefault(key, f"{who} had returned its value {when}")
+            if reply.get("value") != key:
+                wrong = f"{who} returned {reply.get('value')!r:.80} for the key {key}, whose only value is {key}"
+        elif code == ErrorCode.KEY_DOES_NOT_EXIST:
+            request.outcome = "ok"
+            if request.present:
+                wrong = (
+                    f"{who} said {when} that the key {key} does not exist, but {request.present}"
+                )
+        if key in self._present and key in self._refused:
+            wrong = f"the key {key} exists, although {self._refused[key]}"
+        request.answered_s = at_s
+        if wrong and not self.wrong:
+            self.wrong, self.culprits = wrong, [request, *filter(None, [self._proofs.get(key)])]
+        if is_ok or key in self._refused:
+            self._proofs.setdefault(key, request)
+
+
+def new_leader(statuses: Sequence[StatusChange], first: int, names: NodeNames) -> str:
+    """Describe a status from `first` on that names a leader in a term which had none before."""
+    led = max((one.term for one in statuses[:first] if one.role == "leader"), default=-1)
+    latest = {one.node: one for one in statuses[:first]}
+    for one in statuses[first:]:
+        before, latest[one.node] = latest.get(one.node, one), one
+        if one.term <= led:
+            continue
+        if one.role == "leader":
+            return f"{names(one.node)} leads in term {one.term}, although no majority can have voted for it"
+        gives_up = (before.role, one.role, before.term) == ("candidate", "follower", one.term)
+        if gives_up and one.leader and one.leader != before.leader:
+            return (
+                f"{names(one.node)} follows {names(one.leader)} in term {one.term}, which has no leader\n"
+                "hint: Refuse a request whose term is older than yours. Its sender has been deposed."
+            )
+    return ""
+
+
+class DirectedPlayer(Player):
+    """A `Player` with a client of its own. The caller closes the client."""
+
+    def __init__(
+        self,
+        player: Player,
+        client: GuestClient,
+        *,
+        report: Callable[[], GuestReport] = GuestReport,
+        stop_workload: Callable[[], None] = lambda: None,
+    ) -> None:
+        super().__init__(player.system, player.evidence, player.now, tell=player.tell)
+        self._client, self._ask_report, self._stop_workload = client, report, stop_workload
+        self._seen, self._seen_s = GuestReport(), 0.0
+        self._step = Step()
+        self._step_began = 0
+        """The number of statuses before the present step."""
+        self._keys = Keys(player.evidence.names)
+        self._open: list[tuple[Request, Future[dict[str, Any]]]] = []
+        self._sent = 0
+        self._last_outcome = ""
+
+    def play_step(self, step: Step, number: int) -> Generator[None, None, Problem | None]:
+        """Play one step now. A wrong answer or a broken rule fails it, whatever it expects."""
+        self._step, self._step_began = step, len(self._seen.statuses)
+        problem = yield from super().play_step(step, number)
+        self._step, self._seen = Step(), self._ask_report()
+        self._take_answers()
+        wrong = self._keys.wrong or self._broken(step)
+        return (Verdict.FAIL, wrong) if wrong else problem
+
+    def _broken(self, step: Step) -> str:
+        """Return what the statuses show to be wrong. A crash counts if the step has a hint that may explain it."""
+        for breach in self._seen.breaches:
+            if breach.rule == ENTRIES_KEPT and step.hint:
+                return f"{breach}\nhint: {step.hint}"
+            # These have many causes. The hint of a later read, or of the scenario, names the likely one.
+            if breach.rule not in (ONE_LEADER, VOTES_KEPT, LEADER_COMPLETE):
+                return str(breach)
+        crashes = [one for one in self._seen.mistakes if one.kind == "crash"]
+        if crashes and step.hint and not self.evidence.scenario.needs_power_loss:
+            return f"{self.evidence.names(crashes[0].node)} has crashed"
+        return ""
+
+    def _has_failed(self) -> bool:
+        self._take_answers()
+        if self.now() > self._seen_s + REPORT_S:
+            self._seen, self._seen_s = self._ask_report(), self.now()
+        return bool(self._keys.wrong or self._broken(self._step))
+
+    def read_back(self) -> Iterator[None]:
+        """After the last fault has ended, read every key of the steps, and add the finding to the evidence."""
+        found, steps = self.evidence.found, self.evidence.scenario.step
+        if not self._keys.written or any(one.verdict is not Verdict.PASS for one in found):
+            return
+        nodes = cycle(range(1, self.evidence.scenario.cluster.nodes + 1))
+        is_read = yield from self._until_served("reads", nodes)
+        verdict, reason = Verdict.PASS, "every key that the steps wrote was read"
+        if self._keys.wrong:
+            verdict, reason = Verdict.FAIL, self._keys.wrong
+        elif not is_read:
+            verdict = Verdict.UNKNOWN
+            reason = f"at the end, with no fault left, not all keys were read: {self._last_outcome}"
+        elif not self._keys.has_any and {step.expect for step in steps} <= {"", "strike"}:
+            verdict, reason = Verdict.UNKNOWN, "no write of the steps took effect"
+        facts = self._facts() if self._keys.wrong else {}
+        found.append(Finding(f"{LAST_READS} of the steps", verdict, reason, [], facts))
+
+    def _has_status(self) -> bool:
+        """Tell whether any node has ever sent a status."""
+        was_seen = any(sample.terms for sample in self.evidence.samples)
+        return was_seen or any(role for role, _ in self._states().values())
+
+    def _facts(self) -> dict[str, object]:
+        culprits = [
+            {
+                "text": f"{one.kind} {one.key} on {self.evidence.names(one.node)}",
+                "process": one.client,
+                "call_ns": round(one.sent_s * 1e9),
+                "ret_ns": round(one.answered_s * 1e9),
+            }
+            for one in self._keys.culprits
+        ]
+        return {"at_s": self.now(), "culprits": culprits}
+
+    def _send(self, line: str) -> Generator[None, None, str]:
+        kind, count, selector = parse_send(line)
+        if kind == "stop":
+            self._stop_workload()
+            return ""
+        if not (yield from self._until(lambda: bool(self._selected(selector)))):
+            why = "there is no such node" if self._has_status() else NO_STATUS
+            return f"`{line}` could not be sent: {why}"
+        nodes = self._selected(selector)
+        if kind == "write":
+            requests = [self._keys.write(node) for node in nodes for _ in range(count)]
+        else:
+            requests = [request for node in nodes for request in self._keys.reads(node)]
+        self._announce(f"  send {line}  ({self.evidence.names.join(nodes)})")
+        yield from self._ask(requests, SEND_S)
+        return ""
+
+    def _expect(self, what: str) -> Generator[None, None, str]:
+        needs_status = what in (*DIRECTED, "writes") or what.startswith(LEADER_NOT)
+        if needs_status and not (yield from self._until(self._has_status)):
+            return NO_STATUS
+        if what in ("campaigns", "no new leader", "caught up"):
+            return (yield from self._expect_statuses(what))
+        if what == "compacted":
+            return (yield from self._expect_compaction())
+        late = f"within {STEP_TIMEOUT_S:.0f} s"
+        if what == "one leader":
+            is_met = yield from self._until(self._steady_leader())
+            problem = f"{late}, the nodes did not agree on one leader for {STEADY_S:g} s"
+        elif what == "no leader":
+            is_met = not (yield from self._until(lambda: bool(self._leader()), NO_LEADER_S))
+            problem = "a node leads, although no majority can have voted for it"
+        elif what.startswith(LEADER_NOT):
+            without = self._selected(what.removeprefix(LEADER_NOT))
+            is_met = yield from self._until(lambda: bool(self._leader(without)))
+            problem = f"{late}, the nodes other than {self.evidence.names.join(without)} elected no leader"
+        elif what in ("writes", "reads"):
+            is_met = yield from self._until_served(what, iter(()))
+            return "" if is_met else f"no {what} succeeded {late}; at last, {self._last_outcome}"
+        elif what == "no writes":
+            requests = [self._keys.write(node) for node in self._selected("up")]
+            yield from self._ask(requests, RETRY_S)
+            acked = [request.node for request in requests if request.outcome == "ok"]
+            return (
+                f"{self.evidence.names.join(acked)} acknowledged a write without a majority"
+                if acked
+                else ""
+            )
+        else:
+            return (yield from super()._expect(what))
+        return "" if is_met else f"{problem}: {self._roles()}"
+
+    def _expect_statuses(self, what: str) -> Generator[None, None, str]:
+        names = self.evidence.names
+        if what == "campaigns":
+            yield from self._until(lambda: False, STEADY_S)  # an election under way ends
+            yield from self._until(
+                lambda: all(role != "follower" for role, _ in self._states().values()), CAMPAIGN_S
+            )
+            return ""
+        if what == "no new leader":
+            yield from self._until(lambda: False, NO_LEADER_S)
+            return new_leader(self._ask_report().statuses, self._step_began, names)
+        yield from self._until(lambda: False, SEND_S)  # the leader's last commit becomes known
+        if self._has_failed():
+            return ""
+        breach = yield from catch_up(self._ask_report, self._selected("up"), names, self.now)
+        if breach is None:
+            return ""
+        return f"{breach}\nhint: {self._step.hint}" if self._step.hint else str(breach)
+
+    def _expect_compaction(self) -> Generator[None, None, str]:
+        """Write until each running node has dropped all that its service `wal` holds now."""
+        marks = {node: max(1, log.last_entry) for node, log in self._logs().items()}
+
+        def keeping() -> list[int]:
+            return [
+                node for node, log in self._logs().items() if log.first_entry <= marks.get(node, 1)
+            ]
+
+        for _ in range(COMPACTION_WRITES // _WRITES_AT_ONCE):
+            if problem := (yield from self._expect("writes")):
+                return problem
+            if not keeping():
+                return ""
+            nodes = self._leader()[:1] * (_WRITES_AT_ONCE - 1)
+            yield from self._ask([self._keys.write(node) for node in nodes], RETRY_S)
+        if (yield from self._until(lambda: not keeping(), RETRY_S)):
+            return ""
+        names = self.evidence.names.join(keeping())
+        return f"after {COMPACTION_WRITES} more writes, {names} had not dropped the older records from wal"
+
+    def _logs(self) -> dict[int, WalSnapshot]:
+        return {
+            part.node: part.snapshot.wal if part.snapshot else WalSnapshot()
+            for part in self.system.frame().nodes
+            if part.process.state is ProcessState.RUNNING
+        }
+
+    def _until(
+        self, condition: Callable[[], bool], seconds: float | None = STEP_TIMEOUT_S
+    ) -> Generator[None, None, bool]:
+        return (yield from super()._until(lambda: self._has_failed() or condition(), seconds))
+
+    # ---- requests ----------------------------------------------------------------------------
+
+    def _until_served(self, what: str, others: Iterator[int]) -> Generator[None, None, bool]:
+        """Ask the leader for one write, or for a read of every key, until it succeeds. Without one, ask `others`."""
+        deadline, unread = self.now() + STEP_TIMEOUT_S, set(self._keys.written)
+        while self.now() < deadline and not self._has_failed():
+            if (leader := self.system.frame().leader() or next(others, None)) is None:
+                self._last_outcome = f"no node led: {self._roles()}"
+            else:
+                reads = [one for one in self._keys.reads(leader) if one.key in unread]
+                requests = reads[:_READS_AT_ONCE] if what == "reads" else [self._keys.write(leader)]
+                yield from self._ask(requests, RETRY_S)
+                unread -= {one.key for one in requests if one.outcome == "ok"}
+                failed = [one for one in requests if one.outcome != "ok"]
+                if not failed:
+                    if what != "reads" or not unread:
+                        return True
+                    deadline = self.now() + STEP_TIMEOUT_S
+                    continue
+                self._last_outcome = (
+                    failed[0].outcome or f"{self.evidence.names(leader)} did not answer"
+                )
+            yield from self._until(lambda: False, 0.2)
+        return False
+
+    def _ask(self, requests: Sequence[Request], seconds: float) -> Generator[None, None, None]:
+        """Send requests, and wait some time for their answers."""
+        for request in requests:
+            body: dict[str, Any] = {"type": request.kind, "key": request.key}
+            if request.kind == "write":
+                body["value"] = request.key
+            self._sent += 1  # a client has one open request, so each gets its own name
+            name = f"c{FIRST_KEY + self._sent}"
+            request.client, request.sent_s = name, self.now()
+            answer = self._client.submit(request.node, body, name=name, timeout_s=STEP_TIMEOUT_S)
+            self._open.append((request, answer))
+        yield from self._until(lambda: all(one.outcome for one in requests), seconds)
+
+    def _take_answers(self) -> None:
+        for request, answer in self._open:
+            if answer.done():
+                try:
+                    self._keys.take(request, answer.result(), self.now())
+                except (TimeoutError, NodeDownError):
+                    request.outcome = f"{self.evidence.names(request.node)} did not answer"
+        self._open = [one for one in self._open if not one[0].outcome]
+
+    # ---- leaders -----------------------------------------------------------------------------
+
+    def _selected(self, selector: str) -> tuple[int, ...]:
+        try:
+            frame = self.system.frame()
+            return select(self._named(selector), frame, seed=self.evidence.seed).nodes
+        except CommandError:  # no leader at present
+            return ()
+
+    def _states(self) -> dict[int, tuple[str, int]]:
+        """Return the role and the term of each node that runs. Without a status, the role is empty."""
+        return {
+            part.node: (state.role, state.term) if (state := part.group(0)) else ("", 0)
+            for part in self.system.frame().nodes
+            if part.process.state is ProcessState.RUNNING
+        }
+
+    def _leader(self, without: Sequence[int] = ()) -> list[int]:
+        """Return the nodes that lead in the newest term of these nodes."""
+        states = {node: state for node, state in self._states().items() if node not in without}
+        newest = max((term for _, term in states.values()), default=0)
+        return [node for node, state in states.items() if state == ("leader", newest)]
+
+    def _steady_leader(self) -> Callable[[], bool]:
+        """Return a condition: all nodes have followed one leader in one term for `STEADY_S`."""
+        seen, since = self._states(), self.now()
+
+        def is_steady() -> bool:
+            nonlocal seen, since
+            if (states := self._states()) != seen:
+                seen, since = states, self.now()
+            roles = [role for role, _ in states.values() if role != "follower"]
+            is_agreed = roles == ["leader"] and len({term for _, term in states.values()}) == 1
+            return is_agreed and self.now() - since >= STEADY_S
+
+        return is_steady
+
+    def _roles(self) -> str:
+        return ", ".join(
+            f"{self.evidence.names(node)} is {role} in term {term}"
+            if role
+            else f"{self.evidence.names(node)} has sent no status"
+            for node, (role, term) in self._states().items()
+        )

@@ -1,0 +1,35 @@
+"""Carries the requests of a workload to a user's nodes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from cluster.chaos.clients import Transport
+from cluster.chaos.workloads.base import Client, Workload
+from cluster.chaos.workloads.messages import MessageWorkload
+from cluster.kinds.program.client import GuestClient
+from node.guest.wire import guest_numbers
+
+
+class GuestTransport(Transport):
+    """See `workloads.messages` for its replies."""
+
+    def __init__(self, run_dir: Path, nodes: int) -> None:
+        self._numbers = guest_numbers(nodes)
+        self._link = GuestClient(run_dir, nodes)
+
+    def call(self, workload: Workload, client: Client, request: Any) -> Any:
+        """See `Transport`."""
+        assert isinstance(workload, MessageWorkload)
+        node = self._numbers[client.node]
+        try:
+            return self._link.call(node, request, name=client.name, timeout_s=workload.timeout_s)
+        except TimeoutError:
+            return None
+
+    def close(self) -> None:
+        """Disconnect. Open calls end as if they had timed out."""
+        self._link.close()
+
+    cancel = close

@@ -1,0 +1,287 @@
+"""The host: the process that the supervisor starts in place of a node, with a real server as its children.
+
+Towards the supervisor the host is a node like any other. One event loop serves the admin lane and the proxy, and a
+thread asks the server for its status, so a slow server delays neither. The host ends with exit code 70 as soon as
+one command of the recipe ends.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import contextlib
+import gc
+import json
+import os
+import signal
+import subprocess
+import threading
+import time
+from collections.abc import Mapping
+from dataclasses import replace
+from importlib import import_module
+from pathlib import Path
+from typing import Any, Final, Protocol
+
+import msgspec
+import zmq
+
+from cluster.kinds.server.host import probes
+from cluster.kinds.server.host.programs import Programs, ServerError, describe_end
+from cluster.kinds.server.host.proxy import Proxy
+from cluster.kinds.server.layout import check_free, read_layout
+from cluster.kinds.server.placeholders import Filler, Server
+from cluster.kinds.server.starting import STARTED
+from cluster.system.exits import CommandError
+from cluster.system.names import NUMBERED
+from node.config import NodeConfig
+from node.console import say
+from node.exits import NodeExit, StartError
+from node.identity import write_atomically
+from node.lanes.admin import AdminLane
+from node.sockets import Socket, has_message
+from node.status.metrics import NodeSnapshot, plain
+from node.status.server import ServerSnapshot
+from node.status.wire import PEER_FIELDS
+from node.system.machine import raise_descriptor_limit
+from node.system.orphans import die_with_parent
+from wal.common.quantities import SECOND
+
+SET_UP_FILE: Final = "SET_UP"
+"""In the node's directory, once every `[[setup]]` has succeeded."""
+LOOK_S: Final = 0.5
+PREDECESSOR_S: Final = 5.0
+STALE_NS: Final = 2 * SECOND
+"""An older reading says nothing about the role. The host may have been frozen since."""
+LOOPBACK_CHECK_S_MAX: Final = 30.0
+"""The pause between two checks doubles up to this, because a server opens its ports early."""
+
+
+class Reader(Protocol):
+    """Asks a server for its status. The module for an API is named like it, and takes the config and the layout."""
+
+    interval_s: float
+
+    def read(self, base: NodeSnapshot) -> NodeSnapshot:
+        """Add what the server says to `base`. This blocks, and raises OSError or ValueError if it says nothing."""
+
+
+class Host:
+    """Everything that exists as long as the process. The kernel closes it all."""
+
+    def __init__(self, config: NodeConfig) -> None:
+        server = msgspec.convert(json.loads(str(config.entry_options["server"])), Server)
+        self._config, self._recipe = config, server.recipe
+        self._layout = read_layout(config.data_dir.parent)
+        self._filler = Filler(server, config, self._layout)
+        self._programs = Programs(self._filler)
+        self._proxy = Proxy(config, self._layout, server.recipe.api or "")
+        self._started_ns = time.monotonic_ns()
+        self._blank = NodeSnapshot(config.node, int(config.entry_options["start"]), os.getpid(), 0)
+        self._reading = replace(self._blank, server=ServerSnapshot(problem="it is starting"))
+        """Only the reader's thread replaces it. Its uptime says when."""
+        self._failure: Exception | None = None
+        self._news = asyncio.Event()
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_stopping = False
+        self._token = self._leads_since_ns = 0
+
+    async def run(self) -> None:
+        """Run the server until a stop is requested. Raises `ServerError` or OSError."""
+        try:
+            await self._run()
+        finally:
+            self._is_stopping = True
+            self._programs.kill()
+
+    async def _run(self) -> None:
+        config, programs, loop = self._config, self._programs, asyncio.get_running_loop()
+        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD):
+            loop.add_signal_handler(number, self._signalled, number)
+        pid_file = config.run_dir / f"{NUMBERED(config.node)}.host.new"
+        pid_file.write_text(f"{os.getpid()}\n")
+        pid_file.replace(pid_file.with_suffix(""))
+        await self._await_predecessor()
+        await self._proxy.open()
+        self._open_admin()
+        programs.write_files()
+        if await self._set_up():
+            running = [programs.start(step) for step in self._filler.own(self._recipe.run)]
+            threading.Thread(target=self._read_for_ever, name="reader", daemon=True).start()
+            gc.freeze()
+            if ended := await self._first_to_end(running):
+                advice = "" if ended.returncode else "; a server must stay in the foreground"
+                raise ServerError(describe_end(ended) + advice)
+        programs.terminate()
+        while programs.look():  # the proxy goes on, because a leader hands over before it ends
+            await self._await_news()
+
+    async def _await_predecessor(self) -> None:
+        """Wait for free ports: a large server that was killed keeps them, and its locks, longer than its host."""
+        deadline = time.monotonic() + PREDECESSOR_S
+        ports = [port for pair in self._filler.ports.values() for port in pair]
+        while ports:
+            try:
+                check_free(ports[-1])
+                ports.pop()
+            except OSError as error:
+                if time.monotonic() > deadline:
+                    text = f"port {ports[-1]}: {error.strerror}; end the program that uses it"
+                    raise ServerError(text) from None
+                await asyncio.sleep(0.02)
+
+    async def _set_up(self) -> bool:
+        """Run the steps before the first start. Return False if a stop came first."""
+        mark = self._config.data_dir / SET_UP_FILE
+        if not mark.exists():
+            for step in self._filler.own(self._recipe.setup):
+                if (ended := await self._first_to_end([self._programs.start(step)])) is None:
+                    return False
+                if ended.returncode:
+                    raise ServerError(f"setup: {describe_end(ended)}")
+            if self._recipe.setup:
+                write_atomically(mark, "")
+        return True
+
+    async def _first_to_end(
+        self, children: list[subprocess.Popen[bytes]]
+    ) -> subprocess.Popen[bytes] | None:
+        """Return the first of these that ends; None if a stop comes first."""
+        while not self._is_stopping:
+            self._programs.look()
+            if failure := self._failure or self._proxy.failure:
+                raise failure
+            for child in children:
+                if child.returncode is not None:
+                    return child
+            await self._await_news()
+        return None
+
+    async def _await_news(self) -> None:
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self._news.wait(), LOOK_S)
+        self._news.clear()
+
+    def _signalled(self, number: int) -> None:
+        self._is_stopping |= number != signal.SIGCHLD
+        self._news.set()
+
+    # ---- the reader's thread -----------------------------------------------------------------
+
+    def _read_for_ever(self) -> None:
+        try:
+            reader, check_s, was_ready = self._new_reader(), 1.0, False
+            while not self._is_stopping:
+                reading = self._read(reader)
+                assert reading.server is not None
+                uptime_s = reading.uptime_ns / SECOND
+                if reading.server.ready != was_ready:
+                    self._programs.check_owners()
+                if reading.server.ready != was_ready or uptime_s >= check_s:
+                    self._programs.check_loopback()
+                    check_s = uptime_s + min(uptime_s, LOOPBACK_CHECK_S_MAX)
+                self._reading, was_ready = reading, reading.server.ready
+                # All hosts read at the same instants, so that their indexes can be compared.
+                time.sleep(reader.interval_s - (time.monotonic() + 0.03) % reader.interval_s)
+        except Exception as error:  # the loop raises it
+            self._failure = error
+
+    def _new_reader(self) -> Reader:
+        if self._recipe.api is None:
+            return probes.Reader(self._filler, self._programs.output)
+        module = import_module(f"{__package__}.{self._recipe.api}")
+        reader: Reader = module.Reader(self._config, self._layout)
+        return reader
+
+    def _read(self, reader: Reader) -> NodeSnapshot:
+        before = self._reading
+        try:
+            reading = reader.read(replace(self._blank, uptime_ns=self._uptime_ns()))
+        except (OSError, ValueError) as error:
+            reading = _unknown(before, str(error))
+        assert reading.server is not None
+        assert before.server is not None
+        if reading.groups:
+            leads = reading.groups[0].role == "leader"
+            self._leads_since_ns = (self._leads_since_ns or time.monotonic_ns()) if leads else 0
+        is_ready = reading.server.ready or before.server.ready
+        server = replace(reading.server, ready=is_ready, leads_since_ns=self._leads_since_ns)
+        return replace(reading, server=server, uptime_ns=self._uptime_ns())
+
+    def _uptime_ns(self) -> int:
+        return time.monotonic_ns() - self._started_ns
+
+    # ---- the admin lane ----------------------------------------------------------------------
+
+    def _open_admin(self) -> None:
+        self._socket: Socket = zmq.Context.instance().socket(zmq.ROUTER)
+        self._socket.set(zmq.ROUTER_MANDATORY, 1)
+        self._socket.bind(self._config.endpoint("admin"))
+        self._admin = AdminLane(self._socket, {"status": self._status, **self._proxy.verbs})
+        asyncio.get_running_loop().add_reader(self._socket.fileno(), self._serve_admin)
+        self._serve_admin()
+
+    def _serve_admin(self) -> None:
+        now = time.monotonic_ns()
+        self._admin.push(now)
+        self._admin.handle_ready(now)
+        if self._timer is not None:
+            self._timer.cancel()
+        # Any use of a ZeroMQ socket may hide a waiting request from the selector (`node.waiter`).
+        wait_s = 0 if has_message(self._socket) else min(LOOK_S, (self._admin.next_ns - now) / 1e9)
+        self._timer = asyncio.get_running_loop().call_later(wait_s, self._serve_admin)
+
+    def _status(self, _: Mapping[str, Any], now: int) -> dict[str, Any]:
+        """Answer in the layout of `node.status.wire`."""
+        reading, uptime_ns = self._reading, max(0, now - self._started_ns)
+        if reading.groups and uptime_ns > reading.uptime_ns + STALE_NS:
+            reading = _unknown(reading, "it has not answered lately")
+        assert reading.server is not None
+        server = replace(reading.server, has_roles=bool(self._recipe.api or self._recipe.role))
+        own = self._proxy.report(replace(reading, uptime_ns=uptime_ns, server=server), now)
+        rows = [
+            plain(replace(group, voters=group.voters or self._config.voters, settled=True))
+            | {"peers": [[getattr(peer, name) for name in PEER_FIELDS] for peer in group.peers]}
+            for group in own.groups
+        ]
+        self._token += 1
+        table = {"names": list(rows[0]) if rows else [], "rows": [[*x.values()] for x in rows]}
+        stamp = {"at_ns": now, "token": self._token, "since": 0}
+        return replace(own, groups=()).encode() | table | stamp
+
+
+def _unknown(last: NodeSnapshot, problem: str) -> NodeSnapshot:
+    """Return the status of a server that does not answer. Its counters stay, so that they never fall."""
+    assert last.server is not None
+    server = ServerSnapshot(ready=last.server.ready, version=last.server.version, problem=problem)
+    return NodeSnapshot(last.node, last.incarnation, last.pid, 0, wal=last.wal, server=server)
+
+
+def _write(text: str) -> None:
+    with contextlib.suppress(OSError):  # the disk is full
+        os.write(2, text.encode())
+
+
+async def _host(config: NodeConfig) -> None:
+    await Host(config).run()
+
+
+def main() -> int:
+    """Run a host until it stops, and return its exit code."""
+    parser = argparse.ArgumentParser(prog=f"python -P -m {__package__}")
+    parser.add_argument("--config", type=Path, required=True)
+    parser.add_argument("--parent-pid", type=int, required=True)
+    parser.add_argument("--lifeline-fd", type=int, help="not needed: the host is killed")
+    parsed = parser.parse_args()
+    if not die_with_parent(parsed.parent_pid):
+        return NodeExit.CLEAN
+    os.setsid()
+    raise_descriptor_limit()
+    _write(f"{STARTED}\n")
+    try:
+        asyncio.new_event_loop().run_until_complete(_host(NodeConfig.load(parsed.config)))
+    except (ServerError, StartError, CommandError, OSError) as error:
+        _write("\n")  # the server may have left a line unfinished
+        say(f"raftdeck: {error}")
+        return NodeExit.GUEST_FAILED
+    return NodeExit.CLEAN

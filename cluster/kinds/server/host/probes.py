@@ -1,0 +1,108 @@
+"""Reads the status of any server, with the `[ready]` and `[role]` of its recipe."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import socket
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Final
+
+from cluster.kinds.server.placeholders import Filler
+from cluster.kinds.server.recipe import Probe, RoleProbe, Words
+from cluster.system.endpoints import HOST
+from node.status.metrics import GroupSnapshot, NodeSnapshot
+from node.status.server import ServerSnapshot
+
+TIMEOUT_S: Final = 1.0
+QUIET_S: Final = 0.05
+"""An answer on a connection that stays open is complete after this silence."""
+ANSWER_BYTES_MAX: Final = 4 << 20
+"""etcd's metrics have 0.2 MiB."""
+
+
+def fetch(connection: http.client.HTTPConnection, path: str, body: bytes | None = None) -> str:
+    """GET a path, or POST a body to it. Raises OSError or ValueError, and can then be called again."""
+    try:
+        connection.request("GET" if body is None else "POST", path, body)
+        response = connection.getresponse()
+        text = response.read(ANSWER_BYTES_MAX).decode(errors="replace")
+    except (OSError, http.client.HTTPException) as error:
+        connection.close()
+        raise OSError(f"{path}: {error}") from None
+    if response.status // 100 != 2:
+        raise ValueError(f"{path}: HTTP status {response.status}: {text.strip()!r:.200}")
+    return text
+
+
+class Reader:
+    """See `host.Reader`."""
+
+    def __init__(self, filler: Filler, output: Callable[[Words], str]) -> None:
+        self._filler, self._recipe, self._output = filler, filler.server.recipe, output
+        self._is_ready = False
+        self.interval_s = 0.5 if any(one.command for _, one in self._recipe.probes()) else 0.2
+
+    def read(self, base: NodeSnapshot) -> NodeSnapshot:
+        """Check the readiness until it holds once, and ask for the role."""
+        if not self._is_ready:
+            self._ask("ready", self._recipe.ready or Probe())
+            self._is_ready = True
+        if (role := self._recipe.role) is None:
+            return replace(base, server=ServerSnapshot(ready=True))
+        answer, numbers = self._ask("role", role), {}
+        for name, pattern in (("term", role.term), ("commit", role.commit)):
+            if pattern and (found := self._filler.pattern(pattern).search(answer)):
+                numbers[name] = _number(name, found[1] or "")
+        leads = self._filler.pattern(role.leader).search(answer) is not None
+        term, commit = numbers.get("term", 0), numbers.get("commit", 0)
+        group = GroupSnapshot(
+            0, "leader" if leads else "follower", term, vote=0, leader=base.node if leads else 0,
+            last=commit, commit=commit, applied=commit, durable=commit, elections=0,
+        )  # fmt: skip
+        return replace(base, groups=(group,), server=ServerSnapshot(ready=True, known=(*numbers,)))
+
+    def _ask(self, key: str, probe: Probe) -> str:
+        try:
+            answer = self._answer(probe)
+        except (OSError, ValueError) as error:
+            raise ValueError(f"{key}: {error}") from None
+        if not self._filler.pattern(probe.expect).search(answer):
+            raise ValueError(f"{key}.expect does not match the answer {answer!r:.200}")
+        return answer
+
+    def _answer(self, probe: Probe) -> str:
+        filler = self._filler
+        if probe.command:
+            return self._output(probe.command)
+        port = filler.ports[probe.port or self._recipe.ports[0]].inner
+        if probe.get:
+            with contextlib.closing(http.client.HTTPConnection(HOST, port, TIMEOUT_S)) as link:
+                return fetch(link, filler.text(probe.get))
+        with socket.create_connection((HOST, port), TIMEOUT_S) as connection:
+            if not (probe.send or probe.expect or isinstance(probe, RoleProbe)):
+                return ""
+            connection.sendall(filler.text(probe.send).encode())
+            return _receive(connection)
+
+
+def _receive(connection: socket.socket) -> str:
+    if not (answer := connection.recv(1 << 16)):
+        raise ValueError("the server closed the connection without an answer")
+    connection.settimeout(QUIET_S)
+    deadline = time.monotonic() + TIMEOUT_S
+    with contextlib.suppress(TimeoutError, ConnectionResetError):
+        while more := connection.recv(1 << 16):
+            answer += more
+            if len(answer) > ANSWER_BYTES_MAX or time.monotonic() > deadline:
+                break
+    return answer.decode(errors="replace")
+
+
+def _number(name: str, text: str) -> int:
+    with contextlib.suppress(ValueError):
+        if 0 <= (number := int(text, 16 if text.startswith("0x") else 10)) < 1 << 63:
+            return number
+    raise ValueError(f"role.{name}: {text!r:.40} is no whole number")

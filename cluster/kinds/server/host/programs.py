@@ -1,0 +1,166 @@
+"""The processes of one real server. They end with their host, as a guest's do (`node.guest.program`)."""
+
+from __future__ import annotations
+
+import contextlib
+import ipaddress
+import os
+import signal
+import subprocess
+import threading
+from collections.abc import Mapping
+from typing import Final
+
+import psutil
+
+from cluster.kinds.server.placeholders import Filler
+from cluster.kinds.server.recipe import Command, Words
+from node.identity import write_atomically
+from node.system.connections import OpenSocket, socket_owners
+from node.system.family import Family
+from node.system.orphans import GroupGuard, adopt_orphans, new_group, reap_children
+
+PROBE_TIMEOUT_S: Final = 10.0
+"""Enough for a tool that starts a JVM."""
+_OWNER_LOOKS: Final = 3
+"""A socket that is opened during a look seems to have no owner."""
+
+
+class ServerError(Exception):
+    """The server cannot go on. The text is the last line of its node's log."""
+
+
+class Programs:
+    """Starts, guards and reaps the commands of a recipe. `output` and the checks are for the reader's thread."""
+
+    def __init__(self, filler: Filler) -> None:
+        assert os.getsid(0) == os.getpid()
+        self._filler = filler
+        self._family, self._guard = Family(os.getpid(), psutil.pids()), GroupGuard()
+        self._children: dict[int, subprocess.Popen[bytes]] = {}
+        self._lock = threading.Lock()
+        self._probing = threading.Lock()
+        """While a probe waits for its own exit code, nobody else may reap it."""
+        adopt_orphans()
+
+    def write_files(self) -> None:
+        """Write the files of the recipe."""
+        filler = self._filler
+        filler.directory.mkdir(exist_ok=True, mode=0o700)
+        for file in filler.own(filler.server.recipe.file):
+            path = filler.directory / file.path
+            if not (file.keep and path.exists()):
+                path.parent.mkdir(parents=True, exist_ok=True)
+                write_atomically(path, filler.text(file.text))
+
+    def start(self, step: Command) -> subprocess.Popen[bytes]:
+        """Start a command, whose output goes to the node's log. Raises `ServerError`."""
+        child = self._spawn(step.command, step.env, None)
+        self._children[child.pid] = child
+        return child
+
+    def output(self, command: Words) -> str:
+        """Run a probe, and return its output. Raises ValueError if it fails."""
+        with self._probing, self._spawn(command, {}, subprocess.PIPE) as child:
+            try:
+                text = child.communicate(timeout=PROBE_TIMEOUT_S)[0].decode(errors="replace")
+            except subprocess.TimeoutExpired:
+                with contextlib.suppress(ProcessLookupError):
+                    os.killpg(os.getpgid(child.pid), signal.SIGKILL)
+                raise ValueError(f"the command took more than {PROBE_TIMEOUT_S:g} s") from None
+        if child.returncode:
+            raise ValueError(f"{describe_end(child)}: {text.strip()[-200:]!r}")
+        return text
+
+    def _spawn(
+        self, command: Words, variables: Mapping[str, str], stdout: int | None
+    ) -> subprocess.Popen[bytes]:
+        filler = self._filler
+        words = filler.words(command)
+        environment = {name: text for name, text in os.environ.items() if name != "PYTHONPATH"}
+        if filler.server.python_path is not None:
+            environment["PYTHONPATH"] = filler.server.python_path
+        # With a relative entry, a script's `#!/usr/bin/env` would search the data directory.
+        environment["PATH"] = os.pathsep.join(filter(os.path.isabs, os.get_exec_path()))
+        environment["PWD"] = str(filler.directory)
+        environment |= {name: filler.text(text) for name, text in variables.items()}
+        try:
+            with self._lock, new_group() as group:
+                self._guard.guard({group, *self._family.groups()})
+                return subprocess.Popen(
+                    words,
+                    stdout=stdout,
+                    stderr=subprocess.STDOUT,
+                    cwd=filler.directory,
+                    env=environment,
+                    process_group=group,
+                )
+        except (OSError, ValueError) as error:
+            raise ServerError(f"{words[0]} cannot be started: {error}") from None
+
+    def look(self) -> bool:
+        """Reap what has ended, and guard new process groups. Tell whether any process is left."""
+        self._children = {pid: one for pid, one in self._children.items() if one.poll() is None}
+        if self._probing.acquire(blocking=False):
+            for pid, code in reap_children().items():
+                if pid in self._children:
+                    self._children.pop(pid).returncode = code
+            self._probing.release()
+        with self._lock:
+            self._guard.guard(groups := self._family.groups())
+        return bool(groups)
+
+    def terminate(self) -> None:
+        """Ask every process to end."""
+        with self._lock:
+            self._family.terminate()
+
+    def kill(self) -> None:
+        """End every process now."""
+        with self._lock:
+            self._family.kill()
+
+    def check_owners(self) -> None:
+        """Raise `ServerError` if the process behind a port is not ours, or hides its sockets. Only Linux tells."""
+        ports = {pair.inner for pair in self._filler.ports.values()}
+        for _ in range(_OWNER_LOOKS):
+            with self._lock:
+                members = self._family.attached()
+            owners = socket_owners(members, "TCP").pids
+            if not (ports := {x for x in ports if owners.get(OpenSocket("TCP", x, 0)) == 0}):
+                return
+        raise ServerError(
+            f"the process that listens on port {min(ports)} is hidden or no part of this node, so"
+            " faults would miss it; run the server directly, without a container, sudo or setcap,"
+            " and do not let it switch to another user"
+        )
+
+    def check_loopback(self) -> None:
+        """Raise `ServerError` if other machines can connect to a process. This can take 50 ms."""
+        with self._lock:
+            members = self._family.attached()
+            self._guard.guard(self._family.groups())  # a fault may follow the readiness at once
+        for pid in members:
+            with contextlib.suppress(psutil.Error):  # it has ended
+                process = psutil.Process(pid)
+                for one in process.net_connections("tcp"):
+                    if one.status == psutil.CONN_LISTEN and not is_loopback(one.laddr.ip):
+                        raise ServerError(
+                            f"{process.name()} listens on {one.laddr.ip} port {one.laddr.port},"
+                            " which other machines can reach; make it listen on {host}"
+                        )
+
+
+def is_loopback(address: str) -> bool:
+    """Tell whether only this machine can reach an address. Java listens on IPv4 through IPv6."""
+    parsed = ipaddress.ip_address(address)
+    return (getattr(parsed, "ipv4_mapped", None) or parsed).is_loopback
+
+
+def describe_end(child: subprocess.Popen[bytes]) -> str:
+    """Say how a command has ended."""
+    assert isinstance(child.args, list)
+    name, code = os.path.basename(child.args[0]), child.returncode
+    if code < 0:
+        return f"{name} was ended by signal {-code} ({signal.strsignal(-code)})"
+    return f"{name} exited with code {code}"

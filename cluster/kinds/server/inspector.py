@@ -1,0 +1,91 @@
+"""The checks of real servers. raftdeck sees only their answers, their roles and their connections."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from cluster.chaos.clients import Transport
+from cluster.chaos.inspector import RECOVERY_S, Inspector
+from cluster.chaos.player import Player, heal_all
+from cluster.check.verdict import Verdict
+from cluster.kinds.built_in.judges import one_leader
+from cluster.kinds.built_in.transport import GatewayTransport
+from cluster.local import node_error
+from cluster.supervisor.control import MessageFeed
+from cluster.system.exits import CommandError
+from cluster.view import kafka
+from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.servers import title_of, why_not_ready
+
+
+class ServerInspector(Inspector):
+    """See `Inspector`."""
+
+    @property
+    def _timeout_s(self) -> float:
+        return RECOVERY_S + self.cluster.spec.start_timeout_ms / 1000
+
+    def first_frame(self) -> ClusterFrame:
+        """See `Inspector`."""
+        self.cluster.wait_ready(self._timeout_s)
+        frame = self._await_all()
+        self.evidence.system = title_of(frame)
+        return frame
+
+    def connect(self) -> Transport:
+        """See `Inspector`."""
+        if self.cluster.spec.kafka:  # its library is an extra
+            from cluster.chaos.kafka_client import KafkaTransport
+
+            return KafkaTransport(self.cluster)
+        addresses = self.cluster.server_endpoints().values()
+        return GatewayTransport([int(x.rpartition(":")[2]) for x in addresses])
+
+    def player(self) -> Player:
+        """Wait for writes that a fault could lose. The first transactions of a new Kafka take seconds."""
+        player = super().player()
+        if self.clients is not None:
+            self.clients.await_writes()
+            player.count_from_now()
+        return player
+
+    def listen(self, feed: MessageFeed) -> None:
+        """Do nothing: the proxy does not know where a message ends."""
+
+    def recover(self) -> str:
+        """See `Inspector`."""
+        began = self.now()
+        heal_all(self.cluster)
+        self._await_all()
+        state = "replicas were in sync" if self.cluster.spec.kafka else "nodes were ready"
+        return f"all {state} {self.now() - began:.1f} s after the faults"
+
+    def explain(self, error: CommandError) -> list[str]:
+        """See `Inspector`."""
+        return [problem] if (problem := self._problem(self.cluster.frame())) else []
+
+    def check(self, recovery: Verdict) -> None:
+        """Compare the leaders of each term. A server that tells no term has 0, and may have two leaders."""
+        # etcd tells the term of its last applied entry, which a new leader at first shares with the old one.
+        if self.cluster.spec.etcd:
+            return
+        samples = [
+            replace(x, leaders=[one for one in x.leaders if one[0]]) for x in self.evidence.samples
+        ]
+        if (with_terms := replace(self.evidence, samples=samples)).leaders:
+            self.evidence.found.append(one_leader(with_terms))
+
+    def _await_all(self) -> ClusterFrame:
+        def is_whole(frame: ClusterFrame) -> bool:
+            for part in frame.nodes:
+                if part.process.state is ProcessState.CRASHED:
+                    raise node_error(part, names=frame.names)
+            return not self._problem(frame)
+
+        return self.cluster.wait_for(is_whole, self._timeout_s, "not all nodes are ready")
+
+    def _problem(self, frame: ClusterFrame) -> str:
+        if waiting := why_not_ready(frame):
+            return waiting[1]
+        is_behind = self.cluster.spec.kafka and not kafka.is_replicated(frame)
+        return kafka.summary(frame) if is_behind else ""

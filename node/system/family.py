@@ -1,0 +1,127 @@
+"""Finds the descendants of a process that leads a session.
+
+They inherit its session. A wrapper such as `setsid` leaves it, so `Family` also follows the parents. A process that
+has left the session and lost its parent before the first look is found only if the root adopts orphans.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+from collections.abc import Iterable
+
+import psutil
+
+from node.system.orphans import WATCHDOG_NAME, kernel_ends_orphans
+
+
+class Family:
+    """The descendants of one process, without its watchdog."""
+
+    def __init__(self, root: int, strangers: Iterable[int] = ()) -> None:
+        """`strangers` saves time: the pids that existed before the root had a child."""
+        self._root = root
+        self._members = {root}
+        self._listed = self._seen = set(strangers)
+        self._has_watchdog = not kernel_ends_orphans()
+
+    def members(self) -> set[int]:
+        """Return the living descendants.
+
+        Only new processes are examined, but each of them twice: its parent may have ended during the first look.
+        """
+        living = set(psutil.pids())
+        origins = {pid: _parent_and_session(pid) for pid in living - self._seen}
+        self._seen, self._listed = living & self._listed, living
+        self._members &= living | {self._root}  # its session outlives it
+        while found := {pid for pid, origin in origins.items() if origin & self._members}:
+            self._members |= found
+            origins = {pid: origin for pid, origin in origins.items() if pid not in found}
+        members = self._members - {self._root}
+        return {pid for pid in members if not (self._has_watchdog and _is_watchdog(pid))}
+
+    def attached(self) -> set[int]:
+        """Return `members` of a living root that adopts orphans, without listing all processes if possible.
+
+        It can miss a new process while that one changes its parent. The next call finds it.
+        """
+        if self._has_watchdog or not (found := _descendants(self._root)):
+            return self.members()
+        known = self._members | found
+        for pid in filter(psutil.pid_exists, known - found - {self._root}):
+            # While the root was frozen, a stranger may have got the pid of a member that had ended.
+            if not (origin := _parent_and_session(pid) - {pid}) or origin & known:
+                found.add(pid)
+        self._members = found | {self._root}
+        return found
+
+    def groups(self) -> set[int]:
+        """Return the process groups of the descendants. For the root itself."""
+        return _groups(self.attached())
+
+    def signal(self, number: signal.Signals) -> None:
+        """Send a signal to every group of the descendants."""
+        for group in _groups(self.members()):
+            with contextlib.suppress(ProcessLookupError, PermissionError):
+                os.killpg(group, number)
+
+    def terminate(self) -> None:
+        """Ask the descendants to end. For the root, which may have been frozen since its last look."""
+        self.attached()
+        self.signal(signal.SIGTERM)
+
+    def kill(self) -> None:
+        """Kill the descendants, also those that they start meanwhile. For the root, before it ends.
+
+        Afterwards nobody could find a daemon that has just left the session.
+        """
+        killed = set[int]()
+        while fresh := (self.attached() | self.members()) - killed:
+            killed |= fresh
+            for pid in fresh:
+                with contextlib.suppress(ProcessLookupError, PermissionError):
+                    os.kill(pid, signal.SIGKILL)
+
+
+def _groups(pids: Iterable[int]) -> set[int]:
+    groups = set()
+    for pid in pids:
+        with contextlib.suppress(ProcessLookupError):
+            groups.add(os.getpgid(pid))
+    return groups
+
+
+def _descendants(root: int) -> set[int]:
+    """Follow Linux's lists of children. Empty on a system without them."""
+    found, waiting = set[int](), [root]
+    while waiting:
+        tasks, children = f"/proc/{waiting.pop()}/task", set[int]()
+        with contextlib.suppress(OSError):  # the process has ended
+            for thread in os.listdir(tasks):
+                with (
+                    contextlib.suppress(OSError),
+                    open(f"{tasks}/{thread}/children", "rb", 0) as file,
+                ):
+                    children.update(map(int, file.read().split()))
+        waiting += children - found
+        found |= children
+    return found
+
+
+def _parent_and_session(pid: int) -> set[int]:
+    try:
+        with contextlib.suppress(FileNotFoundError), open(f"/proc/{pid}/stat", "rb", 0) as file:
+            fields = file.read().rpartition(b")")[2].split()  # psutil would read this three times
+            return set(map(int, fields[1:4:2]))
+        # macOS lists its kernel as pid 0, which `getsid` takes for the caller.
+        return {psutil.Process(pid).ppid(), os.getsid(pid)} if pid else set()
+    except (OSError, psutil.Error):  # it has ended
+        return set()
+
+
+def _is_watchdog(pid: int) -> bool:
+    try:
+        return WATCHDOG_NAME in psutil.Process(pid).cmdline()
+    except psutil.Error:  # it has ended
+        return False

@@ -1,0 +1,116 @@
+"""Signals, awaits, limits and names processes. `node.system.orphans` ties their lives together."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import math
+import os
+import resource
+import sys
+from collections.abc import Sequence
+from typing import Final
+
+import psutil
+
+from wal.common.system.clock import monotonic
+
+_ZOMBIE_CHECK_S_MIN: Final = 0.005
+_ZOMBIE_CHECK_S_MAX: Final = 1.0
+
+
+class Process:
+    """A process that need not be our child. A later process with the same pid is never taken for it."""
+
+    def __init__(self, pid: int) -> None:
+        """Raises `ProcessLookupError` if there is no such process."""
+        self.pid = pid
+        try:
+            self._process = psutil.Process(pid)
+        except psutil.NoSuchProcess:
+            raise _no_process() from None
+
+    def signal(self, number: int) -> None:
+        """Send a signal. Raises as `os.kill`."""
+        if not self._process.is_running():
+            raise _no_process()
+        os.kill(self.pid, number)
+
+    def command_line(self) -> str:
+        """Return its arguments with spaces between them. Empty if it is ending, or hidden from us."""
+        try:
+            return " ".join(self._process.cmdline()).strip()
+        except psutil.Error:
+            return ""
+
+    def has_ended(self) -> bool:
+        """Tell whether all its threads have ended. Its parent may not have reaped it yet."""
+        process = self._process
+        try:
+            is_zombie = process.status() == psutil.STATUS_ZOMBIE and process.num_threads() <= 1
+        except psutil.NoSuchProcess:
+            return True
+        return is_zombie or not process.is_running()
+
+    def wait(self, timeout_s: float = math.inf) -> bool:
+        """Wait for its end; False after the timeout. This may reap a child of ours, and drop its exit code.
+
+        psutil sleeps in the kernel where it can. But it would also wait for another parent to reap the
+        process, so the wait has steps.
+        """
+        began = monotonic()
+        while not self.has_ended():
+            if (waited_s := monotonic() - began) >= timeout_s:
+                return False
+            step_s = min(max(_ZOMBIE_CHECK_S_MIN, waited_s / 10), _ZOMBIE_CHECK_S_MAX)
+            with contextlib.suppress(psutil.TimeoutExpired):
+                self._process.wait(min(step_s, timeout_s - waited_s))
+        return True
+
+
+def _no_process() -> ProcessLookupError:
+    return ProcessLookupError(errno.ESRCH, os.strerror(errno.ESRCH))
+
+
+def is_frozen(pid: int) -> bool:
+    """Tell whether a signal or a debugger has stopped a process."""
+    try:
+        return psutil.Process(pid).status() in (psutil.STATUS_STOPPED, psutil.STATUS_TRACING_STOP)
+    except psutil.Error:
+        return False
+
+
+def set_soft_limit(pid: int, kind: int, soft: int | None = None) -> int:
+    """Set a soft limit of the module `resource`, at most to the hard one. Return the one before.
+
+    None changes nothing. Raises OSError, also on a system that cannot limit another process.
+    """
+    if sys.platform == "linux" and hasattr(resource, "prlimit"):
+        before, hard = resource.prlimit(pid, kind)
+        if soft is not None:
+            is_possible = hard == resource.RLIM_INFINITY or 0 <= soft <= hard
+            resource.prlimit(pid, kind, (soft if is_possible else hard, hard))
+        return before
+    raise OSError(errno.ENOSYS, "only Linux can limit another process")
+
+
+def first_free_descriptor(pid: int) -> int:
+    """Return the number that a process would get for its next file. Only on Linux; raises OSError."""
+    taken = set(map(int, os.listdir(f"/proc/{pid}/fd")))
+    return min(set(range(len(taken) + 1)) - taken)
+
+
+def show_command(words: Sequence[str], name: str = "") -> None:
+    """Set the command line that `ps` shows, and on Linux the name that `top` shows.
+
+    The line is cut to the length of the one with which the interpreter was started.
+    """
+    # Without this, the library overwrites the environment that `ps e` and psutil read.
+    os.environ["SPT_NOENV"] = "1"
+    with contextlib.suppress(ImportError):  # an environment of release 0.1.0; `doctor` reports it
+        import setproctitle
+
+        name = name or setproctitle.getthreadtitle()
+        setproctitle.setproctitle(" ".join(words))
+        setproctitle.setthreadtitle(name)
+    del os.environ["SPT_NOENV"]

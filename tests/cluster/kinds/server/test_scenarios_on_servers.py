@@ -1,0 +1,158 @@
+"""Scenarios and the pytest fixture with real servers."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.chaos.deck import Deck, VerdictError
+from cluster.chaos.run import for_nodes
+from cluster.chaos.scenario import Nemesis, Scenario, as_toml, load, names
+from cluster.kinds.server.fitting import adapted, fitted
+from cluster.system.exits import UnsupportedFaultError, UsageError
+from tests.support.servers import toy_recipe
+
+ON_ETCD = [
+    "bridge-and-ring", "cloudflare-link", "heal-leader-crash", "one-way-leader", "pause-leader-read", "random",
+    "pause-storm-backlog", "rejoin-high-term", "restart-all-skewed",
+]  # fmt: skip
+
+
+def fit(scenario, api="etcd"):
+    return fitted(adapted(scenario, api), api, api)
+
+
+def test_every_scenario_fits_or_is_refused_and_a_fitted_one_can_be_run_again(tmp_path):
+    for name in set(names()) - set(ON_ETCD):
+        with pytest.raises(UnsupportedFaultError):
+            fit(load(name))
+    for name in ON_ETCD:
+        (tmp_path / "again.toml").write_text(as_toml(first := fit(load(name))))
+        assert fit(load(tmp_path / "again.toml")) == first
+
+
+def test_the_step_after_a_fault_of_clocks_selects_its_nodes():
+    scenario = fit(load("pause-leader-read"), "kafka")
+    assert (scenario.step[-1].do, scenario.seconds) == ("net isolate leader", 40)
+    assert (scenario.step[1].do, scenario.step[1].expect) == ("net isolate old", "")
+    assert (
+        scenario.changes
+        == "left out: clock drift leader --speed 0; the workload log replaces register"
+    )
+    with pytest.raises(UsageError, match="name it with --server"):
+        for_nodes(scenario, None)
+
+
+@pytest.mark.parametrize(
+    ("scenario", "reason"),
+    [
+        (replace(load("pause-leader-read"), title="mine"), "clock drift does not work"),
+        (Scenario("mine", nemesis=Nemesis(("kill", "loss"))), "net loss does not work"),
+        (Scenario("mine", mix={"disk full n1": 1}), "disk full does not work"),
+        (Scenario("mine"), "register does not speak kafka's API; these do: log"),
+    ],
+)
+def test_the_scenario_of_a_user_is_refused_rather_than_changed(scenario, reason):
+    with pytest.raises(UnsupportedFaultError, match=reason):
+        fit(scenario, "kafka")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "reason"),
+    [
+        ({"real": True, "server": None}, "needs an API"),
+        ({"properties": {"a": 1}, "server": None}, "add real=True"),
+        ({"real": True, "server": None, "etcd": True, "bin": "true"}, "leave out bin"),
+        ({"real": False}, "leave out"),
+        ({"workload": "set"}, "no workload speaks the protocol of toy"),
+        ({"engine": "lmdb"}, "the setting engine is only for"),
+    ],
+)
+def test_arguments_that_do_not_fit_are_refused_before_the_start(arguments, reason, tmp_path):
+    starting = Deck(tmp_path / "runs").cluster(**{"server": toy_recipe(tmp_path)} | arguments)
+    with pytest.raises(UsageError, match=reason), starting:
+        pass
+    assert not (tmp_path / "runs").exists()
+
+
+@pytest.mark.process
+@pytest.mark.long("extended")
+def test_a_recipe_of_a_user_gets_a_verdict(home):
+    deck = Deck(home)
+    with deck.cluster(2, server=toy_recipe(home)) as cluster:
+        cluster.node.kill("leader")
+    assert "toy, 1 of 1 faults struck" in str(deck.results[0])
+    silent = deck.cluster(2, server=toy_recipe(home))
+    with pytest.raises(VerdictError, match="faults struck: unknown"), silent as cluster:
+        cluster.net.isolate("n2")
+
+
+SUITE = """
+import pytest
+
+@pytest.fixture
+def full(raftdeck):
+    with raftdeck.etcd(1, realistic=True, shared=True, failover_ms=500) as cluster:
+        assert cluster.spec.server == "etcd"
+        yield cluster.disk.full("n1")
+
+def test_in_a_fixture(full): ...
+
+def test_in_the_test(raftdeck):
+    with raftdeck.etcd(1) as cluster:
+        cluster.client.fail("all", "Put")
+
+def test_imitation(raftdeck):
+    with raftdeck.etcd(1, real=False) as cluster:
+        assert not cluster.spec.server
+
+def test_typo(raftdeck):
+    with raftdeck.etcd(1) as cluster:
+        cluster.node.kill("n7")
+
+@pytest.fixture
+def slow(raftdeck):
+    with raftdeck.etcd(1) as cluster:
+        cluster.client.delay("all", seconds=0.1)
+        yield cluster
+
+def test_a_knob_after_a_fault_that_has_not_struck(slow):
+    slow.tune(sync="naive")
+"""
+
+
+@pytest.mark.process
+@pytest.mark.long("servers")
+def test_the_option_for_a_suite_skips_only_impossible_faults(pinned_etcd, home):
+    (home / "test_suite.py").write_text(SUITE)
+    command = [sys.executable, "-m", "pytest", "-rsf", "--raftdeck-real", "--basetemp=temp"]
+    said = subprocess.run(command, cwd=home, capture_output=True, text=True, check=False).stdout
+    assert "= 1 failed, 1 passed, 3 skipped in" in said, said
+    assert "FAILED test_suite.py::test_typo" in said
+    assert "test_suite.py:10: disk full does not work with --server" in said
+    assert "test_suite.py:12: client fail does not work with --server" in said
+
+
+@pytest.mark.process
+@pytest.mark.long("server-scenarios")
+@pytest.mark.parametrize(
+    ("server", "name"),
+    [
+        pytest.param("etcd", "heal-leader-crash", marks=pytest.mark.long("servers")),
+        *(("etcd", name) for name in ON_ETCD if name != "heal-leader-crash"),
+        *(
+            ("kafka", name)
+            for name in ("one-way-leader", "pause-leader-read", "restart-all-skewed")
+        ),
+    ],
+)
+def test_a_scenario_that_fits_passes(server, name, home, call, request):
+    request.getfixturevalue(f"pinned_{server}")
+    code, out, err = call("test", name, "--server", server, "--seed", 1, "--out", home, "--json")
+    assert code == 0, err
+    assert json.loads(out)["runs"][0]["system"].startswith(f"{server} ")
+    (script,) = home.glob("*/repro.sh")
+    assert script.read_text().endswith(f" --server {server}\n")
+    assert call("check", script.parent)[0] == 0
