@@ -56,8 +56,6 @@ EXIT_UNFIT = 4  # the environment is unfit, as everywhere in raftdeck
 OUTPUT_LINES_MAX = 15  # of a failed installer, shown to the user
 
 _PIP = ("-m", "pip", "--quiet", "--disable-pip-version-check", "--retries", "2")
-_FIRST_USE = Path(__file__).with_name("_first_use.py")
-_ADD_FINDER = "import _raftdeck_extras; _raftdeck_extras.add_finder()\n"
 _IDENTITY = "import os, sys; print('python%d.%d' % sys.version_info[:2], sys.implementation.name, os.uname().machine)"
 
 _UNREACHABLE = re.compile(
@@ -261,7 +259,7 @@ def _digest() -> str:
     package = repr((project["build-system"], project["project"], project["tool"]["hatch"]))
     places = project["tool"]["hatch"]["build"]["targets"]["wheel"]["force-include"]
     copied = [path for place in places for path in sorted(ROOT.glob(place + "/*.py"))]
-    contents = [path.read_bytes() for path in (LOCK, _FIRST_USE, *copied)]
+    contents = [path.read_bytes() for path in (LOCK, *copied)]
     return hashlib.sha256(b"\0".join([package.encode(), *contents])).hexdigest()
 
 
@@ -455,9 +453,8 @@ def _install_pip() -> Set[str]:
 
 def _install_raftdeck(uv: Optional[str]) -> None:
     install(VENV, ["--no-build-isolation", "--force-reinstall", "--editable", "."], uv)
-    for site in VENV.glob("lib/*/site-packages"):
-        shutil.copyfile(str(_FIRST_USE), str(site / "_raftdeck_extras.py"))
-        (site / "_raftdeck_extras.pth").write_text(_ADD_FINDER, encoding="utf-8")
+    for path in _in_site_packages("_raftdeck_extras.*"):  # an earlier release's import hook
+        _remove(path)
 
 
 def _remove(path: Path) -> None:
@@ -475,7 +472,7 @@ def _run(command: Sequence[str], failure: str) -> None:
     answer = subprocess.run(
         list(command),
         cwd=str(ROOT),
-        env=dict(child_environment(), RAFTDECK_NO_INSTALL="1"),
+        env=child_environment(),
         close_fds=False,  # the installer inherits the lock, see _exclusive
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,

@@ -27,7 +27,7 @@ def _load(name: str) -> object:
     if name == "Warehouse":
         from wal.common.extras import require
 
-        require("analytics", "datafusion")
+        require("analytics", "datafusion", install=False)
     module, attribute = _HOMES[name]
     return globals().setdefault(name, getattr(import_module(module), attribute))
 

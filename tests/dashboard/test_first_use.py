@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from dashboard import public
 from dashboard.cli.main import main
 from dashboard.presenter.view import FIRST_QUERY
 from dashboard.sources import queries
@@ -41,6 +42,14 @@ def test_an_interrupted_extra_counts_as_missing_and_holds_up_no_other(installer)
     extras.require("kafka")
     with pytest.raises(extras.ExtraError, match="grpcio is missing"):
         extras.require("etcd", install=False)
+    assert installer.asked == []
+
+
+def test_the_import_of_warehouse_installs_nothing_and_names_the_command(installer, monkeypatch):
+    installer.pending.write_text("datafusion")
+    monkeypatch.delitem(vars(public), "Warehouse", raising=False)
+    with pytest.raises(ImportError, match=r"scripts/setup'? datafusion"):
+        from dashboard.public import Warehouse  # noqa: F401
     assert installer.asked == []
 
 

@@ -75,8 +75,15 @@ def test_a_command_installs_its_extra_once_or_says_why_it_cannot(checkout):
         assert [line for line in said.splitlines() if line.startswith("raftdeck: ")] == notices
 
 
-def test_a_users_import_of_a_client_installs_its_extra(checkout):
-    assert run_example(checkout, "docs/how-to/etcd.md").count(INSTALLING) == 1
+def test_an_import_installs_nothing_and_the_setup_of_the_manual_lets_its_example_run(checkout):
+    python = (".venv/bin/python", "-c")
+    assert INSTALLING not in run(*python, "import aetcd", cwd=checkout, code=1)
+    said = run(*python, "from raftdeck import Warehouse", cwd=checkout, code=1)
+    assert "scripts/setup' datafusion" in said
+    assert INSTALLING not in said
+    assert "`scripts/setup etcd`" in (ROOT / "docs/how-to/etcd.md").read_text("utf-8")
+    run("scripts/setup", "etcd", cwd=checkout)
+    assert INSTALLING not in run_example(checkout, "docs/how-to/etcd.md", **OFFLINE)
 
 
 def test_a_killed_installation_is_completed_at_the_next_use(checkout):

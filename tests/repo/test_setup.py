@@ -1,7 +1,5 @@
 """What the set-up installs, and when. The installer is a fake; test_first_run.py uses the real one."""
 
-import contextlib
-import runpy
 import shutil
 import sys
 import venv
@@ -12,7 +10,7 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from scripts import _first_use, _setup
+from scripts import _setup
 from tests.support.installing import PROJECT
 from tests.support.paths import ROOT
 
@@ -155,51 +153,12 @@ def test_the_first_installation_knows_every_option_that_the_checkout_gives_pytes
     assert "pytest-timeout" in _setup.packages_for([])
 
 
-def test_every_locked_extra_is_installed_at_first_or_by_an_import():
-    extras = PROJECT["optional-dependencies"].keys() - {"ray", *_first_use.EXTRA_OF_MODULE.values()}
-    assert _setup.packages_for(list(extras)) == _setup.packages_for([])
-
-
-@pytest.mark.parametrize("how", ["__import__", "importlib.import_module", "pytest.importorskip"])
-@pytest.mark.parametrize(("place", "extras"), [("mine", ["web"]), ("site-packages/nats", [])])
-def test_a_librarys_optional_import_installs_nothing(monkeypatch, how, place, extras):
-    asked = []
-    monkeypatch.delenv("RAFTDECK_NO_INSTALL", raising=False)
-    monkeypatch.setitem(_first_use.EXTRA_OF_MODULE, "absent", "web")
-    monkeypatch.setattr("wal.common.extras.require", lambda extra, _: asked.append(extra))
-    monkeypatch.setattr(sys, "meta_path", [*sys.meta_path, _first_use.ExtraFinder()])
-    with pytest.raises((ImportError, pytest.skip.Exception)):
-        exec(compile(f"import importlib, pytest; {how}('absent')", f"/{place}/a.py", "exec"), {})
-    assert asked == extras
-
-
-@pytest.mark.parametrize(
-    ("line", "extras"),
-    [
-        ("importlib.util.find_spec('absent')", []),
-        ("importlib.util.find_spec('absent.part')", []),
-        ("try: import absent\nexcept (OSError, ImportError): pass", []),
-        ("with contextlib.suppress(ModuleNotFoundError): import absent", []),
-        ("importlib.util.find_spec('absent'); import absent", ["web"]),
-        ("try: import absent_too\nexcept ImportError: import absent", ["web"]),
-        ("try: import absent\nexcept Exception: pass", ["web"]),
-    ],
-)
-def test_a_question_installs_nothing(monkeypatch, tmp_path, line, extras):
-    asked = []
-    monkeypatch.delenv("RAFTDECK_NO_INSTALL", raising=False)
-    monkeypatch.setitem(_first_use.EXTRA_OF_MODULE, "absent", "web")
-    monkeypatch.setattr("wal.common.extras.require", lambda extra, _: asked.append(extra))
-    monkeypatch.setattr(sys, "meta_path", [*sys.meta_path, _first_use.ExtraFinder()])
-    (tmp_path / "a.py").write_text(f"import contextlib, importlib.util\n{line}")
-    with contextlib.suppress(ImportError):
-        runpy.run_path(str(tmp_path / "a.py"))
-    assert asked == extras
-
-
-def test_an_import_is_checked_first_after_an_interruption(tmp_path, monkeypatch):
-    (tmp_path / _setup.PENDING.name).write_text("grpcio")
-    monkeypatch.setattr(sys, "prefix", str(tmp_path))
-    monkeypatch.setattr(sys, "meta_path", list(sys.meta_path))
-    _first_use.add_finder()
-    assert isinstance(sys.meta_path[0], _first_use.ExtraFinder)
+def test_an_update_removes_the_import_hook_of_an_earlier_release(tmp_path, monkeypatch):
+    site = tmp_path / "lib" / PYTHON / "site-packages"
+    site.mkdir(parents=True)
+    for name in ("_raftdeck_extras.pth", "_raftdeck_extras.py", "other.pth"):
+        (site / name).touch()
+    monkeypatch.setattr(_setup, "VENV", tmp_path)
+    monkeypatch.setattr(_setup, "install", lambda *_: None)
+    _setup._install_raftdeck(None)
+    assert [path.name for path in site.iterdir()] == ["other.pth"]

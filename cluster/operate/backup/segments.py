@@ -18,6 +18,7 @@ from cluster.spec import ClusterSpec
 from node.limits import MIB
 from wal import OsFilesystem
 from wal.checksum import crc32c
+from wal.common.extras import require
 from wal.filesystem import ReadFile
 
 
@@ -88,6 +89,7 @@ class ArchiveFiles:
                     self.losses.append(Loss("archive", text))
 
     def _adopt(self, path: Path) -> None:
+        require("analytics", "pyarrow")
         from cluster.analytics.segments import FileName, read_segment
 
         name = FileName.of(path)
