@@ -13,6 +13,11 @@ DELAY_MS_MAX: Final = 60_000
 _SEGMENT_MAX: Final = 1 << 31
 _U32: Final = (1 << 32) - 1
 
+FILES: Final = "files"
+"""In a node's directory: the own files of a real server or a user's program."""
+JOURNAL: Final = "unsynced"
+"""Beside them: how to undo their unsynced changes, while they are watched (`node.disk`)."""
+
 NEEDS_POWER_LOSS: Final = frozenset({"powercut", "torn", "lie"})
 """Faults that only a node in power-loss mode can simulate."""
 

@@ -133,6 +133,8 @@ class Action:
         if sim.impossible:
             return [f"cannot be simulated: {sim.impossible}"]
         found = [sim.differs] if sim.differs else []
+        if self.group == "file" and "files" in given:
+            found.append(f"--files {given['files']} is ignored")
         if self.group == "disk" and sim.kinds:  # the other groups apply all their options
             applied = {**self.options, **sim.kinds[sim.kind_for(given)]}
             found += [
@@ -166,6 +168,7 @@ def _disk(
     ends = fault in ("powercut", "torn")
     defaults = {"for_ms": FOR_MS, "delay_ms": DELAY_MS, "odds": 100}
     own = {name: defaults.get(name) for name in FIELDS[fault] if name in OPTIONS}
+    own |= {"files": None} if fault == "flip" else {}
     counts = {"heal": "", "show": "", "flip": "bits flipped"}.get(fault, "operations hit")
     return Action(
         f"disk-{fault}",
@@ -494,13 +497,13 @@ _FURTHER_FAULTS: Final = (
     _fault("clock drift follower --speed 300", "Let clocks run too fast or too slowly.", speed=200, sim=_as("clock-rate", "speed")),
     _fault("clock strobe all --every 400ms", "Let clocks stand still and jump in turn.", every_ms=200),
     _heal("clock", "Let clocks run at the true speed again. They keep their offset."),
-    _fault("file wipe follower", "Empty the directory of a node.", sim=_as("wipe")),
+    _fault("file wipe follower", "Empty the directory of a node.", sim=_as("wipe"), files=None),
     _fault("file rollback follower", "Give a node an older copy of its directory.", sim=_WIPED),
     _fault("file swap n1,n2", "Give two nodes each other's directory.", sim=_as("swap")),
-    _fault("file truncate follower", "Cut off the end of the log.", sim=_WIPED),
-    _fault("file hole follower", "Fill a sector in the middle of the log with zeros.", sim=_FLIPPED),
-    _fault("file misdirect follower", "Write a sector of the log to a wrong place.", sim=_FLIPPED),
-    _fault("file flip follower", "Flip one bit in the log.", sim=_as("rot")),
+    _fault("file truncate follower", "Cut off the end of the log.", sim=_WIPED, files=None),
+    _fault("file hole follower", "Fill a sector in the middle of the log with zeros.", sim=_FLIPPED, files=None),
+    _fault("file misdirect follower", "Write a sector of the log to a wrong place.", sim=_FLIPPED, files=None),
+    _fault("file flip follower", "Flip one bit in the log.", sim=_as("rot"), files=None),
     _fault("file snapshot follower", "Flip one bit in the newest snapshot.", sim=_FLIPPED),
     _heal("file", "Give nodes their intact files back."),
     _heal("node", "End all faults, of any kind, that name these nodes.", "v"),

@@ -23,7 +23,7 @@ from wal.common.quantities import MS
 from wal.faults.draws import Stream
 
 BYPASSED: Final = "unknown: "
-"""Begins the proof of a fault that traffic went around."""
+"""Begins the proof of a fault that traffic went around, or that is in doubt."""
 
 
 @dataclass(slots=True)
@@ -50,6 +50,10 @@ class ActiveFault:
     names: NodeNames = field(default=NUMBERED, kw_only=True)
     bypass: str = field(default="", kw_only=True)
     """How traffic went around this fault of links. Its strikes then prove nothing."""
+    doubt: str = field(default="", kw_only=True)
+    """See `FaultTruth.doubt`."""
+    is_repairable: bool = field(default=False, kw_only=True)
+    """See `FaultTruth.is_repairable`."""
 
     def __post_init__(self) -> None:
         """Set the end."""
@@ -95,8 +99,8 @@ class ActiveFault:
         rules = [rule for rule in self.rules(members) if rule.is_on(now)] if stands else []
         strikes = sum(self.strikes.values())
         counted = f"{self.verb.counts}: {strikes:,}" if strikes else "no effect"
-        if self.bypass:
-            strikes, counted = 0, BYPASSED + self.bypass
+        if self.bypass or self.doubt:
+            strikes, counted = 0, BYPASSED + (self.bypass or self.doubt)
         is_timed = stands and self.until_ns != FOREVER
         return FaultTruth(
             number=self.number,
@@ -112,6 +116,9 @@ class ActiveFault:
             links=tuple(link for rule in rules for link in rule.links),
             sign=_sign(rules[0]) if rules else "",
             cut_messages=rules[0].messages if rules and _lets_none_arrive(rules[0]) else (),
+            operation=str(self.given.get("on", "")),
+            doubt=self.doubt,
+            is_repairable=self.is_repairable,
         )
 
     def rules(self, members: Sequence[int]) -> list[Rule]:

@@ -104,6 +104,7 @@ OPTIONS: Final[Mapping[str, Option]] = {
     "segment": Option("--segment", "N", "Number of the log segment. [the newest]", NUMBERS["segment"]),
     "offset": Option("--offset", "N", "Byte in the segment. [random]", NUMBERS["offset"], unit="bytes"),
     "bit": Option("--bit", "N", "Bit in the byte, 0 to 7. [random]", NUMBERS["bit"]),
+    "files": Option("--files", "TEXT", "With --server or --bin: only the own files whose path ends like this pattern, such as '*.wal'. [the fullest file; wipe: all]", (1, 1_024)),
     "logs": Option("--logs", "WORD", "If the change would stop a distributed log: protect refuses it, and stop lets it happen. [protect]", words=("protect", "stop")),
     "point": Option("POINT", "WORD", "A point of the write path.", words=WORDS["point"]),
     "effect": Option("ACTION", "WORD", "What happens there.", words=WORDS["effect"]),

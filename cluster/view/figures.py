@@ -10,8 +10,8 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import NamedTuple
 
-from cluster.view.frames import ClusterFrame
-from cluster.view.guests import lacks_wal
+from cluster.view.frames import ClusterFrame, NodeFrame
+from cluster.view.guests import lacks_wal, listed
 from cluster.view.signs import UNKNOWN
 
 
@@ -119,6 +119,7 @@ def figure_lines(frame: ClusterFrame, group: int) -> list[str]:
             f"MB/s: user {megabytes(now.user_bytes_per_s)}, WALs {megabytes(now.wal_bytes_per_s)},"
             f" all files {megabytes(now.all_bytes_per_s)}"
         )
+    lines += [disk_line(frame, part) for part in listed(frame) if part.fresh and part.disk]
     for part in frame.nodes if frame.kind.reports_log else ():
         if not part.process.state.alive and (state := part.last_group(group)):
             lines.append(
@@ -126,6 +127,24 @@ def figure_lines(frame: ClusterFrame, group: int) -> list[str]:
                 f" term {state.term}, entries up to {state.durable:,}"
             )
     return lines
+
+
+def disk_line(frame: ClusterFrame, part: NodeFrame) -> str:
+    """Say what a watched node does with its disk, and what a power cut would lose now."""
+    disk, rates = part.disk, part.rates.disk if part.rates else None
+    assert disk is not None
+    work = "no fsync now"
+    if rates is not None and rates.bytes_per_fsync is not None:
+        work = (
+            f"{rates.fsyncs_per_s:,.0f} fsyncs/s, median {short_number(disk.fsync_p50_ns / 1e6)} ms,"
+            f" p99 {short_number(disk.fsync_p99_ns / 1e6)} ms, {rates.bytes_per_fsync:,.0f} bytes per fsync"
+        )
+    names = f" and {disk.unsynced_names:,} changes of names" if disk.unsynced_names else ""
+    risk = f"a power cut would lose {disk.unsynced_bytes:,} bytes{names}"
+    if disk.doubt:
+        risk = f"a power cut would prove nothing: {disk.doubt}"
+    written = megabytes(rates.bytes_per_s if rates else None)
+    return f"{frame.names(part.node)} disk: {work}, {written} MB/s; {risk}"
 
 
 def _sum(values: Iterable[float | None]) -> float | None:

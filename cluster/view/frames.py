@@ -28,6 +28,7 @@ from node.dlog.status import PartitionSnapshot
 from node.kinds import BUILT_IN, GUEST, SERVER, NodeKind
 from node.raft.progress import ProgressState
 from node.raft.quorum import quorum_size
+from node.status.disk import DiskSnapshot
 from node.status.metrics import GroupSnapshot, NodeSnapshot
 from node.status.server import ServerSnapshot
 
@@ -90,6 +91,16 @@ class ProcessTruth:
 
 
 @dataclass(frozen=True, slots=True)
+class DiskRates:
+    """Rates of all files of a watched server or program."""
+
+    fsyncs_per_s: float
+    bytes_per_s: float
+    bytes_per_fsync: float | None
+    """None without a sync."""
+
+
+@dataclass(frozen=True, slots=True)
 class NodeRates:
     """Rates over the last second or so, from two snapshots of the same process."""
 
@@ -104,6 +115,17 @@ class NodeRates:
     user_bytes_per_s: float | None = field(default=None, kw_only=True)
     file_bytes_per_s: float | None = field(default=None, kw_only=True)
     dlog_bytes_per_s: float = field(default=0.0, kw_only=True)
+    disk: DiskRates | None = field(default=None, kw_only=True)
+
+    @property
+    def shown_fsyncs_per_s(self) -> float:
+        """The syncs of all files if they are watched, or else those of the log."""
+        return self.disk.fsyncs_per_s if self.disk else self.fsyncs_per_s
+
+    @property
+    def shown_bytes_per_s(self) -> float:
+        """The bytes written to all files if they are watched, or else to the log."""
+        return self.disk.bytes_per_s if self.disk else self.wal_bytes_per_s
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,6 +164,11 @@ class NodeFrame:
     def server(self) -> ServerSnapshot | None:
         """What the host of a real server has last reported."""
         return None if self.snapshot is None else self.snapshot.server
+
+    @property
+    def disk(self) -> DiskSnapshot | None:
+        """What the watcher of its files has last reported."""
+        return None if self.snapshot is None else self.snapshot.disk
 
     def knows(self, figure: str) -> bool:
         """Tell whether a figure of its status is true. A real server reports only some (`ServerSnapshot.known`)."""
@@ -236,6 +263,12 @@ class FaultTruth:
     """What it does to them, in four characters."""
     cut_messages: tuple[str, ...] = field(default=(), kw_only=True)
     """The types of messages of which it lets none arrive, if it lets the others pass."""
+    operation: str = field(default="", kw_only=True)
+    """The disk operation that was given with `--on`, such as "write"."""
+    doubt: str = field(default="", kw_only=True)
+    """Why a power cut may differ from a real one. A run with such a fault can neither pass nor fail."""
+    is_repairable: bool = field(default=False, kw_only=True)
+    """Whether it damaged the own files of a server or program, which may refuse them or start from them."""
 
     def cuts(self, kind: str, sender: int, receiver: int) -> bool:
         """Tell whether it cuts some types of messages on a link, and `kind` is one of them."""
@@ -550,6 +583,11 @@ class ClusterFrame:
         order = sorted(range(self.groups), key=lambda group: (group != 0, group not in active))
         kept = frozenset(order[:groups_max])
         return replace(self, nodes=tuple(_slimmed(part, kept) for part in self.nodes))
+
+    @property
+    def has_watched_disks(self) -> bool:
+        """Whether the figures of the disks come from watching the files of a server or program."""
+        return any(part.reported and part.reported.disk for part in self.nodes)
 
     def encode(self) -> dict[str, Any]:
         """Return nested maps and lists of plain values, ready for msgpack or JSON."""

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from cluster.view.frames import NodeRates
+from cluster.view.frames import DiskRates, NodeRates
+from node.status.disk import DiskSnapshot
 from node.status.metrics import LaneSnapshot, NodeSnapshot, WritesSnapshot
 
 RATE_WINDOW_S: Final = 1.0
@@ -44,9 +46,20 @@ def rates_of(history: Sequence[Seen]) -> NodeRates | None:
     A history shorter than half of the window is not used, because counts over 10 ms vary too much.
     A new process is compared with its start, because it may catch up before its second report.
     """
+    if history[-1].snapshot.server is None:
+        return _in_window(history)
+    reported = _of_server([seen.snapshot for seen in history])
+    if history[-1].snapshot.disk is None or (watched := _in_window(history)) is None:
+        return reported
+    return replace(
+        reported or NodeRates(0, None, 0, 0, 0),
+        file_bytes_per_s=watched.file_bytes_per_s,
+        disk=watched.disk,
+    )
+
+
+def _in_window(history: Sequence[Seen]) -> NodeRates | None:
     first, (now_s, new) = history[0], history[-1]
-    if new.server is not None:
-        return _of_server([seen.snapshot for seen in history])
     start_s = now_s - RATE_WINDOW_S
     if first.at_s > start_s:
         uptime_s = first.snapshot.uptime_ns / 1e9
@@ -101,6 +114,10 @@ def _rates(
         user_bytes = rate(lambda x: _writes(x).user_bytes)
         if all(_writes(x).file_bytes >= 0 for x in (before, after, new)):
             file_bytes = rate(lambda x: _writes(x).file_bytes)
+    disk = None
+    if new.disk is not None:
+        syncs, file_bytes = rate(lambda x: _disk(x).fsyncs), rate(lambda x: _disk(x).bytes_written)
+        disk = DiskRates(syncs, file_bytes, round(file_bytes / syncs) if syncs else None)
     fsyncs, entries = growth(lambda x: x.wal.fsyncs), growth(lambda x: x.wal.entries)
     fsyncs_per_s = _eighths(fsyncs / elapsed)
     return NodeRates(
@@ -115,7 +132,12 @@ def _rates(
         user_bytes_per_s=user_bytes,
         file_bytes_per_s=file_bytes,
         dlog_bytes_per_s=rate(_dlog_bytes),
+        disk=disk,
     )
+
+
+def _disk(snapshot: NodeSnapshot) -> DiskSnapshot:
+    return snapshot.disk or DiskSnapshot()
 
 
 def _writes(snapshot: NodeSnapshot) -> WritesSnapshot:

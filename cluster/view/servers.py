@@ -9,7 +9,17 @@ from cluster.compat import with_old_fields
 from cluster.view.frames import ClusterFrame, NodeFrame
 from node.status.server import WAL_FIELDS
 
-_OF_HOSTS: Final = "node", "incarnation", "pid", "uptime_ns", "groups", "wal", "strikes", "server"
+_OF_HOSTS: Final = (
+    "node",
+    "incarnation",
+    "pid",
+    "uptime_ns",
+    "groups",
+    "wal",
+    "strikes",
+    "server",
+    "disk",
+)
 _RATES: Final = "fsyncs_per_s", "entries_per_fsync", "wal_bytes_per_s", "applied_per_s"
 
 
@@ -18,7 +28,10 @@ def user_document(frame: ClusterFrame) -> dict[str, Any]:
     document = with_old_fields(frame.encode())
     if not frame.server:
         return document
-    _keep(document["knobs"] or {}, ("load", "rate", "writers", "value_bytes", "nodes"))
+    _keep(
+        document["knobs"] or {},
+        ("load", "rate", "writers", "value_bytes", "nodes", "sync_ms", "power_loss"),
+    )
     for node in document["nodes"]:
         groups = [(group, node["last_known"] or ()) for group in node["last_groups"]]
         for snapshot in filter(None, (node["snapshot"], node["last_snapshot"])):
@@ -28,7 +41,8 @@ def user_document(frame: ClusterFrame) -> dict[str, Any]:
             _keep(snapshot, _OF_HOSTS)
         for group, known in groups:
             _keep(group, ("group", "role", "voters", *known))
-        _keep(node["rates"] or {}, _RATES)
+        has_wal = "wal" in ((node["snapshot"] or {}).get("server") or {}).get("known", ())
+        _keep(node["rates"] or {}, ("file_bytes_per_s", "disk", *(_RATES if has_wal else ())))
     return document
 
 

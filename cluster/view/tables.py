@@ -101,6 +101,8 @@ def knob_lines(knobs: Knobs | None, load: LoadFigures | None, kind: NodeKind) ->
         slower = f"; syncs take {knobs.sync_ms:g} ms longer" if knobs.sync_ms else ""
         risk = "" if knobs.is_durable else "; NOT DURABLE: a power cut loses acknowledged writes"
         lines.append(f"sync policy: {knobs.policy}{slower}{risk}")
+    elif knobs is not None and knobs.sync_ms:
+        lines.append(f"syncs take {knobs.sync_ms:g} ms longer")
     if knobs is not None and load is not None:
         state = f"{load.writes_per_s:,.0f} writes/s" if knobs.load else "off"
         if knobs.load and load.p50_ms is not None:
@@ -240,9 +242,9 @@ def _row(part: NodeFrame, state: GroupSnapshot | None, leading: GroupSnapshot | 
     speeds = [UNKNOWN] * 3
     if rates is not None:
         speeds = [
-            _decimal(rates.fsyncs_per_s, 0),
+            _decimal(rates.shown_fsyncs_per_s, 0),
             _decimal(rates.entries_per_fsync, 1),
-            _decimal(rates.wal_bytes_per_s / 1e6, 1),
+            _decimal(rates.shown_bytes_per_s / 1e6, 1),
         ]
     return [
         _role(part, state),

@@ -64,7 +64,7 @@ class Sample(NamedTuple):
     per_fsync: array[float] = array("f")
     """Entries per fsync of each node when it last synced; NaN if it does not report, or `_IDLE`."""
     written: array[float] = array("f")
-    """Bytes per second that each node wrote to its log; NaN if unknown."""
+    """Bytes per second that each node wrote to its log, or to all its files if they are watched; NaN if unknown."""
     halted: tuple[int, ...] = ()
     """The nodes that were dead or frozen."""
     figures: Figures = Figures()
@@ -114,7 +114,10 @@ def sample_of(frame: ClusterFrame) -> Sample:
     groups = tuple(_group(frame, group) for group in range(min(frame.groups, GROUPS_KEPT_MAX)))
     members = tuple(part.node for part in frame.nodes)
     rates = [part.rates if part.fresh else None for part in frame.nodes]
-    applied = array("f", [nan if rate is None else rate.applied_per_s for rate in rates])
+    logs = [
+        rate if part.knows("wal") else None for part, rate in zip(frame.nodes, rates, strict=True)
+    ]
+    applied = array("f", [nan if rate is None else rate.applied_per_s for rate in logs])
     ages = [part.snapshot_age_ms or 0 for part in frame.nodes if part.fresh]
     values = (nan if rate is None else rate.entries_per_fsync for rate in rates)
     idle = nan if frame.knobs and not frame.knobs.is_durable else _IDLE  # no earlier value applies
@@ -127,7 +130,7 @@ def sample_of(frame: ClusterFrame) -> Sample:
         applied,
         age_ms=min(ages, default=0),
         per_fsync=per_fsync,
-        written=array("f", [nan if rate is None else rate.wal_bytes_per_s for rate in rates]),
+        written=array("f", [nan if rate is None else rate.shown_bytes_per_s for rate in rates]),
         halted=tuple(p.node for p in frame.nodes if p.process.state is not ProcessState.RUNNING),
         figures=figures_of(frame),
         batching=leading.entries_per_fsync if leading else None,

@@ -39,7 +39,8 @@ from node.guest.role import Role
 from node.guest.rules import Claim
 from node.guest.streams import QUEUE_BYTES_MAX, Stream, Streams
 from node.guest.wire import RAFTDECK, WAL, Envelope, Head, MistakeError, decode_line, envelope_of
-from node.lanes.admin import AdminError, AdminLane
+from node.lanes.admin import MESSAGE_BYTES_MAX, AdminError, AdminLane
+from node.lanes.peers import bind_router
 from node.sockets import Socket, has_message
 from node.status.log import log_snapshot
 from node.status.metrics import NodeSnapshot, WalSnapshot, plain
@@ -269,9 +270,9 @@ class Host:
     # ---- the admin lane ----------------------------------------------------------------------
 
     def _open_admin(self) -> Socket:
-        socket: Socket = zmq.Context.instance().socket(zmq.ROUTER)
-        socket.set(zmq.ROUTER_MANDATORY, 1)
-        socket.bind(self._config.endpoint("admin"))
+        socket = bind_router(
+            zmq.Context.instance(), self._config.endpoint("admin"), MESSAGE_BYTES_MAX
+        )
         verbs = {
             "status": self._status,
             "rules": self._rules,

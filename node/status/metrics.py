@@ -16,11 +16,22 @@ from typing import Any, Final, Literal
 import msgspec
 
 from node.dlog.status import DlogSnapshot
+from node.status.disk import DiskSnapshot
 from node.status.server import ServerSnapshot
 
 MetricKind = Literal["counter", "gauge"]
 Section = Literal[
-    "node", "group", "peer", "link", "wal", "lane", "traffic", "compression", "map", "writes"
+    "node",
+    "group",
+    "peer",
+    "link",
+    "wal",
+    "lane",
+    "traffic",
+    "compression",
+    "map",
+    "writes",
+    "disk",
 ]
 
 
@@ -139,6 +150,12 @@ CATALOGUE: Final[tuple[MetricSpec, ...]] = (
     MetricSpec("wal_fault_bites_total", "counter", "Operations that a disk fault of ours hit.", "wal", "fault_bites"),
     MetricSpec("wal_fault_bit_at_ns", "gauge", "Uptime at which a disk fault last hit an operation.", "wal", "fault_bit_ns", unknown=-1),
     MetricSpec("wal_unsynced_bytes", "gauge", "Bytes that a power cut would take; 0 outside power-loss mode.", "wal", "unsynced_bytes"),
+    MetricSpec("disk_fsyncs_total", "counter", "Syncs of a watched server or program, of all its files.", "disk", "fsyncs"),
+    MetricSpec("disk_written_bytes_total", "counter", "Bytes that a watched server or program wrote to its files.", "disk", "bytes_written"),
+    MetricSpec("disk_fsync_p50_ns", "gauge", "Median time of its syncs in the last two seconds.", "disk", "fsync_p50_ns"),
+    MetricSpec("disk_fsync_p99_ns", "gauge", "99th percentile of the same times.", "disk", "fsync_p99_ns"),
+    MetricSpec("disk_unsynced_bytes", "gauge", "Bytes of its files that a power cut would lose now.", "disk", "unsynced_bytes"),
+    MetricSpec("disk_unsynced_names_count", "gauge", "Creations, renames and removals that a power cut would undo now.", "disk", "unsynced_names"),
     MetricSpec("lane_received_bytes_total", "counter", "Bytes received on a lane.", "lane", "bytes_in", _LANE),
     MetricSpec("lane_sent_bytes_total", "counter", "Bytes sent on a lane.", "lane", "bytes_out", _LANE),
     MetricSpec("lane_received_frames_total", "counter", "Frames received on a lane.", "lane", "frames_in", _LANE),
@@ -396,6 +413,8 @@ class NodeSnapshot:
     """Only the host of a real server has it."""
     writes: WritesSnapshot | None = field(default=None, kw_only=True)
     """Only raftdeck's own nodes count them, and those of earlier releases did not."""
+    disk: DiskSnapshot | None = field(default=None, kw_only=True)
+    """Only a host that watches the files of its program has it."""
 
     def group(self, group: int) -> GroupSnapshot | None:
         """Return the status of one group; None if the node does not run it."""
@@ -413,6 +432,7 @@ class NodeSnapshot:
         document["map"] = plain(self.map)
         document["server"] = msgspec.to_builtins(self.server)
         document["writes"] = msgspec.to_builtins(self.writes)
+        document["disk"] = None if self.disk is None else plain(self.disk)
         if self.dlog is not None:
             document["dlog"] = plain(self.dlog) | {
                 "partitions": [*map(plain, self.dlog.partitions)],
@@ -460,7 +480,7 @@ def samples(snapshot: NodeSnapshot) -> Iterator[Sample]:
 def _parts(snapshot: NodeSnapshot, section: Section) -> Iterator[tuple[dict[str, str], object]]:
     if section == "node":
         yield {}, snapshot
-    elif section in ("wal", "traffic", "compression", "map", "writes"):
+    elif section in ("wal", "traffic", "compression", "map", "writes", "disk"):
         if (part := getattr(snapshot, section)) is not None:
             yield {}, part
     elif section == "link":

@@ -67,4 +67,8 @@ class ServerSnapshot:
         """Tell whether a metric of `node.status.metrics.CATALOGUE` has a true value."""
         if section == "wal":
             return "wal" in self.known and field in WAL_FIELDS
-        return field == "uptime_ns" or (section == "group" and field in self.known)
+        return (
+            field == "uptime_ns"
+            or section == "disk"
+            or (section == "group" and field in self.known)
+        )

@@ -1,5 +1,6 @@
 """The status of a node, with every field set."""
 
+from node.status.disk import DiskSnapshot
 from node.status.metrics import (
     CompressionSnapshot,
     GroupSnapshot,
@@ -39,4 +40,5 @@ SNAPSHOT = NodeSnapshot(
     links=(LinkSnapshot(2, 10, 20),),
     compression=CompressionSnapshot("zstd", 1, 2, 300, 100, 5, 6),
     writes=WritesSnapshot(6, 600, 200_000, 900_000, 8192),
+    disk=DiskSnapshot(fsyncs=7, bytes_written=700, unsynced_bytes=70),
 )

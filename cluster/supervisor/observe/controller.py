@@ -39,7 +39,7 @@ class _Broker:
 
 
 def _stalls_writes(fault: FaultTruth) -> bool:
-    return fault.text.startswith("disk stall ") and " --on write" in fault.text
+    return fault.action == "disk-stall" and fault.operation == "write"
 
 
 class Controller:

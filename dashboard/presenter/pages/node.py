@@ -84,7 +84,9 @@ def _columns(seen: cells.Seen, files: NodeFiles, inner: int) -> list[Row]:
     threads = [(one.name, f"{one.cpu_ms / 1000:,.1f} s") for one in files.threads]
     sections = [
         (raft, labelled(_raft(part, frame, view.group), width - 1)),
-        ("Write-ahead log", labelled(_wal(seen), width - 1)),
+        ("Disk", labelled(_disk(seen), width - 1))
+        if frame.has_watched_disks
+        else ("Write-ahead log", labelled(_wal(seen), width - 1)),
         ("Process", labelled(_process(part, frame), width - 1)),
         ("Followers", _followers(part, view, frame.names, width)),
         ("Threads: CPU time", labelled(threads, width - 1)),
@@ -197,6 +199,26 @@ def _of_server(part: NodeFrame, names: NodeNames) -> Values:
     return [
         *((label, (text, "text" if part.fresh else "stale")) for label, text in known),
         *(("problem", (text, "warn")) for text in problems),
+    ]
+
+
+def _disk(seen: cells.Seen) -> Values:
+    """Return the figures of all files of a watched server or program."""
+    if (disk := seen.disk) is None:
+        return [("state", "no report")]
+    age = "text" if seen.syncs else "dim"
+    return [
+        ("disk MB/s", cells.wal_rate(seen)),
+        ("fsyncs/s", cells.fsyncs(seen)),
+        ("bytes/fsync", cells.bytes_per_fsync(seen)),
+        *([("entries/fsync", cells.per_fsync(seen))] if cells.counts_entries(seen.frame) else []),
+        ("fsync p50", (f"{disk.fsync_p50_ns / 1e6:.2f} ms", age) if disk.fsyncs else UNKNOWN),
+        ("fsync p99", (f"{disk.fsync_p99_ns / 1e6:.2f} ms", age) if disk.fsyncs else UNKNOWN),
+        ("unsynced", byte_size(disk.unsynced_bytes)),
+        ("unsynced names", count(disk.unsynced_names)),
+        ("total written", byte_size(disk.bytes_written)),
+        ("total fsyncs", count(disk.fsyncs)),
+        *([("doubt", (disk.doubt, "warn"))] if disk.doubt else []),
     ]
 
 

@@ -13,8 +13,10 @@ from cluster.view.figures import megabytes, short_number
 from cluster.view.frames import ClusterFrame, NodeFrame, NodeRates
 from cluster.view.signs import PROCESSES, UNKNOWN, Standing, ending, standings
 from dashboard.presenter.history import Lag
+from dashboard.presenter.parts.panels import byte_size
 from dashboard.presenter.text import Span, decimal, scaled, scaled_bytes, short_byte_rate
 from dashboard.presenter.view import Picture, View
+from node.status.disk import DiskSnapshot
 from node.status.metrics import GroupSnapshot, MapSnapshot, WalSnapshot
 
 P99_WARN_MS: Final = 10.0
@@ -50,6 +52,11 @@ class Seen(NamedTuple):
         """The state of the log, if it is current."""
         return self.part.snapshot.wal if self.part.fresh and self.part.snapshot else None
 
+    @property
+    def disk(self) -> DiskSnapshot | None:
+        """The state of its watched files, if it is current."""
+        return self.part.disk if self.part.fresh else None
+
     def figure(self, name: str) -> int | None:
         """Return a number of `state`, if the node has reported it."""
         return self.part.figure(name, self.view.group)
@@ -57,7 +64,7 @@ class Seen(NamedTuple):
     @property
     def syncs(self) -> bool:
         """Whether an fsync ended in the last second."""
-        return bool(self.rates and self.rates.fsyncs_per_s)
+        return bool(self.rates and self.rates.shown_fsyncs_per_s)
 
     @property
     def lags(self) -> bool:
@@ -93,6 +100,16 @@ def is_slow(frame: ClusterFrame) -> bool:
         part.snapshot is not None and part.snapshot.election_timeout_ns >= SLOW_TIMEOUT_NS
         for part in frame.nodes
     )
+
+
+def counts_entries(frame: ClusterFrame) -> bool:
+    """Tell whether any node reports the entries of its log."""
+    return any(part.reported and part.reported.wal.entries for part in frame.nodes)
+
+
+def written_title(frame: ClusterFrame) -> str:
+    """Return the title of `wal_rate`."""
+    return "disk MB/s" if frame.has_watched_disks else "WAL MB/s"
 
 
 def _old(seen: Seen) -> str:
@@ -181,15 +198,15 @@ def replies(seen: Seen) -> Span:
 
 
 def wal_rate(seen: Seen) -> Span:
-    """MB per second written to the log."""
+    """MB per second written to the log, or to all files if they are watched."""
     if seen.rates is None:
         return UNKNOWN, "dim"
-    return megabytes(seen.rates.wal_bytes_per_s), "strong"
+    return megabytes(seen.rates.shown_bytes_per_s), "strong"
 
 
 def fsyncs(seen: Seen) -> Span:
     """Fsyncs per second."""
-    return scaled(seen.rates.fsyncs_per_s if seen.rates else None, 5), "text"
+    return scaled(seen.rates.shown_fsyncs_per_s if seen.rates else None, 5), "text"
 
 
 def per_fsync(seen: Seen) -> Span:
@@ -202,13 +219,36 @@ def per_fsync(seen: Seen) -> Span:
 
 def latencies(seen: Seen) -> Span:
     """The median and the 99th percentile of an fsync over two seconds, in ms; dim if those are past."""
-    wal = seen.wal
-    if wal is None or not wal.fsyncs or seen.part.server:
+    wal = seen.disk or (None if seen.part.server else seen.wal)
+    if wal is None or not wal.fsyncs:
         return UNKNOWN, "dim"
     p99 = wal.fsync_p99_ns / 1e6
     style = "warn" if p99 > P99_WARN_MS else "text"
     style = style if seen.syncs else "dim"
     return f"{short_number(wal.fsync_p50_ns / 1e6)}/{short_number(p99)}", style
+
+
+def median_sync(seen: Seen) -> Span:
+    """The first half of `latencies`."""
+    text, style = latencies(seen)
+    return text.partition("/")[0], style
+
+
+def bytes_per_fsync(seen: Seen) -> Span:
+    """What a watched node wrote in the last second, divided by its syncs."""
+    rates = seen.rates.disk if seen.rates else None
+    if rates is None or rates.bytes_per_fsync is None:
+        return UNKNOWN, "dim"
+    return byte_size(rates.bytes_per_fsync), "strong"
+
+
+def unsynced(seen: Seen) -> Span:
+    """The bytes that a power cut would take from a watched node now."""
+    if seen.disk is None:
+        return UNKNOWN, "dim"
+    if seen.disk.doubt:
+        return "doubt", "warn"
+    return byte_size(seen.disk.unsynced_bytes), "text"
 
 
 def cpu(seen: Seen) -> Span:

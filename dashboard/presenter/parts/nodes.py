@@ -168,10 +168,23 @@ def _guest_columns(frame: ClusterFrame) -> list[_Column]:
     """Return the columns for a user's program or a real server, which report no timer."""
     left_out = (cells.timer, cells.behind_time, *(() if has_roles(frame) else _OF_ROLES))
     columns = [column for column in _COLUMNS if column.cell not in left_out]
+    if frame.has_watched_disks:
+        columns = _with_watched_disks(columns, frame)
     if frame.server:
-        unknown = cells.vote, cells.latencies, cells.traffic
+        unknown = cells.vote, cells.traffic, *(() if frame.has_watched_disks else [cells.latencies])
         return [column for column in columns if column.cell not in unknown]
     return [*columns, _Column("replies\nper s", 7, 5, cells.replies)]
+
+
+def _with_watched_disks(columns: list[_Column], frame: ClusterFrame) -> list[_Column]:
+    """Put the figures of all files in the place of the log's."""
+    of_logs = cells.wal_rate, cells.per_fsync, cells.fsyncs, cells.latencies
+    place = next(at for at, column in enumerate(columns) if column.cell in of_logs)
+    rest = [column for column in columns[place:] if column.cell not in of_logs]
+    entries = (
+        [_Column("entries\n/fsync", 7, 6, cells.per_fsync)] if cells.counts_entries(frame) else []
+    )
+    return [*columns[:place], *_OF_DISKS, *entries, *rest]
 
 
 def _titles(columns: list[_Column], spark: int, inner: int) -> list[Row]:
@@ -225,6 +238,14 @@ _COLUMNS: Final = (
     _Column("CPU\n%", 3, 5, cells.cpu),
     _Column("RAM", 5, 7, cells.rss),
     _Column("election\ntimer", 8, 9, cells.timer, "left"),
+)
+
+_OF_DISKS: Final = (
+    _Column("disk\nMB/s", 6, 0, cells.wal_rate),
+    _Column("bytes\nunsynced", 8, 1, cells.unsynced),
+    _Column("fsyncs\nper s", 6, 1, cells.fsyncs),
+    _Column("bytes\n/fsync", 8, 3, cells.bytes_per_fsync),
+    _Column("fsync ms\np50/p99", 9, 3, cells.latencies),
 )
 
 

@@ -90,7 +90,8 @@ def throughput_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]
         labels = [""] * (height - 1) + [picture.names(part.node)]
         for label, lane in zip(labels, lanes.rows(part.node, height), strict=True):
             rows.append(((f" {label}".ljust(NAME_CELLS), "text"), *lane))
-    title = [("WAL of each node", "title"), (f"  0 to {lanes.top / 1e6:g} MB/s", "dim")]
+    what = "Disk" if picture.frame.has_watched_disks else "WAL"
+    title = [(f"{what} of each node", "title"), (f"  0 to {lanes.top / 1e6:g} MB/s", "dim")]
     legend = (f"{event_sign(kind)[0]} {_MARKS[kind]}" for kind in ("killed", "started", "leader"))
     *upper, edge = box(title, rows, size.width, size.height, "  ".join(legend))
     return (*upper, time_axis(edge, step_ms))

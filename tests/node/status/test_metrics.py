@@ -6,6 +6,7 @@ import msgpack
 import msgspec
 import pytest
 
+from node.status.disk import DiskSnapshot
 from node.status.metrics import (
     CATALOGUE,
     CompressionSnapshot,
@@ -34,6 +35,7 @@ SECTIONS = {
     "lane": LaneSnapshot,
     "traffic": TrafficSnapshot,
     "writes": WritesSnapshot,
+    "disk": DiskSnapshot,
     "map": MapSnapshot,
     "compression": CompressionSnapshot,
 }
@@ -43,7 +45,7 @@ NOT_METRICS = {
     ("group", "lost_reason"), ("peer", "state"), ("lane", "lane"), ("link", "node"),
     ("compression", "codec"), ("wal", "policy"), ("wal", "sync_delay_us"),
     ("wal", "first_entry"), ("wal", "last_entry"),
-    ("map", "engine"), ("group", "contents"),
+    ("map", "engine"), ("disk", "doubt"), ("group", "contents"),
 }  # fmt: skip
 
 
@@ -72,6 +74,7 @@ def test_every_number_in_a_snapshot_is_declared_and_every_declaration_has_its_nu
             "dlog",
             "server",
             "writes",
+            "disk",
             "strikes",
         )
         and spec.type != "tuple[int, ...]"

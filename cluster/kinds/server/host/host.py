@@ -38,8 +38,9 @@ from node.config import NodeConfig
 from node.console import say
 from node.exits import NodeExit, StartError
 from node.identity import write_atomically
-from node.lanes.admin import AdminLane
-from node.sockets import Socket, has_message
+from node.lanes.admin import MESSAGE_BYTES_MAX, AdminLane
+from node.lanes.peers import bind_router
+from node.sockets import has_message
 from node.status.metrics import NodeSnapshot, plain
 from node.status.server import ServerSnapshot
 from node.status.wire import PEER_FIELDS
@@ -214,9 +215,9 @@ class Host:
     # ---- the admin lane ----------------------------------------------------------------------
 
     def _open_admin(self) -> None:
-        self._socket: Socket = zmq.Context.instance().socket(zmq.ROUTER)
-        self._socket.set(zmq.ROUTER_MANDATORY, 1)
-        self._socket.bind(self._config.endpoint("admin"))
+        self._socket = bind_router(
+            zmq.Context.instance(), self._config.endpoint("admin"), MESSAGE_BYTES_MAX
+        )
         self._admin = AdminLane(self._socket, {"status": self._status, **self._proxy.verbs})
         asyncio.get_running_loop().add_reader(self._socket.fileno(), self._serve_admin)
         self._serve_admin()

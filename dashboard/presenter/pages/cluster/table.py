@@ -17,6 +17,14 @@ LEFT_CELLS: Final = 39
 """Cursor, name, role, commit index and entries behind."""
 RATES_CELLS: Final = 25
 """Entries per fsync and MB/s, without their bars."""
+_OF_DISKS: Final = {
+    " fsyncs/s": cells.fsyncs,
+    "   ms": cells.median_sync,
+    "  B/fsync": cells.bytes_per_fsync,
+    "   MB/s": cells.wal_rate,
+    "  unsynced": cells.unsynced,
+}
+"""What takes their place if the files are watched. A title is as wide as its column, and all fit into 80 cells."""
 PAST_CELLS_MIN: Final = 14
 PAST_CELLS_MAX: Final = 60
 BAR_CELLS_MIN: Final = 5
@@ -40,7 +48,11 @@ class _Bars(NamedTuple):
 
 def width_min(frame: ClusterFrame) -> int:
     """Return the width below which a column would be missing."""
-    return LEFT_CELLS + RATES_CELLS + _has_timers(frame) * (PAST_CELLS_MIN + 2)
+    return LEFT_CELLS + _rates_cells(frame) + _has_timers(frame) * (PAST_CELLS_MIN + 2)
+
+
+def _rates_cells(frame: ClusterFrame) -> int:
+    return sum(map(len, _OF_DISKS)) if frame.has_watched_disks else RATES_CELLS
 
 
 def _has_timers(frame: ClusterFrame) -> bool:
@@ -50,23 +62,25 @@ def _has_timers(frame: ClusterFrame) -> bool:
 def table_rows(nodes: Sequence[Seen], width: int, *, with_past: bool) -> tuple[Row, ...]:
     """Return the titles and a row per node. A slow cluster shows election timers before it shows the past."""
     picture, frame, view = nodes[0].picture, nodes[0].frame, nodes[0].view
-    room = width - LEFT_CELLS - RATES_CELLS - 1
+    rates_cells, is_watched = _rates_cells(frame), frame.has_watched_disks
+    room = width - LEFT_CELLS - rates_cells - 1
     has_timers = _has_timers(frame)
     room -= has_timers * (PAST_CELLS_MIN + 1)
     past = 0
     if with_past and room > PAST_CELLS_MIN:
         past = min(PAST_CELLS_MAX, room // 2 if room > 6 * BAR_CELLS_MIN else room - 1)
-    bars = _bars(nodes, (room - past - bool(past)) // 3)
+    bars = _bars(nodes, 0 if is_watched else (room - past - bool(past)) // 3)
     lanes = ThroughputLanes(picture, view.group, past, STEP_MS)
     gap = " " * bars.cells
     middle = "   commit  behind" if has_roles(frame) or frame.server else "replies/s"
-    titles = f"  node  role          {middle:>17}{gap}  entries/fsync{gap}  WAL MB/s{gap}"
+    titles = f"  node  role          {middle:>17}{gap}"
+    titles += "".join(_OF_DISKS) if is_watched else f"  entries/fsync{gap}  WAL MB/s{gap}"
     titles += "  election timer" * has_timers + f"  last {past} s" * bool(past)
     rows = [fit([(titles, "dim")], width)]
     leader = frame.leader(view.group)
     cut_off = set(frame.deciding(view.group)) - set(frame.present(view.group)) if leader else ()
     for seen in nodes:
-        spans = [*_progress(seen, bars), *fit(_rates(seen, bars), RATES_CELLS + 2 * bars.cells)]
+        spans = [*_progress(seen, bars), *fit(_rates(seen, bars), rates_cells + 2 * bars.cells)]
         if has_timers:
             spans += [("  ", "text"), *fit([cells.timer(seen)], PAST_CELLS_MIN)]
         if past:
@@ -91,7 +105,7 @@ def _identity(seen: Seen, cut_off: Collection[int]) -> Row:
     follows = seen.standing in (ROLES["follower"], OBSTACLES[Obstacle.FAR_BEHIND])
     if (follows or seen.standing == ROLES["pre_candidate"]) and seen.part.node in cut_off:
         words, style = "╳ CUT OFF", "alarm"
-    elif follows and seen.lags and seen.rates and seen.rates.wal_bytes_per_s:
+    elif follows and seen.lags and seen.rates and seen.rates.shown_bytes_per_s:
         words, style = "↻ CATCHING UP", "starting block"
     elif style == "leader":
         style = "alarm" if seen.part.node in cut_off else "crown"
@@ -121,6 +135,8 @@ def _rates(seen: Seen, bars: _Bars) -> list[Span]:
         age = duration(max(0, seen.frame.unix_ms - process.since_unix_ms))
         why = f"  {ending(process)}" if bars.cells else ""
         return [(f"  {state} for {age}", "down"), (why, "dim")]
+    if seen.frame.has_watched_disks:
+        return [_right(cell(seen), len(title)) for title, cell in _OF_DISKS.items()]
     per_fsync, written = (rates.entries_per_fsync or 0, rates.wal_bytes_per_s) if rates else (0, 0)
     return [
         _right(cells.per_fsync(seen), 15),

@@ -1,4 +1,7 @@
-"""The four tiles of the first screen: leader, commit index, entries per fsync, and MB/s."""
+"""The four tiles of the first screen: leader, commit index, entries per fsync, and MB/s.
+
+A watched server or program that reports no index or no entries shows the figures of its files in their place.
+"""
 
 from __future__ import annotations
 
@@ -16,8 +19,17 @@ from dashboard.presenter.pages.lab.effects import BURSTS_MS, SETTLE_MS
 from dashboard.presenter.parts import cells
 from dashboard.presenter.parts.bars import column, nice_ceiling, side_by_side
 from dashboard.presenter.parts.cells import Seen
+from dashboard.presenter.parts.panels import byte_size
 from dashboard.presenter.parts.throughput import recent_events
-from dashboard.presenter.text import Row, Span, box, count, fit, scaled, short_byte_rate
+from dashboard.presenter.text import (
+    Row,
+    Span,
+    box,
+    count,
+    fit,
+    scaled,
+    short_byte_rate,
+)
 from dashboard.presenter.view import Picture, Size, View
 
 STEP_MS: Final = 1_000
@@ -53,6 +65,10 @@ def tile_rows(
         _batching(seen.get(leader or view.selected) or next(iter(seen.values()))),
         _written(picture, frame, widths[-1] - 3),
     )
+    if frame.has_watched_disks:
+        tiles = _with_watched_disks(
+            tiles, seen.get(leader or view.selected) or next(iter(seen.values()))
+        )
     if picture.problem:
         tiles = (
             _Tile(tiles[0].titles, ("CLUSTER DOWN", "alarm"), "last state below"),
@@ -60,6 +76,27 @@ def tile_rows(
         )
     sizes = (Size(width, size.height) for width in widths)
     return side_by_side(*(_drawn(picture, *pair) for pair in zip(tiles, sizes, strict=True)))
+
+
+def _with_watched_disks(tiles: tuple[_Tile, ...], seen: Seen) -> tuple[_Tile, ...]:
+    frame, (leader, commit, batching, _) = seen.frame, tiles
+    disks = [part.disk for part in frame.nodes if part.fresh and part.disk]
+    at_risk = byte_size(sum(disk.unsynced_bytes for disk in disks)) if disks else UNKNOWN
+    if cells.commit_index(frame, seen.view.group) is None:
+        commit = _Tile(("A cut would lose", "Unsynced"), (at_risk, "strong"), "of all nodes")
+    if not cells.counts_entries(frame):
+        batching = _Tile(
+            ("Bytes per fsync", "Per fsync"), cells.bytes_per_fsync(seen), batching.detail
+        )
+    written = _Tile(
+        ("Written to disk", "Written"),
+        (f"{megabytes(figures_of(frame).all_bytes_per_s)} MB/s", "strong")
+        if disks
+        else (UNKNOWN, "dim"),
+        f"{at_risk} unsynced" if disks else "",
+        lambda sample: sample.figures.all_bytes_per_s,
+    )
+    return leader, commit, batching, written
 
 
 def _drawn(picture: Picture, tile: _Tile, size: Size) -> tuple[Row, ...]:
@@ -117,7 +154,7 @@ def _commit(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
 def _batching(seen: Seen) -> _Tile:
     """Show the leader's value, or without a leader that of the selected node."""
     name, node, group = cells.name(seen)[0], seen.part.node, seen.view.group
-    is_idle = seen.rates is not None and not seen.rates.fsyncs_per_s
+    is_idle = seen.rates is not None and not seen.syncs
     rate = "no fsync now" if is_idle else f"{cells.fsyncs(seen)[0]} fsyncs/s"
     return _Tile(
         ("Entries per fsync", "Per fsync"),

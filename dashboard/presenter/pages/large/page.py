@@ -192,7 +192,7 @@ def _rate_columns(nodes: _Nodes) -> list[_Column]:
     columns = [_figures(nodes, " commit", cells.commit)] if any(nodes.logs) else []
     if nodes.view.slide is not None:
         return [] if _is_about_logs(nodes.view) else columns
-    columns.append(_figures(nodes, " WAL MB/s", cells.wal_rate))
+    columns.append(_figures(nodes, f" {cells.written_title(nodes.frame)}", cells.wal_rate))
     return [*columns, _figures(nodes, " entries/fsync", cells.per_fsync)]
 
 
