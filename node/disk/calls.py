@@ -1,0 +1,94 @@
+"""The system calls that can change or sync a file, and the seccomp filter that stops a program before them.
+
+The numbers for arm64 come from the kernel's generic table, and have not run on such a machine.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import struct
+from typing import Final, Literal, NamedTuple
+
+Mode = Literal["all", "fast", "syncs"]
+"""all: watch every operation. fast: likewise, but a sync does not wait for the real disk. syncs: see only syncs,
+which costs almost nothing and allows no power cut."""
+
+# Linux's values, the same on both machines.
+O_CREAT: Final = 0o100
+O_TRUNC: Final = 0o1000
+O_APPEND: Final = 0o2000
+O_DSYNC: Final = 0o10000
+O_PATH: Final = 0o10000000
+O_TMPFILE: Final = 0o20000000
+
+FOREIGN: Final = 0xFFFF
+"""What the filter tells the watcher about a call of another ABI. For other calls it tells their number."""
+
+_NUMBERS: Final[dict[str, tuple[int | None, int | None]]] = {  # x86-64, arm64
+    "fsync": (74, 82), "fdatasync": (75, 83), "msync": (26, 227), "sync": (162, 81), "syncfs": (306, 267),
+    "write": (1, 64), "writev": (20, 66), "pwrite": (18, 68), "pwritev": (296, 70), "pwritev2": (328, 287),
+    "sendfile": (40, 71), "copy_file_range": (326, 285), "splice": (275, 76), "ioctl": (16, 29),
+    "ftruncate": (77, 46), "truncate": (76, 45), "fallocate": (285, 47), "mmap": (9, 222),
+    "open": (2, None), "creat": (85, None), "openat": (257, 56), "openat2": (437, 437),
+    "mkdir": (83, None), "mkdirat": (258, 34), "mknod": (133, None), "mknodat": (259, 33),
+    "symlink": (88, None), "symlinkat": (266, 36), "link": (86, None), "linkat": (265, 37),
+    "unlink": (87, None), "rmdir": (84, None), "unlinkat": (263, 35),
+    "rename": (82, None), "renameat": (264, 38), "renameat2": (316, 276),
+    "ptrace": (101, 117), "seccomp": (317, 277),
+    "io_setup": (206, 0), "io_uring_setup": (425, 425), "io_uring_enter": (426, 426),
+}  # fmt: skip
+SYNCS: Final = ("fsync", "fdatasync", "msync", "sync", "syncfs")
+_REFUSED: Final = {
+    "io_setup": errno.ENOSYS,
+    "io_uring_setup": errno.ENOSYS,
+    "io_uring_enter": errno.ENOSYS,
+    "ioctl": errno.EOPNOTSUPP,
+}
+"""AIO and io_uring could sync unseen, and a clone has no undo. Programs fall back to the ordinary calls."""
+
+_LOAD, _EQUAL, _AT_LEAST, _ANY_BIT, _RETURN = 0x20, 0x15, 0x35, 0x45, 0x06
+_ALLOW, _TRACE, _ERRNO = 0x7FFF_0000, 0x7FF0_0000, 0x0005_0000
+_X32: Final = 0x4000_0000
+_CREATES: Final = O_CREAT | O_TRUNC | O_TMPFILE
+_ONLY_IF: Final = {  # the argument, the test, and the values of which one must pass it
+    "open": (1, _ANY_BIT, [_CREATES]),
+    "openat": (2, _ANY_BIT, [_CREATES]),
+    "msync": (2, _ANY_BIT, [4]),  # MS_SYNC; the other flags do nothing for the disk
+    "mmap": (3, _ANY_BIT, [1]),  # MAP_SHARED
+    "ioctl": (1, _EQUAL, [0x4004_9409, 0x4020_940D]),  # FICLONE, FICLONERANGE
+    "seccomp": (1, _ANY_BIT, [8]),  # a filter with a listener takes precedence over ours
+}
+
+
+class Machine(NamedTuple):
+    """A processor's `column` in the table of numbers, and its `audit` code in seccomp."""
+
+    column: int
+    audit: int
+
+
+MACHINES: Final = {"x86_64": Machine(0, 0xC000_003E), "aarch64": Machine(1, 0xC000_00B7)}
+
+
+def numbers(machine: str = os.uname().machine) -> dict[str, int]:
+    """Return the number of each call that a machine has."""
+    column = MACHINES[machine].column
+    return {name: n for name, row in _NUMBERS.items() if (n := row[column]) is not None}
+
+
+def seccomp_filter(mode: Mode, machine: str = os.uname().machine) -> bytes:
+    """Return the filter, as instructions of classic BPF."""
+    allow, foreign = (_RETURN, 0, 0, _ALLOW), (_RETURN, 0, 0, _TRACE | FOREIGN)
+    code = [(_LOAD, 0, 0, 4), (_EQUAL, 1, 0, MACHINES[machine].audit), foreign]
+    code += [(_LOAD, 0, 0, 0), (_AT_LEAST, 0, 2, _X32), (_AT_LEAST, 1, 0, 2 * _X32), foreign]
+    for name, number in numbers(machine).items():
+        if mode == "syncs" and name not in SYNCS:
+            continue
+        body = [(_RETURN, 0, 0, _ERRNO | _REFUSED[name] if name in _REFUSED else _TRACE | number)]
+        if name in _ONLY_IF:
+            argument, test, values = _ONLY_IF[name]
+            tests = [(test, len(values) - at, 0, value) for at, value in enumerate(values)]
+            body = [(_LOAD, 0, 0, 16 + 8 * argument), *tests, allow, *body]
+        code += [(_EQUAL, 0, len(body), number), *body]
+    return b"".join(struct.pack("HBBI", *line) for line in [*code, allow])

@@ -1,0 +1,127 @@
+"""A small file that the watcher and its owner both map: the watcher's figures and doubt, and the owner's wishes.
+
+Each field has one writer, and is one aligned word, so neither side ever waits for the other. A doubt is kept here,
+and not in the journal, because a full disk cannot refuse a store into this file.
+"""
+
+from __future__ import annotations
+
+import mmap
+import os
+from enum import IntEnum
+from pathlib import Path
+from typing import Final, NamedTuple
+
+RECENT_SYNCS: Final = 1024
+"""So many durations are kept: a tenth of a second of the fastest disk."""
+_DOUBT_BYTES: Final = 1024
+
+
+class DoubtError(Exception):
+    """What the program has synced is unknown, so a power cut could blame it wrongly. The text says why."""
+
+
+class Figures(NamedTuple):
+    """What a program has done with its disk, since the `Disk` was made."""
+
+    operations: int
+    """Writes, syncs and changes of names."""
+    writes: int
+    """Successful writes."""
+    written_bytes: int
+    """Their bytes."""
+    syncs: int
+    """Successful syncs, with synchronous writes."""
+    sync_ns: int
+    """Their total time, with the delays of faults."""
+    synced_bytes: int
+    """Written bytes that they made durable."""
+    unsynced_bytes: int
+    """Written bytes that a cut could lose now."""
+    unsynced_names: int
+    """Changes of names that a cut could lose now, in the ext4-like model."""
+    written_back: int
+    """Changes that count as durable without a sync, because of a bound or because no undo exists."""
+    mapped_files: int
+    """Shared, writable mappings that were made. Stores through them are not seen."""
+    oldest_ns: int
+    """When the oldest unfinished operation began (monotonic); 0: there is none."""
+    recent_sync_ns: tuple[int, ...]
+    """The durations of the last `RECENT_SYNCS` syncs, oldest first."""
+    doubt: str
+    """Why a cut would raise `DoubtError`; empty if it would not."""
+
+
+class Word(IntEnum):
+    """The place of each field. The figures come first, in their order."""
+
+    OPERATIONS = 0
+    WRITES = 1
+    WRITTEN_BYTES = 2
+    SYNCS = 3
+    SYNC_NS = 4
+    SYNCED_BYTES = 5
+    UNSYNCED_BYTES = 6
+    UNSYNCED_NAMES = 7
+    WRITTEN_BACK = 8
+    MAPPED_FILES = 9
+    OLDEST_NS = 10
+    IS_RUNNING = 11
+    HAS_FAULTS = 12
+    HAS_HOOK = 13
+    RECENT = 14
+
+
+_DOUBT_AT: Final = 8 * (Word.RECENT + RECENT_SYNCS)
+
+
+class Panel:
+    """The mapped file in a side directory. It is unmapped with the last reference."""
+
+    def __init__(self, side: Path) -> None:
+        descriptor = os.open(side / "panel", os.O_RDWR | os.O_CREAT, 0o600)
+        try:
+            size = _DOUBT_AT + _DOUBT_BYTES
+            if os.fstat(descriptor).st_size != size:
+                os.write(descriptor, bytes(size))
+            self._bytes = mmap.mmap(descriptor, size)
+        finally:
+            os.close(descriptor)
+        self.words = memoryview(self._bytes).cast("q")
+        """Indexed by `Word`."""
+
+    def reset(self) -> None:
+        """Set every word to zero. A doubt stays."""
+        self._bytes[:_DOUBT_AT] = bytes(_DOUBT_AT)
+
+    @property
+    def doubt(self) -> str:
+        """The first reason for doubt, or nothing."""
+        return self._bytes[_DOUBT_AT:].partition(b"\0")[0].decode(errors="replace")
+
+    def cast_doubt(self, reason: str) -> None:
+        """Keep a reason for doubt, unless there is one already."""
+        if not self._bytes[_DOUBT_AT]:
+            text = reason.encode(errors="replace")[:_DOUBT_BYTES]
+            self._bytes[_DOUBT_AT : _DOUBT_AT + len(text)] = text
+
+    def clear(self) -> None:
+        """Say that nothing is unsynced, and nothing in doubt."""
+        self.words[Word.UNSYNCED_BYTES] = self.words[Word.UNSYNCED_NAMES] = 0
+        self._bytes[_DOUBT_AT:] = bytes(_DOUBT_BYTES)
+
+    def count_sync(self, duration_ns: int, size: int) -> None:
+        """Count a sync that made `size` written bytes durable."""
+        words = self.words
+        words[Word.RECENT + words[Word.SYNCS] % RECENT_SYNCS] = duration_ns
+        words[Word.SYNC_NS] += duration_ns
+        words[Word.SYNCED_BYTES] += size
+        words[Word.SYNCS] += 1
+
+    def figures(self) -> Figures:
+        """Return the figures now."""
+        counts = self.words[: Word.IS_RUNNING].tolist()
+        ring = self.words[Word.RECENT : Word.RECENT + RECENT_SYNCS].tolist()
+        laps, at = divmod(counts[Word.SYNCS], RECENT_SYNCS)
+        recent = ring[at:] + ring[:at] if laps else ring[:at]
+        return Figures._make([*counts, tuple(recent), self.doubt])

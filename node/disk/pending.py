@@ -1,0 +1,140 @@
+"""Power cuts: on the watched directory itself, or on a copy. Any process can make them from the journal."""
+
+from __future__ import annotations
+
+import os
+import stat
+import tempfile
+from pathlib import Path
+
+from node.disk import journal, tree
+from node.disk.journal import Notes
+from node.disk.outcomes import Lost, Model, Outcome, Unsynced
+from node.disk.panel import DoubtError, Panel
+from node.disk.records import Inode, Stored, inode_of
+from node.disk.undo import undo_data, undo_name
+
+
+class Pending(Unsynced):
+    """Unsynced changes, and the files that they belong to. It is valid until the next operation runs."""
+
+    def __init__(
+        self, notes: Notes, root: Path, removed: Path, originals: dict[Inode, Inode]
+    ) -> None:
+        super().__init__(notes)
+        self.root = root
+        """The directory with all changes."""
+        self._removed, self._originals = removed, originals
+
+    def freeze(self, destination: Path) -> Pending:
+        """Return the same on a copy in a new directory, which stays valid until the caller removes it."""
+        destination.mkdir()
+        destination = destination.resolve()
+        return self._copied(destination / "root", destination / "removed")
+
+    def copy(self, outcome: Outcome, destination: Path) -> Lost:
+        """Make a new directory with what a cut with this outcome would leave. Raises OSError."""
+        destination = destination.parent.resolve() / destination.name
+        with tempfile.TemporaryDirectory(dir=destination.parent, prefix=".removed-") as scratch:
+            return self._copied(destination, Path(scratch, "removed")).apply(outcome)
+
+    def _copied(self, root: Path, removed: Path) -> Pending:
+        copies: dict[Inode, Path] = {}
+        tree.copy(self.root, root, copies)
+        tree.copy(self._removed, removed, copies)
+        known = self._originals
+        originals = {tree.inode_at(new): known.get(old, old) for old, new in copies.items()}
+        return Pending(self.notes, root, removed, originals)
+
+    def apply(self, outcome: Outcome) -> Lost:
+        """Change `root` itself to what a cut would leave, which ends the use of this object."""
+        outcome = self.complete(outcome)
+        torn: dict[int, list[int]] = {}
+        for number, sector in outcome.torn:
+            torn.setdefault(number, []).append(sector)
+        short, dropped = dict(outcome.short), set(outcome.dropped)
+        touched = {*dropped, *torn, *short}
+        for inode, paths in _files(self.root, self._removed).items():
+            notes = self.notes.files.get(self._originals.get(inode, inode), ())
+            if any(note.operation.number in touched for note in notes):
+                undo_data(paths[0], notes, dropped, torn, short)
+        names = [note for note in self.notes.names if note.operation.number in dropped]
+        while names:
+            saved = self._removed / str(names[-1].operation.number)
+            if not undo_name(self.root, saved, names[-1], self._originals):
+                break  # an unseen change came later, and survives with all before it
+            names.pop()
+        dropped -= {note.operation.number for note in names}
+        return self.count(outcome._replace(dropped=frozenset(dropped)))
+
+
+def _files(*tops: Path) -> dict[Inode, list[Path]]:
+    """Return the names of each regular file."""
+    files: dict[Inode, list[Path]] = {}
+    for top in tops:
+        for path, status in tree.walk(top):
+            if stat.S_ISREG(status.st_mode):
+                files.setdefault(inode_of(status), []).append(path)
+    return files
+
+
+def read_pending(root: Path, side: Path) -> Pending:
+    """Return what is unsynced, while no operation runs. Raises `DoubtError`."""
+    if doubt := Panel(side).doubt:
+        raise DoubtError(doubt)
+    root = _watched(root, side)
+    notes = journal.read_notes(root, side)
+    try:
+        files = _files(root, side / "removed") if notes.files else {}
+        for inode, file in list(notes.files.items()):
+            if not _is_undoable(files.get(inode, []), file[0].generation):
+                notes.apply(Stored((inode,), file[-1].operation.number))
+    except PermissionError as error:
+        raise DoubtError(f"{error.filename} cannot be read") from None
+    return Pending(notes, root, side / "removed", {})
+
+
+def _is_undoable(paths: list[Path], generation: int) -> bool:
+    """Tell whether a file is still the one that was noted, and has no name outside the directory."""
+    if not paths or paths[0].lstat().st_nlink > len(paths):
+        return False
+    with tree.permitted(paths[0], os.R_OK), paths[0].open("rb", buffering=0) as file:
+        return tree.generation(file.fileno()) == generation
+
+
+def cut(root: Path, side: Path, seed: int | None = None, model: Model = "ext4") -> Lost:
+    """Cut the power of a program that has ended. Without a seed, all unsynced changes are lost.
+
+    `root` and `side` are those of its `Disk`. Raises `DoubtError`, and then changes nothing, or OSError.
+    """
+    if not side.is_dir():
+        return Lost()
+    held = journal.lock(side)
+    try:
+        pending, panel = read_pending(root, side), Panel(side)
+        outcome = pending.lose_all(model) if seed is None else pending.draw(seed, model)
+        panel.cast_doubt("an earlier power cut was interrupted")
+        lost = pending.apply(outcome)
+        (side / "journal").unlink(missing_ok=True)
+        tree.remove(side / "removed")
+        (side / "removed").mkdir()
+        panel.clear()
+    finally:
+        os.close(held)
+    return lost
+
+
+def _watched(root: Path, side: Path) -> Path:
+    """Return the directory as the watcher saw it. A symbolic link that has appeared since is not followed."""
+    try:
+        seen = (side / "root").readlink()
+    except FileNotFoundError:
+        return root.resolve()
+    if seen != root.resolve():
+        raise DoubtError(f"{root} is no longer the directory {seen} that was watched")
+    return seen
+
+
+def forget(side: Path) -> None:
+    """Let everything reach the disk, and end any doubt: remove the side directory of a program that has ended."""
+    tree.remove(side)

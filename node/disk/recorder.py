@@ -1,0 +1,163 @@
+"""Keeps the journal: notes a change before it runs, and discards notes when a sync has ended.
+
+A note holds whole sectors, and changes run one at a time. So undoing a note restores a version of each sector that
+really existed, and that includes all which was synced before, also stores through a mapping.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from pathlib import Path
+
+from node.disk import tree
+from node.disk.journal import NOTES_BYTES_MAX, Journal, guess_end
+from node.disk.operations import Call
+from node.disk.panel import Panel, Word
+from node.disk.records import (
+    DATA_KINDS,
+    NO_INODE,
+    SECTOR,
+    SYNC_KINDS,
+    Ended,
+    Inode,
+    Note,
+    Operation,
+    Stored,
+    inode_of,
+)
+
+
+class Recorder:
+    """The watcher's bookkeeping. Every method raises OSError if the journal cannot be written."""
+
+    def __init__(self, root: Path, journal: Journal, panel: Panel) -> None:
+        self._root, self._journal, self._notes = root, journal, journal.notes
+        self._panel, self._words = panel, panel.words
+        self._opaque: dict[int, Inode] = {}
+        """The files of the opaque calls that run now, by thread. They get no notes."""
+        self._publish()
+
+    def before(self, thread: int, call: Call) -> None:
+        """Note how to undo a call that is about to run."""
+        operation = call.operation
+        if operation.kind in SYNC_KINDS:
+            return
+        if call.is_opaque:
+            self._opaque[thread] = operation.inode
+            self._write_back(operation.inode)
+        elif operation.kind not in DATA_KINDS:
+            self._note_name(thread, operation)
+        elif operation.inode not in self._opaque.values():
+            self._note_data(thread, call)
+
+    def after(self, thread: int, call: Call, result: int) -> None:
+        """Complete the note of a call that has ended."""
+        operation, note = call.operation, self._notes.newest
+        self._opaque.pop(thread, None)
+        if call.is_counted and result > 0:
+            self._words[Word.WRITES] += 1
+            self._words[Word.WRITTEN_BYTES] += result
+        created = NO_INODE
+        if result >= 0 and operation.kind in ("create", "mkdir", "link", "symlink"):
+            if call.is_opaque:
+                created = inode_of(Path(f"/proc/{thread}/fd/{result}").stat())
+            else:
+                created = tree.inode_at(self._root / operation.path)
+        if note is not None and note.thread == thread:
+            size = result if call.is_counted else operation.size
+            has_failed = result < 0 or (call.is_counted and not result)
+            self._journal.append(Ended(has_failed, size, created))
+        if operation.kind == "create":  # a file that had this inode before is gone
+            self._journal.store_file(created)
+        if self._notes.newest is None:
+            self._words[Word.WRITTEN_BACK] += self._journal.keep_bounds()
+        self._publish()
+
+    def abandon(self, thread: int) -> None:
+        """Complete the note of a call whose thread has died, if there is one."""
+        self._opaque.pop(thread, None)
+        if (note := self._notes.newest) is not None and note.thread == thread:
+            self._journal.append(guess_end(self._root, note))
+        self._publish()
+
+    def synced(self, call: Call) -> int:
+        """Discard what a sync covers: the changes before its start. Return the written bytes among them."""
+        operation, before = call.operation, self._notes.unsynced_bytes
+        files, names, on_ext4 = call.files or (operation.inode,), 0, 0
+        if operation.kind == "sync-all":
+            files, names = tuple(self._notes.files), operation.number
+        for note in reversed(self._notes.names):
+            name = note.operation
+            if names or (note.is_on_ext4 and operation.kind != "dir-sync"):
+                break
+            if name.number > operation.number:
+                continue
+            if operation.inode in note.directories:
+                names = name.number
+            elif not on_ext4 and (name.inode in files or _leads_to(name, operation.path)):
+                on_ext4 = name.number
+        if names or on_ext4 or any(inode in self._notes.files for inode in files):
+            self._journal.append(Stored(files, operation.number, names, on_ext4))
+        self._publish()
+        return before - self._notes.unsynced_bytes
+
+    def _publish(self) -> None:
+        notes = self._notes
+        self._words[Word.UNSYNCED_BYTES] = notes.unsynced_bytes
+        self._words[Word.UNSYNCED_NAMES] = len(notes.names) - notes.names_on_ext4
+
+    def _write_back(self, inode: Inode) -> None:
+        """Let a file's data reach the disk, with the change that is about to run."""
+        if inode != NO_INODE:
+            self._words[Word.WRITTEN_BACK] += 1 + self._journal.store_file(inode)
+
+    def _note_data(self, thread: int, call: Call) -> None:
+        operation = call.operation
+        if operation.kind != "write" and not operation.growth:
+            return
+        note = Note(operation, thread, call.length)
+        end = operation.offset + operation.size if operation.kind == "write" else call.length
+        size = min(end + -end % SECTOR, call.length) - note.start
+        if size > NOTES_BYTES_MAX:
+            self._write_back(operation.inode)
+            return
+        try:
+            descriptor = os.open(call.handle, os.O_RDONLY | os.O_NONBLOCK)
+        except (PermissionError, BlockingIOError):  # its mode, or a lease
+            self._write_back(operation.inode)
+            return
+        try:
+            if inode_of(os.fstat(descriptor)) != operation.inode:
+                return  # another thread has closed the descriptor
+            note.generation = tree.generation(descriptor)
+            note.old = os.pread(descriptor, max(0, size), note.start).rstrip(b"\0")
+        finally:
+            os.close(descriptor)
+        older = self._notes.files.get(operation.inode)
+        if older and older[0].generation != note.generation:
+            self._journal.store_file(operation.inode)
+        self._journal.append(note)
+
+    def _note_name(self, thread: int, operation: Operation) -> None:
+        names = [name for name in (operation.path, operation.source) if name]
+        if any(name.startswith("/") for name in names):  # its undo would reach outside
+            self._words[Word.WRITTEN_BACK] += 1 + self._journal.store_names()
+            return
+        directories = tuple(tree.inode_at((self._root / name).parent) for name in names)
+        note, path = Note(operation, thread, directories=directories), self._root / operation.path
+        if (status := tree.status_at(path)) is not None:
+            note.removed, note.removed_mode = inode_of(status), status.st_mode
+            if operation.kind != "exchange" and not stat.S_ISDIR(status.st_mode):
+                note.removed_bytes = status.st_blocks * 512
+                try:
+                    os.link(path, self._journal.removed_path(note), follow_symlinks=False)
+                except OSError:  # another file system, or another user's file
+                    self._words[Word.WRITTEN_BACK] += 1 + self._journal.store_names()
+                    return
+        self._journal.append(note)
+
+
+def _leads_to(name: Operation, path: str) -> bool:
+    """Tell whether a change has made a directory above a path."""
+    return path.startswith(name.path + "/")

@@ -1,0 +1,142 @@
+"""The values that the watcher writes into its journal, and exchanges with its owner."""
+
+from __future__ import annotations
+
+import os
+from typing import Final, Literal
+
+import msgspec
+
+SECTOR: Final = 512
+"""A disk writes so many bytes atomically."""
+
+Inode = tuple[int, int]
+"""A device, and the number of an inode on it."""
+NO_INODE: Final[Inode] = (0, 0)
+
+Kind = Literal[
+    "write", "truncate", "allocate",
+    "create", "mkdir", "link", "symlink", "rename", "exchange", "unlink", "rmdir",
+    "sync", "dir-sync", "sync-all",
+]  # fmt: skip
+DATA_KINDS: Final = frozenset({"write", "truncate", "allocate"})
+SYNC_KINDS: Final = frozenset({"sync", "dir-sync", "sync-all"})
+
+
+def inode_of(status: os.stat_result) -> Inode:
+    """Return what identifies a file under all its names."""
+    return status.st_dev, status.st_ino
+
+
+class Operation(msgspec.Struct):
+    """One system call that changes or syncs something in the watched directory."""
+
+    kind: Kind
+    path: str
+    """Relative to the directory, which is "."; absolute for a name outside of it. For a rename, the new name."""
+    inode: Inode = NO_INODE
+    """The file or directory. For a creation, it is known only afterwards."""
+    offset: int = 0
+    """write: where it begins."""
+    size: int = 0
+    """write: its bytes. truncate, allocate: the new length."""
+    growth: int = 0
+    """By how many bytes the files grow; below zero if space is freed."""
+    source: str = ""
+    """rename, exchange: the other name."""
+    is_synchronous: bool = False
+    """write: it is a sync too, as with `O_DSYNC`."""
+    number: int = 0
+    """Rises in the order in which operations run. With threads, it differs from run to run."""
+
+    def __str__(self) -> str:
+        """Return a few words, such as "rename f.new to f"."""
+        match self.kind:
+            case "write":
+                unit = "byte" if self.size == 1 else "bytes"
+                return f"write {self.size:,} {unit} to {self.path} at {self.offset:,}"
+            case "truncate" | "allocate":
+                return f"{self.kind} {self.path} to {self.size:,} bytes"
+            case "rename":
+                return f"rename {self.source} to {self.path}"
+            case "exchange":
+                return f"exchange {self.source} and {self.path}"
+            case "sync-all":
+                return "sync everything"
+            case "dir-sync":
+                return f"sync the directory {self.path}"
+        return f"{self.kind} {self.path}"
+
+
+class Note(msgspec.Struct):
+    """How to undo an operation. It is written before the operation runs."""
+
+    operation: Operation
+    thread: int
+    """The thread that makes the call; 0 once the call has ended."""
+    length: int = 0
+    """Data: the file's length before."""
+    old: bytes = b""
+    """Data: what the changed sectors held, from `start` on, without the zeros at the end."""
+    generation: int = 0
+    """Data: tells the file from a later one with the same inode number, where the file system can."""
+    directories: tuple[Inode, ...] = ()
+    """Name: the directories that change."""
+    removed: Inode = NO_INODE
+    """Name: what had the name before. A file is kept in the side directory, under the operation's number."""
+    removed_bytes: int = 0
+    """Name: its size on the disk."""
+    removed_mode: int = 0
+    """Name: its type and permissions."""
+    is_on_ext4: bool = False
+    """Whether it has reached the disk in the ext4-like model."""
+
+    @property
+    def start(self) -> int:
+        """Data: the first byte of the first sector that changes."""
+        operation = self.operation
+        first = operation.offset if operation.kind == "write" else min(operation.size, self.length)
+        return first - first % SECTOR
+
+
+class Ended(msgspec.Struct):
+    """The call of the newest note has ended."""
+
+    has_failed: bool = False
+    size: int = 0
+    """write: the bytes that were written."""
+    inode: Inode = NO_INODE
+    """What the call has created."""
+
+
+class Stored(msgspec.Struct):
+    """Changes have reached the disk. Each number is that of the newest such operation; 0: none."""
+
+    files: tuple[Inode, ...] = ()
+    data: int = 0
+    """For the data of `files`."""
+    names: int = 0
+    names_on_ext4: int = 0
+
+
+class Seize(msgspec.Struct):
+    """The owner asks the watcher to trace a process. It comes back with the `error`, or 0."""
+
+    pid: int
+    error: int = 0
+
+
+class Question(msgspec.Struct):
+    """The watcher holds a thread, and asks its owner about the operation."""
+
+    ticket: int
+    operation: Operation
+    asks: Literal["faults", "hook"]
+
+
+class Answer(msgspec.Struct):
+    """The operation may run, unless it gets an `error`. If the disk `lies`, a sync stores nothing."""
+
+    ticket: int
+    error: int = 0
+    lies: bool = False

@@ -1,0 +1,300 @@
+"""The watcher: a process with one thread that traces all processes of a program.
+
+It is a process of its own, because any `waitpid` of its owner would take away the stops of ptrace. A call that is an
+operation passes three stations. While the disk has faults, the owner is asked about them. Then the call waits for its
+*turn*: changes run one at a time, so that their order and their old data are exact. With the turn, the owner's hook is
+asked, and the call runs. A sync gives the turn back when it starts, unless there is a hook.
+
+When the owner closes the socket, the watcher kills the program and ends. When the watcher dies, the kernel does so.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import signal
+import socket
+import time
+from collections import deque
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, Literal
+
+from node.disk import channel, ptrace
+from node.disk.calls import FOREIGN, Mode, numbers
+from node.disk.journal import Journal
+from node.disk.operations import Arguments, Call, Reader
+from node.disk.panel import DoubtError, Panel, Word
+from node.disk.recorder import Recorder
+from node.disk.records import SYNC_KINDS, Answer, Question, Seize
+
+STOPS_AT_ONCE: Final = 64
+"""After so many stops, the watcher looks for messages of its owner."""
+_WAKERS: Final = {signal.SIGCHLD, signal.SIGIO}
+_STOP_SIGNALS: Final = (signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU)
+
+
+@dataclass(slots=True)
+class _Held:
+    """A thread in an operation."""
+
+    thread: int
+    name: str
+    arguments: Arguments
+    call: Call
+    began_ns: int
+    is_lied_to: bool = False
+
+
+class Tracer:
+    """The state of the watcher's process."""
+
+    def __init__(self, root: Path, side: Path, mode: Mode, owner: socket.socket) -> None:
+        self._mode, self._owner = mode, owner
+        self._panel = Panel(side)
+        self._words = self._panel.words
+        journal = Journal(root, side)
+        self._recorder = Recorder(root, journal, self._panel)
+        self._reader = Reader(str(root), journal.notes, self._count_mapping)
+        self._number = max((note.operation.number for note in journal.notes.all()), default=0)
+        self._names = {number: name for name, number in numbers().items()}
+        self._threads: set[int] = set()
+        self._held: dict[int, _Held] = {}
+        """By thread, oldest first."""
+        self._asked: dict[int, _Held] = {}
+        """By ticket."""
+        self._tickets = 0
+        self._queue: deque[_Held] = deque()
+        self._turn: _Held | None = None
+        self._received, self._unsent = bytearray(), bytearray()
+
+    def run(self) -> None:
+        """Serve until the owner hangs up, and then end the program."""
+        signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+        signal.pthread_sigmask(signal.SIG_BLOCK, _WAKERS)
+        fcntl.fcntl(self._owner, fcntl.F_SETOWN, os.getpid())
+        fcntl.fcntl(self._owner, fcntl.F_SETFL, os.O_ASYNC | os.O_NONBLOCK)
+        has_mail = True
+        while not has_mail or self._serve_owner():
+            has_mail = self._serve_threads() or signal.sigwait(_WAKERS) == signal.SIGIO
+        self._kill_all()
+
+    def _kill_all(self) -> None:
+        for thread in self._threads:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(thread, signal.SIGKILL)
+        with contextlib.suppress(ChildProcessError):  # nobody is left
+            while True:
+                thread, status = os.waitpid(-1, ptrace.ALL_THREADS)
+                if os.WIFSTOPPED(status):  # it was being born
+                    os.kill(thread, signal.SIGKILL)
+        if self._turn is not None:
+            self._recorder.abandon(self._turn.thread)
+
+    # ---- the owner ---------------------------------------------------------------------------
+
+    def _serve_owner(self) -> bool:
+        """Exchange messages. Return False once the owner has hung up."""
+        try:
+            while chunk := self._owner.recv(1 << 16):
+                self._received += chunk
+        except BlockingIOError:
+            for message in channel.take_records(self._received):
+                if isinstance(message, Seize):
+                    self._seize(message.pid)
+                elif isinstance(message, Answer):
+                    self._answered(message)
+            self._send(b"")
+            return True
+        except ConnectionError:
+            pass  # the owner has died
+        return False
+
+    def _send(self, frame: bytes) -> None:
+        self._unsent += frame
+        if self._unsent:
+            with contextlib.suppress(BlockingIOError, ConnectionError):  # SIGIO follows
+                del self._unsent[: self._owner.send(self._unsent)]
+
+    def _seize(self, pid: int) -> None:
+        try:
+            ptrace.seize(pid)
+        except OSError as error:
+            self._send(channel.encode(Seize(pid, error.errno or 0)))
+            return
+        self._threads.add(pid)
+        self._words[Word.IS_RUNNING] = 1
+        self._send(channel.encode(Seize(pid)))
+
+    def _ask(self, held: _Held, asks: Literal["faults", "hook"]) -> None:
+        self._tickets += 1
+        self._asked[self._tickets] = held
+        self._send(channel.encode(Question(self._tickets, held.call.operation, asks)))
+
+    def _answered(self, answer: Answer) -> None:
+        held = self._asked.pop(answer.ticket)
+        if self._held.get(held.thread) is not held:
+            return  # it was killed
+        try:
+            if answer.error:
+                self._release(held)
+                ptrace.skip_call(held.thread, -answer.error)
+            elif held is self._turn:
+                self._run(held)
+            else:
+                held.is_lied_to = answer.lies
+                self._queue.append(held)
+        except Exception as error:
+            self._failed(held.thread, error)
+        self._pass_turn()
+
+    # ---- the program -------------------------------------------------------------------------
+
+    def _serve_threads(self) -> bool:
+        """Handle the threads that have stopped or ended. Return whether more may be waiting."""
+        for _ in range(STOPS_AT_ONCE):
+            try:
+                thread, status = os.waitpid(-1, ptrace.ALL_THREADS | os.WNOHANG)
+            except ChildProcessError:
+                self._words[Word.IS_RUNNING] = 0
+                return False
+            if not thread:
+                return False
+            try:
+                self._handle(thread, status)
+            except Exception as error:
+                self._failed(thread, error)
+            if self._queue:
+                self._pass_turn()
+        return True
+
+    def _handle(self, thread: int, status: int) -> None:
+        event, number = status >> 16, status >> 8 & 0xFF
+        if event == ptrace.EVENT_SECCOMP:
+            self._enter(thread)
+        elif not os.WIFSTOPPED(status):
+            self._bury(thread)
+        elif number == ptrace.CALL_ENDED:
+            self._leave(self._held[thread], ptrace.result(thread))
+            ptrace.resume(thread)
+        else:
+            if event == ptrace.EVENT_EXEC:  # the thread takes the id of its process
+                self._bury(thread)
+                self._bury(ptrace.former_id(thread))
+            self._threads.add(thread)
+            if event == ptrace.EVENT_STOP and number in _STOP_SIGNALS:
+                ptrace.leave_stopped(thread)
+            else:
+                ptrace.resume(thread, 0 if event else number)
+
+    def _failed(self, thread: int, error: Exception) -> None:
+        """Let a thread go on whose call could not be handled. Unless it was killed, that is a reason for doubt."""
+        try:
+            ptrace.result(thread)
+        except ProcessLookupError:
+            return  # `_bury` follows
+        if isinstance(error, DoubtError):
+            self._panel.cast_doubt(str(error))
+        elif isinstance(error, PermissionError) and str(error.filename).startswith("/proc/"):
+            self._panel.cast_doubt(
+                "a process of the program cannot be inspected; it may have called"
+                " prctl(PR_SET_DUMPABLE), or its file may not be readable"
+            )
+        else:
+            self._panel.cast_doubt(f"the watcher could not follow a call: {error!r}")
+        if thread in self._held:
+            self._release(self._held[thread])
+        with contextlib.suppress(ProcessLookupError):
+            ptrace.resume(thread)
+
+    def _bury(self, thread: int) -> None:
+        self._threads.discard(thread)
+        if thread in self._held:
+            self._release(self._held[thread])
+            try:
+                self._recorder.abandon(thread)
+            except OSError as error:
+                self._panel.cast_doubt(f"the watcher could not write its journal: {error}")
+
+    def _count_mapping(self) -> None:
+        self._words[Word.MAPPED_FILES] += 1
+
+    # ---- an operation ------------------------------------------------------------------------
+
+    def _enter(self, thread: int) -> None:
+        arguments = ptrace.entry(thread)
+        if (name := self._names.get(arguments[6])) is None:
+            raise DoubtError(
+                "the program makes system calls of another architecture, such as 32-bit x86"
+                if arguments[6] == FOREIGN
+                else "the program's own seccomp filter expects a tracer"
+            )
+        if (call := self._reader.read(thread, name, arguments)) is None:
+            ptrace.resume(thread)
+            return
+        held = self._held[thread] = _Held(thread, name, arguments, call, time.monotonic_ns())
+        self._words[Word.OPERATIONS] += 1
+        if len(self._held) == 1:
+            self._words[Word.OLDEST_NS] = held.began_ns
+        if self._words[Word.HAS_FAULTS]:
+            self._ask(held, "faults")
+        elif self._turn is None:
+            self._take_turn(held)
+        else:
+            self._queue.append(held)
+
+    def _pass_turn(self) -> None:
+        while self._turn is None and self._queue:
+            held = self._queue.popleft()
+            if self._held.get(held.thread) is not held:
+                continue
+            try:  # other operations have run since the call was read
+                if call := self._reader.read(held.thread, held.name, held.arguments):
+                    held.call = call
+                    self._take_turn(held)
+                else:
+                    self._release(held)
+                    ptrace.resume(held.thread)
+            except Exception as error:
+                self._failed(held.thread, error)
+
+    def _take_turn(self, held: _Held) -> None:
+        self._turn = held
+        self._number += 1
+        held.call.operation.number = self._number
+        if self._words[Word.HAS_HOOK]:
+            self._ask(held, "hook")
+        else:
+            self._run(held)
+
+    def _run(self, held: _Held) -> None:
+        call = held.call
+        if self._mode == "fast" and call.is_skippable:
+            self._leave(held, 0)
+            ptrace.skip_call(held.thread, 0)
+            return
+        self._recorder.before(held.thread, call)
+        ptrace.run_call(held.thread)
+        is_sync = call.operation.kind in SYNC_KINDS
+        if held.name == "splice" or (is_sync and not self._words[Word.HAS_HOOK]):
+            self._turn = None  # a splice may wait for another thread of the program
+
+    def _leave(self, held: _Held, result: int) -> None:
+        call = held.call
+        is_sync = call.operation.kind in SYNC_KINDS
+        if not is_sync:
+            self._recorder.after(held.thread, call, result)
+        # An msync that meets unmapped addresses fails, but has synced the others.
+        has_synced = result >= 0 or held.name == "msync"
+        if has_synced and (is_sync or call.operation.is_synchronous):
+            size = 0 if held.is_lied_to else self._recorder.synced(call)
+            self._panel.count_sync(time.monotonic_ns() - held.began_ns, size)
+        self._release(held)
+
+    def _release(self, held: _Held) -> None:
+        del self._held[held.thread]
+        if self._turn is held:
+            self._turn = None
+        oldest = next(iter(self._held.values()), None)
+        self._words[Word.OLDEST_NS] = oldest.began_ns if oldest else 0
