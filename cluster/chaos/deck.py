@@ -16,6 +16,8 @@ from typing import Any, Final
 import msgspec
 
 from cluster.chaos.client_apis import check_apis
+from cluster.chaos.crash.plan import TIME_LIMIT_S, Check, Setup, plan_of
+from cluster.chaos.crash.run import run_crash_test
 from cluster.chaos.evidence import REPORT, Evidence, new_directory
 from cluster.chaos.inspector import PRELUDE_MS
 from cluster.chaos.judges import RunResult
@@ -33,6 +35,7 @@ from cluster.system.arguments import check_integer, check_type
 from cluster.system.endpoints import APIS
 from cluster.system.exits import UnsupportedFaultError, UsageError
 from cluster.system.text import printable
+from node.disk.outcomes import Model
 from wal import SyncPolicy
 from wal.arguments import expand_home
 
@@ -177,6 +180,20 @@ class Deck:
         check_apis(found)
         directory = new_directory(Path(expand_home(self.out)), found.name, self.seed)
         return self._demand(run_scenario(found, self.seed, directory, program=program, bin=bin))
+
+    def crash_test(
+        self,
+        command: str | Sequence[str | os.PathLike[str]],
+        *,
+        check: Check,
+        setup: Setup | None = None,
+        model: Model = "strict",
+        time_limit_s: float = TIME_LIMIT_S,
+    ) -> RunResult:
+        """As the function `crash_test`, with this deck's seed and directory."""
+        __tracebackhide__ = True
+        plan = plan_of(command, check, setup, model, time_limit_s)
+        return self._demand(run_crash_test(plan, self.seed, Path(expand_home(self.out))))
 
     def _server(
         self, apis: Sequence[str], real: bool | None, server: Program | None, bin: Program | None

@@ -6,6 +6,7 @@ evidence.json    the scenario, the states of the nodes over time, events, messag
 scenario.toml    the scenario as it ran; repro.sh runs it again
 output.log       what the command of `raftdeck run` printed
 logs/            the output of the nodes
+failure-N/       a directory that failed the check of `raftdeck crash-test`, with check.sh to repeat it
 data/            the cluster's data and recording; only if the run did not pass
 results.json     the verdicts (`raftdeck.test/1`); report.html draws them
 """
@@ -23,6 +24,7 @@ from typing import Final
 
 import msgspec
 
+from cluster.chaos.crash.record import CrashRecord
 from cluster.chaos.scenario import Scenario, as_toml
 from cluster.check.verdict import Finding
 from cluster.system.exits import UnfitEnvironmentError, UsageError
@@ -136,6 +138,8 @@ class Evidence:
     """They are shown with the verdict."""
     is_attended: bool = field(default=False, kw_only=True)
     """A person may cause any fault beside the steps, also with `kill`, as in the demo."""
+    crash: CrashRecord | None = field(default=None, kw_only=True)
+    """Only a crash test has it. Such a run has no cluster, and `found` has all its verdicts."""
 
     @property
     def names(self) -> NodeNames:

@@ -10,6 +10,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
 
+from cluster.chaos.crash.text import as_text
 from cluster.chaos.evidence import HISTORY, REPORT, Evidence, read_evidence
 from cluster.chaos.last_reads import is_change
 from cluster.chaos.profiles import Profile, profile_of
@@ -135,6 +136,8 @@ class RunResult:
     def __str__(self) -> str:
         """Return the verdict in one line. If it is no pass, the reasons and the report follow."""
         evidence = self.evidence
+        if evidence.crash:
+            return as_text(self.verdict, evidence, self.problems, self.directory / REPORT)
         struck = sum(bool(fault.strikes) for fault in evidence.faults.values())
         line = f"{self.verdict:<7} {evidence.scenario.name}, seed {evidence.seed}:"
         line += f" {evidence.system}," * evidence.scenario.kind.runs_server
@@ -170,7 +173,7 @@ class RunResult:
             "seed": evidence.seed,
             "system": evidence.system,
             "verdict": self.verdict.value,
-            "nodes": evidence.scenario.cluster.nodes,
+            "nodes": 0 if evidence.crash else evidence.scenario.cluster.nodes,
             "seconds": round(evidence.seconds, 2),
             "operations": {
                 "ok": count(Status.OK),
@@ -179,7 +182,7 @@ class RunResult:
                 "unsent": evidence.unsent,
             },
             "rate_reached": self.rate_reached,
-            "faults": len(evidence.faults),
+            "faults": evidence.crash.cuts if evidence.crash else len(evidence.faults),
             "availability": self.availability and round(self.availability, 4),
             "longest_gap_s": round(self.longest_gap_s, 3),
             "gaps": [[round(begin, 3), round(end, 3)] for begin, end in self.gaps],
@@ -188,6 +191,7 @@ class RunResult:
             **self.measures,
             **({"notes": notes} if (notes := self.notes) else {}),
             **({"command": client.words, "exit_code": client.exit_code} if client else {}),
+            **(evidence.crash.document() if evidence.crash else {}),
         }
 
 
@@ -199,6 +203,9 @@ def judge_directory(directory: Path, budget: Budget) -> RunResult:
 def judge_evidence(evidence: Evidence, directory: Path, budget: Budget) -> RunResult:
     """Judge a run whose evidence is in memory. Only a history is read from the directory."""
     result = RunResult(directory, evidence)
+    if evidence.crash:
+        result.judgement.findings += evidence.found
+        return result
     if evidence.model:
         _judge_history(result, budget)
     findings = result.judgement.findings

@@ -63,6 +63,10 @@ def page(result: RunResult) -> str:
     facts += [f"workload {scenario.workload.kind}"] if evidence.model else []
     facts += ["all times are simulated"] if evidence.system == SIMULATED else []
     facts += [f"based on {scenario.source}"] if scenario.source else []
+    if crash := evidence.crash:
+        facts = [f"program: {shlex.join(crash.command)}", f"check: {crash.check}"]
+        facts += [f"setup: {crash.setup}"] if crash.setup else []
+        facts = [*map(printable, facts), f"seed {evidence.seed}"]
     failing = _window(result)
     failed_s, failure = _failure(result, failing)
     data_dir = result.directory / "data"
@@ -80,7 +84,8 @@ def page(result: RunResult) -> str:
         failure_messages=failure,
         elections=elections,
         left_out=list(_left_out(result, len(elections), count)),
-        charts=_charts(result),
+        charts=[] if crash else list(_charts(result)),
+        timelines=crash.timelines if crash else {},
         transcript=_transcript(result),
         tables=_tables(result),
     )
@@ -131,6 +136,8 @@ def junit(
 
 def _figures(result: RunResult) -> dict[str, str]:
     evidence, count = result.evidence, result.history.count
+    if evidence.crash:
+        return {"duration": f"{evidence.seconds:.1f} s", **evidence.crash.figures()}
     struck = sum(bool(fault.strikes) for fault in evidence.faults.values())
     figures = {
         "duration": f"{evidence.seconds:.1f} s",
@@ -161,7 +168,7 @@ def _checks(result: RunResult) -> Iterator[dict[str, str]]:
     passed.sort(key=lambda one: one.judge != COMMAND)
     for one in (*result.problems, *passed):
         lines = culprits_of(one) or [line for line in one.lines if line not in one.reason][-4:]
-        text = "\n".join([one.reason, *lines])
+        text = "\n".join([one.reason, *(one.lines if result.evidence.crash else lines)])
         yield {"verdict": one.verdict, "judge": one.judge, "text": text}
 
 

@@ -3,7 +3,7 @@
     python -P -m cluster.chaos.command.keeper CHANNEL_FD DIRECTORY RUN_DIR
 
 It has a process group of its own, so it survives a signal to raftdeck's group. It adopts orphans, so it also finds
-daemons. It receives a `Start`, perhaps some `Stop`s, and `RELEASE`. It sends an `Ending` when the command ends, and
+daemons. It receives `Start`s, perhaps some `Stop`s, and `RELEASE`. It sends an `Ending` when a command ends, and
 then the names of the processes that it had to kill. If the channel closes before `RELEASE`, raftdeck has died.
 """
 
@@ -40,6 +40,8 @@ GRACE_S: Final = 5.0
 _LINGER_S: Final = 0.5
 """A child such as `tee` may need a moment after the command has ended."""
 _TICK_S: Final = 0.05
+_TICK_S_MIN: Final = 0.002
+"""The first looks come sooner, because a crash test runs hundreds of short checks."""
 _CLUSTER_END_S: Final = 90.0
 
 
@@ -57,6 +59,7 @@ class _Keeper:
                 if isinstance(order, Start):
                     self._channel.send(self._run(order))
                     self._channel.send(self._end_the_rest())
+                    self._kill_at = None
         finally:
             self._kill()
 
@@ -67,15 +70,15 @@ class _Keeper:
             advice = "; check its #! line" * (error.errno in (errno.ENOENT, errno.ENOEXEC))
             return Ending(time.time(), problem=f"could not start: {error.strerror}{advice}")
         raise_descriptor_limit()  # each guard takes two; the command keeps the user's limit
-        deadline, problem = time.monotonic() + order.limit_s, ""
+        began, problem = time.monotonic(), ""
         while (code := reap_children().get(child.pid)) is None:
-            if self._kill_at is None and time.monotonic() > deadline:
+            if self._kill_at is None and time.monotonic() > began + order.limit_s:
                 problem = f"exceeded its time limit of {order.limit_s:g} s (see --time-limit)"
                 self._stop(Stop(signal.SIGTERM))
             if self._kill_at is not None and time.monotonic() > self._kill_at:
                 self._family.kill()
             self._guard_family(order.group)
-            self._listen()
+            self._listen(min(_TICK_S, _TICK_S_MIN + (time.monotonic() - began) / 10))
         child.returncode = code
         return Ending(time.time(), code, problem)
 
@@ -88,7 +91,7 @@ class _Keeper:
     def _end_the_rest(self) -> list[str]:
         self._kill_at = self._kill_at or time.monotonic() + _LINGER_S
         while self._family.attached() and time.monotonic() < self._kill_at:
-            self._listen()
+            self._listen(_TICK_S)
             reap_children()
         names = []
         for pid in self._family.attached():
@@ -97,8 +100,8 @@ class _Keeper:
         self._kill()
         return sorted(names)
 
-    def _listen(self) -> None:
-        if self._channel.poll(_TICK_S):
+    def _listen(self, timeout_s: float) -> None:
+        if self._channel.poll(timeout_s):
             self._stop(self._channel.recv())
 
     def _stop(self, order: Stop) -> None:

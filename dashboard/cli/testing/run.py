@@ -2,24 +2,23 @@
 
 from __future__ import annotations
 
-import random
 from dataclasses import replace
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from cluster.chaos.kinds import SECONDS_MAX
-from cluster.check.verdict import Verdict
 from cluster.system.exits import UsageError
 from dashboard.cli.common import completers, guests, servers
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import all_of, json_option, setting_option
-from dashboard.cli.common.output import file_errors, note, print_json
+from dashboard.cli.common.output import file_errors, note
+from dashboard.cli.testing import results
 from node.config import NODES_MAX
 
 if TYPE_CHECKING:
     from cluster.chaos.command.plan import Plan
+    from cluster.chaos.judges import RunResult
 
 _SETTINGS: Final = (
     "realistic", "failover_ms", "strict", "engine", "kafka_partitions", "kafka_dead_brokers",
@@ -41,10 +40,10 @@ _fault_options: Final = all_of(
 )  # fmt: skip
 _run_options: Final = all_of(
     click.option("--time-limit", "--timeout", "limit_s", type=click.FloatRange(0.1, SECONDS_MAX), default=600, metavar="S", help="End the command and fail after this time, counted from its start. [600]"),
-    click.option("--seed", "first", type=click.IntRange(0, 1 << 62), metavar="N", help="Seed for every random choice. [random]"),
+    results.seed_option,
     click.option("--repeat", type=click.IntRange(1), default=1, metavar="N", help="Run with N seeds in a row, each on a new cluster. [1]"),
-    click.option("--out", type=click.Path(path_type=Path), default="raftdeck-runs", metavar="DIR", help="Where each run gets its directory. [raftdeck-runs]"),
-    click.option("--junit", type=click.Path(path_type=Path, dir_okay=False), metavar="FILE", help="Also write the verdicts as JUnit XML."),
+    results.out_option,
+    results.junit_option,
 )  # fmt: skip
 
 
@@ -73,16 +72,7 @@ def run(command: tuple[str, ...], *, as_json: bool, **given: Any) -> int:
     from cluster.chaos.command.streams import STDERR, STDOUT
 
     runs = _run_all(_plan(command, given), given, STDERR if as_json else STDOUT)
-    verdicts = [one["verdict"] for one in runs]
-    verdict = next(one for one in (Verdict.FAIL, Verdict.UNKNOWN, Verdict.PASS) if one in verdicts)
-    if len(runs) > 1:
-        counts = ", ".join(f"{verdicts.count(one)} {one}" for one in Verdict)
-        note(f"{counts}; reports: {given['out']}")
-    elif verdict is Verdict.PASS:
-        note(f"        report: {runs[0]['report']}")
-    if as_json:
-        print_json({"schema": runs[0]["schema"], "verdict": verdict.value, "runs": runs})
-    return int(verdict.exit_code)
+    return results.conclude(runs, given, note, as_json=as_json)
 
 
 run.allow_interspersed_args = False  # the options after the command's name are its own
@@ -126,27 +116,13 @@ def _run_all(plan: Plan, given: dict[str, Any], stdout: int) -> list[dict[str, A
     """Run the command with every seed, and return the documents of the runs. Raises `CommandError`."""
     from cluster.chaos.command.run import run_command
     from cluster.chaos.evidence import new_directory
-    from cluster.chaos.report import junit
 
-    runs: list[dict[str, Any]] = []
-
-    def write_junit() -> None:
-        """The file is never green before all runs have ended. `mvn clean` may remove its directory."""
-        if path := given["junit"]:
-            with file_errors(path):
-                path.parent.mkdir(parents=True, exist_ok=True)
-                path.write_bytes(junit(runs, missing=given["repeat"] - len(runs)))
-
-    write_junit()
-    first = random.SystemRandom().randrange(1_000_000) if given["first"] is None else given["first"]
-    for seed in range(first, first + given["repeat"]):
+    def run_one(seed: int) -> RunResult:
         directory = new_directory(given["out"], plan.scenario.name, seed)
         with file_errors(directory):
-            result = run_command(plan, seed, directory, _tell, stdout=stdout)
-        note(str(result))
-        runs.append(result.document())
-        write_junit()
-    return runs
+            return run_command(plan, seed, directory, _tell, stdout=stdout)
+
+    return results.run_seeds(run_one, given, note)
 
 
 def _tell(text: str) -> None:

@@ -1,0 +1,194 @@
+"""Explains a failure: what reached the disk, what did not, and which sync is missing. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from cluster.chaos.crash.checker import Answer
+from cluster.chaos.crash.outcomes import damaged
+from cluster.chaos.crash.record import Fate, Row
+from cluster.chaos.crash.recording import Cut, Recording
+from cluster.chaos.crash.scratch import last_lines
+from cluster.chaos.crash.search import Failure
+from cluster.system.text import printable
+from node.disk.records import DATA_KINDS, SYNC_KINDS, Operation
+
+ROWS_MAX: Final = 2_000
+_NAMED_MAX: Final = 3
+_CONTEXT: Final = 100
+"""Operations before the cut in the timeline of a failure, besides those that were lost."""
+_MODELS: Final = {
+    "kill": "It needs no power cut: a kill at this moment does the same.",
+    "ext4": "This could happen on ext4.",
+    "strict": "This needs the strict model: ext4 prevents it by default.",
+}
+
+
+class MissingSync(NamedTuple):
+    """A path to sync after an operation. `before` names what must wait for that."""
+
+    path: str
+    after: Operation
+    before: str
+
+    @property
+    def call(self) -> str:
+        """The sync in words."""
+        if self.after.kind in DATA_KINDS:
+            return f"fsync of {printable(self.path)}"
+        return f"fsync of the directory {printable(self.path)}".removesuffix(" .")
+
+
+def in_words(operation: Operation) -> str:
+    """Return an operation as in "#2 rename f.new to f"."""
+    return f"#{operation.number} {printable(str(operation))}".removesuffix(" .")
+
+
+def moment(cut: Cut, recording: Recording) -> str:
+    """Return when the power failed."""
+    if cut.before is not None:
+        return f"before {in_words(cut.before)}"
+    return "when it was stopped" if recording.exit_code is None else "after the program's end"
+
+
+class Cause:
+    """The explanation of one failure."""
+
+    def __init__(self, failure: Failure, recording: Recording) -> None:
+        self._failure, self._recording = failure, recording
+        self._cut, self._outcome = failure.state
+        self._damaged = damaged(self._outcome)
+        self._trace = recording.trace[: self._cut.position]
+        self.lost = [one for one in self._cut.pending.changes if one.number in self._damaged]
+        known = {x.operation.number: x.operation for x in self._trace}
+        known |= {one.number: one for one in self._cut.pending.changes}
+        self.stored = [
+            one for number, one in sorted(known.items())
+            if number not in self._damaged and one.kind not in SYNC_KINDS
+        ]  # fmt: skip
+        self.missing = self._missing()
+        self.needs = "kill" if not self.lost else "strict" if failure.needs_strict else "ext4"
+
+    @property
+    def key(self) -> tuple[object, ...]:
+        """Equal for failures that have the same remedy."""
+        syncs = frozenset((one.call, one.after.kind in DATA_KINDS) for one in self.missing)
+        return self._failure.checked.answer, syncs, bool(self.lost)
+
+    def reason(self) -> str:
+        """Return the failure in one sentence."""
+        when = moment(self._cut, self._recording)
+        return f"cut {when}; the check {self._failure.checked.ending}"
+
+    def lines(self) -> Iterator[str]:
+        """Yield the explanation."""
+        yield from (f"| {line}" for line in self._failure.checked.lines)
+        printed = last_lines(bytes(self._recording.printed[: self._cut.printed]))
+        yield f"last printed: {printed[-1] if printed else '(nothing)'}"
+        yield f"on the disk: {self._listed(self.stored[-_NAMED_MAX:], len(self.stored), 'earlier')}"
+        if self.lost:
+            yield f"not on the disk: {self._listed(self.lost[:_NAMED_MAX], len(self.lost), 'later')}"
+        for sync in self.missing[:_NAMED_MAX]:
+            yield f"missing: {sync.call}, after #{sync.after.number} and before {sync.before}"
+        if not self.missing:
+            what = "a write can be torn" if self.lost else "the change takes several steps"
+            yield f"no sync can help: {what}. Rename a synced copy, or repair it at the start."
+        yield _MODELS[self.needs]
+
+    def facts(self) -> dict[str, Any]:
+        """Return the explanation for results.json."""
+        before = self._cut.before
+        return {
+            "needs": self.needs,
+            "cut_before": before and in_words(before),
+            "stored": [in_words(one) for one in self.stored[-_CONTEXT:]],
+            "not_stored": [self._named(one) for one in self.lost[:_CONTEXT]],
+            "missing_syncs": [one.path for one in self.missing],
+        }
+
+    def timeline(self) -> list[Row]:
+        """Return the operations up to the cut, with their fates."""
+        rows, start = list[Row](), max(0, len(self._trace) - _CONTEXT)
+        first = self._trace[start].operation.number if self._trace else 0
+        printed = self._trace[start - 1].printed if start else 0
+        for one in [one for one in self.lost if one.number < first][:_CONTEXT]:
+            rows += self._rows_of(one)
+        rows += [Row("skipped", "", f"… {start:,} earlier operations")] if start else []
+        for operation, upto in self._trace[start:]:
+            rows += [*_printed(self._recording, printed, upto), *self._rows_of(operation)]
+            printed = upto
+        rows += _printed(self._recording, printed, self._cut.printed)
+        return [*rows, Row("cut", "power cut", moment(self._cut, self._recording))]
+
+    def _rows_of(self, operation: Operation) -> Iterator[Row]:
+        if operation.number in self._outcome.dropped:
+            yield Row("lost", "not on the disk", in_words(operation))
+        elif operation.number in self._damaged:
+            yield Row("torn", "torn", in_words(operation))
+        else:
+            label = "done" if operation.kind in SYNC_KINDS else "on the disk"
+            yield Row("stored", label, in_words(operation))
+        yield from (Row("missing", "missing", x.call) for x in self.missing if x.after == operation)
+
+    def _named(self, operation: Operation) -> str:
+        is_torn = operation.number in self._damaged - self._outcome.dropped
+        return f"part of {in_words(operation)}" if is_torn else in_words(operation)
+
+    def _listed(self, shown: Sequence[Operation], count: int, others: str) -> str:
+        names = [self._named(one) for one in shown]
+        names += [f"and {count - len(shown):,} {others}"] if count > len(shown) else []
+        return "; ".join(names) or "(nothing)"
+
+    def _missing(self) -> list[MissingSync]:
+        """A sync is missing only if something depended on a lost change: a later change, or a printed line."""
+        names = [one for one in self.lost if one.kind not in DATA_KINDS]
+        found: dict[str, MissingSync] = {}
+        # Names reach the disk in order, so the later ones were only lost with the first.
+        for one in (*(x for x in self.lost if x.kind in DATA_KINDS), *names[:1]):
+            if before := self._dependent(one):
+                for path in self._cut.pending.missing_syncs(one):
+                    found[path] = MissingSync(path, one, before)
+        return list(found.values())
+
+    def _dependent(self, lost: Operation) -> str | None:
+        printed = {x.operation.number: x.printed for x in self._trace}
+        start = printed.get(lost.number, self._cut.printed)
+        later = [one for one in self.stored if one.number > lost.number]
+        # The program's next step is rarely another write to the same file.
+        step = next((x for x in later if x.kind != "write" or x.path != lost.path), None)
+        if printed.get(step.number if step else -1, self._cut.printed) > start:
+            line = bytes(self._recording.printed[start : start + 40]).partition(b"\n")[0]
+            return f'printing "{printable(line)}"'
+        if step is not None:
+            return f"#{step.number}"
+        if self._cut.before is None and self._recording.exit_code is not None:
+            return "the end"
+        return f"#{later[0].number}" if later else None
+
+
+def overview(recording: Recording, answers: Mapping[int, Counter[Answer]]) -> list[Row]:
+    """Return the program's operations and lines, with the result of the cut before each operation."""
+    rows, printed = list[Row](), 0
+    for position, (operation, upto) in enumerate(recording.trace[:ROWS_MAX]):
+        rows += _printed(recording, printed, upto)
+        rows.append(Row(*_result(answers.get(position)), in_words(operation)))
+        printed = upto
+    if (more := recording.operations - ROWS_MAX) > 0:
+        rows.append(Row("skipped", "", f"… {more:,} more operations"))
+    rows += _printed(recording, printed, len(recording.printed))
+    end = "stopped by raftdeck" if recording.exit_code is None else "the end of the program"
+    return [*rows, Row(*_result(answers.get(recording.operations)), end)]
+
+
+def _result(answers: Counter[Answer] | None) -> tuple[Fate, str]:
+    if not answers:
+        return "skipped", "not in the sample"
+    if failed := answers.total() - answers[Answer.PASSED]:
+        return "failed", f"{failed} of {answers.total()} failed"
+    return "passed", f"{answers.total()} passed"
+
+
+def _printed(recording: Recording, start: int, end: int) -> list[Row]:
+    return [Row("printed", "printed", x) for x in last_lines(bytes(recording.printed[start:end]))]

@@ -1,0 +1,106 @@
+"""Runs the user's setup and check, which are lines of the shell or functions."""
+
+from __future__ import annotations
+
+import shlex
+import time
+import traceback
+from enum import StrEnum
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from cluster.chaos.command.judges import describe
+from cluster.chaos.crash.plan import NO_START_EXIT, Check, Setup
+from cluster.chaos.crash.scratch import HOME_VARIABLE, Scratch, last_lines
+from cluster.system.exits import UsageError
+
+ELSEWHERE: Final = (
+    f"Commands run in a scratch directory; ${HOME_VARIABLE} names your working directory."
+)
+
+
+class Answer(StrEnum):
+    """What a check says about a state."""
+
+    PASSED = "passed"
+    LOST = "lost"
+    NO_START = "does not start"
+    HANGS = "hangs"
+
+
+class Checked(NamedTuple):
+    """One run of the check. `ending` completes a sentence that begins with "the check"."""
+
+    answer: Answer
+    ending: str
+    lines: list[str]
+    seconds: float
+
+
+def set_up(setup: Setup | None, scratch: Scratch, limit_s: float) -> None:
+    """Fill the directory. Raises `UsageError` if a line fails; the error of a function passes through."""
+    if isinstance(setup, str):
+        ending, lines = scratch.run(scratch.scripts.in_line(setup), b"", limit_s)
+        if ending.code or ending.problem:
+            raise UsageError(explained(f"the setup {describe(ending)}", lines, ELSEWHERE))
+    elif setup is not None:
+        setup(scratch.directory)
+
+
+def explained(problem: str, output: list[str], advice: str) -> str:
+    """Return the text of an error with the output of a command."""
+    return "\n".join([problem, *(f"  | {line}" for line in output), advice])
+
+
+class Checker:
+    """Runs the check on whatever the scratch directory holds."""
+
+    def __init__(self, check: Check, scratch: Scratch) -> None:
+        """Call it after the setup, whose files the check may name."""
+        self._check = scratch.scripts.in_line(check) if isinstance(check, str) else check
+        self._scratch = scratch
+
+    def run(self, printed: bytes, limit_s: float) -> Checked:
+        """Run the check. The time limit cannot end a function."""
+        began = time.monotonic()
+        if isinstance(self._check, str):
+            ending, lines = self._scratch.run(self._check, printed, limit_s)
+            answers: dict[int | None, Answer] = {0: Answer.PASSED, NO_START_EXIT: Answer.NO_START}
+            answer, text = answers.get(ending.code, Answer.LOST), describe(ending)
+            if ending.problem:
+                answer, text = Answer.HANGS, f"did not end within {limit_s:.3g} s"
+            return Checked(answer, text, lines, time.monotonic() - began)
+        answer, text, lines = Answer.PASSED, "returned", []
+        try:
+            if self._check(self._scratch.directory, printed.decode(errors="replace")) is False:
+                answer, text = Answer.LOST, "returned False"
+        except (KeyboardInterrupt, MemoryError):
+            raise
+        except BaseException as error:  # `pytest.fail` raises no Exception
+            is_loss = isinstance(error, AssertionError | FileNotFoundError)
+            answer = Answer.LOST if is_loss or not isinstance(error, Exception) else Answer.NO_START
+            text = f"raised {type(error).__name__}"
+            message = "".join(traceback.format_exception_only(error))
+            lines = last_lines("\n".join(message.splitlines()[:4]).encode(errors="replace"))
+        return Checked(answer, text, lines, time.monotonic() - began)
+
+    def save(self, script: Path) -> bool:
+        """Write a script that checks a copy of the `directory` beside it. False for a function."""
+        if not isinstance(self._check, str):
+            return False
+        base, directory = (
+            shlex.quote(str(x)) for x in (self._scratch.base, self._scratch.directory)
+        )
+        variables = [f"{name}={shlex.quote(x)}" for name, x in self._scratch.variables().items()]
+        script.write_text(
+            "#!/bin/sh\n# Repeats the check on a copy of the directory, at the path that the program had.\n"
+            f'here=$(cd "$(dirname "$0")" && pwd)\nbase={base}\nmkdir -m 700 "$base" || exit\n'
+            """trap 'chmod -R u+rwx "$base"; rm -rf "$base"' EXIT\ntrap 'exit 130' INT TERM HUP\n"""
+            f'cp -a "$here/directory" {directory} && cd {directory} || exit\n'
+            f"export {' '.join(variables)}\n"
+            f'/bin/sh -c {shlex.quote(self._check)} <"$here/printed"\n',
+            encoding="utf-8",
+            errors="surrogateescape",
+        )
+        script.chmod(0o755)
+        return True

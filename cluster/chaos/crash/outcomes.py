@@ -1,0 +1,89 @@
+"""Proposes what a power cut does to the unsynced changes, and smaller versions of an outcome. Pure."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from node.disk.outcomes import Model, Outcome
+from node.disk.pending import Pending
+from node.disk.records import DATA_KINDS, SECTOR, Operation
+
+_SINGLES_MAX: Final = 8
+"""So many changes, and so many files, are lost alone: the newest half, and a drawn half."""
+_TORN_MAX: Final = 2
+_DRAWS: Final = 3
+
+
+def proposed(pending: Pending, model: Model, seed: int) -> Iterator[Outcome]:
+    """Yield different outcomes, the likeliest to fail first. The first one loses nothing."""
+    seen = set[Outcome]()
+    models: tuple[Model, ...] = ("ext4", "strict") if model == "strict" else ("ext4",)
+    draws = random.Random(seed)
+    for wish in (*_wishes(pending, draws), *[None] * _DRAWS):
+        for one in models:
+            if wish is None:
+                outcome = pending.draw(draws.getrandbits(32), one)
+            else:
+                outcome = pending.complete(wish, one)
+            if outcome not in seen and (model == "strict" or not pending.needs_strict(outcome)):
+                seen.add(outcome)
+                yield outcome
+
+
+def _wishes(pending: Pending, draws: random.Random) -> Iterator[Outcome]:
+    changes = pending.changes
+    contents = [one for one in changes if one.kind in DATA_KINDS]
+    yield Outcome()
+    yield _without(changes)
+    yield _without(contents)
+    yield _without(one for one in changes if one.kind not in DATA_KINDS)
+    for index in _some(len(changes), draws):
+        yield _without([changes[index]])
+    files = list(dict.fromkeys(one.inode for one in contents))
+    for index in _some(len(files), draws):
+        yield _without(one for one in contents if one.inode == files[index])
+    for write in [one for one in reversed(contents) if one.kind == "write"][:_TORN_MAX]:
+        sectors = pending.sectors(write)
+        if len(sectors) > 1:
+            kept = sectors[len(sectors) // 2] * SECTOR - write.offset
+            yield Outcome(short=frozenset({(write.number, kept)}))
+        for sector in (*sectors[-1:], *sectors[:1]):
+            yield Outcome(torn=frozenset({(write.number, sector)}))
+
+
+def _some(count: int, draws: random.Random) -> Sequence[int]:
+    if count <= _SINGLES_MAX:
+        return range(count)[::-1]
+    older = count - _SINGLES_MAX // 2
+    return [*range(older, count)[::-1], *draws.sample(range(older), _SINGLES_MAX // 2)]
+
+
+def _without(changes: Iterable[Operation]) -> Outcome:
+    return Outcome(dropped=frozenset(one.number for one in changes))
+
+
+def damaged(outcome: Outcome) -> frozenset[int]:
+    """Return the numbers of the operations that did not reach the disk whole."""
+    return outcome.dropped | {number for number, _ in outcome.torn | outcome.short}
+
+
+def smaller(pending: Pending, outcome: Outcome) -> Iterator[Outcome]:
+    """Yield outcomes that damage fewer operations. What ext4 allows stays within that model."""
+    model: Model = "strict" if pending.needs_strict(outcome) else "ext4"
+    numbers = sorted(damaged(outcome))
+    size = len(numbers)
+    while size:
+        for start in range(0, len(numbers), size):
+            saved = set(numbers[start : start + size])
+            rest = Outcome(
+                dropped=outcome.dropped - saved,
+                torn=frozenset(one for one in outcome.torn if one[0] not in saved),
+                short=frozenset(one for one in outcome.short if one[0] not in saved),
+            )
+            rest = pending.complete(rest, model)
+            is_allowed = model == "strict" or not pending.needs_strict(rest)
+            if is_allowed and len(damaged(rest)) < len(numbers):
+                yield rest
+        size //= 2

@@ -1,0 +1,124 @@
+"""The scratch directory, and the setup and checks that run in it.
+
+It lies in the system's temporary directory. Below the user's project, a tool such as git would find the project's
+own files when those of the test are lost. The keeper of `raftdeck run` starts the commands, so no process of one
+check survives into the next, and the directory disappears even if raftdeck is killed.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import stat
+import subprocess
+import sys
+import tempfile
+from multiprocessing import Pipe
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from cluster.chaos.command.orders import Ending, Start
+from cluster.chaos.crash.scripts import Scripts
+from cluster.supervisor.children.environment import module_environment
+from cluster.system.closing import Closing
+from cluster.system.exits import UnfitEnvironmentError
+from cluster.system.text import printable
+from node.disk import tree
+
+HOME_VARIABLE: Final = "RAFTDECK_CWD"
+_REDIRECTED: Final = 'cd "$1" && exec /bin/sh -c "$2" <"$3" >>"$4" 2>&1'
+_TAIL_BYTES: Final = 4_096
+_TAIL_LINES: Final = 4
+_LINE_CHARACTERS_MAX: Final = 200
+
+
+class Ran(NamedTuple):
+    """How a line of the shell has ended, and the last lines that it printed."""
+
+    ending: Ending
+    lines: list[str]
+
+
+class Scratch(Closing):
+    """A temporary `base` with raftdeck's files, and the program's `directory` in it."""
+
+    def __init__(self) -> None:
+        self.home = Path.cwd()
+        self.base = Path(tempfile.mkdtemp(prefix="raftdeck-crash-")).resolve()
+        self.directory = self.base / "dir"
+        self.directory.mkdir()
+        self.scripts = Scripts(self.home, self.directory)
+        self._channel, far = Pipe()
+        with far:
+            arguments = [str(far.fileno()), str(self.base), str(self.base)]
+            self._keeper = subprocess.Popen(
+                [sys.executable, "-P", "-m", "cluster.chaos.command.keeper", *arguments],
+                stdin=subprocess.DEVNULL,
+                env=module_environment(),
+                pass_fds=[far.fileno()],
+                process_group=0,
+            )
+
+    def variables(self) -> dict[str, str]:
+        """Return what raftdeck changes in the environment of the commands."""
+        changed = {HOME_VARIABLE: str(self.home), "PWD": str(self.directory)}
+        for name in ("PATH", "PYTHONPATH"):
+            before = os.environ.get(name, "")
+            places = [str(self.home / x) for x in before.split(os.pathsep)] if before else []
+            if name == "PYTHONPATH" and self.scripts.imports_from_home:
+                places.append(str(self.home))
+            if (after := os.pathsep.join(places)) != before:
+                changed[name] = after
+        return changed
+
+    def run(self, line: str, stdin: bytes, limit_s: float) -> Ran:
+        """Run a line of the shell in the directory, and end what it leaves running."""
+        given, output = self.base / "stdin", self.base / "output"
+        given.write_bytes(stdin)
+        output.write_bytes(b"")
+        command = ["/bin/sh", "-c", _REDIRECTED, "sh", str(self.directory), line]
+        command += [str(given), str(output)]
+        try:
+            self._channel.send(Start(command, {**os.environ, **self.variables()}, 0, limit_s))
+            ending, _ = self._channel.recv(), self._channel.recv()
+        except (EOFError, OSError):
+            raise UnfitEnvironmentError("the process that runs the checks was killed") from None
+        return Ran(ending, last_lines_of(output))
+
+    def close(self) -> None:
+        """End all processes, and remove the files."""
+        self._channel.close()
+        self._keeper.wait()
+        tree.remove(self.base)
+
+
+def last_lines_of(path: Path) -> list[str]:
+    """Return the end of a file, fit for a terminal."""
+    with path.open("rb") as file:
+        file.seek(max(0, path.stat().st_size - _TAIL_BYTES))
+        return last_lines(file.read())
+
+
+def last_lines(output: bytes) -> list[str]:
+    """Return the end of an output, fit for a terminal."""
+    lines = [line.rstrip() for line in output[-_TAIL_BYTES:].splitlines() if line.strip()]
+    return [printable(line)[:_LINE_CHARACTERS_MAX] for line in lines[-_TAIL_LINES:]]
+
+
+def fingerprint(directory: Path) -> bytes:
+    """Return a hash of the names, links and contents in a tree."""
+    digest, first_names = hashlib.sha256(), dict[int, str]()
+    for path, status in tree.walk(directory):
+        name = str(path.relative_to(directory))
+        target = path.readlink() if stat.S_ISLNK(status.st_mode) else ""
+        first = first_names.setdefault(status.st_ino, name)
+        digest.update(ascii((name, status.st_mode, first, target)).encode())
+        if stat.S_ISREG(status.st_mode):
+            with tree.permitted(path, os.R_OK), path.open("rb") as file:
+                digest.update(hashlib.file_digest(file, "sha256").digest())
+    return digest.digest()
+
+
+def size_of(directory: Path) -> int:
+    """Return the bytes that a tree takes on the disk."""
+    return sum(512 * status.st_blocks for _, status in tree.walk(directory))

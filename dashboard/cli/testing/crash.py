@@ -1,0 +1,98 @@
+"""`raftdeck crash-test`: cut the power under one program."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import sys
+import time
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from cluster.chaos.crash.plan import TIME_LIMIT_S, Plan
+from cluster.chaos.kinds import SECONDS_MAX
+from dashboard.cli.common.commands import verb
+from dashboard.cli.common.options import json_option
+from dashboard.cli.common.output import note
+from dashboard.cli.testing import results
+
+if TYPE_CHECKING:
+    from cluster.chaos.crash.run import Progress
+    from cluster.chaos.judges import RunResult
+
+_BAR_CELLS: Final = 20
+_SILENT_S: Final = 1.0
+_TERMINAL_EVERY_S: Final = 0.1
+_LOG_EVERY_S: Final = 15.0
+
+
+@verb(
+    "crash-test",
+    example="raftdeck crash-test --setup 'echo old > f' --check ./verify.sh -- python save.py\n"
+    "raftdeck crash-test --setup 'seq 9 > f' --check 'test -s f' -- sed -i s/1/2/ f",
+)
+@click.argument("command", nargs=-1, type=click.Path(readable=False), metavar="-- PROGRAM ...")
+@click.option("--check", required=True, metavar="LINE", help="Shell command that judges the directory after each cut. Its stdin is what the program had printed. Exit with 0 if all is well, with 10 if the program does not start, else data is lost.")  # fmt: skip
+@click.option("--setup", metavar="LINE", help="Shell command that fills the directory first. Its files are never lost.")  # fmt: skip
+@click.option("--model", type=click.Choice(["strict", "ext4"]), default="strict", help="What a cut may lose: what POSIX allows, or only what ext4 can lose. [strict]")  # fmt: skip
+@click.option("--time-limit", "limit_s", type=click.FloatRange(1, SECONDS_MAX), default=TIME_LIMIT_S, metavar="S", help=f"Check a sample if all cuts take longer. The program gets half of this time. [{TIME_LIMIT_S:g}]")  # fmt: skip
+@results.seed_option
+@results.out_option
+@results.junit_option
+@json_option
+def crash_test(command: tuple[str, ...], *, as_json: bool, **given: Any) -> int:
+    """Cut the power before each disk operation of a program, and check the files that are left.
+
+    The setup, the program and the check run in a scratch directory. raftdeck finds programs and scripts in your
+    working directory; for other files, use $RAFTDECK_CWD. It needs Linux, but no root. See
+    docs/how-to/crash-test.md.
+
+    Exit codes: 0 pass, 1 fail, 2 a wrong option or a check that fails without a cut, 3 unknown (the program
+    failed or never touched the directory, or the check is not reliable).
+    """
+    from cluster.chaos.crash.run import run_crash_test
+
+    plan = Plan(
+        command=command, check=given["check"], setup=given["setup"], model=given["model"],
+        limit_s=given["limit_s"], stdin=None if sys.__stdin__ is None or os.isatty(0) else 0,
+    )  # fmt: skip
+
+    def run(seed: int) -> RunResult:
+        with _progress_bar() as show:
+            return run_crash_test(plan, seed, given["out"], show)
+
+    tell = note if as_json else click.echo
+    return results.conclude(results.run_seeds(run, given, tell), given, tell, as_json=as_json)
+
+
+crash_test.allow_interspersed_args = False  # the options after the program's name are its own
+
+
+@contextlib.contextmanager
+def _progress_bar() -> Iterator[Callable[[Progress], None]]:
+    """On a terminal one line is redrawn. A log gets a line now and then."""
+    is_terminal = sys.stderr is not None and sys.stderr.isatty()
+    every_s = _TERMINAL_EVERY_S if is_terminal else _LOG_EVERY_S
+    due = time.monotonic() + max(_SILENT_S, every_s)
+
+    def draw(line: str) -> None:
+        with contextlib.suppress(OSError):  # the terminal has hung up
+            click.echo(
+                f"\r{line[: shutil.get_terminal_size().columns - 1]}\x1b[K", nl=False, err=True
+            )
+
+    def show(progress: Progress) -> None:
+        nonlocal due
+        if time.monotonic() >= due:
+            due = time.monotonic() + every_s
+            bar = ("#" * int(_BAR_CELLS * min(1, progress.share))).ljust(_BAR_CELLS, "-")
+            (draw if is_terminal else note)(f"[{bar}] {progress.text}")
+
+    try:
+        yield show
+    finally:
+        if is_terminal:
+            draw("")
