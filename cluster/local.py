@@ -37,6 +37,7 @@ from cluster.faults.typed_verbs import (
     NetVerbs,
     NodeVerbs,
 )
+from cluster.kinds.names import load_code
 from cluster.knobs.typed import KnobValues
 from cluster.spec import KEEPERS_S, ClusterSpec
 from cluster.supervisor.control import REQUEST_TIMEOUT_S, Control, FrameStream, read_messages
@@ -70,7 +71,6 @@ from cluster.system.sizes import LOAD_S_MAX, load_allowance_s
 from cluster.view.states import ProcessState
 from node.config import lane_endpoint
 from node.exits import NodeExit
-from node.kinds import NO_MESSAGES
 from wal.arguments import expand_home
 from wal.common.system.clock import monotonic
 
@@ -284,8 +284,8 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         Votes and rejections are always recorded. With `watch_s`, all messages are, for that time from now.
         """
         check_seconds("watch_s", watch_s)
-        if self.spec.server:
-            raise UnsupportedFaultError(f"messages: {NO_MESSAGES}")
+        if why := self.spec.kind.lacks("messages"):
+            raise UnsupportedFaultError(f"messages: {why}")
         return read_messages(self._control, 0, watch_s, fresh=True)[0]
 
     def faults(self, since: int = 0) -> tuple[view.frames.FaultTruth, ...]:
@@ -297,7 +297,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         """Return a new client of a user's program. The caller closes it."""
         from cluster.kinds.program.client import GuestClient
 
-        if not self.spec.kind.runs_program:
+        if not self.spec.guests:
             raise UsageError(f"cluster {self.spec.name!r} runs no program of your own")
         return GuestClient(self.run_dir, self.spec.nodes)
 
@@ -338,8 +338,9 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         too few nodes remain to elect a leader. The timeout is 20 s, or that of a server's recipe, plus 30 s
         for each whole GiB in the data directory, up to 10 GiB.
         """
+        own_wait = self.spec.kind.code.await_ready
         if timeout_s is None:
-            timeout_s = self.spec.start_timeout_ms / 1000 if self.spec.server else READY_TIMEOUT_S
+            timeout_s = self.spec.start_timeout_ms / 1000 if own_wait else READY_TIMEOUT_S
             timeout_s += load_allowance_s(self.spec.data_dir)
         check_seconds("timeout_s", timeout_s)
 
@@ -364,11 +365,12 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
             self.metrics_url(timeout_s)
         for name in self._starting_companions():
             self._await_companion(name, timeout_s)
-        if self.spec.server:
-            from cluster.kinds.server.starting import await_servers
-
+        if own_wait:
             spare = (self.spec.nodes - 1) // 2 if most else 0
-            return await_servers(self.spec, self.frame, timeout_s, spare)
+            frame: view.frames.ClusterFrame = load_code(own_wait)(
+                self.spec, self.frame, timeout_s, spare
+            )
+            return frame
         what = "elected a leader" if self.spec.kind.runs_raft else "answered init"
         return self.wait_for(ready, timeout_s, f"the nodes have not {what}")
 
@@ -473,16 +475,9 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         from cluster.client.connections import Endpoints
         from node.raft.types import NodeId
 
-        if self.spec.server:
-            raise UnsupportedFaultError(
-                f"cluster {self.spec.name!r} runs a real server, and this needs raftdeck's own nodes;"
-                f" use a client of {self.spec.server}, with the addresses from: raftdeck endpoints"
-            )
-        if not self.spec.kind.serves_clients:
-            raise UsageError(
-                f"cluster {self.spec.name!r} runs a program of your own, and this client needs"
-                " raftdeck's own nodes; to send it requests, start it with --workload"
-            )
+        if why := self.spec.kind.lacks("clients"):
+            runs = f"cluster {self.spec.name!r} runs {self.spec.kind.title}"
+            raise UnsupportedFaultError(f"{runs}, and this needs raftdeck's own nodes; {why}")
         members = nodes_of(self.run_dir) or self.spec.node_ids
         nodes = {NodeId(node): lane_endpoint(self.run_dir, node, "client") for node in members}
         spec = self.spec

@@ -24,6 +24,8 @@ from random import SystemRandom
 from typing import Any, Final
 
 from cluster.compat import takes_old_spec_order
+from cluster.kinds.names import DEFAULT_KIND, kind_of
+from cluster.kinds.protocol import NodeKind
 from cluster.system.endpoints import APIS, HOST, Api
 from cluster.system.exits import (
     CommandError,
@@ -60,7 +62,7 @@ _OF_SERVERS: Final = ("server", "start_timeout_ms")
 _OF_MEMBERS: Final = ("members", "leaving", "last_node", "last_voters")
 _FIXED: Final = ("cluster_id", "name", "nodes", "groups", "dlog_groups", "engine", "server")
 _TYPES: Final = (
-    (("name", "cluster_id", "compression", "metrics", "workload"), str, "a text"),
+    (("name", "cluster_id", "compression", "metrics", "workload", "kind_name"), str, "a text"),
     (("power_loss", "is_scratch", "strict", "archive", "telemetry", *APIS), bool, "true or false"),
     (("members", "leaving", "last_voters"), (tuple, list), "a list of node numbers"),
     (("data_dir",), (str, os.PathLike), "a path"),
@@ -126,14 +128,14 @@ class ClusterSpec(NodeSettings):
         if not self.members:  # as in a restored cluster
             object.__setattr__(self, "last_voters", ())
         check_name(self.name)
-        _require("nodes", self.nodes, 1, self.nodes_max)
+        _require("nodes", self.nodes, 1, self.kind.nodes_max)
         _require("stop_timeout_ms", self.stop_timeout_ms, 1, STOP_TIMEOUT_MS_MAX)
         _require("recording_bytes", self.recording_bytes, 0, RECORDING_BYTES_MAX)
         if not re.fullmatch(r"[a-z-]{0,32}", self.workload):
             raise UsageError(f"workload: {self.workload!r:.40} is not the name of a workload")
         _require("workload_rate", self.workload_rate, 1, 1_000_000)
         _require("start_timeout_ms", self.start_timeout_ms, 1, 180_000)
-        if self.on and self.kind.flag:
+        if self.on and self.kind is not DEFAULT_KIND:
             raise UsageError(f"--on: {self.kind.title} runs only on this machine")
         if self.metrics != "":
             _require("metrics: port", self.metrics_address[1], 0, 65_535)
@@ -155,12 +157,25 @@ class ClusterSpec(NodeSettings):
             self.node_config(1, Path("/"))
         except ConfigError as error:
             raise UsageError(str(error)) from None
+        self._check_kind()
+
+    def _check_kind(self) -> None:
+        kind, defaults = self.kind, NodeSettings()
+        for name in (one.name for one in fields(NodeSettings)):
+            is_free = name in kind.settings or name in ("seed", "kind_name")
+            if not is_free and getattr(self, name) != getattr(defaults, name):
+                raise UsageError(f"{name}: {kind.refused_settings.get(name, kind.not_offered)}")
 
     def _check_types(self) -> None:
         for names, kind, wanted in _TYPES:
             for name in names:
                 if not isinstance(value := getattr(self, name), kind):
                     raise UsageError(f"{name}: {value!r:.40} is not {wanted}")
+
+    @property
+    def kind(self) -> NodeKind:
+        """What the nodes can do."""
+        return kind_of(self)
 
     @property
     def node_ids(self) -> tuple[int, ...]:
@@ -192,8 +207,9 @@ class ClusterSpec(NodeSettings):
 
     def require_local(self, what: str) -> None:
         """Raise `UsageError` if the files of the nodes are on other hosts, or a real server's."""
-        if self.server:
-            text = f"{what} needs the files of raftdeck's own nodes, and these ran {self.server}"
+        if self.kind.lacks("wal"):
+            ran = self.server or self.kind.title
+            text = f"{what} needs the files of raftdeck's own nodes, and these ran {ran}"
             raise UnsupportedFaultError(f"{text}; use that server's own tools")
         if self.on:
             text = f"{what} needs the files of the nodes, and these are on the hosts of Ray; see docs/how-to/hosts.md"
@@ -224,6 +240,8 @@ class ClusterSpec(NodeSettings):
         # Earlier releases refuse this key. They would begin new groups with nodes that have left.
         if not self.last_voters:
             del document["last_voters"]
+        if not self.kind_name:
+            del document["kind_name"]
         return json.dumps(document, indent=2, sort_keys=True) + "\n"
 
     @classmethod

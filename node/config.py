@@ -23,14 +23,14 @@ from pathlib import Path
 from typing import Any, Final, Literal, NamedTuple, get_args
 
 from node.exits import NodeExit, StartError
-from node.kinds import BUILT_IN, GUEST, SERVER, NodeKind
 from node.limits import HISTORY_BYTES_MAX, LOG_QUEUE_BYTES_MIN, PARTITIONS_MAX
 from wal.compression import CODECS
 from wal.policy import RECOVERY_MODES, RecoveryMode, SyncPolicy
 
 CONFIG_FORMAT: Final = 1
-NODES_MAX: Final = BUILT_IN.nodes_max
-GUESTS_MAX: Final = GUEST.nodes_max
+NODES_MAX: Final = 15
+"""15 processes of about 40 MB each fit on a desk."""
+GUESTS_MAX: Final = 25
 LATENCY_DISTS: Final = ("constant", "uniform", "exponential")
 NODE_NUMBER_MAX: Final = 0xFFFF_FFFF
 """Numbers are never used again: a replaced node gets the next one."""
@@ -200,6 +200,8 @@ class NodeSettings:
     """With `guests`: the mean time of a message between nodes or services, and one of `LATENCY_DISTS`."""
     server: str = ""
     """The name of the real server that the nodes run. It is only a label: the recipe is never a setting."""
+    kind_name: str = ""
+    """The name of a kind of node that does not come with raftdeck (docs/contributing/add-a-kind.md)."""
 
     @property
     def is_strict(self) -> bool:
@@ -297,20 +299,13 @@ class NodeSettings:
             raise ConfigError(f"latency_dist: {self.latency_dist!r} is not one of {known}")
         if type(self.server) is not str or not re.fullmatch(r"[\w.-]{0,32}", self.server):
             raise ConfigError(f"server: {self.server!r:.40} is not the name of a server")
-        defaults = NodeSettings()
-        for name, why in self.kind.refused_settings.items():
-            if getattr(self, name) != getattr(defaults, name):
-                raise ConfigError(f"{name}: {why}")
-
-    @property
-    def kind(self) -> NodeKind:
-        """What the nodes can do."""
-        return SERVER if self.server else GUEST if self.guests else BUILT_IN
+        if type(self.kind_name) is not str:
+            raise ConfigError(f"kind_name: expected a str, got {self.kind_name!r:.40}")
 
     @property
     def nodes_max(self) -> int:
         """The largest number of nodes."""
-        return self.kind.nodes_max
+        return GUESTS_MAX if self.guests else NODES_MAX
 
     @property
     def pace(self) -> int:

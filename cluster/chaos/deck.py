@@ -21,14 +21,14 @@ from cluster.chaos.crash.run import run_crash_test
 from cluster.chaos.evidence import REPORT, Evidence, new_directory
 from cluster.chaos.inspector import PRELUDE_MS
 from cluster.chaos.judges import RunResult
-from cluster.chaos.pool import Borrowed, ClusterPool, can_share
+from cluster.chaos.programs import Program, command_of, program_for
 from cluster.chaos.report import conclude
-from cluster.chaos.run import Run, for_nodes, run_scenario, server_of, spec_of
+from cluster.chaos.run import Run, for_nodes, run_scenario, spec_of
 from cluster.chaos.scenario import Scenario, check, load
 from cluster.check.verdict import Finding, Verdict
-from cluster.kinds.program.settings import Program, command_of, program_for
+from cluster.kinds.built_in.pool import Borrowed, ClusterPool, can_share
 from cluster.kinds.server.fitting import KAFKA_PACE, adapted
-from cluster.kinds.server.settings import take_server
+from cluster.kinds.server.settings import server_of, take_server
 from cluster.local import LocalCluster
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.arguments import check_integer, check_type

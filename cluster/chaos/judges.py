@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from cluster.chaos.crash.text import as_text
 from cluster.chaos.evidence import HISTORY, REPORT, Evidence, read_evidence
+from cluster.chaos.findings import finding_of
 from cluster.chaos.last_reads import is_change
 from cluster.chaos.profiles import Profile, profile_of
 from cluster.chaos.workloads.verdicts import other_outcomes
@@ -22,16 +23,6 @@ from cluster.check.history import History, HistoryError, Status
 from cluster.check.judge import Judgement
 from cluster.check.verdict import Finding, Verdict, worst
 from cluster.faults.fault import BYPASSED
-from cluster.kinds.built_in.judges import finding_of
-from cluster.kinds.built_in.lost_records import ACKS
-from cluster.kinds.program.judges import (
-    figures,
-    measures,
-    traffic_note,
-    warnings,
-    without_traffic,
-)
-from cluster.kinds.program.overload import excused, overload_at
 from cluster.system.text import printable
 from cluster.view.frames import Event, FaultTruth, without_duration
 
@@ -95,8 +86,7 @@ class RunResult:
     @property
     def measures(self) -> dict[str, Any]:
         """Messages per operation and latencies; empty unless the nodes are a user's program."""
-        report = self.evidence.guests
-        return {} if report is None else measures(report, self.judgement.findings)
+        return self.profile.measures(self.evidence, self.judgement.findings)
 
     @property
     def rate_reached(self) -> float | None:
@@ -126,12 +116,7 @@ class RunResult:
             )
         for one in self.judgement.findings:
             notes += one.lines if (one.judge, one.verdict) == ("kafka", Verdict.PASS) else []
-            if one.judge == ACKS and any(one.facts.values()):
-                notes.append(f"{ACKS}: {one.reason}")
-        overload = overload_at(evidence, None)
-        if overload and not any(overload in one.reason for one in self.problems):
-            notes.append(f"warning: {overload}")
-        return notes
+        return notes + self.profile.notes(evidence, self.judgement.findings)
 
     def __str__(self) -> str:
         """Return the verdict in one line. If it is no pass, the reasons and the report follow."""
@@ -140,7 +125,8 @@ class RunResult:
             return as_text(self.verdict, evidence, self.problems, self.directory / REPORT)
         struck = sum(bool(fault.strikes) for fault in evidence.faults.values())
         line = f"{self.verdict:<7} {evidence.scenario.name}, seed {evidence.seed}:"
-        line += f" {evidence.system}," * evidence.scenario.kind.runs_server
+        if self.profile.names_system:
+            line += f" {evidence.system},"
         has_faults = evidence.faults or not (self.profile.counts_requests or evidence.client)
         line += f" {struck} of {len(evidence.faults)} faults struck" if has_faults else " no faults"
         if self.profile.counts_requests and self.history.operations:
@@ -149,9 +135,10 @@ class RunResult:
             line += (
                 f", {self.history.count(Status.OK):,} operations, {self.availability:.0%} available"
             )
-        lines = [line, *self.notes, *filter(None, [traffic_note(evidence)]), *warnings(evidence)]
+        _, spared = self.profile.spared_faults(evidence)
+        lines = [line, *self.notes, *filter(None, [spared]), *self.profile.warnings(evidence)]
         if measured := self.measures:
-            lines += [f"{label}: {text}" for label, text in figures(measured).items()]
+            lines += [f"{label}: {text}" for label, text in self.profile.figures(measured).items()]
         for one in self.problems:
             lines += f"{one.judge}: {one.verdict}: {one.reason}".splitlines()
             lines += [f"  {text}" for text in culprits_of(one)]
@@ -214,7 +201,7 @@ def judge_evidence(evidence: Evidence, directory: Path, budget: Budget) -> RunRe
     findings[:] = result.profile.judge_nodes(evidence, result.history, findings)
     findings += _unless_attended(evidence, [_no_crash(evidence), *_damage_refused(evidence)])
     findings += [*evidence.found, *_limits(result)]
-    findings[:] = [excused(evidence, one) for one in findings]
+    findings[:] = [result.profile.excuse(evidence, one) for one in findings]
     return result
 
 
@@ -271,12 +258,12 @@ def _faults_struck(evidence: Evidence) -> Finding:
     if bypasses and links:
         reason = f"the faults of links prove nothing, because {bypasses[0]}"
         return Finding("faults struck", Verdict.UNKNOWN, reason)
-    spared = without_traffic(evidence)
+    spared, why_spared = profile_of(evidence.scenario).spared_faults(evidence)
     idle = [one for one in evidence.faults.values() if not one.strikes and one not in spared]
     needed = [fault for fault in idle if fault.number not in evidence.optional]
     total = len(evidence.faults) + len(evidence.left_out)
     reason = f"{len(evidence.faults) - len(idle) - len(spared)} of {total} faults took effect"
-    reason += f"; {traffic_note(evidence)}" if spared else ""
+    reason += f"; {why_spared}" if spared else ""
     lines = [
         f"no effect: {without_duration(fault.text)}" for fault in (needed or idle)[:_SHOWN_MAX]
     ]

@@ -18,11 +18,11 @@ from kafka import (
 from kafka.errors import KafkaError
 
 from cluster.chaos.clients import Transport
+from cluster.chaos.log_rows import Rows, read_log
 from cluster.chaos.workloads.base import Client, Workload
 from cluster.chaos.workloads.requests import Append, CreateLog, Poll, ReadLog
 from cluster.client.types import ClientError, DefiniteError, IndefiniteError
 from cluster.dlog.admin import Admin
-from cluster.kinds.built_in.transport import Rows, read_log
 from cluster.local import LocalCluster
 from wal.common.system.clock import monotonic
 
@@ -73,7 +73,7 @@ class KafkaTransport(Transport):
         self._discarded: set[str] = set()
         self._open = contextlib.ExitStack()
         self._admin: Admin | None = None
-        if cluster.spec.kind.serves_clients:
+        if not cluster.spec.kind.lacks("clients"):
             self._endpoints = cluster.endpoints()
             self._admin = self._open.enter_context(Admin(self._endpoints, 60))
 

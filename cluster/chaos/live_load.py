@@ -13,9 +13,9 @@ from typing import Final
 
 import msgspec
 
-from cluster.load.etcd import EtcdTarget
+from cluster.kinds.names import load_code
 from cluster.load.guard import LoadGuard
-from cluster.load.live import LiveLoad, OwnTarget, Target
+from cluster.load.live import LiveLoad, Target
 from cluster.local import ACT_TIMEOUT_S, LocalCluster
 from cluster.supervisor.control import Control
 from cluster.system.exits import CommandError
@@ -27,9 +27,8 @@ REPORT_S: Final = 0.1
 
 def target_of(cluster: LocalCluster) -> Target:
     """Connect to what the load writes to. Raises `CommandError`."""
-    if cluster.spec.kind.runs_server:
-        return EtcdTarget(list(cluster.etcd_endpoints().values()))
-    return OwnTarget(cluster.client())
+    target: Target = load_code(cluster.spec.kind.code.load_target)(cluster)
+    return target
 
 
 def main(run_dir: Path) -> None:

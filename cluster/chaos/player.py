@@ -41,8 +41,6 @@ if TYPE_CHECKING:
 
 STEP_TIMEOUT_S: Final = 20.0
 """Timeout for the command of a step, and for what the step expects."""
-SERVER_TIMEOUT_S: Final = 90.0
-"""The same for real servers. A restart of Kafka takes a new JVM, the end of a session, and perhaps an election."""
 SILENCE_S: Final = 1.0
 """How long "no writes" watches."""
 SLOW_SILENCE_S: Final = 4.0
@@ -89,7 +87,7 @@ class Player:
 
     @property
     def _timeout_s(self) -> float:
-        return SERVER_TIMEOUT_S if self.evidence.scenario.kind.runs_server else STEP_TIMEOUT_S
+        return self.evidence.scenario.kind.step_timeout_s or STEP_TIMEOUT_S
 
     def count_from_now(self) -> None:
         """Let the times of the steps count from this moment, and not from the beginning of the run."""

@@ -1,19 +1,14 @@
-"""How a test runs, judges and reports each kind of node. `node.kinds` says what the nodes can do."""
+"""How a test runs, judges and reports a kind of node. Each kind has a `Profile` (`cluster.kinds.protocol.Code`)."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final
+from typing import Any
 
-from cluster.chaos.episodes import (
-    Episode,
-    around_elections,
-    around_failure,
-    around_operations,
-    around_statuses,
-)
+from cluster.chaos import findings
+from cluster.chaos.episodes import Episode
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.inspector import Inspector
 from cluster.chaos.scenario import Scenario
@@ -21,71 +16,82 @@ from cluster.check.budget import Budget
 from cluster.check.history import History
 from cluster.check.judge import Judgement
 from cluster.check.verdict import Finding
-from cluster.kinds.built_in import judges as built_in
-from cluster.kinds.built_in.inspector import BuiltInInspector
-from cluster.kinds.program import judges as guests
-from cluster.kinds.program.inspector import GuestInspector
-from cluster.kinds.server import inspector as servers
-from node.kinds import BUILT_IN, GUEST, SERVER
+from cluster.kinds.names import load_code
+from cluster.kinds.protocol import NodeKind
+from cluster.local import LocalCluster
+from cluster.supervisor.children.processes import NodeProgram
+from cluster.system.exits import UnsupportedFaultError, UsageError
+from cluster.view.frames import FaultTruth
+
+
+def _as_written(scenario: Scenario, *_: object) -> Scenario:
+    if scenario.cluster.server:
+        raise UsageError(f"{scenario.name} is for a real server; name it with --server")
+    return scenario
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Profile:
-    """The parts of a test that depend on the kind of node."""
+    """The parts of a test that depend on the kind of node. Only `inspector` is required."""
 
     inspector: type[Inspector]
-    judge_history: Callable[[Evidence, History, Budget], Judgement]
-    judge_nodes: Callable[[Evidence, History, list[Finding]], list[Finding]]
-    draw_elections: Callable[[Evidence, Path, float], tuple[list[Episode], int]]
+
+    # Before the run.
+    fit: Callable[[Scenario, NodeProgram | None, LocalCluster | None], Scenario] = _as_written
+    """Returns the scenario for a program or a running cluster of this kind. Raises `UsageError`."""
+    settings: Mapping[str, Any] = field(default_factory=dict)
+    """Fields of `ClusterSpec` for every cluster that a test starts."""
+    options: Callable[[NodeProgram], Sequence[str]] = lambda _: ()
+    """Returns the end of the command line that repeats a run of this program."""
+    needs_new_nodes: bool = False
+    """A test cannot use a running cluster, because its nodes have state."""
+    measures_processes: bool = True
+    """The memory and the descriptors of a node's process say something about the node."""
+
+    # The verdict.
+    judge_history: Callable[[Evidence, History, Budget], Judgement] = findings.judge_history
+    judge_nodes: Callable[[Evidence, History, list[Finding]], list[Finding]] = findings.judge_nodes
+    excuse: Callable[[Evidence, Finding], Finding] = lambda _evidence, finding: finding
+    """Returns a failure as unknown if the nodes need not be to blame."""
+    spared_faults: Callable[[Evidence], tuple[list[FaultTruth], str]] = lambda _: ([], "")
+    """Returns the faults that could not strike and need not, and a sentence that says why."""
+
+    # The report.
+    notes: Callable[[Evidence, Sequence[Finding]], list[str]] = lambda *_: []
+    """Returns what the verdict leaves out. These lines are also in results.json."""
+    warnings: Callable[[Evidence], list[str]] = lambda _: []
+    measures: Callable[[Evidence, Sequence[Finding]], dict[str, Any]] = lambda *_: {}
+    """Returns further fields of results.json."""
+    figures: Callable[[Mapping[str, Any]], dict[str, str]] = lambda _: {}
+    """Returns those fields as texts, by their labels."""
+    draw_elections: Callable[[Evidence, Path, float], tuple[list[Episode], int]] = lambda *_: (
+        [],
+        0,
+    )
     """Gets the data directory and a time. Returns the elections near it, and the number of all."""
-    draw_failure: Callable[[Evidence, Path, Sequence[Finding], float | None, str], list[Episode]]
+    draw_failure: Callable[
+        [Evidence, Path, Sequence[Finding], float | None, str], list[Episode]
+    ] = lambda *_: []
     """Gets the data directory, the failures, and the time and the reason of the first."""
-    counts_requests: bool
+    names_system: bool = False
+    """The line of the verdict says which system ran."""
+    counts_requests: bool = False
     """Availability is the share of requests that were served, and not the share of the time with writes."""
-    lists_culprits: bool
+    lists_culprits: bool = False
     """A failure lists its operations. Otherwise the report looks up the lines that it names."""
     idle_links_note: str = ""
     """Why a fault of the network may have had no effect."""
     diagram_notes: tuple[str, ...] = ()
 
 
-_PROFILES: Final = {
-    BUILT_IN: Profile(
-        inspector=BuiltInInspector,
-        judge_history=built_in.judge_history,
-        judge_nodes=built_in.judge_nodes,
-        draw_elections=lambda evidence, _data, near_s: around_elections(evidence, near_s),
-        draw_failure=lambda evidence, _data, _failed, at_s, reason: list(
-            filter(None, [around_failure(evidence, at_s, reason)])
-        ),
-        counts_requests=False,
-        lists_culprits=False,
-    ),
-    GUEST: Profile(
-        inspector=GuestInspector,
-        judge_history=guests.judge_history,
-        judge_nodes=guests.judge_nodes,
-        draw_elections=around_statuses,
-        draw_failure=lambda evidence, data, failed, at_s, _reason: around_operations(
-            evidence, data, failed, at_s
-        ),
-        counts_requests=True,
-        lists_culprits=True,
-        idle_links_note=" (no node sent a message over the affected links in that time)",
-        diagram_notes=("The messages of clients are left out.",),
-    ),
-    SERVER: Profile(
-        inspector=servers.ServerInspector,
-        judge_history=built_in.judge_history,
-        judge_nodes=lambda _evidence, _history, findings: findings,
-        draw_elections=lambda *_: ([], 0),
-        draw_failure=lambda *_: [],
-        counts_requests=False,
-        lists_culprits=False,
-    ),
-}
+def profile_for(kind: NodeKind) -> Profile:
+    """Return the profile of a kind of node. Raises `UnsupportedFaultError` if it has none."""
+    if not kind.code.profile:
+        raise UnsupportedFaultError(f"tests: {kind.not_offered}")
+    profile: Profile = load_code(kind.code.profile)
+    return profile
 
 
 def profile_of(scenario: Scenario) -> Profile:
     """Return the profile for the nodes of a scenario."""
-    return _PROFILES[scenario.kind]
+    return profile_for(scenario.kind)

@@ -24,7 +24,6 @@ from cluster.check.linearizable.methods import Counterexample
 from cluster.check.linearizable.picture import Window, window
 from cluster.check.verdict import Verdict
 from cluster.faults.actions import ACTIONS_BY_NAME, Group
-from cluster.kinds.program.judges import figures as guest_figures
 from cluster.system.text import printable
 from cluster.view.frames import without_duration
 from cluster.view.page import render
@@ -160,7 +159,7 @@ def _figures(result: RunResult) -> dict[str, str]:
             "outcome unknown": f"{count(Status.INFO):,}",
             "unsent: clients were waiting": f"{evidence.unsent:,}",
         }
-    return figures | (guest_figures(result.measures) if result.measures else {})
+    return figures | (result.profile.figures(result.measures) if result.measures else {})
 
 
 def _checks(result: RunResult) -> Iterator[dict[str, str]]:

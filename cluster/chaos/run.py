@@ -15,31 +15,30 @@ from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import psutil
 
 from cluster.chaos.clients import Clients
 from cluster.chaos.evidence import HISTORY, Evidence
+from cluster.chaos.findings import ADVICE, KEPT_UP
 from cluster.chaos.inspector import PRELUDE_MS, TICK_S, Inspector
 from cluster.chaos.judges import RunResult
 from cluster.chaos.player import heal_all
-from cluster.chaos.profiles import profile_of
+from cluster.chaos.profiles import profile_for, profile_of
+from cluster.chaos.programs import Program, command_of, program_for
 from cluster.chaos.report import conclude
 from cluster.chaos.scenario import Scenario, parse_command
 from cluster.chaos.traffic import unused_keys
 from cluster.chaos.tuned import tuned
 from cluster.check.verdict import Finding, Verdict
-from cluster.kinds.program.overload import ADVICE, KEPT_UP
-from cluster.kinds.program.settings import Program, command_of, program_for
-from cluster.kinds.server.fitting import fitted
-from cluster.kinds.server.settings import options_for
+from cluster.kinds.names import DEFAULT_KIND
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.supervisor.control import MessageFeed
 from cluster.system.closing import Closing, close_before_exit
-from cluster.system.endpoints import Api
+from cluster.system.endpoints import APIS
 from cluster.system.exits import CommandError, UnfitEnvironmentError, UsageError
 from cluster.system.features import require
 from cluster.system.names import NUMBERED
@@ -49,7 +48,7 @@ from wal.common.system.clock import monotonic_ns, time_ns
 
 STRIKE_S: Final = 3.0
 """How long the end waits for a fault that has not struck yet."""
-_OF_ANY_CLUSTER: Final = ("nodes", "nodes_min", "groups", "server")
+_OF_ANY_CLUSTER: Final = ("nodes", "nodes_min", "groups", "server", "kind")
 """The keys of `[cluster]` that are fitted to a running cluster."""
 _ONLY_OWN_CLIENTS: Final = (
     "only raftdeck's own clients were judged; for a verdict on your program, use: raftdeck run"
@@ -74,15 +73,16 @@ def run_scenario(
     user's program, and `tell` also gets what `log` names (see `Output`). Raises `CommandError`.
     """
     program = program_for(scenario, bin) or program
-    if cluster is not None and (scenario.kind.runs_program or cluster.spec.kind.runs_program):
+    if cluster is not None and any(
+        profile_for(kind).needs_new_nodes for kind in (scenario.kind, cluster.spec.kind)
+    ):
         raise UsageError("a test of your own node needs new nodes that have no state: no --cluster")
-    server = program.server if program else None
     scenario = for_nodes(scenario, program, cluster)
     evidence = Evidence(scenario, seed, command=command_of(bin))
     evidence.notes += _omissions(scenario, cluster, on)
     if cluster is not None and cluster.spec.apis:
         evidence.notes.append(_ONLY_OWN_CLIENTS)
-    evidence.save_recipe(directory, ending=options_for(server) if server else ())
+    evidence.save_recipe(directory, ending=profile_of(scenario).options(program) if program else ())
     run: Run | None = None
     try:
         with contextlib.ExitStack() as stack:
@@ -120,22 +120,13 @@ def _omissions(scenario: Scenario, cluster: LocalCluster | None, on: str) -> Ite
 def for_nodes(
     scenario: Scenario, program: NodeProgram | None, cluster: LocalCluster | None = None
 ) -> Scenario:
-    """Fit a scenario to the real server of a program or a running cluster, if there is one. Raises `UsageError`."""
-    if server := server_of(program, cluster):
-        return fitted(scenario, *server)
-    if scenario.cluster.server:
-        raise UsageError(f"{scenario.name} is for a real server; name it with --server")
-    return scenario
-
-
-def server_of(
-    program: NodeProgram | None, cluster: LocalCluster | None = None
-) -> tuple[str, Api | None] | None:
-    """Return the name and the API of a real server; None for other nodes."""
-    if cluster is not None and cluster.spec.server:
-        return cluster.spec.server, next(iter(cluster.spec.apis), None)
-    server = program.server if program else None
-    return (server.name, server.recipe.api) if server else None
+    """Fit a scenario to the nodes of a program or a running cluster. Raises `UsageError`."""
+    if cluster is None:
+        kind = DEFAULT_KIND if program is None else program.kind
+    else:
+        kind = cluster.spec.kind
+        scenario = scenario.for_kind(cluster.spec.kind_name)
+    return profile_for(kind).fit(scenario, program, cluster)
 
 
 def check_features(scenario: Scenario) -> list[str]:
@@ -174,37 +165,37 @@ def spec_of(scenario: Scenario, seed: int, directory: Path) -> ClusterSpec:
     """Return the cluster of a scenario. Its name is unique, so that many can run at once."""
     shape = scenario.cluster
     segment_bytes = shape.segment_kib << 10
-    name, data_dir = f"test-{secrets.token_hex(4)}", directory / "data"
-    if scenario.kind.runs_server:
-        return ClusterSpec(
-            name=name, data_dir=data_dir, nodes=shape.nodes, etcd_port=0, kafka_port=0
-        )
-    spec = ClusterSpec(
-        name=name,
-        data_dir=data_dir,
+    wanted: dict[str, Any] = {
+        "latency_ms": shape.latency_ms,
+        "latency_dist": shape.latency_dist,
+        "groups": shape.groups,
+        "engine": shape.engine,
+        "history_bytes": shape.history_kib << 10,
+        "heartbeat_ms": min(50, shape.election_ms // 3),
+        "election_ms_min": shape.election_ms,
+        "election_ms_max": 2 * shape.election_ms,
+        "wal": SyncPolicy(
+            segment_bytes=segment_bytes, fill_step_bytes=min(segment_bytes, 256 << 10)
+        ),
+        "slow": shape.slow,
+        "realistic": shape.realistic,
+        "failover_ms": shape.failover_ms,
+        "hold": shape.hold,
+        "pre_vote": shape.pre_vote,
+        "append_batches": shape.append_batches,
+        "power_loss": scenario.needs_power_loss,
+    }
+    if (api := scenario.workload.api) in APIS:
+        wanted |= {api: True, f"{api}_port": 0}
+    settings = {name: value for name, value in wanted.items() if name in scenario.kind.settings}
+    return ClusterSpec(
+        name=f"test-{secrets.token_hex(4)}",
+        data_dir=directory / "data",
         nodes=shape.nodes,
-        guests=scenario.kind.runs_program,
-        latency_ms=shape.latency_ms,
-        latency_dist=shape.latency_dist,
-        groups=shape.groups,
-        engine=shape.engine,
-        history_bytes=shape.history_kib << 10,
-        heartbeat_ms=min(50, shape.election_ms // 3),
-        election_ms_min=shape.election_ms,
-        election_ms_max=2 * shape.election_ms,
-        wal=SyncPolicy(segment_bytes=segment_bytes, fill_step_bytes=min(segment_bytes, 256 << 10)),
-        slow=shape.slow,
-        realistic=shape.realistic,
-        failover_ms=shape.failover_ms,
-        hold=shape.hold,
-        pre_vote=shape.pre_vote,
-        append_batches=shape.append_batches,
-        power_loss=scenario.needs_power_loss,
         seed=seed % (1 << 64),
+        kind_name=shape.kind,
+        **{**settings, **profile_of(scenario).settings},
     )
-    if scenario.workload.api == "kafka":
-        return replace(spec, kafka=True, kafka_port=0)
-    return replace(spec, etcd=True, etcd_port=0) if scenario.workload.api == "etcd" else spec
 
 
 class Run(Closing):
@@ -298,7 +289,7 @@ class Run(Closing):
         sample = evidence.sample(frame)
         processes = {NUMBERED(part.node): part.process for part in frame.nodes if part.fresh}
         pids = {name: process.pid for name, process in processes.items() if not process.host}
-        if frame.kind.runs_server:  # these are the hosts, which say nothing about the servers
+        if not profile_for(frame.kind).measures_processes:
             pids = {}
         for name, truth in processes.items():
             if truth.host and truth.rss_bytes:

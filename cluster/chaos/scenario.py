@@ -33,6 +33,8 @@ from cluster.chaos.workloads import GUEST_WORKLOADS, WORKLOADS
 from cluster.faults.actions import ACTIONS_BY_COMMAND, Action
 from cluster.faults.guests import check_fits
 from cluster.faults.options import OPTIONS, SELECTING, Options
+from cluster.kinds.names import load_code, load_kind, shipped_kinds
+from cluster.kinds.protocol import NodeKind
 from cluster.knobs.steps import Tune, is_tune, parse_tune
 from cluster.system.documents import prepared
 from cluster.system.exits import CommandError, Exit
@@ -51,7 +53,6 @@ from node.config import (
     NODES_MAX,
 )
 from node.faults import FOR_MS_MAX, NEEDS_POWER_LOSS
-from node.kinds import BUILT_IN, GUEST, SERVER, NodeKind
 from wal.arguments import expand_home
 from wal.common.quantities import is_unit
 from wal.faults.draws import Stream
@@ -69,25 +70,18 @@ DIRECTED: Final = (
 )  # fmt: skip
 LEADER_NOT: Final = "leader not "
 """These too, with a user's Raft (`cluster.kinds.program.directed`). A selector follows `LEADER_NOT`."""
-_OF_GUESTS: Final = {
-    "cluster": ("latency_ms", "latency_dist"),
+_KEYS_OF_KINDS: Final = {
+    "cluster": (
+        "groups", "election_ms", "engine", "history_kib", "slow", "hold", "pre_vote", "append_batches", "realistic",
+        "failover_ms", "latency_ms", "latency_dist",
+    ),
     "workload": (
-        "timeout_s", "settle_s", "topology", "consistency_models", "key_count", "max_txn_length",
-        "max_writes_per_key",
+        "keys", "skew", "value_bytes", "input", "api", "timeout_s", "settle_s", "topology", "consistency_models",
+        "key_count", "max_txn_length", "max_writes_per_key",
     ),
     "invariants": ("availability_min",),
 }  # fmt: skip
-_NOT_OF_GUESTS: Final = {
-    "cluster": ("groups", "election_ms", "engine", "history_kib", "slow", "hold", "pre_vote", "append_batches", "realistic", "failover_ms"),
-    "workload": ("keys", "skew", "value_bytes", "input", "api"),
-}  # fmt: skip
-"""By table, the keys that only one kind of node can follow."""
-_FOREIGN_KEYS: Final = {BUILT_IN: _OF_GUESTS, GUEST: _NOT_OF_GUESTS, SERVER: _OF_GUESTS}
-_TITLES: Final = {
-    BUILT_IN: "raftdeck's own nodes",
-    GUEST: "your own node (--bin)",
-    SERVER: SERVER.title,
-}
+"""By table, the keys that work only where a kind of node declares them."""
 
 
 class _Table(Struct, frozen=True, forbid_unknown_fields=True):
@@ -119,6 +113,8 @@ class ScenarioCluster(_Table, frozen=True):
     """Both are as for `raftdeck up`, and need `workload.api`."""
     server: str = ""
     """The name of the real server of a run. It is only a label: `--server` chooses the program."""
+    kind: str = ""
+    """The name of a kind of node that does not come with raftdeck."""
 
 
 class Traffic(_Table, frozen=True):
@@ -222,14 +218,13 @@ class Scenario(_Table, frozen=True):
     @property
     def kind(self) -> NodeKind:
         """The kind of node that its workload is for. Every other difference follows from this choice."""
-        if self.workload.kind in GUEST_WORKLOADS:
-            return GUEST
-        return SERVER if self.cluster.server else BUILT_IN
+        usual = "program" if self.has_guests else "server" if self.cluster.server else "built_in"
+        return load_kind(self.cluster.kind or usual)
 
     @property
     def has_guests(self) -> bool:
         """Whether its workload is for a user's own nodes."""
-        return self.kind.runs_program
+        return self.workload.kind in GUEST_WORKLOADS
 
     @property
     def commands(self) -> list[str]:
@@ -253,6 +248,10 @@ class Scenario(_Table, frozen=True):
         return "powercut" in self.nemesis.faults or any(
             x.group == "disk" and x.word in (*NEEDS_POWER_LOSS, "at", "fail") for x in verbs
         )
+
+    def for_kind(self, name: str) -> Scenario:
+        """Return the scenario with another `cluster.kind`."""
+        return replace(self, cluster=replace(self.cluster, kind=name))
 
     def noting(self, *changes: str) -> Scenario:
         """Return the scenario with further `changes`. Those that it has already are not repeated."""
@@ -394,7 +393,7 @@ def load(where: str | Path) -> Scenario:
     try:
         document = {"name": path.stem} | read_toml(path, limit=FILE_BYTES_MAX)
         scenario = msgspec.convert(prepared(document, Scenario), Scenario)
-        if scenario.kind.runs_program and "concurrency" not in document["workload"]:
+        if scenario.has_guests and "concurrency" not in document["workload"]:
             traffic = replace(scenario.workload, concurrency=scenario.cluster.nodes)
             scenario = replace(scenario, workload=traffic)
         check(scenario)
@@ -417,7 +416,7 @@ def as_toml(scenario: Scenario) -> str:
         for name in ("cluster", "workload", "invariants", "mix")
     ]
     tables += [("[nemesis]", scenario.nemesis)] if scenario.nemesis.faults else []
-    foreign = {"step"}.union(*_FOREIGN_KEYS[scenario.kind].values())
+    foreign = {"step"}.union(*_KEYS_OF_KINDS.values()) - scenario.kind.scenario_keys
     for head, table in (*tables, *(("[[step]]", step) for step in scenario.step)):
         lines += ["", head]
         for key, value in msgspec.to_builtins(table).items():
@@ -461,8 +460,8 @@ def check(scenario: Scenario) -> None:
             check_step(Step(do=line), ())
         except CommandError as error:
             raise _wrong(f"mix {line!r}: {error}") from None
-    if scenario.kind.runs_program:
-        _check_for_guests(scenario)
+    if further := scenario.kind.code.check_scenario:
+        load_code(further)(scenario)
 
 
 def _check_workload(traffic: Traffic, groups: int) -> None:
@@ -479,39 +478,26 @@ def _check_workload(traffic: Traffic, groups: int) -> None:
 
 def _check_kind_of_nodes(scenario: Scenario) -> None:
     """Refuse the settings and faults that the scenario's nodes would ignore."""
-    has = _TITLES[scenario.kind]
-    needs = _TITLES[BUILT_IN if scenario.kind.runs_program else GUEST]
-    for table, keys in _FOREIGN_KEYS[scenario.kind].items():
-        given = getattr(scenario, table)
-        for key in keys:
-            if getattr(given, key) != getattr(type(given)(), key):
-                kind = scenario.workload.kind
-                raise _wrong(f"{table}.{key} is for {needs}, but the workload {kind} is for {has}")
-    if scenario.cluster.nodes > (most := scenario.kind.nodes_max):
-        raise _wrong(f"cluster.nodes must be <= {most}; only {needs} can have more")
+    kind, workload = scenario.kind, scenario.workload.kind
+    for table, keys in _KEYS_OF_KINDS.items():
+        chosen = scenario.chosen(table)
+        if key := next((x for x in keys if x in chosen and x not in kind.scenario_keys), None):
+            needs = next(x.words.nodes for x in shipped_kinds() if key in x.scenario_keys)
+            raise _wrong(
+                f"{table}.{key} is for {needs}, but the workload {workload} is for {kind.words.nodes}"
+            )
+    if scenario.cluster.nodes > kind.nodes_max:
+        largest = max(shipped_kinds(), key=lambda x: x.nodes_max).words.nodes
+        raise _wrong(f"cluster.nodes must be <= {kind.nodes_max}; only {largest} can have more")
 
 
-def _check_for_guests(scenario: Scenario) -> None:
-    """Refuse the faults that cannot strike a user's program, and the checks that any program would pass."""
+def check_commands(scenario: Scenario) -> None:
+    """Refuse the faults and knobs that the scenario's kind of node lacks. Raises `UsageError`."""
     for line in filter(is_tune, scenario.commands):
-        parse_tune(line, GUEST)
+        parse_tune(line, scenario.kind)
     for line in scenario.faults:
         verb, _, options = parse_command(line)
-        check_fits(verb, options, GUEST)
-    workload, has_written = scenario.workload, False
-    if not workload.rate and scenario.invariants.availability_min is not None:
-        raise _wrong("--availability needs requests, but there are none at rate 0")
-    for number, step in enumerate(scenario.step, 1):
-        sent = step.send and parse_send(step.send)[0]
-        if not has_written and (sent == "read" or (step.expect == "reads" and sent != "write")):
-            raise _wrong(
-                f"step {number}: there is nothing to read; send a write in an earlier step"
-            )
-        if step.expect.endswith("writes") and not workload.rate and workload.kind != "lin-kv":
-            raise _wrong(f"step {number}: {workload.kind} makes no writes at rate 0")
-        if step.expect.startswith("logs "):
-            raise _wrong(f"step {number}: {step.expect!r} needs raftdeck's own nodes")
-        has_written |= sent == "write" or step.expect.endswith("writes")
+        check_fits(verb, options, scenario.kind)
 
 
 def warnings(scenario: Scenario) -> list[str]:

@@ -1,1 +1,1 @@
-"""The kinds of node: `protocol` is the interface, and each other folder is one kind."""
+"""The kinds of node. `protocol` is their interface, `names` loads them, and each folder is one kind."""

@@ -5,10 +5,11 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
+from cluster.kinds.names import DEFAULT_KIND
+from cluster.kinds.protocol import NodeKind
 from cluster.knobs.table import KNOBS, Changes, read_changes
 from cluster.system.exits import UsageError
 from cluster.system.suggestions import choices
-from node.kinds import BUILT_IN, NodeKind
 
 
 class Tune(NamedTuple):
@@ -24,7 +25,7 @@ def is_tune(line: str) -> bool:
     return line.removeprefix("raftdeck ").split()[:1] == ["tune"]
 
 
-def parse_tune(line: str, kind: NodeKind = BUILT_IN) -> Tune:
+def parse_tune(line: str, kind: NodeKind = DEFAULT_KIND) -> Tune:
     """Read a line for which `is_tune` holds. Raises `UsageError`."""
     head, *options = re.split(r"\s+(?=--)", line.removeprefix("raftdeck ").strip())
     names = {knob.flag: knob.name for knob in KNOBS.values()}

@@ -10,11 +10,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
+from cluster.kinds.names import DEFAULT_KIND
+from cluster.kinds.protocol import NodeKind
 from cluster.system.exits import UnsupportedFaultError, UsageError
 from cluster.system.suggestions import choices
 from cluster.view.knobs import Knobs
 from node.config import NODES_MAX
-from node.kinds import BUILT_IN, NodeKind
 from node.limits import MIB, VALUE_BYTES_MAX
 from wal.common.quantities import read_quantity, read_whole
 from wal.compression import CODECS
@@ -109,13 +110,10 @@ class Knob:
 
     def refusal(self, kind: NodeKind) -> str:
         """Say why the knob does not work with this kind of node; empty if it does."""
-        if self.part == "members":
-            return kind.refused_verbs.get("add", "")
-        if self.part == "load":
-            return "a program of your own gets its load from --workload" * kind.runs_program
-        return (
-            "" if kind is BUILT_IN else f"it needs raftdeck's own nodes, and these run {kind.title}"
-        )
+        if self.name in kind.knobs:
+            return ""
+        reasons = kind.refused_knobs
+        return reasons.get(self.name) or reasons.get(self.part) or kind.not_offered
 
     def _rank(self, value: Value) -> float:
         if isinstance(value, str):
@@ -170,7 +168,7 @@ _ROWS: Final = (
 KNOBS: Final[Mapping[str, Knob]] = {knob.name: knob for knob in _ROWS}
 
 
-def read_changes(given: Mapping[str, object], kind: NodeKind = BUILT_IN) -> dict[str, Value]:
+def read_changes(given: Mapping[str, object], kind: NodeKind = DEFAULT_KIND) -> dict[str, Value]:
     """Check the names and values of a change. Raises `UsageError`."""
     for name in given:
         if name not in KNOBS:

@@ -11,6 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from cluster.kinds.names import DEFAULT_KIND, load_code
 from cluster.spec import ClusterSpec, load_spec, require_extra
 from cluster.supervisor.children.child import cause_in
 from cluster.supervisor.children.environment import module_environment
@@ -50,15 +51,7 @@ def start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProgr
 
         paths = tuple(str(path.absolute()) for path in spec.entry_paths)
         program = NodeProgram(spec.entry_module, paths, spec.entry_options)
-    if program is not None and program.is_guest:
-        spec = replace(spec, guests=True)
-    elif program is not None and (server := program.server):
-        from cluster.kinds.server.find import spec_for
-
-        spec = spec_for(server, spec)
-    elif spec.kind.flag:
-        remedy = f"{spec.kind.start_advice}, or start another cluster with --name"
-        raise UsageError(f"cluster {spec.name!r} runs {spec.kind.title}; {remedy}")
+    spec, program = _fitted(spec, program)
     require_extras(spec)
     if program is not None and spec.on:
         raise UsageError("on: a special node runs only on this machine")
@@ -94,11 +87,28 @@ def start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProgr
     return run_dir
 
 
+def _fitted(
+    spec: ClusterSpec, program: NodeProgram | None
+) -> tuple[ClusterSpec, NodeProgram | None]:
+    """Let a spec and a program agree on the kind of node. Raises `UsageError`."""
+    if program is None and spec.kind_name and not spec.kind.flag:
+        from cluster.supervisor.children.processes import NodeProgram
+
+        program = NodeProgram(spec.kind.code.module, kind_name=spec.kind_name)
+    kind = DEFAULT_KIND if program is None else program.kind
+    if kind.code.fit_spec:
+        spec = load_code(kind.code.fit_spec)(spec, program)
+    if spec.kind is not kind:
+        remedy = f"{spec.kind.start_advice}, or start another cluster with --name"
+        raise UsageError(f"cluster {spec.name!r} runs {spec.kind.title}; {remedy}")
+    return spec, program
+
+
 def require_extras(spec: ClusterSpec) -> None:
     """Check or install what the processes of this cluster import. They install nothing themselves."""
     if spec.on:
         require_extra("ray", "ray")
-    if spec.etcd and not spec.server:
+    if spec.etcd and spec.kind.needs_ports:
         require_extra("etcd", "aetcd")
     if spec.kafka:
         require_extra("kafka", "kafka")

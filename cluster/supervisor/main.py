@@ -42,7 +42,7 @@ from typing import Any, Final
 
 import zmq
 
-from cluster.kinds.program.services import Guests
+from cluster.kinds.names import load_code
 from cluster.spec import ClusterSpec
 from cluster.supervisor.arguments import integer, options, step, text
 from cluster.supervisor.children.companions import companions_of
@@ -67,7 +67,6 @@ from cluster.supervisor.startup import (
     STOP_SIGNALS,
     catch_signals,
     occupy_directories,
-    occupy_ports,
     parse_arguments,
     read_spec,
     report,
@@ -89,7 +88,6 @@ from cluster.system.paths import (
     control_path,
     frames_path,
 )
-from cluster.view import guests, raft_messages
 from cluster.view.frames import ProcessState
 from node.assertions import NO_ASSERTIONS
 from node.config import lane_endpoint
@@ -164,10 +162,12 @@ class Supervisor:
         self._abandoned = AbandonedTransactions(
             lambda: self._observer.frame(os.getpid()), self._faults.endpoints
         )
-        self._guests = Guests(spec, run_dir, self._processes, self._events)
-        describe = guests.describe if spec.kind.names_messages else raft_messages.describe
+        self._supervision = self._operations.supervision
         self._messages = MessageCollector(
-            self._processes, self._observer.tell, self._faults.begun, describe
+            self._processes,
+            self._observer.tell,
+            self._faults.begun,
+            self._supervision.describe,
         )
         self._observer.on_report = self._messages.take
         self._message_events = MessageEvents(
@@ -216,7 +216,7 @@ class Supervisor:
             self._poller.register(socket, zmq.POLLIN)
         if self._spec.tcp_port:
             make_key(self._spec.data_dir)
-        self._guests.open()
+        self._supervision.open()
         self._ports.open()  # first, because they load the most code
         for node in self._spec.node_ids:
             put_back(self._spec.node_dir(node))
@@ -263,7 +263,7 @@ class Supervisor:
         for node in self._operations.damaged:
             put_back(self._spec.node_dir(node))
         self._messages.close()
-        self._guests.close()
+        self._supervision.close()
         self._publisher.close()
         if self._admission is not None:
             self._admission.close()
@@ -278,7 +278,7 @@ class Supervisor:
         """Wait for the next event and handle it. Return True when the cluster has ended."""
         self._watch_descriptors()
         ready = dict(self._poller.poll(self._timeout_ms()))
-        self._guests.step()
+        self._supervision.step()
         self._starter.receive(ready)
         signals = set(os.read(self._signals, 1 << 16) if self._signals in ready else b"")
         if signal.SIGCHLD in signals:
@@ -319,7 +319,9 @@ class Supervisor:
     def _watch_descriptors(self) -> None:
         """Register new descriptors with the poller, and remove closed ones."""
         readers = self._ports.descriptors | self._starter.descriptors | self._lifelines
-        wanted = dict.fromkeys({self._signals, *readers}, zmq.POLLIN) | self._guests.descriptors
+        wanted = (
+            dict.fromkeys({self._signals, *readers}, zmq.POLLIN) | self._supervision.descriptors
+        )
         present = {s: flags for s, flags in self._poller.sockets if isinstance(s, int)}
         for descriptor in present.keys() - wanted.keys():
             self._poller.unregister(descriptor)
@@ -328,7 +330,7 @@ class Supervisor:
 
     def _reap_children(self) -> None:
         self._starter.reap()
-        self._guests.step()  # a host's last report comes before its end
+        self._supervision.step()  # a host's last report comes before its end
         for process in self._processes.values():
             self._reap(process)
         if self._hosts is not None and self._leaving is None:
@@ -339,7 +341,7 @@ class Supervisor:
 
     def _reap(self, process: NodeProcess) -> None:
         if process.reap() is not None:
-            if not self._spec.server:
+            if not self._spec.kind.lacks("messages"):
                 self._messages.ended(process, self._spec.names)
             self._operations.report_end(process)
 
@@ -432,7 +434,7 @@ class Supervisor:
             case "load":
                 payload = self._tuning.serve_load(args)
             case "guests":
-                payload = self._guests.report()
+                payload = self._supervision.report()
             case "frame" if not args.get("fresh"):
                 payload = self._observer.frame(os.getpid()).encode()
             case other:
@@ -445,7 +447,7 @@ class Supervisor:
                 return self._messages.serve(args)
             case "tune":
                 return self._tuning.tune(args)
-            case "add" if why := self._spec.kind.refused_verbs.get("add"):
+            case "add" if why := self._spec.kind.lacks_verb("add"):
                 raise UnsupportedFaultError(f"node add: {why}")
             case "add":
                 count = integer(args, "count", None)
@@ -578,7 +580,7 @@ def supervise(spec: ClusterSpec, options: argparse.Namespace, starter: Starter) 
         connect(spec.on)  # first, so that a failure leaves no data directory
     with (
         occupy_directories(spec, run_dir) as stored,
-        occupy_ports(stored, run_dir, options.node_program),
+        load_code(spec.kind.code.supervision).occupy(stored, run_dir, options.node_program),
     ):
         supervisor = Supervisor(stored, run_dir, options.node_program, starter)
         with contextlib.closing(supervisor):

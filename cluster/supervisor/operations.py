@@ -15,26 +15,27 @@ import os
 import time
 from collections.abc import Callable, Generator, Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any, Final
 
 from cluster.faults.actions import ACTIONS_BY_NAME, Action
 from cluster.faults.fault import with_peers
 from cluster.faults.guests import check_fits
 from cluster.faults.options import SELECTING, Options
-from cluster.kinds.server.starting import last_lines, start_error
+from cluster.kinds.names import load_code
 from cluster.spec import KEEPERS_S, ClusterSpec
 from cluster.supervisor.children.ports import Ports
 from cluster.supervisor.children.processes import NodeProcess
 from cluster.supervisor.events import EventLog
-from cluster.supervisor.observe.observer import REPEAT_S, Observer
+from cluster.supervisor.observe.observer import Observer
 from cluster.supervisor.observe.replay import until_replayed
+from cluster.supervisor.supervision import Supervision
 from cluster.system.early_acks import end_early_acks
 from cluster.system.exits import (
     CommandError,
     OperationFailedError,
     UnfitEnvironmentError,
     UsageError,
-    exit_of_node,
 )
 from cluster.system.features import require
 from cluster.system.names import NUMBERED
@@ -42,7 +43,6 @@ from cluster.system.paths import DATA_LOCK_FILE, FileLock
 from cluster.system.sizes import load_allowance_s
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.selectors import NoPartitionLeaderError, Selection, refuse_coordinators, select
-from cluster.view.servers import is_ready
 from node.exits import NodeExit
 from node.faults import RELEASE_SIGNAL
 from node.system.features import FEATURES
@@ -60,15 +60,11 @@ START_TIMEOUT_S: Final = 30.0
 """Recovery of four full segments of 64 MiB takes less than 5 s on the slowest disk that was measured.
 
 More data gets more time, by `load_allowance_s`."""
-HINDERED_START_S: Final = 1.0
-"""Most servers that cannot start say so within this time."""
 BUSY_TIMEOUT_S: Final = 60.0
 RELEASE_S: Final = 0.2
 """Time between two signals to a node that may wait in a stalled disk operation."""
 ANSWER_TIMEOUT_S: Final = 5.0
 """A node answers in about 1 ms; one that recovers from a stall may take a second."""
-KAFKA_SELECT_S: Final = 10.0
-"""A new topic must reach a real broker, and then the reader of its status. A busy JVM takes seconds."""
 LEAD_TIMEOUT_S: Final = 2.0
 """A transfer takes about 10 ms, or fails after an election timeout."""
 
@@ -102,9 +98,15 @@ class Operations:
     """Begins or heals a fault (`cluster.supervisor.inject.faults`)."""
     damaged: set[int] = field(default_factory=set)
     """Nodes whose files are damaged on purpose. Only that fault may start or stop them."""
+    supervision: Supervision = field(init=False)
+    """The part that depends on the kind of node."""
     _busy: set[int] = field(default_factory=set)
     _leaving: set[int] = field(default_factory=set)
     """Nodes that wait for their removal. That may need their vote, so other verbs still work on them."""
+
+    def __post_init__(self) -> None:
+        supervision = load_code(self.spec.kind.code.supervision)
+        self.supervision = supervision(self.spec, self.ports.run_dir, self.processes, self.events)
 
     # --- looking ----------------------------------------------------------------------
 
@@ -134,8 +136,7 @@ class Operations:
 
     def _select(self, request: ActionRequest, verb: Action) -> Operation:
         """Return a frame and the selection in it. The partition of a new topic gets some time to elect."""
-        is_kafka = self.spec.server and self.spec.kafka
-        deadline = time.monotonic() + (KAFKA_SELECT_S if is_kafka else LEAD_TIMEOUT_S)
+        deadline = time.monotonic() + self.supervision.select_s
         while True:
             frame: ClusterFrame = yield from self.fresh_frame()
             able = tuple(n.node for n in frame.nodes if n.process.state in verb.applies_to)
@@ -208,7 +209,7 @@ class Operations:
 
     def _run(self, verb: Action, nodes: tuple[int, ...], request: ActionRequest) -> Operation:
         """Run a verb on the chosen nodes. Return lines for the user, and the number of the fault or 0."""
-        if verb.group == "disk" and not verb.counts and not self.spec.kind.runs_server:
+        if verb.group == "disk" and not verb.counts and "disk-show" in self.spec.kind.verbs:
             up = [node for node in nodes if self.processes[node].state is ProcessState.RUNNING]
             told = yield from together([self.on_disk(node, {"kind": verb.word}) for node in up])
             if verb.word == "heal":
@@ -233,11 +234,10 @@ class Operations:
         chosen = [node for node in nodes if node in self.processes]
         if verb in ("stop", "restart") and self.spec.broker_session_ms:
             yield from together([self._prepare_stop(node) for node in chosen])
-        if verb == "stop" and self.spec.kind.runs_server and self.spec.etcd:
-            # etcd's leader would wait 7 s to hand over to a member that is stopping too.
-            leader = self.observer.newest_frame(os.getpid()).leader()
-            yield from together([self.stop(x) for x in chosen if x != leader])
-            chosen = [x for x in chosen if x == leader]
+        look = partial(self.observer.newest_frame, os.getpid())
+        if verb == "stop" and (last := self.supervision.stops_last(chosen, look)):
+            yield from together([self.stop(x) for x in chosen if x not in last])
+            chosen = last
         return (yield from together([runs[verb](x) for x in chosen if x in self.processes]))
 
     def _prepare_stop(self, node: int) -> Operation:
@@ -307,31 +307,7 @@ class Operations:
                 )
             yield
             self.observer.poll(started_at)
-        if self.spec.kind.runs_server:
-            return (yield from self._await_server(node))
-        if not process.alive:
-            raise _start_error(process, self.spec.names(node))
-        return None
-
-    def _await_server(self, node: int) -> Operation:
-        """Wait until a real server is ready. It may need a majority for that, so without one, return a note."""
-        process, name, began = self.processes[node], self.spec.names(node), time.monotonic()
-        while process.alive:
-            self.observer.poll(began)
-            frame = self.observer.newest_frame(os.getpid())
-            if is_ready(frame.node(node)):
-                return None
-            running = sum(part.process.state is ProcessState.RUNNING for part in frame.nodes)
-            is_hindered = 2 * running <= len(frame.nodes) or any(x.links for x in frame.faults)
-            waited_s = time.monotonic() - began
-            if is_hindered and waited_s > HINDERED_START_S:
-                return f"{name} runs, but is not ready yet; it may need other nodes"
-            if waited_s > self.spec.start_timeout_ms / 1000:
-                text = f"{name} runs, but is not ready after {waited_s:.0f} s"
-                raise UnfitEnvironmentError(f"{text}\n{last_lines(self.spec, node)}")
-            while time.monotonic() < began + waited_s + REPEAT_S:
-                yield
-        raise start_error(self.spec, node)
+        return (yield from self.supervision.await_start(node, self.observer))
 
     def spawn(self, node: int) -> None:
         """Start the process of a node. The caller has checked that the node is not running."""
@@ -517,15 +493,6 @@ def _may_ask_again(frame: ClusterFrame, group: int, node: int) -> bool:
         return False
     leading = frame.node(leader).group(group)
     return leading is not None and not leading.transfer and node in frame.healthy(group)
-
-
-def _start_error(process: NodeProcess, name: str) -> CommandError:
-    """Say why a node ended while it started: its exit code and the last line of its output."""
-    exited = process.exited
-    assert exited is not None
-    lines = process.log.last_lines(1)
-    words = lines[0] if lines else f"no output; see {process.log.path}"
-    return CommandError(exit_of_node(exited.code), f"{name} ended with {exited}: {words}")
 
 
 def _until(condition: Callable[[], bool], timeout_s: float, complaint: str) -> Operation:

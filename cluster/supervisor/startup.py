@@ -14,7 +14,6 @@ from typing import Any, Final
 
 from cluster.spec import SPEC_BYTES_MAX, ClusterSpec, prepare_data_dir
 from cluster.supervisor.children.processes import NodeProgram
-from cluster.system.endpoints import Published
 from cluster.system.exits import UnfitEnvironmentError
 from cluster.system.paths import (
     DATA_LOCK_FILE,
@@ -26,7 +25,6 @@ from cluster.system.paths import (
     make_private,
     remove_run_files,
 )
-from cluster.system.timeline import running_timeline
 from node.system.waiting import nonblocking_pipe
 
 STOP_SIGNALS: Final = frozenset({signal.SIGTERM, signal.SIGINT, signal.SIGHUP})
@@ -74,24 +72,8 @@ def occupy_directories(spec: ClusterSpec, run_dir: Path) -> Iterator[ClusterSpec
         make_data_dir(spec.data_dir)
         take_lock(stack, spec.data_dir / DATA_LOCK_FILE, holder, "data directory in use")
         spec = prepare_data_dir(spec)
-        if spec.kafka and not spec.server:
-            stack.enter_context(running_timeline(spec.data_dir))
         redirect_output(spec.data_dir / "supervisor.log")
         yield spec
-
-
-@contextlib.contextmanager
-def occupy_ports(spec: ClusterSpec, run_dir: Path, program: NodeProgram) -> Iterator[None]:
-    """Reserve the ports of real servers, and publish those of their API."""
-    if (server := program.server) is None:
-        yield
-        return
-    from cluster.kinds.server.layout import reserved_layout
-
-    with reserved_layout(spec, names := server.recipe.ports) as layout:
-        for api in spec.apis:
-            Published({node: x[names[0]].outer for node, x in layout.items()}).write(run_dir, api)
-        yield
 
 
 def remove_empty(directory: Path) -> None:

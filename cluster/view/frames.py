@@ -20,12 +20,13 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from cluster.kinds.names import kind_of
+from cluster.kinds.protocol import NodeKind
 from cluster.system.names import NodeNames
 from cluster.view.brokers import BrokerSessions
 from cluster.view.knobs import Knobs, LoadFigures
 from cluster.view.states import ProcessState as ProcessState  # noqa: PLC0414 - users import it from here
 from node.dlog.status import PartitionSnapshot
-from node.kinds import BUILT_IN, GUEST, SERVER, NodeKind
 from node.raft.progress import ProgressState
 from node.raft.quorum import quorum_size
 from node.status.disk import DiskSnapshot
@@ -311,11 +312,13 @@ class ClusterFrame:
     """None until the cluster's own load has run."""
     server: str = field(default="", kw_only=True)
     """The name of the real server that the nodes run."""
+    kind_name: str = field(default="", kw_only=True)
+    """The name of a kind of node that does not come with raftdeck."""
 
     @property
     def kind(self) -> NodeKind:
         """What the nodes can do."""
-        return SERVER if self.server else GUEST if self.guests else BUILT_IN
+        return kind_of(self)
 
     @property
     def names(self) -> NodeNames:

@@ -9,11 +9,11 @@ from typing import Any, Final
 
 import msgspec
 
+from cluster.kinds.protocol import NodeKind
 from cluster.view.frames import ClusterFrame, NodeFrame
 from node.guest.rules import Breach, Claim
 from node.guest.services import SERVICES
 from node.guest.wire import RAFTDECK, WAL, is_client
-from node.kinds import GUEST, NodeKind
 
 CLIENTS: Final = "clients"
 """The family of the messages from and to clients."""
@@ -78,9 +78,10 @@ def listed(frame: ClusterFrame) -> tuple[NodeFrame, ...]:
     return tuple(sorted(frame.nodes, key=lambda part: digit(part.node)))
 
 
-def lacks_wal(part: NodeFrame, kind: NodeKind = GUEST) -> bool:
+def lacks_wal(part: NodeFrame, kind: NodeKind | None = None) -> bool:
     """Tell whether a node is known not to have used the service `wal`, whose log is created on demand."""
-    return kind.runs_program and part.snapshot is not None and not part.snapshot.wal.segments
+    is_on_demand = kind is None or kind.logs_on_demand
+    return is_on_demand and part.snapshot is not None and not part.snapshot.wal.segments
 
 
 def describe(kind: str, fields: Mapping[str, Any]) -> tuple[str, str]:

@@ -15,7 +15,6 @@ from cluster import view
 from cluster.system.exits import CommandError, Exit, UsageError
 from cluster.system.suggestions import did_you_mean
 from cluster.view.states import ProcessState
-from node.kinds import NO_ROLES
 
 SELECTOR_LENGTH_MAX: Final = 256
 
@@ -179,16 +178,11 @@ def _random(
 
 
 def _leader(frame: view.frames.ClusterFrame, group: int) -> int:
+    from cluster.view.signs import has_roles
+
     leader = frame.leader(group)
-    if (
-        frame.server
-        and not any(x.server and x.server.has_roles for x in frame.nodes)
-        and not leader
-    ):
-        raise CommandError(Exit.FAILED, f"{NO_ROLES}; name a node, such as n1")
-    if leader is None and frame.kind.runs_program and not any(part.group() for part in frame.nodes):
-        text = "no node has sent a status message, so raftdeck knows no leader; name a node, such as n1"
-        raise CommandError(Exit.FAILED, text)
+    if leader is None and not has_roles(frame):
+        raise CommandError(Exit.FAILED, f"{frame.kind.words.no_leader}; name a node, such as n1")
     if leader is None:
         raise CommandError(
             Exit.FAILED,
@@ -201,7 +195,7 @@ def _leader(frame: view.frames.ClusterFrame, group: int) -> int:
 def _partition_leader(frame: view.frames.ClusterFrame, log: str, number: str | None) -> int:
     from cluster.view import dlog, kafka
 
-    if frame.kind.runs_server:
+    if frame.server:
         if number is None and any(x.number for x in kafka.partitions(frame) if x.topic == log):
             raise _several(log)
         return _of_real_kafka(lambda: kafka.leader_of(frame, log, int(number or 0)))
@@ -240,7 +234,7 @@ def _coordinator(frame: view.frames.ClusterFrame, name: str) -> int:
     from cluster.view.brokers import coordinator
     from cluster.view.kafka import coordinator_of
 
-    if frame.kind.runs_server:
+    if frame.server:
         return _of_real_kafka(lambda: coordinator_of(frame, name))
     if not (frame.kind.runs_raft and (able := frame.able_brokers())):
         raise CommandError(Exit.FAILED, f"no node can coordinate {name!r}; see: raftdeck status")

@@ -164,7 +164,7 @@ def has_roles(frame: ClusterFrame) -> bool:
 
 def why_no_roles(frame: ClusterFrame) -> str:
     """Return what a headline says if not `has_roles`."""
-    return "roles unknown" if frame.server else "no status messages"
+    return frame.kind.words.no_roles
 
 
 def highest(frame: ClusterFrame, figure: str, group: int) -> int | None:

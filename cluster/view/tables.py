@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
+from cluster.kinds.protocol import NodeKind
 from cluster.view.dlog import partitions
 from cluster.view.frames import ClusterFrame, NodeFrame, Obstacle, ProcessState
 from cluster.view.guests import listed
@@ -20,7 +21,6 @@ from cluster.view.signs import (
     why_no_roles,
 )
 from node.console import shortened
-from node.kinds import BUILT_IN, NodeKind
 from node.status.metrics import GroupSnapshot
 
 _COLUMNS: Final = (
@@ -97,7 +97,7 @@ def stopped_partitions(frame: ClusterFrame) -> int:
 def knob_lines(knobs: Knobs | None, load: LoadFigures | None, kind: NodeKind) -> list[str]:
     """Name the sync policy in force, and say what the cluster's own load does."""
     lines = []
-    if knobs is not None and kind is BUILT_IN:
+    if knobs is not None and "sync" in kind.knobs:
         slower = f"; syncs take {knobs.sync_ms:g} ms longer" if knobs.sync_ms else ""
         risk = "" if knobs.is_durable else "; NOT DURABLE: a power cut loses acknowledged writes"
         lines.append(f"sync policy: {knobs.policy}{slower}{risk}")

@@ -22,7 +22,7 @@ from .names import REMEDY, hidden, shared
 
 if TYPE_CHECKING:
     from cluster.chaos.deck import Deck
-    from cluster.chaos.pool import ClusterPool
+    from cluster.kinds.built_in.pool import ClusterPool
 
 _DECKS: Final[dict[object, Deck]] = {}
 """The deck of each running test."""
@@ -75,7 +75,7 @@ def pytest_exception_interact(node: object, call: pytest.CallInfo[object]) -> No
 @pytest.fixture(scope="session")
 def _raftdeck_pool(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterPool]:
     """Keep the shared cluster until pytest ends. Each worker of xdist has its own."""
-    from cluster.chaos.pool import ClusterPool
+    from cluster.kinds.built_in.pool import ClusterPool
 
     with ClusterPool(tmp_path_factory.mktemp("raftdeck-shared")) as pool:
         yield pool

@@ -13,6 +13,8 @@ from pathlib import Path
 from typing import Final
 
 from cluster.faults.actions import ACTIONS, Action
+from cluster.kinds.names import DEFAULT_KIND
+from cluster.kinds.protocol import NodeKind
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.frames import ClusterFrame
 from cluster.view.guests import listed
@@ -35,7 +37,6 @@ from dashboard.screen.tuning import Tuning
 from dashboard.screen.undo import Runner
 from dashboard.sources.source import FrameSource
 from dashboard.sources.timeline import Timeline
-from node.kinds import BUILT_IN, NodeKind
 
 NOTICE_MS: Final = 6_000
 
@@ -147,7 +148,7 @@ class Controller:
     @property
     def kind(self) -> NodeKind:
         """What the nodes can do."""
-        return self.frame.kind if self.frame else BUILT_IN
+        return self.frame.kind if self.frame else DEFAULT_KIND
 
     @property
     def names(self) -> NodeNames:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Literal, Protocol, TypeVar
 
+from cluster.kinds.protocol import NodeKind
 from cluster.system.names import NodeNames
 from cluster.view.frames import ClusterFrame
 from dashboard.presenter.screen import Beside
@@ -14,7 +15,6 @@ from dashboard.screen.event_list import EventList
 from dashboard.screen.tour import Slides, Tour
 from dashboard.sources.source import FrameSource
 from dashboard.sources.timeline import Timeline
-from node.kinds import NodeKind
 
 Request = Literal["leave", "screenshot", "theme", "redraw", "suspend"]
 """What only the app can do."""

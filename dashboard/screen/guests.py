@@ -8,43 +8,31 @@ from typing import Final
 
 from cluster.faults.actions import Action
 from cluster.faults.guests import refusal
+from cluster.kinds.protocol import Feature, NodeKind
 from cluster.view.frames import HOLD
 from dashboard.screen.keys import Key
-from node.kinds import NO_MESSAGES, NodeKind
 
-_NO_WRITES: Final = (
-    "the dashboard cannot write to a program; up --bin -w WORKLOAD sends it requests"
-)
-_NEED_CLIENTS: Final[Mapping[str, str]] = {
-    "write": _NO_WRITES,
-    "load": _NO_WRITES,
-    "toggle load": _NO_WRITES,
-    "keys": "raftdeck cannot read the keys of a program",
-    "dlog": "the distributed log needs raftdeck's own nodes, not a program",
-    "sql": "SQL needs raftdeck's own nodes, not a program",
+_FEATURES: Final[Mapping[str, Feature]] = {
+    **dict.fromkeys(("messages", "hold network", "deliver", "drop", "duplicate"), "messages"),
+    **dict.fromkeys(("groups", "previous group", "next group"), "groups"),
+    "wal": "wal",
+    "keys": "keys",
+    "write": "write",
+    "dlog": "dlog",
+    "sql": "sql",
 }
-_NOT_OF_SERVERS: Final[Mapping[str, str]] = {
-    **dict.fromkeys(
-        ("messages", "hold network", "deliver", "drop", "duplicate", "write"), NO_MESSAGES
-    ),
-    **dict.fromkeys(("groups", "previous group", "next group"), "a real server has no groups"),
-    "wal": "raftdeck cannot read the log files of a real server",
-    "keys": "use the server's own client to read its keys",
-    "sql": "SQL needs raftdeck's own nodes, not a real server",
-}
+"""By the command of a key, what it needs."""
 
 
 def key_refusal(kind: NodeKind, command: str) -> str:
     """Return why the command of a key cannot work; "" if it can."""
     if command == "node add":
-        return kind.refused_verbs.get("add", "")
+        return kind.lacks_verb("add")
     if command == "time out":
         return refusal("timeout", kind)
-    if kind.runs_server:
-        return _NOT_OF_SERVERS.get(command, "")
-    if command in ("groups", "previous group", "next group"):
-        return "" if kind.runs_raft else "a program has no groups"
-    return "" if kind.serves_clients else _NEED_CLIENTS.get(command, "")
+    if command in ("load", "toggle load") and "load" not in kind.knobs:
+        return kind.lacks("write")
+    return kind.lacks(_FEATURES[command]) if command in _FEATURES else ""
 
 
 def keys_for(kind: NodeKind, keys: Iterable[Key]) -> tuple[Key, ...]:
@@ -58,8 +46,8 @@ def keys_for(kind: NodeKind, keys: Iterable[Key]) -> tuple[Key, ...]:
 def verbs_for(kind: NodeKind, actions: Iterable[Action]) -> tuple[Action, ...]:
     """Return the verbs that work on these nodes."""
     usable = tuple(action for action in actions if not refusal(action, kind))
-    if not kind.runs_program:  # a program's palette has every `heal`, as in earlier releases
-        usable = tuple(one for one in usable if one.group not in kind.refused_verbs)
+    groups = {one.group for one in usable if not one.ends_faults}
+    usable = tuple(one for one in usable if one.group in groups)
     if kind.exposes_timers:
         return usable
     words = "its messages wait, but its timers keep running"

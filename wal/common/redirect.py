@@ -8,7 +8,7 @@ imported before somebody asks for it.
 from __future__ import annotations
 
 import sys
-from functools import wraps
+from functools import partial, wraps
 from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from importlib.util import find_spec
@@ -87,6 +87,9 @@ class Redirects:
             if "(" in old:
                 function, _, keyword = old[:-1].partition("(")
                 _rename_keyword(module, function, keyword, new[:-1].partition("(")[2])
+            elif "." in old and "." not in new.partition(":")[2]:
+                owner, _, member = old.partition(".")
+                setattr(getattr(module, owner), member, property(partial(_call, new)))
             elif "." in old:
                 owner, _, member = old.partition(".")
                 _rename(getattr(module, owner), member, new.rpartition(".")[2])
@@ -109,6 +112,11 @@ class Redirects:
         vars(module)["__getattr__"] = find
         if "__file__" not in vars(module):  # it has only old names; this is for `import *`
             vars(module)["__all__"] = [old for old, new in names.items() if ":" in new]
+
+
+def _call(function: str, instance: object) -> object:
+    path, _, name = function.partition(":")
+    return getattr(import_module(path), name)(instance)
 
 
 def _rename(cls: type, old: str, new: str) -> None:

@@ -13,7 +13,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from cluster.chaos.client_apis import check_apis
-from cluster.chaos.run import server_of, spec_of
+from cluster.chaos.run import spec_of
 from cluster.chaos.scenario import (
     SECONDS_MAX,
     Scenario,
@@ -24,6 +24,7 @@ from cluster.chaos.scenario import (
     names,
 )
 from cluster.kinds.server.fitting import STRETCH, adapted, fitted
+from cluster.kinds.server.settings import server_of
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.endpoints import APIS, Api
@@ -93,7 +94,7 @@ def scenario_for(command: Sequence[str], where: str | None) -> Scenario:
             cluster=ScenarioCluster(nodes=3),
         )
     scenario = load(where)
-    if scenario.cluster.hold or scenario.kind.runs_program:
+    if scenario.cluster.hold or scenario.has_guests:
         raise UsageError(f"{scenario.name} directs the nodes itself; play it with: raftdeck test")
     return scenario
 

@@ -1,1 +1,52 @@
-"""What a run needs if its nodes are raftdeck's own: the transport of its clients, and its further checks."""
+"""raftdeck's own nodes (`node.main`): their faults, the transport of their clients, their judges, and the demo."""
+
+from dataclasses import fields
+from typing import Final, get_args
+
+from cluster.kinds.protocol import OF_PROCESSES, Code, Feature, NodeKind, Words, verbs_of
+from node.config import NODES_MAX, NodeSettings
+
+KIND: Final = NodeKind(
+    name="built_in",
+    title="raftdeck's own Raft",
+    start_advice="use another --name or --data for --bin or --server",
+    nodes_max=NODES_MAX,
+    code=Code(
+        module="node",
+        preload="node.main",
+        supervision="cluster.kinds.built_in.supervision:BuiltInSupervision",
+        injector="cluster.kinds.built_in.faults:BuiltInInjector",
+        load_target="cluster.kinds.built_in.load:load_target",
+        check_scenario="",  # `--bin` or `--server` may still turn the scenario into one for another kind
+        profile="cluster.kinds.built_in.profile:PROFILE",
+    ),
+    words=Words(nodes="raftdeck's own nodes"),
+    verbs=OF_PROCESSES | verbs_of(
+        node="add remove replace churn lead storm burst timeout descriptors memory",
+        disk="slow stall fail full short flip torn powercut at lie show",
+        net="isolate partition cut mute deaf bridge ring swizzle flap jam delay jitter bandwidth"
+            " loss duplicate replay reorder corrupt hold release deliver drop copy",
+        clock="jump drift strobe",
+        file="wipe rollback swap truncate hole misdirect flip snapshot",
+        client="cut reset hang delay bandwidth fail fail-after lose-reply end-watch compact expire-lease"
+               " expire-token rebalance move-leader expire-transaction",
+    ),
+    knobs=frozenset({
+        "load", "rate", "writers", "value_bytes", "sync", "batch", "wait_ms", "sync_ms", "compression", "nodes",
+        "power_loss", "wal",
+    }),
+    settings=frozenset(one.name for one in fields(NodeSettings)) - {"latency_ms"},
+    scenario_keys=frozenset({
+        "groups", "election_ms", "engine", "history_kib", "slow", "hold", "pre_vote", "append_batches", "realistic",
+        "failover_ms", "keys", "skew", "value_bytes", "input", "api",
+    }),
+    features=frozenset(get_args(Feature)),
+    refused_settings={"latency_ms": "only for a program of your own; use: raftdeck net delay"},
+    runs_raft=True,
+    needs_ports=True,
+    exposes_timers=True,
+    reports_log=True,
+    reports_latency=True,
+    serves_clients=True,
+    always_logs=True,
+)  # fmt: skip

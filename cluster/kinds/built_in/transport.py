@@ -1,13 +1,14 @@
-"""Carries the requests of `workloads.requests` to raftdeck's own nodes, or to etcd's gateway of any product."""
+"""Carries the requests of `workloads.requests` to raftdeck's own nodes."""
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from cluster.chaos.clients import Transport
 from cluster.chaos.etcd_client import Gateway
+from cluster.chaos.etcd_transport import call_store
+from cluster.chaos.log_rows import read_log, rows_of
 from cluster.chaos.workloads.base import Client, Workload
 from cluster.chaos.workloads.requests import (
     Acquire,
@@ -24,51 +25,17 @@ from cluster.chaos.workloads.requests import (
     ReadSnapshot,
 )
 from cluster.client import api
-from cluster.client.connections import Endpoints
 from cluster.client.store import Store
 from cluster.client.types import FOLLOWER, LOCAL, Range
 from cluster.dlog.admin import Admin
 from cluster.dlog.consumer import Consumer
 from cluster.dlog.percolator.client import Percolator, PercolatorTransaction
 from cluster.dlog.producer import Producer
-from cluster.dlog.reader import Entry
 from cluster.local import LocalCluster
-from cluster.system.names import NUMBERED
 from node.kv import model
 from node.raft.types import NodeId
 
 PROBE_TIMEOUT_S: Final = 0.5
-Rows = tuple[tuple[int, int, int, int, int], ...]
-"""The reply to `Poll` and `ReadLog`."""
-
-
-def call_store(store: api.Client | Gateway, request: object) -> object:
-    """Send one of the requests that every key-value store has."""
-    match request:
-        case Get(key):
-            return store.get(key)
-        case Range():
-            return store.range(request)
-        case Put(key, value):
-            return store.put(key, value)
-        case Batch(operations):
-            return store.batch(operations)
-    raise TypeError(f"a key-value store has no request {request!r}")
-
-
-class GatewayTransport(Transport):
-    """For another product, whose members n1, n2, … have etcd's gateway at `ports`."""
-
-    def __init__(self, ports: Sequence[int]) -> None:
-        self._gateways = {NUMBERED(node): Gateway([port]) for node, port in enumerate(ports, 1)}
-        self._gateways[""] = Gateway(ports)
-
-    def call(self, workload: Workload, client: Client, request: Any) -> Any:
-        """See `Transport`."""
-        return call_store(self._gateways[client.node], request)
-
-    def close(self) -> None:
-        """Do nothing: each request has its own connection."""
 
 
 class StoreTransport(Transport):
@@ -127,7 +94,7 @@ class StoreTransport(Transport):
             case Append(key, value):
                 return tuple(self._producer.send(value, key).result())
             case Poll():
-                return _rows(self._consumer.poll(0))
+                return rows_of(self._consumer.poll(0))
             case ReadLog():
                 return read_log(self._endpoints, self._log)
         return None
@@ -152,15 +119,3 @@ class StoreTransport(Transport):
                     for key, value in values.items():
                         snapshot.put(key, value)
         return None
-
-
-def read_log(endpoints: Endpoints, name: str) -> Rows:
-    """Return all records of a log."""
-    with Consumer(endpoints, name, follow=False) as consumer:
-        return _rows(consumer)
-
-
-def _rows(entries: Iterable[Entry]) -> Rows:
-    return tuple(
-        (x.partition, x.offset, x.epoch, int(x.key or 0), int(x.value or 0)) for x in entries
-    )

@@ -1,1 +1,84 @@
-"""What a run needs if its nodes are a user's program: its settings, its clients and its further checks."""
+"""A user's program as a node (`--bin`). Its host and the protocol, which the simulator shares, are in `node.guest`."""
+
+from dataclasses import fields
+from typing import Final
+
+from cluster.kinds.protocol import OF_PROCESSES, Code, NodeKind, Words, verbs_of
+from node.config import GUESTS_MAX, NodeSettings
+
+FIXED_MEMBERS: Final = "a program learns its peers once, from init, so they cannot change"
+_NO_TRANSFER: Final = (
+    "raftdeck cannot ask a program to hand over its leadership; kill or isolate the leader"
+)
+_TITLE: Final = "a program of your own"
+
+KIND: Final = NodeKind(
+    name="program",
+    title=_TITLE,
+    flag="--bin",
+    start_advice="name it with --bin",
+    nodes_max=GUESTS_MAX,
+    code=Code(
+        module="node.guest",
+        preload="node.guest.host",
+        fit_spec="cluster.kinds.program.find:fit_spec",
+        supervision="cluster.kinds.program.services:Guests",
+        check_scenario="cluster.kinds.program.scenarios:check_scenario",
+        profile="cluster.kinds.program.profile:PROFILE",
+    ),
+    words=Words(
+        nodes="your own node (--bin)",
+        no_leader="no node has sent a status message, so raftdeck knows no leader (docs/reference/node-protocol.md)",
+    ),
+    verbs=OF_PROCESSES | verbs_of(
+        node="descriptors memory",
+        disk="slow stall fail full short flip torn powercut at lie show",
+        net="isolate partition cut mute deaf bridge ring swizzle flap jam delay jitter bandwidth"
+            " loss duplicate replay reorder corrupt hold release deliver drop copy",
+        file="wipe rollback swap truncate hole misdirect flip",
+    ),
+    settings=frozenset({
+        "guests", "latency_ms", "latency_dist", "hold", "wal", "power_loss", "recovery",
+        # These have no effect, but earlier releases accepted and stored them.
+        "dlog_groups", "heartbeat_ms", "election_ms_min", "election_ms_max", "slow", "pre_vote", "append_batches",
+        "compression", "retain_bytes", "retain_s", "history_bytes", "etcd_port", "kafka_port", "kafka_partitions",
+        "kafka_dead_brokers", "strict", "realistic", "failover_ms",
+    }),
+    scenario_keys=frozenset({
+        "latency_ms", "latency_dist", "timeout_s", "settle_s", "topology", "consistency_models", "key_count",
+        "max_txn_length", "max_writes_per_key", "availability_min",
+    }),
+    features=frozenset({"messages", "wal"}),
+    refused_verbs={
+        **dict.fromkeys(("lead", "storm"), _NO_TRANSFER),
+        **dict.fromkeys(("add", "remove", "replace", "churn"), FIXED_MEMBERS),
+        "burst": "it writes to raftdeck's own map; raise the workload's --rate instead",
+        "timeout": "raftdeck cannot reach the timers of a program; isolate the node instead",
+        "file-snapshot": "the service wal has no snapshots",
+        "clock": "a program reads the machine's clock; use node pause or node throttle",
+        "client": "it strikes the ports of etcd and Kafka, which a program does not have",
+    },
+    refused_knobs={
+        "load": "a program of your own gets its load from --workload",
+        "log": f"it needs raftdeck's own nodes, and these run {_TITLE}",
+        "members": FIXED_MEMBERS,
+    },
+    refused_settings=dict.fromkeys(
+        (one.name for one in fields(NodeSettings)), "only for raftdeck's own nodes, not with --bin"
+    ),
+    refused_features={
+        "clients": "to send it requests, start it with --workload",
+        "elections": "raftdeck cannot explain your program's elections; see: raftdeck messages",
+        "groups": "a program has no groups",
+        "keys": "raftdeck cannot read the keys of a program",
+        "write": "the dashboard cannot write to a program; up --bin -w WORKLOAD sends it requests",
+        "dlog": "the distributed log needs raftdeck's own nodes, not a program",
+        "sql": "SQL needs raftdeck's own nodes, not a program",
+    },
+    caveats={"net-hold": "the timers of the program keep running"},
+    child="program",
+    counts_from_zero=True,
+    logs_on_demand=True,
+    names_messages=True,
+    runs_program=True,
+)  # fmt: skip

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from cluster.chaos.evidence import Evidence
+from cluster.chaos.findings import KEPT_UP, one_leader
 from cluster.chaos.traffic import options_of
 from cluster.chaos.workloads.verdicts import judge_workload
 from cluster.check.anomalies import Anomaly, failure
@@ -13,8 +14,7 @@ from cluster.check.budget import Budget
 from cluster.check.history import History, Status
 from cluster.check.judge import Judgement
 from cluster.check.verdict import Finding, Verdict
-from cluster.kinds.built_in.judges import one_leader
-from cluster.kinds.program.overload import KEPT_UP, overload_at
+from cluster.kinds.program.overload import overload_at
 from cluster.view.frames import FaultTruth
 from cluster.view.guests import GuestReport, Mistake
 from cluster.view.signs import FAULTS

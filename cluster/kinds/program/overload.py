@@ -14,12 +14,11 @@ from pathlib import Path
 from typing import Final
 
 from cluster.chaos.evidence import Evidence
+from cluster.chaos.findings import ADVICE
 from cluster.check.verdict import Finding, Verdict
 from node.guest.counts import CLIENTS, SERVERS, map_counts, total, used_links
 from node.system.counters import busy_seconds
 
-KEPT_UP: Final = "raftdeck kept up"
-ADVICE: Final = "lower --rate or the number of nodes, or stop other programs"
 LOOK_S: Final = 0.5
 BUSY_SHARE: Final = 0.8
 """A host is behind if it runs or waits for a core for this share of the time."""

@@ -18,8 +18,9 @@ import zmq
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProcess
 from cluster.supervisor.events import EventLog
-from cluster.system.exits import UnfitEnvironmentError, UsageError
-from cluster.view.guests import GuestReport, Mistake, StatusChange
+from cluster.supervisor.supervision import Supervision
+from cluster.system.exits import UnfitEnvironmentError
+from cluster.view.guests import GuestReport, Mistake, StatusChange, describe
 from node.guest.counts import CLIENTS, DROPPED, SERVERS, map_counts, reset_counts, total, used_links
 from node.guest.rules import Claim, Rules
 from node.guest.services import ErrorCode, Services, error_body
@@ -37,8 +38,8 @@ _HOST_MARK: Final = " raftdeck: "
 """After the time, this marks a line of the host in the node's log."""
 
 
-class Guests:
-    """Does nothing in a cluster without guests. Main thread."""
+class Guests(Supervision):
+    """See `Supervision`."""
 
     def __init__(
         self,
@@ -47,7 +48,7 @@ class Guests:
         processes: Mapping[int, NodeProcess],
         events: EventLog,
     ) -> None:
-        self._spec, self._run_dir, self._processes, self._events = spec, run_dir, processes, events
+        super().__init__(spec, run_dir, processes, events)
         self._streams: Streams | None = None
         self._services = Services(spec.seed)
         self._statuses: list[StatusChange] = []
@@ -58,8 +59,6 @@ class Guests:
 
     def open(self) -> None:
         """Listen for the hosts. Call this before the first one starts."""
-        if not self._spec.kind.runs_program:
-            return
         self._streams = streams = Streams()
         try:
             reset_counts(self._spec.data_dir, self._spec.nodes)
@@ -90,10 +89,12 @@ class Guests:
                 streams.dispatch(streams.wait(0))
                 streams.flush()
 
+    def describe(self, kind: str, fields: Mapping[str, Any]) -> tuple[str, str]:
+        """See `Supervision`."""
+        return describe(kind, fields)
+
     def report(self) -> Any:
         """Return a `GuestReport` as plain values."""
-        if self._streams is None:
-            raise UsageError(f"cluster {self._spec.name!r} runs no program of your own")
         self.step()
         report = GuestReport(
             tuple(self._statuses),

@@ -1,1 +1,85 @@
-"""Real servers as nodes: their recipes, programs and ports. `cluster.kinds.server.host` runs them."""
+"""A real server as a node (`--server`): its recipe, ports and judges. `host` runs it behind a proxy."""
+
+from dataclasses import fields
+from typing import Final
+
+from cluster.kinds.protocol import OF_PROCESSES, Code, NodeKind, Words, verbs_of
+from node.config import NODES_MAX, NodeSettings
+
+NO_MESSAGES: Final = "raftdeck sees the connections of a real server, but not its messages"
+NO_ROLES: Final = "raftdeck knows no leader, because the recipe has no [role] or no node runs"
+SERVER_TIMEOUT_S: Final = 90.0
+"""For a step of a scenario. A restart of Kafka takes a new JVM, the end of a session, and perhaps an election."""
+_FIXED_MEMBERS: Final = "a recipe names the members once, so they cannot change"
+_TITLE: Final = "a real server"
+
+KIND: Final = NodeKind(
+    name="server",
+    title=_TITLE,
+    flag="--server",
+    start_advice="name it with --server",
+    nodes_max=NODES_MAX,
+    code=Code(
+        module="cluster.kinds.server.host",
+        preload="cluster.kinds.server.host.host",
+        fit_spec="cluster.kinds.server.launch:fit_spec",
+        await_ready="cluster.kinds.server.starting:await_servers",
+        supervision="cluster.kinds.server.supervision:ServerSupervision",
+        injector="cluster.kinds.server.proxies:Proxies",
+        load_target="cluster.kinds.server.load:load_target",
+        check_scenario="",  # `fitting` first leaves out what a mix cannot use
+        profile="cluster.kinds.server.profile:PROFILE",
+    ),
+    words=Words(nodes=_TITLE, no_roles="roles unknown", no_leader=NO_ROLES),
+    verbs=OF_PROCESSES | verbs_of(
+        net="isolate partition cut mute deaf bridge ring swizzle flap jam delay jitter bandwidth",
+        client="cut reset hang delay bandwidth",
+    ),
+    knobs=frozenset({"load", "rate", "writers", "value_bytes"}),
+    settings=frozenset({
+        "server", "etcd", "etcd_port", "kafka", "kafka_port", "kafka_partitions", "strict", "realistic",
+        "latency_dist",
+    }),
+    # `fitting` leaves out those of the cluster, and says so.
+    scenario_keys=frozenset({
+        "groups", "election_ms", "engine", "history_kib", "slow", "hold", "pre_vote", "append_batches", "realistic",
+        "failover_ms", "keys", "skew", "value_bytes", "input", "api",
+    }),
+    features=frozenset({"dlog"}),
+    refused_verbs={
+        **dict.fromkeys(("lead", "storm"), "raftdeck cannot ask a server to hand over its leadership; stop or isolate the leader"),
+        **dict.fromkeys(("add", "remove", "replace", "churn"), _FIXED_MEMBERS),
+        "burst": "it writes to raftdeck's own map",
+        "timeout": "raftdeck cannot reach the timers of a server; isolate the node instead",
+        **dict.fromkeys(("descriptors", "memory"), "raftdeck cannot prove from outside that the limit has hit the server"),
+        "disk": "raftdeck cannot reach the disk of a server from outside; use node kill or node pause",
+        "file": "raftdeck does not know the files of a server",
+        "clock": "a server reads the machine's clock; use node pause or node throttle",
+        "net": "the proxy sees streams of bytes, not single messages",
+        "client": "the proxy sees connections, not single requests",
+    },
+    refused_knobs={
+        "log": f"it needs raftdeck's own nodes, and these run {_TITLE}",
+        "members": _FIXED_MEMBERS,
+    },
+    refused_settings={
+        **dict.fromkeys(
+            (one.name for one in fields(NodeSettings)),
+            "only for raftdeck's own nodes; give a real server its own flags after --, or --property",
+        ),
+        "latency_ms": "only for a program of your own; use: raftdeck net delay",
+        "guests": "a cluster runs either --bin or --server",
+    },
+    refused_features={
+        **dict.fromkeys(("messages", "write"), NO_MESSAGES),
+        "clients": "use the server's own client, with the addresses from: raftdeck endpoints",
+        "elections": "raftdeck cannot explain a real server's elections; see: raftdeck logs",
+        "groups": "a real server has no groups",
+        "wal": "raftdeck cannot read the log files of a real server",
+        "keys": "use the server's own client to read its keys",
+        "sql": "SQL needs raftdeck's own nodes, not a real server",
+    },
+    child="server",
+    step_timeout_s=SERVER_TIMEOUT_S,
+    runs_server=True,
+)  # fmt: skip

@@ -23,10 +23,10 @@ from cluster.chaos.scenario import (
 )
 from cluster.chaos.workloads import WORKLOADS
 from cluster.faults.guests import check_fits
+from cluster.kinds.server import KIND
 from cluster.knobs.steps import is_tune, parse_tune
 from cluster.system.endpoints import Api
 from cluster.system.exits import UnsupportedFaultError, UsageError
-from node.kinds import SERVER
 
 STRETCH: Final = {"etcd": 2, "kafka": 5}
 """etcd elects a leader after 1 to 2 s, and Kafka fences a broker after 9 s."""
@@ -100,10 +100,10 @@ def _obstacles(scenario: Scenario, api: Api) -> Iterator[str]:
 def _refusal(line: str) -> str:
     try:
         if is_tune(line):
-            parse_tune(line, SERVER)
+            parse_tune(line, KIND)
         else:
             verb, _, options = parse_command(line)
-            check_fits(verb, options, SERVER)
+            check_fits(verb, options, KIND)
     except UsageError as error:
         return str(error)
     return ""

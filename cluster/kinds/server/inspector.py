@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 
 from cluster.chaos.clients import Transport
+from cluster.chaos.etcd_transport import GatewayTransport
+from cluster.chaos.findings import one_leader
 from cluster.chaos.inspector import RECOVERY_S, Inspector
 from cluster.chaos.player import Player, heal_all
 from cluster.check.verdict import Verdict
-from cluster.kinds.built_in.judges import one_leader
-from cluster.kinds.built_in.transport import GatewayTransport
 from cluster.local import node_error
 from cluster.supervisor.control import MessageFeed
 from cluster.system.exits import CommandError

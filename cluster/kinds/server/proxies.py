@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Sequence
 from typing import Final
 
-from cluster.supervisor.operations import ANSWER_TIMEOUT_S, Operation, Operations
+from cluster.faults.actions import Action
+from cluster.faults.client_rules import ClientRule, write_client_rules
+from cluster.supervisor.inject.faults import Injector, Running
+from cluster.supervisor.operations import ANSWER_TIMEOUT_S, Operation, Operations, together
 from cluster.system.exits import CommandError
 from cluster.view.frames import ProcessState
+from node.fault_rules import Rule
 from wal.common.system.clock import monotonic
 
 LINK_STRIKES: Final = "TCP reads and connections hit"
@@ -15,11 +20,11 @@ LINK_STRIKES: Final = "TCP reads and connections hit"
 _BYPASSES_MAX: Final = 16
 
 
-class Proxies:
+class Proxies(Injector):
     """Gives the proxies their rules, and remembers what went around them."""
 
     def __init__(self, operations: Operations) -> None:
-        self._operations = operations
+        super().__init__(operations)
         self.bypasses: list[str] = []
         """Since the start of the cluster: the recipe stays wrong when a node restarts."""
 
@@ -34,7 +39,26 @@ class Proxies:
                         effect="faults of links prove nothing",
                     )  # fmt: skip
 
-    def tell_rules(self, node: int) -> Operation:
+    def counts(self, verb: Action) -> str:
+        """See `Injector`."""
+        return LINK_STRIKES if verb.group == "net" else verb.counts
+
+    def amend(self, fault: Running) -> None:
+        """See `Injector`. A fault of links proves nothing if a server has gone around its proxy."""
+        if self.bypasses and fault.verb.group == "net":
+            fault.bypass = self.bypasses[0]
+
+    def share_client_rules(self, rules: Sequence[ClientRule]) -> None:
+        """See `Injector`."""
+        with contextlib.suppress(FileNotFoundError):  # the run directory was removed
+            write_client_rules(self._operations.ports.run_dir, list(rules))
+
+    def settle_client_rules(self) -> Operation:
+        """See `Injector`."""
+        yield from together([self.tell_rules(node) for node in self._operations.processes])
+        return []
+
+    def tell_rules(self, node: int, rules: Sequence[Rule] = ()) -> Operation:
         """Wait until a proxy applies the written rules to all connections. A frozen or dead one does so later."""
         process, deadline = self._operations.processes[node], monotonic() + ANSWER_TIMEOUT_S
         with contextlib.suppress(CommandError):  # it has ended, or is late

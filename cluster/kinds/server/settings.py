@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from cluster.kinds.program.settings import Program, command_of
+from cluster.chaos.programs import Program, command_of
+from cluster.kinds.server import KIND
 from cluster.kinds.server.placeholders import Server
+from cluster.local import LocalCluster
 from cluster.supervisor.children.processes import NodeProgram
+from cluster.system.endpoints import Api
 from cluster.system.exits import UnsupportedFaultError, UsageError
 from node.config import ETCD_ELECTION_MS, FAILOVER_MS_MIN, NodeSettings
-from node.kinds import SERVER
 
 
 def take_server(
@@ -35,7 +37,7 @@ def take_server(
                 "broker.heartbeat.interval.ms": failover_ms // 5,
                 **(properties or {}),
             }
-    for name in sorted(settings.keys() & SERVER.refused_settings):
+    for name in sorted(settings.keys() & KIND.refused_settings.keys() - KIND.settings - {"seed"}):
         if settings[name] != getattr(NodeSettings(), name):
             raise UnsupportedFaultError(f"the setting {name} is only for raftdeck's own nodes")
     return NodeProgram.of_server(which, args, properties=properties)
@@ -45,3 +47,13 @@ def options_for(server: Server) -> list[str]:
     """Return the end of a command line that chooses this server."""
     properties = [f"--property={key}={value}" for key, value in server.properties.items()]
     return ["--server", server.origin, *properties, *(["--", *server.args] if server.args else [])]
+
+
+def server_of(
+    program: NodeProgram | None, cluster: LocalCluster | None = None
+) -> tuple[str, Api | None] | None:
+    """Return the name and the API of a real server; None for other nodes."""
+    if cluster is not None and cluster.spec.server:
+        return cluster.spec.server, next(iter(cluster.spec.apis), None)
+    server = program.server if program else None
+    return (server.name, server.recipe.api) if server else None

@@ -23,9 +23,10 @@ from typing import Annotated, Final, Self
 
 import msgspec
 
+from cluster.kinds.program.find import guest_command
 from cluster.sim.guests.adapters.runtimes import ADAPTERS, REFUSAL, AdaptedCommand
 from cluster.sim.guests.stopwatch import Stopwatch
-from cluster.supervisor.children.processes import INIT_TIMEOUT_S, guest_command
+from cluster.supervisor.children.processes import INIT_TIMEOUT_S
 from cluster.system.exits import UsageError
 from cluster.system.text import printable
 from node.guest.flood import SENT_MAX

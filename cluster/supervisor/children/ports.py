@@ -306,7 +306,7 @@ class Ports:
         self._gateways = [
             _Gateway(api, getattr(spec, f"{api}_port"), run_dir, events, starter)
             for api in spec.apis
-            if not spec.kind.runs_server  # its host has the doors
+            if spec.kind.needs_ports
         ]
         self._frame: ClusterFrame | None = None
         self._essence: object = None

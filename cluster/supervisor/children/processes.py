@@ -14,67 +14,32 @@ from __future__ import annotations
 
 import json
 import os
-import shlex
-import shutil
 import signal
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal
 
 import msgspec
 
-from cluster.kinds.program.wasm import is_wasm, wasm_command
+from cluster.kinds.names import DEFAULT_KIND, load_kind, shipped_kinds
+from cluster.kinds.protocol import NodeKind
 from cluster.supervisor.children.environment import module_environment as module_environment  # noqa: PLC0414
 from cluster.supervisor.children.guest_home import GuestHome
 from cluster.supervisor.children.home import Home, LocalHome
 from cluster.supervisor.children.starter import Starter
 from cluster.system.arguments import check_seconds
-from cluster.system.exits import UsageError
 from cluster.view.frames import Cause, ProcessState, ProcessTruth
 from node.config import EntryOption, NodeConfig
 from node.exits import NodeExit
-from node.guest.program import Command
-from wal.arguments import expand_home
 
 if TYPE_CHECKING:
     from cluster.kinds.server.placeholders import Server
 
 CRASH_LINES: Final = 8
 INIT_TIMEOUT_S: Final = 10.0
-_HOST_MODULE: Final = "node.guest"
-_SERVER_MODULE: Final = "cluster.kinds.server.host"
-_SHARED_MODULES: Final = {
-    "node": "node.main",
-    _HOST_MODULE: "node.guest.host",
-    _SERVER_MODULE: f"{_SERVER_MODULE}.host",
-}
 
 Intent = Literal["none", "kill", "stop"]
-
-
-def guest_command(command: Sequence[str | os.PathLike[str]], init_timeout_s: float) -> Command:
-    """Find a user's program, to run in the current directory. Raises `UsageError`."""
-    words = [command] if isinstance(command, str | os.PathLike) else command
-    name, *arguments = [os.fspath(word) for word in words] or [""]
-    name = expand_home(name)
-    is_here = os.path.lexists(name) and not os.path.isdir(name)
-    path = name if is_here else shutil.which(name) or name
-    if not os.path.isfile(path):
-        problem = "is a directory" if os.path.isdir(path) else "there is no such file"
-        remedy = "give the path of your node's program"
-        first, _, rest = name.partition(" ")
-        if rest and shutil.which(first):
-            remedy = f"give the arguments separately: --bin {first} -- {rest}"
-        raise UsageError(f"--bin {name}: {problem}; {remedy}")
-    if not (os.access(path, os.X_OK) or is_wasm(path)):
-        if name.endswith(".go"):
-            build = f"GOOS=wasip1 GOARCH=wasm go build -o node.wasm {shlex.quote(name)}"
-            raise UsageError(f"--bin {name}: is source code; give --bin node.wasm after: {build}")
-        raise UsageError(f"--bin {name}: is not executable; run: chmod +x {shlex.quote(name)}")
-    whole = (str(Path(path).absolute()), *arguments)
-    return Command(whole, os.getcwd(), os.environ.get("PYTHONPATH"), init_timeout_s)
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,6 +76,8 @@ class NodeProgram:
     """Directories that Python searches first for modules."""
     options: Mapping[str, EntryOption] = field(default_factory=dict)
     """Options for the program; they are a part of the node's configuration."""
+    kind_name: str = field(default="", kw_only=True)
+    """The name of its kind, if that does not come with raftdeck."""
 
     @classmethod
     def of_guest(
@@ -118,10 +85,9 @@ class NodeProgram:
     ) -> NodeProgram:
         """Return a user's program with its arguments, to run in the current directory. Raises `UsageError`."""
         check_seconds("init_timeout_s", init_timeout_s)
-        guest = guest_command(command, init_timeout_s)
-        if arguments := wasm_command(guest.arguments):
-            guest = msgspec.structs.replace(guest, arguments=arguments)
-        return cls(_HOST_MODULE, options={"command": json.dumps(msgspec.to_builtins(guest))})
+        from cluster.kinds.program.find import host_options
+
+        return cls(load_kind("program").code.module, options=host_options(command, init_timeout_s))
 
     @classmethod
     def of_server(
@@ -138,12 +104,19 @@ class NodeProgram:
         from cluster.kinds.server.find import find_server
 
         found = msgspec.to_builtins(find_server(server, args, properties))
-        return cls(_SERVER_MODULE, options={"server": json.dumps(found)})
+        return cls(load_kind("server").code.module, options={"server": json.dumps(found)})
+
+    @property
+    def kind(self) -> NodeKind:
+        """What these nodes can do. A module that no kind names is a variant of raftdeck's own node."""
+        if self.kind_name:
+            return load_kind(self.kind_name)
+        return next((x for x in shipped_kinds() if x.code.module == self.module), DEFAULT_KIND)
 
     @property
     def server(self) -> Server | None:
         """The real server, if this is one."""
-        if self.module != _SERVER_MODULE:
+        if self.kind.name != "server":
             return None
         from cluster.kinds.server.placeholders import Server
 
@@ -152,28 +125,29 @@ class NodeProgram:
     @property
     def is_guest(self) -> bool:
         """Whether this is a user's program."""
-        return self.module == _HOST_MODULE
+        return self.kind.name == "program"
 
     @property
     def shared_module(self) -> str | None:
         """The module that the forker loads. A special node has none, because it may change any import."""
-        return None if self.paths else _SHARED_MODULES.get(self.module)
+        code = self.kind.code
+        return None if self.paths or self.module != code.module else code.preload or None
 
     def home(self, config: NodeConfig, starter: Starter | None = None) -> LocalHome:
         """Return a home on this machine in which this program runs."""
         config = replace(config, entry_options=self.options)
-        kind = GuestHome if self.module in (_HOST_MODULE, _SERVER_MODULE) else LocalHome
-        return kind(config, self.module, self.paths, starter or Starter())
+        home = GuestHome if self.kind.child else LocalHome
+        return home(config, self.module, self.paths, starter or Starter())
 
     def encode(self) -> str:
         """Return the program as JSON, for the supervisor's command line."""
-        return json.dumps([self.module, self.paths, dict(self.options)])
+        return json.dumps([self.module, self.paths, dict(self.options), self.kind_name])
 
     @classmethod
     def decode(cls, text: str) -> NodeProgram:
         """Decode the result of `encode`."""
-        module, paths, options = json.loads(text)
-        return cls(module, tuple(paths), options)
+        module, paths, options, *kind_name = json.loads(text)
+        return cls(module, tuple(paths), options, kind_name="".join(kind_name))
 
 
 class NodeProcess:

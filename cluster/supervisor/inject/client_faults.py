@@ -52,7 +52,7 @@ def _rule(faults: Faults, fault: Running) -> ClientRule:
     requests = str(given.get("requests", ""))
     wanted = apis_for(given, verb.api)
     api = wanted[0] if len(wanted) == 1 else ""
-    if faults.operations.spec.kind.runs_server:
+    if not faults.operations.spec.kind.needs_ports:
         if api and api not in served:
             raise UsageError(f"{verb.command}: this server has no {api} ports; leave out --api")
     elif not any(one in served for one in wanted):

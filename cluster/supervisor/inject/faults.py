@@ -11,26 +11,24 @@ from __future__ import annotations
 
 import contextlib
 import random
-import resource
 import time
 import traceback
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, ClassVar, Final
 
 from cluster.faults.actions import ACTIONS_BY_NAME, Action
-from cluster.faults.client_rules import ClientRule, Tally, write_client_rules
+from cluster.faults.client_rules import ClientRule, Tally
 from cluster.faults.fault import ActiveFault
-from cluster.kinds.server.proxies import LINK_STRIKES, Proxies
-from cluster.supervisor.children.processes import NodeProcess
+from cluster.kinds.names import load_code
 from cluster.supervisor.members import Members
 from cluster.supervisor.operations import ActionRequest, Operation, Operations, together
 from cluster.system.exits import CommandError, OperationFailedError, UnfitEnvironmentError
 from cluster.view.frames import HOLD, FaultTruth
 from node.config import lane_endpoint
-from node.fault_rules import COUNTED_MAX, Rule, encode_rules, write_rules
+from node.fault_rules import COUNTED_MAX, Rule, write_rules
 from node.raft.types import FOREVER, NodeId
 
 if TYPE_CHECKING:
@@ -75,6 +73,38 @@ class Running(ActiveFault):
 Procedure = Callable[["Faults", Running], Operation]
 
 
+class Injector:
+    """How faults reach one kind of node. The defaults fit a node that has the admin verb `rules`. Main thread."""
+
+    procedures: ClassVar[Mapping[str, Procedure]] = {}
+    """The kind's own procedures, by verb or by group. They come before those that all kinds share."""
+
+    def __init__(self, operations: Operations) -> None:
+        self._operations = operations
+
+    def step(self) -> None:
+        """Do the work of one turn of the supervisor's loop."""
+
+    def counts(self, verb: Action) -> str:
+        """Return what the proof of a fault counts."""
+        return verb.counts
+
+    def amend(self, fault: Running) -> None:
+        """Add to a fault's proof before it is shown."""
+
+    def tell_rules(self, node: int, rules: Sequence[Rule] = ()) -> Operation:
+        """Wait until a running node applies the rules of links and clocks, which are in the run directory."""
+        yield from self._operations.tell(node, "rules", {})
+
+    def share_client_rules(self, rules: Sequence[ClientRule]) -> None:
+        """Send the rules of all faults of clients to those who apply them."""
+        self._operations.ports.share(list(rules))
+
+    def settle_client_rules(self) -> Operation:
+        """Wait until these rules are applied. Return a note for each who is late."""
+        return (yield from self._operations.ports.settle())
+
+
 class Faults:
     """All faults of one supervisor. Main thread."""
 
@@ -85,7 +115,7 @@ class Faults:
         run_dir: Path,
         procedures: Mapping[str, Procedure],
     ) -> None:
-        """`procedures` has the procedure of each verb, by its name or by its group."""
+        """`procedures` has the procedure of each verb, by its name or by its group. The kind may have others."""
         self.operations = operations
         self.members = members
         self.run_dir = run_dir
@@ -94,7 +124,7 @@ class Faults:
         self._ended: deque[FaultTruth] = deque(maxlen=ENDED_MAX)
         self._number = 0
         self._rules: list[Rule] = []
-        self._proxies = Proxies(operations) if operations.spec.kind.runs_server else None
+        self._injector: Injector = load_code(operations.spec.kind.code.injector)(operations)
         operations.faults = self.carry_out
         operations.observer.faults = self.standing
         if operations.spec.hold:  # its first step writes the rules, before any node starts
@@ -144,21 +174,20 @@ class Faults:
         seed = random.SystemRandom().randrange(1 << 32) if request.seed is None else request.seed
         now = time.monotonic_ns()
         names = self.operations.spec.names
-        if self._proxies and verb.group == "net":
-            verb = replace(verb, counts=LINK_STRIKES)
+        verb = replace(verb, counts=self._injector.counts(verb))
         fault = Running(
             self._number, verb, nodes, request.options, seed, now, _unix_ms(), names=names,
             step=request.step,
         )  # fmt: skip
-        procedure = self._procedures.get(verb.name) or self._procedures[verb.group]
+        tables = self._injector.procedures, self._procedures
+        procedure = next(x[key] for key in (verb.name, verb.group) for x in tables if key in x)
         self._running[fault.number] = fault, procedure(self, fault)
         self._step(fault.number)
         return fault
 
     def step(self) -> None:
         """Run one step of every procedure."""
-        if self._proxies:
-            self._proxies.step()
+        self._injector.step()
         for number in list(self._running):
             self._step(number)
 
@@ -222,8 +251,7 @@ class Faults:
 
     def _truth(self, fault: Running) -> FaultTruth:
         fault.read_tally()
-        if self._proxies and self._proxies.bypasses and fault.verb.group == "net":
-            fault.bypass = self._proxies.bypasses[0]
+        self._injector.amend(fault)
         return fault.truth(tuple(self.operations.processes), time.monotonic_ns())
 
     # --- for the procedures ----------------------------------------------------------------
@@ -268,37 +296,17 @@ class Faults:
         process = self.operations.processes.get(node)
         while process is not None and not process.home.share_rules(self._rules):
             yield
-        if self._proxies:
-            yield from self._proxies.tell_rules(node)
-        else:
-            yield from self.operations.tell(node, "rules", self._rules_request(process))
-
-    def _rules_request(self, process: NodeProcess | None) -> dict[str, str]:
-        """Return the arguments of the admin verb `rules`, see `rules_for`."""
-        if process is None or process.soft_limit(resource.RLIMIT_NOFILE) is None:
-            return {}
-        if not self.operations.spec.kind.runs_raft:  # the limit is on the program, not on its host
-            return {}
-        ahead = process.home.clock_ahead_ns
-        own = [
-            replace(x, from_ns=x.from_ns + ahead, until_ns=x.until_ns + ahead) for x in self._rules
-        ]
-        return {"rules": encode_rules(own)}
+        yield from self._injector.tell_rules(node, self._rules)
 
     def share_client_rules(self) -> None:
         """Send the ports the rules of all faults of clients."""
         rules = [fault.client_rule for fault, _ in self._running.values() if fault.client_rule]
-        self.operations.ports.share(rules)
-        if self._proxies:
-            with contextlib.suppress(FileNotFoundError):  # the run directory was removed
-                write_client_rules(self.run_dir, rules)
+        self._injector.share_client_rules(rules)
 
     def publish_client_rules(self) -> Operation:
         """Send the rules, and wait until the running ports apply them. Return those that are late."""
         self.share_client_rules()
-        if self._proxies:
-            yield from together([self._proxies.tell_rules(n) for n in self.operations.processes])
-        return (yield from self.operations.ports.settle())
+        return (yield from self._injector.settle_client_rules())
 
     def endpoints(self) -> Endpoints:
         """Return what a client of this cluster needs."""

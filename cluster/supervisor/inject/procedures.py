@@ -7,16 +7,13 @@ supervisor sends SIGKILL, which has the same effect.
 
 from __future__ import annotations
 
-import os
 import resource
-import threading
 import time
 from collections.abc import Mapping
 from typing import Any, Final
 
-from cluster.faults.rounds import churn, storm
 from cluster.supervisor.children.processes import NodeProcess
-from cluster.supervisor.inject.by_hand import pass_on, time_out
+from cluster.supervisor.inject.by_hand import pass_on
 from cluster.supervisor.inject.client_faults import at_the_ports
 from cluster.supervisor.inject.damage import damage_files
 from cluster.supervisor.inject.faults import Faults, Procedure, Running
@@ -39,8 +36,6 @@ END_TIMEOUT_S: Final = 10.0
 LAST_LINES: Final = 40
 THROTTLE_S: Final = 0.1
 """A throttled process runs and stops once in this time, as under a CPU limit of Linux."""
-BURST_WRITES: Final = 1_000
-"""Writes of 1 KiB that a burst sends at once."""
 _SHORTAGES: Final = ("MemoryError", "allocate memory", "OUT OF MEMORY", "open files", "descriptors")
 """A node's output has one of these words if a limit has struck."""
 
@@ -60,13 +55,6 @@ def _once(faults: Faults, fault: Running) -> Operation:
     told = yield from faults.operations.on_each(fault.verb.name, fault.nodes)
     fault.notes += filter(None, told)
     fault.struck(len(fault.nodes))
-
-
-def _lead(faults: Faults, fault: Running) -> Operation:
-    frame = yield from faults.operations.fresh_frame()
-    fault.notes += yield from faults.operations.on_each("lead", fault.nodes)
-    fault.struck(sum(frame.leader(group) not in fault.nodes for group in range(frame.groups)))
-    fault.stands = True
 
 
 def _down(faults: Faults, fault: Running) -> Operation:
@@ -154,52 +142,6 @@ def _shortage(faults: Faults, fault: Running) -> Operation:
 def _revive_crashed(faults: Faults, fault: Running, lives: Mapping[int, int]) -> Operation:
     crashed = [p.node for p in _processes(faults, fault) if p.state is ProcessState.CRASHED]
     yield from faults.revive(fault, {node: lives[node] for node in crashed})
-
-
-# --- the cluster ------------------------------------------------------------------------
-
-
-def _storm(faults: Faults, fault: Running) -> Operation:
-    fault.stands = True
-    yield from storm(fault, faults.operations.fresh_frame, faults.operations.lead)
-
-
-def _churn(faults: Faults, fault: Running) -> Operation:
-    members = faults.members
-
-    def change(count: int, leaving: tuple[int, ...]) -> tuple[int, ...]:
-        members.check(count, leaving, fault.given)
-        new = members.change(count, leaving)
-        fault.stands = True  # only now, so that the user sees a refusal of the first change
-        return new
-
-    yield from churn(
-        fault,
-        lambda: members.wanted,
-        change,
-        members.until_settled,
-        replayed=faults.operations.replayed,
-    )
-
-
-def _burst(faults: Faults, fault: Running) -> Operation:
-    """Send compare-and-sets that never match. They fill the log and change no key."""
-    from cluster.client.api import Client
-    from node.kv.commands import cas
-
-    writes = [cas(b"burst %d" % n, os.urandom(16), bytes(1024)) for n in range(BURST_WRITES)]
-    client = Client(faults.endpoints())
-    fault.stands = True
-    try:
-        while not fault.is_over:
-            sent = client.submit_many(writes)
-            yield
-            while not sent.done():
-                yield
-            if sent.exception() is None:
-                fault.struck(BURST_WRITES - len(sent.result().errors))
-    finally:
-        threading.Thread(target=client.close, daemon=True).start()  # it waits for an answer
 
 
 # --- links and clocks -------------------------------------------------------------------
@@ -316,24 +258,20 @@ def _cut(operations: Operations, node: int, args: Mapping[str, Any]) -> Operatio
     return f"{operations.spec.names(node)}: {effect} (--seed {args['seed']})"
 
 
-def _announced(procedure: Procedure) -> Procedure:
+def announced(procedure: Procedure) -> Procedure:
+    """Return a procedure that runs between two events: one names the fault, the other its proof."""
     return lambda faults, fault: faults.announced(fault, procedure(faults, fault))
 
 
 PROCEDURES: Final[Mapping[str, Procedure]] = {
     "node": _once,
-    "lead": _lead,
     "kill": _down,
     "stop": _down,
     "pause": _pause,
-    "throttle": _announced(_throttle),
-    "crashloop": _announced(_crashloop),
-    "descriptors": _announced(_shortage),
-    "memory": _announced(_shortage),
-    "storm": _announced(_storm),
-    "churn": _announced(_churn),
-    "burst": _announced(_burst),
-    "timeout": time_out,
+    "throttle": announced(_throttle),
+    "crashloop": announced(_crashloop),
+    "descriptors": announced(_shortage),
+    "memory": announced(_shortage),
     "net-deliver": pass_on,
     "net-drop": pass_on,
     "net-copy": pass_on,
@@ -343,7 +281,7 @@ PROCEDURES: Final[Mapping[str, Procedure]] = {
     "disk-flip": _flip,
     "disk-torn": _down,
     "disk-powercut": _down,
-    "file": _announced(damage_files),
+    "file": announced(damage_files),
     "client": at_the_ports,
 }
-"""By the name of a verb, or by its group if the name is not here."""
+"""By the name of a verb, or by its group if the name is not here. A kind adds its own in its `Injector`."""

@@ -374,6 +374,7 @@ class Observer:
             faults=self.faults(),
             guests=self._spec.guests,
             server=self._spec.server,
+            kind_name=self._spec.kind_name,
         )
         frame = self.controller.marked(self._progress.marked(frame, int(now * 1000)), now)
         self._note_obstacles(frame, min(as_of_s, now))

@@ -186,7 +186,7 @@ def with_flags(scenario: Scenario, given: Mapping[str, Any]) -> Scenario:
     }
     nodes, omissions = scenario.cluster.nodes, []
     of_links = [one for one in given["faults"] or () if one in OF_LINKS]
-    if scenario.kind.runs_program and nodes == 1 and of_links:
+    if scenario.has_guests and nodes == 1 and of_links:
         omissions.append(
             f"left out: the nemesis {','.join(of_links)}, because a single node has no link to cut"
         )
@@ -196,12 +196,12 @@ def with_flags(scenario: Scenario, given: Mapping[str, Any]) -> Scenario:
         if clients > CLIENTS_MAX:
             raise UsageError(f"--concurrency {text}: at most {CLIENTS_MAX} clients are possible")
         changes["workload"]["concurrency"] = clients
-    elif scenario.kind.runs_program and given["size"]:
+    elif scenario.has_guests and given["size"]:
         changes["workload"]["concurrency"] = max(nodes, scenario.workload.concurrency)
     tables = {name: replace(getattr(scenario, name), **keys) for name, keys in changes.items()}
     mix = dict(scenario.mix)
-    if scenario.kind.runs_program:
-        refused = [line for line in mix if refusal(parse_command(line).verb.name)]
+    if scenario.has_guests:
+        refused = [line for line in mix if refusal(parse_command(line).verb, scenario.kind)]
         mix = {line: weight for line, weight in mix.items() if line not in refused}
         if refused:
             omissions.append(
@@ -216,7 +216,7 @@ def with_flags(scenario: Scenario, given: Mapping[str, Any]) -> Scenario:
 
 def check_program(scenarios: Sequence[Scenario], command: Sequence[str] | None) -> None:
     """Raise `UsageError` unless the program can play every scenario, before any run begins."""
-    from cluster.kinds.program.settings import program_for
+    from cluster.chaos.programs import program_for
 
     for scenario in scenarios:
         program_for(scenario, command)

@@ -15,7 +15,6 @@ from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb, verb_group
 from dashboard.cli.common.options import cluster_option, group_option, json_option
 from dashboard.cli.common.output import note, print_json
-from node.kinds import NO_ROLES
 
 
 @verb_group(
@@ -40,11 +39,8 @@ def show(cluster: str | None, group: int, every: bool, as_json: bool) -> None:
         return
     _check_group(frame, group)
     found = frame.leader(group)
-    if frame.server and not has_roles(frame):
-        raise CommandError(Exit.NO_QUORUM, NO_ROLES)
-    if found is None and frame.kind.runs_program:
-        text = "no node of your program has sent a status as the leader; see docs/reference/node-protocol.md"
-        raise CommandError(Exit.NO_QUORUM, text)
+    if not has_roles(frame):
+        raise CommandError(Exit.NO_QUORUM, frame.kind.words.no_leader)
     if found is None:
         raise CommandError(
             Exit.NO_QUORUM,
@@ -101,10 +97,8 @@ def why(cluster: str | None, group: int, as_json: bool) -> None:
     attached = attach(cluster)
     frame = attached.frame()
     _check_group(frame, group)
-    if frame.server:
-        raise UsageError("raftdeck cannot explain a real server's elections; see: raftdeck logs")
-    if not frame.kind.runs_raft:
-        raise UsageError("raftdeck cannot explain your program's elections; see: raftdeck messages")
+    if why_not := frame.kind.lacks("elections"):
+        raise UsageError(why_not)
     try:
         records = attached.messages()
     except UsageError:  # an older supervisor has no such verb

@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from cluster.kinds.names import DEFAULT_KIND
+from cluster.kinds.protocol import NodeKind
 from cluster.system.exits import NoClusterError, UsageError
 from cluster.system.names import NUMBERED, NodeNames
 from dashboard.cli.common import completers, encoding
@@ -18,7 +20,6 @@ from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import cluster_option, json_option
 from dashboard.cli.common.output import note
 from dashboard.cli.common.recorded import open_recording
-from node.kinds import BUILT_IN, NO_MESSAGES, NodeKind
 
 if TYPE_CHECKING:
     from cluster.view.messages import MessageRecord
@@ -65,8 +66,8 @@ def messages(**options: Any) -> None:
     if options["profile"] and options["seed"] is None:
         raise UsageError("--profile needs --seed")
     names, node_kind = _senders(options)
-    if node_kind.runs_server:
-        raise UsageError(f"{NO_MESSAGES}; see: raftdeck logs")
+    if why := node_kind.lacks("messages"):
+        raise UsageError(f"{why}; see: raftdeck logs")
     nodes, kinds = _nodes(options["nodes"], names), _kinds(options, node_kind)
     printed = 0
     for batch in _batches(options):
@@ -110,7 +111,7 @@ def _senders(options: dict[str, Any]) -> tuple[NodeNames, NodeKind]:
             LocalCluster.attach(options["cluster"]) as cluster,
         ):
             return cluster.spec.names, cluster.spec.kind
-    return NUMBERED, BUILT_IN
+    return NUMBERED, DEFAULT_KIND
 
 
 def _batches(options: dict[str, Any]) -> Iterable[list[MessageRecord]]:

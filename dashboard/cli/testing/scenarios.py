@@ -171,7 +171,7 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
     )
     _check_options(wanted, given)
     cluster = attach(given["running"]) if given["running"] else None
-    if cluster is not None and cluster.spec.kind.runs_program:
+    if cluster is not None and cluster.spec.guests:
         text = "a test of your own node needs new nodes without state: use --bin, not --cluster"
         raise CommandError(Exit.USAGE, text)
     left_out = given["left_out"] = dict[str, str]()
@@ -279,8 +279,9 @@ def _loaded(name: str, given: dict[str, Any]) -> list[Scenario]:
 
 def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> list[Scenario]:
     """Return the scenarios of one argument, with the options applied."""
-    from cluster.chaos.run import for_nodes, server_of
+    from cluster.chaos.run import for_nodes
     from cluster.kinds.server.fitting import adapted
+    from cluster.kinds.server.settings import server_of
 
     def leave_out(scenario: Scenario, reason: str) -> None:
         note(f"left out: {reason}")
@@ -325,7 +326,7 @@ def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> l
             scenario = for_nodes(guests.with_flags(scenario, given), given["real_nodes"], cluster)
         except CommandError as error:
             if name != "all" or not (
-                scenario.kind.runs_program or isinstance(error, UnsupportedFaultError)
+                scenario.has_guests or isinstance(error, UnsupportedFaultError)
             ):
                 raise
             leave_out(found, f"{found.name}: {error}")

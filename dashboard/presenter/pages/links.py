@@ -124,11 +124,11 @@ def _matrix_row(
 
 
 def _reports_links(frame: ClusterFrame) -> bool:
-    return has_roles(frame) and not frame.server
+    return has_roles(frame) and not frame.kind.lacks("messages")
 
 
 def _notes(frame: ClusterFrame) -> list[str]:
-    if frame.server:
+    if frame.kind.lacks("messages"):
         return ["– no fault"]
     fresh = [part.snapshot for part in frame.nodes if part.fresh and part.snapshot is not None]
     dropped = sum(snapshot.traffic.dropped for snapshot in fresh)
@@ -154,7 +154,7 @@ def link_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     if frame is None or view.selected not in known:
         return box([("Links", "title")], [], *size)
     if len(known) == 1:
-        can_grow = view.mode != "replay" and "add" not in frame.kind.refused_verbs
+        can_grow = view.mode != "replay" and "add" in frame.kind.verbs
         command = f"node add 2 -c {frame.name}" if can_grow else "demo"
         rows = advice("A single node has no links. To see some:", size.width - 2, command)
         return box([("Links", "title")], rows, *size)
@@ -189,7 +189,7 @@ def _matrix(frame: ClusterFrame, view: View, ends: tuple[int, int], size: Size) 
     notes = _notes(frame)
     signs = [note for note in notes if not note[0].isalpha()]
     rows += [(), *paragraph("   ".join(["ok heard"] * _reports_links(frame) + signs), inner)]
-    if not frame.server:
+    if not frame.kind.lacks("messages"):
         rows += paragraph(f"Messages {', '.join(notes[len(signs) :])}", inner)
     words = "row hears column" if _reports_links(frame) else "faults from column to row"
     if frame.kind.reports_latency:

@@ -48,7 +48,7 @@ def map_page(
     frame, inner = picture.frame, size.width - 2
     if frame is None:
         return box([("Keys", "title")], [], *size)
-    if not frame.kind.serves_clients:
+    if frame.kind.lacks("keys"):
         words = "Your program keeps its own data. This page lists the keys of raftdeck's nodes:"
         return box([("Keys", "title")], advice(words, inner, "demo"), *size)
     lower = min(len(frame.nodes) + 3, size.height * 2 // 5)

@@ -62,7 +62,7 @@ def node_page(
     ]
     if node_files is None or node_files.node != part.node:
         node_files = NodeFiles(part.node)
-    if frame.kind.runs_program or frame.server:
+    if frame.kind.child:
         node_files = replace(node_files, threads=())  # they are the host's
     inner, room = size.width - 2, size.height - 2
     crash = part.process.last_log[-4:] if part.process.state is ProcessState.CRASHED else ()
@@ -117,8 +117,8 @@ def _process(part: NodeFrame, frame: ClusterFrame) -> Values:
     since = duration(frame.unix_ms - process.since_unix_ms)
     whose = "by a command" if process.cause == "user" else "by itself"
     where = f" on {process.host}" if process.host else ""
-    where += " (the program's host)" * (frame.kind.runs_program and bool(process.pid))
-    where += " (the server's host)" * bool(frame.server and process.pid)
+    if frame.kind.child and process.pid:
+        where += f" (the {frame.kind.child}'s host)"
     values: Values = [
         ("state", f"{process.state.value}{f' ({why})' if why else ''} for {since}"),
         ("changed", whose),

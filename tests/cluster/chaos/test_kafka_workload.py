@@ -8,6 +8,7 @@ import pytest
 
 from cluster.chaos.workloads.requests import ReadLog
 from cluster.client.types import DefiniteError
+from cluster.kinds.names import DEFAULT_KIND
 
 kafka = pytest.importorskip("kafka", reason="not installed: kafka-python")
 
@@ -37,4 +38,4 @@ def test_the_last_read_needs_every_record_through_kafka_too(monkeypatch, fetched
     monkeypatch.setattr(module, "Admin", MagicMock())
     monkeypatch.setattr(module, "read_log", lambda *_: ((0, 0, 0, 1, 7), (0, 1, 0, 1, 8)))
     with nullcontext() if fetched == [b"7", b"8"] else pytest.raises(DefiniteError):
-        module.KafkaTransport(MagicMock()).call(None, None, ReadLog())
+        module.KafkaTransport(MagicMock(**{"spec.kind": DEFAULT_KIND})).call(None, None, ReadLog())

@@ -12,10 +12,10 @@ import psutil
 import pytest
 
 from cluster.chaos.deck import Deck, VerdictError
-from cluster.chaos.pool import ClusterPool
 from cluster.client.store import Store
 from cluster.client.types import Range
 from cluster.dlog.admin import Admin
+from cluster.kinds.built_in.pool import ClusterPool
 from cluster.system.exits import UsageError
 from node.kv.model import Alarm, Grant, Put, ReadEvents, ReadSummary, RefusedError, Select
 

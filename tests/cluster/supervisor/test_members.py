@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.faults.actions import ACTIONS_BY_NAME
+from cluster.kinds.built_in.faults import BuiltInInjector
 from cluster.supervisor.inject.faults import Running
-from cluster.supervisor.inject.procedures import PROCEDURES
 from cluster.supervisor.log_guard import check_logs, danger_to
 from cluster.supervisor.members import Members
 from cluster.system.exits import UnavailableError
@@ -137,7 +137,11 @@ def test_a_node_joins_only_if_the_logs_go_on_or_may_stop(verb, given, monkeypatc
     faults = SimpleNamespace(
         members=members, operations=operations, announced=lambda _, procedure: procedure
     )
-    procedure = members.add(1, **given) if verb == "add" else PROCEDURES["churn"](faults, fault)
+    procedure = (
+        members.add(1, **given)
+        if verb == "add"
+        else BuiltInInjector.procedures["churn"](faults, fault)
+    )
     if given:
         next(procedure)
     else:

@@ -155,7 +155,9 @@ def test_the_menus_offer_only_the_verbs_that_work(guest_rig):
     assert (rig.controller.dialog, rig.controller.view.notice[:7]) == (None, "remove:")
     rig.press(":")
     entries = {entry.name: entry.help for entry in entries_for(rig.controller, "")}
-    assert {name[:-3] for name in entries if name.endswith(" n2")} == {one.name for one in usable}
+    assert {name[:-3] for name in entries if name.endswith(" n2")} == {
+        one.name for one in usable
+    } - {"clock-heal", "client-heal"}, "a program has no such faults to heal"
     assert "timers keep running" in entries["net-hold n2"]
     rig.press(*"clock jump", "enter")
     assert (rig.controller.view.notice, rig.runner.did) == (

@@ -6,13 +6,13 @@ import pytest
 
 from cluster.faults.actions import ACTIONS_BY_NAME
 from cluster.gateways.metrics.families import all_points
+from cluster.kinds.server import KIND as SERVER
 from cluster.recording.export import documents
 from cluster.view.rates import Seen, rates_of
 from cluster.view.tables import leaders_table, status_table
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import PAGES, Size
 from dashboard.screen.guests import key_refusal, verbs_for
-from node.kinds import SERVER
 from node.status.metrics import NodeSnapshot, WalSnapshot
 from node.status.server import ServerSnapshot
 from tests.dashboard.scenes import picture_of, view_of

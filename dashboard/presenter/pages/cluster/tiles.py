@@ -57,7 +57,7 @@ def tile_rows(
     widths = [size.width - 3 * quarter, quarter, quarter, quarter]
     if quarter in (20, 21):  # the longest texts fit only with these two cells
         widths[1:3] = quarter - 2, quarter + 2
-        if frame.kind.serves_clients:
+        if not frame.kind.lacks("clients"):
             widths[0::3] = widths[0] - 2, quarter + 2
     tiles: tuple[_Tile, ...] = (
         _leader(picture, frame, view.group),

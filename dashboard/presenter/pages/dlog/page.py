@@ -70,7 +70,7 @@ def dlog_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
 
 
 def _nothing(frame: ClusterFrame, view: View, width: int) -> list[Row]:
-    if not frame.kind.serves_clients:
+    if frame.kind.lacks("clients"):
         return advice("Only raftdeck's own nodes have distributed logs:", width, "demo")
     if dlog.lacks_catalog(frame):
         return advice(dlog.NO_CATALOG, width)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.kinds.protocol import NodeKind
 from cluster.knobs.table import KNOBS, Knob
 from cluster.view.frames import ClusterFrame
 from cluster.view.signs import UNKNOWN
 from dashboard.presenter.text import Row, Span, box, clip, fit, highlighted, rule
 from dashboard.presenter.view import Size, View
-from node.kinds import NodeKind
 
 POWER: Final = "power"
 """The panel's one button, which cuts the power of all nodes."""

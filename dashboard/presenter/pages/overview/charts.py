@@ -103,7 +103,7 @@ def entries_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     if snapshot is None or not any(snapshot.wal.sync_entries):
         who = "no node reports a" if node is None else f"{name} reports no"
         words = f"{who} histogram"
-        if frame is not None and frame.kind.runs_program and snapshot is not None:
+        if frame is not None and frame.kind.logs_on_demand and snapshot is not None:
             words = f"{name} has sent no sync to wal"
         rows = [fit([(f" {UNKNOWN} {words}", "dim")], inner)]
         return box(title, rows, size.width, size.height)

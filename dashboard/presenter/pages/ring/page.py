@@ -72,8 +72,8 @@ def ring_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> tup
         meaning: span for span, meaning in (token(kinds[k]) for k in sorted(kinds)) if meaning
     }
     note = "no messages recorded" if not kinds else "" if is_slow else "sampled, slowed"
-    if frame.kind.runs_server:
-        note = "a real server's messages are not shown"
+    if frame.kind.lacks("messages"):
+        note = f"{frame.kind.words.nodes}'s messages are not shown"
     rows = [*sketch.rows(), _legend_row(legend | replies, note, size.width)]
     rows += _news(picture, view, Size(size.width, size.height - len(rows)), traffic)
     return tuple(fit(row, size.width) for row in [*rows, (), ()][: size.height])

@@ -10,7 +10,7 @@ import pytest
 
 from cluster import ClusterSpec, LocalCluster
 from cluster.chaos.deck import Deck
-from cluster.chaos.pool import ClusterPool
+from cluster.kinds.built_in.pool import ClusterPool
 from cluster.operate.backup.archive import Backup
 from cluster.operate.backup.restore import new_cluster, restore_cluster
 from cluster.operate.backup.save import save

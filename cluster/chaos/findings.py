@@ -1,4 +1,4 @@
-"""The checks that only a run of raftdeck's own nodes has."""
+"""The checks that several kinds of node share: a history by its model, and one leader per term."""
 
 from __future__ import annotations
 
@@ -13,6 +13,9 @@ from cluster.check.history import History, Status
 from cluster.check.judge import Judgement, Rules, judge
 from cluster.check.verdict import Finding, Verdict
 
+KEPT_UP: Final = "raftdeck kept up"
+"""The check that is unknown if the machine was too slow for a verdict."""
+ADVICE: Final = "lower --rate or the number of nodes, or stop other programs"
 _SHOWN_MAX: Final = 10
 
 

@@ -26,10 +26,10 @@ def program_for(scenario: Scenario, program: Program | None) -> NodeProgram | No
     """Return what runs as a node; None: raftdeck's own. Raises `UsageError` unless it fits the scenario."""
     kind = scenario.workload.kind
     if program is None:
-        if scenario.kind.runs_program:
+        if scenario.has_guests:
             raise UsageError(f"the workload {kind} needs your own node; name it with --bin")
         return None
-    if not scenario.kind.runs_program:
+    if not scenario.has_guests:
         raise UsageError(
             f"{scenario.name}: the workload {kind} needs raftdeck's own nodes;"
             " choose one for your node, such as: --workload lin-kv"

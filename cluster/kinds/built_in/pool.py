@@ -22,6 +22,7 @@ from cluster.dlog.admin import Admin
 from cluster.dlog.groups import TENURES
 from cluster.faults.actions import ACTIONS_BY_NAME
 from cluster.faults.client_rules import MARKER_KEY
+from cluster.kinds.built_in import KIND
 from cluster.kinds.built_in.inspector import await_all
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec, load_spec
@@ -48,7 +49,7 @@ from wal.common.system.clock import time_ns
 
 def can_share(spec: ClusterSpec) -> bool:
     """Tell whether an emptied cluster can stand in for a new one of this kind."""
-    return spec.kind.serves_clients and not (spec.hold or spec.has_archiver or spec.on)
+    return spec.kind is KIND and not (spec.hold or spec.has_archiver or spec.on)
 
 
 class Borrowed(LocalCluster):

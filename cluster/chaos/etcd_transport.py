@@ -1,0 +1,43 @@
+"""Carries the requests of `workloads.requests` to etcd's gateway of any product."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from cluster.chaos.clients import Transport
+from cluster.chaos.etcd_client import Gateway
+from cluster.chaos.workloads.base import Client, Workload
+from cluster.chaos.workloads.requests import Batch, Get, Put
+from cluster.client import api
+from cluster.client.types import Range
+from cluster.system.names import NUMBERED
+
+
+def call_store(store: api.Client | Gateway, request: object) -> object:
+    """Send one of the requests that every key-value store has."""
+    match request:
+        case Get(key):
+            return store.get(key)
+        case Range():
+            return store.range(request)
+        case Put(key, value):
+            return store.put(key, value)
+        case Batch(operations):
+            return store.batch(operations)
+    raise TypeError(f"a key-value store has no request {request!r}")
+
+
+class GatewayTransport(Transport):
+    """For another product, whose members n1, n2, … have etcd's gateway at `ports`."""
+
+    def __init__(self, ports: Sequence[int]) -> None:
+        self._gateways = {NUMBERED(node): Gateway([port]) for node, port in enumerate(ports, 1)}
+        self._gateways[""] = Gateway(ports)
+
+    def call(self, workload: Workload, client: Client, request: Any) -> Any:
+        """See `Transport`."""
+        return call_store(self._gateways[client.node], request)
+
+    def close(self) -> None:
+        """Do nothing: each request has its own connection."""

@@ -1,0 +1,25 @@
+"""Checks that a scenario can say something about a user's program."""
+
+from __future__ import annotations
+
+from cluster.chaos.scenario import Scenario, check_commands, parse_send
+from cluster.system.exits import UsageError
+
+
+def check_scenario(scenario: Scenario) -> None:
+    """Refuse the faults that cannot strike a user's program, and the checks that any program would pass."""
+    check_commands(scenario)
+    workload, has_written = scenario.workload, False
+    if not workload.rate and scenario.invariants.availability_min is not None:
+        raise UsageError("--availability needs requests, but there are none at rate 0")
+    for number, step in enumerate(scenario.step, 1):
+        sent = step.send and parse_send(step.send)[0]
+        if not has_written and (sent == "read" or (step.expect == "reads" and sent != "write")):
+            raise UsageError(
+                f"step {number}: there is nothing to read; send a write in an earlier step"
+            )
+        if step.expect.endswith("writes") and not workload.rate and workload.kind != "lin-kv":
+            raise UsageError(f"step {number}: {workload.kind} makes no writes at rate 0")
+        if step.expect.startswith("logs "):
+            raise UsageError(f"step {number}: {step.expect!r} needs raftdeck's own nodes")
+        has_written |= sent == "write" or step.expect.endswith("writes")

@@ -1,0 +1,86 @@
+"""What the supervisor does for real servers: it reserves their ports, and waits until they are ready."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+from cluster.kinds.server.layout import reserved_layout
+from cluster.kinds.server.starting import last_lines, start_error
+from cluster.spec import ClusterSpec
+from cluster.supervisor.children.processes import NodeProcess, NodeProgram
+from cluster.supervisor.events import EventLog
+from cluster.supervisor.observe.observer import REPEAT_S, Observer
+from cluster.supervisor.supervision import Supervision
+from cluster.system.endpoints import Published
+from cluster.system.exits import UnfitEnvironmentError
+from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.servers import is_ready
+from wal.common.system.clock import monotonic
+
+HINDERED_START_S: Final = 1.0
+"""Most servers that cannot start say so within this time."""
+KAFKA_SELECT_S: Final = 10.0
+"""A new topic must reach a real broker, and then the reader of its status. A busy JVM takes seconds."""
+
+
+@contextlib.contextmanager
+def occupy_ports(spec: ClusterSpec, run_dir: Path, program: NodeProgram) -> Iterator[None]:
+    """Reserve the ports of real servers, and publish those of their API."""
+    if (server := program.server) is None:
+        yield
+        return
+    with reserved_layout(spec, names := server.recipe.ports) as layout:
+        for api in spec.apis:
+            Published({node: x[names[0]].outer for node, x in layout.items()}).write(run_dir, api)
+        yield
+
+
+class ServerSupervision(Supervision):
+    """See `Supervision`."""
+
+    def __init__(
+        self,
+        spec: ClusterSpec,
+        run_dir: Path,
+        processes: Mapping[int, NodeProcess],
+        events: EventLog,
+    ) -> None:
+        super().__init__(spec, run_dir, processes, events)
+        if spec.kafka:
+            self.select_s = KAFKA_SELECT_S
+
+    @classmethod
+    def occupy(
+        cls, spec: ClusterSpec, run_dir: Path, program: NodeProgram
+    ) -> contextlib.AbstractContextManager[object]:
+        """See `Supervision`."""
+        return occupy_ports(spec, run_dir, program)
+
+    def await_start(self, node: int, observer: Observer) -> Generator[None, None, str | None]:
+        """See `Supervision`. A server may need a majority to become ready, so without one, return a note."""
+        process, name, began = self._processes[node], self._spec.names(node), monotonic()
+        while process.alive:
+            observer.poll(began)
+            frame = observer.newest_frame(os.getpid())
+            if is_ready(frame.node(node)):
+                return None
+            running = sum(part.process.state is ProcessState.RUNNING for part in frame.nodes)
+            is_hindered = 2 * running <= len(frame.nodes) or any(x.links for x in frame.faults)
+            waited_s = monotonic() - began
+            if is_hindered and waited_s > HINDERED_START_S:
+                return f"{name} runs, but is not ready yet; it may need other nodes"
+            if waited_s > self._spec.start_timeout_ms / 1000:
+                text = f"{name} runs, but is not ready after {waited_s:.0f} s"
+                raise UnfitEnvironmentError(f"{text}\n{last_lines(self._spec, node)}")
+            while monotonic() < began + waited_s + REPEAT_S:
+                yield
+        raise start_error(self._spec, node)
+
+    def stops_last(self, nodes: Sequence[int], look: Callable[[], ClusterFrame]) -> list[int]:
+        """See `Supervision`. etcd's leader would wait 7 s to hand over to a member that is stopping too."""
+        leader = look().leader() if self._spec.etcd else None
+        return [node for node in nodes if node == leader]

@@ -1,0 +1,78 @@
+"""What the supervisor does for one kind of node. A kind overrides what it needs (`cluster.kinds.protocol.Code`)."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Generator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import zmq
+
+from cluster.spec import ClusterSpec
+from cluster.supervisor.children.processes import NodeProcess, NodeProgram
+from cluster.supervisor.events import EventLog
+from cluster.supervisor.observe.observer import Observer
+from cluster.system.exits import CommandError, UsageError, exit_of_node
+from cluster.view import raft_messages
+from cluster.view.frames import ClusterFrame
+
+
+class Supervision:
+    """The defaults fit a process that only answers the admin lane. Main thread; no method blocks."""
+
+    select_s: float = 2.0
+    """How long a selector waits for the leader of a new partition."""
+
+    def __init__(
+        self,
+        spec: ClusterSpec,
+        run_dir: Path,
+        processes: Mapping[int, NodeProcess],
+        events: EventLog,
+    ) -> None:
+        self._spec, self._run_dir, self._processes, self._events = spec, run_dir, processes, events
+
+    @classmethod
+    def occupy(
+        cls, spec: ClusterSpec, run_dir: Path, program: NodeProgram  # noqa: ARG003
+    ) -> contextlib.AbstractContextManager[object]:  # fmt: skip
+        """Hold what the cluster needs beside its directories, as long as it runs. Raises `CommandError`."""
+        return contextlib.nullcontext()
+
+    def open(self) -> None:
+        """Prepare for the first start of a node. Raises `CommandError`."""
+
+    @property
+    def descriptors(self) -> dict[int, zmq.PollEvent]:
+        """What `step` waits for, with the flags of ZeroMQ's poller."""
+        return {}
+
+    def step(self) -> None:
+        """Do the work of one turn of the supervisor's loop."""
+
+    def close(self) -> None:
+        """Release what `open` has taken. All nodes have ended."""
+
+    def describe(self, kind: str, fields: Mapping[str, Any]) -> tuple[str, str]:
+        """Return the family and the summary of a recorded message."""
+        return raft_messages.describe(kind, fields)
+
+    def report(self) -> Any:
+        """Return what the nodes have reported beside their status, as plain values."""
+        raise UsageError(f"cluster {self._spec.name!r} runs no program of your own")
+
+    def await_start(self, node: int, observer: Observer) -> Generator[None, None, str | None]:
+        """Wait until a node that has answered or ended is ready. Return a note, or raise why it has ended."""
+        yield from ()
+        process = self._processes[node]
+        if (exited := process.exited) is not None:
+            lines = process.log.last_lines(1)
+            words = lines[0] if lines else f"no output; see {process.log.path}"
+            text = f"{self._spec.names(node)} ended with {exited}: {words}"
+            raise CommandError(exit_of_node(exited.code), text)
+        return None
+
+    def stops_last(self, nodes: Sequence[int], look: Callable[[], ClusterFrame]) -> list[int]:
+        """Return those of the nodes that may only be stopped when the others have ended."""
+        return []
