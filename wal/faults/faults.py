@@ -151,6 +151,10 @@ class FaultBoard:
         """Take a monotonic clock (ns), what kills the process, and what is told the first strike of a fault."""
         self.armed = False
         """Whether any fault may be active. Every operation reads this first, without the lock."""
+        self.on_armed: Callable[[bool], None] = lambda _: None
+        """Is told `armed` under the lock, for operations that run in another process."""
+        self.usual_place = ""
+        """If set, the points of this directory also cover every directory that has no points of its own."""
         self.bites = 0
         """Strikes of all faults since the start."""
         self.bit_ns = -1
@@ -179,13 +183,13 @@ class FaultBoard:
                 raise ValueError(f"{FAULTS_MAX} disk faults stand already; heal them first")
             until = self._clock() + fault.for_ms * MS
             self._standing.append(_Standing(fault, until, fault.quota))
-            self.armed = True
+            self._arm()
 
     def delay_syncs(self, delay_us: int) -> None:
         """Set `sync_delay_us`. The delays of faults add to it."""
         with self._changed:
             self.sync_delay_us = delay_us
-            self.armed = bool(self._standing or delay_us)
+            self._arm()
 
     def heal(self, number: int = 0) -> list[FaultReport]:
         """End the fault with this number, or with 0 every fault; return the states of those that were active."""
@@ -287,6 +291,8 @@ class FaultBoard:
     def _at_point(self, operation: DiskOperation, path: str, moment: str) -> None:
         directory = path if operation == "dir-sync" else path.rpartition("/")[0]
         point = f"{directory.rpartition('/')[2]}.{operation}.{moment}"
+        if self.usual_place and point not in POINTS:
+            point = f"{self.usual_place}.{operation}.{moment}"
         with self._changed:
             self._sweep()
             found = [each for each in self._standing if each.fault.point == point]
@@ -348,7 +354,11 @@ class FaultBoard:
             each.over = each.over or now >= each.until_ns
         self._over.extend(each for each in self._standing if each.over)
         self._standing = [each for each in self._standing if not each.over]
+        self._arm()
+
+    def _arm(self) -> None:
         self.armed = bool(self._standing or self.sync_delay_us)
+        self.on_armed(self.armed)
 
     def _report(self, each: _Standing) -> FaultReport:
         now = self._clock()
