@@ -80,7 +80,9 @@ class AppendHandle:
         if self._waiting is None:
             raise ValueError("an append with a context completes through on_complete, not wait()")
         if not self._woken and is_finalizing():
-            raise ClosedLogError("Python is exiting, and this is not durable; close the log first")
+            raise ClosedLogError(
+                "Python is exiting, and this write is not durable; close the log first"
+            )
         if not self._woken and not self.ends_within(
             -1 if timeout_s in (None, -1) else as_timeout(timeout_s)
         ):

@@ -25,7 +25,7 @@ _BITS_KEPT: Final = 7
 def nearest_rank(count: int, fraction: float) -> int:
     """Return the position (from 1) of a quantile among `count` sorted values. `fraction` is 0 to 1."""
     if not 0 <= fraction <= 1:
-        raise ValueError(f"a quantile is a fraction from 0 to 1, such as 0.99, not {fraction}")
+        raise ValueError(f"a quantile must be a fraction from 0 to 1, such as 0.99, not {fraction}")
     return max(1, math.ceil(round(fraction * count, 6)))  # 0.07 * 100 is 7.000000000000001
 
 

@@ -98,15 +98,17 @@ def read_quantity(text: str, unit: Unit) -> Fraction:
         if all(factors) and (len(parts) == 1 or kind is _TIME):
             total = sum(Fraction(n) * f for (n, _), f in zip(parts, factors, strict=True))
             return Fraction(total, _factor(kind, base) or 1)
-    raise ValueError(f"{reprlib.repr(text)} is no {kind.name}; write it as {kind.examples}")
+    raise ValueError(
+        f"{reprlib.repr(text)} is not a valid {kind.name}; write it as {kind.examples}"
+    )
 
 
 def read_whole(text: str, unit: Unit) -> int:
     """Return the value of a text in `unit`. A fraction is a ValueError: nothing is rounded."""
     value = read_quantity(text, unit)
     if value.denominator != 1:
-        of = "" if unit.startswith("count") else f" of {unit.replace('%', 'percent')}"
-        raise ValueError(f"{text!r} is not a whole number{of.replace('of s', 'of seconds')}")
+        of = "" if unit.startswith("count") else f" number of {unit.replace('%', 'percent')}"
+        raise ValueError(f"{text!r} is not an integer{of.replace('of s', 'of seconds')}")
     return int(value)
 
 

@@ -147,11 +147,11 @@ def to_cwal(fs: Filesystem, directory: str, target: str, group: int | None = Non
     _check_free(fs, target)
     found = recovered(fs, directory)
     if found.identity is None:
-        raise CwalError(f"{directory}: an empty log; there is nothing to convert")
+        raise CwalError(f"{directory}: the log is empty; there is nothing to convert")
     shape: LogContent = "entries" if group is not None or is_foreign(found) else "records"
     if group is not None and group not in found.groups:
         known = ", ".join(map(str, sorted(found.groups))) or "none"
-        raise CwalError(f"{directory}: no group {group} in this log; there are: {known}")
+        raise CwalError(f"{directory}: no group {group} in this log; its groups are: {known}")
     snapshot = Snapshot(fs, directory)
     if (bounds := bounds_of(found)) is not None and 0 in found.groups:
         found.groups = {0: live_group(snapshot, directory, found.groups[0].batches, *bounds)}
@@ -193,8 +193,10 @@ def _check_copy(fs: Filesystem, path: str, meant: _Tally) -> None:
     for _ in back.watch((entry.data,) for entry in read_file(fs, path, stop)):
         pass
     if stop.reason or back.sha256 != meant.sha256:
-        what = stop.reason or "other data than was meant"
-        raise CwalError(f"{path}: reads back as {what} at byte {stop.offset}; check the disk")
+        what = stop.reason or "the data differs from what was written"
+        raise CwalError(
+            f"{path}: verification failed at byte {stop.offset}: {what}; check the disk"
+        )
 
 
 # ---- a CWal file as a log ----------------------------------------------------------------------
@@ -274,8 +276,8 @@ class _Source:
         if mirror is not None and mirror.differing:
             first = mirror.differing[0]
             raise CwalError(
-                f"{first.path}: another entry than in the first copy stands at byte"
-                f" {first.offset}; these are not copies of one log"
+                f"{first.path}: the entry at byte {first.offset} differs from the entry in the"
+                " first copy; these are not copies of one log"
             )
 
 
@@ -292,8 +294,8 @@ def _check_whole(fs: ReadFilesystem, paths: Sequence[str]) -> None:
 def _damage_text(path: str, stop: CwalStop) -> str:
     behind = "" if stop.resumes is None else f" (a valid entry follows at byte {stop.resumes})"
     return (
-        f"{path}: {stop.reason} at byte {stop.offset}{behind}; nothing was converted."
-        " --salvage takes what stands before it"
+        f"{path}: {stop.reason} at byte {stop.offset}{behind}; nothing was converted. --salvage"
+        " converts the entries before the damage"
     )
 
 
@@ -314,7 +316,7 @@ def _record_in(data: Buffer) -> Record:
     header = RecordHeader.unpack(view[:HEADER_BYTES])
     body = view[HEADER_BYTES:]
     if header.payload_len != len(body) or record_of(header, body).header != view[:HEADER_BYTES]:
-        raise FrameError("the record in this entry does not add up")
+        raise FrameError("this entry holds a malformed record")
     return Record(bytes(view[:HEADER_BYTES]), bytes(body))
 
 
@@ -325,17 +327,17 @@ def _records(datas: Iterator[Buffer], *, salvage: bool) -> Iterator[Record]:
         try:
             record = _record_in(data)
         except FrameError as error:
-            raise CwalError(f"an entry that is no record of a log ({error})") from None
+            raise CwalError(f"this entry is not a log record ({error})") from None
         kind = RecordHeader.unpack(record.header).kind
         if kind is Kind.SEAL:
             if next(datas, None) is not None:
-                raise CwalError("entries stand behind the end of the log")
+                raise CwalError("there are entries after the end of the log")
             return
         yield record
     if not salvage:
         raise CwalError(
-            "the end of the log is missing: the file is cut off, or damaged; nothing was converted."
-            " --salvage takes what is there"
+            "the end of the log is missing: the file is truncated or damaged; nothing was"
+            " converted. --salvage converts the entries that remain"
         )
 
 
@@ -366,8 +368,8 @@ def _check_log(fs: Filesystem, directory: str, shape: LogContent, meant: _Tally)
         pass
     if back.sha256 != meant.sha256:
         raise CwalError(
-            f"{directory}: does not read back as what was meant: the file holds more than the state"
-            " of a log, or the disk damaged it"
+            f"{directory}: verification failed, because the log differs from the file: the file"
+            " holds more than the state of a log, or the disk damaged the log"
         )
 
 
@@ -376,7 +378,7 @@ def _check_log(fs: Filesystem, directory: str, shape: LogContent, meant: _Tally)
 
 def _check_free(fs: ReadFilesystem, target: str) -> None:
     if fs.exists(target):
-        raise CwalError(f"{target}: exists; name a new one")
+        raise CwalError(f"{target}: already exists; choose another name")
 
 
 def _partial(fs: ReadFilesystem, target: str) -> str:

@@ -82,7 +82,7 @@ class CwalStop:
         return self.reason == BLANK
 
 
-BLANK: Final = "zeros to the end"
+BLANK: Final = "only zeros up to the end of the file"
 
 
 def checksum(data: Buffer) -> int:
@@ -105,16 +105,16 @@ def entry_at(view: memoryview, offset: int) -> memoryview | str:
     """Return the data of the entry at `offset` of a whole file, or what is wrong with it."""
     left = len(view) - offset
     if left < OVERHEAD_BYTES:
-        return f"cut off: {left} bytes, and the shortest entry has {OVERHEAD_BYTES}"
+        return f"truncated: {left} bytes remain, but the shortest entry has {OVERHEAD_BYTES}"
     (length,) = _LENGTH.unpack_from(view, offset)
     if length > left - OVERHEAD_BYTES:
-        return f"length {length} does not fit the {left} bytes that are left"
+        return f"length {length} exceeds the {left} bytes that remain"
     start = offset + _LENGTH.size
     data = view[start : start + length]
     (stored,) = _CRC.unpack_from(view, start + length)
     computed = zlib.crc32(data)
     if stored != computed:
-        return f"CRC (stored {stored:08x}, computed {computed:08x})"
+        return f"CRC mismatch (stored {stored:08x}, computed {computed:08x})"
     return data
 
 
@@ -143,7 +143,7 @@ def read_entries(
                 return
         found = entry_at(chunk, offset - base)
         if not found and empties == "damage":
-            found = "an empty entry, which nobody writes: a hole in the file, or a damaged length"
+            found = "unexpected empty entry: the file has a hole, or a length is damaged"
         if isinstance(found, str):
             _end(stop, offset, size, BLANK if _is_blank(file, offset, size) else found)
             stop.resumes = _next_valid(file, offset, size)

@@ -161,9 +161,15 @@ class MirrorReader:
                 if isinstance(data, str):
                     self._note(path, offset, data)
                 elif len(data) < len(best) and best[: len(data)] == data:
-                    self._note(path, offset, "a shorter entry: its length is damaged")
+                    self._note(
+                        path,
+                        offset,
+                        "the entry is shorter than in another copy: its length is damaged",
+                    )
                 elif not self.differing and data != best:
-                    self.differing.append(CopyDamage(path, offset, "another entry"))
+                    self.differing.append(
+                        CopyDamage(path, offset, "the entry differs between the copies")
+                    )
             yield CwalEntry(offset, best)
             offset += entry_size(len(best))
         longest = max(self._files.values(), key=lambda file: file.size())
@@ -195,6 +201,6 @@ class _Lane:
             self._entries = None
             if self._stop.offset == offset and self._stop.reason:
                 return self._stop.reason
-            return "ends here" if offset >= self._file.size() else BLANK
+            return "the file ends here" if offset >= self._file.size() else BLANK
         self._next = offset + OVERHEAD_BYTES + len(entry.data)
         return entry.data

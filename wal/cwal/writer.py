@@ -55,11 +55,11 @@ class CwalOptions:
         for name in ("sync_every", "overwrite_every"):
             object.__setattr__(self, name, as_count(name, getattr(self, name)))
         if self.behind_damage not in ("refuse", "cut"):
-            raise ValueError(f"behind_damage is 'refuse' or 'cut', not {self.behind_damage!r}")
+            raise ValueError(f"behind_damage must be 'refuse' or 'cut', not {self.behind_damage!r}")
         if self.empties not in ("entries", "damage"):
-            raise ValueError(f"empties is 'entries' or 'damage', not {self.empties!r}")
+            raise ValueError(f"empties must be 'entries' or 'damage', not {self.empties!r}")
         if self.sync_every < 0 or self.overwrite_every < 0:
-            raise ValueError("sync_every and overwrite_every are 0 or more")
+            raise ValueError("sync_every and overwrite_every must be 0 or more")
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +87,7 @@ class CwalWriter:
         if not isinstance(options, CwalOptions | None):
             raise wrong_type("options", "CwalOptions", options)
         if not paths or len(set(paths)) != len(paths):
-            raise ValueError("one path or more, each once")
+            raise ValueError("expected one or more paths, without duplicates")
         self.lost: list[LostCopy] = []
         self.cut_bytes = 0
         self.entries = 0
@@ -126,7 +126,7 @@ class CwalWriter:
         batch = as_bytes_list("entries", batch)
         if self._options.empties == "damage" and not all(len(data) for data in batch):
             raise CwalError(
-                "an empty entry is twelve zero bytes, as a hole in a file is; not written"
+                "cannot write an empty entry: its twelve zero bytes would look like a hole in the file"
             )
         first, at = self.offset, 0
         while at < len(batch):
@@ -190,7 +190,7 @@ class CwalWriter:
         A copy that fails is no longer written. A full disk changes nothing.
         """
         if not self._files:
-            raise PoisonedLogError(f"no copy is left: {self._reasons()}")
+            raise PoisonedLogError(f"all copies have failed: {self._reasons()}")
         for path, file in list(self._files.items()):
             try:
                 action(file)
@@ -201,7 +201,8 @@ class CwalWriter:
                 self._files.pop(path).close()
         if not self._files:
             raise PoisonedLogError(
-                f"no copy is left: {self._reasons()}; what was not durable may or may not be there"
+                f"all copies have failed: {self._reasons()}; entries that were not durable may or"
+                " may not be stored"
             )
 
     def _reasons(self) -> str:
@@ -216,14 +217,14 @@ class CwalWriter:
             if mirror.differing:
                 first = mirror.differing[0]
                 raise CwalError(
-                    f"{first.path}: another entry than in the first copy stands at byte"
-                    f" {first.offset}; these are not copies of one log"
+                    f"{first.path}: the entry at byte {first.offset} differs from the entry in"
+                    " the first copy; these are not copies of one log"
                 )
         if stop.resumes is not None and self._options.behind_damage == "refuse":
             raise CwalError(
-                f"{next(iter(self._files))}: {stop.reason} at byte {stop.offset}, and a valid entry"
-                f" behind it at byte {stop.resumes}: damage, or a torn write of several entries;"
-                " left as it is"
+                f"{next(iter(self._files))}: {stop.reason} at byte {stop.offset}, but a valid"
+                f" entry follows at byte {stop.resumes}: the file is damaged, or a write of"
+                " several entries was torn; the file was not changed"
             )
         if mirror.damaged:
             self._mend()
@@ -320,7 +321,7 @@ class AsyncCwalWriter:
         data = as_bytes("data", data)
         if not data:
             raise CwalError(
-                "an empty entry is twelve zero bytes, as a hole in a file is; not written"
+                "cannot write an empty entry: its twelve zero bytes would look like a hole in the file"
             )
         if is_finalizing():
             raise ClosedLogError(_EXITING)
@@ -331,7 +332,7 @@ class AsyncCwalWriter:
             if self._closing:
                 raise ClosedLogError("the writer is closed")
             if self._queued_bytes and self._queued_bytes + size > QUEUED_BYTES_MAX:
-                raise DiskFullError(f"{self._queued_bytes} bytes wait for the disk already")
+                raise DiskFullError(f"{self._queued_bytes} bytes are already waiting for the disk")
             handle = CwalHandle()
             self._queue.append((handle, data))
             self._queued_bytes += size

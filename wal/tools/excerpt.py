@@ -55,7 +55,7 @@ def record_at(fs: ReadFilesystem, directory: str, position: int) -> Record:
         body = file.pread(header.payload_len, offset + FRAME_BYTES_MIN)
     computed = crc32c(body)
     if computed != header.payload_crc:
-        raise FrameError("body CRC", header.payload_crc, computed)
+        raise FrameError("body CRC mismatch", header.payload_crc, computed)
     return Record(head[PREFIX_BYTES:], body)
 
 
@@ -109,7 +109,7 @@ def write_log(
     part: list[Record] = []
     try:
         if found.frames:
-            raise ValueError(f"{directory} holds a log already; name a new directory")
+            raise ValueError(f"{directory} already holds a log; name a new directory")
         for record in records:
             part.append(record)
             size += len(record.body)

@@ -225,7 +225,7 @@ def salvage(
     if _stores_a_trim(fs, directory):
         found = _salvage_plain(fs, directory, done, keep_later=keep_later)
         trimmed = found.groups[GROUP].released_index
-        done.damage += f"; taken for a log of open_wal that was trimmed up to {trimmed}"
+        done.damage += f"; treated as a log of open_wal that was trimmed up to {trimmed}"
         return found
     if keep_later:
         raise RepairError(
@@ -260,7 +260,7 @@ def _salvage_plain(
         problem = (
             "its files belong to different logs"
             if len(found.owners) > 1
-            else "nothing readable says whose log it is and where its indexes ended"
+            else "no readable data identifies the log's owner and its last indexes"
         )
         raise RepairError(
             f'{directory}: {problem}; nothing was changed. "raftdeck wal dump --hex" shows what is left'
@@ -340,7 +340,7 @@ def _salvage_groups(fs: ReadFilesystem, directory: str, done: Repair) -> Recover
             group.last_known = max(group.last_known, header.base_index)
     if identity is None:
         raise RepairError(
-            f"{directory}: no readable frame says whose log it is; nothing was changed."
+            f"{directory}: no readable frame identifies the log's owner; nothing was changed."
             " Leave the node out"
         )
     for number, group in sorted(groups.items()):
@@ -366,7 +366,9 @@ def _copy_aside(fs: Filesystem, directory: str) -> str:
         if not fs.exists(copy) or fs.exists(f"{copy}/{INCOMPLETE}"):
             break
     else:
-        raise RepairError(f"{directory}: {COPIES_MAX} copies stand beside it; remove some")
+        raise RepairError(
+            f"{directory}: {COPIES_MAX} copies of the damaged log already exist beside it; remove some"
+        )
     fs.mkdirs(copy)
     for name in fs.listdir(copy):
         if name != INCOMPLETE:
@@ -432,7 +434,10 @@ def _rebuild(
     write_log(fs, fresh, found.identity, records_of(fs, copy, found.groups), options)
     written = recover(fs, fresh, found.identity)
     if state_of(written) != state_of(found):
-        raise RepairError(f"{fresh}: reads back as another log than was meant; check the disk")
+        raise RepairError(
+            f"{fresh}: verification failed, because the log differs from what was written; check"
+            " the disk"
+        )
     if found.bookmark is not None:
         with closing(BookmarkFile(fs, fresh)) as file:
             file.open(found.bookmark._replace(end=written.end))

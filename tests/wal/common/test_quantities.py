@@ -38,7 +38,7 @@ def test_a_text_of_another_kind_or_with_two_readings_is_refused(text, unit):
 
 
 def test_a_fraction_is_not_rounded_to_a_whole_number():
-    with pytest.raises(ValueError, match="'1500ms' is not a whole number of seconds"):
+    with pytest.raises(ValueError, match="'1500ms' is not an integer number of seconds"):
         read_whole("1500ms", "s")
 
 

@@ -87,7 +87,7 @@ def test_a_writer_goes_on_where_the_last_one_ended() -> None:
 def test_an_empty_entry_is_read_and_not_written() -> None:
     fs = disk(test=bytes_of(b"a", b"", b"b"))
     assert read(fs)[0] == [b"a", b"", b"b"]
-    with pytest.raises(CwalError, match="an empty entry, which nobody writes"):
+    with pytest.raises(CwalError, match="unexpected empty entry"):
         CwalWriter(fs, [PATH])
     writer = CwalWriter(fs, [COPIES[1]])
     with pytest.raises(CwalError, match="twelve zero bytes"):
@@ -152,7 +152,7 @@ def test_damage_in_front_of_valid_entries_is_refused_and_may_be_cut() -> None:
     content[9] ^= 4
     fs = disk(test=bytes(content))
     assert read(fs)[1].resumes == len(bytes_of(ENTRIES[0]))
-    with pytest.raises(CwalError, match="byte 0, and a valid entry behind it at byte 17"):
+    with pytest.raises(CwalError, match="byte 0, but a valid entry follows at byte 17"):
         CwalWriter(fs, [PATH])
     assert fs.read(PATH) == content
     assert not fs.handles, "nothing stays open"
@@ -224,7 +224,7 @@ def test_numbers_below_zero_and_no_path_are_refused() -> None:
         with pytest.raises(ValueError, match="0 or more"):
             CwalOptions(*arguments)
     for paths in ([], [PATH, PATH]):
-        with pytest.raises(ValueError, match="each once"):
+        with pytest.raises(ValueError, match="without duplicates"):
             CwalWriter(MemoryDisk(), paths)
 
 
@@ -295,7 +295,7 @@ def test_copies_are_written_alike_and_mended_at_the_next_opening() -> None:
 
 def test_copies_of_different_logs_are_refused() -> None:
     fs = disk(test=bytes_of(b"same", b"mine"), b=bytes_of(b"same", b"yours"))
-    with pytest.raises(CwalError, match="byte 16; these are not copies of one log"):
+    with pytest.raises(CwalError, match=r"byte 16 differs .*; these are not copies of one log"):
         CwalWriter(fs, COPIES[:2])
     assert not fs.handles
 
@@ -317,7 +317,7 @@ def test_a_copy_that_fails_is_lost_and_the_others_go_on(operation: str) -> None:
     writer.append(b"two")
     assert [(each.path, each.reason) for each in writer.lost] == [(COPIES[1], "Input/output error")]
     failing(fs, operation, *COPIES)
-    with pytest.raises(PoisonedLogError, match="no copy is left"):
+    with pytest.raises(PoisonedLogError, match="all copies have failed"):
         writer.append(b"three")
     with pytest.raises(PoisonedLogError):
         writer.append(b"four")
@@ -423,7 +423,7 @@ def test_what_waits_is_bounded_and_a_closed_writer_takes_nothing(
     began, go = blocked(fs)
     handle = writer.append(b"x" * 200)
     assert began.wait(20)
-    with pytest.raises(DiskFullError, match="wait for the disk already"):
+    with pytest.raises(DiskFullError, match="are already waiting for the disk"):
         writer.append(b"y")
     with pytest.raises(TimeoutError):
         handle.wait(0)

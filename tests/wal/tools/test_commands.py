@@ -233,7 +233,7 @@ def test_convert_leaves_nothing_behind_when_it_fails(tmp_path: Path) -> None:
     (tmp_path / "f.cwal").write_bytes(bytes_of(b"one", b"two")[:-1])
     result = run("convert", tmp_path / "f.cwal", tmp_path / "log")
     assert result.returncode == 1
-    assert "--salvage takes what stands before it" in result.stderr
+    assert "--salvage converts the entries before the damage" in result.stderr
     assert [path.name for path in tmp_path.iterdir()] == ["f.cwal"]
     result = run("convert", "--salvage", tmp_path / "f.cwal", tmp_path / "log")
     assert result.returncode == 0
@@ -276,7 +276,7 @@ def test_cwal_verify_judges_a_file_and_copies_of_one(tmp_path: Path) -> None:
     flip(one, 9)
     result = run("cwal", "verify", one)
     assert result.returncode == 1
-    assert "goes on    a valid entry follows at byte 15" in result.stdout
+    assert "continues  a valid entry follows at byte 15" in result.stdout
     flip(two, 40)
     document = json.loads(run("cwal", "verify", "--json", one, two).stdout)
     assert (document["verdict"], document["entries"]) == ("mended", 3)
@@ -290,7 +290,7 @@ def test_cwal_dump_prints_entries(tmp_path: Path) -> None:
     path.write_bytes(bytes_of(b"one", b"\x00two", b"three") + b"torn")
     result = run("cwal", "dump", path)
     assert result.returncode == 1
-    assert "cut off" in result.stderr
+    assert "truncated" in result.stderr
     assert [line.split() for line in result.stdout.splitlines()] == [
         ["0", "3", "one"], ["15", "4", ".two"], ["31", "5", "three"],
     ]  # fmt: skip

@@ -126,7 +126,7 @@ def test_the_entries_of_one_group_are_its_data_decompressed(tmp_path: Path, code
     done = to_cwal(FS, f"{tmp_path}/log", f"{tmp_path}/f.cwal", group=2)
     assert done.shape == "entries"
     assert entries_of(tmp_path / "f.cwal") == [*plain, b"plain"]
-    with pytest.raises(CwalError, match="no group 7 in this log; there are: 0, 2"):
+    with pytest.raises(CwalError, match="no group 7 in this log; its groups are: 0, 2"):
         to_cwal(FS, f"{tmp_path}/log", f"{tmp_path}/g.cwal", group=7)
 
 
@@ -235,7 +235,7 @@ def test_what_the_disk_changes_on_the_way_is_noticed(
 
     with monkeypatch.context() as patch:
         patch.setattr("wal.cwal.convert.read_file", other)
-        with pytest.raises(CwalError, match="other data than was meant"):
+        with pytest.raises(CwalError, match="the data differs from what was written"):
             to_cwal(FS, f"{tmp_path}/log", f"{tmp_path}/f.cwal")
     assert not (tmp_path / "f.cwal").exists()
     (tmp_path / "g.cwal").write_bytes(bytes_of(b"one", b"two"))
@@ -243,6 +243,8 @@ def test_what_the_disk_changes_on_the_way_is_noticed(
         "wal.cwal.convert.batch_record",
         lambda *place: batch_record(place[0], place[1], place[2], [b"one", b"?wo"]),
     )
-    with pytest.raises(CwalError, match="does not read back as what was meant"):
+    with pytest.raises(
+        CwalError, match="verification failed, because the log differs from the file"
+    ):
         from_cwal(FS, [f"{tmp_path}/g.cwal"], f"{tmp_path}/other")
     assert not (tmp_path / "other").exists()

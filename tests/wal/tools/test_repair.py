@@ -198,7 +198,7 @@ def test_a_log_without_an_owner_or_with_two_is_refused_and_not_changed() -> None
     fs.put(f"{DIRECTORY}/{segment_name(1)}", b"?" * 4096)
     fs.put(f"{DIRECTORY}/SEALED", b"?")
     before = content_of(fs, DIRECTORY)
-    with pytest.raises(RepairError, match="whose log it is"):
+    with pytest.raises(RepairError, match="identifies the log's owner"):
         mend(fs)
     assert content_of(fs, DIRECTORY) == before
     assert not fs.exists(COPY)
@@ -331,7 +331,7 @@ def test_what_the_disk_changes_on_the_way_is_noticed_before_the_old_log_goes(
     fs = restored(snapshot(original))
     real = repair.__globals__["records_of"]
     monkeypatch.setattr("wal.tools.repair.records_of", lambda *of: list(real(*of))[:-1])
-    with pytest.raises(RepairError, match="another log than was meant"):
+    with pytest.raises(RepairError, match="the log differs from what was written"):
         mend(fs)
     monkeypatch.undo()
     assert mend(fs).resumed

@@ -241,5 +241,5 @@ def test_an_earlier_releases_log_of_another_owner_is_known_by_its_trim():
     flip_job(fs, 3)
     done = repaired(fs)
     assert not done.losses
-    assert f"taken for a log of open_wal that was trimmed up to {TRIMMED}" in done.damage
+    assert f"treated as a log of open_wal that was trimmed up to {TRIMMED}" in done.damage
     assert after_repair(fs, OTHER) == (jobs(TRIMMED + 1, LAST), LAST + 1)

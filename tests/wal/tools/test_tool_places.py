@@ -73,8 +73,8 @@ def pipe(place: Path) -> None:
         (empty_log_directory, "no log here; name a node's data directory"),
         (foreign_directory, "no log here; name a node's data directory"),
         (cluster_directory, "no log here; name a node's data directory"),
-        (text_file, "a file, and no node's data directory; for a CWal file there is: raftdeck wal"),
-        (pipe, "a file, and no node's data directory"),
+        (text_file, "a file, not a node's data directory; for a CWal file, use: raftdeck wal"),
+        (pipe, "a file, not a node's data directory"),
         (dangling_link, "No such file or directory"),
     ],
 )
@@ -111,7 +111,7 @@ def test_a_segment_that_holds_nothing_of_the_log_is_told(verb: str, tmp_path: Pa
     (tmp_path / "wal" / "00000002.wal").write_text("hello\n" * 100)
     result = run(verb, tmp_path)
     assert result.returncode == 0
-    line = "unstarted  00000002.wal holds nothing of this log; the next start removes it\n"
+    line = "unstarted  00000002.wal holds no data of this log; the next start removes it\n"
     assert line in result.stdout
     assert '"unstarted": ["00000002.wal"]' in run(verb, "--json", tmp_path).stdout
     log, found = open_log(directory=tmp_path / "wal")

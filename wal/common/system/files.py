@@ -27,7 +27,7 @@ _F_PUNCHHOLE: Final = 99
 
 
 def _lacks(name: str) -> OSError:
-    return OSError(errno.ENOSYS, f"this system has no {name}")
+    return OSError(errno.ENOSYS, f"this system does not support {name}")
 
 
 def direct_flag() -> int:
