@@ -222,7 +222,7 @@ def _runtime(core: Core, ports: Ports) -> GroupRuntime:
     kept = Index(machine.state.index)
     is_behind = snapshot is not None and kept < snapshot.place.index
     if disk and kept and (is_behind or not core.log.matches(kept, Term(machine.state.term))):
-        disk.clear(f"the log does not continue from its index {kept}")
+        disk.clear(f"the log does not continue from the engine's index {kept}")
         machine, kept = KeyValueMachine(disk=disk), Index(0)
         disk.trust()
     if snapshot is not None:

@@ -59,7 +59,7 @@ class HandControl:
         if verb not in ("deliver", "drop", "copy"):
             raise AdminError("hand: the verb must be list, deliver, drop, copy or timeout")
         if not isinstance(numbers, list) or not all(type(number) is int for number in numbers):
-            raise AdminError("hand: a list of the numbers of messages is needed")
+            raise AdminError("hand: expected a list of message numbers")
         return [self._links.by_hand(verb, number) for number in numbers]
 
     def _time_out(self) -> str:

@@ -117,7 +117,7 @@ class NodeSettings:
 
     groups: int = _setting(1, "Number of Raft groups that share the keys.", "N")
     dlog_groups: int = _setting(
-        16, "Further groups, for the partitions of logs. They begin when needed.", "N"
+        16, "Additional Raft groups for the partitions of logs. They start when needed.", "N"
     )
     heartbeat_ms: int = _setting(50, "Heartbeat interval.", "MS")
     election_ms_min: int = _setting(ELECTION_MS[0], "Shortest election timeout.", "MS")
@@ -127,9 +127,13 @@ class NodeSettings:
     )  # fmt: skip
     hold: bool = _setting(False, "Begin with `net hold all`, before the first election.")
     pre_vote: bool = _setting(
-        True, "Nodes ask before they campaign, and do not vote while they hear a leader."
+        True,
+        "Nodes run a PreVote round before they campaign, and do not vote while they hear from a"
+        " leader.",
     )
-    append_batches: int = _setting(APPEND_BATCHES_MAX, "Most batches in one Append.", "N")
+    append_batches: int = _setting(
+        APPEND_BATCHES_MAX, "Maximum number of batches in one Append.", "N"
+    )
     wal: SyncPolicy = field(default_factory=SyncPolicy)
     """How each node writes and syncs its log."""
     compression: str = _setting(
@@ -141,7 +145,7 @@ class NodeSettings:
     )
     preferred_leader: int = _setting(
         0,
-        "Node that leads when the cluster is idle and this node is up. 0: none in particular.",
+        "Node that leads when the cluster is idle and this node is up. 0: no preference.",
         "N",
     )
     retain_s: int = _setting(0, "Keep log entries for S seconds, but at most 1 GiB.", "S")
@@ -152,7 +156,7 @@ class NodeSettings:
         "memory", "Where a node keeps the keys (docs/explanation/engines.md).", choices=ENGINES
     )
     history_bytes: int = _setting(
-        0, "Keep so much history for watches and past revisions. 0: 4 MiB, or 64 MiB with --etcd (at the default segment size).", "BYTES",
+        0, "Keep this much history for watches and past revisions. 0: 4 MiB, or 64 MiB with --etcd (at the default segment size).", "BYTES",
     )  # fmt: skip
     etcd: bool = False
     """Whether the cluster serves etcd's API (`cluster.gateways.etcd`)."""
@@ -343,10 +347,11 @@ class NodeConfig(NodeSettings):
     def __post_init__(self) -> None:
         """Check every field. Raises `ConfigError` for the first wrong one."""
         if not _CLUSTER_ID.fullmatch(self.cluster_id):
-            raise ConfigError("cluster_id: 32 hexadecimal digits are needed")
+            raise ConfigError("cluster_id: expected 32 hexadecimal digits")
         if not _CLUSTER_NAME.fullmatch(self.cluster_name):
             raise ConfigError(
-                f"cluster_name: {self.cluster_name!r} (a-z, 0-9, '-', '_', 32 at most)"
+                f"cluster_name: {self.cluster_name!r} is not valid; use at most 32 of a-z, 0-9,"
+                " '-' and '_'"
             )
         check_members(self.voters, self.nodes_max)
         _require_int("node", self.node, 1, NODE_NUMBER_MAX)
@@ -395,7 +400,7 @@ class NodeConfig(NodeSettings):
         except (ValueError, RecursionError) as error:
             raise ConfigError(f"not JSON: {error}") from None
         if not isinstance(document, dict):
-            raise ConfigError("a JSON object is needed")
+            raise ConfigError("expected a JSON object")
         _check_format(document.pop("format", None))
         return cls(**_typed_fields(document))
 
@@ -415,7 +420,7 @@ class NodeConfig(NodeSettings):
 
 def _check_format(version: object) -> None:
     if type(version) is not int or version < 1:
-        raise ConfigError(f"format: {version!r}; {CONFIG_FORMAT} is needed")
+        raise ConfigError(f"format: expected {CONFIG_FORMAT}, got {version!r}")
     if version > CONFIG_FORMAT:
         raise ConfigError(
             f"format {version} is newer than {CONFIG_FORMAT}, the newest this version reads;"
@@ -487,7 +492,7 @@ def _require_int(name: str, value: object, low: int, high: int) -> None:
 def check_members(voters: tuple[int, ...], most: int = NODES_MAX) -> None:
     """Raise ConfigError unless these can be the voters of a group."""
     if not 1 <= len(voters) <= most:
-        raise ConfigError(f"voters: {len(voters)} of them; 1 to {most} are possible")
+        raise ConfigError(f"voters: expected 1 to {most} voters, got {len(voters)}")
     for voter in voters:
         _require_int("voters", voter, 1, NODE_NUMBER_MAX)
     if len(set(voters)) != len(voters):
@@ -500,7 +505,7 @@ def _check_timers(heartbeat_ms: int, election_ms_min: int, election_ms_max: int)
     _require_int("election_ms_max", election_ms_max, 1, TIMER_MS_MAX)
     if not heartbeat_ms < election_ms_min <= election_ms_max:
         raise ConfigError(
-            "timers: heartbeat_ms < election_ms_min <= election_ms_max does not hold for"
+            "timers: expected heartbeat_ms < election_ms_min <= election_ms_max, got"
             f" {heartbeat_ms}, {election_ms_min}, {election_ms_max}"
         )
 
@@ -521,7 +526,9 @@ def _check_log_policy(policy: SyncPolicy, election_ms_min: int) -> None:
 
 def _check_options(options: Mapping[str, EntryOption]) -> None:
     if len(options) > ENTRY_OPTIONS_MAX:
-        raise ConfigError(f"entry_options: {len(options)}; {ENTRY_OPTIONS_MAX} at most")
+        raise ConfigError(
+            f"entry_options: expected at most {ENTRY_OPTIONS_MAX} options, got {len(options)}"
+        )
     for name, value in options.items():
         plain: object = value
         if not isinstance(plain, str | int | float):

@@ -57,8 +57,8 @@ def require_known_format(directory: Path, newest: int) -> None:
     if not has_known_format(directory, newest):
         raise StartError(
             NodeExit.DATA_DIR_UNUSABLE,
-            f"{directory / FORMAT_FILE}: does not name a format; if no later release of raftdeck has"
-            " used this directory, remove this file",
+            f"{directory / FORMAT_FILE}: no valid format version in this file; if no later"
+            " release of raftdeck has used this directory, remove this file",
         )
 
 

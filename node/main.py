@@ -205,7 +205,7 @@ def _run_guarded(
         if isinstance(failure, PoisonedLogError):
             raise failure
         if not process.restarts:
-            say("stopped without a seal: the disk is full; free space before the next start")
+            say("could not record a clean stop: the disk is full; free space before the next start")
     return None if process.restarts else code
 
 
@@ -243,7 +243,7 @@ def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
         try:
             os.fstat(parsed.lifeline_fd)
         except OSError:
-            parser.error(f"--lifeline-fd {parsed.lifeline_fd}: no open descriptor")
+            parser.error(f"--lifeline-fd {parsed.lifeline_fd}: not an open file descriptor")
     return parsed
 
 
@@ -293,7 +293,7 @@ def _starts_before(data_dir: Path) -> int:
     if not 0 <= last < INCARNATION_MAX:
         raise StartError(
             NodeExit.DATA_DIR_UNUSABLE,
-            f"{path}: this is not a number of starts; write a number into it, or delete the file",
+            f"{path}: expected the number of starts; write a number into the file, or delete it",
         )
     return last
 
@@ -319,12 +319,12 @@ def _report_recovery(recovered: Recovered) -> None:
         torn = recovered.torn
         say(
             f"torn tail: {torn.bytes} bytes cut at segment {torn.position >> 32:08d}, byte"
-            f" {torn.position & 0xFFFF_FFFF} ({torn.reason}); nothing synced was in it"
+            f" {torn.position & 4294967295} ({torn.reason}); it held no synced data"
         )
     if not recovered.number:
         say(f"first start: began a new, empty log; pid {os.getpid()}")
         return
-    stop = "a clean stop" if recovered.sealed else "no clean stop"
+    stop = "a clean stop" if recovered.sealed else "an unclean stop"
     say(f"recovered {recovered.frames} frames after {stop}; pid {os.getpid()}")
 
 

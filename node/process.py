@@ -235,7 +235,7 @@ class NodeProcess:
                 f"{error}; copy {self._config.data_dir} before any restart if you need the lost writes,"
                 f" then run: raftdeck node replace n{self._config.node}",
             )
-        say(f"{error}: restarting, to forget the writes that the others had not synced")
+        say(f"{error}: restarting, to discard the writes that the others had not synced")
         self._has_diverged = True
         self._dlog.close()
         for engine in self._engines:
@@ -560,7 +560,7 @@ class NodeProcess:
         """Keep the lead of `group` from its preferred node, or with a false `stays` give it back."""
         group = self._node.groups.get(args.get("group", -1))
         if group is None:
-            raise AdminError("stay: the number of a group is needed")
+            raise AdminError("stay: expected a group number")
         group.stay(self._clock.now_ns(), stays=bool(args.get("stays")))
         return "noted"
 
@@ -572,7 +572,7 @@ class NodeProcess:
         group = self._node.groups.get(args.get("group", -1))
         index = args.get("index", 0)
         if group is None or type(index) is not int:
-            raise AdminError("snapshot: the number of a group and an index are needed")
+            raise AdminError("snapshot: expected a group number and an index")
         compactor = self._node.compactor
         assert compactor is not None, "a process has snapshots"
         if group.snapshot_index < index:

@@ -23,8 +23,8 @@ PARTITIONS_MAX: Final = limits.PARTITIONS_MAX
 REMOVED_MAX: Final = 4 * PARTITIONS_MAX
 """A node that misses the removal of more partitions than this keeps the records of the first ones."""
 REMEDY: Final = (
-    "put its earlier value back (raftdeck kv saves it in replaced-keys/ of the data directory), or restore a"
-    " backup; to give the records up: raftdeck dlog forget"
+    "restore its earlier value (raftdeck kv saves it in replaced-keys/ of the data directory), or"
+    " restore a backup; to discard the records: raftdeck dlog forget"
 )
 UNLISTED: Final = (
     f"the nodes store records, but the key {CATALOG_KEY.decode()} lists no log for them; {REMEDY}"

@@ -52,7 +52,7 @@ class SparseCounter:
         """
         if variant not in VARIANTS or not 1 <= block <= _WRITE_BYTES_MAX:
             raise ValueError(
-                f"a variant of {VARIANTS} and a block of 1 to {_WRITE_BYTES_MAX} are needed"
+                f"variant must be one of {VARIANTS}, and block must be from 1 to {_WRITE_BYTES_MAX}"
             )
         self._path, self._variant, self._block, self._limit = path, variant, block, limit
         self._failure = ""
@@ -69,25 +69,27 @@ class SparseCounter:
             mode = fcntl.LOCK_SH if self._variant == "ticket" else fcntl.LOCK_EX
             fcntl.flock(self._file, mode | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise IdError(f"{self._path}: it is in use; only tickets can be shared") from None
+            raise IdError(
+                f"{self._path}: the counter is in use; only tickets can be shared"
+            ) from None
         sync_path(self._path.parent)
         size = os.fstat(self._file.fileno()).st_size
         if size < at_least:
             raise IdError(
-                f"{self._path}: it stands at {size}, but it was at {at_least}; this is an older copy."
-                " Put back the newest one"
+                f"{self._path}: the counter is at {size}, but it had reached {at_least}; this is"
+                " an older copy. Restore the newest one"
             )
         return size
 
     def close(self) -> None:
         """Close the file. The rest of the block is skipped."""
-        self._failure = "it is closed"
+        self._failure = "the counter is closed"
         self._file.close()
 
     def take(self, count: int = 1) -> range:
         """Return consecutive new numbers. Raises `IdError`."""
         if count < 1:
-            raise ValueError("count: at least 1 is needed")
+            raise ValueError("count must be at least 1")
         if self._next + count > self.reserved:
             self._grow(max(count, min(self._block, self._limit - self.reserved)))
         self._next += count
@@ -166,7 +168,7 @@ class Snowflake:
     ) -> None:
         """No other generator may use `worker` now. The mark is written once in `window_ms`."""
         if not 0 <= worker < 1 << TWITTER.worker_bits or window_ms < 1:
-            raise ValueError("a worker from 0 to 1023 and a window of at least 1 ms are needed")
+            raise ValueError("the worker must be from 0 to 1023, and the window at least 1 ms")
         self._worker, self._mark, self._wall_ms, self._window_ms = worker, mark, wall_ms, window_ms
         self._time_ms, self._sequence = mark.reserved, 0
 
@@ -174,10 +176,10 @@ class Snowflake:
         """Return 1 to 4,096 consecutive ids. A full millisecond borrows the next one. Raises `IdError`."""
         per_ms = 1 << TWITTER.sequence_bits
         if not 1 <= count <= per_ms:
-            raise ValueError(f"count: 1 to {per_ms} are possible")
+            raise ValueError(f"count must be from 1 to {per_ms}")
         time_ms = max(self._wall_ms() - EPOCH_MS, self._time_ms + (self._sequence + count > per_ms))
         if time_ms >> 41:
-            raise IdError("the clock is beyond the year 2095; set it right")
+            raise IdError("the clock is beyond the year 2095; correct the clock")
         if time_ms >= self._mark.reserved:
             self._mark.raise_to(time_ms + self._window_ms)
         if time_ms > self._time_ms:

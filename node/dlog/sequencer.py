@@ -354,7 +354,9 @@ class Sequencer:
         if self.phase == "ended":
             return Failed(Problem.CLOSED, log=self._known.log)
         if self._known.partition.closed and not (origin.marker or self._accepted.is_open(origin)):
-            raise RefusalError(Problem.NOT_READY, "it ends as soon as no transaction is open")
+            raise RefusalError(
+                Problem.NOT_READY, "the partition closes as soon as no transaction is open"
+            )
         try:
             self._accepted.check(origin, request.tried_from, is_next=request.is_next)
         except RefusalError as error:
@@ -509,7 +511,9 @@ def _times_of(request: Append) -> list[int]:
         raise RefusalError(Problem.BAD_REQUEST, "the payload is too large, or damaged")
     origin = request.origin
     if (origin.marker and not origin.transaction) or (origin.transaction and not origin.producer):
-        raise RefusalError(Problem.BAD_REQUEST, "a marker needs a transaction, and that a producer")
+        raise RefusalError(
+            Problem.BAD_REQUEST, "a marker needs a transaction, and a transaction needs a producer"
+        )
     try:
         return list(map(attrgetter("time_ms"), unpack_records(request.payload)))
     except (ValueError, AttributeError) as error:

@@ -422,7 +422,7 @@ class Dlog:
     async def _compact(self, request: m.Compact) -> m.Done:
         known, repair = self.partitions.get(request.partition), self._repair
         if known is None or repair is None or not known.log.compact:
-            raise RefusalError(Problem.NOT_READY, "the node knows no such compacted partition")
+            raise RefusalError(Problem.NOT_READY, "the node does not know this compacted partition")
         if known.state.checkpoint.offset - repair.behind(known) < request.offset:
             raise RefusalError(Problem.NOT_READY, "the node has not checked all its copies yet")
         if not await self._cleaner.compact(request.partition):

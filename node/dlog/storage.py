@@ -337,8 +337,8 @@ class Storage:
         free = self._disk.free_bytes + prepared - log.queued_bytes
         if needed > free or (log.disk_full and self._on_disk[0].size > prepared // 2):
             self._disk.working.problem = (
-                f"cannot free deleted records before it has moved {needed:,} bytes of others;"
-                " trim the logs with the oldest records, or free some space"
+                f"cannot free deleted records until it has moved {needed:,} bytes of live"
+                " records; trim the logs with the oldest records, or free some space"
             )
             return []
         moved: list[Later[None]] = []

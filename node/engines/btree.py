@@ -77,7 +77,9 @@ class LmdbEngine(Engine[bytes]):
             with self._writer() as writer:
                 for key, value in changes:
                     if not key or (len(key) > _KEY_MAX and value is not None):
-                        raise ValueError(f"a key of lmdb has 1 to {_KEY_MAX} bytes, not {len(key)}")
+                        raise ValueError(
+                            f"an lmdb key must have 1 to {_KEY_MAX} bytes, not {len(key)}"
+                        )
                     size += len(key) + len(value or b"")
                     if value is None:
                         writer.delete(key if len(key) <= _SHORT_MAX else _shortened(key))

@@ -54,7 +54,7 @@ _CLOSED: Final = "closed\n"
 def engine_class(name: str) -> Callable[..., Engine[bytes]]:
     """Import one of `DISK_ENGINES`."""
     if name not in DISK_ENGINES:
-        raise ValueError(f"no disk engine {name!r}; there are {', '.join(DISK_ENGINES)}")
+        raise ValueError(f"unknown disk engine {name!r}; choose from: {', '.join(DISK_ENGINES)}")
     module, kind, _ = DISK_ENGINES[name]
     found: Callable[..., Engine[bytes]] = getattr(import_module(f"node.engines.{module}"), kind)
     return found
@@ -95,7 +95,9 @@ class EngineDirectory:
         was_trusted = is_trusted(self._path)
         self.distrust()  # damaged files may end this process; then the next one removes them
         if not was_trusted:
-            self._begin_anew("a power cut or an error has ended it" if self._path.exists() else "")
+            self._begin_anew(
+                "a power cut or an error stopped the engine" if self._path.exists() else ""
+            )
             return
         tell(
             f"opening {self._path}; if damaged files end this process, the next start rebuilds them"
@@ -104,7 +106,9 @@ class EngineDirectory:
             if _text_of(self._path / _OWNER_FILE) != self._owner:
                 raise EngineError(f"{self._path}: it does not belong to this cluster and group")
             if not is_known:
-                raise EngineError(f"{self._path / FORMAT_FILE}: it does not name a format")
+                raise EngineError(
+                    f"{self._path / FORMAT_FILE}: no valid format version in this file"
+                )
             self.engine = self._with_overflow(open_engine(self._name, self._path))
         except EngineError as error:
             if self._name == "ledger":
@@ -193,7 +197,9 @@ class EngineDirectory:
 
     def _begin_anew(self, reason: str) -> None:
         if reason:
-            self._tell(f"engine {self._name} is rebuilt from snapshot and log: {reason}")
+            self._tell(
+                f"engine {self._name} is being rebuilt from the snapshot and the log: {reason}"
+            )
         if self._name == "ledger":
             self.engine = self._with_overflow(self._create())
             return

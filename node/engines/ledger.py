@@ -52,7 +52,7 @@ class CheckedLedger:
     def __init__(self, directory: Path) -> None:
         """Raise `EngineError`, which names the damage, `NewerFormatError`, or OSError."""
         if not has_known_format(directory, FORMAT):
-            raise EngineError(f"{directory / FORMAT_FILE}: it does not name a format")
+            raise EngineError(f"{directory / FORMAT_FILE}: no valid format version in this file")
         self.tree = MerkleTree(self._read_block)
         self.end = 0
         """The size of all complete batches in the file."""
@@ -73,7 +73,7 @@ class CheckedLedger:
             self.require(self.signed, head)
             secret = directory.with_suffix(".key").read_bytes().ljust(_SECRET_BYTES)[:_SECRET_BYTES]
             if self.signed != SignedHead.sign(*self.signed.tree, secret):
-                raise EngineError(f"{head}: another key than that of this node has signed it")
+                raise EngineError(f"{head}: it was not signed with this node's key")
 
     def require(self, head: SignedHead, source: Path) -> None:
         """Raise `EngineError` unless the ledger begins with the entries of a head."""
@@ -106,7 +106,7 @@ class CheckedLedger:
             found += 1
             yield entry
         if found < count:
-            raise EngineError(f"{self._path}: the file was cut off while it was open")
+            raise EngineError(f"{self._path}: the file was truncated while it was open")
 
 
 class LedgerEngine(CheckedLedger, Engine[bytes]):
@@ -257,7 +257,7 @@ def read_head(path: Path, *, content: bytes | None = None) -> SignedHead:
             path.read_bytes() if content is None else content, type=SignedHead
         )
     except (msgspec.DecodeError, UnicodeError) as error:
-        raise EngineError(f"{path}: this is no signed head: {error}") from None
+        raise EngineError(f"{path}: not a valid signed head: {error}") from None
     if not head.is_signed():
         raise EngineError(f"{path}: the signature is wrong")
     return head

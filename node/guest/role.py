@@ -51,8 +51,8 @@ class Role:
         except (ValueError, msgspec.DecodeError) as error:
             raise MistakeError(
                 "status",
-                f"sent a wrong status ({error!s:.100}): {quoted(bytes(message.body))}; it needs the"
-                " type status, a role (leader, candidate or follower) and a term",
+                f"sent an invalid status ({error!s:.100}): {quoted(bytes(message.body))}; it"
+                " needs the type status, a role (leader, candidate or follower) and a term",
             ) from None
         before, voted, self.status = self.status, self.vote, status
         if status.vote is not msgspec.UNSET:

@@ -47,7 +47,7 @@ class SnapshotTotals(msgspec.Struct, frozen=True):
         if len(chunk) == _TOTALS.size:
             return cls(*_TOTALS.unpack(chunk))
         if len(chunk) < _OLD_HEAD.size:
-            raise ValueError("a malformed snapshot: its first chunk is cut off")
+            raise ValueError("a malformed snapshot: its first chunk is truncated")
         revision, _, keys, _ = _OLD_HEAD.unpack_from(chunk)
         return cls(revision, keys)
 

@@ -119,7 +119,7 @@ def check_bytes(*parts: bytes) -> None:
     for part in parts:
         if not isinstance(part, bytes):
             raise TypeError(
-                f"keys and values are bytes, not {type(part).__name__}: {reprlib.repr(part)}"
+                f"keys and values must be bytes, not {type(part).__name__}: {reprlib.repr(part)}"
             )
 
 
@@ -177,7 +177,7 @@ def cas(key: bytes, expect: bytes | None, value: bytes) -> Operation:
     flags = 1 if expect is None else 0
     size = ENTRY_HEADER_BYTES + len(key) + len(expected) + len(value)
     if size > ENTRY_BYTES_MAX:
-        raise EncodeError(f"CAS of {size} bytes; an entry holds at most {ENTRY_BYTES_MAX}")
+        raise EncodeError(f"the CAS has {size} bytes; the limit for an entry is {ENTRY_BYTES_MAX}")
     return Operation(
         Opcode.CAS, flags, len(key), len(expected), (key, expected, value), (key,), size
     )
@@ -188,22 +188,20 @@ def batch(operations: Sequence[Operation]) -> Operation:
     check_operations(operations)
     if not 0 < len(operations) <= BATCH_OPERATIONS_MAX:
         raise EncodeError(
-            f"a batch of {len(operations)} operations; it holds 1 to {BATCH_OPERATIONS_MAX}"
+            f"a batch must have 1 to {BATCH_OPERATIONS_MAX} operations, not {len(operations)}"
         )
     pieces: list[bytes] = []
     keys: list[bytes] = []
     for operation in operations:
         if operation.opcode == Opcode.BATCH:
-            raise EncodeError("a batch cannot hold a batch")
+            raise EncodeError("a batch cannot contain another batch")
         pieces.append(_LENGTH.pack(operation.size))
         pieces.append(entry_header(operation, 0, 0, 0))
         pieces.extend(operation.body)
         keys.extend(operation.keys)
     body = b"".join(pieces)
     if len(body) > VALUE_BYTES_MAX:
-        raise EncodeError(
-            f"a batch of {len(body)} bytes; its operations hold at most {VALUE_BYTES_MAX}"
-        )
+        raise EncodeError(f"the batch has {len(body)} bytes; the limit is {VALUE_BYTES_MAX}")
     size = ENTRY_HEADER_BYTES + len(body)
     return Operation(Opcode.BATCH, 0, 0, 0, (body,), tuple(keys), size)
 
@@ -312,7 +310,7 @@ def encode_open_session(*, nonce: bytes = b"") -> bytes:
     Without a `nonce` (see SESSION_NONCE), the id is the entry's index, which a restore uses again.
     """
     if nonce and len(nonce) != SESSION_NONCE.size:
-        raise EncodeError(f"a nonce of {len(nonce)} bytes; a nonce has {SESSION_NONCE.size}")
+        raise EncodeError(f"a nonce must have {SESSION_NONCE.size} bytes, not {len(nonce)}")
     return _HEADER.pack(Opcode.OPEN_SESSION, 1 if nonce else 0, 0, 0, 0, 0, 0) + nonce
 
 
@@ -324,9 +322,9 @@ def encode_close_session(session: int, seq: int) -> bytes:
 def _refuse_sizes(key: bytes, value: bytes) -> None:
     """Raise EncodeError if the key or value has a wrong size."""
     if not 0 < len(key) <= KEY_BYTES_MAX:
-        raise EncodeError(f"a key of {len(key)} bytes; a key has 1 to {KEY_BYTES_MAX}")
+        raise EncodeError(f"a key must have 1 to {KEY_BYTES_MAX} bytes, not {len(key)}")
     if len(value) > VALUE_BYTES_MAX:
-        raise EncodeError(f"a value of {len(value)} bytes; a value has at most {VALUE_BYTES_MAX}")
+        raise EncodeError(f"the value has {len(value)} bytes; the limit is {VALUE_BYTES_MAX}")
 
 
 VIEW_BYTES_MIN: Final = 64 << 10

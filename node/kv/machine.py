@@ -472,7 +472,9 @@ class KeyValueMachine:
                 len(start) <= KEY_BYTES_MAX and len(end) <= KEY_BYTES_MAX and limit >= 0
             ):
                 return self._range(start, end, limit)
-        raise ValueError("a query is [1, key] or [2, start, end, limit], keys up to 4,096 bytes")
+        raise ValueError(
+            "a query must be [1, key] or [2, start, end, limit], with keys of at most 4,096 bytes"
+        )
 
     def _answer_model(self, packed: bytes) -> tuple[list[object], int]:
         """A full page, a proof, or a read of the past takes so long that it ends the reply."""

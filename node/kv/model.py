@@ -68,7 +68,7 @@ class RefusedError(ValueError):
     """The request has changed nothing. With COMPACTED, `oldest` is the oldest revision that is left."""
 
     def __init__(self, why: Why, oldest: int = 0) -> None:
-        super().__init__(f"{why}; the oldest one is {oldest}" if oldest else str(why))
+        super().__init__(f"{why}; the oldest revision is {oldest}" if oldest else str(why))
         self.why = why
         self.oldest = oldest
 

@@ -125,7 +125,7 @@ class Outcomes(Sequence[Outcome]):
             return Outcomes(self[position] for position in range(start, stop, step))
         position = place + self._length if place < 0 else place
         if not 0 <= position < self._length:
-            raise IndexError(f"no outcome {place} of {self._length}")
+            raise IndexError(f"outcome {place} is out of range; there are {self._length} outcomes")
         found = bisect_right(self._starts, position) - 1
         part = self._parts[found]
         return part[position - self._starts[found]] if type(part) is OkRun else self._one(found)

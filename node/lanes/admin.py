@@ -118,11 +118,11 @@ def decode_request(frame: bytes) -> Request:
     """Decode a request frame. Raises `Malformed` for anything else."""
     number, verb, args = _parts(frame, REQUEST_ITEMS_MAX)
     if not isinstance(verb, str) or len(verb) > VERB_LENGTH_MAX or not isinstance(args, dict):
-        raise Malformed("a request is [1, id, verb, args]")
+        raise Malformed("a request must be [1, id, verb, args]")
     if not all(isinstance(name, str) for name in args):
-        raise Malformed("argument names are strings")
+        raise Malformed("argument names must be strings")
     if type(until_ns := args.pop("until_ns", FOREVER)) is not int:
-        raise Malformed("`until_ns` is a whole number")
+        raise Malformed("`until_ns` must be an integer")
     return Request(number, verb, args, until_ns)
 
 
@@ -130,7 +130,7 @@ def decode_reply(frame: bytes) -> Reply:
     """Decode a reply frame. Raises `Malformed` for anything else."""
     number, ok, payload = _parts(frame, REPLY_ITEMS_MAX)
     if not isinstance(ok, bool):
-        raise Malformed("a reply is [1, id, ok, payload]")
+        raise Malformed("a reply must be [1, id, ok, payload]")
     return Reply(number, ok, payload)
 
 
@@ -150,10 +150,10 @@ def _parts(frame: bytes, items_max: int) -> tuple[int, Any, Any]:
     except (msgpack.UnpackException, ValueError, TypeError, RecursionError) as error:
         raise Malformed(f"not msgpack: {error}") from None
     if rest or not isinstance(document, list) or len(document) != 4 or document[0] != VERSION:
-        raise Malformed("an array of four, beginning with 1, is needed")
+        raise Malformed("expected an array of four elements that begins with 1")
     number = document[1]
     if type(number) is not int or not 0 <= number < 1 << 64:
-        raise Malformed("the request id is no u64")
+        raise Malformed("the request id must be an unsigned 64-bit integer")
     return number, document[2], document[3]
 
 
@@ -213,7 +213,7 @@ class AdminLane:
         def watch(args: Mapping[str, Any], _: int) -> bool:
             watch_ns = args.get("watch_ns", 0)
             if type(watch_ns) is not int:
-                raise AdminError("messages: `watch_ns` must be a whole number")
+                raise AdminError("messages: `watch_ns` must be an integer")
             ring.watch(watch_ns)
             return True
 

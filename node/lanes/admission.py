@@ -115,7 +115,7 @@ class Admission:
             # There is a gap between both limits, so that a socket does not close and open all the time.
             if used >= door.most if not door.shut else used < door.most * 7 // 8:
                 self._turn(door)
-                change = "takes no new connections" if door.shut else "takes connections again"
+                change = "accepts no new connections" if door.shut else "accepts connections again"
                 self._tell(f"{door.path.name} {change}: {used} of {self._limit} descriptors in use")
 
     def _turn(self, door: _Door) -> None:

@@ -281,7 +281,7 @@ def encode_dlog_request(request: DlogRequest) -> list[Buffer]:
 def decode_request(parts: Sequence[Buffer], client: bytes = b"") -> Request:
     """Decode the parts after the ROUTER's identity, which is `client`. Raises WireError."""
     if not 2 <= len(parts) <= 3 or len(parts[0]) > REQUEST_HEADER_BYTES_MAX:
-        raise WireError("a request has 2 parts and a short header")
+        raise WireError("a request must have 2 parts and a short header")
     try:
         _, kind, request_id, cluster_id, group, extra = _REQUEST_HEADER.decode(parts[0])
     except msgspec.DecodeError:
@@ -290,7 +290,7 @@ def decode_request(parts: Sequence[Buffer], client: bytes = b"") -> Request:
         if kind == _KIND_DLOG and len(parts) == 3 and len(parts[1]) <= _DLOG_MESSAGE_BYTES_MAX:
             return DlogRequest(request_id, cluster_id, parts[1:], client)
         if len(parts) != 2:
-            raise WireError(f"a request has 2 parts, not {len(parts)}")
+            raise WireError(f"a request must have 2 parts, not {len(parts)}")
         if kind == _KIND_WRITE:
             _check_entries(extra, parts[1])
             return WriteRequest(request_id, cluster_id, GroupId(group), extra, parts[1], client)
@@ -301,21 +301,21 @@ def decode_request(parts: Sequence[Buffer], client: bytes = b"") -> Request:
             return ReadRequest(
                 request_id, cluster_id, GroupId(group), consistency, queries, client, age_ms
             )
-        raise WireError(f"a request of kind {kind}, extra {extra}")
+        raise WireError(f"invalid request: kind {kind}, extra {extra}")
     except WireError as error:
         raise WireError(str(error), request_id, group) from None
 
 
 def _check_entries(count: int, body: Buffer) -> None:
     if not 0 < count <= ENTRIES_PER_REQUEST_MAX:
-        raise WireError(f"{count} entries; a request holds 1 to {ENTRIES_PER_REQUEST_MAX}")
+        raise WireError(f"a request must have 1 to {ENTRIES_PER_REQUEST_MAX} entries, not {count}")
     size = len(body) - 4 * count
     if size < 0:
-        raise WireError(f"{len(body)} bytes, too few for the lengths of {count} entries")
+        raise WireError(f"{len(body)} bytes are too few for the lengths of {count} entries")
     if size > REQUEST_BYTES_MAX:
-        raise WireError(f"{size} bytes; a request holds at most {REQUEST_BYTES_MAX}")
+        raise WireError(f"the request has {size} bytes; the limit is {REQUEST_BYTES_MAX}")
     if holds_membership(count, body):
-        raise WireError("only the cluster itself changes its members")
+        raise WireError("only the cluster itself can change its members")
     total = sum(struct.unpack_from(f"<{count}I", body))
     if total != size:
         raise WireError(f"lengths add up to {total}, but there are {size} bytes")
@@ -323,7 +323,9 @@ def _check_entries(count: int, body: Buffer) -> None:
 
 def _decode_queries(packed: Buffer) -> tuple[list[object], ...]:
     if len(packed) > READ_REQUEST_BYTES_MAX:
-        raise WireError(f"{len(packed)} bytes of queries; at most {READ_REQUEST_BYTES_MAX}")
+        raise WireError(
+            f"the queries have {len(packed)} bytes; the limit is {READ_REQUEST_BYTES_MAX}"
+        )
     queries = _unpack(packed, array_len=QUERIES_PER_REQUEST_MAX, bin_len=QUERY_BYTES_MAX)
     if not isinstance(queries, list):
         raise WireError("queries are not a list")
@@ -338,7 +340,7 @@ def _decode_queries(packed: Buffer) -> tuple[list[object], ...]:
             case [3, bytes()]:
                 pass
             case _:
-                raise WireError("a query is [1, key], [2, start, end, limit] or [3, query]")
+                raise WireError("a query must be [1, key], [2, start, end, limit] or [3, query]")
     return tuple(queries)
 
 
@@ -386,7 +388,7 @@ def _reply_header(origin: ReplyOrigin, status: Status, text: str) -> bytes:
 def decode_reply(parts: Sequence[Buffer]) -> Reply:
     """Decode a reply. WireError if it is malformed or over a limit."""
     if not 1 <= len(parts) <= 4 or len(parts[0]) > _REPLY_HEADER_BYTES_MAX:
-        raise WireError("a reply has 1 to 4 parts and a short header")
+        raise WireError("a reply must have 1 to 4 parts and a short header")
     try:
         _, request_id, status, group, leader, term, text = _REPLY_HEADER.decode(parts[0])
     except (msgspec.DecodeError, UnicodeError):
@@ -400,16 +402,18 @@ def decode_reply(parts: Sequence[Buffer]) -> Reply:
         return ReadReply(origin, _decode_results(parts[1]))
     if status != Status.OK and len(parts) == 1:
         return Refusal(origin, status, text)
-    raise WireError(f"a reply with status {status} in {len(parts)} parts")
+    raise WireError(f"invalid reply: status {status} with {len(parts)} parts")
 
 
 def _decode_write_reply(origin: ReplyOrigin, parts: Sequence[Buffer]) -> WriteReply:
     _, codes, revisions, packed = parts
     count = len(codes)
     if count > ENTRIES_PER_REQUEST_MAX or len(revisions) != 8 * count:
-        raise WireError(f"{count} codes with {len(revisions)} bytes of revisions")
+        raise WireError(f"{count} codes do not match {len(revisions)} bytes of revisions")
     if len(packed) > WRITE_DETAILS_BYTES_MAX:
-        raise WireError(f"{len(packed)} bytes of details; at most {WRITE_DETAILS_BYTES_MAX}")
+        raise WireError(
+            f"the details have {len(packed)} bytes; the limit is {WRITE_DETAILS_BYTES_MAX}"
+        )
     details = _unpack(packed, map_len=count, bin_len=RESULT_BYTES_MAX)
     if not isinstance(details, dict):
         raise WireError("details are not a map")
@@ -425,10 +429,12 @@ def _decode_write_reply(origin: ReplyOrigin, parts: Sequence[Buffer]) -> WriteRe
 def _decode_run(origin: ReplyOrigin, parts: Sequence[Buffer]) -> WriteReply:
     _, first, length = parts
     if len(first) != _FIRST_REVISION.size or len(length) != _COUNT.size:
-        raise WireError(f"a run of {len(first)} and {len(length)} bytes")
+        raise WireError(
+            f"invalid run of revisions: its parts have {len(first)} and {len(length)} bytes"
+        )
     (revision,), (count,) = _FIRST_REVISION.unpack(first), _COUNT.unpack(length)
     if not 0 < count <= ENTRIES_PER_REQUEST_MAX or revision + count - 1 > _U64_MAX:
-        raise WireError(f"a run of {count} from revision {revision}")
+        raise WireError(f"invalid run of revisions: {count} from revision {revision}")
     outcomes = Outcomes()
     outcomes.add_run(revision, count)
     return WriteReply(origin, outcomes)
@@ -436,7 +442,9 @@ def _decode_run(origin: ReplyOrigin, parts: Sequence[Buffer]) -> WriteReply:
 
 def _decode_results(packed: Buffer) -> tuple[list[object], ...]:
     if len(packed) > READ_REPLY_BYTES_MAX:
-        raise WireError(f"{len(packed)} bytes of results; at most {READ_REPLY_BYTES_MAX}")
+        raise WireError(
+            f"the results have {len(packed)} bytes; the limit is {READ_REPLY_BYTES_MAX}"
+        )
     results = _unpack(packed, array_len=_RESULTS_ITEMS_MAX, bin_len=READ_REPLY_BYTES_MAX)
     if not isinstance(results, list):
         raise WireError("results are not a list")
@@ -477,5 +485,5 @@ def _unpack(packed: Buffer, array_len: int = 8, bin_len: int = 64, map_len: int 
     # The unpacker's errors are ValueErrors (truncated, trailing, over a limit, too deep, bad UTF-8). An
     # unhashable map key is a TypeError, a timestamp out of range an OverflowError.
     except (ValueError, TypeError, OverflowError) as error:
-        raise WireError(f"not msgpack within bounds: {error}") from None
+        raise WireError(f"invalid or oversized msgpack: {error}") from None
     return unpacked

@@ -242,7 +242,7 @@ def _check_lengths(count: int, body: Buffer) -> None:
     """Check a length vector. This takes 6 ns per entry; applying an entry takes 2,000."""
     start = count * _LENGTH.size
     if not 0 < count <= BATCH_ENTRIES_MAX or start > len(body):
-        raise WireError(f"batch of {count} entries in {len(body)} bytes")
+        raise WireError(f"batch: invalid count of {count} entries for {len(body)} bytes")
     if start + sum(unpack_from(f"<{count}I", body)) != len(body):
         raise WireError("batch: the lengths of its entries do not add up to its body")
 
@@ -318,9 +318,9 @@ def seal(envelope: bytes, to: NodeId, number: int, headers: Sequence[Buffer] = (
 def decode_peer_frame(to: NodeId, parts: Sequence[Buffer]) -> Envelope:
     """Decode the parts of a frame that node `to` has received."""
     if not parts or len(parts) > 1 + 2 * BATCHES_PER_APPEND_MAX:
-        raise WireError(f"a frame of {len(parts)} parts")
+        raise WireError(f"frame: invalid number of parts: {len(parts)}")
     if len(parts) > 2 and len(parts) % 2 != 1:
-        raise WireError("a data frame carries pairs of parts behind its first")
+        raise WireError("a data frame must have an even number of parts after the first")
     number = _open_seal(to, parts)
     try:
         _, cluster_id, node, incarnation, bodies = _ENVELOPE.decode(parts[0][_SEAL.size :])
@@ -330,7 +330,7 @@ def decode_peer_frame(to: NodeId, parts: Sequence[Buffer]) -> Envelope:
     if len(bodies) == 1:
         return sender, [_decode_message(node, to, bodies[0], parts[1:])]
     if len(parts) != 1:
-        raise WireError("a frame of several parts carries one message")
+        raise WireError("a frame with several parts must carry exactly one message")
     return sender, [_decode_message(node, to, body, ()) for body in bodies]
 
 
@@ -338,13 +338,13 @@ def _open_seal(me: NodeId, parts: Sequence[Buffer]) -> int:
     """Check that a frame is undamaged and for this node; return its number."""
     first = parts[0]
     if not _SEAL.size < len(first) <= PEER_ENVELOPE_BYTES_MAX:
-        raise WireError(f"first part of {len(first)} bytes")
+        raise WireError(f"frame: the first part has an invalid size of {len(first)} bytes")
     crc, to, number = _SEAL.unpack_from(first)
     computed = crc32c(first[_CRC.size :])  # slices of bytes cost less than views of them
     for header in parts[1::2] if len(parts) > 2 else ():
         computed = crc32c(header[:_HEADER_COVERED], computed)
     if crc != computed:
-        raise WireError("frame: its CRC differs from its seal")
+        raise WireError("frame: CRC mismatch")
     if to not in (me, NO_NODE):
         raise WireError(f"frame: it is for node {to}")
     return int(number)
@@ -374,12 +374,12 @@ def _decode_message(
             raise WireError(f"{kind.__name__}: its messages are damaged")
         return kind(*head, tuple(parts))
     if parts:
-        raise WireError(f"{kind.__name__}: carries no further parts")
+        raise WireError(f"{kind.__name__}: unexpected extra parts")
     message: Message = kind(*head, *values)
     return message
 
 
 def _decode_batches(group: int, count: int, parts: Sequence[Buffer]) -> tuple[Batch, ...]:
     if count * 2 != len(parts) or count > BATCHES_PER_APPEND_MAX:
-        raise WireError(f"Append: {count} batches in {len(parts)} parts")
+        raise WireError(f"Append: {count} batches do not match {len(parts)} parts")
     return tuple(map(decode_batch, repeat(group), parts[::2], parts[1::2]))

@@ -324,7 +324,7 @@ class PeerTransport:
         is_connected = header.sender in self._lanes["control"].out  # a receipt opens a connection
         has_place = len(self.monitors) < PEERS_MAX and self._may_send_to_us(header.sender)
         if not (is_connected or has_place):
-            raise WireError(f"piece: node {header.sender} is no peer")
+            raise WireError(f"piece: node {header.sender} is not a peer")
         return self.paced.receive(header, parts)
 
     def _is_paced(self, message: Message) -> bool:

@@ -113,7 +113,9 @@ class CurveLanes:
         try:
             self._public = zmq.curve_public(self._secret)
         except (ValueError, zmq.ZMQError):
-            text = f"{path}: this is no key; stop the cluster and delete the file, to get a new one"
+            text = (
+                f"{path}: not a valid key; stop the cluster and delete the file, to get a new one"
+            )
             raise StartError(NodeExit.DATA_DIR_UNUSABLE, text) from None
         self._guard = ThreadAuthenticator(context)
         self._guard.configure_curve_callback(credentials_provider=self)

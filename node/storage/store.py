@@ -295,7 +295,8 @@ class WalStore:
         """See `LogStore.problem`."""
         if is_blocked(self._log):
             return (
-                f"will drop {self.queued_bytes:,} bytes that were under way, unless space returns"
+                f"will drop {self.queued_bytes:,} bytes of pending writes, unless disk space"
+                " becomes free"
             )
         if self.disk_full and not self.delete_bytes_max:
             return "cannot store even a delete; free some space"

@@ -253,7 +253,7 @@ class SnapshotTransfer:
         if now - self._offered_at >= GIVE_UP_NS:
             return ""
         if fetch is not None and not fetch.finished and now - fetch.heard_at >= GIVE_UP_NS:
-            return f"gets no piece of the snapshot of n{fetch.source}"
+            return f"receives no snapshot data from n{fetch.source}"
         return self._refusal
 
     def _finish(self, fetch: Fetch) -> None:

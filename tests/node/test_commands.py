@@ -134,7 +134,7 @@ def test_an_open_session_carries_a_nonce_of_exactly_16_bytes():
     assert entry == b"\x01\x01" + bytes(30) + nonce
     assert _encoded(decode(entry, 0, 48)) == entry
     assert decode(entry, 0, 47) is decode(entry + b"x", 0, 49) is decode(entry, 0, 32) is None
-    with pytest.raises(EncodeError, match="a nonce has 16"):
+    with pytest.raises(EncodeError, match="a nonce must have 16"):
         encode_open_session(nonce=b"short")
 
 
@@ -195,23 +195,23 @@ def test_a_batch_with_one_bad_operation_decodes_to_none(nested):
 
 
 def test_bounds_are_refused_by_name_when_encoding():
-    with pytest.raises(EncodeError, match="a key of 0 bytes"):
+    with pytest.raises(EncodeError, match=r"a key must have 1 to .* bytes, not 0"):
         commands.put(b"", b"")
-    with pytest.raises(EncodeError, match=f"a key of {KEY_BYTES_MAX + 1} bytes"):
+    with pytest.raises(EncodeError, match=rf"a key must have .*, not {KEY_BYTES_MAX + 1}"):
         commands.delete(b"k" * (KEY_BYTES_MAX + 1))
-    with pytest.raises(EncodeError, match=f"a value of {VALUE_BYTES_MAX + 1} bytes"):
+    with pytest.raises(EncodeError, match=f"the value has {VALUE_BYTES_MAX + 1} bytes"):
         commands.put(b"k", bytes(VALUE_BYTES_MAX + 1))
-    with pytest.raises(EncodeError, match="a value of"):
+    with pytest.raises(EncodeError, match="the value has"):
         commands.cas(b"k", bytes(VALUE_BYTES_MAX + 1), b"")
-    with pytest.raises(EncodeError, match=f"at most {ENTRY_BYTES_MAX}"):
+    with pytest.raises(EncodeError, match=f"the limit for an entry is {ENTRY_BYTES_MAX}"):
         commands.cas(b"k", bytes(VALUE_BYTES_MAX), bytes(VALUE_BYTES_MAX))
-    with pytest.raises(EncodeError, match="a batch of 0 operations"):
+    with pytest.raises(EncodeError, match=r"a batch must have .* operations, not 0"):
         commands.batch([])
-    with pytest.raises(EncodeError, match=f"{BATCH_OPERATIONS_MAX + 1} operations"):
+    with pytest.raises(EncodeError, match=f"operations, not {BATCH_OPERATIONS_MAX + 1}"):
         commands.batch([commands.delete(b"k")] * (BATCH_OPERATIONS_MAX + 1))
-    with pytest.raises(EncodeError, match="cannot hold a batch"):
+    with pytest.raises(EncodeError, match="cannot contain another batch"):
         commands.batch([commands.batch([commands.delete(b"k")])])
-    with pytest.raises(EncodeError, match="its operations hold at most"):
+    with pytest.raises(EncodeError, match=r"the batch has .* bytes; the limit is"):
         commands.batch([commands.put(b"k", bytes(VALUE_BYTES_MAX))])
 
 

@@ -102,7 +102,7 @@ def test_a_killed_node_comes_back_with_everything_acknowledged(start: Start) -> 
     hand.process.kill()  # type: ignore[union-attr]  # it was started
     assert hand.wait() == -signal.SIGKILL
     again = start().ready()
-    assert any("after no clean stop" in line for line in again.words())
+    assert any("after an unclean stop" in line for line in again.words())
     assert get(again, b"f499") == b"x"
     assert again.status()["incarnation"] == 2
 
@@ -197,7 +197,7 @@ def run_node(*arguments: str, **extra) -> subprocess.CompletedProcess[str]:
         (["--config"], "expected one argument"),
         (["--config", "/nowhere/node.json"], "/nowhere/node.json: No such file"),
         (["--config", "/dev/null", "--parent-pid", "x"], "invalid int"),
-        (["--config", "/dev/null", "--lifeline-fd", "777"], "777: no open descriptor"),
+        (["--config", "/dev/null", "--lifeline-fd", "777"], "777: not an open file descriptor"),
         (["--config", "/dev/null"], "not JSON"),
         (["--config", "/dev/null", "--fast"], "--fast"),
     ],
@@ -406,8 +406,8 @@ def huge_incarnation(hand: Hand) -> None:
         (plain_file, ["data directory", "check its owner, mode and free space"]),
         (wal_is_a_file, ["wal", "check its owner, mode and free space"]),
         (no_run_dir, ["n1.control", "check the run directory"]),
-        (bad_incarnation, ["INCARNATION", "write a number into it"]),
-        (huge_incarnation, ["INCARNATION", "write a number into it"]),
+        (bad_incarnation, ["INCARNATION", "write a number into the file"]),
+        (huge_incarnation, ["INCARNATION", "write a number into the file"]),
     ],
 )
 @pytest.mark.long("dashboard")

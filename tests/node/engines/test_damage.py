@@ -120,4 +120,7 @@ def test_a_node_rebuilds_an_engine_in_which_one_byte_changed(name, fault, home):
         overwrite(spec.node_dir(1) / "engine", *CHANGES["value"])
         cluster.act("start", "n1")
         assert client.get(KEY, WAIT_S).item.value == ACCOUNTS[KEY]
-    assert "is rebuilt from snapshot and log" in (spec.node_dir(1) / "node.log").read_text()
+    assert (
+        "is being rebuilt from the snapshot and the log"
+        in (spec.node_dir(1) / "node.log").read_text()
+    )

@@ -26,7 +26,11 @@ long = pytest.mark.long("crashes")
 
 
 def rebuilds(spec):
-    return (spec.node_dir(1) / "node.log").read_text().count("is rebuilt from snapshot and log")
+    return (
+        (spec.node_dir(1) / "node.log")
+        .read_text()
+        .count("is being rebuilt from the snapshot and the log")
+    )
 
 
 def garble(spec):

@@ -154,7 +154,7 @@ def test_the_signed_head_shows_a_cut_and_a_ledger_that_was_written_anew(tmp_path
     with pytest.raises(EngineError, match="not the entries that"):
         CheckedLedger(file.parent)
     (tmp_path / "1" / "head.json").replace(file.with_name("head.json"))
-    with pytest.raises(EngineError, match="another key"):
+    with pytest.raises(EngineError, match="not signed with this node's key"):
         CheckedLedger(file.parent)
 
 

@@ -284,7 +284,7 @@ def test_a_full_read_reply_answers_the_first_queries_only():
     ],
 )
 def test_a_malformed_query_is_a_value_error(query):
-    with pytest.raises(ValueError, match="a query is"):
+    with pytest.raises(ValueError, match="a query must be"):
         Replica().machine.query(query)
 
 

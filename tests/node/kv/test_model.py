@@ -139,7 +139,7 @@ def test_a_compaction_keeps_its_own_revision_and_frees_memory_in_small_steps():
     assert history.size < 110_000
     assert len(replicas.read(ReadEvents(*ALL, 10)).events) == 1, "etcd #18089"
     for request in (ReadEvents(*ALL, 9), Select(*ALL, 9)):
-        with pytest.raises(RefusedError, match="the oldest one is 10"):
+        with pytest.raises(RefusedError, match="the oldest revision is 10"):
             replicas.read(request)
 
 

@@ -87,8 +87,8 @@ def test_connections_beyond_the_share_are_refused_until_others_end(guarded: Guar
             assert guarded.router.recv_multipart()[1] == b"after"
     guarded.close()
     assert [text.partition(":")[0] for text in guarded.said] == [
-        "s takes no new connections",
-        "s takes connections again",
+        "s accepts no new connections",
+        "s accepts connections again",
     ]
 
 

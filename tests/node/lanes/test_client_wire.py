@@ -180,11 +180,11 @@ def test_a_malformed_request_is_a_wire_error(parts):
 def test_requests_over_a_limit_name_the_request_so_that_it_can_be_refused():
     count = ENTRIES_PER_REQUEST_MAX + 1
     many = [header(2, 1, 5, CLUSTER, 7, count), struct.pack("<I", 1) * count + b"x" * count]
-    with pytest.raises(WireError, match="a request holds 1 to 8192") as caught:
+    with pytest.raises(WireError, match="a request must have 1 to 8192") as caught:
         decode_request(many)
     assert (caught.value.request_id, caught.value.group) == (5, 7)
     large = bytes(REQUEST_BYTES_MAX + 1)
-    with pytest.raises(WireError, match="a request holds at most"):
+    with pytest.raises(WireError, match=r"the request has .* bytes; the limit is"):
         decode_request([GOOD, struct.pack("<I", len(large)) + large])
     allowed = bytes(REQUEST_BYTES_MAX)
     decode_request([GOOD, struct.pack("<I", len(allowed)) + allowed])

@@ -374,7 +374,7 @@ def test_puts_under_way_that_find_no_space_are_reported_and_spare_the_reserve(
     house.deliver()
     house.take_all()
     house.pass_time(5)
-    assert "bytes that were under way" in house.leader.multi.compactor.problem
+    assert "bytes of pending writes" in house.leader.multi.compactor.problem
     start_without_a_free_byte(house)
     assert accepts(house, delete(b"k"))
 

@@ -65,7 +65,9 @@ def test_a_full_disk_refuses_writes_serves_reads_and_stops_cleanly(
     assert hand.status()["wal"]["disk_full"] is True
     stop(hand)
     assert hand.sockets == []
-    assert any("without a seal" in line and "disk is full" in line for line in hand.words())
+    assert any(
+        "could not record a clean stop" in line and "disk is full" in line for line in hand.words()
+    )
     flag.unlink()
     again = start().ready()
     assert get(again, b"k") == b"kept"

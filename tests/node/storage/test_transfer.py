@@ -194,7 +194,7 @@ def test_a_fetch_stays_with_a_slow_sender_while_that_offers_and_names_it(story: 
     for offer in (slow, other):
         transfer.take_offer(offer, GIVE_UP_NS)
     assert transfer.fetch is fetch
-    assert transfer.problem(GIVE_UP_NS) == "gets no piece of the snapshot of n1"
+    assert transfer.problem(GIVE_UP_NS) == "receives no snapshot data from n1"
     transfer.take_offer(other, 2 * GIVE_UP_NS)
     assert transfer.fetch.source == 2
 
