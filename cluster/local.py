@@ -246,7 +246,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         self._control.refuse_fork()  # a forked child that leaves the parent's `with` block must end nothing
         name = f"cluster {self.run_dir.name!r} (supervisor pid {self.supervisor_pid})"
         if not _end_supervisor(self.supervisor_pid, self._supervisor_run_dir, name):
-            raise NoClusterError(f"{name} is down already")
+            raise NoClusterError(f"{name} is already down")
         with contextlib.suppress(ChildProcessError):  # it is reaped, or another process started it
             os.waitpid(self.supervisor_pid, os.WNOHANG)
 
@@ -317,7 +317,9 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         """
         if isinstance(condition, str):
             condition = view.conditions.parse_conditions(condition)
-        check_has("condition", condition, "__call__", 'a function or a text such as "healthy=all"')
+        check_has(
+            "condition", condition, "__call__", 'a function or a string such as "healthy=all"'
+        )
         check_seconds("timeout_s", timeout_s)
         deadline = (began := monotonic()) + timeout_s
         while not condition(frame := self.frame()):

@@ -151,7 +151,10 @@ class ClusterSpec(NodeSettings):
         try:
             str(self.data_dir).encode()
         except UnicodeEncodeError:
-            text = f"data directory {str(self.data_dir)!r}: a name holds bytes that are no text"
+            text = (
+                f"data directory {str(self.data_dir)!r}: the path contains bytes that are not"
+                " valid text"
+            )
             raise UsageError(f"{text}; use another directory") from None
         try:
             self.node_config(1, Path("/"))
@@ -261,7 +264,7 @@ class ClusterSpec(NodeSettings):
         except ConfigError as error:
             raise UsageError(str(error)) from None
         except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
-            raise UsageError(f"not a cluster's description: {error!r}") from None
+            raise UsageError(f"not a cluster description: {error!r}") from None
 
 
 def check_on(on: object) -> None:
@@ -325,8 +328,8 @@ def prepare_data_dir(spec: ClusterSpec) -> ClusterSpec:
         for name in _FIXED:
             if (there := getattr(found, name)) != getattr(spec, name):
                 raise UsageError(
-                    f"data directory {spec.data_dir}: holds a cluster with {name} = {there},"
-                    f" not {getattr(spec, name)}; go on with {name} = {there}, or use another"
+                    f"data directory {spec.data_dir}: holds a cluster with {name} = {there}, not"
+                    f" {getattr(spec, name)}; continue with {name} = {there}, or use another"
                     " directory, or remove this cluster with: raftdeck rm"
                     f" {shlex.quote(str(spec.data_dir))}",
                 )
@@ -369,7 +372,7 @@ def _typed(document: dict[str, Any]) -> dict[str, Any]:
 
 def _node_numbers(name: str, value: object) -> tuple[int, ...]:
     if not isinstance(value, list) or not all(type(node) is int and node > 0 for node in value):
-        raise UsageError(f"{name}: a list of node numbers is needed")
+        raise UsageError(f"{name}: expected a list of node numbers")
     return tuple(value)
 
 

@@ -217,7 +217,7 @@ class Catalog:
         if not self._change(
             [Put(key, encode_versioned(view, FORMAT))], [Compare(key, "version", "=", 0)]
         ):
-            raise LogError(f"the view {view.name} exists already")
+            raise LogError(f"the view {view.name} already exists")
 
     def drop_view(self, name: str | View) -> None:
         """Forget a view. With a `View`, it spares a later one of the same name."""

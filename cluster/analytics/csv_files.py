@@ -117,7 +117,9 @@ def _scan_with(quote: str | None, path: Path, texts: Path) -> _Scan:
         rows = rows_of(chain(sample[start:], lines), dialect, path, start)
         rows = _checked(rows, dialect, path, notes)
         if (header := next(rows, None)) is None:
-            raise TextError(path, "it is empty; a CSV file begins with the names of its columns")
+            raise TextError(
+                path, "it is empty; a CSV file must begin with the names of its columns"
+            )
         columns = {name: Column() for name in _names(header, notes)}
         schema = pa.schema(dict.fromkeys(columns, pa.string()))
         with pa.ipc.new_stream(str(texts), schema) as writer:

@@ -53,7 +53,7 @@ def _append(path: Path, keys: dict[str, str], types: _Types, file: BinaryIO) -> 
                 if kinds[name] != "float" or type(value) is not int or abs(value) > EXACT_MAX:
                     fields[name], problem = typed(kinds[name], value)
             elif not is_storable(value):
-                fields[name], problem = None, "has a NaN or broken text, and is read as NULL"
+                fields[name], problem = None, "has a NaN or invalid text, and is read as NULL"
             elif (name in mixed or name in disputed) and not isinstance(value, str | None):
                 fields[name] = msgspec.json.encode(value).decode()
                 problem = (

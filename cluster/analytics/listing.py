@@ -35,8 +35,8 @@ def text_files(name: str, warnings: list[str]) -> Listing:
     markers = {x for x in found if x.name.startswith((".", "_"))}.difference(texts)  # as _SUCCESS
     if skipped := [x for x in found if x not in taken and x not in markers]:
         warnings.append(
-            f"{name}: entries that are hidden, or no {kind} file and no KEY=VALUE directory, are skipped:"
-            f" {len(skipped):,}, first {skipped[0]}"
+            f"{name}: hidden entries, and entries that are neither {kind} files nor KEY=VALUE"
+            f" directories, are skipped: {len(skipped):,}, first {skipped[0]}"
         )
     return {x: _partition(x.parent.relative_to(root)) for x in filled if x in taken}
 

@@ -62,7 +62,7 @@ def create_view(admin: Admin, view: View) -> View:
             f"a window must last at least 1 ms. A sliding one lasts 1 to {OVERLAP_MAX} steps"
         )
     if taken := {view.name, view.state_log} & {log.name for log in admin.logs()}:
-        raise LogExistsError(f"the log {min(taken)} exists already")
+        raise LogExistsError(f"the log {min(taken)} already exists")
     starts = tuple(_first_offsets(admin, log) for log in sources)
     view = replace(view, starts=starts, ahead_ms=view.ahead_ms or 0)
     state = admin.create(view.state_log)
@@ -109,9 +109,7 @@ def state_of(admin: Admin, view: View) -> State:
     try:
         return msgspec.json.decode(b"".join(parts), type=State)
     except msgspec.DecodeError as error:
-        raise LogError(
-            f"somebody has changed {view.state_log} ({error}); create the view again"
-        ) from None
+        raise LogError(f"{view.state_log} was changed ({error}); create the view again") from None
 
 
 class Runner(Closing):

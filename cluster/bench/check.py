@@ -93,7 +93,7 @@ def _labelled(directory: Path) -> tuple[dict[str, Any], list[Ratio]]:
         if not fields:
             continue
         if len(fields) != 2 or fields[1] not in _WORDS:
-            raise HistoryError(number, f"VERDICTS.tsv: {line!r}; a line is FILE and VERDICT")
+            raise HistoryError(number, f"VERDICTS.tsv: {line!r}; expected FILE and VERDICT")
         name, word = fields
         model = "kv-append" if name.startswith("kv") else "cas"
         began = time.perf_counter()

@@ -59,7 +59,7 @@ def restart_seconds(
     try:
         item = client.get(key, mode=FOLLOWER, node=NodeId(node)).item
     except ClientError as error:
-        raise ChildError(f"n{node} answers no read after its restart: {error}") from None
+        raise ChildError(f"n{node} does not answer reads after its restart: {error}") from None
     if item is None or item.value != value:
         raise OperationFailedError(f"a wrong result: n{node} has lost a put in its restart")
     return time.monotonic() - began

@@ -102,7 +102,10 @@ def running(directory: Path, disk_bytes: int, say: Say) -> Iterator[dict[str, An
         )
     facts = machine(directory)
     if disk_bytes and facts["file_system"] in ("tmpfs", "ramfs"):
-        say(f"{directory.parent}: in memory, where fsync costs nothing; --data names a disk")
+        say(
+            f"{directory.parent}: this directory is in memory, where fsync costs nothing; give"
+            " --data a directory on a disk"
+        )
     try:
         yield facts
     except (ChildError, OSError, psutil.Error) as error:

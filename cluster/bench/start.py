@@ -167,4 +167,4 @@ def await_put(port: int) -> None:
             return True
         return False
 
-    wait_until(is_stored, f"port {port} takes no put")
+    wait_until(is_stored, f"port {port} does not accept puts")

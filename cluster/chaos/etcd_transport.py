@@ -25,7 +25,7 @@ def call_store(store: api.Client | Gateway, request: object) -> object:
             return store.put(key, value)
         case Batch(operations):
             return store.batch(operations)
-    raise TypeError(f"a key-value store has no request {request!r}")
+    raise TypeError(f"a key-value store does not support the request {request!r}")
 
 
 class GatewayTransport(Transport):

@@ -88,7 +88,7 @@ class KafkaTransport(Transport):
                 return self._poll()
             case ReadLog():
                 return self._read_all()
-        raise TypeError(f"Kafka has no request {request!r}")
+        raise TypeError(f"Kafka does not support the request {request!r}")
 
     def close(self) -> None:
         """Disconnect."""

@@ -150,7 +150,7 @@ class Stage(Player):
         except (ClientError, CommandError) as error:
             self.show(f"refused: {error}")
         else:
-            raise OperationFailedError("this had to be refused, but it succeeded")
+            raise OperationFailedError("this should have been refused, but it succeeded")
 
     def read_back(self) -> None:
         """Check every acknowledged write."""

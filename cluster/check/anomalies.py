@@ -149,8 +149,8 @@ def require_functions(history: History, model: str, *functions: str) -> None:
         if op.f not in functions:
             raise HistoryError(
                 op.line,
-                f"{op.f!r} is no operation of model {model}, which knows {', '.join(functions)};"
-                " choose another --model",
+                f"{op.f!r} is not an operation of model {model}, which supports"
+                f" {', '.join(functions)}; choose another --model",
             )
 
 

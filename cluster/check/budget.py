@@ -82,8 +82,8 @@ class Budget:
             return
         self._is_over = True
         raise OutOfBudgetError(
-            f"no answer within {bound} ({name}); it ended while {self.doing()};"
-            f" give more {name}, or split the history by key"
+            f"no verdict within {bound} ({name}); the check stopped while {self.doing()}; raise"
+            f" {name}, or split the history by key"
         )
 
     @contextmanager

@@ -56,7 +56,7 @@ def check_exactly_once(attempts: Iterable[Attempt], effects: Iterable[Effect]) -
             lines.append(f"{wrong}: session {name[0]}, operation {name[1]}: {count} effects")
     for name in happened.keys() - told.keys():
         kinds["unasked"] += 1
-        lines.append(f"unasked: session {name[0]}, operation {name[1]}")
+        lines.append(f"never requested: session {name[0]}, operation {name[1]}")
     facts = {"operations": len(told), "effects": happened.total(), "wrong": dict(kinds)}
     if lines:
         return Finding(NAME, Verdict.FAIL, lines[0], sorted(lines)[:_SHOWN_MAX], facts)

@@ -202,7 +202,7 @@ def _falling_terms(node: _Node) -> Iterator[str]:
             if batch.term < before:
                 yield (
                     f"{node.name}, group {group}: term {batch.term} at index {batch.base_index}"
-                    f" stands behind term {before}"
+                    f" comes after term {before}"
                 )
             before = batch.term
 
@@ -216,7 +216,7 @@ def _foreign(nodes: list[_Node]) -> Iterator[str]:
             continue
         clusters.setdefault(identity.cluster_id, node.name)
         if len(clusters) > 1:
-            yield f"{node.name} is of another cluster than {next(iter(clusters.values()))}"
+            yield f"{node.name} belongs to a different cluster than {next(iter(clusters.values()))}"
         other = owners.setdefault(identity.node, node.name)
         if other != node.name:
             yield f"{node.name} and {other} are both the log of node {identity.node}"

@@ -208,7 +208,10 @@ def build_history(events: Iterable[Event]) -> History:
                 event = event._replace(process=Unnamed(f"event {rank + 1}"))
             left = open_now.get(event.process)
             if left is not None:
-                history.warn(f"line {event.line}: process {event.process} gave up: {left}")
+                history.warn(
+                    f"line {event.line}: process {event.process} began a new operation without"
+                    f" completing this one: {left}"
+                )
             operation = Operation(
                 len(history.operations), event.process, event.f, event.key, event.value, rank,
                 call_ns=event.time, line=event.line, position=event.position,
@@ -280,7 +283,7 @@ def _begun_before(history: History, event: Event) -> Operation:
     It may have begun at any earlier time, because that claims the least.
     """
     history.warn(
-        f"line {event.line}: process {event.process} ends a transaction of unknown beginning"
+        f"line {event.line}: process {event.process} ends a transaction that has no invocation"
     )
     operation = Operation(
         len(history.operations), event.process, event.f, event.key, event.value, BEFORE,
@@ -303,7 +306,7 @@ def _complete(operation: Operation | None, event: Event, rank: int) -> None:
         raise HistoryError(
             event.line,
             f"process {event.process} ends {event.f!r}, and had begun {operation.f!r} in line"
-            f" {operation.line}{key}; a process does one thing at a time",
+            f" {operation.line}{key}; a process can run only one operation at a time",
         )
     operation.status = Status(event.type.value)
     operation.ret_ns = event.time

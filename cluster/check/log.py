@@ -113,7 +113,7 @@ def check_recorded_log(history: History) -> Finding:
                     seen.reads.append(seen.final)
                     seen.final, is_read = entries, acked_at < op.call
         except msgspec.ValidationError as error:
-            raise HistoryError(op.line, f"{op}: this is no operation of a log ({error})") from None
+            raise HistoryError(op.line, f"{op}: not a log operation ({error})") from None
     if not is_read:
         return Finding("log", Verdict.UNKNOWN, "the log was not read after the last append")
     return check_log(seen)

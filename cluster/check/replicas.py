@@ -44,7 +44,7 @@ def check_replicas(replicas: Sequence[Replica]) -> Finding:
     if lines:
         return Finding(NAME, Verdict.FAIL, lines[0], lines[:_SHOWN_MAX], facts)
     if len(by_position) != 1 or len(positions) < 2:
-        reason = f"they stand at different positions: {positions}"
+        reason = f"the replicas are at different positions: {positions}"
         if len(positions) < 2:
             reason = "there is nothing to compare with"
         return Finding(NAME, Verdict.UNKNOWN, reason, [], facts)

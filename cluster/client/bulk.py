@@ -57,7 +57,7 @@ class Listed(ABC):
     def __init__(self, sizes: Sequence[int]) -> None:
         if not 0 < len(sizes) <= BULK_OPERATIONS_MAX:
             raise EncodeError(
-                f"a bulk of {len(sizes)} operations; it holds 1 to {BULK_OPERATIONS_MAX}"
+                f"a bulk must have 1 to {BULK_OPERATIONS_MAX} operations, not {len(sizes)}"
             )
         self.sizes = sizes
 
@@ -81,7 +81,7 @@ class KeyList(Listed):
         super().__init__([QUERY_BYTES] * len(self._keys))
         lengths = set(map(len, self._keys))
         if not 0 < min(lengths) <= max(lengths) <= KEY_BYTES_MAX:
-            raise EncodeError(f"a key has 1 to {KEY_BYTES_MAX} bytes")
+            raise EncodeError(f"a key must have 1 to {KEY_BYTES_MAX} bytes")
 
     def keys(self, place: int) -> Sequence[bytes]:
         """See `Listed`."""
@@ -168,7 +168,7 @@ class GetResults(Collection[GetResult]):
     def __init__(self, fields: Sequence[list[object]]) -> None:
         """Take checked results of a READ reply. Raises ValueError if one does not answer a get."""
         if not {2}.issuperset(map(len, fields)):
-            raise ValueError("an answer to another kind of query")
+            raise ValueError("the answer is for a different kind of query")
         self._fields: Sequence[Any] = fields
 
     def __len__(self) -> int:
@@ -221,7 +221,9 @@ class BulkResult(Sequence[R_co], Generic[R_co]):
             return [self[position] for position in range(*place.indices(self._length))]
         position = place + self._length if place < 0 else place
         if not 0 <= position < self._length:
-            raise IndexError(f"no operation {place} of {self._length}")
+            raise IndexError(
+                f"operation {place} is out of range; there are {self._length} operations"
+            )
         error = self.errors.get(position)
         if error is not None:
             raise error

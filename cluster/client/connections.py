@@ -68,7 +68,10 @@ def check_endpoints(endpoints: Endpoints) -> None:
     """Raise TypeError or ValueError unless a client can use these."""
     check_has("endpoints", endpoints, "via", "the result of cluster.endpoints()")
     if len(endpoints.cluster_id) != 16 or not endpoints.nodes or not endpoints.groups > 0:
-        raise ValueError(f"a cluster has an id of 16 bytes, a node and a group, unlike {endpoints}")
+        raise ValueError(
+            "a cluster needs an id of 16 bytes, at least one node and at least one group; got"
+            f" {endpoints}"
+        )
 
 
 class Connections:

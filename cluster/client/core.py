@@ -216,8 +216,9 @@ class ClientCore:
             or shared.pending_bytes >= config.pending_bytes_max
         ):
             raise DefiniteError(
-                f"{shared.pending} operations of {shared.pending_bytes} bytes are pending; the "
-                f"client holds {config.pending_operations_max} or {config.pending_bytes_max} bytes"
+                f"{shared.pending} operations of {shared.pending_bytes} bytes are pending; the"
+                f" client's limit is {config.pending_operations_max} or"
+                f" {config.pending_bytes_max} bytes"
             )
         if deadline < self._expire_at:  # noqa: PLR1730 - `min` is a call, and this runs for every put
             self._expire_at = deadline
@@ -343,9 +344,11 @@ class ClientCore:
 def _check_query(query: Query) -> None:
     if isinstance(query, Get):
         if not 0 < len(query.key) <= KEY_BYTES_MAX:
-            raise DefiniteError(f"a key of {len(query.key)} bytes; a key has 1 to {KEY_BYTES_MAX}")
+            raise DefiniteError(f"a key must have 1 to {KEY_BYTES_MAX} bytes, not {len(query.key)}")
     elif isinstance(query, ModelQuery):
         if len(query.packed) > QUERY_BYTES_MAX:
-            raise DefiniteError(f"range bounds have up to {KEY_BYTES_MAX} bytes")
+            raise DefiniteError(f"range bounds must have at most {KEY_BYTES_MAX} bytes")
     elif max(len(query.start), len(query.end)) > KEY_BYTES_MAX or query.limit < 0:
-        raise DefiniteError(f"range bounds have up to {KEY_BYTES_MAX} bytes, and limit is ≥ 0")
+        raise DefiniteError(
+            f"range bounds must have at most {KEY_BYTES_MAX} bytes, and limit must be 0 or more"
+        )

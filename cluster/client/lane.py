@@ -382,7 +382,7 @@ class Lane:
         if not isinstance(reply, WriteReply) or len(reply.outcomes) != flight.count:
             # The answer is OK, so some operations were applied, but it is unknown which.
             flight.lost = True
-            self._fail(flight, "the answer does not fit the request")
+            self._fail(flight, "the answer does not match the request")
             return
         doubt = flight.in_doubt
         self._drop(flight)
@@ -435,7 +435,9 @@ class Lane:
         results = reply.results if isinstance(reply, ReadReply) else ()
         if not 0 < len(results) <= sum(flight.spans):
             for pending in flight.live():
-                self._complete(pending, None, DefiniteError("the answer does not fit the request"))
+                self._complete(
+                    pending, None, DefiniteError("the answer does not match the request")
+                )
             return
         left: list[Waiting] = []
         start = 0
@@ -498,7 +500,7 @@ class Lane:
         doubt = isinstance(flight, WriteFlight) and flight.in_doubt
         unheard = self.route.heard_at <= pending.submitted and not self._pinned
         seconds = max(0, pending.deadline - pending.submitted) / 1e9
-        text = f"not answered within {seconds:.3g} s; last: {self.route.trouble}"
+        text = f"not answered within {seconds:.3g} s; last problem: {self.route.trouble}"
         if unheard:
             return NoQuorumIndefiniteError(text) if doubt else NoQuorumDefiniteError(text)
         error = IndefiniteError(text) if doubt else DefiniteError(text)

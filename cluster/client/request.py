@@ -235,6 +235,6 @@ def decode_result(
     if isinstance(subject, ModelQuery) and isinstance(fields[0], bytes):
         return fields[0]
     if len(fields) != 3 or not isinstance(subject, Range):
-        raise ValueError("an answer to another kind of query")
+        raise ValueError("the answer is for a different kind of query")
     revision, items, more = cast("tuple[int, list[list[Any]], bool]", fields)
     return RangeResult((revision,), tuple(KeyValue(*item) for item in items), more)

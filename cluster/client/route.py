@@ -116,11 +116,11 @@ class Route:
             if self._failures < _HINTS_IN_A_ROW:
                 self._failures += 1
                 self.resume_at = now
-                self.trouble = f"node {node}: not the leader, names node {hint}"
+                self.trouble = f"node {node}: not the leader, redirects to node {hint}"
                 return
-            self._back_off(now, f"node {node}: not the leader, names node {hint}")
+            self._back_off(now, f"node {node}: not the leader, redirects to node {hint}")
             return
-        names = f"names node {origin.leader}" if origin.leader else "and knows no leader"
+        names = f"redirects to node {origin.leader}" if origin.leader else "and knows no leader"
         self.failed(node, now, f"not the leader, {names}")
 
     def timed_out(self, node: NodeId, now: int) -> None:

@@ -86,7 +86,8 @@ def _check_fields(request: Any, kind: type[ValueError]) -> None:
     """Raise `kind` with the name of the first field that has a wrong type. This is too slow for every request."""
     if not isinstance(request, Write | Read | Compare):
         raise kind(
-            f"a malformed request: {request!r:.60} is no Put, Select, Txn or the like"
+            "a malformed request: expected Put, Select, Txn or another request type, got"
+            f" {request!r:.60}"
         ) from None
     for declared in msgspec.structs.fields(request):
         value = getattr(request, declared.name)
@@ -291,6 +292,6 @@ class Store:
                 raise RefusedError(Why.LEASE_NOT_FOUND)
             if (left_s := deadline - monotonic()) < 0:
                 self.do(Delete(key))
-                raise TimeoutError(f"somebody else still holds the lock after {wait_s:g} s")
+                raise TimeoutError(f"another client still holds the lock after {wait_s:g} s")
             wait_ms = math.ceil(1000 * min(left_s, 60))
             _finished(changed(ahead.key, ahead.end, found.revision, fresh._ask, wait_ms=wait_ms))

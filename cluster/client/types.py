@@ -177,7 +177,7 @@ def stale(seconds: float) -> ReadMode:
     """Return the mode in which a follower answers with a state that is at most `seconds` old."""
     check_number("seconds", seconds)
     if not 0 <= seconds <= READ_AGE_MS_MAX / 1000:  # this also refuses nan
-        raise ValueError(f"an age of {seconds} s; the maximum is {READ_AGE_MS_MAX // 1000} s")
+        raise ValueError(f"the age is {seconds} s; the maximum is {READ_AGE_MS_MAX // 1000} s")
     return ReadMode(Consistency.FOLLOWER, int(seconds * 1000))
 
 
@@ -209,12 +209,12 @@ def read_mode(text: str) -> ReadMode:
             seconds = _seconds(text.removeprefix("stale:"))
         except ValueError:
             raise ValueError(
-                f"{text!r}: a number of seconds is needed, as in stale:0.5 or stale:500ms"
+                f"{text!r}: expected a number of seconds, as in stale:0.5 or stale:500ms"
             ) from None
         return stale(seconds)
     modes = {"linearizable": LINEARIZABLE, "lease": LEASE, "follower": FOLLOWER, "local": LOCAL}
     if text not in modes:
-        raise ValueError(f"{text!r} is none of: {', '.join(modes)}, stale:SECONDS")
+        raise ValueError(f"{text!r} is not one of: {', '.join(modes)}, stale:SECONDS")
     return modes[text]
 
 
@@ -240,7 +240,7 @@ class Range:
         """Refuse wrong types, as `Get` does."""
         check_bytes(self.start, self.end)
         if not isinstance(self.limit, int):
-            raise TypeError(f"limit: a whole number is needed, not {type(self.limit).__name__}")
+            raise TypeError(f"limit: expected an integer, got {type(self.limit).__name__}")
 
 
 class ModelQuery(msgspec.Struct, frozen=True):

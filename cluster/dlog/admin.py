@@ -80,7 +80,7 @@ class Admin(Closing):
         check_endpoints(endpoints)
         check_seconds("timeout", timeout)
         if not 0 < timeout <= TIMEOUT_S_MAX:
-            raise ValueError(f"timeout: more than 0 and at most {TIMEOUT_S_MAX} seconds are needed")
+            raise ValueError(f"timeout must be above 0 and at most {TIMEOUT_S_MAX} seconds")
         self.timeout = timeout
         self.map = Client(with_fields(endpoints, groups=1), timeout=timeout).allowing_reserved()
         """A client of group 0. It may change raftdeck's own keys."""
@@ -134,7 +134,7 @@ class Admin(Closing):
 
         def add(catalog: Catalog) -> Catalog:
             if any(each.name == log.name for each in catalog.logs):
-                raise changes.LogExistsError(f"the log {log.name} exists already")
+                raise changes.LogExistsError(f"the log {log.name} already exists")
             return changes.with_log(catalog, log)
 
         self._change(add)
@@ -235,9 +235,7 @@ class Admin(Closing):
             if if_damaged is not None:
                 return value, if_damaged
             key = CATALOG_KEY.decode()
-            raise LogError(
-                f"somebody has overwritten the key {key} ({error}); put it back"
-            ) from None
+            raise LogError(f"the key {key} was overwritten ({error}); restore its value") from None
 
     def _change(
         self, change: Callable[[Catalog], Catalog], *, if_damaged: Catalog | None = None

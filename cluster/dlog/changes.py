@@ -62,7 +62,9 @@ def partition_of(log: LogSpec, number: int) -> Partition:
 def check(log: LogSpec, members: Sequence[int] | None) -> None:
     """Refuse settings that contradict each other, or the `members`, if they are given."""
     if not re.match(NAME_PATTERN, str(log.name)):
-        raise LogError(f"log {log.name!r}: a name has 1 to 249 letters, digits, '.', '_' or '-'")
+        raise LogError(
+            f"log {log.name!r}: a name must have 1 to 249 letters, digits, '.', '_' or '-'"
+        )
     try:
         msgspec.json.decode(msgspec.json.encode(log), type=LogSpec)
     except (msgspec.ValidationError, UnicodeError) as error:
@@ -77,7 +79,7 @@ def check(log: LogSpec, members: Sequence[int] | None) -> None:
     if unknown := nodes - set(members):
         raise LogError(f"there is no {names(unknown)}; the cluster has {names(members)}")
     if len(nodes) < len(log.nodes):
-        raise LogError("the list of storage nodes has a node twice")
+        raise LogError("the list of storage nodes names a node twice")
     needed = how.n + (not log.sequencer_stores)
     if len(nodes) < needed:
         who = f"{how.n} copies" + (
@@ -106,7 +108,7 @@ def without_log(catalog: Catalog, name: str | LogSpec) -> Catalog:
 def divided(log: LogSpec, count: int, first_id: int) -> LogSpec:
     """Give a new log its partitions. Their ids are consecutive, so they are in different groups."""
     if not 1 <= count <= PARTITIONS_MAX:
-        raise LogError(f"a log has 1 to {PARTITIONS_MAX} partitions, not {count}")
+        raise LogError(f"a log must have 1 to {PARTITIONS_MAX} partitions, not {count}")
     bounds = pairwise(HASHES * each // count for each in range(count + 1))
     return replace(
         log, partitions=tuple(Partition(n, *its) for n, its in enumerate(bounds, first_id))
@@ -127,7 +129,7 @@ def split(log: LogSpec, number: int, *, first_id: int | None = None) -> LogSpec:
     """Close a partition. Two new ones take half of its keys each. See `merge` for `first_id`."""
     old = partition_of(log, number)
     if old.high - old.low < 2:
-        raise LogError(f"partition {number} has only one hash of keys left")
+        raise LogError(f"partition {number} cannot be split, because it covers only one key hash")
     return _succeeded(log, [old], [old.low, (old.low + old.high) // 2, old.high], first_id)
 
 

@@ -90,7 +90,8 @@ class Consumer(Closing):
         for number, offset in self.positions.items():
             if number in found and not 0 <= offset <= found[number].stop:
                 raise LogError(
-                    f"partition {number} ends at offset {found[number].stop}, and has no {offset}"
+                    f"partition {number} ends at offset {found[number].stop}, so it has no offset"
+                    f" {offset}"
                 )
         if self._transactions is not None:
             found = self._admin.offsets(self._log, self._numbers(), committed=True)

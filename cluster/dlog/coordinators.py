@@ -52,7 +52,7 @@ class SharedMark:
     def raise_to(self, value: int) -> None:
         """See `node.dlog.ids.Mark`. Also raises `ClientError`."""
         if self._client.cas(self._key, self._value, b"%d" % value).code != OutcomeCode.OK:
-            raise IdError("another coordinator has taken this number")
+            raise IdError("another coordinator has taken this coordinator number")
         self._value, self.reserved = b"%d" % value, value
 
 
@@ -90,7 +90,7 @@ def _lease_number(store: Store, lease: int, address: str) -> int:
             Txn([Compare(key, "version", "=", 0)], [Put(key, address.encode(), lease)])
         ).succeeded:
             return number
-    raise IdError("all numbers are leased")
+    raise IdError("all coordinator numbers are leased")
 
 
 class Ids(Closing):
@@ -111,7 +111,7 @@ class Ids(Closing):
     def take(self, key: bytes = b"", count: int = 1) -> range:
         """Return 1 to 4,096 new ids. Raises `ClientError` if no coordinator answers."""
         if not 1 <= count <= IDS_MAX:
-            raise ValueError(f"count: 1 to {IDS_MAX} are possible")
+            raise ValueError(f"count must be from 1 to {IDS_MAX}")
         for age_s in (LEASE_S, 0, 0):
             if monotonic() - self._looked_at >= age_s:
                 self._connect()

@@ -94,7 +94,9 @@ class Progress(NamedTuple):
 def checked(name: str) -> str:
     """Return the name of a group or a transactional id. Raises `LogError`."""
     if not 0 < len(name.encode(errors="replace")) <= NAME_BYTES_MAX or not name.isprintable():
-        raise LogError(f"{name[:40]!r}: a name has 1 to {NAME_BYTES_MAX} bytes of printable text")
+        raise LogError(
+            f"{name[:40]!r}: a name must have 1 to {NAME_BYTES_MAX} bytes of printable text"
+        )
     return name
 
 

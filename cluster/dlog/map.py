@@ -48,7 +48,7 @@ def decoded(item: KeyValue, kind: type[T], *, newest: int = 1) -> T:
     except NewerFormatError as error:
         raise LogError(str(error)) from None
     except (msgspec.DecodeError, RecursionError) as error:
-        raise LogError(f"somebody has overwritten the key {key} ({error}); put it back") from None
+        raise LogError(f"the key {key} was overwritten ({error}); restore its value") from None
 
 
 class Map:

@@ -281,10 +281,10 @@ def _sizes_of(records: list[Record]) -> list[int]:
             if record.time_ms < 0:
                 raise ValueError("time_ms must not be negative")
         except (ValueError, OverflowError) as error:
-            raise TypeError(f"a wrong record: {error}") from None
+            raise TypeError(f"invalid record: {error}") from None
         sizes.append(RECORD_OVERHEAD_BYTES + len(packed))
     if max(sizes, default=0) > RECORD_BYTES_MAX + RECORD_OVERHEAD_BYTES:
         raise LogError(
-            f"a record has at most {RECORD_BYTES_MAX:,} bytes; this one has about {max(sizes):,}"
+            f"a record can have at most {RECORD_BYTES_MAX:,} bytes; this one has about {max(sizes):,}"
         )
     return sizes

@@ -176,7 +176,7 @@ class Reader:
                             batches[-1].head.end - 1,
                         )
                     return batches
-                trouble = "the node that has it does not answer"
+                trouble = "the node that stores the record does not answer"
             self._move_to(self.offset)
             if self._loop.now >= deadline:
                 raise NoQuorumDefiniteError(

@@ -67,5 +67,5 @@ def register(client: Client, subject: str, text: str, rule: Compatibility = "bac
 
 def _prefix(subject: str) -> bytes:
     if not subject or "/" in subject or not subject.isprintable():
-        raise LogError(f"subject {subject!r}: a name without '/' is needed")
+        raise LogError(f"subject {subject!r}: expected a name without '/'")
     return _PREFIX + subject.encode() + b"/"

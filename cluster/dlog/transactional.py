@@ -72,7 +72,7 @@ class TransactionalProducer(Closing):
         if consumer is not None:
             check_has("consumer", consumer, "note_commit", "a GroupConsumer")
         if self._number:
-            raise LogError("a transaction is open already")
+            raise LogError("a transaction is already open")
         began_s = monotonic()
         try:
             self._begin()

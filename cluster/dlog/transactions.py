@@ -169,7 +169,7 @@ class Transactions:
         """
         if not 0 < timeout_ms <= TIMEOUT_MS_MAX:
             raise LogError(
-                f"a transaction may take more than 0 and at most {TIMEOUT_MS_MAX // 1000} s"
+                f"the timeout of a transaction must be above 0 and at most {TIMEOUT_MS_MAX // 1000} s"
             )
         producer = producer_of(name)
         while True:
@@ -232,7 +232,7 @@ class Transactions:
         group = progress.group
         offsets = state.offsets | {group: {**state.offsets.get(group, {}), **progress.offsets}}
         if sum(max(1, len(each)) for each in offsets.values()) > OFFSETS_MAX:
-            raise LogError(f"a transaction commits at most {OFFSETS_MAX} offsets")
+            raise LogError(f"a transaction can commit at most {OFFSETS_MAX} offsets")
         note = Put(key_of(group, f"staged/{producer}"), msgspec.json.encode([*offsets[group]]))
         if await self._store(
             producer, revision, replace(state, offsets=offsets), progress.guards, [note]
@@ -446,7 +446,7 @@ class Transactions:
         request = Append(partition, origin, crc32c(_MARKER), _MARKER)
         reply = await self._router.ask(request, self._router.loop.now + self._timeout_ns)
         if isinstance(reply, Failed) and reply.problem is not Problem.REMOVED:
-            raise MarkerError(f"a partition does not take the marker of a transaction: {reply}")
+            raise MarkerError(f"a partition does not accept the marker of a transaction: {reply}")
 
 
 def _epoch_at(wall_ms: int) -> int:

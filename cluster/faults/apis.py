@@ -110,7 +110,7 @@ def check_subjects(requests: str, given: Mapping[str, object]) -> None:
     for option, kinds in WITH_SUBJECT.items():
         if option in given and (wrong := [x for x in requests.split(",") if x not in kinds]):
             raise UsageError(
-                f"--{option}: {wrong[0]} names no {option}; leave the option out, or choose from: {', '.join(kinds)}"
+                f"--{option}: {wrong[0]} does not specify a {option}; leave the option out, or choose from: {', '.join(kinds)}"
             )
 
 
@@ -119,7 +119,7 @@ def check_error(requests: str, error: object, *, is_applied: bool = False) -> No
     api = api_of(requests)
     if error not in ERRORS[api]:
         name = str(error)[:60]
-        raise UsageError(f"--error: {name!r} is no error of {api}{choices(name, ERRORS[api])}")
+        raise UsageError(f"--error: {name!r} is not an error of {api}{choices(name, ERRORS[api])}")
     for kind in requests.split(","):
         if is_applied and error in IN_THE_REPLY.get(kind, ()):
             raise UsageError(

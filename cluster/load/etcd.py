@@ -31,7 +31,9 @@ HISTORY_BYTES: Final = 32 << 20
 QUOTA_BYTES: Final = 2 << 30
 """The default of etcd. Before version 3.6, it does not report its quota."""
 _OTHER_KEYS: Final = (b"\0", PREFIX), (PREFIX[:-1] + bytes([PREFIX[-1] + 1]), b"\0")
-_FULL: Final = "half of etcd's quota is in use, and it has keys of yours; compact and defragment it"
+_FULL: Final = (
+    "half of etcd's quota is in use, and it holds keys that you wrote; compact and defragment it"
+)
 _REVISION_BYTES: Final = 256
 """About what etcd needs for a revision, besides its value."""
 
@@ -98,12 +100,12 @@ class EtcdTarget:
     def _find_leader(self) -> str:
         if not self._leader:
             self._disconnect()  # a member may have restarted
-            claims, problem = [], "no member leads"
+            claims, problem = [], "no member is the leader"
             for address in self._idle:
                 try:
                     status = self._call(address, "maintenance/status", {}, STATUS_TIMEOUT_S)
                 except ClientError as error:
-                    problem = f"no member that answers leads; {error}"
+                    problem = f"no member that answers is the leader; {error}"
                     continue
                 if status.get("leader") == status["header"]["member_id"]:
                     claims.append((int(status["raftTerm"]), address))

@@ -43,7 +43,7 @@ class LoadGuard:
             return ""
         self._look_at_s = now_s + LOOK_S
         if now_s - self._turned_s >= UNATTENDED_S:
-            return f"no knob was turned for {UNATTENDED_S // 60} minutes"
+            return f"no knob was changed for {UNATTENDED_S // 60} minutes"
         disk = shutil.disk_usage(self._data_dir)
         if disk.free < min(FREE_BYTES_MIN, disk.total // 10):
             return f"the disk has only {disk.free >> 20:,} MiB free"

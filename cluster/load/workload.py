@@ -109,16 +109,16 @@ def read_input(path: Path) -> Workload:
     except OSError as error:
         raise _unreadable(path, error) from error
     if path.exists():
-        raise WorkloadError(f"{path}: neither a file nor a directory; name one of these")
+        raise WorkloadError(f"{path}: neither a file nor a directory; check the path")
     raise WorkloadError(f"{path}: no such file or directory; check the path of --input")
 
 
 def synthetic(keys: int, value_bytes: int, seed: int = 0) -> Workload:
     """Return a fixed number of keys that are written again and again in order, each time with new values."""
     if keys < 1:
-        raise WorkloadError(f"{keys} keys; a load needs at least 1")
+        raise WorkloadError(f"a load needs at least 1 key, not {keys}")
     if not 0 <= value_bytes <= VALUE_BYTES_MAX:
-        raise WorkloadError(f"values of {value_bytes} bytes; a value has 0 to {VALUE_BYTES_MAX}")
+        raise WorkloadError(f"a value must have 0 to {VALUE_BYTES_MAX} bytes, not {value_bytes}")
     names = [b"key-%08d" % number for number in range(keys)]
     noise = random.Random(seed).randbytes(_NOISE_BYTES + value_bytes)
 
@@ -149,7 +149,7 @@ class _File:
 def _from_directory(directory: Path, name: str) -> Workload:
     files = tuple(_find(os.fsencode(directory)))
     if not files:
-        raise WorkloadError(f"{directory}: holds no files; name a directory with some in it")
+        raise WorkloadError(f"{directory}: contains no files; name a directory that has files")
     items = sum(max(1, -(-file.size // CHUNK_BYTES)) for file in files)
 
     def read(_round: int) -> Iterator[Item]:
@@ -247,7 +247,8 @@ def _checked_key(key: bytes, path: bytes) -> bytes:
     bound = KEY_BYTES_MAX - _SUFFIX_BYTES_MAX
     if len(key) > bound:
         raise WorkloadError(
-            f"{os.fsdecode(path)}: its key has {len(key)} bytes, at most {bound}; shorten the path"
+            f"{os.fsdecode(path)}: its key has {len(key)} bytes, but the limit is {bound};"
+            " shorten the path"
         )
     return key
 

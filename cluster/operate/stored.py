@@ -71,7 +71,7 @@ def find_stored(where: str) -> StoredCluster:
         found = look_at(data_dir)
         if found is None:
             raise UsageError(
-                f"{data_dir}: no data directory of raftdeck's (it holds no {SPEC_FILE} of a cluster)",
+                f"{data_dir}: not a raftdeck data directory (it has no valid {SPEC_FILE})",
             )
         return found
     known = known_clusters()
@@ -155,7 +155,7 @@ def _remove_everywhere(data_dir: Path) -> Removed:
         freed, lost = remove_from_hosts(spec)
     except CommandError as error:
         raise UnfitEnvironmentError(
-            f"{error}. If the hosts are gone for good, add --only-here"
+            f"{error}. If the hosts are permanently gone, add --only-here"
         ) from None
     here = _remove(data_dir)
     away = tuple(

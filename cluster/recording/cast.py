@@ -85,7 +85,7 @@ def cast(
         before = picture
         used += sum(len(line.encode()) + 1 for line in lines)
         if used > film.bytes_max:
-            yield _line(at, "m", f"cut: the film has reached {film.bytes_max >> 20} MiB")
+            yield _line(at, "m", f"truncated: the animation has reached {film.bytes_max >> 20} MiB")
             break
         yield from lines
     if begin >= 0:

@@ -78,7 +78,7 @@ def chunk_runs(place: Path) -> tuple[list[ChunkRun], list[str]]:
         except OSError as error:
             damage.append(f"{path}: {error.strerror}")
         except (struct.error, msgspec.ValidationError, *MALFORMED):
-            damage.append(f"{path}: its header is cut or damaged; the file is not read")
+            damage.append(f"{path}: its header is truncated or damaged; the file is not read")
         else:
             runs.setdefault(name, ChunkRun(header, [])).paths.append(path)
     return list(runs.values()), damage
@@ -91,7 +91,7 @@ def _header(start: bytes) -> tuple[str, RunHeader]:
         raise ValueError("bad checksum")
     document = msgpack.unpackb(body)
     if document["schema"] != _SCHEMA:
-        raise ValueError("another schema")
+        raise ValueError("unknown schema")
     return str(document["run"]), msgspec.convert(document, RunHeader)
 
 
@@ -105,7 +105,7 @@ def convert(run: ChunkRun) -> tuple[sqlite3.Connection, list[str]]:
                 content = path.read_bytes()
                 if (end := _insert(database, content)) < len(content):
                     damage.append(
-                        f"{path}: the record at byte {end:,} is cut or damaged;"
+                        f"{path}: the record at byte {end:,} is truncated or damaged;"
                         f" {len(content) - end:,} bytes are not read"
                     )
     except (OSError, sqlite3.Error) as error:

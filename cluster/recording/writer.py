@@ -108,7 +108,7 @@ class Recorder:
         """Return, once each, that the recording has stopped, continues, or has gaps; None if nothing is new."""
         if self.dropped and not self._told:
             self._told = True
-            return "gaps in the recording: the disk is too slow; the cluster goes on"
+            return "gaps in the recording: the disk is too slow; the cluster keeps running"
         return self._writer.news.popleft() if self._writer.news else None
 
     def close(self) -> None:
@@ -287,7 +287,7 @@ class _Writer:
             self._set_aside()
         if not self.stopped:
             why = f"{error.strerror}: {error.filename}" if isinstance(error, OSError) else error
-            self._tell(f"not recorded: {why}; the cluster goes on")
+            self._tell(f"not recorded: {why}; the cluster keeps running")
         self.stopped = True
 
     def _set_aside(self) -> None:

@@ -35,10 +35,10 @@ def _omissions(plan: Plan, steps: Sequence[Step]) -> Iterator[str]:
     if plan.policy_changes:
         yield f"left out: {len(plan.policy_changes)} changes of the sync policy"
     if plan.sync_turns:
-        yield f"left out: {len(plan.sync_turns)} turns of the knob sync, so syncs stay on"
+        yield f"left out: {len(plan.sync_turns)} changes of the knob sync, so syncs stay on"
     kinds = {fault.kind.value for fault, step in zip(plan.faults, steps, strict=True) if step.say}
     if kinds:
-        yield f"the closest real faults stand for: {', '.join(sorted(kinds))}"
+        yield f"these faults are replaced by the closest real ones: {', '.join(sorted(kinds))}"
 
 
 def _step(fault: ScheduledFault) -> Step:

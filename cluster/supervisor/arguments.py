@@ -18,7 +18,7 @@ def integer(args: Mapping[str, Any], name: str, default: int | None) -> int | No
     value = args.get(name, default)
     if value is not None and type(value) is not int:
         # Its value is not quoted, because nested lists could be too deep for that.
-        raise UsageError(f"{name}: a {type(value).__name__} is no whole number")
+        raise UsageError(f"{name}: expected an integer, got {type(value).__name__}")
     return value
 
 
@@ -42,5 +42,5 @@ def options(args: Mapping[str, Any]) -> dict[str, Any]:
     """Return the options of a verb. The verb itself checks their values."""
     options = args.get("options", {})
     if not isinstance(options, dict) or not all(isinstance(name, str) for name in options):
-        raise UsageError("options: a map of names is needed")
+        raise UsageError("options: expected a map with string keys")
     return options

@@ -54,7 +54,7 @@ def start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProgr
     spec, program = _fitted(spec, program)
     require_extras(spec)
     if program is not None and spec.on:
-        raise UsageError("on: a special node runs only on this machine")
+        raise UsageError("on: a custom node program runs only on this machine")
     if (found := load_spec(spec.data_dir)) is not None:
         spec = replace(spec, cluster_id=found.cluster_id)
     run_dir = run_dir_of(spec.name)
@@ -146,7 +146,7 @@ def _await_report(process: subprocess.Popen[bytes], spec: ClusterSpec, report: i
     cause = cause_in(process.stderr.read(ERROR_BYTES_MAX))
     process.stderr.close()
     process.wait()
-    raise start_failure(cause or "it said nothing")
+    raise start_failure(cause or "it printed no error")
 
 
 def start_failure(cause: str) -> UnfitEnvironmentError:

@@ -87,7 +87,7 @@ class Members:
     def add(self, count: int, *, logs: str = "protect") -> Operation:
         """Add new nodes, and wait until they vote."""
         if count < 1:
-            raise UsageError(f"count: {count}; at least one node can be added")
+            raise UsageError(f"count must be at least 1, not {count}")
         options = {"logs": OPTIONS["logs"].read(logs)}
         yield from self._operations.replayed()
         self.check(count, (), options)
@@ -155,7 +155,9 @@ class Members:
         if not left and not count:
             raise UsageError("the last node cannot be removed; see: raftdeck down")
         if len(left) + count > NODES_MAX:
-            raise UsageError(f"{len(left) + count} nodes; a cluster has at most {NODES_MAX}")
+            raise UsageError(
+                f"the cluster would have {len(left) + count} nodes; the limit is {NODES_MAX}"
+            )
         frame = self._operations.observer.newest_frame(os.getpid())
         if count and (lost := lost_quorum(frame)):
             raise UnavailableError(
@@ -170,9 +172,9 @@ class Members:
         while not self._settled:
             if time.monotonic() > deadline:
                 raise UnavailableError(
-                    f"{what}, but the change is not complete after {WAIT_S:.0f} s; it goes on: see"
-                    " raftdeck status. If logs wait for nodes that are down or frozen, start or resume these;"
-                    " if their data is gone, repeat the command with --logs stop",
+                    f"{what}, but the change is not complete after {WAIT_S:.0f} s; it continues:"
+                    " see raftdeck status. If logs wait for nodes that are down or frozen, start"
+                    " or resume these; if their data is gone, repeat the command with --logs stop",
                 )
             yield
 
@@ -260,7 +262,7 @@ class Members:
             try:
                 self._write(replace(self.spec, last_voters=self.wanted))
             except CommandError as error:
-                self._report(0, f"the change of the members cannot end yet: {error}")
+                self._report(0, f"the membership change cannot finish yet: {error}")
                 return False
             self._hindrances.pop(0, None)
         return True

@@ -152,7 +152,9 @@ class Operations:
         action = request.action
         verb = ACTIONS_BY_NAME.get(action)
         if verb is None:
-            raise UsageError(f"no action {action!r}; choose from: {', '.join(ACTIONS_BY_NAME)}")
+            raise UsageError(
+                f"unknown action {action!r}; choose from: {', '.join(ACTIONS_BY_NAME)}"
+            )
         if verb.group == "file" and verb.word != "heal" and self.spec.on:
             self.spec.require_local(verb.command)
         if verb.command in FEATURES:
@@ -169,7 +171,9 @@ class Operations:
         needs_process = verb.group not in ("net", "clock", "client") and verb.word != "heal"
         busy = self._leaving if action in self.further else self._busy if needs_process else set()
         yield from _until(
-            lambda: busy.isdisjoint(selection.nodes), BUSY_TIMEOUT_S, "another operation is at work"
+            lambda: busy.isdisjoint(selection.nodes),
+            BUSY_TIMEOUT_S,
+            "another operation is in progress",
         )
         chosen = [
             n
@@ -269,7 +273,7 @@ class Operations:
         life = process.starts
         process.kill()
         yield from _until(
-            lambda: not process.lives(life), KILL_TIMEOUT_S, f"{self.spec.names(node)} does not die"
+            lambda: not process.lives(life), KILL_TIMEOUT_S, f"{self.spec.names(node)} did not exit"
         )
 
     def stop(self, node: int) -> Operation:
@@ -411,7 +415,7 @@ class Operations:
         )
         if not process.alive:
             raise OperationFailedError(
-                f"{self.spec.names(node)} ended before that: {process.exited}"
+                f"{self.spec.names(node)} ended before it reached that state: {process.exited}"
             )
 
     # --- requests to one node ---------------------------------------------------------

@@ -36,7 +36,9 @@ def parse_arguments(arguments: list[str] | None) -> argparse.Namespace:
     parser.add_argument("--spec", required=True, help="a CLUSTER.json, or - for standard input")
     parser.add_argument("--data-dir", type=Path, required=True)
     parser.add_argument("--run-dir", type=Path, required=True)
-    parser.add_argument("--lifeline-fd", type=int, help="end of file on it ends the cluster")
+    parser.add_argument(
+        "--lifeline-fd", type=int, help="the cluster stops at end of file on this descriptor"
+    )
     parser.add_argument("--report-fd", type=int, help="where the outcome of the start is written")
     parser.add_argument(
         "--node-program",

@@ -27,7 +27,7 @@ def how_to_begin() -> str:
     # The old data that `raftdeck recover` keeps has a point in its name, and cannot be started by it.
     stopped = [name for name, path in known_clusters() if not path.suffix and _starts_by_name(path)]
     if not stopped:
-        return "begin: raftdeck up -n 3"
+        return "to start one: raftdeck up -n 3"
     if DEFAULT_NAME in stopped:
         return f"start {DEFAULT_NAME} again: raftdeck up"
     return f"start {stopped[-1]} again: raftdeck up --name {stopped[-1]}"

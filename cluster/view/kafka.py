@@ -115,7 +115,7 @@ def coordinator_of(frame: ClusterFrame, name: str) -> int:
         return node
     if node not in reports or reports[node].has_more_ids:
         raise LookupError(
-            f"{frame.names(node)} does not tell whether {name!r} is a transactional id"
+            f"{frame.names(node)} does not report whether {name!r} is a transactional id"
         )
     return leader_in(GROUPS_TOPIC)
 

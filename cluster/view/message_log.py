@@ -115,7 +115,7 @@ class MessageLog:
             elif note.what == "did":
                 self._add(self._record(at_us, note, NUMBERED(node), ""))
             elif note.what == "gap":
-                self.gap(node, at_us, f"could not keep {note.number:,} of its notes")
+                self.gap(node, at_us, f"dropped {note.number:,} of its message records")
             elif message := self._open.get((node, report.life, note.number)):
                 self._move(message, at_us, note)
         self.reported_us[node] = until_us

@@ -78,14 +78,14 @@ SELECTORS: Final[Mapping[str, str]] = {
     "leader:orders/2": "the leader of this partition of a topic or log; without /2: of its only one",
     "coordinator:billing": "the coordinator of this Kafka consumer group or transactional id",
     "followers": "the running nodes that do not lead group 0",
-    "follower": "one of them, drawn with --seed",
+    "follower": "one of them, chosen with --seed",
     "majority": "the smallest majority: the nodes with the lowest numbers",
     "minority": "all nodes that are not in `majority`",
     "newest": "the node with the highest number",
     "up": "the nodes that run",
     "frozen": "the nodes that are paused",
     "down": "the nodes that are killed, stopped or crashed",
-    "random": "one node to which the verb applies, drawn with --seed",
+    "random": "one node to which the verb applies, chosen with --seed",
     "all": "every node",
 }
 
@@ -122,7 +122,7 @@ def select(
     for a name that does not exist, failed for one that matches no node now.
     """
     if len(text) > SELECTOR_LENGTH_MAX:
-        raise CommandError(Exit.USAGE, f"selector of {len(text)} characters")
+        raise CommandError(Exit.USAGE, f"the selector is too long: {len(text)} characters")
     nodes: set[int] = set()
     notes: list[str] = []
     for term in text.split(","):
@@ -171,7 +171,7 @@ def _random(
 ) -> tuple[list[int], str]:
     pool = sorted(_UP(frame) if candidates is None else candidates)
     if not pool:
-        raise CommandError(Exit.FAILED, f"selector {term!r}: there is no node to draw from")
+        raise CommandError(Exit.FAILED, f"selector {term!r}: there is no node to choose from")
     drawn_from = random.SystemRandom().randrange(1 << 32) if seed is None else seed
     node = random.Random(drawn_from).choice(pool)
     return [node], f"{term} picked {frame.names(node)} (--seed {drawn_from})"

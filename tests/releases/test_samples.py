@@ -221,9 +221,9 @@ def test_damage_in_a_recording_of_version_1_is_named(first):
     path.write_bytes(path.read_bytes()[:-1])
     with Recording.open(path) as recording:
         assert len(recording) == whole - 1
-        assert "is cut or damaged" in recording.damage[0]
+        assert "is truncated or damaged" in recording.damage[0]
     path.write_bytes(path.read_bytes()[:30])
-    with pytest.raises(CommandError, match="its header is cut or damaged"):
+    with pytest.raises(CommandError, match="its header is truncated or damaged"):
         Recording.open(path)
 
 
@@ -250,7 +250,7 @@ def test_a_directory_of_a_newer_version_is_refused_and_not_changed(directory, op
 
 def test_a_damaged_version_is_not_taken_for_version_1(second):
     (second / "ledger/n1/dlog/FORMAT").write_text("for\0\0")
-    with pytest.raises(StartError, match="dlog/FORMAT: does not name a format"):
+    with pytest.raises(StartError, match="dlog/FORMAT: no valid format version"):
         open_records(second / "ledger")
 
 

@@ -52,7 +52,7 @@ def test_a_corpus_continues_beside_its_original(stored, caplog):
     write_corpus(path, corpus)
     assert path.read_bytes() == original
     assert read_corpus(path) == read_corpus(stored / "corpus.v2.json") == corpus
-    assert f"it continues in {stored / 'corpus.v2.json'}" in caplog.text
+    assert f"new data is saved in {stored / 'corpus.v2.json'}" in caplog.text
 
 
 @converted

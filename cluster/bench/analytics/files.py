@@ -377,5 +377,5 @@ def _row_groups(context: datafusion.SessionContext, query: str) -> tuple[int, in
     plan = str(context.sql(f"EXPLAIN ANALYZE {query}").to_pydict()["plan"])
     match = re.search(r"row_groups_pruned_bloom_filter=(\d+) total → (\d+) matched", plan)
     if match is None:
-        raise ChildError("this version of DataFusion does not tell what its bloom filters skip")
+        raise ChildError("this version of DataFusion does not report what its bloom filters skip")
     return int(match[1]), int(match[2])

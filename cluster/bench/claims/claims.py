@@ -149,7 +149,7 @@ def read_results(path: Path) -> dict[str, Measurement]:
         raise UsageError(f"{path}: {error.strerror}") from None
     except (msgspec.DecodeError, TextError) as error:
         why = str(error).removeprefix(f"{path}: ")
-        text = f"{path}: this is no file of `raftdeck claims --run` ({why}); name another file"
+        text = f"{path}: not a result file of `raftdeck claims --run` ({why}); name another file"
         raise UsageError(text) from None
 
 

@@ -121,7 +121,7 @@ class Screen:
             self._check()
             return self.marker.line
 
-        wait_until(marked_line, "the dashboard paints no node")
+        wait_until(marked_line, "the dashboard shows no node")
 
     def echo_ms(self, key: bytes, timeout_s: float) -> float | None:
         """Press a key that moves the selection. Return when the movement was seen; None if it was not."""
@@ -139,7 +139,7 @@ class Screen:
     def _check(self) -> None:
         if self.ended:
             words = self._last.decode("utf-8", "replace").strip().splitlines()
-            raise ChildError(f"the dashboard ended: {words[-1] if words else 'without a word'}")
+            raise ChildError(f"the dashboard ended: {words[-1] if words else 'no output'}")
 
     def leave(self) -> None:
         """Ask it to end."""

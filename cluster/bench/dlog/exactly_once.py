@@ -128,8 +128,9 @@ def _writes(
 def sections(report: BenchReport) -> Iterator[Section]:
     """Yield the table of a report."""
     text = (
-        "The times are for one write at a time, by turns. The rates are for 1,000 outstanding records. The"
-        " document claims less than 5 % more latency for idempotence, and 10 to 20 ms more for a transaction."
+        "The times are for one write at a time, measured alternately. The rates are for 1,000"
+        " outstanding records. The document claims less than 5 % more latency for idempotence,"
+        " and 10 to 20 ms more for a transaction."
     )
     columns: Columns = {
         "WHO": "who",

@@ -92,8 +92,8 @@ def sections(report: BenchReport) -> Iterator[Section]:
     rows = report.section("counter")
     text = (
         f"DISK: bytes of a counter at {rows[0]['value']:,}. The other columns: µs for one durable"
-        " increment, if one sync reserves so many numbers. The document describes `append`, and claims"
-        " about 4 KB at a billion, and 1 to 2 µs."
+        " increment, if one sync reserves this many numbers. The document describes `append`, and"
+        " claims about 4 KB at a billion, and 1 to 2 µs."
     )
     cells = [(row["variant"], row["disk_bytes"], *row["increment_us"]) for row in rows]
     yield Section(

@@ -181,7 +181,7 @@ def _store(name: str, parent: Path) -> Iterator[_Store]:
 
 
 def _build_peers(directory: Path) -> None:
-    go, words = shutil.which("go"), "there is no go"
+    go, words = shutil.which("go"), "Go is not installed"
     if go is not None:
         command = [
             go,

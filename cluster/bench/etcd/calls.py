@@ -42,7 +42,7 @@ class Side:
     def check(self, what: str, *, is_right: bool) -> None:
         """Raise `CommandError` for a wrong result."""
         if not is_right:
-            raise CommandError(Exit.FAILED, f"{self.name} has answered wrongly: {what}")
+            raise CommandError(Exit.FAILED, f"{self.name} gave a wrong answer: {what}")
 
 
 class _Stream:

@@ -66,7 +66,7 @@ class OurSide(Resources):
         frame = self._cluster.frame()
         leader = frame.leader()
         if leader is None:
-            raise ChildError("the cluster lost its leader without an event of the bench")
+            raise ChildError("the cluster lost its leader although the bench caused no fault")
         process, state = frame.node(leader).process, frame.node(leader).group()
         assert process.pid is not None
         assert state is not None

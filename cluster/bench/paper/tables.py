@@ -92,7 +92,12 @@ def sections(report: BenchReport) -> list[Section]:
         cells = [(size_text(x["value_bytes"]), _speed(x, FEWEST), _speed(x, LOGS)) for x in again]
         columns = ("ENTRY", f"SUM OF {rows[0]['nodes']}", f"SUM OF {rows[-1]['nodes']}")
         found.append(
-            Section("The fewest and the most logs by turns, in MB/s", [text], columns, cells)
+            Section(
+                "The smallest and the largest number of logs, measured alternately, in MB/s",
+                [text],
+                columns,
+                cells,
+            )
         )
     found.append(_programs(report.section("programs")))
     return found

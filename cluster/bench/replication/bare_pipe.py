@@ -450,7 +450,7 @@ class Load:
             number = _NUMBER.unpack_from(reply)[0]
             puts, begun = sent.pop(number)
             if len(reply) != _NUMBER.size + puts or any(reply[_NUMBER.size :]):
-                raise ValueError("an answer that does not fit its request")
+                raise ValueError("an answer that does not match its request")
             now = time.monotonic_ns()
             latencies[(now - begun) // 1_000] += puts
             acked += puts

@@ -128,7 +128,7 @@ class WalBench(Bench):
             rows += library.compare(self.directory, self.turns(1), say)
         others = company.cores()
         if is_busy := others > OTHERS_MAX:
-            say(f"{others} cores were busy with other things: a goal that is missed proves nothing")
+            say(f"{others} cores were busy with other things: a missed goal proves nothing")
         found = [] if self.library else ratios(rows, is_busy=is_busy)
         found += _library_ratios(rows, is_busy=is_busy)
         return Results(rows, found, {"others_of_one_core": others})

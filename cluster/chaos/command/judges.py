@@ -71,6 +71,6 @@ def judge_faults(
     else:
         counts = Counter(ACTIONS_BY_NAME[fault.action].command for fault in struck)
         met = ", ".join(f"{command} ({count})" for command, count in counts.items())
-        return Finding(UNDER_FAULTS, Verdict.PASS, f"the command met {met or 'no fault'}")
+        return Finding(UNDER_FAULTS, Verdict.PASS, f"the command ran under {met or 'no fault'}")
     ended = f"the command ended {worked_s:.1f} s after it connected"
     return Finding(UNDER_FAULTS, Verdict.UNKNOWN, f"{ended}, {problem}")

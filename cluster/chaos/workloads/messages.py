@@ -158,7 +158,7 @@ class MessageWorkload(Workload):
         elif not self.writes:
             yield Finding(LAST_READS, Verdict.UNKNOWN, "no change was acknowledged")
         elif not self.has_final_phase:
-            yield Finding(LAST_READS, Verdict.PASS, "the healed nodes answered them")
+            yield Finding(LAST_READS, Verdict.PASS, "the healed nodes answered the last reads")
 
     def _nodes_of_clients(self, concurrency: int) -> list[str]:
         nodes = self.options.nodes

@@ -115,7 +115,7 @@ class StoreWorkload(Workload):
     def unconfirmed(self) -> str:
         """See `Workload`."""
         if unread := self._unread():
-            return f"{len(unread)} objects are unread"
+            return f"{len(unread)} objects were not read"
         return "" if self._has_last_change else "the last change is missing"
 
     def repeats_final(self, client: Client) -> bool:
@@ -125,12 +125,14 @@ class StoreWorkload(Workload):
     def judge_final(self) -> Iterator[Finding]:
         """See `Workload`."""
         if self._unread():
-            yield Finding(LAST_READS, Verdict.FAIL, "the healed cluster answers no read")
+            yield Finding(LAST_READS, Verdict.FAIL, "the healed cluster does not answer reads")
         elif not self._has_last_change:
-            yield Finding(LAST_READS, Verdict.FAIL, "the healed cluster takes no write")
+            yield Finding(LAST_READS, Verdict.FAIL, "the healed cluster does not accept writes")
         else:
             yield Finding(
-                LAST_READS, Verdict.PASS, "the healed cluster took a write, and all was read"
+                LAST_READS,
+                Verdict.PASS,
+                "the healed cluster accepted a write, and all data was read",
             )
 
     def _nodes_of_clients(self, concurrency: int) -> list[str]:

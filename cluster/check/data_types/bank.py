@@ -25,24 +25,26 @@ def check_bank(history: History, total: int | None = None) -> Finding:
     reads, is_total_given = 0, total is not None
     for op in history.operations:
         if op.f not in _KNOWN:
-            raise HistoryError(op.line, f"{op.f!r} is no operation of a bank: {', '.join(_KNOWN)}")
+            raise HistoryError(
+                op.line, f"{op.f!r} is not a bank operation; expected one of: {', '.join(_KNOWN)}"
+            )
         if op.f != "read" or op.status is not Status.OK:
             continue
         reads += 1
         balances = _balances(op)
         if None in balances.values():
-            lines.append(f"an account without a balance: {op}")
+            lines.append(f"an account has no balance: {op}")
             continue
         sum_ = sum(balances.values())
         if accounts is None:
             accounts = frozenset(balances)
             total = sum_ if total is None else total
         if sum_ != total:
-            lines.append(f"a total of {sum_} instead of {total}: {op}")
+            lines.append(f"the total is {sum_} instead of {total}: {op}")
         elif any(balance < 0 for balance in balances.values()):
             lines.append(f"a negative balance: {op}")
         elif frozenset(balances) != accounts:
-            lines.append(f"other accounts than in the first read: {op}")
+            lines.append(f"the accounts differ from those in the first read: {op}")
     facts = {"reads": reads, "bad": len(lines), "total": total}
     if lines:
         return Finding(NAME, Verdict.FAIL, lines[0], lines[:_SHOWN_MAX], facts)
@@ -63,6 +65,6 @@ def _balances(op: Operation) -> Mapping[Hashable, int]:
         n is not None and type(n) is not int for n in value.values()
     ):
         raise HistoryError(
-            op.line, f"a read of {op.result!r}; it must return the balance of every account"
+            op.line, f"a read returned {op.result!r}; it must return the balance of every account"
         )
     return value

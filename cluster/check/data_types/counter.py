@@ -40,7 +40,7 @@ def check_counter(history: History) -> Finding:
             low = lowest.before(op.call) + lowest_begun.before(op.ret)
             high = highest.before(op.ret) + highest_done.before(op.call)
             if not low <= action[1] <= high:
-                text = f"{op}: it was between {low} and {high}"
+                text = f"{op}: the counter was between {low} and {high}"
                 if len(outside) < _SHOWN_MAX and (done := [x for x, _ in adds if x.ret < op.call]):
                     text += (
                         f"; the last add acknowledged before it is {max(done, key=lambda x: x.ret)}"

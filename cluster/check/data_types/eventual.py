@@ -77,7 +77,7 @@ def _elements(read: Operation) -> Sequence[Hashable] | frozenset[Hashable]:
     if read.result is None:
         return ()
     if not isinstance(read.result, (tuple, frozenset)):
-        raise HistoryError(read.line, f"a read of {read.result!r}; it returns a list or a set")
+        raise HistoryError(read.line, f"a read returned {read.result!r}; expected a list or a set")
     return read.result
 
 
@@ -89,9 +89,11 @@ def _invented(history: History, known: Mapping[Hashable, Operation]) -> Iterator
     for element, op in known.items():
         add = adds.get(element)
         if add is None or add.call > op.ret:
-            yield Anomaly("invented", f"a read holds {element!r:.80}, which nobody had added", [op])
+            yield Anomaly(
+                "invented", f"a read contains {element!r:.80}, which no client had added", [op]
+            )
         elif add.status is Status.FAIL:
-            text = f"a read holds {element!r:.80}, although its add got a definite error"
+            text = f"a read contains {element!r:.80}, although its add got a definite error"
             yield Anomaly("failed-add", text, [op, add])
 
 
@@ -162,7 +164,10 @@ def check_eventual_counter(history: History) -> Finding:
     for read in finals:
         above = CounterModel.number(read, read.result) - lowest
         if not (0 <= above <= span and sums >> above & 1):
-            text = f"a final read returned {read.result}, which no choice of adds gives: {expected}"
+            text = (
+                f"a final read returned {read.result}, which no combination of adds explains:"
+                f" {expected}"
+            )
             anomalies.append(Anomaly("wrong-sum", text, [read]))
     facts = {"acknowledged_sum": certain, "final_reads": [read.result for read in finals]}
     if anomalies:
@@ -171,5 +176,5 @@ def check_eventual_counter(history: History) -> Finding:
     if doubt:
         return Finding(_COUNTER, Verdict.UNKNOWN, doubt, [], facts)
     return Finding(
-        _COUNTER, Verdict.PASS, f"all {len(finals)} final reads fit: {expected}", [], facts
+        _COUNTER, Verdict.PASS, f"all {len(finals)} final reads are valid: {expected}", [], facts
     )

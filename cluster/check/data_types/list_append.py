@@ -88,10 +88,12 @@ def transactions(history: History) -> list[Transaction]:
     found = []
     for op in history.operations:
         if op.f not in ("txn", "append", "r", "read", "w"):
-            raise HistoryError(op.line, f"{op.f!r} is no operation of model list-append: txn")
+            raise HistoryError(
+                op.line, f"{op.f!r} is not an operation of model list-append; expected txn"
+            )
         value = op.result if op.status is Status.OK else op.argument
         if not isinstance(value, tuple):
-            raise HistoryError(op.line, f"{value!r} is no list of [f key value]")
+            raise HistoryError(op.line, f"expected a list of [f key value], got {value!r}")
         steps = tuple(_step(op, step, is_told=op.status is Status.OK) for step in value)
         transaction = Transaction(op, steps)
         for step in steps:
@@ -103,17 +105,19 @@ def transactions(history: History) -> list[Transaction]:
 
 def _step(op: Operation, step: Hashable, *, is_told: bool) -> Append | Read:
     if not isinstance(step, tuple) or len(step) != 3:
-        raise HistoryError(op.line, f"{step!r} is no [f key value]")
+        raise HistoryError(op.line, f"expected [f key value], got {step!r}")
     f, key, value = step
     f = f.removeprefix(":") if isinstance(f, str) else f
     if f == "append":
         return Append(key, value)
     if f not in ("r", "read"):
-        raise HistoryError(op.line, f"{f!r} in a transaction; it knows append and r")
+        raise HistoryError(
+            op.line, f"unknown function {f!r} in a transaction; expected append or r"
+        )
     if not is_told:
         return Read(key, None)
     if value is not None and not isinstance(value, tuple):
-        raise HistoryError(op.line, f"a read of {value!r}; it sees a list, or nil")
+        raise HistoryError(op.line, f"a read returned {value!r}; expected a list or nil")
     return Read(key, value or ())
 
 
@@ -149,16 +153,22 @@ def check_list_append(history: History, consistency: Consistency = Consistency.S
         facts |= culprit_facts(op for anomaly in anomalies for op in anomaly.operations)
         return Finding(NAME, Verdict.FAIL, f"not {consistency.value}: {names}", lines, facts)
     if not inference.has_read:
-        return Finding(NAME, Verdict.UNKNOWN, "nothing was read, so nothing is shown", [], facts)
+        return Finding(
+            NAME, Verdict.UNKNOWN, "nothing was read, so nothing can be checked", [], facts
+        )
     if inference.is_undecided:
-        reason = "the appends that no read shows have too many orders; read every list at the end"
+        reason = (
+            "the appends that no read shows have too many possible orders; read every list at the"
+            " end"
+        )
         return Finding(NAME, Verdict.UNKNOWN, reason, [], facts)
-    reason = f"{len(inference.known)} transactions have an order ({consistency.value})"
+    reason = f"{len(inference.known)} transactions have a valid order ({consistency.value})"
     if inference.write_skews:
         facts["write_skews"] = inference.write_skews
         reason = (
-            f"{len(inference.known)} transactions keep snapshot isolation, but are not serializable:"
-            f" write skew in {inference.write_skews} places; --consistency serializable shows them"
+            f"{len(inference.known)} transactions satisfy snapshot isolation, but are not"
+            f" serializable: write skew in {inference.write_skews} places; --consistency"
+            " serializable shows them"
         )
     if unread := len({number for writers in inference.unread.values() for number in writers}):
         reason += f"; {unread:,} of them appended a value that no read shows"
@@ -346,8 +356,8 @@ class _Inference:
             if place < len(own) and own[place] != value:
                 self._tell(
                     "internal", [writer],
-                    f"  list {key} holds {value} without {own[place]} in front of it",
-                    f"  {writer} appended that first",
+                    f"  list {key} holds {value} without {own[place]} before it",
+                    f"  {writer} appended that value first",
                 )  # fmt: skip
                 return
             shown[id(writer)] += 1
@@ -363,7 +373,7 @@ class _Inference:
                 self._tell(
                     "G1b", [transaction, writer],
                     f"  {transaction} sees list {read.key} up to {read.values[-1]}",
-                    f"  {writer} appended {last} behind it",
+                    f"  {writer} appended {last} after it",
                 )  # fmt: skip
 
     # ---- the graph -----------------------------------------------------------------------

@@ -41,14 +41,14 @@ def check_locks(history: History) -> Finding:
             case "read", _, _:
                 continue
             case _:
-                raise HistoryError(op.line, f"{op}: this is no operation of the model lock")
+                raise HistoryError(op.line, f"{op}: not an operation of the model lock")
     facts = {"fenced": done["write"], "late_unfenced": len(late["unfenced"])}
     lines = [f"two clients held the lock, and both wrote: {op}" for op in late["write"]]
     lines = lines or [line for one in history.by_key().values() for line in _wrong_counts(one)]
     if lines:
         return Finding(NAME, Verdict.FAIL, lines[0], lines[:_SHOWN_MAX], facts)
     if not done["write"]:
-        return Finding(NAME, Verdict.UNKNOWN, "no holder has written", [], facts)
+        return Finding(NAME, Verdict.UNKNOWN, "no lock holder has written", [], facts)
     reason = (
         f"all {done['write']:,} fenced writes came in the order of their tokens; without fencing,"
         f" {len(late['unfenced'])} of {done['unfenced']:,} writes overwrote a later holder"
@@ -83,7 +83,7 @@ def _wrong_counts(operations: list[Any]) -> Iterator[str]:
         possible = [op for op in shown[count] if op.f == "write"] or writes.get(count, [])
         begun = [op for op in possible if op.call < proofs[place].ret]
         if not begun:
-            yield f"nobody had written the count {count} in time: {shown[count][0]}"
+            yield f"the count {count} was seen before any client wrote it: {shown[count][0]}"
         elif tokens := [op.argument[0] for op in begun if op.argument[0] > token]:
             token = min(tokens)
         else:

@@ -63,25 +63,25 @@ def _unlisted_commits(history: History) -> list[str]:
 
 def _offset(op: Operation, value: object) -> int:
     if type(value) is not int:
-        raise HistoryError(op.line, f"an offset {value!r:.60}; it is a whole number")
+        raise HistoryError(op.line, f"an offset must be an integer, got {value!r:.60}")
     return value
 
 
 def _offsets(op: Operation, value: object) -> dict[Hashable, int]:
     if not isinstance(value, dict):
-        raise HistoryError(op.line, f"{value!r:.60} is no map from keys to offsets")
+        raise HistoryError(op.line, f"expected a map from keys to offsets, got {value!r:.60}")
     return {key: _offset(op, offset) for key, offset in value.items()}
 
 
 def _runs(poll: Operation) -> Iterator[tuple[Hashable, list[Record]]]:
     """Yield each key for which a poll returned records, with these records."""
     if not isinstance(poll.result, dict):
-        raise HistoryError(poll.line, f"a poll of {poll.result!r:.60}; it returns a map by key")
+        raise HistoryError(poll.line, f"a poll returned {poll.result!r:.60}; expected a map by key")
     for key, run in poll.result.items():
         if not run:
             continue
         if not isinstance(run, tuple) or any(not isinstance(x, tuple) or len(x) != 2 for x in run):
-            raise HistoryError(poll.line, f"{run!r:.60} is no list of [offset message]")
+            raise HistoryError(poll.line, f"expected a list of [offset message], got {run!r:.60}")
         yield key, [(_offset(poll, offset), message) for offset, message in run]
 
 
@@ -135,7 +135,7 @@ class _Logs:
             yield Anomaly("duplicate", text, [op, first])
         send = self._sends.get((key, message))
         if send is None or send.call > op.ret:
-            yield Anomaly("invented", f"nobody had sent {message!r:.60} to {key!r}", [op])
+            yield Anomaly("invented", f"no client had sent {message!r:.60} to {key!r}", [op])
         elif send.status is Status.FAIL:
             text = f"{key!r} holds {message!r:.60}, although its send got a definite error"
             yield Anomaly("failed-send", text, [op, send])

@@ -38,7 +38,9 @@ def check_queue(history: History) -> Finding:
     last_enqueue = -1
     for op in history.operations:
         if op.f not in _KNOWN:
-            raise HistoryError(op.line, f"{op.f!r} is no operation of a queue: {', '.join(_KNOWN)}")
+            raise HistoryError(
+                op.line, f"{op.f!r} is not a queue operation; expected one of: {', '.join(_KNOWN)}"
+            )
         if op.f != "enqueue":
             takers.append(op)
             for value in _values(op):
@@ -59,16 +61,18 @@ def check_queue(history: History) -> Finding:
     doubt = _doubt(takers, emptied_at, missing.total())
     if missing and doubt is None:
         lines += [f"lost: {value!r}, acknowledged and never seen again" for value in missing]
-    finding = Finding(NAME, Verdict.PASS, f"{out.total()} of {acked.total()} acknowledged came out")
+    finding = Finding(
+        NAME, Verdict.PASS, f"{out.total()} of {acked.total()} acknowledged values were dequeued"
+    )
     finding.lines = lines[:_SHOWN_MAX]
     finding.facts = {"enqueued": acked.total(), "dequeued": out.total(), "left": missing.total()}
     if lines:
         finding.verdict, finding.reason = Verdict.FAIL, lines[0]
     elif missing:
         finding.verdict = Verdict.UNKNOWN
-        finding.reason = f"{missing.total()} acknowledged are not seen again: {doubt}"
+        finding.reason = f"{missing.total()} acknowledged values were not dequeued: {doubt}"
     elif not any(op.status is Status.OK for op in takers):
-        finding.verdict, finding.reason = Verdict.UNKNOWN, "nothing was taken out"
+        finding.verdict, finding.reason = Verdict.UNKNOWN, "nothing was dequeued"
     elif not out:
         finding.reason = "the queue was always empty: no enqueue was acknowledged"
     return finding
@@ -80,12 +84,12 @@ def _wrongly_out(value: Hashable, ins: Sequence[int], outs: Sequence[Operation])
         return [f"unexpected: {value!r} in {op}" for op in outs]
     by_end = sorted(outs, key=lambda op: op.ret)
     lines = [
-        f"came out before it went in: {value!r} in {op}"
+        f"dequeued before it was enqueued: {value!r} in {op}"
         for began, op in zip(sorted(ins), by_end, strict=False) if op.ret < began
     ]  # fmt: skip
     if len(ins) < len(outs):
         lines.append(
-            f"duplicated: {value!r} went in {len(ins)} times and came out {len(outs)} times"
+            f"duplicated: {value!r} was enqueued {len(ins)} times and dequeued {len(outs)} times"
         )
     return lines
 
@@ -96,7 +100,7 @@ def _doubt(takers: Sequence[Operation], emptied_at: int | None, missing: int) ->
         return "the queue was never emptied"
     crashed = [op for op in takers if op.status is Status.INFO and op.call < emptied_at]
     if any(op.f == "drain" for op in crashed) or len(crashed) >= missing:
-        return f"{len(crashed)} takers were not answered"
+        return f"{len(crashed)} dequeues or drains got no answer"
     return None
 
 
@@ -116,6 +120,6 @@ def _values(op: Operation) -> tuple[Hashable, ...]:
         return ()
     if op.f == "drain":
         if op.result is not None and not isinstance(op.result, tuple | frozenset):
-            raise HistoryError(op.line, f"a drain of {op.result!r}; it returns a list")
+            raise HistoryError(op.line, f"a drain returned {op.result!r}; expected a list")
         return tuple(op.result or ())
     return () if op.result is None else (op.result,)

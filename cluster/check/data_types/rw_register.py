@@ -60,7 +60,7 @@ def check_rw_register(history: History, consistency: Consistency, budget: Budget
     """Check a history of transactions. Raises HistoryError and OutOfBudgetError."""
     if consistency not in LEVELS:
         known = ", ".join(level.value for level in LEVELS)
-        raise HistoryError(0, f"{NAME} cannot judge {consistency.value}; it knows {known}")
+        raise HistoryError(0, f"{NAME} cannot judge {consistency.value}; it supports {known}")
     require_functions(history, NAME, "txn")
     registers = _Registers([_transaction(op) for op in history.operations], consistency)
     anomalies = list(registers.check_reads()) or list(registers.check_cycles())
@@ -73,8 +73,10 @@ def check_rw_register(history: History, consistency: Consistency, budget: Budget
         finding.reason = f"not {consistency.value}: {finding.reason}"
         return finding
     if not any(t.reads for t in registers.known):
-        return Finding(NAME, Verdict.UNKNOWN, "nothing was read, so nothing is shown", [], facts)
-    shown = "have an order" if consistency in _SERIAL else "show no anomaly"
+        return Finding(
+            NAME, Verdict.UNKNOWN, "nothing was read, so nothing can be checked", [], facts
+        )
+    shown = "have a valid order" if consistency in _SERIAL else "show no anomaly"
     reason = f"{count:,} transactions {shown} ({consistency.value})"
     return Finding(NAME, Verdict.PASS, reason, [], facts)
 
@@ -82,14 +84,16 @@ def check_rw_register(history: History, consistency: Consistency, budget: Budget
 def _transaction(op: Operation) -> _Transaction:
     steps = op.result if op.status is Status.OK else op.argument
     if not isinstance(steps, tuple):
-        raise HistoryError(op.line, f"{steps!r} is no list of [f key value]")
+        raise HistoryError(op.line, f"expected a list of [f key value], got {steps!r}")
     found = _Transaction(op, [])
     for step in steps:
         if not isinstance(step, tuple) or len(step) != 3:
-            raise HistoryError(op.line, f"{step!r} is no [f key value]")
+            raise HistoryError(op.line, f"expected [f key value], got {step!r}")
         f, key, value = str(step[0]).removeprefix(":"), step[1], step[2]
         if f not in ("r", "w") or (f == "w" and value is None):
-            raise HistoryError(op.line, f"{step!r} in a transaction; it knows r, and w of a value")
+            raise HistoryError(
+                op.line, f"invalid step {step!r} in a transaction; expected r, or w with a value"
+            )
         found.steps.append((f, key, value))
         if f == "w":
             found.writes.setdefault(key, []).append(value)
@@ -224,7 +228,9 @@ class _Registers:
                 for x in obstacles
             ]
             members = dict.fromkeys(t for x in obstacles for t in (x.other, x.blocked))
-            text = f"no order explains every read; after the longest, {'; '.join(reasons)}"
+            text = (
+                f"no order explains every read; after the longest valid order, {'; '.join(reasons)}"
+            )
             yield Anomaly("no-order", text, [self.known[t].op for t in members])
 
 

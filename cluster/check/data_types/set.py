@@ -52,7 +52,10 @@ def check_set(history: History) -> Finding:
     lost = unexpected = 0
     finding = Finding(NAME, Verdict.PASS, "")
     if not reads:
-        finding.verdict, finding.reason = Verdict.UNKNOWN, "nothing was read, so nothing is shown"
+        finding.verdict, finding.reason = (
+            Verdict.UNKNOWN,
+            "nothing was read, so nothing can be checked",
+        )
     else:
         last = max(reads, key=lambda read: read.operation.call)
         missing = [
@@ -72,7 +75,7 @@ def check_set(history: History) -> Finding:
         finding.lines = lines
         finding.verdict = Verdict.FAIL if lines else Verdict.PASS
         finding.reason = (
-            lines[0] if lines else f"{len(added)} elements, {len(reads)} reads: a chain"
+            lines[0] if lines else f"{len(added)} elements, {len(reads)} reads: the set only grows"
         )
         unread = sum(not one.seen and one.ret != NEVER for one in added.values())
         if unread and not lines:
@@ -92,7 +95,9 @@ def _added(history: History) -> dict[Hashable, _Element]:
     added: dict[Hashable, _Element] = {}
     for op in history.operations:
         if op.f not in ("add", "read"):
-            raise HistoryError(op.line, f"{op.f!r} is no operation of model set: add, read")
+            raise HistoryError(
+                op.line, f"{op.f!r} is not an operation of model set; expected add or read"
+            )
         if op.f == "add" and op.status is not Status.FAIL:
             element = added.setdefault(op.argument, _Element(op, op.call))
             element.ret = min(element.ret, op.ret)
@@ -106,7 +111,7 @@ def _reads(history: History) -> tuple[list[_Read], list[str]]:
         if op.f != "read" or op.status is not Status.OK:
             continue
         if not isinstance(op.result, tuple | frozenset):
-            raise HistoryError(op.line, f"a read of {op.result!r}; a set is read as a list")
+            raise HistoryError(op.line, f"a read returned {op.result!r}; expected a list")
         elements = frozenset(op.result)
         if len(elements) != len(op.result):
             repeated.append(str(op))
@@ -127,8 +132,8 @@ def _order(added: dict[Hashable, _Element], reads: Sequence[_Read]) -> list[str]
                 gone = next(iter(seen - elements))
                 assert before is not None
                 text = (
-                    f"not a chain: {before.operation} saw {gone!r} and fewer elements than"
-                    f" {together[0].operation}, which did not"
+                    f"inconsistent reads: {before.operation} saw {gone!r}, but"
+                    f" {together[0].operation} saw more elements without it"
                 )
                 return [text]
             for element in _by_call(added[value] for value in elements - seen):
@@ -161,7 +166,11 @@ class _Time:
             assert self._operation is not None
             later, what = self._operation, "took place"
             if operation.f == "add" and later.f == "read":
-                raise _ClashError(f"stale: {later} misses what was there before it: {operation}")
-            raise _ClashError(f"{operation} {what} after {later} by what was seen, and ended first")
+                raise _ClashError(
+                    f"stale: {later} misses an element that was added before it: {operation}"
+                )
+            raise _ClashError(
+                f"{operation} {what} after {later} according to the reads, but ended first"
+            )
         if call > self._call:
             self._call, self._operation = call, operation

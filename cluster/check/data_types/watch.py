@@ -29,7 +29,7 @@ def check_watches(history: History) -> Finding:
     """Check every answer of every watch. Raises HistoryError."""
     for op in history.operations:
         if not _is_well_formed(op):
-            raise HistoryError(op.line, f"{op}: this is no operation of the model watch")
+            raise HistoryError(op.line, f"{op}: not an operation of the model watch")
     writes = [op for op in history.operations if op.f == "write" and op.status is not Status.FAIL]
     reads: list[Any] = [
         op for op in history.operations if op.f == "read" and op.status is Status.OK
@@ -40,7 +40,7 @@ def check_watches(history: History) -> Finding:
     events = [event for op in reads for event in op.result[1]]
     acked = {op.position for op in writes if op.status is Status.OK}
     seen = len(acked & {event[0] for event in events})
-    reason = f"they saw {seen:,} of {len(acked):,} acknowledged writes"
+    reason = f"the watchers saw {seen:,} of {len(acked):,} acknowledged writes"
     facts = {"events": len(events), "writes": len(acked), "seen": seen}
     if 2 * seen <= len(acked):
         return Finding(NAME, Verdict.UNKNOWN, f"{reason}; that is too few", [], facts)

@@ -45,7 +45,7 @@ _EDN_BEGINS: Final = re.compile(r"\s*[\[({#;]")
 def sniff(text: str) -> Format:
     """Return the format of a text by its first characters. Raises HistoryError if it is empty."""
     if not text.strip():
-        raise HistoryError(0, "empty: there is no event in it")
+        raise HistoryError(0, "empty: it contains no events")
     if _FENCED.match(text):
         raise HistoryError(0, "it is in a Markdown code block; remove the lines with ```")
     text = _COMMENTS.sub("", text, count=1)
@@ -91,5 +91,5 @@ def read_history(
         raise HistoryError(0, reason) from None
     history.warnings[:0] = notes + extras.conclude()
     if not history.operations:
-        raise HistoryError(0, "it contains no operation of a client")
+        raise HistoryError(0, "it contains no client operations")
     return history

@@ -29,14 +29,14 @@ def event_of(fields: Mapping[Any, Any], line: int, extras: ExtraFields | None = 
         f = TRANSACTION
     if "type" not in fields or ("process" not in fields and f != TRANSACTION):
         missing = "type" if "type" not in fields else "process"
-        raise HistoryError(line, f"an event without {missing!r}; it needs process, type and f")
+        raise HistoryError(line, f"the event has no {missing!r}; it needs process, type and f")
     process = process_of(fields["process"]) if "process" in fields else Unnamed(f"line {line}")
     type_ = event_type(fields["type"], line)
     if isinstance(f, Keyword) and "/" in f:
         f = Keyword(f.rpartition("/")[2])
     f = f.removeprefix(":") if isinstance(f, str) else ""
     if not f and process != NEMESIS:
-        raise HistoryError(line, "an event without 'f', the name of the operation")
+        raise HistoryError(line, "the event has no 'f', the name of the operation")
     if fields.get("final?") is True and (f, type_, value) == ("read", EventType.INVOKE, None):
         value = "final"  # as raftdeck's own histories mark a final read
     error, time = fields.get("error"), fields.get("time")
@@ -97,7 +97,7 @@ def event_type(value: Any, line: int) -> EventType:
     """Return the type that a word names."""
     found = _TYPES.get(value.removeprefix(":")) if isinstance(value, str) else None
     if found is None:
-        raise HistoryError(line, f"type {value!r}; it is one of {', '.join(_TYPES)}")
+        raise HistoryError(line, f"invalid type {value!r}; expected one of {', '.join(_TYPES)}")
     return found
 
 
@@ -107,7 +107,7 @@ def _integer(fields: Mapping[Any, Any], name: str, line: int) -> int | None:
         return value
     if type(value) is float and value.is_integer():
         return int(value)
-    raise HistoryError(line, f"{name} {value!r}; it is a whole number")
+    raise HistoryError(line, f"{name} must be an integer, got {value!r}")
 
 
 def _words(value: Any) -> str:

@@ -81,7 +81,9 @@ def _check_meaning(name: str, content: object, event: Event) -> None:
     word, value = _word(name), event.value
     has_key = event.key is not None or (isinstance(value, tuple) and value[:1] == (content,))
     if word in _KEYS and event.type is EventType.INVOKE and not has_key:
-        raise HistoryError(event.line, f"a field {name!r}; write it as 'key', or remove it")
+        raise HistoryError(
+            event.line, f"unexpected field {name!r}; write it as 'key', or remove it"
+        )
     denies = content is False if word in _OUTCOMES else word in ("failed", "unknown") and content
     if denies and event.type is EventType.OK:
         raise HistoryError(

@@ -29,12 +29,15 @@ def split_keys(history: History, plain: Container[str] = ("put", "append")) -> H
     operations = []
     for op in history.operations:
         if not isinstance(op.argument, tuple) or len(op.argument) != 2:
-            raise HistoryError(op.line, f"{op.argument!r} is no [key value], as other lines have")
+            raise HistoryError(
+                op.line, f"expected [key value], as in other lines, got {op.argument!r}"
+            )
         key, argument = op.argument
         names_it = isinstance(op.result, tuple) and len(op.result) == 2 and op.result[0] == key
         if op.f in _READS and op.status is Status.OK and op.result is not None and not names_it:
             raise HistoryError(
-                op.line, f"{_shown(op.result)} answers {op.argument!r}; another key?"
+                op.line,
+                f"the result {_shown(op.result)} does not match the key of the request {op.argument!r}",
             )
         result = _last(op.result) if names_it else op.result
         operations.append(replace(op, key=key, argument=argument, result=result))

@@ -91,7 +91,7 @@ class _Frame:
         items = self.items
         if self.bracket == "{":
             if len(items) % 2:
-                raise HistoryError(self.line, "a map with a key and no value")
+                raise HistoryError(self.line, "a map has a key without a value")
             table = Table(zip(items[::2], items[1::2], strict=True))
             if 2 * len(table) < len(items):
                 raise HistoryError(self.line, "a map has the same key twice; remove one")
@@ -187,7 +187,7 @@ class EdnReader:
 
     def _close(self, bracket: str) -> _Frame:
         if _CLOSES.get(self._stack[-1].bracket) != bracket:
-            raise HistoryError(self._line, f"{bracket!r} closes nothing")
+            raise HistoryError(self._line, f"{bracket!r} has no matching opening bracket")
         return self._stack.pop()
 
     def _word(self, word: str) -> Hashable:
@@ -203,7 +203,7 @@ class EdnReader:
             return _character(word[1:])
         if first == '"' or word.startswith('#"'):
             if not _CLOSED.fullmatch(word):
-                raise HistoryError(line, f"{_shown(word)} is not valid EDN: a quote is open")
+                raise HistoryError(line, f"{_shown(word)} is not valid EDN: a quote is not closed")
             self._line += word.count("\n")
             return _string(word[word.index('"') :])
         if first == "#" and len(word) > 1 and word[1] not in "#<":
@@ -223,7 +223,7 @@ class EdnReader:
                 atoms[atom] if atom in atoms else self._atom(atom) for atom in line.split()
             ]
         if _CLOSES[word[0]] != word[-1]:
-            raise HistoryError(self._line, f"{word[-1]!r} closes nothing")
+            raise HistoryError(self._line, f"{word[-1]!r} has no matching opening bracket")
         return frame.collection()
 
     def _atom(self, word: str) -> Hashable:
@@ -286,7 +286,5 @@ def read_edn(pieces: Iterator[str], *, extras: ExtraFields | None = None) -> Ite
         held = None if "process" in outer else outer.get("history")
         for value in held if isinstance(held, tuple) else (form.value,):
             if not isinstance(value, Table):
-                raise HistoryError(
-                    form.line, f"{reprlib.repr(value)} is no event; an event is a map"
-                )
+                raise HistoryError(form.line, f"an event must be a map, got {reprlib.repr(value)}")
             yield event_of(value, form.line, extras)

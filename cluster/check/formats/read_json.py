@@ -44,7 +44,7 @@ _END: Final = re.compile(r"\s*\]")
 _NUMBERS_MAX: Final = 100_000
 """Numbers in the cache. A full cache is cleared."""
 _OPERATION: Final = ("ClientId", "Input", "Call", "Output", "Return", "Metadata")
-_HUGE: Final = "a number of more than 4,300 digits"
+_HUGE: Final = "a number has more than 4,300 digits"
 
 
 def model_of(begin: bytes) -> str | None:
@@ -81,7 +81,7 @@ def read_json(pieces: Iterator[str], *, extras: ExtraFields | None = None) -> It
         elif "schema" in document and document.keys().isdisjoint(("process", "value")):
             if document["schema"] != HISTORY_SCHEMA:
                 raise HistoryError(
-                    line, f"schema {document['schema']!r}; this reads {HISTORY_SCHEMA}"
+                    line, f"unsupported schema {document['schema']!r}; expected {HISTORY_SCHEMA}"
                 )
         else:
             event = event_of(document, line, extras)
@@ -118,7 +118,9 @@ def _lines(pieces: Iterable[str]) -> Iterator[tuple[int, dict[str, Any]]]:
             try:
                 document = decode(line)
             except json.JSONDecodeError as error:
-                raise HistoryError(number, f"no JSON: {error.msg} (column {error.colno})") from None
+                raise HistoryError(
+                    number, f"not valid JSON: {error.msg} (column {error.colno})"
+                ) from None
             except ValueError as error:
                 raise _refusal(error, number) from None
             yield number, _checked(document, number)
@@ -140,7 +142,7 @@ def _array(text: str, pieces: Iterator[str]) -> Iterator[tuple[int, dict[str, An
             rest = text[place:]
             longer = extended(rest, pieces)
             if len(longer) == len(rest):
-                raise HistoryError(gone + error.lineno, f"no JSON: {error.msg}") from None
+                raise HistoryError(gone + error.lineno, f"not valid JSON: {error.msg}") from None
             gone += text.count("\n", 0, place)
             text, place = longer, 0
         except ValueError as error:
@@ -154,12 +156,12 @@ def _array(text: str, pieces: Iterator[str]) -> Iterator[tuple[int, dict[str, An
         json.loads("{" + rest.lstrip().removeprefix(",") if held else f"0 {rest}")
     except json.JSONDecodeError as error:
         gone += text.count("\n", 0, end.end())
-        raise HistoryError(gone + error.lineno, f"no JSON: {error.msg}") from None
+        raise HistoryError(gone + error.lineno, f"not valid JSON: {error.msg}") from None
 
 
 def _checked(document: Any, line: int) -> dict[str, Any]:
     if not isinstance(document, dict):
-        raise HistoryError(line, f"{reprlib.repr(document)} is no event; an event is an object")
+        raise HistoryError(line, f"an event must be an object, got {reprlib.repr(document)}")
     return document
 
 
@@ -172,7 +174,7 @@ def _events_of(
         call, asked = document.get("Call"), document.get("Input")
         if type(call) is not int or not isinstance(asked, Mapping) or "f" not in asked:
             raise HistoryError(
-                line, "an operation needs ClientId, Call (whole number) and Input with 'f'"
+                line, "an operation needs ClientId, Call (an integer) and Input with 'f'"
             )
         # A client may continue after an operation without an answer, so each operation is its own process.
         process = f"{document['ClientId']}/{number}"
@@ -180,7 +182,9 @@ def _events_of(
         began = Event(process, EventType.INVOKE, f, value, key, call, line=line)
         outer = {name: item for name, item in document.items() if name not in _OPERATION}
         if misplaced := sorted(outer.keys() & {"key", "value"} - asked.keys()):
-            raise HistoryError(line, f"a field {misplaced[0]!r}; move it into Input or Output")
+            raise HistoryError(
+                line, f"misplaced field {misplaced[0]!r}; move it into Input or Output"
+            )
         extras.add(began, {**outer, **asked})
         ends.append((call, 0, began))
         if (ended := _end_of(began, document)) is not None:
@@ -198,21 +202,23 @@ def _end_of(began: Event, document: dict[str, Any]) -> Event | None:
             raise HistoryError(line, "Return without Output; write null if it is unknown")
         return None
     if not isinstance(said, Mapping):
-        raise HistoryError(line, f"Output {reprlib.repr(said)}; it is an object, or null")
+        raise HistoryError(line, f"Output must be an object or null, got {reprlib.repr(said)}")
     for flag in ("unknown", "failed"):
         if said.get(flag) not in (None, True, False):
-            raise HistoryError(line, f"{flag} {reprlib.repr(said[flag])}; it is true or false")
+            raise HistoryError(
+                line, f"{flag} must be true or false, got {reprlib.repr(said[flag])}"
+            )
     if said.get("unknown"):
         return None
     if type(ret) is not int:
-        raise HistoryError(line, f"Return {reprlib.repr(ret)}; it is a whole number (ns)")
+        raise HistoryError(line, f"Return must be an integer (ns), got {reprlib.repr(ret)}")
     if ret < document["Call"]:
         raise HistoryError(line, "Return is before Call; write Output null if there was no answer")
     error, position = said.get("error"), said.get("position")
     if error and said.keys().isdisjoint(("failed", "value")):
         raise HistoryError(line, "Output has an error; add 'failed' or 'unknown' to it")
     if position is not None and type(position) is not int:
-        raise HistoryError(line, f"position {position!r}; it is a whole number")
+        raise HistoryError(line, f"position must be an integer, got {position!r}")
     return began._replace(
         type=EventType.FAIL if said.get("failed") else EventType.OK, value=freeze(said.get("value")),
         time=ret, position=position, error=None if error is None else str(error),

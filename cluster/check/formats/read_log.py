@@ -58,7 +58,7 @@ def read_log(
         match = _EVENT.search(line)
         if match is None or match["process"] == ":type":  # the latter is a map in a report
             if _RESEMBLES_EVENT.search(line):
-                raise HistoryError(number, f"this event cannot be read; a line reads: {_FORM}")
+                raise HistoryError(number, f"this event cannot be read; expected: {_FORM}")
             skipped.add(number)
             unreadable = unreadable if _MESSAGE.match(line) else number
             continue
@@ -71,7 +71,7 @@ def read_log(
             begun[event.process] = number
         yield event
     if not found:
-        raise HistoryError(1, f"no event here; a line reads: {_FORM}")
+        raise HistoryError(1, f"no event found; expected: {_FORM}")
     _check_end(min(begun.values(), default=None), unreadable)
     if skipped.count:
         warn(f"skipped {skipped.describe('without an event')}")
@@ -92,7 +92,7 @@ def _check_alone(rest: str, line: int) -> None:
         return
     before, *after = _SECOND_EVENT.split(_QUOTED.sub("", rest), maxsplit=1)
     if after and sum(map(before.count, "[{(")) == sum(map(before.count, ")}]")):
-        raise HistoryError(line, "two events in one line; put each in its own")
+        raise HistoryError(line, "two events in one line; put each on its own line")
 
 
 def _event_of(match: re.Match[str], line: int, reader: EdnReader) -> Event:

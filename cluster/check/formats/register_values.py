@@ -39,7 +39,7 @@ def settle_values(history: History) -> History:
         op = differing[0]
         raise HistoryError(op.line, f"{op} ends with another value; give both events the same one")
     else:
-        history.warn(f"ignored the values that writes end with, as in {differing[0]}")
+        history.warn(f"ignored the values in the completions of writes, as in {differing[0]}")
     return replace(history, operations=operations)
 
 

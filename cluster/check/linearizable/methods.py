@@ -134,8 +134,8 @@ def _decide_quickly(
                 return None
             if method is Method.WITNESS and not complaint.complete:
                 raise OpenOutcomesError(
-                    f"key {key!r}: {complaint.reason}; operations of unknown outcome may explain it,"
-                    " which the search decides: --by wgl"
+                    f"key {key!r}: {complaint.reason}; operations of unknown outcome may explain"
+                    " it, so search for an order with --by wgl"
                 )
             if method is Method.WITNESS:
                 reason = f"the committed order does not explain it: {complaint.reason}"
@@ -155,7 +155,7 @@ def _decide_quickly(
         return Counterexample(key, operations, clash.reason, clash.operations, stuck)
     if method is Method.ZONES:
         raise UndecidedError(
-            f"key {key!r}: zones need reads and writes only, and no value written twice"
+            f"key {key!r}: the method zones needs reads and writes only, and no value written twice"
         )
     judging.searches.append((key, Search(operations, model)))
     return None

@@ -32,7 +32,7 @@ class _Unseen:
     """Any text that no get returns."""
 
     def __repr__(self) -> str:
-        return "a text that no get shows"
+        return "a string that no get returned"
 
 
 ILLEGAL: Final = _Illegal()
@@ -57,7 +57,7 @@ class Model(ABC):
         if operation.f not in cls.functions:
             raise HistoryError(
                 operation.line,
-                f"{operation.f!r} is no operation of model {cls.name}, which knows"
+                f"{operation.f!r} is not an operation of model {cls.name}, which supports"
                 f" {', '.join(cls.functions)}; choose another --model",
             )
         if operation.status is Status.FAIL:
@@ -129,7 +129,7 @@ class RegisterModel(Model):
             return ("write", operation.argument)
         pair = operation.argument
         if not isinstance(pair, tuple) or len(pair) != 2:
-            raise HistoryError(operation.line, f"cas of {pair!r}; it takes [old new]")
+            raise HistoryError(operation.line, f"cas needs [old new], got {pair!r}")
         return ("cas", pair[0], pair[1])
 
     def step(self, state: State, action: Action) -> State | _Illegal:
@@ -192,7 +192,7 @@ class KvAppendModel(Model):
         if value is None:
             return ""
         if not isinstance(value, str):
-            raise HistoryError(operation.line, f"{value!r} is no text; kv-append knows only text")
+            raise HistoryError(operation.line, f"kv-append supports only strings, got {value!r}")
         return value
 
     def step(self, state: State, action: Action) -> State | _Illegal:
@@ -254,9 +254,7 @@ class CounterModel(Model):
     def number(operation: Operation, value: Hashable) -> int:
         """Return a value if it is a whole number. Raises HistoryError otherwise."""
         if type(value) is not int:
-            raise HistoryError(
-                operation.line, f"{operation.f} of {value!r}; a counter takes whole numbers"
-            )
+            raise HistoryError(operation.line, f"{operation.f} needs an integer, got {value!r}")
         return value
 
     def step(self, state: State, action: Action) -> State | _Illegal:

@@ -59,7 +59,9 @@ def _of_register(answer: Operation, value: Hashable, acts: _Acts) -> Proof | Non
         reason = f"{answer} ended before the first write of that value began: {writes[0]}"
         return Proof(reason, (answer, writes[0]))
     if not written:
-        return Proof(f"{answer} found a value that nobody wrote, failed writes aside", (answer,))
+        return Proof(
+            f"{answer} found a value that nobody wrote (failed writes do not count)", (answer,)
+        )
     done = [(op, action) for op, action in others if op.status is Status.OK]
     # If the value was written only once, whoever found it shows that the write had taken effect.
     finders = [

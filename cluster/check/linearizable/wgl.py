@@ -355,7 +355,7 @@ class Search:
             if operation.call < due:
                 possible = model.step(state, self._actions[number]) is not ILLEGAL
                 why = (
-                    "fits, but no order continues after it"
+                    "is valid here, but no order can continue after it"
                     if possible
                     else f"finds {model.show(state)}"
                 )

@@ -85,14 +85,17 @@ class _Replay:
                 self._place_loose_ones(op, action)
                 after = model.step(self._state, action)
             if after is ILLEGAL:
-                reason = f"at position {position} the state is {model.show(self._state)}, not as in"
+                reason = (
+                    f"at position {position} the state is {model.show(self._state)}, which"
+                    " contradicts"
+                )
                 others = self._chosen or any(loose.call <= op.ret for loose, _ in self._loose)
                 return NoWitness(f"{reason}: {op}", (op,), complete=not others)
             self._state = after
             for latest in (self._latest_sure, self._latest):
                 if latest is not None and op.ret < latest.call:
                     return NoWitness(
-                        f"{op} ended before {latest} began, and stands behind it in the order",
+                        f"{op} ended before {latest} began, but comes after it in the order",
                         (op, latest),
                         complete=latest.position is not None,
                     )

@@ -58,8 +58,8 @@ class _Cluster:
     def __str__(self) -> str:
         """Return what the zone proves."""
         value = "nil" if self.value is None else repr(self.value)
-        since = "from the start on" if self.first is None else f"since {self.first}"
-        return f"{value} was there {since}, and still is for {self.last}"
+        since = "from the start" if self.first is None else f"since {self.first}"
+        return f"the value was {value} {since}, and was unchanged at {self.last}"
 
 
 def applies(operations: Sequence[Operation]) -> bool:

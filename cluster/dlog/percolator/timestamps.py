@@ -60,7 +60,7 @@ class Timestamps:
         `on_switch` is told by how many ms the timestamp was ahead that turned this source into `hlc`.
         """
         if source not in SOURCES or skew_ms < 0:
-            raise ValueError(f"a source of {SOURCES} and a skew of at least 0 are needed")
+            raise ValueError(f"the source must be one of {SOURCES}, and the skew at least 0")
         self.source, self._on_switch = source, on_switch
         self.marks_reads = source in ("max-ts", "hlc")
         self._follows = source == "hlc"

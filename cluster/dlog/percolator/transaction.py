@@ -125,7 +125,7 @@ class Transaction:
         """Set a key at the commit; None deletes it. Raises TypeError, `LogError`."""
         _check(key, value)
         if len(self._writes) == WRITES_MAX and key not in self._writes:
-            raise LogError(f"a transaction writes at most {WRITES_MAX} keys")
+            raise LogError(f"a transaction can write at most {WRITES_MAX} keys")
         self._writes[key] = value
 
     async def get(self, key: bytes) -> bytes | None:
@@ -151,7 +151,9 @@ class Transaction:
                 break
         visible = [version for version in row.versions if version.commit < self._start]
         if not visible and len(row.versions) >= KEPT - 1:
-            raise AbortedError(f"the snapshot is too old: {key!r} has changed too often since")
+            raise AbortedError(
+                f"the snapshot is too old: {key!r} has changed too often since it was taken"
+            )
         return visible[-1].value if visible else None
 
     async def commit(self) -> None:
@@ -264,4 +266,6 @@ def _check(key: object, value: object) -> None:
     if not isinstance(key, bytes) or not isinstance(value, bytes | None):
         raise TypeError("a key must be bytes, and a value bytes or None")
     if len(key) > KEY_BYTES_MAX or len(value or b"") > VALUE_BYTES_MAX:
-        raise LogError(f"a key has at most {KEY_BYTES_MAX} bytes, and a value {VALUE_BYTES_MAX:,}")
+        raise LogError(
+            f"a key can have at most {KEY_BYTES_MAX} bytes, and a value {VALUE_BYTES_MAX:,}"
+        )

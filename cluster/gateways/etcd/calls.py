@@ -194,5 +194,5 @@ async def _checked(requests: AsyncIterator[Any]) -> AsyncIterator[Any]:
 
 
 async def _refuse(name: str, *_: object) -> None:
-    text = f"raftdeck has no {name}: docs/how-to/etcd.md"
+    text = f"raftdeck does not implement {name}; see docs/how-to/etcd.md"
     raise CallError(StatusCode.UNIMPLEMENTED, text, prefix="")

@@ -61,7 +61,7 @@ class CallError(Exception):
 def named(names: tuple[str, ...], number: int) -> Any:
     """Return the name of a value of an enumeration. Raises `CallError`."""
     if not 0 <= number < len(names):
-        raise CallError(StatusCode.INVALID_ARGUMENT, f"{number} is none of: {', '.join(names)}")
+        raise CallError(StatusCode.INVALID_ARGUMENT, f"{number} is not one of: {', '.join(names)}")
     return names[number]
 
 

@@ -186,7 +186,7 @@ class Services:
         if self._strict:
             limits.check_peer_urls(request.peerURLs)
         if request.isLearner:
-            raise CallError(StatusCode.UNIMPLEMENTED, "raftdeck has no members that only learn")
+            raise CallError(StatusCode.UNIMPLEMENTED, "raftdeck does not support learner members")
         await self._check_health(Peers.allows_adding)
         (added,) = await self._with_cluster(LocalCluster.add_nodes)
         members = {node: self._described(node) for node in (*self._member.frame.voters(), added)}

@@ -100,7 +100,7 @@ def decode_batch(encoded: bytes | None) -> tuple[Header, list[Record]]:
 def _batch(encoded: bytes) -> tuple[Header, list[Record]]:
     header, at = Header(*Format.HEADER_STRUCT.unpack_from(encoded)), Format.HEADER_STRUCT.size
     if header.size != len(encoded) - Format.AFTER_LEN_OFFSET:
-        raise ValueError("a partition takes exactly one whole batch")
+        raise ValueError("expected exactly one complete batch per partition")
     if crc32c(memoryview(encoded)[Format.ATTRIBUTES_OFFSET :]) != header.crc:
         raise CodeError(errors.CorruptRecordError)
     if header.attributes & Format.CONTROL_MASK:
@@ -110,7 +110,7 @@ def _batch(encoded: bytes) -> tuple[Header, list[Record]]:
         encoded, at = _decompressed(header.codec, encoded[at:], PAYLOAD_BYTES_MAX), 0
     records = _records(encoded, at, header.base_time_ms)
     if len(records) != header.records:
-        raise ValueError(f"it announces {header.records} records, and has {len(records)}")
+        raise ValueError(f"it declares {header.records} records, but has {len(records)}")
     if header.attributes & Format.TIMESTAMP_TYPE_MASK:
         records = [replace(each, time_ms=max(0, header.max_time_ms)) for each in records]
     return header, records
@@ -120,7 +120,7 @@ def _check_count(records: int) -> None:
     if records < 1:
         raise ValueError("it has no records")
     if records > RECORDS_MAX:
-        text = f"a batch has at most {RECORDS_MAX} records"
+        text = f"a batch can have at most {RECORDS_MAX} records"
         raise CodeError(errors.MessageSizeTooLargeError, text)
 
 
@@ -131,9 +131,9 @@ def _decompressed(codec: int, body: bytes, room: int) -> bytes:
         with _OPENERS[codec](io.BytesIO(body)) as stream:
             plain = io.BufferedReader(stream).read(room + 1)
     else:
-        raise ValueError(f"there is no codec {codec}")
+        raise ValueError(f"unknown compression codec {codec}")
     if len(plain) > room:
-        text = "a batch has at most 5 MiB after decompression"
+        text = "a batch can have at most 5 MiB after decompression"
         raise CodeError(errors.MessageSizeTooLargeError, text)
     return plain
 
@@ -195,7 +195,7 @@ def _records(body: bytes, at: int, base_time_ms: int) -> list[Record]:
 def _headers(body: bytes, at: int) -> tuple[tuple[tuple[str, bytes | None], ...], int]:
     count, at = _varint(body, at)
     if count < 0:
-        raise ValueError(f"a record has {count} headers")
+        raise ValueError(f"a record has an invalid header count of {count}")
     headers = []
     for _ in range(count):
         name, at = _field(body, at)
@@ -232,7 +232,7 @@ def _messages(body: bytes) -> Iterator[tuple[int, int, Record]]:
     while (start := stream.tell()) < len(body):
         _, size, crc, version, attributes = _MESSAGE.unpack(stream.read(_MESSAGE.size))
         if version not in (0, 1):
-            raise ValueError(f"a message has the format {version}")
+            raise ValueError(f"a message has the unsupported format {version}")
         (time_ms,) = struct.unpack(">q", stream.read(8)) if version else (-1,)
         key, value = field(), field()
         if stream.tell() != start + Format.AFTER_LEN_OFFSET + size:

@@ -233,7 +233,7 @@ def _checked(name: str, given: str, table: Mapping[str, Config], *, strict: bool
     elif not is_whole and re.fullmatch(r"[-+]?([0-9]+\.?|[0-9]*\.[0-9]+)([eE][-+]?[0-9]+)?", text):
         found = float(text)
     if not config.low <= found <= config.high:
-        what = "a whole number" if is_whole else "a number"
+        what = "an integer" if is_whole else "a number"
         raise _invalid(name, given, f"it must be {what} from {config.low} to {config.high}")
     return str(found)
 

@@ -133,7 +133,7 @@ class Leaders:
             return
         self.ask(Follow(partition, confirm=True), SECOND)  # a write for the fault to strike
         if not await self._session.router.loop.until(can_write, topics.roles_changed, SECOND):
-            raise CodeError(errors.RequestTimedOutError, "the leader's disk takes no write")
+            raise CodeError(errors.RequestTimedOutError, "the leader's disk does not accept writes")
 
     async def replicated(self, log: LogSpec, partition: int, timeout: int) -> None:
         """After a batch with acks=all: wait while a silent broker counts as in sync. Raises `CodeError`."""

@@ -331,16 +331,18 @@ def _code_for(request: Any, code: int) -> int:
 def _check_request(request: Any, header: Header) -> None:
     """Raise `CodeError` for what Kafka refuses in any topic."""
     if request.acks not in (-1, 0, 1):
-        raise CodeError(errors.InvalidRequiredAcksError, "acks is -1, 0 or 1")
+        raise CodeError(errors.InvalidRequiredAcksError, "acks must be -1, 0 or 1")
     if header.is_transactional and request.transactional_id is None:
         text = "a batch of a transaction needs the transactional id in its request"
         raise CodeError(errors.TransactionalIdAuthorizationFailedError, text)
     if header.codec == Format.CODEC_ZSTD and request.version < _ZSTD_SINCE:
         raise CodeError(errors.UnsupportedCompressionTypeError, "zstd needs Produce 7 or later")
     if header.format < 2 and request.version >= _BATCHES_SINCE:
-        raise CodeError(errors.InvalidRecordError, "since Produce 3, batches have the format 2")
+        raise CodeError(errors.InvalidRecordError, "since Produce 3, batches must have format 2")
     if header.records and (header.base_offset or header.last_offset_delta != header.records - 1):
-        raise CodeError(errors.InvalidRecordError, "a batch numbers its records from 0")
+        raise CodeError(
+            errors.InvalidRecordError, "a batch must number its records consecutively from 0"
+        )
 
 
 def _check_topic(log: LogSpec, size: int, records: list[Record]) -> None:

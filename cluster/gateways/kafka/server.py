@@ -203,7 +203,9 @@ class KafkaServer:
             while True:
                 size = int.from_bytes(await reader.readexactly(4))
                 if size > REQUEST_BYTES_MAX:
-                    raise ValueError(f"a request of {size:,} bytes; at most {REQUEST_BYTES_MAX:,}")
+                    raise ValueError(
+                        f"the request has {size:,} bytes; the limit is {REQUEST_BYTES_MAX:,}"
+                    )
                 frame = await reader.readexactly(size)
                 is_produce = frame.startswith(_PRODUCE)
                 await produced.wait(AHEAD_MAX if is_produce else 0)
@@ -222,7 +224,7 @@ class KafkaServer:
         self._connections += 1
         try:
             if self._connections > CONNECTIONS_MAX:
-                raise ValueError(f"there are {CONNECTIONS_MAX} connections already")
+                raise ValueError(f"the limit of {CONNECTIONS_MAX} connections is reached")
             with contextlib.suppress(asyncio.IncompleteReadError, ConnectionError):
                 await self._converse(reader, writer)
         except (

@@ -185,7 +185,7 @@ class Topics:
         try:
             changes.check(LogSpec(name), None)
         except LogError:
-            text = "a topic's name has 1 to 249 letters, digits, '.', '_' or '-'"
+            text = "a topic's name must have 1 to 249 letters, digits, '.', '_' or '-'"
             raise CodeError(errors.InvalidTopicError, text) from None
         if self.spec.is_strict and name in (".", ".."):
             raise CodeError(errors.InvalidTopicError, "a topic cannot be named '.' or '..'")
@@ -273,11 +273,11 @@ class Topics:
             assigned = self._assigned(given, copies)
         count = self.spec.kafka_partitions if count == -1 else count
         if not 1 <= count <= PARTITIONS_MAX:
-            text = f"a topic has 1 to {PARTITIONS_MAX} partitions"
+            text = f"a topic must have 1 to {PARTITIONS_MAX} partitions"
             raise CodeError(errors.InvalidPartitionsError, text)
         most = min(COPIES_MAX, len(self._admin.members()))
         if copies != -1 and not 1 <= copies <= most:
-            text = f"1 to {most} replicas are possible"
+            text = f"the replication factor must be from 1 to {most}"
             raise CodeError(errors.InvalidReplicationFactorError, text)
         if self.spec.is_strict and (empty := [x.name for x in topic.configs if x.value is None]):
             text = f"Null value not supported for topic configs: {empty[0]}"
@@ -320,7 +320,7 @@ class Topics:
             raise CodeError(errors.InvalidPartitionsError, text)
         if topic.assignments:
             if len(topic.assignments) != topic.count - count:
-                text = f"{topic.count - count} new partitions need as many assignments"
+                text = f"expected {topic.count - count} assignments, one for each new partition"
                 raise CodeError(errors.InvalidReplicationAssignmentError, text)
             old = log.assigned + ((),) * (count - len(log.assigned))
             log = replace(log, assigned=old + self._assigned(topic.assignments, log.replication.n))

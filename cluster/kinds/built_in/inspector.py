@@ -135,7 +135,7 @@ class BuiltInInspector(Inspector):
                     return finding
                 if self.clients is not None:
                     return self._compare(client, self.clients.prefix, revision)
-                problem = "a client still writes; stop it before the end"
+                problem = "a client is still writing; stop it before the end"
         except ClientError as error:
             problem = str(error)
         return Finding("replica equality", Verdict.UNKNOWN, problem)

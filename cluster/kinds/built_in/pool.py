@@ -165,7 +165,7 @@ def _obstacle(cluster: LocalCluster) -> str:
     if load_spec(spec.data_dir) != spec:
         return "its members had changed"
     if any(event.kind == TUNED for event in cluster.events()):
-        return "a test turned its knobs"
+        return "a test changed its knobs"
     if frame.faults or not all(part.process.state.alive for part in frame.nodes):
         return "it was disturbed between two tests"
     if spec.apis:

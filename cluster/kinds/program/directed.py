@@ -270,7 +270,11 @@ class DirectedPlayer(Player):
             problem = f"{late}, the nodes other than {self.evidence.names.join(without)} elected no leader"
         elif what in ("writes", "reads"):
             is_met = yield from self._until_served(what, iter(()))
-            return "" if is_met else f"no {what} succeeded {late}; at last, {self._last_outcome}"
+            return (
+                ""
+                if is_met
+                else f"no {what} succeeded {late}; in the last attempt, {self._last_outcome}"
+            )
         elif what == "no writes":
             requests = [self._keys.write(node) for node in self._selected("up")]
             yield from self._ask(requests, RETRY_S)

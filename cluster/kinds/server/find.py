@@ -34,7 +34,7 @@ def find_server(
     """Find "etcd", "kafka", the path of either, or a recipe. Raises `CommandError`."""
     path, place = _recipe_and_place(os.fspath(which))
     if properties and path == RECIPES / "etcd.toml":
-        raise UsageError("etcd takes no --property; give flags after --")
+        raise UsageError("etcd does not support --property; give flags after --")
     recipe = read_recipe(path)
     directory = path.absolute().parent
     values = {"recipe_dir": str(directory)} | _installation(recipe, place)
@@ -160,7 +160,9 @@ def _check_additions(recipe: Recipe, args: Sequence[str], properties: Mapping[st
         raise ValueError(f"run: no command has {ARGS}, so there is no place for {args[0]}{advice}")
     if properties and not takes_properties:
         advice = "; give flags after --" * takes_args
-        raise ValueError(f"file: none has {{properties}}, so --property has no place{advice}")
+        raise ValueError(
+            f"file: no file contains {{properties}}, so --property has no place{advice}"
+        )
 
 
 def _programs(recipe: Recipe, values: Mapping[str, str], directory: Path) -> dict[str, str]:
@@ -180,7 +182,7 @@ def _program(names: Sequence[str], directory: Path, recipe: Recipe) -> str:
     for place in places:
         if found := shutil.which(place):
             return os.path.abspath(found)
-    problem = "is no executable file" if os.sep in places[0] else "is not on PATH"
+    problem = "is not an executable file" if os.sep in places[0] else "is not on PATH"
     raise _missing(f"{' or '.join(places)} {problem}", recipe)
 
 

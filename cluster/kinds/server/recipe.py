@@ -204,7 +204,7 @@ def _check_probe(key: str, probe: Probe, ports: tuple[str, ...]) -> None:
         try:
             groups = re.compile(pattern).groups
         except (re.error, OverflowError) as error:
-            raise ValueError(f"{key}.{name}: is no regular expression: {error}") from None
+            raise ValueError(f"{key}.{name}: is not a valid regular expression: {error}") from None
         if name in ("term", "commit") and groups != 1:
             raise ValueError(f"{key}.{name}: needs one group for the number, as in '{name}:(\\d+)'")
 

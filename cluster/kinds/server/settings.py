@@ -24,7 +24,7 @@ def take_server(
     assert found is not None
     if found.recipe.api and (failover_ms := settings.pop("failover_ms", 0)):
         if type(failover_ms) is not int or failover_ms < FAILOVER_MS_MIN:
-            raise UsageError(f"failover_ms: give a whole number from {FAILOVER_MS_MIN} on")
+            raise UsageError(f"failover_ms: expected an integer of at least {FAILOVER_MS_MIN}")
         if found.recipe.api == "etcd":
             timeout_ms = min(failover_ms, ETCD_ELECTION_MS)
             args[:0] = (

@@ -144,7 +144,7 @@ class Backup:
                 members.extend(_Member(m.name, m.offset_data, m.size) for m in archive)
             if not members or members[0].name != _TITLE:
                 raise UsageError(
-                    f"{path}: no backup of raftdeck's, or its beginning is damaged; if it is compressed, decompress it"
+                    f"{path}: not a raftdeck backup, or its beginning is damaged; if it is compressed, decompress it"
                 )
             title, self._members = members[0], members[1:]
             self._named = {member.name: member for member in members}
@@ -234,10 +234,10 @@ class Backup:
 
     def _member(self, name: str) -> _Member:
         if name not in self._named:
-            raise self._damaged(f"{name} is missing; the file is cut off")
+            raise self._damaged(f"{name} is missing; the file is truncated")
         member = self._named[name]
         if member.offset + member.size > self.size:
-            raise self._damaged(f"the file is cut off in {name}")
+            raise self._damaged(f"the file is truncated in {name}")
         return member
 
     def states(self) -> Iterator[GroupState]:
@@ -245,13 +245,13 @@ class Backup:
         for group in range(self.spec.groups):
             if group >= len(self._members):
                 raise self._damaged(
-                    f"the snapshot of group {group} is missing; the file is cut off"
+                    f"the snapshot of group {group} is missing; the file is truncated"
                 )
             member = self._members[group]
             with self._errors():
                 header, loaded = open_snapshot(self._open(member), member.name)
                 if (header.group, header.owner.cluster_id.hex()) != (group, self.spec.cluster_id):
-                    raise self._damaged(f"{member.name} is no snapshot of group {group}")
+                    raise self._damaged(f"{member.name} is not a snapshot of group {group}")
             yield GroupState(group, loaded.place, self._checked(loaded.chunks), source=self)
 
     def _checked(self, chunks: Iterator[bytes]) -> Iterator[bytes]:

@@ -84,8 +84,9 @@ class Outcomes:
         for producer, number in sorted(self._incomplete):
             yield Loss(
                 "transaction",
-                f"transaction {number} of {self._name(producer)}: its end is lost in a partition, so it"
-                " is aborted in all; group offsets that it committed, and archived rows, stay",
+                f"transaction {number} of {self._name(producer)}: its end is lost in a partition,"
+                " so it is aborted in all partitions; group offsets that it committed, and"
+                " archived rows, stay",
             )
         for producer, count in sorted(
             Counter(x for x, _ in self._undone - self._incomplete).items()

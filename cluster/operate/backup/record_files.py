@@ -40,7 +40,7 @@ def read_store(fs: OsFilesystem, node_dir: Path, owner: LogIdentity | None) -> R
     require_known_format(path, FORMAT)
     found = recovered(fs, str(path)) if path.exists() else Recovered(str(path), {})
     if owner is not None and found.identity not in (owner, None):
-        raise IdentityMismatchError(f"{path}: the records of another node or cluster")
+        raise IdentityMismatchError(f"{path}: these records belong to another node or cluster")
     refuse_lost(found, known_end)
     return found
 

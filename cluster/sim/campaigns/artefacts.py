@@ -42,7 +42,7 @@ def described(shrunk: Shrunk[Plan]) -> str:
         lines.append(f"  operations (client.number): {names}")
     lines.append(f"fails at {shrunk.failure.at_ns / 1e9:.3f} s: {shrunk.failure.text}")
     if not shrunk.complete:
-        lines.append(f"(not smallest: the budget ended after {shrunk.runs} runs)")
+        lines.append(f"(not minimal: shrinking reached its limit after {shrunk.runs} runs)")
     return "\n".join(lines) + "\n"
 
 
@@ -53,7 +53,7 @@ def keep_original(
     directory.mkdir(parents=True, exist_ok=True)
     write_atomically(directory / "original.json", encode_plan(plan, failure.kind))
     write_atomically(directory / "failure.txt", f"{failure}\n")
-    say(f"seed {failure.seed}: making it smaller")
+    say(f"seed {failure.seed}: shrinking it")
 
 
 def keep_shrunk(directory: Path, shrunk: Shrunk[Plan]) -> Shrunk[Plan]:

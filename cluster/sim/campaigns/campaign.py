@@ -85,7 +85,7 @@ class Campaign:
     @property
     def undecided_text(self) -> str:
         """How many seeds have no verdict, and why one has none."""
-        return f"{self.undecided} of {self.seeds} seeds did too little for some check; in one, {self.why_undecided}"
+        return f"{self.undecided} of {self.seeds} seeds had too little activity for a check; for example, {self.why_undecided}"
 
     def warn(self, warnings: Iterable[str]) -> None:
         """Keep the first few different warnings."""

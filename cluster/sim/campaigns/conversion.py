@@ -34,7 +34,7 @@ def read_document(path: Path, schema: str, refusal: type[ValueError]) -> Any:
         document = read_json(path, limit=_FILE_BYTES_MAX)
         found, _, version = str(document["schema"]).rpartition("/")
         if found != family or not version.isdecimal() or not int(version):
-            raise refusal(f"{path}: schema {document['schema']!r}; this reads {schema}")
+            raise refusal(f"{path}: unsupported schema {document['schema']!r}; expected {schema}")
         check_format(path, int(version), VERSION)
     except (TextError, NewerFormatError) as error:
         raise refusal(str(error)) from None
@@ -59,7 +59,7 @@ def write_document(path: Path, text: str) -> None:
             raise
         _warn(f"{path} is in a read-only place, so this run is not saved; to save it, give a copy")
     else:
-        _warn(f"{path} has version 1 and stays as it is; it continues in {_converted(path)}")
+        _warn(f"{path} has version 1 and is not changed; new data is saved in {_converted(path)}")
 
 
 def _converted(path: Path) -> Path:

@@ -80,7 +80,7 @@ def read_corpus(path: Path) -> Corpus:
         raise
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
         what = repr(error)[:_SHOWN_MAX]
-        raise CorpusError(f"{path}: no corpus of seeds ({what}); give another file") from None
+        raise CorpusError(f"{path}: not a seed corpus file ({what}); give another file") from None
 
 
 def _kept(entry: Any) -> Kept:

@@ -28,7 +28,7 @@ def examine(
     Return the campaign, and the results of `keep_guest`. Raises `CommandError`.
     """
     profile.plan(seeds.start)  # wrong options are refused before anything is announced
-    say("checking that the program repeats a seed")
+    say("checking that the program is deterministic")
     profile = checked(profile, seeds.start, say)
     total = run(Task(seeds.start, seeds.stop - seeds.start, profile))
     if out is None or not total.failures:
@@ -56,7 +56,7 @@ def grade(
 
     profile = GuestProfile(adapted(command_for(command), say), tuple(command))
     total, _, story = examine(profile, seeds, run, out, say)
-    reason, lines = f"seeds {seeds.start} to {seeds[-1]} hold", total.warnings
+    reason, lines = f"seeds {seeds.start} to {seeds[-1]} passed", total.warnings
     if total.verdict is Verdict.UNKNOWN:
         reason, *lines = *total.undecided_text.splitlines(), *lines
     elif total.undecided:

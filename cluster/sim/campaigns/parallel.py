@@ -265,7 +265,7 @@ def _read(path: Path, task: Task) -> tuple[Campaign, set[int]]:
         document = read_document(path, PROGRESS_SCHEMA, ProgressError)
         if document["task"] != asdict(task):
             kept = Task(**document["task"])
-            raise ProgressError(f"{path}: is of another campaign ({kept}); give another file")
+            raise ProgressError(f"{path}: belongs to another campaign ({kept}); give another file")
         total = Campaign(**document["sums"])
         total.failures = [SeedFailure(**failure) for failure in document["failures"]]
         total.coverage = Coverage.decode(document)
@@ -275,4 +275,4 @@ def _read(path: Path, task: Task) -> tuple[Campaign, set[int]]:
     except (ValueError, TypeError, KeyError, AttributeError) as error:
         if isinstance(error, ProgressError):
             raise
-        raise ProgressError(f"{path}: no progress of a campaign ({error!r})") from None
+        raise ProgressError(f"{path}: not a campaign progress file ({error!r})") from None

@@ -32,8 +32,8 @@ _CAUSES: Final = (
 )
 _ONE_OF_THREE: Final = f"the program is {NOT_DETERMINISTIC}: one run of three differed.\n{_CAUSES}"
 _LEAK: Final = (
-    "a seed ran differently in fresh processes, which count; a program that offers reset must forget"
-    " everything at each init"
+    "a seed gave a different result in fresh processes, and raftdeck uses that result; a program"
+    " that offers reset must clear all its state at each init"
 )
 _SPARED: Final = (
     "kills and power cuts were left out while the program had stored nothing; --nemesis forces them"
@@ -113,9 +113,9 @@ def checked(profile: GuestProfile, seed: int, say: Callable[[str], object]) -> G
         say(f"warning: {parted or _ONE_OF_THREE}")
         return profile
     say(
-        "warning: the program offers reset, but behaves differently after a second init than in a new"
-        " process; look for global or static variables that init does not set again."
-        " Each life gets a new process instead, which is slower"
+        "warning: the program offers reset, but behaves differently after a second init than in a"
+        " new process; look for global or static variables that init does not set again. Each"
+        " start of a node gets a new process instead, which is slower"
     )
     return replace(profile, reuse=False)
 
@@ -177,9 +177,12 @@ def parting(plan: GuestPlan, first: GuestOutcome, second: GuestOutcome) -> str:
             shown = ["…" * bool(start) + quoted(line[start:]) for line in lines]
             cause = f"{one.cause.kind} from {one.cause.src}" if one.cause else "a tick"
             return (
-                f"the program is {NOT_DETERMINISTIC}. Two runs of seed {plan.seed} part at"
-                f" {one.at_ns / 1e9:.3f} s, when {NodeNames(plan.nodes)(one.node)} gets {cause}:\n"
-                f"  one run writes    {shown[0]}\n  the other writes  {shown[1]}\n{_CAUSES}"
+                f"the program is {NOT_DETERMINISTIC}. Two runs of seed {plan.seed} diverge at"
+                f" {one.at_ns / 1000000000.0:.3f} s, when {NodeNames(plan.nodes)(one.node)} gets"
+                f" {cause}:\n"
+                f"  one run writes    {shown[0]}\n"
+                f"  the other writes  {shown[1]}\n"
+                f"{_CAUSES}"
             )
     return ""
 

@@ -43,7 +43,10 @@ class Progress:
             pace = f" · {60 * seeds / since_s:,.0f} a minute · about {_duration(left_s)} left"
         goal = f" of {self._seeds:,}" if self._seeds else ""
         if self._has_coverage:
-            pace += f" · {total.coverage.tuples} combinations covered · {len(total.corpus)} seeds added one"
+            pace += (
+                f" · {total.coverage.tuples} combinations covered · {len(total.corpus)} seeds"
+                " added coverage"
+            )
         self._say(f"{total.seeds:,}{goal} seeds{pace} · {len(total.failures)} failed")
 
 

@@ -95,7 +95,9 @@ class GuestFault(ScheduledFault):
         ScheduledFault.__post_init__(self)
         if self.kind not in _KINDS:
             known = ", ".join(kind.value for kind in _KINDS)
-            raise ValueError(f"kind: {self.kind.value} cannot strike a program; there are {known}")
+            raise ValueError(
+                f"kind: {self.kind.value} cannot be applied to a program; choose from: {known}"
+            )
         if self.after and self.after not in _EVENTS:
             raise ValueError(f"after: there is no {self.after!r}{choices(self.after, _EVENTS)}")
         _refuse_negative(self, "at_ns", "duration_ns", "amount", "delay_ns", "operations")
@@ -104,14 +106,18 @@ class GuestFault(ScheduledFault):
         elif self.types != ALL_TYPES:
             raise ValueError("types: only loss, late and duplicate can choose types of messages")
         if self.operations and (self.kind not in DEATHS or self.after == HEALING):
-            raise ValueError("operations: only crash and power can wait for wal, before healing")
+            raise ValueError(
+                "operations: only crash and power faults can wait for a wal operation, and not"
+                " with after: healing"
+            )
         if self.kind is FaultKind.CLOCK_RATE and not 0 < self.amount <= 10 * TRUE_RATE:
             raise ValueError(f"amount: give a rate of 1 to 10000 permille, not {self.amount}")
         if self.after == HEALING and (
             self.kind not in _ABSENCES or self.victims not in ("leader", "minority")
         ):
             raise ValueError(
-                "after: healing needs a cut, pause, crash or power of leader or minority"
+                "after: healing needs a fault of the kind cut, pause, crash or power, whose"
+                " victims are leader or minority"
             )
 
 
@@ -157,7 +163,9 @@ class GuestPlan:
                 raise ValueError(f"faults: there is no node {node}; {valid}")
         absences = [len(fault.nodes) or 1 for fault in self.faults if fault.after == HEALING]
         if len(absences) > 1 or 2 * sum(absences) >= self.nodes:
-            raise ValueError("faults: only one can follow healing, and it must leave a majority")
+            raise ValueError(
+                "faults: only one fault can follow healing, and it must leave a majority"
+            )
         if (api := self.traffic.api) != "raftdeck":
             raise ValueError(f"api: a program has no {api} port; leave this field out")
         if wrong := [list(request) for request in self.skipped if min(request) < 1]:

@@ -196,8 +196,8 @@ class Process:
         except msgspec.DecodeError as error:
             raise MistakeError(
                 "envelope",
-                f"sent a wrong done ({error!s:.100}): {quoted(bytes(message.body))};"
-                " it may have wake (a time in ms, or null) and reset (true or false)",
+                f"sent an invalid done ({error!s:.100}): {quoted(bytes(message.body))}; it may"
+                " have wake (a time in ms, or null) and reset (true or false)",
             ) from None
         self.is_busy, self.has_stepped = False, True
         # An adapter withdraws its offer to get a new process.
@@ -248,7 +248,9 @@ class Process:
         if not self.has_stepped:
             raise MistakeError("init", f"did not answer init {waited}; {advice}")
         if is_endless:
-            raise MistakeError("silent", "sends without end in one step; look for an endless loop")
+            raise MistakeError(
+                "silent", "sends messages endlessly in one step; look for an endless loop"
+            )
         if not is_cut_off:
             advice = (
                 "send done after every message and flush stdout; look for an endless loop,"

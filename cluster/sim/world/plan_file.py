@@ -86,7 +86,9 @@ def _check_values(plan: Plan) -> None:
         if fault.kind in GUESTS_ONLY:
             raise ScheduleError(f"{place}kind: {fault.kind.value} needs a program (--bin)")
     if plan.nodes < 1 or plan.clients < 1 or plan.groups < 1 or not plan.value_bytes:
-        raise ScheduleError("plan: at least one node, one client, one group and one size of values")
+        raise ScheduleError(
+            "plan: needs at least one node, one client, one group and one value size"
+        )
     if (at_ns := min(plan.snapshots_at_ns, default=0)) < 0:
         raise ScheduleError(f"plan.snapshots_at_ns: {at_ns} is negative; give 0 or more")
     if (size := min(plan.value_bytes)) < 0:
@@ -95,8 +97,9 @@ def _check_values(plan: Plan) -> None:
         raise ScheduleError(f"plan.{'reads' if plan.keys else 'keys'}: give at least one")
     if not 0 < plan.heartbeat_ms < plan.election_ms_min <= plan.election_ms_max <= TIMER_MS_MAX:
         raise ScheduleError(
-            f"plan: 0 < heartbeat_ms < election_ms_min <= election_ms_max <= {TIMER_MS_MAX} does not"
-            f" hold for {plan.heartbeat_ms}, {plan.election_ms_min}, {plan.election_ms_max}"
+            "plan: expected 0 < heartbeat_ms < election_ms_min <= election_ms_max <="
+            f" {TIMER_MS_MAX}, got {plan.heartbeat_ms}, {plan.election_ms_min},"
+            f" {plan.election_ms_max}"
         )
 
 
@@ -110,7 +113,7 @@ def _check_policy_changes(plan: Plan) -> None:
         if fixed:
             raise ScheduleError(f"{place}: a running log cannot change {', '.join(fixed)}")
         if change.at_ns < 0 or change.node < 1:
-            raise ScheduleError(f"{place}: give an at_ns from 0 and a node from 1")
+            raise ScheduleError(f"{place}: at_ns must be 0 or more, and node 1 or more")
 
 
 def _check_schema(schema: object, wanted: str) -> None:
@@ -126,4 +129,4 @@ def _check_schema(schema: object, wanted: str) -> None:
         raise ScheduleError("is for your own node; give it to sim replay or sim watch, with --bin")
     if schema == SCHEMA:
         raise ScheduleError("is for raftdeck's own node; leave out --bin")
-    raise ScheduleError(f"no schedule: its schema must be {wanted}")
+    raise ScheduleError(f"not a schedule: its schema must be {wanted}")

@@ -60,7 +60,7 @@ class Companion:
         if (process := self._process) is not None and process.returncode is not None:
             self._process, text = None, f"{self.name} {process.describe_end()}"
             self.failure = text if process.has_failed else ""
-            self._events.add("gateway", f"{text}; it starts again", cause="system")
+            self._events.add("gateway", f"{text}; restarting it", cause="system")
         if self._process is None and time.monotonic() >= self._start_at:
             self._start_at = time.monotonic() + RESTART_S
             try:

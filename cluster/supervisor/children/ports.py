@@ -221,7 +221,7 @@ class _Gateway:
             if is_wanted and not port.problem:
                 text = f"{_name(self.api, port)} {process.child.describe_end()}"
                 port.failure = text if process.child.has_failed and not process.listens else ""
-                self._tell(port, f"{text}; it starts again")
+                self._tell(port, f"{text}; restarting it")
 
     def _tell(self, port: _Port, text: str) -> None:
         self._events.add("gateway", text, cause="system", node=port.node.node)

@@ -79,8 +79,9 @@ class Hosts:
         for node in spec.node_ids:
             if node not in self._placement.hosts and spec.node_dir(node).exists():
                 raise UnfitEnvironmentError(
-                    f"{spec.data_dir / HOSTS_FILE} does not say on which host n{node} has run; restore the newest"
-                    " copy of this file, because on another host the node would begin without its past",
+                    f"{spec.data_dir / HOSTS_FILE} does not say on which host n{node} has run;"
+                    " restore the newest copy of this file, because on another host the node"
+                    " would start without its data",
                 )
         self._lock = threading.Lock()
         self.rules: Sequence[Rule] = ()

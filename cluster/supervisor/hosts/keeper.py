@@ -134,8 +134,8 @@ class Keeper:
         """The node's own guard is on the same disk, so it cannot notice that this disk was emptied."""
         if not (self._data_dir / IDENTITY_FILE).is_file():
             raise FileNotFoundError(
-                f"the files in {self._data_dir} are gone, and without its past the node could vote twice; put"
-                f" them back, or: raftdeck node replace {self._data_dir.name}"
+                f"the files in {self._data_dir} are gone, and without them the node could vote"
+                f" twice; restore them, or: raftdeck node replace {self._data_dir.name}"
             )
 
     def _new_output(self) -> bytes:

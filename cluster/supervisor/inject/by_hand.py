@@ -124,7 +124,7 @@ def _no_match(fault: Running, found: list[Held], able: list[Held], held: list[He
     line = fault.line
     if down := sorted({one.label.to for one in found if one not in able}):
         return f"{line}: {fault.names.join(down)} cannot be reached; start it, or drop the message"
-    few = f"only {len(able)} of the held messages fit" if able else "no such message is held"
+    few = f"only {len(able)} of the held messages match" if able else "no such message is held"
     return f"{line}: {few}; held: {_listed(held, fault.names) or 'none'}"
 
 

@@ -158,7 +158,7 @@ class Faults:
             return (yield from self._heal(verb, nodes)), 0
         if len(self._running) >= STANDING_MAX:
             raise OperationFailedError(
-                f"{STANDING_MAX} faults stand already; end them: raftdeck node heal all",
+                f"{STANDING_MAX} faults are already active; end them: raftdeck node heal all",
             )
         fault = self._begin(verb, nodes, request)
         while not fault.stands and fault.ended_unix_ms is None:
@@ -232,7 +232,7 @@ class Faults:
     def end(self, number: int | None) -> Operation:
         """End one fault, and leave all others. Return a line with its proof."""
         if number is None or number not in self._running:
-            raise OperationFailedError(f"fault {number} does not stand; see: raftdeck faults --all")
+            raise OperationFailedError(f"fault {number} is not active; see: raftdeck faults --all")
         (proof,) = yield from self._end([self._running[number][0]])
         return {"proof": proof}
 

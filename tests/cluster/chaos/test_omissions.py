@@ -86,7 +86,7 @@ def test_a_run_on_a_running_cluster_names_the_settings_that_it_cannot_have(home)
         forms = verdicts("mine.toml", "--cluster", "own")
     assert_named(
         forms,
-        "nodes: the running cluster's 1, not 3",
+        "nodes: the running cluster has 1, not 3",
         'cluster.election_ms = 600, cluster.engine = "lmdb"',
         "the workload bank ignores workload.value_bytes = [9]",
     )

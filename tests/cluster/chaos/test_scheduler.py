@@ -106,7 +106,7 @@ def test_registers_are_read_before_and_after_the_last_write():
 
 @pytest.mark.parametrize("kind", ["register", "counter", "set"])
 @pytest.mark.parametrize(
-    ("refused", "words"), [(Put, "takes no write"), (Get | Range, "answers no read")]
+    ("refused", "words"), [(Put, "does not accept writes"), (Get | Range, "does not answer reads")]
 )
 def test_a_healed_store_that_does_not_answer_fails(kind, refused, words):
     run = VirtualRun(kind, answer := store(), rate=10, keys=1_000)

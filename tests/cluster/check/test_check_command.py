@@ -337,4 +337,4 @@ def test_every_labelled_history_is_judged_as_it_is_labelled(tmp_path, capfd):
 def test_a_device_is_no_history(call, device):
     code, _, err = call(device, "--model", "register")
     assert code == Exit.USAGE
-    assert f"{device}: a device" in err
+    assert f"{device}: this is a device" in err

@@ -90,7 +90,7 @@ def test_one_name_behind_two_predecessors_is_found(nodes):
 def test_a_term_that_falls_along_a_log_is_found(nodes):
     directory = nodes(COMMON, [batch(1, term=5), batch(2, term=4)])
     assert verdicts(directory)["log of n2"] == "fail"
-    assert "term 4 at index 2 stands behind term 5" in reasons(directory)
+    assert "term 4 at index 2 comes after term 5" in reasons(directory)
 
 
 def test_a_term_below_that_of_what_was_released_is_found(nodes):

@@ -60,5 +60,5 @@ def test_locks(f, told, verdict, late):
 
 @pytest.mark.parametrize("check", [check_watches, check_locks])
 def test_the_history_of_another_model_is_an_error(check):
-    with pytest.raises(HistoryError, match="no operation of the model"):
+    with pytest.raises(HistoryError, match="not an operation of the model"):
         check(history(("write", 7, 7, 1)))

@@ -108,14 +108,14 @@ def test_a_process_that_invokes_again_has_abandoned_its_operation(log):
         """
     )
     assert [op.status.value for op in history.operations] == ["info", "ok", "info", "ok"]
-    assert "gave up" in history.warnings[0]
+    assert "began a new operation without completing" in history.warnings[0]
 
 
 @pytest.mark.parametrize(
     ("text", "line", "words"),
     [
         ("", 0, "empty"),
-        ("no event\nat all\n", 1, "no event here"),
+        ("no event\nat all\n", 1, "no event found"),
         ("0 :invoke :read\n0 :ok :write 1\n", 2, "had begun 'read'"),
         ("0 :ok :read 1\n", 1, "has not begun"),
         ("0 :invoke :write [1\n", 1, "never closed"),
@@ -124,20 +124,20 @@ def test_a_process_that_invokes_again_has_abandoned_its_operation(log):
         ("{:type :invoke, :f :read}\n", 1, "process"),
         ("{:process 0, :type :invoke, :f :read\n", 1, "never closed"),
         ("\n\n{:process 0 :type :invoke :f :read :value 1x}", 3, "1x"),
-        ("{:a}", 1, "no value"),
-        ("{:process 0, :type :invoke, :f :r}}", 1, "closes nothing"),
-        ("[1 2]", 1, "no event"),
-        ('{"process": 0, "type": "invoke", "f": "read"}\n{"process": 0,', 2, "no JSON"),
-        ('{"process": 0, "type": "invoke", "f": "read"}\n7', 2, "no event"),
+        ("{:a}", 1, "a key without a value"),
+        ("{:process 0, :type :invoke, :f :r}}", 1, "has no matching opening bracket"),
+        ("[1 2]", 1, "an event must be"),
+        ('{"process": 0, "type": "invoke", "f": "read"}\n{"process": 0,', 2, "not valid JSON"),
+        ('{"process": 0, "type": "invoke", "f": "read"}\n7', 2, "an event must be"),
         ('{"schema": "raftdeck.history/9"}', 1, "raftdeck.history/1"),
-        ('{"process": 0, "type": "invoke", "f": "r", "time": "x"}', 1, "whole number"),
+        ('{"process": 0, "type": "invoke", "f": "r", "time": "x"}', 1, "must be an integer"),
         ('{"ClientId": 1}', 1, "Call"),
         (
             ('{"process": 0, "type": "invoke", "f": "read", "key": "a"}\n'
             '{"process": 0, "type": "ok", "f": "read", "key": "b"}'),
-            2, "does one thing at a time",
+            2, "can run only one operation at a time",
         ),
-        ("{:process :nemesis, :type :info, :f :start}", 0, "no operation"),
+        ("{:process :nemesis, :type :info, :f :start}", 0, "no client operations"),
     ],
 )  # fmt: skip
 def test_what_cannot_be_read_names_its_line(text, line, words):

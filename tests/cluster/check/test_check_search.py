@@ -304,7 +304,7 @@ def test_a_witness_says_no_only_where_no_place_for_the_unknown_ones_explains_it(
         finding, _ = search(history, KINDS[kind], Method.WITNESS)
         met[finding.verdict.value] += 1
         if finding.verdict is Verdict.UNKNOWN:
-            assert "the search decides: --by wgl" in finding.reason
+            assert "search for an order with --by wgl" in finding.reason
             continue
         truth = explains(history.operations, KINDS[kind])
         assert (finding.verdict is Verdict.PASS) == truth, (kind, seed, finding.reason)

@@ -50,7 +50,7 @@ REFUSED = [
     (jsonl(process=["nemesis"] * 4 + [1] * 2), "line 1: .* give the client a number"),
     (f"```json\n{jsonl()}```", "Markdown"),
     (jsonl(key="aaaaab"), "line 6: .* with another key"),
-    (jsonl(register="aabbbb"), "line 1: a field 'register'"),
+    (jsonl(register="aabbbb"), "line 1: unexpected field 'register'"),
     (jsonl(key=[*"aaaa", None, None], value=[3, 3, 4, 4, None, None]), "line 5: .* has no key"),
     (jsonl(value=[3, 3, 3, 4, None, 3]), "line 3: .* ends with another value"),
     (jsonl(STALE[:2], success=[None, False]), "line 2: .* 'success' says otherwise"),

@@ -105,7 +105,7 @@ ELLE = """
 
 def test_transactions_without_their_beginnings_are_judged_by_what_they_saw() -> None:
     history = read_history(ELLE.encode())
-    assert "unknown beginning" in history.warnings[0]
+    assert "has no invocation" in history.warnings[0]
     judgement = judge(history, "list-append", Rules(Budget()))
     assert judgement.verdict.value == "fail"
     assert "G1c" in judgement.findings[0].reason
@@ -164,7 +164,7 @@ def test_json_events_may_be_held_by_an_object_and_lines_be_comments() -> None:
     )
     assert verdict_of(f'{{"history": [{events[0]},\n {events[1]}]}}') == "fail"
     assert verdict_of(f"{events[0]}\n# a remark\n// another\n{events[1]}\n") == "fail"
-    with pytest.raises(HistoryError, match="is no event"):
+    with pytest.raises(HistoryError, match="an event must be"):
         read_history(b'{"history": [1]}')
 
 
@@ -238,7 +238,10 @@ def test_an_answer_for_another_key_is_refused(answer: str) -> None:
     {{:process 0, :type :invoke, :f :read, :value [1 nil]}}
     {{:process 0, :type :ok, :f :read, :value {answer}}}
     """
-    with pytest.raises(HistoryError, match=r"line 2: .* answers \(1, None\); another key"):
+    with pytest.raises(
+        HistoryError,
+        match=r"line 2: the result .* does not match the key of the request \(1, None\)",
+    ):
         verdict_of(text)
 
 

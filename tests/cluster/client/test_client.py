@@ -304,9 +304,9 @@ def test_a_foreign_cluster_is_a_definite_error(cluster):
 
 def test_bounds_are_definite_errors(cluster):
     with Client(cluster.endpoints) as client:
-        with pytest.raises(DefiniteError, match="a value of"):
+        with pytest.raises(DefiniteError, match="the value has"):
             client.put(b"k", bytes(VALUE_BYTES_MAX + 1))
-        with pytest.raises(DefiniteError, match="a key of 0 bytes"):
+        with pytest.raises(DefiniteError, match=r"a key must have 1 to .* bytes, not 0"):
             client.get(b"")
         with pytest.raises(DefiniteError, match="there is no node 9"):
             client.get(b"k", node=NodeId(9))
@@ -522,7 +522,7 @@ def test_many_puts_under_one_future_over_real_sockets(cluster):
         found = client.get(b"k4999").item
         assert found is not None
         assert found.value == b"v4999"
-        with pytest.raises(DefiniteError, match="a key has"):
+        with pytest.raises(DefiniteError, match="a key must have"):
             client.put_many([(b"", b"")])
 
 

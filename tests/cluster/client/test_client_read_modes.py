@@ -88,7 +88,7 @@ def test_a_range_is_no_answer_to_gets():
     s.core.receive(sent.node, encode_read_reply(s.origin(sent, 1, 1), [[1, [], False]]), s.now)
     (completion,) = s.done()
     assert isinstance(completion.result, BulkResult)
-    assert "another kind" in str(completion.result.errors[0])
+    assert "a different kind" in str(completion.result.errors[0])
 
 
 @pytest.mark.parametrize("key", [b"", b"k" * (KEY_BYTES_MAX + 1)])
@@ -189,11 +189,11 @@ def test_modes_have_names():
     assert read_mode("lease") is LEASE
     assert read_mode("stale:0.25") == stale(0.25)
     for text in ("stale", "stale:x", "stale:-1", "fresh"):
-        with pytest.raises(ValueError, match=r"stale:|an age of"):
+        with pytest.raises(ValueError, match=r"stale:|the age is"):
             read_mode(text)
 
 
 @pytest.mark.parametrize("seconds", [-1, float("nan"), 1e9])
 def test_an_age_without_sense_is_refused(seconds):
-    with pytest.raises(ValueError, match="an age of"):
+    with pytest.raises(ValueError, match="the age is"):
         stale(seconds)

@@ -107,7 +107,7 @@ def test_contradictions_are_refused(said):
         "create x -N 2 -W 3": "must not exceed N",
         "create x -N 4": "need 4 nodes",
         "create x --coordinate": "need 4 nodes",
-        "create a/b": "a name has",
+        "create a/b": "a name must have",
         "alter log --nodes n1,n2,n9": "there is no n9",
         "merge log 0 2": "not neighbours",
         "trim log --before 1": "nothing was trimmed",

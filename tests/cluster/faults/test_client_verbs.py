@@ -57,7 +57,7 @@ ASKED = {
         ("fail all", "needs KIND"),
         ("fail all Put,Produce", "mixes requests of etcd and Kafka"),
         ("fail all Put --error no-leader", "did you mean 'ErrNoLeader'.*UNAUTHENTICATED$"),
-        ("fail all Put --error NOT_COORDINATOR", "no error of etcd"),
+        ("fail all Put --error NOT_COORDINATOR", "not an error of etcd"),
         ("fail all EndTxn --error producer_fenced", "kafka .did you mean 'PRODUCER_FENCED'"),
         ("lose-reply all Put --error ErrTimeout", "has no option --error"),
         ("fail all Put,LeaseGrant --key a", "LeaseGrant names no key"),

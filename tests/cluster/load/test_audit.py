@@ -63,7 +63,7 @@ def test_the_load_stops_a_while_after_the_last_turn_of_a_knob(tmp_path, monkeypa
     watching, turned = guard.LoadGuard(tmp_path), Knobs(load=True, writers=1)
     assert not watching.reason_to_stop(Knobs(load=True), 0)
     assert not watching.reason_to_stop(turned, guard.UNATTENDED_S)
-    assert "no knob was turned" in watching.reason_to_stop(turned, 2 * guard.UNATTENDED_S)
+    assert "no knob was changed" in watching.reason_to_stop(turned, 2 * guard.UNATTENDED_S)
 
 
 def test_the_load_stops_when_the_files_keep_growing(tmp_path, monkeypatch):

@@ -162,7 +162,7 @@ def test_an_empty_input_is_a_clear_error(tmp_path):
     with pytest.raises(WorkloadError, match="is empty"):
         read_input(empty)
     (tmp_path / "d").mkdir()
-    with pytest.raises(WorkloadError, match="holds no files"):
+    with pytest.raises(WorkloadError, match="contains no files"):
         read_input(tmp_path / "d")
 
 

@@ -280,4 +280,4 @@ def test_old_data_that_recovery_kept_is_not_what_to_start_next(home, call):
     assert code == 0, error
     assert place.with_name("deck.before-recovery").is_dir()
     shutil.rmtree(place)
-    assert how_to_begin() == "begin: raftdeck up -n 3"
+    assert how_to_begin() == "to start one: raftdeck up -n 3"

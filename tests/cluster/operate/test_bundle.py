@@ -94,7 +94,7 @@ def test_a_broken_directory_gives_what_can_be_read_and_no_file_is_overwritten(ho
     files = bundled(home / "bug.tar.gz", "--cluster", str(home / "data"))
     assert set(files) == {"contents.txt", "versions.json", "doctor.json", "n1/node.log"}
     assert 0 < len(files["n1/node.log"]) <= bundle.LOG_BYTES_MAX
-    assert "left out: <DATA>/CLUSTER.json: not a cluster's description" in files["contents.txt"]
+    assert "left out: <DATA>/CLUSTER.json: not a cluster description" in files["contents.txt"]
     assert files["contents.txt"] in capsys.readouterr().out
     assert main(["bundle", str(home / "bug.tar.gz")]) == 2
     assert "exists; remove it" in capsys.readouterr().err

@@ -55,7 +55,9 @@ def test_the_same_program_goes_on_with_its_cluster_and_rm_leaves_nothing_of_it(
                 assert first.version == 1
             cluster.act("kill", "n1")
     assert list((data / "n1" / "snap").iterdir())
-    with pytest.raises(CommandError, match="nodes = 1, not 3; go on with nodes = 1, or") as caught:
+    with pytest.raises(
+        CommandError, match="nodes = 1, not 3; continue with nodes = 1, or"
+    ) as caught:
         LocalCluster.launch(ClusterSpec(name="mine", data_dir=data, nodes=3))
     assert caught.value.exit_code is Exit.USAGE
     code, out, err = call("rm", data, "--yes")
@@ -90,7 +92,7 @@ def test_rm_leaves_what_raftdeck_did_not_make(call, stopped, tmp_path):
     (stopped / "n1" / "wal").symlink_to(tmp_path / "elsewhere")
     code, _, err = call("rm", "deck", "--yes")
     assert code == 0
-    assert "raftdeck did not make 'n7' and 1 more in it" in err
+    assert "raftdeck did not create 'n7' and 1 more in it" in err
     assert {path.name for path in stopped.iterdir()} == {"notes.txt", "n7"}
     assert (tmp_path / "elsewhere" / "00000001.wal").exists()
 
@@ -180,7 +182,7 @@ def test_rm_refuses_a_directory_that_is_none_of_ours(call, stopped, tmp_path, te
         (tmp_path / "CLUSTER.json").write_text(text)
     code, _, err = call("rm", "deck", tmp_path, "--yes")
     assert code == Exit.USAGE
-    assert f"{tmp_path}: no data directory of raftdeck's" in err
+    assert f"{tmp_path}: not a raftdeck data directory" in err
     assert (tmp_path / "n1" / "node.log").exists()
     assert (stopped / "CLUSTER.json").exists(), "nothing goes before everything was looked at"
 

@@ -84,7 +84,7 @@ def test_a_film_ends_at_its_bound_and_says_so(story):
     short = list(cast(story[0], story[1], SMALL._replace(bytes_max=size)))
     assert short[:2] == whole[:2]
     marker, end = [json.loads(line) for line in short[2:]]
-    assert marker[1:] == ["m", "cut: the film has reached 0 MiB"]
+    assert marker[1:] == ["m", "truncated: the animation has reached 0 MiB"]
     assert end[2].endswith("\x1b[?25h")
     assert list(cast([], [], SMALL)) == []
 

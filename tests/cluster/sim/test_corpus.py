@@ -86,7 +86,7 @@ def test_progress_without_a_goal_estimates_no_time() -> None:
     progress = Progress(0, lines.append, iter((0.0, 1.0, 9.0)).__next__)
     progress.tell(Campaign(seeds=1))
     progress.tell(Campaign(seeds=39))
-    assert lines == ["39 seeds · 0 combinations covered · 0 seeds added one · 0 failed"]
+    assert lines == ["39 seeds · 0 combinations covered · 0 seeds added coverage · 0 failed"]
 
 
 def coverage(*items: str, marks: tuple[Mark, ...] = ()) -> Coverage:
@@ -213,7 +213,7 @@ def test_a_seed_of_the_corpus_that_fails_is_told_and_stays(
         (["--corpus", "/dev/full"], Exit.USAGE, "not a regular file"),
         (["--corpus", "/nonexistent/c.json"], Exit.UNFIT, "No such file or directory"),
         (["--corpus", "c.json", "--trace"], Exit.USAGE, "No such option"),
-        (["--corpus", "c.json", "--resume", "p.json"], Exit.USAGE, "does not go with --resume"),
+        (["--corpus", "c.json", "--resume", "p.json"], Exit.USAGE, "cannot be used with --resume"),
         (["--corpus", "c.json", "--crash-points"], Exit.USAGE, "or --crash-points"),
     ],
 )

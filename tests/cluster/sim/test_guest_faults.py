@@ -260,7 +260,7 @@ def test_the_counts_of_a_run_agree_with_its_journal(reference):
     ("change", "words"),
     [
         ({"nodes": [1, 2]}, "must leave a majority"),
-        ({"kind": "loss"}, "healing needs a cut"),
+        ({"kind": "loss"}, "healing needs a fault of the kind cut"),
         ({"operations": 1}, "only crash and power"),
         ({"types": 500}, "only loss, late and duplicate"),
         ({"kind": "clock-rate", "after": ""}, "give a rate of 1 to"),

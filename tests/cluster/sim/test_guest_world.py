@@ -150,7 +150,7 @@ def test_a_reset_that_keeps_state_is_noticed(flag):
 def test_a_program_that_holds_but_is_not_deterministic_gets_a_warning(flag):
     command, said = python(VIRTUAL, "unique-ids", flag, "do=random.seed()"), []
     assert checked(GuestProfile(command, (), "unique-ids", {"rate": 2}, 1), 1, said.append).reuse
-    assert ["not deterministic. Two runs of seed 1 part" in text for text in said] == [True]
+    assert ["not deterministic. Two runs of seed 1 diverge" in text for text in said] == [True]
 
 
 @slow
@@ -186,7 +186,7 @@ def test_a_wake_in_seconds_or_as_a_duration_gets_a_warning(tmp_path, wake):
         (
             "node.send = lambda *_, f=node.send: _[0] == 'raftdeck' and f(_[0], _[1] | {'wak': 1})",
             "protocol",
-            "wrong done.*wak",
+            "invalid done.*wak",
         ),
         pytest.param("input()", "hang", "did not send done within 5 s", marks=slow),
         pytest.param("os.close(1); os.read(0, 1)", "hang", "closed or redirected", marks=slow),

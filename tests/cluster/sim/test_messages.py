@@ -94,7 +94,7 @@ def test_the_command_prints_the_same_for_a_seed_and_for_its_recording(tmp_path, 
     [
         ("--kind votes", "choose from: prevote"),
         ("--node leader", "such as n2"),
-        ("--seed 1 --follow", "exclude each other"),
+        ("--seed 1 --follow", "cannot be used together"),
         ("--seed 1 --profile x", "is unknown"),
     ],
 )

@@ -97,7 +97,7 @@ def test_a_failure_that_needs_a_leaky_reset_is_only_a_warning():
     profile = GuestProfile(command_for(voter("leak")), voter("leak"), "echo", nemesis=())
     total = run_seeds(profile, [1, 2])
     assert not total.failures
-    assert "must forget everything" in total.warnings[0]
+    assert "must clear all its state" in total.warnings[0]
     answer = sim("leak", "run", *LIGHT, "--seeds=2", "--jobs=1")
     assert answer.returncode == Exit.HELD
     assert "gets a new process" in answer.stderr
@@ -160,14 +160,14 @@ def test_minimise_leaves_one_request_of_a_program_without_statuses():
         ("replay own.json BIN", "leave out --bin"),
         ("watch guest.json --nodes 3 BIN", "leave out --nodes 3"),
         ("replay guest.json --without 999 BIN", "no fault 999"),
-        ("run --profile swarm BIN", "--profile does not go with --bin"),
+        ("run --profile swarm BIN", "--profile cannot be used with --bin"),
         ("run --resume x BIN", "--seed FIRST"),
         ("run --time-limit 5 BIN", "more --seeds"),
         ("run --nemesis kil BIN", "there is no 'kil'"),
         ("run --nemesis= BIN", "or only none"),
         ("run --nemesis none,kill BIN", "or only none"),
         ("run --nodes 1 --nemesis kill,partition BIN", "partition: one node has no links"),
-        ("minimise 1 --jobs 2 BIN", "--jobs does not go with --bin"),
+        ("minimise 1 --jobs 2 BIN", "--jobs cannot be used with --bin"),
         ("minimise own.json --out x", "name it with --bin"),
         ("run --concurrency 2n BIN", "needs --nodes"),
         ("run -w broadcast --topology star BIN", "star"),

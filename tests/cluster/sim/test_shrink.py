@@ -124,7 +124,7 @@ def test_a_whole_number_may_have_a_point_or_quotes(five: str) -> None:
     ("text", "what"),
     [
         ("{", "line 1"),
-        ("[]", "no schedule"),
+        ("[]", "not a schedule"),
         ('{"schema": "raftdeck.schedule/1"}', "plan: Expected object"),
         (GOOD.replace('"nodes": 5', '"nodes": 0'), "at least one node"),
         (GOOD.replace('"nodes": 5', '"modes": 5'), "field modes in plan .did you mean 'nodes'"),

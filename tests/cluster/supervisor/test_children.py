@@ -189,6 +189,6 @@ def test_down_spares_a_later_process_with_the_supervisors_pid(tmp_path):
         with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as later:
             until(Process(later.pid).command_line)
             cluster.supervisor_pid = later.pid
-            with pytest.raises(NoClusterError, match="down already"):
+            with pytest.raises(NoClusterError, match="already down"):
                 cluster.down()
         assert later.returncode == 0

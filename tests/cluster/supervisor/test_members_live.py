@@ -199,7 +199,10 @@ def test_a_node_that_leaves_disturbs_no_other_request(spec: ClusterSpec) -> None
 @pytest.mark.long("extended")
 @pytest.mark.parametrize(
     ("dlog_groups", "state", "words"),
-    [(0, ProcessState.STOPPED, "n4 cannot leave yet"), (1, ProcessState.RUNNING, "cannot end yet")],
+    [
+        (0, ProcessState.STOPPED, "n4 cannot leave yet"),
+        (1, ProcessState.RUNNING, "cannot finish yet"),
+    ],
 )
 def test_a_removal_that_cannot_be_written_down_is_finished_later(spec, dlog_groups, state, words):
     """The disk may fill up after the command has begun. That must not end the cluster.
@@ -250,7 +253,7 @@ def test_no_node_is_removed_that_the_quorum_needs(spec: ClusterSpec) -> None:
     with LocalCluster.launch(spec) as cluster:
         cluster.wait_ready()
         for count in (0, -1):
-            with pytest.raises(CommandError, match="at least one node"):
+            with pytest.raises(CommandError, match="count must be at least 1"):
                 cluster.add_nodes(count)
         cluster.act("disk-stall", "n1", for_ms=600_000)
         with cluster.client() as client:

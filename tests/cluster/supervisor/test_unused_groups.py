@@ -102,7 +102,7 @@ def test_a_change_whose_end_cannot_be_stored_says_so_and_ends_later(tmp_path):
     assert not growth.ends()
     assert not growth.ends()
     (event,) = growth.events
-    assert event.startswith("the change of the members cannot end yet")
+    assert event.startswith("the membership change cannot finish yet")
     (tmp_path / "missing").mkdir()
     assert growth.ends()
 

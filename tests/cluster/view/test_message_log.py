@@ -91,7 +91,7 @@ def test_a_slow_reader_gets_a_gap_and_every_rare_record(monkeypatch):
     beats = [sent(ms, ms, state="dropped") for ms in range(2, 9)]
     records = told(log, 1, 10, sent(1, 1, VOTE), *beats, Note("gap", 9 * MS, 12))
     assert [record.kind for record in records] == ["Vote", "gap", *["Heartbeat"] * 3, "gap"]
-    assert records[-1].text == "gap: n1 could not keep 12 of its notes"
+    assert records[-1].text == "gap: n1 dropped 12 of its message records"
     assert len(filtered(records, ["n3"], ["sync"])) == 2
     assert log.since(log.version) == ([], log.version)
 

@@ -89,7 +89,7 @@ def test_random_says_what_it_picked_and_repeats_itself_by_seed(healthy_frame):
 def test_random_reaches_every_candidate_and_no_other_node(healthy_frame):
     seen = {picked("random", healthy_frame, candidates=(2, 4), seed=seed) for seed in range(50)}
     assert seen == {(2,), (4,)}
-    with pytest.raises(CommandError, match="no node to draw from"):
+    with pytest.raises(CommandError, match="no node to choose from"):
         select("random", healthy_frame, candidates=())
 
 

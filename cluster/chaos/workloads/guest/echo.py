@@ -12,7 +12,9 @@ class Echo(Answering):
 
     model = "echo"
     requests = "`echo {echo}` → `{echo}`"
-    promise = "Each request gets its own payload back. Only a fault excuses a missing answer."
+    promise = (
+        "Each request gets its own payload back. An answer may be missing only during a fault."
+    )
 
     def _request(self, client: Client) -> Request:
         text = f"ping {next(self._numbers)} from {client.name}"

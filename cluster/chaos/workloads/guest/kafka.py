@@ -47,8 +47,8 @@ class Kafka(MessageWorkload):
         "`list_committed_offsets {keys}` → `{offsets}`"
     )
     promise = (
-        "No record is lost, skipped or reordered. One that no final poll shows makes the verdict `unknown`. "
-        "Committed offsets may lag; if none is ever listed, there is a warning."
+        "No record is lost, skipped or reordered. If no final poll returns a record, the verdict"
+        " is `unknown`. Committed offsets may lag; if none is ever listed, there is a warning."
     )
     has_final_phase = True
 

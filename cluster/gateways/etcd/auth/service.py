@@ -79,7 +79,7 @@ class AuthService:
     async def UserChangePassword(self, request: Any) -> Any:
         """Set a password. As in etcd, an empty one locks the user out."""
         if request.hashedPassword:
-            text = "raftdeck takes no hashedPassword; send the field password instead"
+            text = "raftdeck does not accept hashedPassword; send the field password instead"
             raise CallError(StatusCode.UNIMPLEMENTED, text, prefix="")
         password = await self._hash(request.password) if request.password else b""
         header = await self._change(lambda x: x.change_password(request.name, password))

@@ -59,7 +59,7 @@ class Reader:
                 known = ["commit", "applied", "term", "leader"]
             except ValueError as refusal:
                 needs_user = "user name is empty" in str(refusal)
-                problem = "its term needs authentication" if needs_user else str(refusal)
+                problem = "reading its term needs authentication" if needs_user else str(refusal)
             self._has_served = True
         known += ["wal"] * bool(self._first)
         server = replace(self._server, ready=self._has_served, known=(*known,), problem=problem)

@@ -105,4 +105,4 @@ def _number(name: str, text: str) -> int:
     with contextlib.suppress(ValueError):
         if 0 <= (number := int(text, 16 if text.startswith("0x") else 10)) < 1 << 63:
             return number
-    raise ValueError(f"role.{name}: {text!r:.40} is no whole number")
+    raise ValueError(f"role.{name}: expected an integer, got {text!r:.40}")

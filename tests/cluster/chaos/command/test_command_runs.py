@@ -123,7 +123,7 @@ while not struck():
 """
     done = run(nodes, "--nemesis", "kill", "--seed", 1, *program(text))
     assert done.returncode == 0, done.stderr
-    assert "the command met node kill" in done.stderr
+    assert "the command ran under node kill" in done.stderr
     assert not list(Path().glob("raftdeck-runs/*/data"))
 
 

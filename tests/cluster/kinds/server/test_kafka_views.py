@@ -98,7 +98,7 @@ def test_a_name_is_a_group_only_if_its_broker_knows_no_such_transactional_id():
     rows = replace(OLD, topic=GROUPS_TOPIC), replace(NEW, topic=TRANSACTIONS_TOPIC)
     frame = brokers(broker(1, *rows), broker(3, *rows, transactional_ids=("till",)))
     assert [select(f"coordinator:{x}", frame).nodes for x in ("till", "cooks")] == [(3,), (1,)]
-    with pytest.raises(CommandError, match="n3 does not tell"):
+    with pytest.raises(CommandError, match="n3 does not report"):
         select("coordinator:till", brokers(broker(1, *rows), node_frame(3, "killed")))
 
 

@@ -44,7 +44,7 @@ LAYOUT = {
         ("[role]", '[role]\nport = "admin"', "role.port: there is no 'admin'"),
         ("[role]", '[role]\nget = "/"', "role: give only one of"),
         ("[role]", '[role]\nterm = "term"', "role.term: needs one group"),
-        ('leader = "boss"', 'leader = "("', "role.leader: is no regular expression"),
+        ('leader = "boss"', 'leader = "("', "role.leader: is not a valid regular expression"),
         ("[role]", '[lists.a]\neach = "{lists.a}"\n[role]', "lists.a.each: there is no placeholder"),
         ("[role]", '[lists.a]\neach = ""\nsep = ""\n[role]', "unknown field sep in lists.a"),
         ("[role]", '[lists.a]\n[role]', "lists.a: missing key each"),
@@ -92,7 +92,7 @@ def test_a_path_names_etcd_and_a_relative_program_is_beside_its_recipe(tmp_path)
     [
         ("--server ectd", "did you mean 'etcd'"),
         ("--server toy", "did you mean 'toy.toml'"),
-        ("--server etcd --property a=b", "Error: etcd takes no --property"),
+        ("--server etcd --property a=b", "Error: etcd does not support --property"),
         ("--server none.toml", "none.toml: No such file"),
         ("--property a=b", "--property is for a real server"),
         ("--server toy.toml --property a", "write NAME=VALUE"),
@@ -130,7 +130,7 @@ def test_another_server_on_the_data_of_an_etcd_is_refused_by_both_names(tmp_path
 def test_no_hint_starts_a_stopped_cluster_without_its_program(home, kind):
     (place := default_data_dir("mine")).mkdir(parents=True)
     (place / SPEC_FILE).write_text(ClusterSpec("mine", place, **kind).to_json())
-    assert how_to_begin() == "begin: raftdeck up -n 3"
+    assert how_to_begin() == "to start one: raftdeck up -n 3"
 
 
 def test_flags_in_one_string_are_split_into_words(tmp_path):
