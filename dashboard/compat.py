@@ -83,11 +83,13 @@ def run_sim(sim: click.Group, **given: Any) -> int:
 
 def _refuse_odd_pairs(given: dict[str, Any], seeds: int | None) -> None:
     if given["minimise"] and (given["corpus"] is None or seeds):
-        raise click.UsageError("--minimise goes with --corpus FILE, and without --seeds.")
+        raise click.UsageError("--minimise needs --corpus FILE, and cannot be used with --seeds.")
     if given["corpus"] and any(
         given[name] for name in ("trace", "schedule", "record", "directory")
     ):
-        raise click.UsageError("--corpus does not go with --trace, --schedule, --record or --real.")
+        raise click.UsageError(
+            "--corpus cannot be used with --trace, --schedule, --record or --real."
+        )
     if given["watch"] and (seeds not in (None, 1) or given["crash_points"]):
         raise click.UsageError("--watch shows one seed or one --schedule.")
     if given["without"] and not given["trace"]:
@@ -118,7 +120,9 @@ def workshop_options(lesson: Callable[..., int]) -> Callable[..., int]:
         if given["listing"] or not (step or only or records):
             return lesson(**given)
         if any(value for key, value in given.items() if key not in ("auto", "data")):
-            raise click.UsageError("--step, --only and --records go only with --auto and --data.")
+            raise click.UsageError(
+                "--step, --only and --records can only be used with --auto and --data."
+            )
         if records:
             click.echo("--records has no effect: each lesson sets the size of its runs", err=True)
         names = dict.fromkeys(_STEPS[(step or 1) - 1 :][: 1 if only else None])

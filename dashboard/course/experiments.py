@@ -53,7 +53,7 @@ def outage(lab: Lab, fault: str) -> Iterator[str]:
     if not lab.writer.wait(patience_s):
         yield f"writes have stopped: none was acknowledged in {patience_s:.0f} s"
         return
-    yield f"writes go on; the slowest one took {lab.writer.take_longest_s() * 1e3:,.0f} ms"
+    yield f"writes continue; the slowest one took {lab.writer.take_longest_s() * 1000.0:,.0f} ms"
     after = lab.cluster.wait_for("leader=1", PATIENCE_S).leader()
     yield f"n{after} {'still leads' if after == before else 'leads now'}"
 
@@ -66,7 +66,7 @@ def stopped_clock(lab: Lab) -> Iterator[str]:
         (old,) = cluster.clock.drift("leader", speed=0, seconds=2 * PATIENCE_S).nodes
         client.get(b"colour", PATIENCE_S, mode=LEASE)  # only such a read begins a lease
         cluster.net.isolate(old, seconds=2 * PATIENCE_S)
-        yield f"the colour is green; the clock of n{old} stands, and n{old} is cut off"
+        yield f"the colour is green; the clock of n{old} is stopped, and n{old} is cut off"
         client.put(b"colour", b"yellow", PATIENCE_S)
         yield "a new leader has acknowledged: the colour is yellow"
         for name, mode in (("by its lease", LEASE), ("after asking a majority", LINEARIZABLE)):

@@ -94,7 +94,7 @@ def copy(which: str, directory: Path) -> Path:
         if source.startswith("#!"):
             path.chmod(path.stat().st_mode | 0o100)
     except FileExistsError:
-        raise UsageError(f"{path} exists already; rename it, or use another directory") from None
+        raise UsageError(f"{path} already exists; rename it, or use another directory") from None
     except OSError as error:
         raise UnfitEnvironmentError(f"cannot write {path}: {error.strerror}") from None
     return path

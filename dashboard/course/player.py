@@ -97,7 +97,7 @@ def play(lesson: Lesson, lab: Lab, audience: Audience) -> Iterator[Answer]:
     except (OSError, WalError, ClientError) as error:
         if isinstance(error, OSError) and is_of_output(error):
             raise
-        why = f"the lesson {lesson.name} cannot go on: {error}; see: raftdeck doctor"
+        why = f"the lesson {lesson.name} cannot continue: {error}; see: raftdeck doctor"
         raise CommandError(Exit.UNFIT, why) from None
     audience.say("What production systems do", "heading")
     audience.say(lesson.production)

@@ -119,7 +119,7 @@ class Learner:
                 click.echo()
                 return predicted
             wanted = "a number such as 250, 0.5 or 20k" if step.number else "the number of a choice"
-            click.echo(f"Type {wanted}. Only Enter: no prediction. q: quit.")
+            click.echo(f"Type {wanted}. Empty line: no prediction. q: quit.")
         click.echo()
         return None
 
@@ -127,14 +127,14 @@ class Learner:
         """Wait for Enter."""
         self._end_output()
         if self._waits:
-            self.read("Enter: go on · q: quit> ")
+            self.read("Enter: continue · q: quit> ")
             click.echo("\x1b[A\x1b[K", nl=False)
 
     def exercise(self, lab: Lab) -> None:
         """Run the commands that the learner types, until an empty line."""
         if not self._waits:
             return
-        self.say("Type commands of raftdeck here; help lists them. Only Enter ends the lesson.")
+        self.say("Type commands of raftdeck here; help lists them. An empty line ends the lesson.")
         while line := self.read("raftdeck> "):
             try:
                 lab.hand_over("--help" if line == "help" else line)

@@ -14,9 +14,9 @@ LANDMARKS: Final = {
 }
 """For each package, a file that tells it from another package of that name."""
 REMEDY: Final = (
-    "raftdeck needs the names cluster, node, wal and dashboard for itself. Rename the other module,"
-    " take it off PYTHONPATH, or install raftdeck in an environment of its own (pipx)."
-    " If it lies beside your tests, move the tests into a directory of their own, and run pytest"
+    "raftdeck needs the names cluster, node, wal and dashboard for itself. Rename the other"
+    " module, take it off PYTHONPATH, or install raftdeck in an environment of its own (pipx). If"
+    " it is beside your tests, move the tests into a directory of their own, and run pytest"
     " without python -m"
 )
 

@@ -215,7 +215,7 @@ class DeckApp(StyledApp[int]):
 
     def _turn_theme(self) -> None:
         if self.theme == "mono":
-            self.controller.say("no colours were asked for (NO_COLOR)")
+            self.controller.say("colours are turned off (NO_COLOR)")
         else:
             self.theme = THEMES[(THEMES.index(self.theme) + 1) % len(THEMES)]
 

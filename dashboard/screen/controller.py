@@ -260,7 +260,7 @@ class Controller:
         """Say why a command cannot work here; empty if it can."""
         if key.when == "act" and "act" not in self.features:
             what = (
-                "no faults from here" if key.keys in ("x", "u") else [*key.labels, key.command][0]
+                "faults are disabled" if key.keys in ("x", "u") else [*key.labels, key.command][0]
             )
             if self.view.mode == "replay":
                 return f"{what}: in a recording nothing can be changed"

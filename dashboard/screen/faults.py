@@ -92,7 +92,7 @@ class Faults:
             words = (action.effect or action.help).removesuffix(".")
             self._deck.dialog = Question(
                 f"{action.name} {selector}?",
-                f"{words[:1].upper()}{words[1:]}. Nothing undoes it.",
+                f"{words[:1].upper()}{words[1:]}. It cannot be undone.",
                 partial(self.act, action, selector, cause),
             )
         else:
@@ -101,7 +101,7 @@ class Faults:
     def act(self, action: Action, selector: str, cause: str, *, undoing: bool = False) -> None:
         """Run a verb now. The events show `cause`."""
         if self.undo_list is None:
-            self._deck.say("no faults from here: this dashboard is read-only")
+            self._deck.say("faults are disabled: this dashboard is read-only")
             return
         if self._deck.tour is not None:
             self._deck.tour.take_over()
@@ -146,17 +146,17 @@ class Faults:
         """Add as many nodes as the user has typed."""
         deck = self._deck
         if not count.isdecimal() or len(count) > 2 or not int(count):
-            deck.say(f"node add: {count!r} is no number of nodes, as in: node add 2")
+            deck.say(f"node add: {count!r} is not a number of nodes, as in: node add 2")
         elif self.undo_list is not None:
             if deck.tour is not None:
                 deck.tour.take_over()
             self.undo_list.add_nodes(int(count))
-            deck.say("node add: a new node gets the data first, and votes then …")
+            deck.say("node add: a new node gets the data first, and then votes …")
 
 
 ADD: Final = Key("", "node add", "add a node to the cluster (:node add 2 adds two)", lambda deck: deck.part(Faults).add_nodes(), when="act")  # fmt: skip
 KEYS: Final = (
-    Key("x", "fault menu", "make a fault: x, then a verb", lambda deck: deck.part(Faults).open_menu(), "fault", "act"),
+    Key("x", "fault menu", "cause a fault: x, then a verb", lambda deck: deck.part(Faults).open_menu(), "fault", "act"),
     Key("u", "undo", "undo the last reversible fault", lambda deck: deck.part(Faults).undo(), "undo", "act"),
     ADD,
 )  # fmt: skip

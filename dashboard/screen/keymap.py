@@ -60,11 +60,11 @@ def _turn_slide(deck: Deck, step: int) -> None:
 
 _TOUR: Final = (
     Key("n", "tour next", "tour: the next step now", lambda deck: deck.tour.go_on() if deck.tour else None, "next", "demo"),
-    Key("p", "tour pause", "tour: pause, and go on", lambda deck: deck.tour.pause() if deck.tour else None, "pause tour", "demo"),
+    Key("p", "tour pause", "tour: pause or resume", lambda deck: deck.tour.pause() if deck.tour else None, "pause tour", "demo"),
     Key("n pagedown", "slide next", "lesson: the next slide", partial(_turn_slide, step=1), "next", "lesson"),
-    Key("b pageup", "slide back", "lesson: the slide before", partial(_turn_slide, step=-1), "previous", "lesson"),
+    Key("b pageup", "slide back", "lesson: the previous slide", partial(_turn_slide, step=-1), "previous", "lesson"),
     Key("right down", "slide next", "lesson: the next slide, except on a page that you opened", partial(_turn_slide, step=1), when="slide"),
-    Key("left up", "slide back", "lesson: the slide before, except on a page that you opened", partial(_turn_slide, step=-1), when="slide"),
+    Key("left up", "slide back", "lesson: the previous slide, except on a page that you opened", partial(_turn_slide, step=-1), when="slide"),
 )  # fmt: skip
 _LOOK: Final = (
     Key("escape backspace", "back", "back to the cluster", lambda deck: deck.go_back(), "back"),

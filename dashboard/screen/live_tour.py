@@ -68,7 +68,7 @@ class LiveTour:
         """The next step, and its reason."""
         with self._changed:
             if self._paused and self._verdict is None:
-                return f"TOUR PAUSED, it is yours (p: on)  next: {self._words}"
+                return f"TOUR PAUSED, p resumes the tour  next: {self._words}"
             if self._waiting_s is None:
                 return self._words
             return f"in {math.ceil(self._waiting_s)} s: {self._words}"

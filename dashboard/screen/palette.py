@@ -126,7 +126,7 @@ def _with_value(deck: Controller, typed: str) -> list[Entry]:
     first, rest = first.lower(), rest.strip()
     if found := re.fullmatch(r"(?:node +)?add +(.+)", typed.strip().lower()):
         add = replace(ADD, run=lambda _: deck.faults.add_nodes(found[1]))
-        return [Entry(f"node add {found[1]}", "add so many nodes", partial(deck.run, add))]
+        return [Entry(f"node add {found[1]}", "add this many nodes", partial(deck.run, add))]
     if first == "group" and rest.isdecimal() and len(rest) < 10:
         return [Entry(f"group {rest}", "show this group", partial(groups.select, deck, int(rest)))]
     if first == "seek" and (moment := clock_ms(rest)) is not None:
@@ -188,4 +188,4 @@ def _act(deck: Controller, action: Action, words: str) -> None:
     if len(words.split()) > len(action.arguments):
         deck.faults.ask_or_act(action, words, f"you (:{action.name} {words})")
     else:
-        deck.say(f"it needs more words, as in: {action.example.removeprefix('raftdeck ')}")
+        deck.say(f"it needs arguments, as in: {action.example.removeprefix('raftdeck ')}")

@@ -110,29 +110,29 @@ class TimeTravel:
             faults.collect()
             return
         self._deck.time.mark(text)
-        why = {"replay": "a recording is not written to", "held": "this is the past"}
+        why = {"replay": "a recording is read-only", "held": "this is the past"}
         self._deck.say(
             f"{text!r} is kept until you leave: {why.get(self._deck.view.mode, 'this dashboard is read-only')}"
         )
 
 
 KEYS: Final = (
-    Key("space", "pause display", "pause the display, and go on; the cluster keeps running", lambda deck: deck.part(TimeTravel).toggle_pause(), "pause"),
+    Key("space", "pause display", "pause or resume the display; the cluster keeps running", lambda deck: deck.part(TimeTravel).toggle_pause(), "pause"),
     Key("G end", "live", "the newest frame", lambda deck: deck.part(TimeTravel).to_present(), "live"),
     Key("home", "beginning", "the oldest frame kept", lambda deck: deck.part(TimeTravel).pause_at(0)),
-    Key("left_square_bracket", "event back", "to the event before", lambda deck: deck.part(TimeTravel).jump(-1)),
+    Key("left_square_bracket", "event back", "to the previous event", lambda deck: deck.part(TimeTravel).jump(-1)),
     Key("right_square_bracket", "event forward", "to the next event", lambda deck: deck.part(TimeTravel).jump(1)),
     Key("left_curly_bracket", "seek back", "10 s back", lambda deck: deck.part(TimeTravel).pause_at(deck.time.now_ms - SEEK_MS)),
     Key("right_curly_bracket", "seek forward", "10 s forward", lambda deck: deck.part(TimeTravel).pause_at(deck.time.now_ms + SEEK_MS)),
     Key("minus", "frame back", "one frame back", lambda deck: deck.part(TimeTravel).pause_at(deck.time.frame_moment(-1))),
     Key("equals_sign", "frame forward", "one frame forward", lambda deck: deck.part(TimeTravel).pause_at(deck.time.frame_moment(1))),
     Key("e", "election forward", "to the next election", lambda deck: deck.part(TimeTravel).jump(1, _ELECTIONS)),
-    Key("E", "election back", "to the election before", lambda deck: deck.part(TimeTravel).jump(-1, _ELECTIONS)),
+    Key("E", "election back", "to the previous election", lambda deck: deck.part(TimeTravel).jump(-1, _ELECTIONS)),
     Key("f", "fault forward", "to the next fault", lambda deck: deck.part(TimeTravel).jump(1, FAULTS)),
-    Key("F", "fault back", "to the fault before", lambda deck: deck.part(TimeTravel).jump(-1, FAULTS)),
+    Key("F", "fault back", "to the previous fault", lambda deck: deck.part(TimeTravel).jump(-1, FAULTS)),
     Key("m", "mark", "put a mark here (:mark WORDS names it)", lambda deck: deck.part(TimeTravel).mark()),
     Key("apostrophe", "mark forward", "to the next mark", lambda deck: deck.part(TimeTravel).jump(1, _MARKS)),
-    Key("quotation_mark", "mark back", "to the mark before", lambda deck: deck.part(TimeTravel).jump(-1, _MARKS)),
+    Key("quotation_mark", "mark back", "to the previous mark", lambda deck: deck.part(TimeTravel).jump(-1, _MARKS)),
     Key("less_than_sign", "slower", "replay: slower", lambda deck: deck.part(TimeTravel).change_speed(-1), "slower", "replay"),
     Key("greater_than_sign", "faster", "replay: faster", lambda deck: deck.part(TimeTravel).change_speed(1), "faster", "replay"),
 )  # fmt: skip

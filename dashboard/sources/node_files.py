@@ -167,7 +167,7 @@ def _tail_words(tail: bytes, stop: Stop) -> tuple[str, bool]:
         return "zeros, prepared for the next frames", False
     if stop.ours:
         return f"TORN: an invalid frame of this segment ({stop.reason})", True
-    return "what an earlier use of this recycled file left", False
+    return "old data from an earlier use of this file", False
 
 
 def read_node_files(node: int, pid: int | None, data_dir: Path) -> NodeFiles:

@@ -46,7 +46,9 @@ def read_concurrency(_: click.Context, __: click.Parameter, text: str | None) ->
     with contextlib.suppress(ValueError):
         if text is None or int(text.removesuffix("n")) >= 1:
             return text
-    raise click.BadParameter(f"{text!r} is neither a number from 1, nor one per node as 2n.")
+    raise click.BadParameter(
+        f"{text!r} is not a positive integer, or a number per node such as 2n."
+    )
 
 
 def read_nodes(ctx: click.Context, option: click.Parameter, texts: Sequence[str]) -> int | None:
@@ -85,7 +87,7 @@ def _share(_: click.Context, __: click.Parameter, text: str | None) -> float | N
     if text == "total":
         return 1.0
     if not re.fullmatch(r"[01]|0?\.[0-9]+|1\.0+", text):
-        raise click.BadParameter(f"{text!r} is neither total nor a share from 0 to 1.")
+        raise click.BadParameter(f"{text!r} is neither 'total' nor a fraction from 0 to 1.")
     return float(text)
 
 
@@ -98,15 +100,15 @@ workload_option: Final = all_of(
     click.option("--workload", "-w", type=click.Choice(get_args(GuestKind)), help="With --bin: send these requests, which are not judged. [none]"),
     click.option("--rate", "workload_rate", type=click.IntRange(1, 1_000_000), metavar="N", help="With --workload: operations per second. [10]"),
 )  # fmt: skip
-nemesis_option: Final = click.option("--nemesis", "faults", callback=_nemeses, metavar="LIST", help=f"Faults that begin and end at random, mostly at the leader, by commas: {', '.join(get_args(NemesisKind))}. [none]")  # fmt: skip
+nemesis_option: Final = click.option("--nemesis", "faults", callback=_nemeses, metavar="LIST", help=f"Faults that begin and end at random, mostly at the leader, separated by commas: {', '.join(get_args(NemesisKind))}. [none]")  # fmt: skip
 test_options: Final = all_of(
     nemesis_option,
     click.option("--nemesis-interval", "interval_s", type=click.FloatRange(0.1, SECONDS_MAX), metavar="S", help="Mean time until such a fault begins or ends. [10]"),
     click.option("--topology", metavar="SHAPE", help="With broadcast: grid, line, total, tree, tree2, tree3 or tree4. [grid]"),
     click.option("--availability", "availability_min", callback=_share, metavar="total|SHARE", help="With --bin: the share of the operations that must be served. [not checked]"),
-    click.option("--consistency-models", callback=_words, metavar="LIST", help="With txn-…: what transactions must satisfy, by commas. [strict-serializable]"),
+    click.option("--consistency-models", callback=_words, metavar="LIST", help="With txn-…: what transactions must satisfy, separated by commas. [strict-serializable]"),
     click.option("--key-count", type=click.IntRange(1), metavar="N", help="With lin-kv, kafka and txn-…: the keys in use at one time."),
-    click.option("--max-txn-length", type=click.IntRange(1), metavar="N", help="With txn-…: the most operations in a transaction. [4]"),
+    click.option("--max-txn-length", type=click.IntRange(1), metavar="N", help="With txn-…: the maximum number of operations in a transaction. [4]"),
     click.option("--max-writes-per-key", type=click.IntRange(1), metavar="N", help="With kafka and txn-…: the writes to a key before a new one replaces it. [16]"),
     click.option("--settle", "settle_s", type=click.FloatRange(0, 600), metavar="S", help="With --bin: the time that the nodes get to converge or recover after the last fault. [10]"),
     click.option("--log-stderr", is_flag=True, help="With --bin: show what the nodes print on stderr."),
@@ -141,7 +143,7 @@ def logged(given: Mapping[str, Any]) -> list[str]:
 def take_program(settings: dict[str, Any]) -> NodeProgram | None:
     """Replace `--bin` among the settings of `up` by what a `ClusterSpec` takes. Raises `UsageError`."""
     if settings["workload_rate"] and not settings["workload"]:
-        raise UsageError("--rate is the pace of a workload; name one with --bin and --workload")
+        raise UsageError("--rate sets the rate of a workload; name one with --bin and --workload")
     command = command_of(settings)
     del settings["program"]
     if command is None:

@@ -120,6 +120,8 @@ def mode_option(function: _Function) -> _Function:
 def confirm_removal(question: str) -> None:
     """Return if a person agrees. Raises `CommandError`."""
     if not sys.stdin.isatty():
-        raise CommandError(Exit.USAGE, "there is no terminal to ask on; add --yes to remove")
+        raise CommandError(
+            Exit.USAGE, "cannot ask for confirmation without a terminal; add --yes to remove"
+        )
     if not click.confirm(question, err=True):
         raise CommandError(Exit.FAILED, "nothing was removed")

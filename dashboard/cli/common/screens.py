@@ -94,7 +94,7 @@ def run_app(controller: Controller, look: Look) -> int:
     if app.terminal_lost:
         return 128 + signal.SIGHUP
     if app.return_code:
-        raise CommandError(Exit.UNFIT, "the dashboard failed; the cluster goes on without it")
+        raise CommandError(Exit.UNFIT, "the dashboard failed; the cluster keeps running without it")
     if controller.picture.problem:
         note(controller.picture.problem)
     return result or 0
@@ -110,5 +110,5 @@ def show_recording(run: str, look: Look, *, large: bool = False) -> int:
     with closing(ReplaySource(recording)) as source:
         controller = Controller(source, wall_clock_ms, large=large)
         if recording.damage:
-            controller.say(f"not all of it can be read: {recording.damage[0]}")
+            controller.say(f"a part of the recording cannot be read: {recording.damage[0]}")
         return run_app(controller, look)

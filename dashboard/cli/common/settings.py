@@ -44,7 +44,7 @@ class Setting:
 
 
 _POLICY: Final = SyncPolicy()
-_EXPECTED: Final = {int: "a whole number", str: "a text", bool: "true or false"}
+_EXPECTED: Final = {int: "an integer", str: "a text", bool: "true or false"}
 
 SETTINGS: Final[tuple[Setting, ...]] = (
     Setting(
@@ -122,7 +122,7 @@ def _value(setting: Setting, value: object) -> object:
         try:
             return read_whole(value, unit_in_name(setting.name))
         except ValueError as error:
-            raise ValueError(f"must be a whole number: {error}") from None
+            raise ValueError(f"must be an integer: {error}") from None
     if type(value) is not setting.kind:
         raise ValueError(f"must be {_EXPECTED[setting.kind]}")
     return value

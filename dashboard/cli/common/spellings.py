@@ -214,7 +214,7 @@ def _name_extra(pieces: list[_Piece], count: int, flag: str | None) -> None:
         why = (
             f"{switch} takes no value: give it or leave it out"
             if switch
-            else f"{word} belongs to no option"
+            else f"{word} is not the value of any option"
         )
         raise click.UsageError(f"{why}; for a cluster of that name, write {flag} {word}")
     extra[0].flag = "--data" if flag == "--name" and os.sep in word else flag

@@ -26,7 +26,7 @@ from dashboard.cli.common.output import note
 )
 @click.option(
     "--tabs", type=click.IntRange(1, 64), default=8, metavar="N",
-    help="Most tabs at one time. Each one is a process. [8]",
+    help="Maximum number of open tabs. Each one is a process. [8]",
 )  # fmt: skip
 def serve(cluster: str | None, port: int, allow_faults: bool, tabs: int) -> None:
     """Show the dashboard of a running cluster in a browser, until Ctrl-C.

@@ -290,7 +290,7 @@ def _on_screen(
         cluster.wait_ready()
         tour = LiveTour(cluster.run_dir, plan, seconds)
         data = f"the data stays in {spec.data_dir}" if keep else "their data is removed"
-        question = f"its {spec.nodes} nodes end; {data}"
+        question = f"its {spec.nodes} nodes will stop; {data}"
         look = look_of(ascii_only=ascii_only, light=light, data_dir=spec.data_dir)
         try:
             tour.start()
@@ -311,7 +311,7 @@ def _tell(tour: LiveTour) -> int:
     if tour.error is not None:
         raise tour.error
     if summary is None:
-        note(f"left before the end: {tour.acked:,} puts acknowledged, not read back")
+        note(f"stopped early: {tour.acked:,} puts acknowledged, not read back")
         return int(Exit.HELD)
     for line in summary.lines():
         click.echo(line)

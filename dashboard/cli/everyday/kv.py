@@ -69,7 +69,7 @@ def lease_id(_ctx: click.Context, _param: click.Parameter, text: str | None) -> 
     with contextlib.suppress(ValueError):
         if abs(number := 0 if text is None else int(text, 16)) < 1 << 63:
             return number
-    raise click.BadParameter(f"{text!r} is no hexadecimal id; see: raftdeck kv lease ls")
+    raise click.BadParameter(f"{text!r} is not a hexadecimal id; see: raftdeck kv lease ls")
 
 
 @verb_group(
@@ -80,9 +80,9 @@ def lease_id(_ctx: click.Context, _param: click.Parameter, text: str | None) -> 
         for name, text in {
             "txn": "Compare and change keys at one revision.",
             "watch": "Print every change of some keys, in order.",
-            "lease": "Let keys end by themselves.",
+            "lease": "Let keys expire automatically.",
             "lock": "Hold a lock, with a fencing token.",
-            "compact": "Forget the history before a revision.",
+            "compact": "Discard the history before a revision.",
         }.items()
     },
 )
@@ -129,7 +129,7 @@ def put(
 def delete(
     key: str, timeout: float | None, cluster: str | None, as_json: bool, *, yes: bool = False
 ) -> None:
-    """Remove KEY. It is no error if KEY does not exist."""
+    """Remove KEY. It is not an error if KEY does not exist."""
     name = key_of(key)
     with _writer(attach(cluster), name, timeout, yes=yes) as client:
         _print_outcome("del", name, client.delete(name, timeout), as_json=as_json)
@@ -162,7 +162,7 @@ def cas(
     if outcome.code != 0:
         found = "absent"
         if _CODES[outcome.code] == "CONFLICT":
-            found = f"it is {legible(outcome.detail, SHOWN_MAX)}"
+            found = f"its value is {legible(outcome.detail, SHOWN_MAX)}"
         raise CommandError(Exit.FAILED, f"key {key!r} was not changed: {found}")
 
 
@@ -262,7 +262,7 @@ def range_(start: str, end: str, prefix: str | None, **options: Any) -> None:
         )
         items = _past(found, past, options["timeout"], options["mode"], reader)
     else:
-        with _client(found, "not all was read") as client:
+        with _client(found, "not all keys were read") as client:
             wanted = Range(first, last, options["limit"])
             items = list(client.scan(wanted, options["timeout"], mode=options["mode"], node=reader))
     if options["as_json"]:
@@ -294,7 +294,7 @@ def key_of(text: str) -> bytes:
     key = os.fsencode(text)
     if not 0 < len(key) <= KEY_BYTES_MAX:
         raise CommandError(
-            Exit.USAGE, f"a key of {len(key)} bytes; a key has 1 to {KEY_BYTES_MAX} bytes"
+            Exit.USAGE, f"a key must have 1 to {KEY_BYTES_MAX} bytes, not {len(key)}"
         )
     return key
 
@@ -319,9 +319,7 @@ def _bounded(value: bytes) -> bytes:
     from node.limits import VALUE_BYTES_MAX
 
     if len(value) > VALUE_BYTES_MAX:
-        raise CommandError(
-            Exit.USAGE, f"a value of more than {VALUE_BYTES_MAX} bytes; that is the limit"
-        )
+        raise CommandError(Exit.USAGE, f"the value exceeds the limit of {VALUE_BYTES_MAX} bytes")
     return value
 
 
@@ -342,7 +340,7 @@ def _reader(
         for text in selection.notes:
             note(text)
     if len(selection.nodes) != 1:
-        raise CommandError(Exit.USAGE, f"--node {node!r} stands for several nodes; name one")
+        raise CommandError(Exit.USAGE, f"--node {node!r} selects several nodes; name one")
     [reader] = selection.nodes
     if (
         mode is not None
@@ -400,7 +398,7 @@ def _writer(
         item = client.get(key, timeout).item
     if item is not None:
         file, where = shlex.quote(str(keep_value(place, item))), shlex.quote(str(place))
-        note(f"this puts its value back:\n  raftdeck kv put {name} --file {file} -c {where} --yes")
+        note(f"to restore its value:\n  raftdeck kv put {name} --file {file} -c {where} --yes")
     with _client(cluster) as client:
         yield client.allowing_reserved()
 

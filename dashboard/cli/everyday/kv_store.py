@@ -71,8 +71,14 @@ def _show(options: dict[str, Any], text: str, **document: object) -> None:
 @click.option(
     "--if", "compares", multiple=True, metavar="COMPARE", help="A condition; all must hold."
 )
-@click.option("--then", multiple=True, metavar="STEP", help="Do this if they hold.")
-@click.option("--else", "otherwise", multiple=True, metavar="STEP", help="Do this if not.")
+@click.option("--then", multiple=True, metavar="STEP", help="Run this step if all conditions hold.")
+@click.option(
+    "--else",
+    "otherwise",
+    multiple=True,
+    metavar="STEP",
+    help="Run this step if a condition does not hold.",
+)
 @_common
 def txn(
     compares: Sequence[str], then: Sequence[str], otherwise: Sequence[str], **options: Any
@@ -144,7 +150,7 @@ def _step(text: str) -> Step:
 @click.argument("revision", type=_REVISION)
 @_common
 def compact(revision: int, **options: Any) -> None:
-    """Forget the history before REVISION. The keys stay."""
+    """Discard the history before REVISION. The keys stay."""
     result = _do(model.Compact(min(revision, 1 << 62)), options)
     _show(options, f"the history begins at {revision}", oldest=revision, revision=result.revision)
 
@@ -157,9 +163,11 @@ def compact(revision: int, **options: Any) -> None:
 @click.argument("end", default="")
 @click.option("--prefix", metavar="TEXT", help="Watch all keys that start with TEXT.")
 @click.option("--revision", type=_REVISION, metavar="N", help="Begin at this revision. [the next]")
-@click.option("--only", type=click.Choice(["put", "delete"]), help="Leave the other events out.")
+@click.option("--only", type=click.Choice(["put", "delete"]), help="Show only events of this kind.")
 @click.option("--count", "most", type=click.IntRange(1), metavar="N", help="End after N events.")
-@click.option("--progress", is_flag=True, help="Also print the reached revision, every 5 s.")
+@click.option(
+    "--progress", is_flag=True, help="Also print the current revision of the watch, every 5 s."
+)
 @_common
 def watch(key: str | None, end: str, prefix: str | None, **options: Any) -> None:
     """Print every change of KEY, of the keys up to END, or of all keys, in order, until Ctrl-C.
@@ -214,14 +222,14 @@ def _print_event(revision: int, kind: str, event: KeyEvent | None, options: dict
 
 @verb_group("lease", example="raftdeck kv lease grant 10\nraftdeck kv put here yes --lease ID")
 def lease() -> None:
-    """Let keys end by themselves. The id of a lease is hexadecimal, as in etcdctl."""
+    """Let keys expire automatically. The id of a lease is hexadecimal, as in etcdctl."""
 
 
 @verb("grant", example="raftdeck kv lease grant 60")
 @click.argument("seconds", type=click.IntRange(model.TTL_S_MIN, model.TTL_S_MAX))
 @_common
 def grant(seconds: int, **options: Any) -> None:
-    """Create a lease that ends after SECONDS. Prints its id."""
+    """Create a lease that expires after SECONDS. Prints its id."""
     result = _do(model.Grant(seconds), options)
     _show(options, f"{result.lease:x}", lease=f"{result.lease:x}", ttl_s=result.ttl_s)
 
@@ -239,7 +247,7 @@ def revoke(number: int, **options: Any) -> None:
 @_lease_argument
 @_common
 def renew(number: int, **options: Any) -> None:
-    """Give a lease its whole time again."""
+    """Renew a lease for its full time to live."""
     result = _do(model.KeepAlive(number), options)
     _show(options, f"{result.ttl_s} s left", ttl_s=result.ttl_s)
 

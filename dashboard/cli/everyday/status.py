@@ -41,13 +41,13 @@ CLEAR: Final = "\x1b[H\x1b[2J"
 @click.option(
     "--wait",
     metavar="CONDITIONS",
-    help="NAME=N or NAME>=N, by commas, of: leader, healthy, caughtup, up, frozen, down;"
-    " N may be 'all'.",
+    help="NAME=N or NAME>=N, separated by commas. NAME is one of: leader, healthy, caughtup, up,"
+    " frozen, down; N may be 'all'.",
 )
 @click.option(
     "--timeout", type=float, default=10.0, metavar="S", help="Seconds that --wait waits. [10]"
 )
-@click.option("--watch", is_flag=True, help="Print the status again and again, until Ctrl-C.")
+@click.option("--watch", is_flag=True, help="Print the status repeatedly, until Ctrl-C.")
 @click.option(
     "--plain", "plain_lines", is_flag=True, help="With --watch: print one line per change."
 )
@@ -164,7 +164,7 @@ def _watch(
     from dashboard.sources.live import LiveSource
 
     if as_json:
-        raise CommandError(Exit.USAGE, "--watch does not go with --json")
+        raise CommandError(Exit.USAGE, "--watch cannot be used with --json")
     source = LiveSource(find_run_dir(cluster), back_ms=0)
     try:
         lines = plain_lines or not sys.stdout.isatty()

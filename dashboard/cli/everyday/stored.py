@@ -119,13 +119,15 @@ def rm(clusters: tuple[str, ...], only_here: bool, yes: bool, as_json: bool) -> 
 def _ask(found: list[StoredCluster]) -> None:
     """Return if a person agrees; else end the verb."""
     lines = (f"{each.name}: {each.disk_bytes / 1e6:,.1f} MB in {each.data_dir}" for each in found)
-    confirm_removal("\n".join([*lines, "Remove this data for good?"]))
+    confirm_removal("\n".join([*lines, "Remove this data permanently?"]))
 
 
 def _say_removed(removed: Removed) -> None:
     click.echo(f"removed {removed.data_dir}: {removed.freed_bytes / 1e6:,.1f} MB freed")
     for place in removed.unreached:
-        note(f"not removed, because the host is away or another data directory uses it: {place}")
+        note(
+            f"not removed, because the host is unreachable or another data directory uses it: {place}"
+        )
     if removed.left:
         more = f" and {len(removed.left) - 1} more" if len(removed.left) > 1 else ""
-        note(f"{removed.data_dir} stays: raftdeck did not make {removed.left[0]!r}{more} in it")
+        note(f"{removed.data_dir} stays: raftdeck did not create {removed.left[0]!r}{more} in it")

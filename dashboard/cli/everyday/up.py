@@ -137,7 +137,7 @@ def up(
         settings["metrics"] = ""
     spec = chosen_spec({name: value for name, value in settings.items() if value is not None})
     if spec.wal.commit == "buffered":
-        note("buffered logs: what is acknowledged outlives a killed process, not a power cut")
+        note("buffered logs: acknowledged writes survive a killed process, but not a power cut")
     for warning in () if server else spec.idle_settings():
         note(f"warning: {warning}")
     if sys.stderr.isatty():

@@ -76,8 +76,8 @@ def _show_all(frame: ClusterFrame, as_json: bool) -> None:
     if missing := led.count(None):
         raise CommandError(
             Exit.NO_QUORUM,
-            f"{missing} of {frame.groups} groups have no leader;"
-            " a group needs most of its nodes: raftdeck status",
+            f"{missing} of {frame.groups} groups have no leader; a group needs a majority of its"
+            " nodes: raftdeck status",
         )
 
 

@@ -150,7 +150,9 @@ def with_news(cluster: LocalCluster, change: Callable[[LocalCluster], T]) -> T:
 
     threading.Thread(target=run, daemon=True).start()
     hint = (
-        "\nThe change goes on if you press Ctrl-C. To give up a new node: raftdeck node remove NODE"
+        "\n"
+        "The change continues if you press Ctrl-C. To cancel adding a node: raftdeck node remove"
+        " NODE"
     )
     while True:
         try:
@@ -177,7 +179,12 @@ def explain(action: Action) -> str:
         for heading, words in _BY_API.get(name, {"is one of": OPTIONS[name].words}).items()
     ]
     arguments = "".join(f"\n\n{heading}: {', '.join(words)}" for heading, words in lists)
-    return f"{action.help}{undo}{arguments}\n\n\b\nSELECTOR, or several by commas:\n  {selectors}"
+    return (
+        f"{action.help}{undo}{arguments}\n\n"
+        "\b\n"
+        "SELECTOR, or several separated by commas:\n"
+        f"  {selectors}"
+    )
 
 
 def print_result(result: ActionResult, names: NodeNames = NUMBERED, *, as_json: bool) -> None:
@@ -202,7 +209,7 @@ node = group_of(
 @cluster_option
 @json_option
 def add(count: int, cluster: str | None, as_json: bool, *, logs: str) -> None:
-    """Add COUNT new nodes to a cluster [1]. They get the data first, and vote then."""
+    """Add COUNT new nodes to a cluster [1]. They receive the data before they vote."""
     found = attach(cluster)
     added = with_news(found, lambda own: own.add_nodes(count, logs=logs))
     if as_json:

@@ -54,7 +54,7 @@ def tune(
     found = attach(cluster)
     for name, value in changes.items():
         if (warning := KNOBS[name].warning(value)) and not unsafe and sys.stdin.isatty():
-            unsafe = click.confirm(f"{warning.capitalize()}. Go on?", err=True)
+            unsafe = click.confirm(f"{warning.capitalize()}. Continue?", err=True)
             if not unsafe:
                 raise OperationFailedError("nothing was changed")
     try:

@@ -66,7 +66,7 @@ PAST_MS: Final = 120_000
 @click.option(
     "--at", metavar="M:SS", help="The moment of the picture, as in the event list. [the end]"
 )
-@click.option("--plain", is_flag=True, help="Film status tables instead of the dashboard.")
+@click.option("--plain", is_flag=True, help="Animate status tables instead of the dashboard.")
 @click.option("--light", is_flag=True, help="Use the light theme.")
 @click.option("--mono", is_flag=True, help="Use no colours. The animation is a third as large.")
 @ascii_option
@@ -164,7 +164,9 @@ def _size_of(text: str) -> tuple[int, int]:
         raise CommandError(Exit.USAGE, f"--size {text!r}: write it as 120x36")
     found = int(width), int(height)
     if not 1 <= min(found) <= max(found) <= SIDE_MAX:
-        raise CommandError(Exit.USAGE, f"--size {text}: 1 to {SIDE_MAX:,} columns and rows")
+        raise CommandError(
+            Exit.USAGE, f"--size {text}: columns and rows must be from 1 to {SIDE_MAX:,}"
+        )
     return found
 
 

@@ -84,7 +84,9 @@ def lesson_command(name: str | None, data: Path | None, copy: str | None, **flag
     if flags["printing"] or flags["present"]:
         if name is None or flags["as_json"] or (name == "all" and flags["printing"]):
             what = "one lesson" + " or track" * flags["present"]
-            raise CommandError(Exit.USAGE, f"this needs the NAME of {what}, and no --json")
+            raise CommandError(
+                Exit.USAGE, f"this needs the NAME of {what}, and cannot be used with --json"
+            )
         if flags["present"]:
             return _present(name, data, light=flags["light"], large=flags["large"])
         click.echo(find(name).read_bytes(), nl=False)
@@ -255,7 +257,7 @@ def _present_on_dashboard(
     from dashboard.course.terminal import LeftError
     from dashboard.screen.slide_show import SlideShow
 
-    question = "its nodes end, and their data is removed"
+    question = "its nodes will stop, and their data will be removed"
     with (
         _lab(lesson, data) as lab,
         SlideShow(lesson, lab, way_on=way_on) as slides,

@@ -62,7 +62,7 @@ def messages(**options: Any) -> None:
 
     chosen = [name for name in ("follow", "replay", "seed") if options[name] not in (None, False)]
     if len(chosen) > 1:
-        raise UsageError(f"--{chosen[0]} and --{chosen[1]} exclude each other")
+        raise UsageError(f"--{chosen[0]} and --{chosen[1]} cannot be used together")
     if options["profile"] and options["seed"] is None:
         raise UsageError("--profile needs --seed")
     names, node_kind = _senders(options)

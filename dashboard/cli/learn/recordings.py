@@ -138,7 +138,7 @@ def ls(cluster: str | None, as_json: bool) -> None:
         print_json({"schema": "raftdeck.runs/1", "runs": [_described(*each) for each in found]})
         return
     if not found:
-        note("nothing is recorded; a cluster records unless: raftdeck up --no-record")
+        note("nothing is recorded; a cluster records unless it is started with --no-record")
         return
     rows = [
         [f"{name}@{run.number}", _moment(run.header.started_unix_ms), f"{run.bytes / 1e6:.1f}",

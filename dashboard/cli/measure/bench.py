@@ -501,7 +501,7 @@ def peers_command(out: Path, first: int, *, chaos: bool, **options: Any) -> int:
     from cluster.bench.peers.chaos import SCENARIOS, PeersBench, sections
 
     if not chaos or not set(options["names"]) <= set(SCENARIOS):
-        raise UsageError(f"give --chaos, and none or some of: {', '.join(SCENARIOS)}")
+        raise UsageError(f"give --chaos, and optionally some of: {', '.join(SCENARIOS)}")
     return execute(partial(PeersBench, out, seed=first), sections, options)
 
 
@@ -531,7 +531,7 @@ def sim_command(**options: Any) -> int:
 )  # fmt: skip
 @json_option
 def check_bench_command(**options: Any) -> int:
-    """Measure how long it takes to check 100,000 operations over 100 keys, by each way.
+    """Measure how long it takes to check 100,000 operations over 100 keys, with each method.
 
     Goals: 10 s by the committed order, 60 s by search, and the verdict that each labelled history
     has, within 10 s.
@@ -585,11 +585,13 @@ def cwal_command(**options: Any) -> int:
 @choices_option("--copysets", "rules", RULES, "Only this strategy.")
 @count_option("-n", "--nodes", least=3, most=NODES_MAX, text="Nodes of the cluster. [9]")
 @click.option(
-    "--kill", type=click.IntRange(1), metavar="F", help="So many nodes lose their files. [3]"
+    "--kill", type=click.IntRange(1), metavar="F", help="Number of nodes that lose their files. [3]"
 )
 @count_option("-N", "--copies", most=3, text="Copies of a record. [3]")
 @rounds_option("3", most=1000)
-@click.option("--seed", type=int, metavar="N", help="It decides which nodes die. [random]")
+@click.option(
+    "--seed", type=int, metavar="N", help="Seed that decides which nodes are killed. [random]"
+)
 @html_report_options
 def lab_command(**options: Any) -> int:
     """Destroy nodes, and count the lost records.

@@ -152,7 +152,7 @@ def measure_all(
             runner.say(f"  {out} keeps the earlier result, because that run was a full one")
             continue
         if name in stored and runs[name].lacks_disk and not stored[name].lacks_disk:
-            runner.say(f"  {out} keeps the earlier result, because that run had a disk")
+            runner.say(f"  {out} keeps the earlier result, because that run used a disk")
             continue
         stored[name] = runs[name]
         if out:

@@ -99,7 +99,7 @@ def _conversion_lines(document: Document) -> Iterator[str]:
     yield f"entries    {document['entries']:,} ({what}), {document['bytes']:,} bytes"
     yield f"verified   read back and compared; sha256 {document['sha256']}"
     if document["copies_damaged"]:
-        yield f"copies     {document['copies_damaged']} entries were damaged in one copy or another"
+        yield f"copies     {document['copies_damaged']} entries were damaged in at least one copy"
     if document["left_out"]:
         yield f"left out   {document['left_out']}"
 
@@ -173,7 +173,7 @@ def _cwal_lines(document: Document) -> Iterator[str]:
     else:
         yield f"end        byte {document['end']}, the end of the file"
     if rest["resumes"] is not None:
-        yield f"goes on    a valid entry follows at byte {rest['resumes']}"
+        yield f"continues  a valid entry follows at byte {rest['resumes']}"
     for each in document["copies_damaged"]:
         yield f"copy       {each['path']}, byte {each['offset']}: {each['reason']}"
 

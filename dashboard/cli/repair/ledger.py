@@ -143,7 +143,7 @@ def _require_same(directory: Path, tree: MerkleTree, others: dict[Path, MerkleTr
         size = min(tree.size, other.size)
         if place.name == directory.name and tree.root(size) != other.root(size):
             raise EngineError(
-                f"its first {size:,} entries differ from those of {place.parts[-3]}: one of the two was written anew"
+                f"its first {size:,} entries differ from those of {place.parts[-3]}: one of the two was rewritten"
             )
 
 

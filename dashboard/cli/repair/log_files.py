@@ -70,9 +70,9 @@ def log_directory(given: str) -> str:
     try:
         names = fs.listdir(directory)
     except NotADirectoryError:
-        hint = f"for a CWal file there is: raftdeck wal cwal verify {given}"
+        hint = f"for a CWal file, use: raftdeck wal cwal verify {given}"
         raise CommandError(
-            Exit.USAGE, f"{given}: a file, and no node's data directory; {hint}"
+            Exit.USAGE, f"{given}: this is a file, not a node's data directory; {hint}"
         ) from None
     except OSError as error:
         raise CommandError(Exit.USAGE, f"{directory}: {error.strerror}") from None

@@ -69,7 +69,7 @@ def save(file: Path, timeout: float, cluster: str | None, as_json: bool) -> None
 def status(file: Path, as_json: bool) -> None:
     """Check every checksum of a backup, and show what it has.
 
-    Exit codes: 0 intact, 1 damaged, 2 no backup, 4 written by a newer version.
+    Exit codes: 0 intact, 1 damaged, 2 not a backup, 4 written by a newer version.
     """
     from cluster.operate.backup.archive import Backup
 
@@ -235,7 +235,7 @@ def recover(cluster: str, nodes: int | None, yes: bool, as_json: bool) -> None:
         if lost.has_quorum:
             raise CommandError(
                 Exit.FAILED,
-                f"{len(lost.able)} of {len(members)} nodes can start, so nothing needs to be given up:"
+                f"{len(lost.able)} of {len(members)} nodes can start, so no recovery is needed:"
                 f" raftdeck up --most --data {shlex.quote(str(place))}",
             )
         count = len(members) - len(lost.spec.leaving) if nodes is None else nodes
@@ -261,7 +261,7 @@ def recover(cluster: str, nodes: int | None, yes: bool, as_json: bool) -> None:
         groups=[asdict(each) for each in keys],
         old_data_dir=str(aside),
     )
-    note("Writes that only the lost nodes had are lost. Tell those who use this cluster.")
+    note("Writes that only the lost nodes had are lost. Tell the users of this cluster.")
     note(f"When you no longer need the old data: raftdeck rm {shlex.quote(str(aside))}")
 
 
@@ -290,11 +290,13 @@ def _warn(lost: LostCluster) -> None:
         note(_keys_text(kept, f" of group {kept.group}" if count > 1 else ""))
     chosen = ", ".join(f"n{node}" for node in sorted(set(latest)))
     note(
-        f"\nUNSAFE: too few voters can start. Recovery takes the"
-        f" latest log that is left ({chosen}).\n"
-        "Every write after its last entry is LOST, also if a client was told that it had succeeded.\n"
+        "\n"
+        "UNSAFE: too few voters can start. Recovery takes the latest log that is left"
+        f" ({chosen}).\n"
+        "Every write after its last entry is LOST, even if a client was told that it had"
+        " succeeded.\n"
         "That entry may be much older than the time when the node last ran.\n"
-        "If the node was cut off, its last entries may also stand in place of acknowledged writes.\n"
+        "If the node was cut off, its last entries may also replace acknowledged writes.\n"
         "If you can get the directory of a lost node back, do that instead.\n"
     )
 
@@ -309,6 +311,8 @@ def _keys_text(kept: KeptKeys, which: str) -> str:
 def _ask() -> None:
     """Return if a person agrees; else end the verb."""
     if not sys.stdin.isatty():
-        raise CommandError(Exit.USAGE, "there is no terminal to ask on; add --yes to recover")
-    if not click.confirm("Give these writes up, and make a new cluster?", err=True):
+        raise CommandError(
+            Exit.USAGE, "cannot ask for confirmation without a terminal; add --yes to recover"
+        )
+    if not click.confirm("Discard these writes, and create a new cluster?", err=True):
         raise CommandError(Exit.FAILED, "nothing was changed")

@@ -89,7 +89,7 @@ def wal() -> None:
 def verify(directory: str, *, reference: bool, as_json: bool) -> int:
     """Check every checksum, and that no durable data is missing.
 
-    A torn tail, which was never synced, is reported and is no damage.
+    A torn tail, which was never synced, is reported and does not count as damage.
     """
     directory = log_directory(directory)
     with (
@@ -187,7 +187,7 @@ def _records_lines(document: Document) -> Iterator[str]:
 
 def _unstarted_lines(document: Document) -> Iterator[str]:
     for name in document["unstarted"]:
-        yield f"unstarted  {name} holds nothing of this log; the next start removes it"
+        yield f"unstarted  {name} holds no data of this log; the next start removes it"
 
 
 def _intact_lines(document: Document) -> Iterator[str]:
@@ -319,7 +319,7 @@ def dump(
 ) -> None:
     """Print one line per frame. Damaged parts are skipped.
 
-    The columns: position, kind, group, term, index range, bytes, and "ok" or what is wrong; behind
+    The columns: position, kind, group, term, index range, bytes, and "ok" or what is wrong; after
     "ok" the codec of a compressed body. A log of open_wal also shows its trims and trimmed records.
     """
     directory, damaged = log_directory(directory), False
@@ -421,7 +421,7 @@ def _followed(follower: Follower, idle: float | None) -> Iterator[Sight]:
             yield sight
         if follower.gaps > gaps:
             gaps = follower.gaps
-            note("some segments were given back before they were seen")
+            note("some segments were released before they could be read")
         time.sleep(POLL_S)
 
 
@@ -431,9 +431,7 @@ def _followed(follower: Follower, idle: float | None) -> Iterator[Sight]:
 @verb("repair", example="raftdeck wal repair --dry-run ./data/n1")
 @directory_argument
 @click.option("--dry-run", is_flag=True, help="Show what would be kept and lost; change nothing.")
-@click.option(
-    "--keep-later", is_flag=True, help="For open_wal: keep the records behind a lost one."
-)
+@click.option("--keep-later", is_flag=True, help="For open_wal: keep the records after a lost one.")
 @json_option
 def repair_command(
     directory: str, *, dry_run: bool, as_json: bool, keep_later: bool = False
@@ -442,7 +440,7 @@ def repair_command(
 
     raftdeck keeps the damaged log in DIR.damaged-N. It does not change an intact log, or a log with
     only a torn tail: the next start cuts that off. If the repair is interrupted, run it again: the
-    node refuses to start before.
+    node refuses to start until then.
 
     The lost entries may have been acknowledged to clients. If a majority of the cluster is healthy,
     do not repair the log: replace this node. After a repair the node starts only when you
@@ -485,7 +483,7 @@ def _repair_lines(document: Document) -> Iterator[str]:
         for loss in document["losses"]:
             yield f"lost       group {loss['group']}: entries {loss['first']} to {loss['last']}"
         if not document["losses"]:
-            yield "lost       no entries, as far as the readable frames tell"
+            yield "lost       no entries, as far as the readable frames show"
     if document["dry_run"]:
         yield "dry run    nothing was changed"
     else:
@@ -506,4 +504,7 @@ def _kept_lines(document: Document) -> Iterator[str]:
         where = "" if document["dry_run"] else f" in {document['copy']}"
         yield f"readable   {later} of the lost records; --keep-later keeps them{where}"
     if records["is_trim_in_doubt"]:
-        yield f"warning    the damage may hide a trim beyond {records['trimmed_index']}; such records are back"
+        yield (
+            f"warning    the damage may hide a trim beyond {records['trimmed_index']}; trimmed"
+            " records may reappear"
+        )

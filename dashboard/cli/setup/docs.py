@@ -82,7 +82,7 @@ def _advice(wanted: str, pages: dict[str, Path]) -> str:
     ]
     about.sort(key=lambda name: not name.startswith("how-to/"))
     if about:
-        advice.append(f"it is a subject of: {', '.join(about[:_SUGGESTIONS_MAX])}")
+        advice.append(f"these pages mention it: {', '.join(about[:_SUGGESTIONS_MAX])}")
     return "; ".join(advice) or "for the index, run: raftdeck docs"
 
 

@@ -51,5 +51,5 @@ def doctor(ctx: click.Context, /, data: str | None, as_json: bool) -> None:
             if finding.remedy:
                 note(f"{finding.name}: {finding.remedy}")
     if not answer["fit"]:
-        note("this machine is not fit: raftdeck up would fail")
+        note("this machine cannot run clusters: raftdeck up would fail")
         ctx.exit(int(Exit.UNFIT))

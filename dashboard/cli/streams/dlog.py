@@ -83,7 +83,7 @@ def _given(options: Options, *wanted: str) -> dict[str, Any]:
     "w",
     type=_COPIES,
     metavar="W",
-    help="Durable copies before the answer. [most of N]",
+    help="Durable copies before the answer. [a majority of N]",
 )
 @click.option(
     "-R",
@@ -230,7 +230,7 @@ def seal(name: str, partitions: Sequence[int], accept_loss: bool, **options: Any
 def trim(
     name: str, partitions: Sequence[int], before: int | None, keep: int | None, **options: Any
 ) -> None:
-    """Delete the oldest records for good. For trimming by time or size, see `alter`."""
+    """Delete the oldest records permanently. For trimming by time or size, see `alter`."""
     if (before is None) == (keep is None):
         raise click.UsageError("give either --before or --keep")
     with open_admin(options) as admin:
@@ -273,7 +273,7 @@ def compact(name: str, partitions: Sequence[int], **options: Any) -> None:
 @_alterable
 @common
 def alter(name: str, **options: Any) -> None:
-    """Change what a log keeps, or its nodes. Other nodes begin a new epoch."""
+    """Change what a log keeps, or its nodes. A change of nodes begins a new epoch."""
     if not (given := _given(options, "nodes", "retain_s", "retain_bytes")):
         raise click.UsageError("give --nodes, --retain-s or --retain-bytes")
     with open_admin(options) as admin:
@@ -337,10 +337,10 @@ def forget(yes: bool, **options: Any) -> None:
             is_damaged, text = True, "replaced the damaged catalog with an empty one"
         if lost or is_damaged:
             if not yes:
-                confirm_removal("Give up the logs that the catalog has lost, for good?")
+                confirm_removal("Permanently discard the logs that the catalog has lost?")
             admin.forget(lost)
     if lost:
-        text = f"forgot the partitions with the ids {', '.join(map(str, lost))}"
+        text = f"discarded the partitions with the ids {', '.join(map(str, lost))}"
     show(options, text, partition_ids=lost)
 
 
@@ -351,7 +351,7 @@ def forget(yes: bool, **options: Any) -> None:
     "--rule",
     type=click.Choice(schemas.COMPATIBILITIES),
     default="backward",
-    help="How it must fit all earlier versions. [backward]",
+    help="Required compatibility with all earlier versions. [backward]",
 )
 @common
 def schema(
@@ -381,14 +381,14 @@ def coordinator(**options: Any) -> None:
 
 
 @verb("ids", example="raftdeck dlog ids --key anna -n 3")
-@click.option("--key", default="", help="It decides which coordinator is asked first.")
+@click.option("--key", default="", help="This key decides which coordinator is asked first.")
 @click.option(
     "-n",
     "--count",
     type=click.IntRange(1, coordinators.IDS_MAX),
     default=1,
     metavar="N",
-    help="How many. [1]",
+    help="Number of ids. [1]",
 )
 @common
 def ids(key: str, count: int, **options: Any) -> None:

@@ -121,7 +121,7 @@ def produce(name: str, values: Sequence[str], source: BinaryIO | None, **options
                 producer.flush()
             except ClientError as later:
                 more |= isinstance(later, IndefiniteError)
-            doubt = ", and more may be" if more else ""
+            doubt = ", and possibly more" if more else ""
             error.add_note(f"{producer.acknowledged:,} records were written{doubt}")
             raise
         except KeyboardInterrupt:

@@ -86,11 +86,11 @@ EXPORTS = ("jsonl", "edn", "elle", "porcupine")
 )
 @click.option(
     "--timeout", type=click.FloatRange(min=0, min_open=True), default=600.0, metavar="S",
-    help="After S seconds the answer is: unknown. [600]",
+    help="After S seconds the verdict is unknown. [600]",
 )  # fmt: skip
 @click.option(
     "--memory", type=click.IntRange(min=1), default=4096, metavar="MIB",
-    help="Above this much memory the answer is: unknown. [4096]",
+    help="Above this much memory the verdict is unknown. [4096]",
 )  # fmt: skip
 @click.option(
     "--html",
@@ -116,7 +116,7 @@ def check(
     engine of each node, compares the logs, and checks the archive. The cluster may be running. If you give
     the directory of a run of `raftdeck test`, it checks that run again.
 
-    Exit codes: 0 pass, 1 fail, 2 no such file or no history, 3 unknown. With --export, a history
+    Exit codes: 0 pass, 1 fail, 2 no such file or not a history, 3 unknown. With --export, a history
     that only lacks reads exits with 0.
     """
     from cluster.check.budget import Budget
@@ -226,7 +226,7 @@ def _read(
             return read(cast("BufferedReader", sys.stdin.buffer))
         if file.is_char_device():
             raise CommandError(
-                Exit.USAGE, f"{file}: a device; give a file, or - for standard input"
+                Exit.USAGE, f"{file}: this is a device; give a file, or - for standard input"
             )
         with file.open("rb") as stream:
             return read(stream)
@@ -290,7 +290,7 @@ def _check_logs(directory: Path, budget: Budget, *, as_json: bool) -> int:
         raise CommandError(Exit.UNFIT, f"{directory}: cannot be read: {error.strerror}") from None
     if not findings:
         raise CommandError(
-            Exit.USAGE, f"{directory}: no node's log in it; give a data directory, or a history"
+            Exit.USAGE, f"{directory}: contains no node's log; give a data directory, or a history"
         )
     verdict = worst(findings)
     document = {

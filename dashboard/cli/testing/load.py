@@ -115,7 +115,8 @@ def load(
         outstanding = 64 if rate is None else OUTSTANDING_MAX
     if bulk > outstanding:
         raise CommandError(
-            Exit.USAGE, f"--bulk {bulk} is more than --outstanding {outstanding}; raise the latter"
+            Exit.USAGE,
+            f"--bulk {bulk} is more than --outstanding {outstanding}; raise --outstanding",
         )
     found = attach(cluster)
     if found.spec.server and found.spec.etcd:
@@ -159,7 +160,7 @@ def _recorded(path: Path | None) -> Iterator[LoadHistory | None]:
         yield None
         return
     if path.is_char_device() or path.is_dir():
-        raise CommandError(Exit.USAGE, f"{path}: no place for a history; give a file")
+        raise CommandError(Exit.USAGE, f"{path}: cannot write a history here; give a file")
     try:
         history = LoadHistory(path.open("w", encoding="utf-8"))
     except OSError as error:
@@ -175,7 +176,7 @@ def _recorded(path: Path | None) -> Iterator[LoadHistory | None]:
 
 def _unwritten(path: Path, error: OSError) -> CommandError:
     return CommandError(
-        Exit.UNFIT, f"{path}: cannot be written: {error.strerror}; the history is not whole"
+        Exit.UNFIT, f"{path}: cannot be written: {error.strerror}; the history is incomplete"
     )
 
 

@@ -87,7 +87,8 @@ if TYPE_CHECKING:
     "-w",
     "kind",
     type=click.Choice((*get_args(WorkloadKind), *get_args(GuestKind))),
-    help="What the clients do. Those from broadcast on are for --bin. [without a scenario: lin-kv]",
+    help="What the clients do. broadcast and the workloads after it are for --bin. [without a"
+    " scenario: lin-kv]",
 )
 @click.option(
     "--rate",
@@ -213,10 +214,15 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
 def _check_options(wanted: Sequence[str], given: dict[str, Any]) -> None:
     """Raise `CommandError` if the options do not fit together."""
     if given["command"] and (given["simulated"] or given["running"] or given["on"]):
-        text = "--bin starts new processes on this machine: no --simulated, --cluster or --on"
+        text = (
+            "--bin starts new processes on this machine: leave out --simulated, --cluster and --on"
+        )
         raise CommandError(Exit.USAGE, text)
     if given["real_nodes"] and any(given[x] for x in ("simulated", "running", "on", "engine")):
-        text = "--server starts real servers on this machine: no --simulated, --cluster, --on or --engine"
+        text = (
+            "--server starts real servers on this machine: leave out --simulated, --cluster, --on"
+            " and --engine"
+        )
         raise CommandError(Exit.USAGE, text)
     if not wanted and not given["command"]:
         text = "name a scenario, a file, or all; see: raftdeck test --list"
@@ -227,12 +233,14 @@ def _check_options(wanted: Sequence[str], given: dict[str, Any]) -> None:
         raise CommandError(Exit.USAGE, f"{grading.TRACK} needs your own node; name it with --bin")
     real_only = ("running", "kind", "rate", "concurrency", "engine")
     if given["simulated"] and any(given[name] is not None for name in real_only):
-        text = "--simulated has its own nodes and clients: no --cluster, --workload, --rate, --concurrency, --engine"
+        text = "--simulated has its own nodes and clients: leave out --cluster, --workload, --rate, --concurrency, --engine"
         raise CommandError(Exit.USAGE, text)
     if given["running"] and given["engine"]:
-        raise CommandError(Exit.USAGE, "a running cluster has its engine: no --engine")
+        raise CommandError(Exit.USAGE, "a running cluster keeps its engine: leave out --engine")
     if given["on"] and (given["simulated"] or given["running"]):
-        raise CommandError(Exit.USAGE, "--on starts real nodes: no --simulated, no --cluster")
+        raise CommandError(
+            Exit.USAGE, "--on starts real nodes: leave out --simulated and --cluster"
+        )
 
 
 def _is_track(name: str) -> bool:
@@ -303,9 +311,13 @@ def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> l
             leave_out(found, f"{found.name} needs at least {shape.nodes_min} nodes")
             continue
         if shape.hold and (cluster or given["simulated"] or shape.nodes != found.cluster.nodes):
-            text = f"{found.name} is played by hand, on {loaded.cluster.nodes} new real nodes"
+            text = (
+                f"{found.name} delivers messages by hand, on {loaded.cluster.nodes} new real nodes"
+            )
             if name != "all":
-                raise CommandError(Exit.USAGE, f"{text}: no --cluster, --simulated or --nodes")
+                raise CommandError(
+                    Exit.USAGE, f"{text}: leave out --cluster, --simulated and --nodes"
+                )
             leave_out(found, text)
             continue
         mix = found.mix
@@ -343,14 +355,14 @@ def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> l
 def _for_running(scenario: Scenario, cluster: LocalCluster) -> Scenario:
     """Return the scenario with the size of a running cluster. Raises `CommandError`."""
     if any(parse_command(step.do).verb.name == "remove" for step in scenario.step if step.fault):
-        text = f"{scenario.name} removes nodes for good, so it needs a cluster of its own"
+        text = f"{scenario.name} removes nodes permanently, so it needs a cluster of its own"
         raise CommandError(Exit.USAGE, text)
     if any("nodes" in tune.changes for tune in scenario.tunes):
         text = f"{scenario.name} changes the number of nodes, so it needs a cluster of its own"
         raise CommandError(Exit.USAGE, text)
     sizes = {"nodes": len(cluster.frame().nodes), "groups": cluster.spec.groups}
     changes = [
-        f"{key}: the running cluster's {size}, not {wanted}"
+        f"{key}: the running cluster has {size}, not {wanted}"
         for key, size in sizes.items()
         if size != (wanted := getattr(scenario.cluster, key))
     ]

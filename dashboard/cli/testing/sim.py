@@ -45,7 +45,7 @@ _MARKS_SEEDS: Final = 500
 
 _PROFILE: Final = click.option(
     "--profile", type=click.Choice(PROFILES), default=DEFAULT_PROFILE, show_default=True,
-    help="How a cluster is drawn: lite (short, alike), swarm (all sizes), soak (long), dlog (with a log), transactions, settings (a log whose settings change), failover (faults of leaders), policies (durable sync policies change), or syncs (syncs go off and on).",
+    help="How a cluster is generated: lite (short, alike), swarm (all sizes), soak (long), dlog (with a log), transactions, settings (a log whose settings change), failover (faults of leaders), policies (durable sync policies change), or syncs (syncs go off and on).",
 )  # fmt: skip
 _JOBS: Final = click.option(
     "--jobs", type=click.IntRange(1, 256), metavar="N", help="Processes. [the machine's cores]"
@@ -55,7 +55,7 @@ _CRASH_POINTS: Final = click.option(
 )
 _OUT: Final = click.option(
     "--out", type=click.Path(file_okay=False, path_type=Path), metavar="DIR",
-    default=Path("raftdeck-sim"), help="Where failing seeds are kept, made smaller. [raftdeck-sim]",
+    default=Path("raftdeck-sim"), help="Where failing seeds are kept after shrinking. [raftdeck-sim]",
 )  # fmt: skip
 _STORY: Final = click.argument("story", metavar="SEED|FILE")
 
@@ -126,7 +126,7 @@ def _run_own(
     task = Task(first, seeds, profile, options["crash_points"])
     corpus, resume = options["corpus"], options["resume"]
     if corpus is not None and (resume or task.crash_points):
-        raise click.UsageError("--corpus does not go with --resume or --crash-points")
+        raise click.UsageError("--corpus cannot be used with --resume or --crash-points")
 
     def run(on_chunk: OnPart) -> tuple[Campaign, dict[str, Any]]:
         if corpus is not None:
@@ -203,14 +203,14 @@ def minimise_command(corpus: Path, jobs: int | None, *, as_json: bool, **options
 
     A corpus keeps only the seeds that its coverage needs.
 
-    With --bin: make a failing seed or schedule smaller, for up to five minutes, and tell its story.
+    With --bin: make a failing seed or schedule smaller, for up to five minutes, and describe it.
     """
     from cluster.sim.campaigns.corpus import minimise, read_corpus
     from cluster.sim.campaigns.interrupt import deferred_interrupt
 
     if guest := sim_guests.profile_of(options):
         if jobs is not None:
-            text = "--jobs does not go with --bin; one process makes a failure smaller"
+            text = "--jobs cannot be used with --bin; a single process shrinks the failure"
             raise CommandError(Exit.USAGE, text)
         plan, named = _guest_plan(str(corpus), guest), {"replayed": str(corpus)}
         with deferred_interrupt():
@@ -321,7 +321,7 @@ def real_command(story: str, directory: Path, profile: Profile, *, as_json: bool
 
     plan = plan_of(story, profile)
     if plan.dlog_groups:
-        raise CommandError(Exit.USAGE, "a world with a log cannot run on real processes")
+        raise CommandError(Exit.USAGE, "a seed with a distributed log cannot run on real processes")
     _require_new(directory)
     directory.mkdir(parents=True, exist_ok=True)
     found = run_scenario(scenario_of(plan), plan.seed, directory, note)
@@ -476,7 +476,7 @@ def _without(plan: _Plan, without: list[int]) -> _Plan:
 
 def _seed(story: str) -> int:
     if not story.lstrip("-").isdecimal():
-        raise CommandError(Exit.USAGE, f"{story!r} is no seed; a seed is a number")
+        raise CommandError(Exit.USAGE, f"{story!r} is not a seed; expected a number")
     return int(story)
 
 
@@ -557,7 +557,9 @@ def _numbers(text: str) -> list[int]:
     try:
         return [int(number) for number in text.split(",") if number]
     except ValueError:
-        raise click.BadParameter(f"--without {text!r}: numbers by commas, as 2,5") from None
+        raise click.BadParameter(
+            f"--without {text!r}: expected numbers separated by commas, such as 2,5"
+        ) from None
 
 
 def _summary(campaign: Campaign, first: int) -> str:

@@ -66,8 +66,8 @@ program_options: Final = all_of(
     _option("--bin", "program", type=click.Path(), metavar="FILE", help="Run this program as each node. Arguments after -- go to it. [raftdeck's own node]"),
     _option("--workload", "-w", type=click.Choice(get_args(GuestKind)), metavar="NAME", help="With --bin: what the clients do. [lin-kv]"),
     _option("--nodes", "--node-count", "-n", type=click.IntRange(1, GUESTS_MAX), metavar="N", help="With --bin: the number of nodes. [3 to 5]"),
-    _option("--nemesis", metavar="LIST", help="With --bin: only these faults, by commas: partition, kill, pause, delay, loss, duplicate, one-way, powercut; or none. [all that fit the workload]"),
-    _option("--clock-drift", type=int, metavar="PERCENT", help="With --bin: each node's clock runs up to so much too fast or too slow; at most 90. [0]"),
+    _option("--nemesis", metavar="LIST", help="With --bin: only these faults, separated by commas: partition, kill, pause, delay, loss, duplicate, one-way, powercut; or none. [all that fit the workload]"),
+    _option("--clock-drift", type=int, metavar="PERCENT", help="With --bin: each node's clock runs up to this percentage too fast or too slow; at most 90. [0]"),
     _option("--rate", type=click.FloatRange(0, 1000, min_open=True), metavar="N", help=_AS_IN_TEST),
     *(_option(flag, help=_AS_IN_TEST) for flag in ("--concurrency", "--topology", "--consistency-models")),
     *(_option(flag, type=click.IntRange(1), metavar="N", help=_AS_IN_TEST) for flag in ("--key-count", "--max-txn-length", "--max-writes-per-key")),
@@ -96,7 +96,7 @@ def profile_of(options: Mapping[str, Any]) -> GuestProfile | None:
             if isinstance(option, GuestOption):
                 raise UsageError(f"{flag} is for your own node; name it with --bin")
         elif name in _OF_OWN_NODE and isinstance(option, click.Option):
-            raise UsageError(f"{flag} does not go with --bin; {_OF_OWN_NODE[name]}")
+            raise UsageError(f"{flag} cannot be used with --bin; {_OF_OWN_NODE[name]}")
         elif name in _OF_PLAN:
             flags += [flag, str(options[name])]
     if options["program"] is None:
@@ -236,7 +236,7 @@ def minimise(
         if isinstance(failure, SeedFailure)
         else ([], [])
     )
-    story = story or [ending(run), "there is nothing to make smaller"]
+    story = story or [ending(run), "there is nothing to shrink"]
     return tell(profile, plan, run, story, document and document | {"kept": kept})
 
 

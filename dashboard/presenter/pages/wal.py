@@ -144,7 +144,7 @@ def _summary(sight: WalSight, durable: int, inner: int) -> list[Row]:
             ],
             inner,
         ),
-        fit([(" behind it     ", "dim"), (sight.tail, style)], inner),
+        fit([(" after it       ", "dim"), (sight.tail, style)], inner),
     ]
 
 

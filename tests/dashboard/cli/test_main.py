@@ -242,11 +242,11 @@ def test_the_usual_settings_file_is_found(call, home):
     ("text", "words"),
     [
         ("node = 5", "no setting 'node'; choose from: cluster, name, data, nodes"),
-        ("nodes = 'five'", "nodes must be a whole number"),
-        ("nodes = true", "nodes must be a whole number"),
+        ("nodes = 'five'", "nodes must be an integer"),
+        ("nodes = true", "nodes must be an integer"),
         ("name = 5", "name must be a text"),
         ("nodes =", "Invalid value"),
-        ("[nodes]", "nodes must be a whole number"),
+        ("[nodes]", "nodes must be an integer"),
     ],
 )
 def test_a_wrong_settings_file_is_a_usage_error_that_names_the_file(call, tmp_path, text, words):
@@ -283,7 +283,7 @@ def test_every_setting_is_an_option_of_a_verb():
             "unknown command 'hug'; choose from: kill, stop, start, restart, pause, resume",
         ),
         (["up", "--hug"], "No such option"),
-        (["up", "-n", "many"], "'many' is no number; write it as 500, 10k or 2M"),
+        (["up", "-n", "many"], "'many' is not a valid number; write it as 500, 10k or 2M"),
         (["up", "-n", "16"], "nodes: 16 is not a whole number from 1 to 15"),
         (["up", "-n", "0"], "from 1 to 15"),
         (["up", "--name", "../x"], "cluster name"),
@@ -296,8 +296,8 @@ def test_every_setting_is_an_option_of_a_verb():
         (["status", "--wait", "mood=1"], "leader, healthy"),
         (["kv", "put", "k", "v", "--file", "/dev/null"], "VALUE or --file"),
         (["kv", "cas", "k", "v"], "EXPECTED and VALUE"),
-        (["kv", "put", "k" * (KEY_BYTES_MAX + 1), "v"], f"has 1 to {KEY_BYTES_MAX} bytes"),
-        (["kv", "get", ""], f"has 1 to {KEY_BYTES_MAX} bytes"),
+        (["kv", "put", "k" * (KEY_BYTES_MAX + 1), "v"], f"must have 1 to {KEY_BYTES_MAX} bytes"),
+        (["kv", "get", ""], f"must have 1 to {KEY_BYTES_MAX} bytes"),
         (["kv", "range", "a", "--prefix", "b"], "--prefix, or START"),
     ],
 )
@@ -326,7 +326,7 @@ def test_a_value_over_the_limit_is_a_usage_error(call, tmp_path):
     path.write_bytes(bytes(VALUE_BYTES_MAX + 1))
     code, _, err = call("kv", "put", "k", "--file", path)
     assert code == 2
-    assert f"more than {VALUE_BYTES_MAX} bytes" in err
+    assert f"exceeds the limit of {VALUE_BYTES_MAX} bytes" in err
 
 
 @pytest.mark.parametrize(
@@ -343,7 +343,11 @@ def test_a_value_over_the_limit_is_a_usage_error(call, tmp_path):
     ],
 )
 def test_without_a_cluster_a_verb_exits_with_5_and_says_what_to_do(call, arguments):
-    assert call(*arguments) == (5, "", "Error: no cluster is running; begin: raftdeck up -n 3\n")
+    assert call(*arguments) == (
+        5,
+        "",
+        "Error: no cluster is running; to start one: raftdeck up -n 3\n",
+    )
     code, _, err = call(*arguments, "--cluster", "gone")
     assert code == 5
     assert err == "Error: no running cluster 'gone'; running: none\n"

@@ -73,8 +73,8 @@ def test_a_learner_predicts_sees_the_answer_and_types_commands(tmp_path: Path, d
         for wanted, typed in [
             (r"your prediction>", "perhaps"),
             (r"Type the number of a choice", "2"),
-            (r"You predicted: no\. Measured: yes\.[\s\S]*go on", ""),
-            (r"Others do the same[\s\S]*go on", ""),
+            (r"You predicted: no\. Measured: yes\.[\s\S]*continue", ""),
+            (r"Others do the same[\s\S]*continue", ""),
             (r"raftdeck>", "kv get colour"),
             (r"> kv get colour *\nred *\nraftdeck>", ""),
         ]:
@@ -299,11 +299,11 @@ def test_the_script_starts_the_course_and_the_next_lesson_is_the_default(data: P
             (r"Enter: 1 write-ahead-log", "nothing"),
             (r"no such lesson", "buffered-writes"),
             (r"your prediction>", "50"),
-            (r"You predicted: 50 times\. Measured: [\s\S]*go on", ""),
-            (r"amplification[\s\S]*go on", ""),
+            (r"You predicted: 50 times\. Measured: [\s\S]*continue", ""),
+            (r"amplification[\s\S]*continue", ""),
             (r"writes lost\?[\s\S]*your prediction>", "1"),
-            (r"Measured: yes[\s\S]*go on", ""),
-            (r"Kafka does not sync[\s\S]*go on", ""),
+            (r"Measured: yes[\s\S]*continue", ""),
+            (r"Kafka does not sync[\s\S]*continue", ""),
             (r"raftdeck>", ""),
             (r"Enter: 4 group-commit", "q"),
         ]:

@@ -252,7 +252,7 @@ def test_without_colours_there_are_none(rig, monkeypatch):
                 for colour in (style.color, style.bgcolor) if style else ():
                     assert colour is None or colour.is_default, segment
         await send(app, "T")
-        assert "no colours" in rig.controller.view.notice
+        assert "colours are turned off" in rig.controller.view.notice
 
     run(story, rig, look=Look(theme="mono", ticking=False))
 

@@ -519,7 +519,7 @@ def test_a_mark_is_put_into_the_recording_of_a_living_cluster(rig):
 @pytest.mark.parametrize(
     ("options", "keys", "why"),
     [
-        ({"kind": "replay", "runner": False}, ("right_curly_bracket",), "is not written to"),
+        ({"kind": "replay", "runner": False}, ("right_curly_bracket",), "is read-only"),
         ({"runner": False}, (), "read-only"),
         ({}, ("left_curly_bracket",), "this is the past"),
     ],

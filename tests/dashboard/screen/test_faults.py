@@ -94,7 +94,7 @@ def test_the_menu_says_how_long_a_fault_lasts(rig, timeout_ms, lasts, options):
 def test_every_question_consists_of_sentences(rig):
     for action in (action for action in ACTIONS if action.asks):
         rig.press(":", *action.example.removeprefix("raftdeck "), "enter")
-        assert re.fullmatch(r"[A-Z].*[^.]\. Nothing undoes it\.", rig.controller.dialog.detail)
+        assert re.fullmatch(r"[A-Z].*[^.]\. It cannot be undone\.", rig.controller.dialog.detail)
         rig.press("escape")
 
 

@@ -46,4 +46,4 @@ def test_node_add_takes_a_count_and_refuses_other_words(rig):
     for typed in ("node add", "add 2", "node add 0", "node add n7"):
         rig.press(":", *typed, "enter")
     assert rig.runner.did == [("add", 1), ("add", 2)]
-    assert "'n7' is no number of nodes" in rig.controller.view.notice
+    assert "'n7' is not a number of nodes" in rig.controller.view.notice

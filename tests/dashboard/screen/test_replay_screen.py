@@ -157,7 +157,7 @@ def test_what_is_no_recording_is_refused_in_words(recorded, home):
             terminal.close()
     terminal = Terminal([*RAFTDECK, "dash", "--replay", str(damaged)])
     try:
-        terminal.await_text(r"not all of it can be read: .*damaged\.db")
+        terminal.await_text(r"a part of the recording cannot be read: .*damaged\.db")
         terminal.press("f")
         terminal.await_text("leader lost")
         terminal.press("q")

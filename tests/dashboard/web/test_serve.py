@@ -138,7 +138,7 @@ def test_a_read_only_tab_changes_nothing_and_opens_no_file(cluster, url, place):
     async def visit():
         async with tab_of(url) as tab:
             await tab.sees("▲ LEADER")
-            await tab.types("xk", then="no faults from here")
+            await tab.types("xk", then="faults are disabled")
             await tab.types("S", then="no screenshot from a browser")
             await tab.types(":kill n1\r", then="no command 'kill n1'")
             await tab.types(":mark mine\r", then="'mine' is kept until you leave")
