@@ -78,12 +78,12 @@ class Cause:
         return self._failure.checked.answer, syncs, bool(self.lost)
 
     def reason(self) -> str:
-        """Return the failure in one sentence."""
-        when = moment(self._cut, self._recording)
-        return f"cut {when}; the check {self._failure.checked.ending}"
+        """Return when it happened."""
+        return f"power cut {moment(self._cut, self._recording)}"
 
     def lines(self) -> Iterator[str]:
         """Yield the explanation."""
+        yield f"the check {self._failure.checked.ending}"
         yield from (f"| {line}" for line in self._failure.checked.lines)
         printed = last_lines(bytes(self._recording.printed[: self._cut.printed]))
         yield f"last printed: {printed[-1] if printed else '(nothing)'}"
@@ -93,8 +93,7 @@ class Cause:
         for sync in self.missing[:_NAMED_MAX]:
             yield f"missing: {sync.call}, after #{sync.after.number} and before {sync.before}"
         if not self.missing:
-            what = "a write can be torn" if self.lost else "the change takes several steps"
-            yield f"no sync can help: {what}. Rename a synced copy, or repair it at the start."
+            yield "no sync can help: the change is not atomic, and nothing repairs it"
         yield _MODELS[self.needs]
 
     def facts(self) -> dict[str, Any]:

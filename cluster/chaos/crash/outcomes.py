@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from typing import Final
 
 from node.disk.outcomes import Model, Outcome
@@ -15,42 +16,47 @@ _SINGLES_MAX: Final = 8
 _TORN_MAX: Final = 2
 _DRAWS: Final = 3
 
+Proposal = Callable[[], Outcome]
+"""An outcome is made only when its turn comes, because it may name very many operations."""
 
-def proposed(pending: Pending, model: Model, seed: int) -> Iterator[Outcome]:
-    """Yield different outcomes, the likeliest to fail first. The first one loses nothing."""
-    seen = set[Outcome]()
+
+def proposed(pending: Pending, model: Model, seed: int) -> list[Proposal]:
+    """Return outcomes in a drawn order, so that a search which ends early has tried all kinds. Some are equal."""
+    if not pending.changes:
+        return [Outcome]
+    draws, proposals = random.Random(seed), list[Proposal]([Outcome])
     models: tuple[Model, ...] = ("ext4", "strict") if model == "strict" else ("ext4",)
-    draws = random.Random(seed)
-    for wish in (*_wishes(pending, draws), *[None] * _DRAWS):
-        for one in models:
-            if wish is None:
-                outcome = pending.draw(draws.getrandbits(32), one)
-            else:
-                outcome = pending.complete(wish, one)
-            if outcome not in seen and (model == "strict" or not pending.needs_strict(outcome)):
-                seen.add(outcome)
-                yield outcome
+
+    def completed(wish: Proposal, one: Model) -> Outcome:
+        return pending.complete(wish(), one)
+
+    for wish in _wishes(pending, draws):
+        proposals += [partial(completed, wish, one) for one in models]
+    for one in models:
+        proposals += [partial(pending.draw, draws.getrandbits(32), one) for _ in range(_DRAWS)]
+    draws.shuffle(proposals)
+    # The loss of everything finds the most, so it comes first or second.
+    proposals.insert(draws.randrange(2), partial(pending.lose_all, model))
+    return [*proposals, partial(pending.lose_all, "ext4")]
 
 
-def _wishes(pending: Pending, draws: random.Random) -> Iterator[Outcome]:
+def _wishes(pending: Pending, draws: random.Random) -> Iterator[Proposal]:
     changes = pending.changes
     contents = [one for one in changes if one.kind in DATA_KINDS]
-    yield Outcome()
-    yield _without(changes)
-    yield _without(contents)
-    yield _without(one for one in changes if one.kind not in DATA_KINDS)
+    yield partial(_without, contents)
+    yield partial(_without, [one for one in changes if one.kind not in DATA_KINDS])
     for index in _some(len(changes), draws):
-        yield _without([changes[index]])
+        yield partial(_without, [changes[index]])
     files = list(dict.fromkeys(one.inode for one in contents))
     for index in _some(len(files), draws):
-        yield _without(one for one in contents if one.inode == files[index])
+        yield partial(_without, [one for one in contents if one.inode == files[index]])
     for write in [one for one in reversed(contents) if one.kind == "write"][:_TORN_MAX]:
         sectors = pending.sectors(write)
         if len(sectors) > 1:
             kept = sectors[len(sectors) // 2] * SECTOR - write.offset
-            yield Outcome(short=frozenset({(write.number, kept)}))
-        for sector in (*sectors[-1:], *sectors[:1]):
-            yield Outcome(torn=frozenset({(write.number, sector)}))
+            yield partial(Outcome, short=frozenset({(write.number, kept)}))
+        for sector in {*sectors[-1:], *sectors[:1]}:
+            yield partial(Outcome, torn=frozenset({(write.number, sector)}))
 
 
 def _some(count: int, draws: random.Random) -> Sequence[int]:

@@ -34,6 +34,8 @@ PRINTED_BYTES_MAX: Final = 64 << 20
 """A program that prints more is stopped."""
 TRACED_MAX: Final = 500_000
 """Operations that are kept to explain a failure, about 100 MB."""
+_MEMORY_WEIGHT: Final = 8
+"""So the notes of all copies take at most 256 MiB of memory."""
 _COPYING_SHARE: Final = 0.4
 """Of the program's time. Beyond it, cuts are left out, so that a program with large files gets on."""
 _COPYING_S_FREE: Final = 0.1
@@ -176,7 +178,7 @@ class Recorder:
         if is_mapped and fingerprint(frozen.root) != fingerprint(self._scratch.directory):
             remove(place)
             return None
-        self._sizes[position] = size_of(place)
+        self._sizes[position] = size_of(place) + _MEMORY_WEIGHT * frozen.notes.memory_bytes
         return frozen
 
     def _thin_out(self) -> None:

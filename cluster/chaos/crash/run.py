@@ -12,6 +12,7 @@ import shlex
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -20,12 +21,12 @@ from cluster.chaos.command.orders import Ending
 from cluster.chaos.command.plan import check_command
 from cluster.chaos.command.transcript import OUTPUT
 from cluster.chaos.crash.cause import Cause, overview
-from cluster.chaos.crash.checker import ELSEWHERE, Answer, Checker, explained, set_up
+from cluster.chaos.crash.checker import ELSEWHERE, Answer, Checked, Checker, explained, set_up
 from cluster.chaos.crash.plan import Plan, describe
 from cluster.chaos.crash.record import CrashRecord
 from cluster.chaos.crash.recording import PRINTED_BYTES_MAX, Cut, Recorder, Recording
 from cluster.chaos.crash.scratch import Scratch, last_lines, last_lines_of
-from cluster.chaos.crash.search import FAILURES_MAX, Failure, Search, State
+from cluster.chaos.crash.search import Failure, Search, State
 from cluster.chaos.evidence import Evidence, new_directory
 from cluster.chaos.judges import RunResult
 from cluster.chaos.report import conclude
@@ -169,11 +170,17 @@ class _CrashTest:
             self._found.append(Finding(CHECK, Verdict.UNKNOWN, problem, _quoted(checked.lines)))
             return
         search.limit_s = min(self._plan.limit_s, max(CHECK_S_MIN, _CHECK_FACTOR * checked.seconds))
-        is_done = search.explore(recording.cuts, self._plan.model, self._seed, self._goes_on)
+        is_done = search.explore(
+            recording.cuts, self._plan.model, self._seed, partial(self._goes_on, search)
+        )
         record.cuts, record.states = len(search.answers), len(search.checked)
-        record.failed_states = sum(one.answer is not Answer.PASSED for one in search.checked)
+        record.failed_states = sum(
+            x.answer in (Answer.LOST, Answer.NO_START) for x in search.checked
+        )
         record.is_complete = is_done and record.cuts == record.cuts_possible
-        self._found += self._judge_failures(search, recording, end)
+        self._found += self._judge_failures(search, recording, end) or [
+            self._passed(search, is_done)
+        ]
         record.timelines["The cut before each operation"] = overview(recording, search.answers)
         self._notes += self._coverage(recording, search, is_done)
 
@@ -199,45 +206,45 @@ class _CrashTest:
             return Finding(PROGRAM, Verdict.PASS, f"it {how}")
         return Finding(PROGRAM, Verdict.UNKNOWN, reason, _quoted(output[-4:]))
 
-    def _goes_on(self, done: int, total: int) -> bool:
+    def _goes_on(self, search: Search, done: float) -> bool:
         share = self._elapsed_s / self._plan.limit_s
-        self._show(Progress(max(share, done / total), f"checking: {done:,} of {total:,} states"))
+        cuts = f"{len(search.answers):,} of {self._record.cuts_possible:,} cuts"
+        self._show(Progress(max(share, done), f"checking: {cuts}, {len(search.checked):,} states"))
         return share < 1
 
     def _judge_failures(self, search: Search, recording: Recording, end: State) -> list[Finding]:
-        findings, keys = list[Finding](), set[tuple[object, ...]]()
+        findings, causes = list[Finding](), dict[object, Checked]()
         self._show(Progress(1, "looking for the smallest failure"))
         for failure in search.smallest(time.monotonic() + _SHRINKING_SHARE * self._plan.limit_s):
             cause, answer = Cause(failure, recording), failure.checked.answer
-            if cause.key in keys:
-                continue
-            keys.add(cause.key)
+            if cause.key in causes or any(failure.checked is one for one in causes.values()):
+                continue  # the same remedy, or an equal state
+            causes[cause.key] = failure.checked
             if answer is not Answer.HANGS and (doubt := search.doubt(failure, end)):
                 self._record.timelines.clear()
                 return [Finding(CHECK, Verdict.UNKNOWN, f"it is not reliable: {doubt}")]
-            place = self._directory / f"failure-{len(keys)}"
+            place = self._directory / f"failure-{len(causes)}"
             how, kept = self._keep(search, failure, place)
             if answer is Answer.HANGS:
                 advice = "If a hang is a failure, begin the check with: timeout 10"
-                finding = Finding(CHECK, Verdict.UNKNOWN, cause.reason(), [advice, how], kept)
+                reason = f"it {failure.checked.ending}, after a {cause.reason()}"
+                finding = Finding(CHECK, Verdict.UNKNOWN, reason, [advice, how], kept)
             else:
                 lines = [*cause.lines(), how]
                 finding = Finding(
                     answer.value, Verdict.FAIL, cause.reason(), lines, cause.facts() | kept
                 )
             findings.append(finding)
-            self._record.timelines[f"Failure {len(keys)}: {answer}"] = cause.timeline()
-            if len(keys) == CAUSES_MAX:
+            self._record.timelines[f"Failure {len(causes)}: {answer}"] = cause.timeline()
+            if len(causes) == CAUSES_MAX:
                 break
-        if findings:
-            return findings
-        if (
-            not any(answers.total() > 1 for answers in search.answers.values())
-            and self._elapsed_s > self._plan.limit_s
-        ):
+        return findings
+
+    def _passed(self, search: Search, is_done: bool) -> Finding:
+        if not is_done and not search.has_lost_something:
             reason = "the time was over before any cut lost something; raise --time-limit"
-            return [Finding(CUTS, Verdict.UNKNOWN, reason)]
-        return [Finding(CUTS, Verdict.PASS, f"the check passed on {self._record.states:,} states")]
+            return Finding(CUTS, Verdict.UNKNOWN, reason)
+        return Finding(CUTS, Verdict.PASS, f"the check passed on {self._record.states:,} states")
 
     def _keep(self, search: Search, failure: Failure, place: Path) -> tuple[str, dict[str, str]]:
         """Keep the state as it was before the check. Return a line and the facts that name it."""
@@ -260,8 +267,8 @@ class _CrashTest:
             yield "covered: a cut before each disk operation, and one at the end"
         elif is_done:
             yield "covered: a seeded sample of the cuts, and the one at the end"
-        elif len(search.failures) >= FAILURES_MAX or self._elapsed_s < self._plan.limit_s:
-            yield "covered: only a part, because the search ends after failures"
+        elif search.failures:
+            yield "covered: a seeded sample; the search ended early"
         else:
             yield "covered: a seeded sample of the states, until --time-limit"
         if recording.has_left_children:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import random
 import time
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple
 
@@ -68,6 +68,7 @@ class Search:
         self._scratch, self.checker, self._printed = scratch, checker, printed
         self.limit_s = limit_s
         self._known: dict[tuple[bytes, int], Checked] = {}
+        self.has_lost_something = False
         self.failures: list[Failure] = []
         self.answers: dict[int, Counter[Answer]] = {}
         """By the position of the cut."""
@@ -93,31 +94,43 @@ class Search:
         return Failure(state, self._known[key], size)
 
     def explore(
-        self, cuts: Sequence[Cut], model: Model, seed: int, goes_on: Callable[[int, int], bool]
+        self, cuts: Sequence[Cut], model: Model, seed: int, goes_on: Callable[[float], bool]
     ) -> bool:
-        """Check states while `goes_on(done, total)` says so. Return whether all were checked."""
+        """Check states while `goes_on(share_done)` says so. Return whether all were checked."""
         order = list(cuts[:-1])
         random.Random(seed).shuffle(order)
-        outcomes = [(x, proposed(x.pending, model, seed + x.position)) for x in [cuts[-1], *order]]
-        done = 0
-        while outcomes:
-            states = [(x, rest, next(rest, None)) for x, rest in outcomes]
-            left = [(x, rest, outcome) for x, rest, outcome in states if outcome is not None]
-            total, outcomes = done + len(left), []
-            for cut, rest, outcome in left:
-                if len(self.failures) >= FAILURES_MAX or not goes_on(done, total):
-                    return False
-                found, done = self.check(State(cut, outcome)), done + 1
-                answer = found.checked.answer
-                self.answers.setdefault(cut.position, Counter())[answer] += 1
-                if answer is not Answer.PASSED:
-                    self.failures.append(found)
-                if answer is Answer.HANGS:
+        waiting = deque(
+            (x, proposed(x.pending, model, seed + x.position)) for x in [cuts[-1], *order]
+        )
+        total, done, seen = sum(len(rest) for _, rest in waiting), 0, set[int]()
+        while waiting:
+            if len(self.failures) >= FAILURES_MAX or not goes_on(done / total):
+                return False
+            cut, rest = waiting.popleft()
+            outcome, done = rest.pop(0)(), done + 1
+            if (key := hash((cut.position, outcome))) not in seen:
+                seen.add(key)
+                found = self._visit(State(cut, outcome))
+                if found.checked.answer is Answer.HANGS:
                     return False
                 # If the cut fails without any loss, its other outcomes can only hide that cause.
-                if answer is Answer.PASSED or damaged(outcome):
-                    outcomes.append((cut, rest))
+                if found.checked.answer is not Answer.PASSED and not damaged(found.state.outcome):
+                    done += len(rest)
+                    continue
+            if rest:
+                waiting.append((cut, rest))
         return True
+
+    def _visit(self, state: State) -> Failure:
+        found = self.check(state)
+        self.has_lost_something |= bool(damaged(state.outcome))
+        if found.checked.answer in (Answer.LOST, Answer.NO_START):
+            whole = self.check(State(state.cut, Outcome()))
+            found = found if whole.checked.answer is Answer.PASSED else whole
+        self.answers.setdefault(state.cut.position, Counter())[found.checked.answer] += 1
+        if found.checked.answer is not Answer.PASSED:
+            self.failures.append(found)
+        return found
 
     def smallest(self, deadline: float) -> Iterator[Failure]:
         """Yield one failure of each kind, the best first. Shrinking ends at the deadline."""
