@@ -10,7 +10,7 @@ from typing import ClassVar, Final
 
 from cluster.chaos.clients import Clients, Transport
 from cluster.chaos.evidence import SAMPLE_S, Evidence
-from cluster.chaos.player import Player
+from cluster.chaos.player import Player, heal_all
 from cluster.check.verdict import Verdict
 from cluster.local import LocalCluster
 from cluster.supervisor.control import MessageFeed
@@ -82,18 +82,18 @@ class Inspector(ABC):
     def connect(self) -> Transport:
         """Open the transport for the workload."""
 
-    @abstractmethod
-    def listen(self, feed: MessageFeed) -> None:
+    def listen(self, feed: MessageFeed) -> None:  # noqa: B027 - optional
         """Take the messages that the nodes have sent."""
 
-    @abstractmethod
     def recover(self) -> str:
         """End all faults, and wait for the nodes. Return what they have reached. Raises `CommandError`."""
+        heal_all(self.cluster)
+        self.cluster.wait_ready(RECOVERY_S)
+        return "all nodes ran after the faults"
 
     def explain(self, error: CommandError) -> list[str]:
         """Return details on a recovery that has failed."""
         return []
 
-    @abstractmethod
-    def check(self, recovery: Verdict) -> None:
+    def check(self, recovery: Verdict) -> None:  # noqa: B027 - optional
         """After the final requests, add the last findings to the evidence."""

@@ -122,7 +122,8 @@ def for_nodes(
 ) -> Scenario:
     """Fit a scenario to the nodes of a program or a running cluster. Raises `UsageError`."""
     if cluster is None:
-        kind = DEFAULT_KIND if program is None else program.kind
+        own = scenario.kind if scenario.cluster.kind else DEFAULT_KIND
+        kind = own if program is None else program.kind
     else:
         kind = cluster.spec.kind
         scenario = scenario.for_kind(cluster.spec.kind_name)

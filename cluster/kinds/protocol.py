@@ -146,3 +146,7 @@ def verbs_of(**groups: str) -> frozenset[str]:
 
 OF_PROCESSES: Final = verbs_of(node="kill stop start restart pause resume throttle crashloop")
 """The verbs that need only signals."""
+OF_LINKS: Final = verbs_of(
+    net="isolate partition cut mute deaf bridge ring swizzle flap",
+)
+"""The verbs that only list the links to cut. A node that obeys the rule for a cut has them all."""

@@ -3,7 +3,7 @@
 from dataclasses import fields
 from typing import Final, get_args
 
-from cluster.kinds.protocol import OF_PROCESSES, Code, Feature, NodeKind, Words, verbs_of
+from cluster.kinds.protocol import OF_LINKS, OF_PROCESSES, Code, Feature, NodeKind, Words, verbs_of
 from node.config import NODES_MAX, NodeSettings
 
 KIND: Final = NodeKind(
@@ -21,10 +21,10 @@ KIND: Final = NodeKind(
         profile="cluster.kinds.built_in.profile:PROFILE",
     ),
     words=Words(nodes="raftdeck's own nodes"),
-    verbs=OF_PROCESSES | verbs_of(
+    verbs=OF_PROCESSES | OF_LINKS | verbs_of(
         node="add remove replace churn lead storm burst timeout descriptors memory",
         disk="slow stall fail full short flip torn powercut at lie show",
-        net="isolate partition cut mute deaf bridge ring swizzle flap jam delay jitter bandwidth"
+        net="jam delay jitter bandwidth"
             " loss duplicate replay reorder corrupt hold release deliver drop copy",
         clock="jump drift strobe",
         file="wipe rollback swap truncate hole misdirect flip snapshot",

@@ -3,7 +3,7 @@
 from dataclasses import fields
 from typing import Final
 
-from cluster.kinds.protocol import OF_PROCESSES, Code, NodeKind, Words, verbs_of
+from cluster.kinds.protocol import OF_LINKS, OF_PROCESSES, Code, NodeKind, Words, verbs_of
 from node.config import GUESTS_MAX, NodeSettings
 
 FIXED_MEMBERS: Final = "a program learns its peers once, from init, so they cannot change"
@@ -30,10 +30,10 @@ KIND: Final = NodeKind(
         nodes="your own node (--bin)",
         no_leader="no node has sent a status message, so raftdeck knows no leader (docs/reference/node-protocol.md)",
     ),
-    verbs=OF_PROCESSES | verbs_of(
+    verbs=OF_PROCESSES | OF_LINKS | verbs_of(
         node="descriptors memory",
         disk="slow stall fail full short flip torn powercut at lie show",
-        net="isolate partition cut mute deaf bridge ring swizzle flap jam delay jitter bandwidth"
+        net="jam delay jitter bandwidth"
             " loss duplicate replay reorder corrupt hold release deliver drop copy",
         file="wipe rollback swap truncate hole misdirect flip",
     ),

@@ -11,8 +11,8 @@ from itertools import chain
 from typing import Final
 
 from cluster.chaos.clients import Transport
-from cluster.chaos.inspector import RECOVERY_S, TICK_S, Inspector
-from cluster.chaos.player import Player, heal_all
+from cluster.chaos.inspector import TICK_S, Inspector
+from cluster.chaos.player import Player
 from cluster.check.verdict import Finding, Verdict
 from cluster.kinds.program.catching_up import catch_up
 from cluster.kinds.program.client import GuestClient
@@ -88,9 +88,7 @@ class GuestInspector(Inspector):
         """See `Inspector`. The workload stops first, because --availability counts every request."""
         self._stop_workload()
         self.evidence.seconds = self.now()  # a step may have stopped the workload earlier
-        heal_all(self.cluster)
-        self.cluster.wait_ready(RECOVERY_S)
-        return "all nodes ran after the faults"
+        return super().recover()
 
     def check(self, recovery: Verdict) -> None:
         """See `Inspector`."""

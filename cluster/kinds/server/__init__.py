@@ -3,7 +3,7 @@
 from dataclasses import fields
 from typing import Final
 
-from cluster.kinds.protocol import OF_PROCESSES, Code, NodeKind, Words, verbs_of
+from cluster.kinds.protocol import OF_LINKS, OF_PROCESSES, Code, NodeKind, Words, verbs_of
 from node.config import NODES_MAX, NodeSettings
 
 NO_MESSAGES: Final = "raftdeck sees the connections of a real server, but not its messages"
@@ -31,8 +31,8 @@ KIND: Final = NodeKind(
         profile="cluster.kinds.server.profile:PROFILE",
     ),
     words=Words(nodes=_TITLE, no_roles="roles unknown", no_leader=NO_ROLES),
-    verbs=OF_PROCESSES | verbs_of(
-        net="isolate partition cut mute deaf bridge ring swizzle flap jam delay jitter bandwidth",
+    verbs=OF_PROCESSES | OF_LINKS | verbs_of(
+        net="jam delay jitter bandwidth",
         client="cut reset hang delay bandwidth",
     ),
     knobs=frozenset({"load", "rate", "writers", "value_bytes"}),

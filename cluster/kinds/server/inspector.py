@@ -11,7 +11,6 @@ from cluster.chaos.inspector import RECOVERY_S, Inspector
 from cluster.chaos.player import Player, heal_all
 from cluster.check.verdict import Verdict
 from cluster.local import node_error
-from cluster.supervisor.control import MessageFeed
 from cluster.system.exits import CommandError
 from cluster.view import kafka
 from cluster.view.frames import ClusterFrame, ProcessState
@@ -48,9 +47,6 @@ class ServerInspector(Inspector):
             self.clients.await_writes()
             player.count_from_now()
         return player
-
-    def listen(self, feed: MessageFeed) -> None:
-        """Do nothing: the proxy does not know where a message ends."""
 
     def recover(self) -> str:
         """See `Inspector`."""
