@@ -251,6 +251,8 @@ class _Watcher:
         self._send(Seize(pid))
         if (reply := self._seized.get()) is None:
             raise OSError("the watcher of the disk has ended; its error output says why")
+        if reply.error == errno.ESRCH:
+            raise ProcessLookupError(pid)
         if reply.error:
             raise UnsupportedError(f"ptrace is not allowed here ({os.strerror(reply.error)})")
 
@@ -290,7 +292,9 @@ def _launch(
             )
         child.args = list(command)
         try:
-            if ours.recv(1):  # otherwise a signal has ended it
+            with contextlib.suppress(ConnectionError, ProcessLookupError):  # a signal has ended it
+                if not ours.recv(1):
+                    return child
                 watcher.seize(child.pid)
                 ours.sendall(seccomp_filter(mode))
                 ours.shutdown(socket.SHUT_WR)

@@ -187,8 +187,8 @@ def guess_end(root: Path, note: Note) -> Ended:
 class Journal:
     """The writer of a journal. The caller holds the `lock`."""
 
-    def __init__(self, root: Path, side: Path) -> None:
-        self.notes = read_notes(root, side)
+    def __init__(self, side: Path, notes: Notes) -> None:
+        self.notes = notes
         self._side = side
         self._descriptor = self._size = -1
         self._rewrite()
@@ -207,7 +207,7 @@ class Journal:
         self._write(channel.encode(record))
         discarded = self.notes.apply(record)
         for note in discarded:
-            if note.removed != NO_INODE:
+            if note.comeback == "saved":
                 self._release(note)
         if self._size > 2 * self.notes.memory_bytes + SLACK_BYTES:
             self._rewrite()
@@ -215,7 +215,7 @@ class Journal:
 
     def _release(self, note: Note) -> None:
         path = self.removed_path(note)
-        with contextlib.suppress(FileNotFoundError):  # a directory, or an exchange
+        with contextlib.suppress(FileNotFoundError):  # somebody has removed it
             if path.lstat().st_nlink == 1:
                 self.store_file(note.removed)
             path.unlink()

@@ -12,7 +12,7 @@ from node.disk.journal import Notes
 from node.disk.outcomes import Lost, Model, Outcome, Unsynced
 from node.disk.panel import DoubtError, Panel
 from node.disk.records import Inode, Stored, inode_of
-from node.disk.undo import undo_data, undo_name
+from node.disk.undo import Names, undo_data
 
 
 class Pending(Unsynced):
@@ -59,10 +59,8 @@ class Pending(Unsynced):
             if any(note.operation.number in touched for note in notes):
                 undo_data(paths[0], notes, dropped, torn, short)
         names = [note for note in self.notes.names if note.operation.number in dropped]
-        while names:
-            saved = self._removed / str(names[-1].operation.number)
-            if not undo_name(self.root, saved, names[-1], self._originals):
-                break  # an unseen change came later, and survives with all before it
+        directory = Names(self.root, self._removed, self._originals)
+        while names and directory.undo(names[-1]):  # an unseen change survives with all before it
             names.pop()
         dropped -= {note.operation.number for note in names}
         return self.count(outcome._replace(dropped=frozenset(dropped)))

@@ -6,9 +6,11 @@ really existed, and that includes all which was synced before, also stores throu
 
 from __future__ import annotations
 
+import contextlib
 import os
 import stat
 from pathlib import Path
+from typing import Literal
 
 from node.disk import tree
 from node.disk.journal import NOTES_BYTES_MAX, Journal, guess_end
@@ -61,7 +63,8 @@ class Recorder:
         created = NO_INODE
         if result >= 0 and operation.kind in ("create", "mkdir", "link", "symlink"):
             if call.is_opaque:
-                created = inode_of(Path(f"/proc/{thread}/fd/{result}").stat())
+                with contextlib.suppress(FileNotFoundError):  # another thread has closed it
+                    created = inode_of(Path(f"/proc/{thread}/fd/{result}").stat())
             else:
                 created = tree.inode_at(self._root / operation.path)
         if note is not None and note.thread == thread:
@@ -124,7 +127,7 @@ class Recorder:
             return
         try:
             descriptor = os.open(call.handle, os.O_RDONLY | os.O_NONBLOCK)
-        except (PermissionError, BlockingIOError):  # its mode, or a lease
+        except (PermissionError, BlockingIOError, FileNotFoundError):  # its mode, a lease, a close
             self._write_back(operation.inode)
             return
         try:
@@ -148,7 +151,8 @@ class Recorder:
         note, path = Note(operation, thread, directories=directories), self._root / operation.path
         if (status := tree.status_at(path)) is not None:
             note.removed, note.removed_mode = inode_of(status), status.st_mode
-            if operation.kind != "exchange" and not stat.S_ISDIR(status.st_mode):
+            note.comeback = "" if operation.kind == "exchange" else self._comeback(status)
+            if note.comeback == "saved":
                 note.removed_bytes = status.st_blocks * 512
                 try:
                     os.link(path, self._journal.removed_path(note), follow_symlinks=False)
@@ -156,6 +160,14 @@ class Recorder:
                     self._words[Word.WRITTEN_BACK] += 1 + self._journal.store_names()
                     return
         self._journal.append(note)
+
+    def _comeback(self, status: os.stat_result) -> Literal["saved", "link", "new"]:
+        if stat.S_ISDIR(status.st_mode):
+            return "new"
+        if status.st_nlink > 1:
+            return "link"
+        is_empty = stat.S_ISREG(status.st_mode) and not status.st_size
+        return "new" if is_empty and inode_of(status) not in self._notes.files else "saved"
 
 
 def _leads_to(name: Operation, path: str) -> bool:

@@ -83,7 +83,10 @@ class Note(msgspec.Struct):
     directories: tuple[Inode, ...] = ()
     """Name: the directories that change."""
     removed: Inode = NO_INODE
-    """Name: what had the name before. A file is kept in the side directory, under the operation's number."""
+    """Name: what had the name before."""
+    comeback: Literal["", "saved", "link", "new"] = ""
+    """Name: how `removed` comes back. saved: it is kept in the side directory, under the operation's number.
+    link: it has another name. new: it is empty. The last two keep its count of links true, which locks rely on."""
     removed_bytes: int = 0
     """Name: its size on the disk."""
     removed_mode: int = 0

@@ -23,7 +23,7 @@ from typing import Final, Literal
 
 from node.disk import channel, ptrace
 from node.disk.calls import FOREIGN, Mode, numbers
-from node.disk.journal import Journal
+from node.disk.journal import Journal, Notes, read_notes
 from node.disk.operations import Arguments, Call, Reader
 from node.disk.panel import DoubtError, Panel, Word
 from node.disk.recorder import Recorder
@@ -31,7 +31,10 @@ from node.disk.records import SYNC_KINDS, Answer, Question, Seize
 
 STOPS_AT_ONCE: Final = 64
 """After so many stops, the watcher looks for messages of its owner."""
-_WAKERS: Final = {signal.SIGCHLD, signal.SIGIO}
+_MAIL: Final = signal.SIGUSR1
+"""The socket sends this. Its number is below SIGCHLD's, so a busy program cannot keep it waiting."""
+_WAKERS: Final = {signal.SIGCHLD, _MAIL}
+_F_SETSIG: Final = 10
 _STOP_SIGNALS: Final = (signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU)
 
 
@@ -54,7 +57,12 @@ class Tracer:
         self._mode, self._owner = mode, owner
         self._panel = Panel(side)
         self._words = self._panel.words
-        journal = Journal(root, side)
+        try:
+            notes = read_notes(root, side)
+        except DoubtError as error:  # the program can still run
+            self._panel.cast_doubt(str(error))
+            notes = Notes()
+        journal = Journal(side, notes)
         self._recorder = Recorder(root, journal, self._panel)
         self._reader = Reader(str(root), journal.notes, self._count_mapping)
         self._number = max((note.operation.number for note in journal.notes.all()), default=0)
@@ -74,10 +82,11 @@ class Tracer:
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_BLOCK, _WAKERS)
         fcntl.fcntl(self._owner, fcntl.F_SETOWN, os.getpid())
+        fcntl.fcntl(self._owner, _F_SETSIG, _MAIL)
         fcntl.fcntl(self._owner, fcntl.F_SETFL, os.O_ASYNC | os.O_NONBLOCK)
         has_mail = True
         while not has_mail or self._serve_owner():
-            has_mail = self._serve_threads() or signal.sigwait(_WAKERS) == signal.SIGIO
+            has_mail = self._serve_threads() or signal.sigwait(_WAKERS) == _MAIL
         self._kill_all()
 
     def _kill_all(self) -> None:
@@ -114,7 +123,7 @@ class Tracer:
     def _send(self, frame: bytes) -> None:
         self._unsent += frame
         if self._unsent:
-            with contextlib.suppress(BlockingIOError, ConnectionError):  # SIGIO follows
+            with contextlib.suppress(BlockingIOError, ConnectionError):  # a signal follows
                 del self._unsent[: self._owner.send(self._unsent)]
 
     def _seize(self, pid: int) -> None:

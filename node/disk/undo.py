@@ -58,47 +58,64 @@ def _write(descriptor: int, content: bytes, offset: int) -> None:
         done += os.pwrite(descriptor, content[done:], offset + done)
 
 
-def undo_name(root: Path, saved: Path, note: Note, originals: dict[Inode, Inode]) -> bool:
-    """Undo the newest change of a name. Return False if the directory is not as that change left it.
+class Names:
+    """Undoes changes of names in one directory, newest first."""
 
-    `saved` is the file that it removed. `originals` gives for each copied inode the one that the notes speak of.
-    """
-    change = note.operation
-    path, source = root / change.path, root / (change.source or change.path)
+    def __init__(self, root: Path, removed: Path, originals: dict[Inode, Inode]) -> None:
+        """`originals` gives for each copied inode the one that the notes speak of."""
+        self._root, self._removed, self._originals = root, removed, originals
+        self._paths: dict[Inode, Path] = {}
 
-    def found(name: Path) -> Inode:
-        inode = tree.inode_at(name)
-        return originals.get(inode, inode)
-
-    for name in (path, source):
-        if Path(os.path.realpath(name.parent)) != name.parent or not name.parent.is_dir():
+    def undo(self, note: Note) -> bool:
+        """Undo a change. Return False, and do nothing, if the directory is not as that change left it."""
+        change = note.operation
+        path, source = self._root / change.path, self._root / (change.source or change.path)
+        saved = self._removed / str(change.number)
+        for parent in (path.parent, source.parent):
+            if Path(os.path.realpath(parent)) != parent or not parent.is_dir():
+                return False
+        expected = {path: NO_INODE if change.kind in ("unlink", "rmdir") else change.inode}
+        if change.source:
+            expected[source] = note.removed if change.kind == "exchange" else NO_INODE
+        if note.comeback == "link":
+            saved = self._path_of(note.removed) or saved
+        if note.comeback in ("saved", "link"):
+            expected[saved] = note.removed
+        sockets = [name for name in expected if expected[name] == NO_INODE and name.is_socket()]
+        if any(self._inode(name) != expected[name] for name in expected if name not in sockets):
             return False
-    expected = {path: NO_INODE if change.kind in ("unlink", "rmdir") else change.inode}
-    if change.source:
-        expected[source] = note.removed if change.kind == "exchange" else NO_INODE
-    if note.removed != NO_INODE and change.kind != "exchange":
-        expected[saved] = NO_INODE if stat.S_ISDIR(note.removed_mode) else note.removed
-    sockets = [name for name in expected if expected[name] == NO_INODE and name.is_socket()]
-    if any(found(name) != inode for name, inode in expected.items() if name not in sockets):
-        return False
-    with contextlib.ExitStack() as stack:
-        for directory in {path.parent, source.parent}:
-            stack.enter_context(tree.permitted(directory, os.W_OK))
-        for name in sockets:  # `bind` is not watched
-            name.unlink()
-        if change.kind == "exchange":
+        with contextlib.ExitStack() as stack:
+            for parent in {path.parent, source.parent}:
+                stack.enter_context(tree.permitted(parent, os.W_OK))
+            for name in sockets:  # `bind` is not watched
+                name.unlink()
+            self._revert(note, path, source, saved)
+        return True
+
+    def _revert(self, note: Note, path: Path, source: Path, saved: Path) -> None:
+        if note.operation.kind == "exchange":
             path.rename(saved)
             source.rename(path)
             saved.rename(source)
-            return True
-        if change.kind == "rename":
+        elif note.operation.kind == "rename":
             path.rename(source)
         else:
             tree.remove(path)
-        if stat.S_ISDIR(note.removed_mode):
-            path.mkdir()
-            path.chmod(stat.S_IMODE(note.removed_mode))
-            originals[tree.inode_at(path)] = note.removed
-        elif note.removed != NO_INODE:
+        if note.comeback == "saved":
             saved.rename(path)
-    return True
+        elif note.comeback == "link":
+            os.link(saved, path, follow_symlinks=False)
+        elif note.comeback == "new":
+            (path.mkdir if stat.S_ISDIR(note.removed_mode) else path.touch)()
+            path.chmod(stat.S_IMODE(note.removed_mode))
+            self._originals[tree.inode_at(path)] = note.removed
+
+    def _inode(self, path: Path) -> Inode:
+        inode = tree.inode_at(path)
+        return self._originals.get(inode, inode)
+
+    def _path_of(self, inode: Inode) -> Path | None:
+        path = self._paths.get(inode)
+        if path is None or self._inode(path) != inode:
+            self._paths = {self._inode(path): path for path, _ in tree.walk(self._root)}
+        return self._paths.get(inode)
