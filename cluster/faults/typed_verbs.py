@@ -100,7 +100,7 @@ class DiskVerbs(Verbs, OldDiskCall[ActionResult]):
         def short(self, selector: Selector, *, seconds: Time = ..., times: int | str = ..., odds: int | str = ..., seed: int | None = None) -> ActionResult:
             """Make a write store only a part of its data, and end with ENOSPC."""
 
-        def flip(self, selector: Selector, *, segment: int | str = ..., offset: int | str = ..., bit: int | str = ..., seed: int | None = None) -> ActionResult:
+        def flip(self, selector: Selector, *, segment: int | str = ..., offset: int | str = ..., bit: int | str = ..., files: str | bytes = ..., seed: int | None = None) -> ActionResult:
             """Flip one bit in a log file."""
 
         def torn(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
@@ -223,7 +223,7 @@ class FileVerbs(Verbs):
 
     if TYPE_CHECKING:
 
-        def wipe(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+        def wipe(self, selector: Selector, *, seconds: Time = ..., files: str | bytes = ..., seed: int | None = None) -> ActionResult:
             """Empty the directory of a node."""
 
         def rollback(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
@@ -232,16 +232,16 @@ class FileVerbs(Verbs):
         def swap(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
             """Give two nodes each other's directory."""
 
-        def truncate(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+        def truncate(self, selector: Selector, *, seconds: Time = ..., files: str | bytes = ..., seed: int | None = None) -> ActionResult:
             """Cut off the end of the log."""
 
-        def hole(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+        def hole(self, selector: Selector, *, seconds: Time = ..., files: str | bytes = ..., seed: int | None = None) -> ActionResult:
             """Fill a sector in the middle of the log with zeros."""
 
-        def misdirect(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+        def misdirect(self, selector: Selector, *, seconds: Time = ..., files: str | bytes = ..., seed: int | None = None) -> ActionResult:
             """Write a sector of the log to a wrong place."""
 
-        def flip(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+        def flip(self, selector: Selector, *, seconds: Time = ..., files: str | bytes = ..., seed: int | None = None) -> ActionResult:
             """Flip one bit in the log."""
 
         def snapshot(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:

@@ -6,6 +6,7 @@ Generated from `_exports` by `python -m scripts.reference`. Do not edit.
 # ruff: noqa: I001, RUF022
 # fmt: off
 from cluster.analytics.warehouse import Warehouse
+from cluster.chaos.crash.call import crash_test
 from cluster.chaos.deck import Deck
 from cluster.chaos.deck import VerdictError
 from cluster.chaos.judges import RunResult
@@ -82,9 +83,9 @@ from cluster.faults.typed_verbs import Selector
 from cluster.faults.typed_verbs import Time
 from cluster.kinds.program.client import GuestClient
 from cluster.kinds.program.client import NodeDownError
+from cluster.kinds.server.find import MissingServerError
 from cluster.knobs.typed import KnobValues
 from cluster.local import LocalCluster
-from cluster.kinds.server.find import MissingServerError
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.supervisor.control import FrameStream
@@ -444,6 +445,7 @@ __all__ = [
     "batch",
     "batch_record",
     "cas",
+    "crash_test",
     "delete",
     "open_wal",
     "prefix_end",

@@ -59,6 +59,7 @@ KIND: Final = NodeKind(
         "client": "the proxy sees connections, not single requests",
     },
     refused_knobs={
+        "load": "only the load of raftdeck's own nodes has it",
         "log": f"it needs raftdeck's own nodes, and these run {_TITLE}",
         "members": _FIXED_MEMBERS,
     },
