@@ -30,6 +30,7 @@ from cluster.system.paths import (
     run_dir_of,
     run_root,
 )
+from node.disk import support
 from node.system.features import lacking
 from node.system.machine import usable_cpus
 from node.system.orphans import kernel_ends_orphans
@@ -98,6 +99,17 @@ def _features(name: str, _: Path) -> Diagnosis:
         found = f"not on this system: {', '.join(missing)}"
         return Diagnosis(name, "unusual", found, "use Linux for these, for example in a container")
     return Diagnosis(name, "fit", "all work on this system")
+
+
+def _power_cuts(name: str, _: Path) -> Diagnosis:
+    """Watch a small program, as disk faults on other programs and `crash-test` do."""
+    if reason := support.refusal():
+        remedy = "crash-test and disk faults on other programs are refused; raftdeck's own nodes have theirs"
+        return Diagnosis(name, "unusual", f"no program's disk can be watched: {reason}", remedy)
+    found = "ptrace and seccomp can watch any program's disk"
+    if platform.machine() != "x86_64":
+        return Diagnosis(name, "unusual", found, "this is tested on x86-64 only")
+    return Diagnosis(name, "fit", found)
 
 
 def _packages(name: str, _: Path) -> Diagnosis:
@@ -324,6 +336,7 @@ CHECKS: Final[dict[str, Callable[[str, Path], Diagnosis]]] = {
     "python": _python,
     "platform": _platform,
     "features": _features,
+    "power cuts": _power_cuts,
     "packages": _packages,
     "libraries": _libraries,
     "versions": _versions,

@@ -1,4 +1,4 @@
-"""Frames of `records`: a length of four bytes, and a pickle, which also carries names that are not UTF-8.
+"""Frames of `records`: a header and a pickle, which also carries names that are not UTF-8.
 
 Only raftdeck's own processes write them: into a private socket, or into a directory that is closed to other users.
 """
@@ -7,12 +7,16 @@ from __future__ import annotations
 
 import io
 import pickle
+import struct
+import zlib
 from collections.abc import Iterator
 from typing import Final
 
 from node.disk import records
 
-_HEADER: Final = 4
+_HEADER: Final = struct.Struct("<III")
+"""The length, its complement, and the CRC. The complement tells a damaged length from an unfinished frame."""
+_ALL_BITS: Final = 0xFFFF_FFFF
 
 
 class _Unpickler(pickle.Unpickler):
@@ -26,12 +30,18 @@ class _Unpickler(pickle.Unpickler):
 def encode(record: object) -> bytes:
     """Return the frame of a record."""
     body = pickle.dumps(record, 5)
-    return len(body).to_bytes(_HEADER, "little") + body
+    return _HEADER.pack(len(body), len(body) ^ _ALL_BITS, zlib.crc32(body)) + body
 
 
 def take_records(received: bytearray) -> Iterator[object]:
-    """Remove and yield the whole frames at the start."""
-    while len(received) >= (end := _HEADER + int.from_bytes(received[:_HEADER], "little")):
-        body = io.BytesIO(received[_HEADER:end])
-        del received[:end]
-        yield _Unpickler(body).load()
+    """Remove and yield the whole frames at the start. Raises ValueError for a damaged one."""
+    while len(received) >= _HEADER.size:
+        length, inverse, checksum = _HEADER.unpack_from(received)
+        if length ^ inverse != _ALL_BITS:
+            raise ValueError("a record has a wrong length")
+        if len(body := received[_HEADER.size : _HEADER.size + length]) < length:
+            return
+        if zlib.crc32(body) != checksum:
+            raise ValueError("a record has a wrong CRC")
+        del received[: _HEADER.size + length]
+        yield _Unpickler(io.BytesIO(body)).load()

@@ -32,10 +32,11 @@ SLACK_BYTES: Final = 1 << 20
 """The file is rewritten when it is larger than twice the notes' memory, plus this."""
 DYING_S: Final = 10.0
 """How long a killed program may need to finish its last call."""
+_FORMAT: Final = b"raftdeck disk journal 1 "
 
 
 def _header() -> bytes:
-    return b"raftdeck disk journal 1 " + Path("/proc/sys/kernel/random/boot_id").read_bytes()
+    return _FORMAT + Path("/proc/sys/kernel/random/boot_id").read_bytes()
 
 
 def lock(side: Path) -> int:
@@ -152,7 +153,9 @@ def read_notes(root: Path, side: Path) -> Notes:
         content = bytearray(path.read_bytes())
     except FileNotFoundError:
         return notes
-    if not content.startswith(header):
+    if not content.startswith(_FORMAT):
+        raise DoubtError(f"{path} is damaged, or another version of raftdeck has written it")
+    if not content.startswith(header):  # the machine has restarted
         return notes
     del content[: len(header)]
     try:

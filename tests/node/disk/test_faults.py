@@ -1,0 +1,91 @@
+"""The faults of a `FaultBoard` reach a watched program."""
+
+import subprocess
+
+import pytest
+
+from node.disk.outcomes import Lost
+from tests.node.disk.rig import contents, run, running
+from tests.support.suites import EXTENDED, first_by_default
+from tests.support.waiting import until
+from wal.faults.faults import DiskFault
+
+pytestmark = pytest.mark.process
+
+LONG_MS = 600_000
+EVERY_CALL = """
+    file = os.open("f", os.O_WRONLY)
+    for name, call in {
+        "write": lambda: os.write(file, b"new"),
+        "append": lambda: os.pwrite(file, b"more", 3),
+        "sync": lambda: os.fsync(file),
+        "create": lambda: os.mkdir("d"),
+        "truncate": lambda: os.ftruncate(file, 2),
+        "rename": lambda: os.rename("g", "h"),
+        "unlink": lambda: os.unlink("f"),
+        "dir-sync": lambda: os.fsync(os.open(".", 0)),
+    }.items():
+        try:
+            call()
+        except OSError as error:
+            print(name, errno.errorcode[error.errno])
+"""
+
+
+@pytest.fixture(autouse=True)
+def _files(disk):
+    for name in "fg":
+        (disk.root / name).write_text("old")
+
+
+@pytest.mark.parametrize(
+    "on", first_by_default(["sync", "create", "truncate", "rename", "unlink", "dir-sync"])
+)
+def test_an_error_strikes_only_its_kind_of_operation(on, disk):
+    disk.board.set(DiskFault("fail", LONG_MS, on=on))
+    assert run(disk, EVERY_CALL) == f"{on} EIO\n"
+    assert disk.board.bites == 1
+
+
+def test_a_full_disk_refuses_what_grows_and_the_refused_call_changes_nothing(disk):
+    disk.board.set(DiskFault("full", LONG_MS))
+    assert run(disk, EVERY_CALL) == "append ENOSPC\ncreate ENOSPC\n"
+    assert contents(disk.root) == {"h": b"old"}
+
+
+@pytest.mark.parametrize("kind", first_by_default(["lie", "fail"]))
+def test_a_sync_that_lies_or_fails_stores_nothing(kind, disk):
+    disk.board.set(DiskFault(kind, LONG_MS))
+    source = "file = os.open('f', 1); os.write(file, b'new'); print(ctypes.CDLL(None).fsync(file))"
+    assert run(disk, source) == ("0\n" if kind == "lie" else "-1\n")
+    assert disk.cut() == Lost(1, 3)
+
+
+@EXTENDED
+def test_the_delay_of_a_slow_disk_counts_in_the_time_of_a_synchronous_write(disk):
+    disk.board.set(DiskFault("slow", LONG_MS, delay_ms=50))
+    run(disk, "os.write(os.open('f', os.O_WRONLY | os.O_DSYNC), b'new')")
+    assert disk.figures().sync_ns >= 50e6
+    assert disk.cut() == Lost()
+
+
+@pytest.mark.parametrize("end", first_by_default(["cut", "heal"]))
+def test_a_stalled_sync_holds_only_its_own_thread(end, disk):
+    disk.board.set(DiskFault("stall", LONG_MS))
+    source = """
+        file = os.open("f", os.O_WRONLY)
+        os.write(file, b"new")
+        threading.Thread(target=os.fsync, args=(file,)).start()
+        sys.stdin.readline()
+        os.mkdir("d")
+        print("made")
+    """
+    with running(disk, source, stdin=subprocess.PIPE) as child:
+        until(lambda: disk.board.bites)
+        print(file=child.stdin, flush=True)
+        assert child.stdout.readline() == "made\n"
+        assert (disk.figures().syncs, disk.figures().oldest_ns > 0) == (0, True)
+        if end == "heal":
+            disk.board.heal()
+            assert child.wait() == 0
+        assert disk.cut().size == (3 if end == "cut" else 0)
