@@ -17,6 +17,8 @@ FILES: Final = "files"
 """In a node's directory: the own files of a real server or a user's program."""
 JOURNAL: Final = "unsynced"
 """Beside them: how to undo their unsynced changes, while they are watched (`node.disk`)."""
+WATCH: Final = "watch"
+"""The option of a host that says whether it watches them. Without it, power-loss mode decides."""
 
 NEEDS_POWER_LOSS: Final = frozenset({"powercut", "torn", "lie"})
 """Faults that only a node in power-loss mode can simulate."""

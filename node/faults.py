@@ -19,7 +19,7 @@ import reprlib
 import signal
 import threading
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Final, get_args
 
@@ -48,6 +48,8 @@ STRIKE_S: Final = 0.5
 """How long a power cut waits for a write or sync to interrupt. A node under load starts one every few
 ms.
 """
+POWER_CUT: Final = "power cut: "
+"""Precedes what a node says about its power cut, in the last line of its output."""
 RELEASE_SIGNAL: Final = signal.SIGURG
 """Lets a stalled disk operation go on, so that a main thread which waits in it can read a request to heal.
 Processes without a handler ignore this signal."""
@@ -141,6 +143,8 @@ class DiskFaults:
         """Add faults to `disk`. In power-loss mode, also keep unsynced data in memory."""
         self._config = config
         self._disk = disk
+        self.strike: Callable[[Moment], None] | None = None
+        """While a power cut waits for its moment: ends the process if this is the one. Any thread."""
         self._cache = WriteBackFilesystem(disk) if config.power_loss else None
         self._board = FaultBoard(time.monotonic_ns, _end, lambda text: say(f"disk fault: {text}"))
         self._board.delay_syncs(config.sync_delay_us)
@@ -164,6 +168,12 @@ class DiskFaults:
     def strikes(self) -> dict[int, int]:
         """Return how often each recent fault struck, by its number."""
         return {each.fault.number: each.bites for each in self._board.reports()}
+
+    def name_strikes(self) -> None:
+        """Name the faults that have struck once more. A program's last words may have buried the first line."""
+        for each in self._board.reports():
+            if each.bites and each.fault.number:
+                say(f"disk fault: {_report_line(each)} (fault {each.fault.number})")
 
     def apply(self, args: Mapping[str, Any], log: Log | None) -> dict[str, Any]:
         """Execute a request. Return lines for people, and the state of every fault.
@@ -219,12 +229,14 @@ class DiskFaults:
                 torn = request.kind == "torn" or moment == "mid-sync"
                 kept = cache.tear(seed) if torn else "none of it reached the disk"
                 when = f"in {moment}" if moment else f"not {wanted} within {STRIKE_S:g} s"
+                if log is None and not lost.writes:  # a host without the service `wal`
+                    _end(f"{POWER_CUT}{when}")
                 _end(
-                    f"power cut: {when}: {lost.size:,} unsynced bytes and {lost.names} changes of"
+                    f"{POWER_CUT}{when}: {lost.size:,} unsynced bytes and {lost.names} changes of"
                     f" names were in memory; {kept}"
                 )
 
-        cache.strike = strike
+        cache.strike = self.strike = strike
         idle = threading.Timer(STRIKE_S, strike, [None])
         idle.daemon = True
         idle.start()

@@ -34,7 +34,7 @@ from cluster.faults.actions import ACTIONS_BY_COMMAND, Action
 from cluster.faults.guests import check_fits
 from cluster.faults.options import OPTIONS, SELECTING, Options
 from cluster.kinds.names import load_code, load_kind, shipped_kinds
-from cluster.kinds.protocol import NodeKind
+from cluster.kinds.protocol import OF_WATCHED_DISKS, NodeKind
 from cluster.knobs.steps import Tune, is_tune, parse_tune
 from cluster.system.documents import prepared
 from cluster.system.exits import CommandError, Exit
@@ -52,7 +52,7 @@ from node.config import (
     GUESTS_MAX,
     NODES_MAX,
 )
-from node.faults import FOR_MS_MAX, NEEDS_POWER_LOSS
+from node.faults import FOR_MS_MAX
 from wal.arguments import expand_home
 from wal.common.quantities import is_unit
 from wal.faults.draws import Stream
@@ -245,8 +245,17 @@ class Scenario(_Table, frozen=True):
     def needs_power_loss(self) -> bool:
         """Whether the nodes must keep unsynced data in memory, so that a fault can take it."""
         verbs = (parse_command(line).verb for line in self.faults)
-        return "powercut" in self.nemesis.faults or any(
-            x.group == "disk" and x.word in (*NEEDS_POWER_LOSS, "at", "fail") for x in verbs
+        needed = self.kind.needs_power_loss | {"disk-at", "disk-fail"}
+        is_named = "powercut" in self.nemesis.faults or any(x.name in needed for x in verbs)
+        return is_named or (self.kind.needs_watcher and self.needs_watching)
+
+    @property
+    def needs_watching(self) -> bool:
+        """Whether a fault or a knob must reach the own files of a server or program."""
+        return self.kind.has_own_files and (
+            "powercut" in self.nemesis.faults
+            or any(parse_command(line).verb.name in OF_WATCHED_DISKS for line in self.faults)
+            or any(tune.changes.get("sync_ms") for tune in self.tunes)
         )
 
     def for_kind(self, name: str) -> Scenario:

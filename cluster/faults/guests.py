@@ -24,7 +24,22 @@ def check_fits(verb: Action, given: Options, kind: NodeKind) -> None:
     if "messages" in given and kind.lacks("messages"):
         why = kind.refused_verbs.get(verb.group) or kind.lacks("messages")
         raise UnsupportedFaultError(f"{verb.command} --messages does not work with {nodes}: {why}")
+    if "files" in given and not kind.has_own_files:
+        raise UnsupportedFaultError(
+            f"{verb.command} --files is only for a cluster with --server or --bin"
+        )
     how = "write type:NAME" if kind.names_messages else "type:NAME is only for a cluster with --bin"
     for word in str(given["messages"]).split(",") if "messages" in given else ():
         if word.startswith("type:") != kind.names_messages:
             raise UsageError(f"--messages {word}: these nodes send no such message; {how}")
+
+
+def check_watchable(what: str, kind: NodeKind) -> None:
+    """Raise `UnsupportedFaultError` if these nodes need the watcher of disks, and this system cannot run it."""
+    if kind.needs_watcher:
+        from node.disk.support import refusal as why_not  # it makes a trial
+
+        if why := why_not():
+            raise UnsupportedFaultError(
+                f"{what} does not work with {kind.flag} on this system: {why}"
+            )

@@ -79,6 +79,8 @@ class NodeKind:
     scenario_keys: frozenset[str] = frozenset()
     """The keys of a scenario that work, among those that depend on the kind (`cluster.chaos.scenario`)."""
     features: frozenset[Feature] = frozenset()
+    needs_power_loss: frozenset[str] = frozenset({"disk-powercut", "disk-torn", "disk-lie"})
+    """Those of its verbs that work only in power-loss mode."""
 
     # The reason for refusing something else. Without one, the message only says that the kind lacks it.
     refused_verbs: Mapping[str, str] = field(default_factory=dict)
@@ -106,6 +108,8 @@ class NodeKind:
     """The status has round trips and the lag of the event loop."""
     logs_on_demand: bool = False
     """A node has a write-ahead log only after it has asked for one."""
+    has_own_files: bool = False
+    """A node keeps files of its own format in `files`, and its host can watch them (`node.host_disk`)."""
     names_messages: bool = False
     """The nodes choose the types of their messages, so a filter is `type:NAME`."""
     step_timeout_s: float | None = None
@@ -130,6 +134,11 @@ class NodeKind:
         return self.refused_verbs.get(name) or self.refused_verbs.get(group) or self.not_offered
 
     @property
+    def needs_watcher(self) -> bool:
+        """Whether the disk faults reach these nodes only while their files are watched."""
+        return self.needs_power_loss >= OF_WATCHED_DISKS
+
+    @property
     def not_offered(self) -> str:
         """The reason for a refusal that has no better one."""
         return f"it is not available when the nodes run {self.title}"
@@ -150,3 +159,9 @@ OF_LINKS: Final = verbs_of(
     net="isolate partition cut mute deaf bridge ring swizzle flap",
 )
 """The verbs that only list the links to cut. A node that obeys the rule for a cut has them all."""
+OF_WATCHED_DISKS: Final = verbs_of(disk="slow stall fail full short torn powercut at lie")
+"""The verbs that reach a node's own files only while its host watches them."""
+OF_OWN_FILES: Final = verbs_of(
+    disk="flip show", file="wipe rollback swap truncate hole misdirect flip"
+)
+"""The other verbs for such files. They work on every system."""

@@ -178,6 +178,18 @@ def read_changes(given: Mapping[str, object], kind: NodeKind = DEFAULT_KIND) -> 
     return {name: KNOBS[name].read(value) for name, value in given.items()}
 
 
+def with_watching(changes: Changes, knobs: Knobs, kind: NodeKind) -> dict[str, Value]:
+    """Add what a change implies: raftdeck can delay the syncs of a real server only in power-loss mode."""
+    if not kind.needs_watcher:
+        return dict(changes)
+    if changes.get("power_loss") is False:
+        if changes.get("sync_ms"):
+            raise UsageError(f"sync time: with {kind.flag}, it needs power-loss mode")
+        return {**changes, "sync_ms": 0}
+    needs_mode = changes.get("sync_ms") and not knobs.power_loss
+    return {**changes, "power_loss": True} if needs_mode else dict(changes)
+
+
 def describe_change(before: Knobs, after: Knobs) -> str:
     """Return "sync policy: naive → group; writers: 64 → 1"; empty if nothing differs."""
     return "; ".join(

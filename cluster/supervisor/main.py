@@ -92,6 +92,7 @@ from cluster.view.frames import ProcessState
 from node.assertions import NO_ASSERTIONS
 from node.config import lane_endpoint
 from node.console import say
+from node.host_disk import forget_unsynced
 from node.lanes.admin import (
     MESSAGE_BYTES_MAX,
     TOO_LATE,
@@ -220,6 +221,7 @@ class Supervisor:
         self._ports.open()  # first, because they load the most code
         for node in self._spec.node_ids:
             put_back(self._spec.node_dir(node))
+            forget_unsynced(self._spec.node_dir(node))  # the machine may have restarted since
             self._operations.begin(node)
         if self._spec.names.zero and not self._spec.on:
             self._link_name(self._spec.names.zero)
@@ -262,6 +264,9 @@ class Supervisor:
         self._faults.close()
         for node in self._operations.damaged:
             put_back(self._spec.node_dir(node))
+        for node in self._processes:
+            with contextlib.suppress(OSError):  # the next start removes it
+                forget_unsynced(self._spec.node_dir(node))
         self._messages.close()
         self._supervision.close()
         self._publisher.close()

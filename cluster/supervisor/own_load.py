@@ -89,8 +89,12 @@ class OwnLoad:
         self._recent, self._reported_s = report.figures, time.monotonic()
         self._acked += report.figures.acked
         self._advance_epoch(knobs)
-        lies = any(fault.action == "disk-lie" for fault in self._operations.observer.faults())
-        self._was_at_risk = lies or not knobs.is_durable
+        actions = {fault.action for fault in self._operations.observer.faults()}
+        self._was_at_risk = "disk-lie" in actions or not knobs.is_durable
+        if (
+            self._operations.spec.kind.has_own_files
+        ):  # raftdeck does not know whether they are synced
+            self._may_have_lost |= not actions.isdisjoint(("disk-powercut", "disk-torn"))
         for audit in report.audits:
             self._take_audit(audit)
         return report.stop

@@ -139,7 +139,8 @@ def disk_line(frame: ClusterFrame, part: NodeFrame) -> str:
             f"{rates.fsyncs_per_s:,.0f} fsyncs/s, median {short_number(disk.fsync_p50_ns / 1e6)} ms,"
             f" p99 {short_number(disk.fsync_p99_ns / 1e6)} ms, {rates.bytes_per_fsync:,.0f} bytes per fsync"
         )
-    names = f" and {disk.unsynced_names:,} changes of names" if disk.unsynced_names else ""
+    changes = "change of a name" if disk.unsynced_names == 1 else "changes of names"
+    names = f" and {disk.unsynced_names:,} {changes}" if disk.unsynced_names else ""
     risk = f"a power cut would lose {disk.unsynced_bytes:,} bytes{names}"
     if disk.doubt:
         risk = f"a power cut would prove nothing: {disk.doubt}"

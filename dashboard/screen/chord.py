@@ -26,8 +26,13 @@ def _refusal(action: Action, part: NodeFrame | None, frame: ClusterFrame | None)
         return ""
     if part.process.state not in action.applies_to:
         return f"{frame.names(part.node)} is {part.process.state.value}"
-    if action.group == "disk" and action.word != "heal" and lacks_wal(part, frame.kind):
+    if action.group != "disk" or action.word == "heal" or part.disk is not None:
+        return ""
+    is_watched = frame.knobs is not None and frame.knobs.power_loss
+    if lacks_wal(part, frame.kind) and not is_watched:
         return f"{frame.names(part.node)} has not used the service wal"
+    if frame.kind.needs_watcher and action.name in frame.kind.needs_power_loss and not is_watched:
+        return "needs power-loss mode (K)"
     return ""
 
 

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Final
 
 from cluster.faults.actions import ACTIONS
-from cluster.knobs.table import KNOBS, Changes, Knob, Value, read_changes
+from cluster.knobs.table import KNOBS, Changes, Knob, Value, read_changes, with_watching
 from cluster.system.exits import UsageError
 from cluster.view.knobs import Knobs
 from dashboard.presenter.pages.lab.knobs import power_refusal
@@ -117,10 +117,10 @@ class Tuning:
 
     def change(self, given: Changes) -> None:
         """Check a change, and make it. Ask first if it gives up durability or restarts the nodes."""
-        if self._in_force() is None:
+        if (knobs := self._in_force()) is None:
             return
         try:
-            changes = read_changes(given, self._deck.kind)
+            changes = with_watching(read_changes(given, self._deck.kind), knobs, self._deck.kind)
         except UsageError as error:
             self._deck.say(str(error))
             return

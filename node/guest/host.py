@@ -29,7 +29,6 @@ from node.config import NodeConfig
 from node.console import say
 from node.exits import NodeExit, StartError
 from node.fault_rules import read_rules
-from node.faults import DiskFaults, FaultError
 from node.guest.addresses import INIT_CLIENT, INIT_ID, check_init_reply, check_src
 from node.guest.counts import DROPPED
 from node.guest.flood import FloodWatch
@@ -39,6 +38,7 @@ from node.guest.role import Role
 from node.guest.rules import Claim
 from node.guest.streams import QUEUE_BYTES_MAX, Stream, Streams
 from node.guest.wire import RAFTDECK, WAL, Envelope, Head, MistakeError, decode_line, envelope_of
+from node.host_disk import HostDisk, wants_watching
 from node.lanes.admin import MESSAGE_BYTES_MAX, AdminError, AdminLane
 from node.lanes.peers import bind_router
 from node.sockets import Socket, has_message
@@ -48,7 +48,7 @@ from node.storage.guard import read_end
 from node.system.machine import raise_descriptor_limit
 from node.system.orphans import die_with_parent
 from node.system.waiting import Wake
-from wal import CorruptLogError, OsFilesystem, WalError
+from wal import CorruptLogError, WalError
 from wal.common.quantities import MS, SECOND
 
 if TYPE_CHECKING:
@@ -75,7 +75,7 @@ class Host:
         self._role = Role(config.node, self._network.numbers)
         self._claim: Claim | None = None
         self._told: Claim | None = None
-        self._disk = DiskFaults(config, OsFilesystem())
+        self._disk = HostDisk(config)
         self._wal: WalService | None = None
         self._reports = Counter[str]()
         self._early: dict[str, bytearray] = {"peer": bytearray(), "client": bytearray()}
@@ -94,23 +94,29 @@ class Host:
         config = self._config
         if config.wal_dir.exists() or read_end(config.data_dir):
             self._open_wal()
-        files = config.data_dir / "files"
-        files.mkdir(exist_ok=True)
+        disk = self._disk
+        disk.files.mkdir(exist_ok=True)
+        if wants_watching(config):
+            disk.watch()
         signal.set_wakeup_fd(self._wake.write_fd, warn_on_full_buffer=False)
         for number in (*_STOP_SIGNALS, signal.SIGCHLD):
             signal.signal(number, self._signalled)
         try:
-            self._program = Program(self._command, files, self._streams, self._from_guest)
+            self._program = Program(
+                self._command, disk.files, self._streams, self._from_guest, disk.start
+            )
             try:
                 self._run_turns()
             finally:
                 self._program.guard_children()
         except MistakeError as mistake:
             self._streams.flush()
+            disk.faults.name_strikes()
             self._report(mistake)
             return NodeExit.GUEST_FAILED
         self._admin.report_notes(last=True)
         self._program.stop()
+        disk.close()
         if self._wal is not None:
             self._wal.close()
         return NodeExit.CLEAN
@@ -264,7 +270,7 @@ class Host:
         if self._wal is None:
             from node.guest.wal_service import WalService
 
-            self._wal = WalService(self._config, self._disk, self._wake)
+            self._wal = WalService(self._config, self._disk.faults, self._wake)
         return self._wal
 
     # ---- the admin lane ----------------------------------------------------------------------
@@ -277,6 +283,7 @@ class Host:
             "status": self._status,
             "rules": self._rules,
             "fault": self._fault,
+            "tune": self._disk.tune,
             "hand": self._hand,
         }
         self._admin = AdminLane(socket, verbs)
@@ -298,18 +305,22 @@ class Host:
             uptime_ns=max(0, now - self._started_ns),
             wal=self._wal_snapshot(),
             traffic=self._network.traffic(),
-            strikes=tuple((self._network.faulty.rules.strikes | self._disk.strikes()).items()),
+            strikes=tuple(self._network.faulty.rules.strikes.items()),
             links=() if group is None else self._network.links(now),
         )
         row = {} if group is None else plain(group)
         self._token += 1
         rows = {"names": list(row), "rows": [list(row.values())] if row else []}
-        return own.encode() | rows | {"at_ns": now, "token": self._token, "since": 0}
+        return (
+            self._disk.report(own, now).encode()
+            | rows
+            | {"at_ns": now, "token": self._token, "since": 0}
+        )
 
     def _wal_snapshot(self) -> WalSnapshot:
-        disk, wal = self._disk.state(), self._wal
+        disk, wal = self._disk.faults.state(), self._wal
         if wal is None:
-            return WalSnapshot(faults=disk.standing)
+            return WalSnapshot()
         snapshot = log_snapshot(wal, disk, wal.recovered, wal.recovery_ns, self._started_ns)
         return replace(
             snapshot,
@@ -323,10 +334,7 @@ class Host:
         return True
 
     def _fault(self, args: Mapping[str, Any], _: int) -> dict[str, Any]:
-        try:
-            return self._disk.apply(args, None if self._wal is None else self._wal.log)
-        except FaultError as error:
-            raise AdminError(str(error)) from None
+        return self._disk.apply(args, None if self._wal is None else self._wal.log)
 
     def _hand(self, args: Mapping[str, Any], _: int) -> list[Any]:
         """Answer as `node.by_hand.HandControl.serve` does, but without timers."""

@@ -14,6 +14,7 @@ import os
 import signal
 import subprocess
 import sys
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
@@ -31,6 +32,9 @@ _PIPE_BYTES: Final = 64 << 10
 _LAST_READS: Final = 16
 """Enough to empty the largest pipe. A child that goes on writing must not keep the host."""
 
+Start = Callable[..., "subprocess.Popen[bytes]"]
+"""`subprocess.Popen`, or what starts a watched program in its place."""
+
 
 class Command(msgspec.Struct, frozen=True):
     """How to start a guest. It comes from the launcher, and never from a data directory."""
@@ -45,7 +49,14 @@ class Command(msgspec.Struct, frozen=True):
 class Program:
     """One running guest."""
 
-    def __init__(self, command: Command, files: Path, streams: Streams, on_line: OnLine) -> None:
+    def __init__(
+        self,
+        command: Command,
+        files: Path,
+        streams: Streams,
+        on_line: OnLine,
+        start: Start = subprocess.Popen,
+    ) -> None:
         """Start it. The caller leads its own session. Raises `MistakeError`."""
         assert os.getsid(0) == os.getpid()
         self._command = command
@@ -57,7 +68,9 @@ class Program:
         self._stderr, its_stderr = os.pipe()
         try:
             pipes = its_stdin, its_stdout, its_stderr
-            self._process = spawn(command, environment_of(command, files), pipes, self._groups)
+            self._process = spawn(
+                command, environment_of(command, files), pipes, self._groups, start
+            )
         finally:
             os.close(its_stdin)
             os.close(its_stdout)
@@ -117,13 +130,17 @@ def environment_of(command: Command, files: Path) -> dict[str, str]:
 
 
 def spawn(
-    command: Command, environment: dict[str, str], pipes: tuple[int, int, int], guard: GroupGuard
+    command: Command,
+    environment: dict[str, str],
+    pipes: tuple[int, int, int],
+    guard: GroupGuard,
+    start: Start = subprocess.Popen,
 ) -> subprocess.Popen[bytes]:
     """Start a guest on stdin, stdout and stderr, in a guarded process group. Raises `MistakeError`."""
     try:
         with new_group() as group:
             guard.guard({group})
-            return subprocess.Popen(
+            return start(
                 command.arguments,
                 stdin=pipes[0],
                 stdout=pipes[1],

@@ -57,8 +57,8 @@ class Family:
         return found
 
     def groups(self) -> set[int]:
-        """Return the process groups of the descendants. For the root itself."""
-        return _groups(self.attached())
+        """Return the process groups of the descendants, without the root's own. For the root itself."""
+        return _groups(self.attached()) - {os.getpgrp()}
 
     def signal(self, number: signal.Signals) -> None:
         """Send a signal to every group of the descendants."""

@@ -75,7 +75,10 @@ class Plan:
         spec, shape = spec_of(self.scenario, seed, directory), self.scenario.cluster
         defaults: dict[str, Any] = {api: api in self.apis for api in APIS}
         defaults |= {"etcd_port": 0, "kafka_port": 0, "server": shape.server}
-        defaults |= {"name": spec.name.replace("test", "run"), "power_loss": not self.server}
+        defaults |= {
+            "name": spec.name.replace("test", "run"),
+            "power_loss": spec.power_loss or not self.server,
+        }
         if shape.segment_kib == ScenarioCluster().segment_kib:
             defaults["wal"] = SyncPolicy()
         return dataclasses.replace(spec, **{**defaults, **self.settings})

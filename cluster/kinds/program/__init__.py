@@ -3,7 +3,16 @@
 from dataclasses import fields
 from typing import Final
 
-from cluster.kinds.protocol import OF_LINKS, OF_PROCESSES, Code, NodeKind, Words, verbs_of
+from cluster.kinds.protocol import (
+    OF_LINKS,
+    OF_OWN_FILES,
+    OF_PROCESSES,
+    OF_WATCHED_DISKS,
+    Code,
+    NodeKind,
+    Words,
+    verbs_of,
+)
 from node.config import GUESTS_MAX, NodeSettings
 
 FIXED_MEMBERS: Final = "a program learns its peers once, from init, so they cannot change"
@@ -30,13 +39,12 @@ KIND: Final = NodeKind(
         nodes="your own node (--bin)",
         no_leader="no node has sent a status message, so raftdeck knows no leader (docs/reference/node-protocol.md)",
     ),
-    verbs=OF_PROCESSES | OF_LINKS | verbs_of(
+    verbs=OF_PROCESSES | OF_LINKS | OF_WATCHED_DISKS | OF_OWN_FILES | verbs_of(
         node="descriptors memory",
-        disk="slow stall fail full short flip torn powercut at lie show",
         net="jam delay jitter bandwidth"
             " loss duplicate replay reorder corrupt hold release deliver drop copy",
-        file="wipe rollback swap truncate hole misdirect flip",
     ),
+    knobs=frozenset({"sync_ms", "power_loss"}),
     settings=frozenset({
         "guests", "latency_ms", "latency_dist", "hold", "wal", "power_loss", "recovery",
         # These have no effect, but earlier releases accepted and stored them.
@@ -54,7 +62,7 @@ KIND: Final = NodeKind(
         **dict.fromkeys(("add", "remove", "replace", "churn"), FIXED_MEMBERS),
         "burst": "it writes to raftdeck's own map; raise the workload's --rate instead",
         "timeout": "raftdeck cannot reach the timers of a program; isolate the node instead",
-        "file-snapshot": "the service wal has no snapshots",
+        "file-snapshot": "the service wal has no snapshots; for a file of your own, use file flip --files PATTERN",
         "clock": "a program reads the machine's clock; use node pause or node throttle",
         "client": "it strikes the ports of etcd and Kafka, which a program does not have",
     },
@@ -78,6 +86,7 @@ KIND: Final = NodeKind(
     caveats={"net-hold": "the timers of the program keep running"},
     child="program",
     counts_from_zero=True,
+    has_own_files=True,
     logs_on_demand=True,
     names_messages=True,
     runs_program=True,

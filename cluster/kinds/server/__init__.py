@@ -3,7 +3,16 @@
 from dataclasses import fields
 from typing import Final
 
-from cluster.kinds.protocol import OF_LINKS, OF_PROCESSES, Code, NodeKind, Words, verbs_of
+from cluster.kinds.protocol import (
+    OF_LINKS,
+    OF_OWN_FILES,
+    OF_PROCESSES,
+    OF_WATCHED_DISKS,
+    Code,
+    NodeKind,
+    Words,
+    verbs_of,
+)
 from node.config import NODES_MAX, NodeSettings
 
 NO_MESSAGES: Final = "raftdeck sees the connections of a real server, but not its messages"
@@ -31,14 +40,14 @@ KIND: Final = NodeKind(
         profile="cluster.kinds.server.profile:PROFILE",
     ),
     words=Words(nodes=_TITLE, no_roles="roles unknown", no_leader=NO_ROLES),
-    verbs=OF_PROCESSES | OF_LINKS | verbs_of(
+    verbs=OF_PROCESSES | OF_LINKS | OF_WATCHED_DISKS | OF_OWN_FILES | verbs_of(
         net="jam delay jitter bandwidth",
         client="cut reset hang delay bandwidth",
     ),
-    knobs=frozenset({"load", "rate", "writers", "value_bytes"}),
+    knobs=frozenset({"load", "rate", "writers", "value_bytes", "sync_ms", "power_loss"}),
     settings=frozenset({
         "server", "etcd", "etcd_port", "kafka", "kafka_port", "kafka_partitions", "strict", "realistic",
-        "latency_dist",
+        "latency_dist", "power_loss",
     }),
     # `fitting` leaves out those of the cluster, and says so.
     scenario_keys=frozenset({
@@ -46,14 +55,14 @@ KIND: Final = NodeKind(
         "failover_ms", "keys", "skew", "value_bytes", "input", "api",
     }),
     features=frozenset({"dlog"}),
+    needs_power_loss=OF_WATCHED_DISKS,
     refused_verbs={
         **dict.fromkeys(("lead", "storm"), "raftdeck cannot ask a server to hand over its leadership; stop or isolate the leader"),
         **dict.fromkeys(("add", "remove", "replace", "churn"), _FIXED_MEMBERS),
         "burst": "it writes to raftdeck's own map",
         "timeout": "raftdeck cannot reach the timers of a server; isolate the node instead",
         **dict.fromkeys(("descriptors", "memory"), "raftdeck cannot prove from outside that the limit has hit the server"),
-        "disk": "raftdeck cannot reach the disk of a server from outside; use node kill or node pause",
-        "file": "raftdeck does not know the files of a server",
+        "file-snapshot": "raftdeck does not know which file is a snapshot; use file flip --files PATTERN",
         "clock": "a server reads the machine's clock; use node pause or node throttle",
         "net": "the proxy sees streams of bytes, not single messages",
         "client": "the proxy sees connections, not single requests",
@@ -82,5 +91,6 @@ KIND: Final = NodeKind(
     },
     child="server",
     step_timeout_s=SERVER_TIMEOUT_S,
+    has_own_files=True,
     runs_server=True,
 )  # fmt: skip

@@ -22,7 +22,7 @@ from cluster.chaos.scenario import (
     parse_command,
 )
 from cluster.chaos.workloads import WORKLOADS
-from cluster.faults.guests import check_fits
+from cluster.faults.guests import check_fits, check_watchable
 from cluster.kinds.server import KIND
 from cluster.knobs.steps import is_tune, parse_tune
 from cluster.system.endpoints import Api
@@ -104,6 +104,8 @@ def _refusal(line: str) -> str:
         else:
             verb, _, options = parse_command(line)
             check_fits(verb, options, KIND)
+            if verb.name in KIND.needs_power_loss:
+                check_watchable(verb.command, KIND)
     except UsageError as error:
         return str(error)
     return ""

@@ -9,4 +9,8 @@ from cluster.local import LocalCluster
 
 def load_target(cluster: LocalCluster) -> Target:
     """Connect to the servers. Raises `CommandError` if the load does not speak their API."""
+    if cluster.spec.kafka:  # its library is an extra
+        from cluster.load.kafka import KafkaTarget
+
+        return KafkaTarget(cluster.kafka_bootstrap())
     return EtcdTarget(list(cluster.etcd_endpoints().values()))

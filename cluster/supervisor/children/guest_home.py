@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import resource
 import signal
 import time
+from collections.abc import Iterator
 from dataclasses import replace
 
 import psutil
@@ -60,7 +62,7 @@ class GuestHome(LocalHome):
         """See `Home`. A small program is far below any fixed limit of descriptors, so it gets its own."""
         if self.pid is not None:
             usual = set_soft_limit(self.pid, kind)
-            for pid in self._family.members():
+            for pid in self._of_program(self._family.members()):
                 with contextlib.suppress(ProcessLookupError, FileNotFoundError, PermissionError):
                     wanted = usual if soft is None else soft
                     if soft is not None and kind == resource.RLIMIT_NOFILE:
@@ -74,13 +76,23 @@ class GuestHome(LocalHome):
         if (now := time.monotonic()) >= self._used_at + MEASURE_INTERVAL_S:
             known, self._members, self._used_at = self._members, {}, now
             cpu_percent, rss_bytes = 0.0, 0
-            for pid in self._family.attached():
+            for pid in self._of_program(self._family.attached()):
                 with contextlib.suppress(psutil.Error):
                     member = self._members[pid] = known.get(pid) or psutil.Process(pid)
                     cpu_percent += member.cpu_percent()
                     rss_bytes += member.memory_info().rss
             self._used = cpu_percent if known else None, rss_bytes or None
         return Usage(own.is_frozen, *self._used)
+
+    def _of_program(self, pids: set[int]) -> Iterator[int]:
+        """Leave out the watcher of the disk, which alone shares the host's process group."""
+        for pid in pids:
+            try:
+                group = os.getpgid(pid)
+            except ProcessLookupError:
+                continue
+            if group != self.pid:
+                yield pid
 
     def _remove_sockets(self) -> None:
         """Keep them: they tell the other hosts that this one has started once. A host replaces its own."""

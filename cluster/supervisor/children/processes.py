@@ -32,6 +32,7 @@ from cluster.system.arguments import check_seconds
 from cluster.view.frames import Cause, ProcessState, ProcessTruth
 from node.config import EntryOption, NodeConfig
 from node.exits import NodeExit
+from node.fault_fields import WATCH
 
 if TYPE_CHECKING:
     from cluster.kinds.server.placeholders import Server
@@ -138,6 +139,10 @@ class NodeProgram:
         config = replace(config, entry_options=self.options)
         home = GuestHome if self.kind.child else LocalHome
         return home(config, self.module, self.paths, starter or Starter())
+
+    def watching(self, *, files: bool) -> NodeProgram:
+        """Return a host that watches the own files of its program, or does not, whatever the power-loss mode."""
+        return replace(self, options={**self.options, WATCH: files})
 
     def encode(self) -> str:
         """Return the program as JSON, for the supervisor's command line."""

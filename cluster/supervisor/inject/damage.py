@@ -126,7 +126,9 @@ def _try_start(operations: Operations, fault: Running, node: int) -> Operation:
     try:
         yield from operations.start(node)
     except CommandError as error:
-        fault.notes.append(f"refused: {error}")
+        reason, *output = str(error).splitlines()
+        advice = f"; see: raftdeck logs {fault.names(node)}" if output else ""
+        fault.notes.append(f"refused: {reason}{advice}")
         yield from operations.on_each("kill", [node])  # it may hang instead of ending
         return
     directory = operations.spec.node_dir(node)

@@ -1,7 +1,8 @@
-"""Chooses among the own files of a real server or a user's program, whose format raftdeck does not know."""
+"""The own files of a real server or a user's program, whose format raftdeck does not know: choosing and cutting."""
 
 from __future__ import annotations
 
+import contextlib
 import os
 import stat
 from fnmatch import fnmatchcase
@@ -10,11 +11,36 @@ from typing import Final
 
 from cluster.faults.options import Options
 from cluster.system.exits import OperationFailedError
-from node.fault_fields import FILES
+from node.fault_fields import FILES, JOURNAL
 from node.storage.guard import read_end
 
 _CHUNK: Final = 1 << 20
 _NAMES_SHOWN: Final = 5
+
+
+class DoubtfulCutError(Exception):
+    """A power cut may have left something that a real one cannot. The text says why."""
+
+
+def cut_own_files(node_dir: Path, seed: int | None) -> str:
+    """Lose the unsynced changes of a node that has ended: all, or those that a seed draws. Say what was lost."""
+    from node.disk.panel import DoubtError
+    from node.disk.pending import cut, forget
+
+    try:
+        return str(cut(node_dir / FILES, node_dir / JOURNAL, seed))
+    except (DoubtError, OSError) as error:
+        raise DoubtfulCutError(str(error)) from None
+    finally:
+        with contextlib.suppress(OSError):  # the next cut then has the doubt
+            forget(node_dir / JOURNAL)
+
+
+def has_unwatched_files(node_dir: Path) -> bool:
+    """Tell whether a node has stored own files without a watcher."""
+    if (node_dir / JOURNAL).is_dir():
+        return False
+    return any(names for _, _, names in os.walk(node_dir / FILES))
 
 
 def aims_at_own_files(node_dir: Path, given: Options) -> bool:

@@ -2,7 +2,8 @@
 
 A node applies the faults of its disk, links and clock itself, and counts their strikes. It also cuts its own
 power, so that it can report which data was lost. If it cannot do that (it is frozen or too busy), the
-supervisor sends SIGKILL, which has the same effect.
+supervisor sends SIGKILL, which has the same effect. The own files of a server or program lose their
+unsynced changes afterwards, on a thread (`node.host_disk`).
 """
 
 from __future__ import annotations
@@ -12,11 +13,18 @@ import time
 from collections.abc import Mapping
 from typing import Any, Final
 
+from cluster.faults.guests import check_watchable
 from cluster.supervisor.children.processes import NodeProcess
 from cluster.supervisor.inject.by_hand import pass_on
 from cluster.supervisor.inject.client_faults import at_the_ports
-from cluster.supervisor.inject.damage import damage_files
+from cluster.supervisor.inject.damage import damage_files, flip_own_files, in_thread
 from cluster.supervisor.inject.faults import Faults, Procedure, Running
+from cluster.supervisor.inject.own_files import (
+    DoubtfulCutError,
+    aims_at_own_files,
+    cut_own_files,
+    has_unwatched_files,
+)
 from cluster.supervisor.operations import Operation, Operations, together
 from cluster.system.exits import (
     CommandError,
@@ -25,7 +33,9 @@ from cluster.system.exits import (
     UsageError,
 )
 from cluster.view.frames import ProcessState
-from node.fault_fields import FIELDS, NEEDS_POWER_LOSS
+from node.disk.support import static_refusal
+from node.fault_fields import FIELDS, FILES, JOURNAL
+from node.faults import POWER_CUT
 from wal.faults.draws import Stream
 
 CUT_TIMEOUT_S: Final = 5.0
@@ -62,7 +72,7 @@ def _down(faults: Faults, fault: Running) -> Operation:
     lives = faults.lives(fault)
     if fault.verb.group == "disk":
         args = _disk_request(faults, fault)
-        fault.notes += yield from together([_cut(faults.operations, n, args) for n in lives])
+        fault.notes += yield from together([_cut(faults.operations, fault, n, args) for n in lives])
         fault.struck(len(lives))
     else:
         yield from _once(faults, fault)
@@ -174,18 +184,34 @@ def _keep_rules(faults: Faults, fault: Running) -> Operation:
 def _disk_request(faults: Faults, fault: Running) -> dict[str, Any]:
     """Return the arguments of the admin verb `fault`."""
     kind, spec = fault.verb.word, faults.operations.spec
-    if kind in NEEDS_POWER_LOSS and not spec.power_loss:
+    if fault.verb.name in spec.kind.needs_power_loss and not spec.power_loss:
+        check_watchable(fault.verb.command, spec.kind)
+        why = (
+            "its files are not watched"
+            if spec.kind.needs_watcher
+            else "a killed node loses nothing"
+        )
         raise OperationFailedError(
             f"disk {kind}: first run `raftdeck tune --power-loss on --restart`. Cluster {spec.name!r} is not in"
-            " power-loss mode (up --power-loss), so a killed node loses nothing",
+            f" power-loss mode (up --power-loss), so {why}",
         )
     known = {**fault.given, "seed": fault.seed % (1 << 63), "number": fault.number}
     return {"kind": kind} | {name: known[name] for name in FIELDS[kind] if name in known}
 
 
 def _flip(faults: Faults, fault: Running) -> Operation:
-    args = _disk_request(faults, fault)
-    told = yield from together([faults.operations.on_disk(node, args) for node in fault.nodes])
+    operations, args = faults.operations, _disk_request(faults, fault)
+
+    def flip(node: int) -> Operation:
+        directory = operations.spec.node_dir(node)
+        if not aims_at_own_files(directory, fault.given):
+            return (yield from operations.on_disk(node, args))
+        fault.is_repairable = True
+        text = yield from in_thread(flip_own_files, fault, node, directory / FILES)
+        operations.events.add("fault", f"disk flip: {text}", cause="user", node=node)
+        return text
+
+    told = yield from together([flip(node) for node in fault.nodes])
     fault.notes += [f"{text} (--seed {args['seed']})" for text in told]
     fault.struck(len(told))
 
@@ -212,6 +238,8 @@ def _disk(faults: Faults, fault: Running) -> Operation:
         try:
             text = yield from operations.on_disk(process.node, args)
             fault.notes.append(text)
+            if has_unwatched_files(operations.spec.node_dir(process.node)):
+                fault.notes.append(f"{fault.names(process.node)}: {_why_unwatched()}")
         except CommandError:
             # Otherwise the fault may have been faster than the answer.
             if process.lives(lives[process.node]):
@@ -235,10 +263,41 @@ def _disk(faults: Faults, fault: Running) -> Operation:
         yield from _revive_crashed(faults, fault, lives)
 
 
-def _cut(operations: Operations, node: int, args: Mapping[str, Any]) -> Operation:
+def _cut(operations: Operations, fault: Running, node: int, args: Mapping[str, Any]) -> Operation:
     """Cut the power of a node, and wait until it has ended. Return which data was lost."""
+    name, directory = fault.names(node), operations.spec.node_dir(node)
+    has_started = any(one.node == node for one in operations.observer.snapshots())
+    own_files = {node} if operations.spec.kind.has_own_files else set()
+    doubt = ""
+    operations.damaged |= own_files  # no other fault may start it before its files are cut
+    try:
+        effects = [(yield from _end_at_work(operations, node, args))]
+        if (directory / JOURNAL).is_dir():
+            seed = Stream(args["seed"], "files", node).bits() if args["kind"] == "torn" else None
+            try:
+                effects.append(
+                    f"own files: {(yield from in_thread(cut_own_files, directory, seed))}"
+                )
+            except DoubtfulCutError as error:
+                doubt = str(error)
+        elif has_started and has_unwatched_files(directory):
+            doubt = _why_unwatched()
+    finally:
+        operations.damaged -= own_files
+    if doubt:
+        fault.doubt = fault.doubt or f"{name}: {doubt}"
+        effects.append("own files: in doubt")
+    effect = "; ".join(effects)
+    operations.events.add(
+        "power cut", f"{name} lost its power", cause="user", node=node, effect=effect
+    )
+    return f"{name}: {effect} (--seed {args['seed']})"
+
+
+def _end_at_work(operations: Operations, node: int, args: Mapping[str, Any]) -> Operation:
+    """Let a node end itself in a write or sync, or else kill it. Return what it said about that."""
     process, began = operations.processes[node], time.monotonic()
-    life = process.starts
+    life, is_killed = process.starts, False
     process.expect_end()
     if process.state is ProcessState.RUNNING:
         operations.observer.tell(node, "fault", args)
@@ -250,12 +309,18 @@ def _cut(operations: Operations, node: int, args: Mapping[str, Any]) -> Operatio
             )
         if late > CUT_TIMEOUT_S or process.state is ProcessState.FROZEN:
             process.kill()
+            is_killed = True
         yield
-    words = [line for line in process.log.last_lines(LAST_LINES) if "power cut: " in line]
-    effect = words[-1].partition("power cut: ")[2] if words else "killed from outside"
-    text = f"{operations.spec.names(node)} lost its power"
-    operations.events.add("power cut", text, cause="user", node=node, effect=effect)
-    return f"{operations.spec.names(node)}: {effect} (--seed {args['seed']})"
+    words = [line for line in process.log.last_lines(LAST_LINES) if POWER_CUT in line]
+    return words[-1].partition(POWER_CUT)[2] if words and not is_killed else "killed from outside"
+
+
+def _why_unwatched() -> str:
+    why = (
+        static_refusal()
+        or "start the cluster with --power-loss (in Python: power_loss=True); see also: raftdeck doctor"
+    )
+    return f"its own files are not watched, so disk faults miss them; {why}"
 
 
 def announced(procedure: Procedure) -> Procedure:

@@ -37,6 +37,7 @@ from cluster.system.names import NUMBERED
 from node.config import NodeConfig
 from node.console import say
 from node.exits import NodeExit, StartError
+from node.host_disk import HostDisk, wants_watching
 from node.identity import write_atomically
 from node.lanes.admin import MESSAGE_BYTES_MAX, AdminLane
 from node.lanes.peers import bind_router
@@ -76,6 +77,7 @@ class Host:
         self._layout = read_layout(config.data_dir.parent)
         self._filler = Filler(server, config, self._layout)
         self._programs = Programs(self._filler)
+        self._disk = HostDisk(config)
         self._proxy = Proxy(config, self._layout, server.recipe.api or "")
         self._started_ns = time.monotonic_ns()
         self._blank = NodeSnapshot(config.node, int(config.entry_options["start"]), os.getpid(), 0)
@@ -91,6 +93,9 @@ class Host:
         """Run the server until a stop is requested. Raises `ServerError` or OSError."""
         try:
             await self._run()
+        except ServerError:
+            self._disk.faults.name_strikes()
+            raise
         finally:
             self._is_stopping = True
             self._programs.kill()
@@ -104,10 +109,13 @@ class Host:
         pid_file.replace(pid_file.with_suffix(""))
         await self._await_predecessor()
         await self._proxy.open()
+        if wants_watching(config):
+            self._disk.watch()
         self._open_admin()
         programs.write_files()
         if await self._set_up():
-            running = [programs.start(step) for step in self._filler.own(self._recipe.run)]
+            steps = self._filler.own(self._recipe.run)
+            running = [programs.start(step, self._disk.start) for step in steps]
             threading.Thread(target=self._read_for_ever, name="reader", daemon=True).start()
             gc.freeze()
             if ended := await self._first_to_end(running):
@@ -116,6 +124,7 @@ class Host:
         programs.terminate()
         while programs.look():  # the proxy goes on, because a leader hands over before it ends
             await self._await_news()
+        self._disk.close()
 
     async def _await_predecessor(self) -> None:
         """Wait for free ports: a large server that was killed keeps them, and its locks, longer than its host."""
@@ -218,7 +227,8 @@ class Host:
         self._socket = bind_router(
             zmq.Context.instance(), self._config.endpoint("admin"), MESSAGE_BYTES_MAX
         )
-        self._admin = AdminLane(self._socket, {"status": self._status, **self._proxy.verbs})
+        verbs = {"status": self._status, "fault": self._fault, "tune": self._disk.tune}
+        self._admin = AdminLane(self._socket, {**verbs, **self._proxy.verbs})
         asyncio.get_running_loop().add_reader(self._socket.fileno(), self._serve_admin)
         self._serve_admin()
 
@@ -232,6 +242,9 @@ class Host:
         wait_s = 0 if has_message(self._socket) else min(LOOK_S, (self._admin.next_ns - now) / 1e9)
         self._timer = asyncio.get_running_loop().call_later(wait_s, self._serve_admin)
 
+    def _fault(self, args: Mapping[str, Any], _: int) -> dict[str, Any]:
+        return self._disk.apply(args)
+
     def _status(self, _: Mapping[str, Any], now: int) -> dict[str, Any]:
         """Answer in the layout of `node.status.wire`."""
         reading, uptime_ns = self._reading, max(0, now - self._started_ns)
@@ -240,6 +253,7 @@ class Host:
         assert reading.server is not None
         server = replace(reading.server, has_roles=bool(self._recipe.api or self._recipe.role))
         own = self._proxy.report(replace(reading, uptime_ns=uptime_ns, server=server), now)
+        own = self._disk.report(own, now)
         rows = [
             plain(replace(group, voters=group.voters or self._config.voters, settled=True))
             | {"peers": [[getattr(peer, name) for name in PEER_FIELDS] for peer in group.peers]}

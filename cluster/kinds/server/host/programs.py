@@ -15,6 +15,7 @@ import psutil
 
 from cluster.kinds.server.placeholders import Filler
 from cluster.kinds.server.recipe import Command, Words
+from node.guest.program import Start
 from node.identity import write_atomically
 from node.system.connections import OpenSocket, socket_owners
 from node.system.family import Family
@@ -53,9 +54,9 @@ class Programs:
                 path.parent.mkdir(parents=True, exist_ok=True)
                 write_atomically(path, filler.text(file.text))
 
-    def start(self, step: Command) -> subprocess.Popen[bytes]:
+    def start(self, step: Command, start: Start = subprocess.Popen) -> subprocess.Popen[bytes]:
         """Start a command, whose output goes to the node's log. Raises `ServerError`."""
-        child = self._spawn(step.command, step.env, None)
+        child = self._spawn(step.command, step.env, None, start)
         self._children[child.pid] = child
         return child
 
@@ -73,7 +74,11 @@ class Programs:
         return text
 
     def _spawn(
-        self, command: Words, variables: Mapping[str, str], stdout: int | None
+        self,
+        command: Words,
+        variables: Mapping[str, str],
+        stdout: int | None,
+        start: Start = subprocess.Popen,
     ) -> subprocess.Popen[bytes]:
         filler = self._filler
         words = filler.words(command)
@@ -87,7 +92,7 @@ class Programs:
         try:
             with self._lock, new_group() as group:
                 self._guard.guard({group, *self._family.groups()})
-                return subprocess.Popen(
+                return start(
                     words,
                     stdout=stdout,
                     stderr=subprocess.STDOUT,

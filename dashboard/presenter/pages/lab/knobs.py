@@ -63,8 +63,8 @@ def control_at(view: View, size: Size, x: int, y: int) -> tuple[str, int | None]
 
 
 def takes_load(frame: ClusterFrame) -> bool:
-    """Tell whether the screen may suggest a load. Of real servers, it is known to fit only etcd."""
-    return not KNOBS["load"].refusal(frame.kind) and frame.server in ("", "etcd")
+    """Tell whether the screen may suggest a load. Of real servers, it is known to fit only etcd and Kafka."""
+    return not KNOBS["load"].refusal(frame.kind) and frame.server in ("", "etcd", "kafka")
 
 
 def power_refusal(kind: NodeKind) -> str:

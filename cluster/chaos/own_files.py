@@ -1,0 +1,68 @@
+"""What disk faults on the own files of a server or program mean for a verdict. Pure.
+
+The rule is never to accuse a right program. It may end when its disk fails or its files are damaged, and after a
+power cut that is in doubt, nothing that it did is held against it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import Final
+
+from cluster.chaos.evidence import Evidence
+from cluster.check.verdict import Finding, Verdict
+from cluster.view.frames import Event, FaultTruth, without_duration
+from node.exits import NodeExit
+
+POWER_CUTS: Final = "power cuts"
+_OF_ERRORS: Final = ("disk-fail", "disk-full", "disk-short", "disk-at")
+_GRACE_MS: Final = 3_000
+"""A program may need this long to end after its disk has returned an error."""
+
+
+def may_end_program(fault: FaultTruth, crash: Event) -> bool:
+    """Tell whether a fault that struck this node before lets a right program end."""
+    if crash.effect.split()[:2] != ["exit", str(NodeExit.GUEST_FAILED.value)]:
+        return False
+    after_ms = crash.unix_ms - (fault.ended_unix_ms or crash.unix_ms)
+    if fault.action in _OF_ERRORS:
+        return after_ms <= _GRACE_MS
+    return _leaves_damage(fault) or (fault.is_repairable and after_ms <= 0)
+
+
+def _leaves_damage(fault: FaultTruth) -> bool:
+    stays = fault.unnoticed or fault.action == "disk-flip"
+    return fault.action == "disk-lie" or (fault.is_repairable and stays)
+
+
+def without_accusations(evidence: Evidence, findings: Sequence[Finding]) -> Iterator[Finding]:
+    """Return the findings, with every failure as unknown that raftdeck's own doubt or damage can explain."""
+    doubted = next((fault for fault in evidence.faults.values() if fault.doubt), None)
+    if doubted is not None:
+        reason = f"`{without_duration(doubted.text)}` proves nothing: {doubted.doubt}"
+        yield Finding(POWER_CUTS, Verdict.UNKNOWN, reason)
+    broken = next(_ended_by_damage(evidence), None)
+    for one in findings:
+        if one.verdict is Verdict.FAIL and doubted is not None:
+            yield _unknown(one, "a power cut is in doubt")
+        elif one.verdict is Verdict.FAIL and one.judge == "recovery" and broken is not None:
+            yield _unknown(
+                one, f"a node may refuse the files that `{without_duration(broken.text)}` left"
+            )
+        else:
+            yield one
+
+
+def _ended_by_damage(evidence: Evidence) -> Iterator[FaultTruth]:
+    crashes = [event for event in evidence.events if event.kind == "crashed"]
+    for fault in filter(_leaves_damage, evidence.faults.values()):
+        later = (x for x in crashes if x.node in fault.nodes and x.unix_ms >= fault.began_unix_ms)
+        if fault.strikes and any(may_end_program(fault, crash) for crash in later):
+            yield fault
+
+
+def _unknown(finding: Finding, why: str) -> Finding:
+    return replace(
+        finding, verdict=Verdict.UNKNOWN, reason=f"not judged, because {why}: {finding.reason}"
+    )
