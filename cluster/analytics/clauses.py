@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple
 from sqlglot import Dialect, Token, TokenError, TokenType
 from sqlglot.dialects.postgres import Postgres
 
-from cluster.dlog.errors import LogError
+from cluster.dlog.errors import LogError, UnknownTableError
 
 _NUMBERS: Final = (TokenType.NUMBER, TokenType.HEX_STRING, TokenType.BIT_STRING)
 _NAMES: Final = (TokenType.VAR, TokenType.IDENTIFIER, *_NUMBERS)
@@ -64,7 +64,7 @@ def uses_in(query: str, logs: Collection[str]) -> tuple[str, dict[str, Use]]:
         name = token.text if is_quoted else query[token.start : token.end + 1].lower()
         clauses, end = _take_clauses(name, tokens)
         if clauses and name not in logs:
-            raise LogError(
+            raise UnknownTableError(
                 f"there is no log {name!r}; AS OF and MATCHING follow its name, before any alias"
             )
         if clauses:

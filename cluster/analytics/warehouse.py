@@ -40,7 +40,7 @@ from cluster.analytics.segments import (
 from cluster.analytics.source import Source
 from cluster.analytics.views import state_of
 from cluster.dlog.admin import TIMEOUT_S, Admin
-from cluster.dlog.errors import LogError, QueryError
+from cluster.dlog.errors import LogError, QueryError, UnknownTableError
 from cluster.local import LocalCluster
 from cluster.system.arguments import check_has, check_type
 from cluster.system.closing import Closing
@@ -376,5 +376,6 @@ def _as_query_error(logs: Sequence[str] | dict[str, LogSpec]) -> Iterator[None]:
         text = str(error).removeprefix("DataFusion error: ").replace("datafusion.public.", "")
         if "table" in text and "not found" in text:
             names = ", ".join(x if x.islower() and x.isidentifier() else f'"{x}"' for x in logs)
-            text += f". No log and no file has this name; the logs are: {names or 'none'}"
+            advice = f"No log and no file has this name; the logs are: {names or 'none'}"
+            raise UnknownTableError(f"{text}. {advice}", text, names) from None
         raise QueryError(text) from None

@@ -36,10 +36,10 @@ from cluster.kinds.names import DEFAULT_KIND
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
-from cluster.supervisor.control import MessageFeed
+from cluster.supervisor.control import LateSupervisorError, MessageFeed
 from cluster.system.closing import Closing, close_before_exit
 from cluster.system.endpoints import APIS
-from cluster.system.exits import CommandError, UnfitEnvironmentError, UsageError
+from cluster.system.exits import CommandError, UsageError
 from cluster.system.features import require
 from cluster.system.names import NUMBERED
 from node.system.features import lacking, refusal
@@ -97,8 +97,8 @@ def run_scenario(
             run = stack.enter_context(Run(cluster, evidence, directory, inspector=inspector))
             with tuned(cluster, evidence):
                 _play(run, inspector)
-    except CommandError as error:
-        if run is None or not _is_late(error):
+    except LateSupervisorError as error:
+        if run is None:
             raise
         reason = f"raftdeck could not keep up ({error}); {ADVICE}"
         evidence.found.insert(0, Finding(KEPT_UP, Verdict.UNKNOWN, reason))
@@ -155,11 +155,6 @@ def _play(run: Run, inspector: Inspector) -> None:
         heal_all(cluster)
         run.start_workload().await_writes()
     run.finish()
-
-
-def _is_late(error: CommandError) -> bool:
-    """Tell whether the supervisor lives, but was too slow. That says nothing about the nodes."""
-    return isinstance(error, UnfitEnvironmentError) and "supervisor did not answer" in str(error)
 
 
 def spec_of(scenario: Scenario, seed: int, directory: Path) -> ClusterSpec:
@@ -281,8 +276,8 @@ class Run(Closing):
                 try:
                     self._look(own)
                     self._inspector.listen(feed)
-                except CommandError as error:
-                    if self._inspector.needs_every_sample or not _is_late(error):
+                except LateSupervisorError:
+                    if self._inspector.needs_every_sample:
                         raise
 
     def _look(self, cluster: LocalCluster) -> None:
@@ -330,8 +325,8 @@ class Run(Closing):
     def _recover(self) -> Finding:
         try:
             return Finding("recovery", Verdict.PASS, self._inspector.recover())
+        except LateSupervisorError:
+            raise
         except CommandError as error:
-            if _is_late(error):
-                raise
             lines = self._inspector.explain(error)
             return Finding("recovery", Verdict.FAIL, f"after the faults: {error}", lines)

@@ -32,6 +32,17 @@ class QueryError(LogError):
     """The SQL engine cannot answer the query."""
 
 
+class UnknownTableError(QueryError):
+    """A query names a table that is neither a log nor a file."""
+
+    def __init__(self, text: str, problem: str = "", logs: str = "") -> None:
+        super().__init__(text)
+        self.problem = problem or text
+        """The text without the list of logs."""
+        self.logs = logs
+        """The names of the cluster's logs, as a query writes them."""
+
+
 class LogRefusedError(DefiniteError):
     """A sequencer has refused the request."""
 

@@ -41,6 +41,10 @@ LEASE_S = 3.0
 RESTARTED = "the supervisor that this command was meant for is gone, so nothing was done"
 
 
+class LateSupervisorError(UnfitEnvironmentError):
+    """The supervisor lives, but did not answer in time. That says nothing about the nodes."""
+
+
 def supervisor_of(run_dir: Path) -> int:
     """Return the pid of the last supervisor that has locked a run directory; 0 if none is known."""
     holder = FileLock.read_holder(run_dir)
@@ -155,7 +159,8 @@ class Control(Closing):
                     " that watch or steer it",
                 )
             if remaining <= 0:
-                raise UnfitEnvironmentError(
+                kind = UnfitEnvironmentError if self._is_for_node else LateSupervisorError
+                raise kind(
                     f"{self._name}: {self._to} did not answer {verb!r} in time; the request may"
                     " have begun, see: raftdeck status"
                 )

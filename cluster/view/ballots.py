@@ -13,6 +13,7 @@ from typing import Final
 
 from cluster.view.messages import MessageRecord
 from cluster.view.raft_messages import discards
+from node.raft.remarks import OTHER_LAST_TERM
 
 GROUPS_WATCHED: Final = 16
 """With more groups, their elections and repairs would push all other events out of the event log."""
@@ -24,8 +25,6 @@ QUIET_US: Final = 30_000_000
 """After this time without a refusal, the same refusal is an event again."""
 PRELUDE_US: Final = 1_000_000
 """Campaigns this long before the winning one count as part of an election."""
-_OLDER_TERM: Final = "your log ends in term"
-"""This reason (`node.raft.remarks`) is an event at once: the candidate has missed a whole leader."""
 _ANSWERS: Final = frozenset({"PreVoteReply", "VoteReply", "ignore"})
 
 
@@ -74,7 +73,8 @@ class EventFilter:
         key = record.sender, _candidate(record), re.sub(r"\d+", "", record.reason)
         if record.kind == "PreVoteReply":
             self._pre_votes[key] += 1
-            if self._pre_votes[key] < PRE_VOTES_MIN and not record.reason.startswith(_OLDER_TERM):
+            has_missed_leader = record.reason.startswith(OTHER_LAST_TERM)  # an event at once
+            if self._pre_votes[key] < PRE_VOTES_MIN and not has_missed_leader:
                 return None
             key = "", *key[1:]  # further voters with the same reason explain nothing more
         if key in self._told or len(self._told) > REFUSALS_MAX:

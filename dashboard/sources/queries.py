@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.client.types import ClientError
+from cluster.dlog.errors import UnknownTableError
 from cluster.local import LocalCluster
 from cluster.spec import require_extra
 from cluster.system.exits import CommandError, MissingExtraError
@@ -65,6 +66,8 @@ class Queries:
                 time.monotonic() - began,
                 warnings=warehouse.warnings,
             )
+        except UnknownTableError as error:
+            self._newest = Answer(query, problem=str(error), logs=error.logs)
         except (ClientError, CommandError, OSError) as error:
             self._newest = Answer(query, problem=str(error))
         self._due = time.monotonic() + EVERY_S

@@ -11,6 +11,8 @@ from node.raft.log_view import LogView
 from node.raft.messages import Message
 from node.raft.types import GroupId, Index, Term
 
+OTHER_LAST_TERM: Final = "your log ends in term"
+"""Begins the reason of a refused vote. Recordings store it, and their readers recognise it, so it must not change."""
 REMARKS_MAX: Final = 8192
 """Remarks of one turn: eight for each of 1,024 groups."""
 
@@ -51,7 +53,7 @@ class Remarks:
 def compare_logs(log: LogView, last_index: Index, last_term: Term) -> str:
     """Tell a candidate how its log compares with ours (Raft §5.4.1)."""
     if last_term != log.last_term:
-        return f"your log ends in term {last_term}, mine in {log.last_term}"
+        return f"{OTHER_LAST_TERM} {last_term}, mine in {log.last_term}"
     if last_index != log.last_index:
         return f"your log ends at index {last_index}, mine at {log.last_index}"
     return "your log ends where mine does"

@@ -7,15 +7,20 @@ from collections.abc import Hashable, Iterator
 from typing import Final
 
 from cluster.chaos.workloads.options import Options
-from cluster.check.history import History, Status
+from cluster.check.history import History, Operation, Status
 from cluster.check.verdict import Finding, Verdict
 
 _DEFAULTS: Final = (0, -1, "", ())
 """What programs return for a missing key. No workload writes these values."""
 
 
-def remedy(finding: Finding, history: History, options: Options) -> str:
-    """Return what to change in a program whose replies or history have failed; empty if nothing is known."""
+def remedy(
+    finding: Finding, history: History, options: Options, *, culprit: Operation | None = None
+) -> str:
+    """Return what to change in a program whose replies or history have failed; empty if nothing is known.
+
+    `culprit` is the first operation that no order explains.
+    """
     is_txn = options.workload.startswith("txn-")
     if finding.verdict is not Verdict.FAIL or not (is_txn or options.workload == "lin-kv"):
         return ""
@@ -32,8 +37,7 @@ def remedy(finding: Finding, history: History, options: Options) -> str:
                 f"A read returned {json.dumps(value)}, which no client writes. For a key without a value,"
                 f" answer {'null' if is_txn else 'with error 20'}. Maelstrom can overlook this."
             )
-    culprits = finding.facts.get("culprits")
-    if not is_txn and culprits and "no such key" in culprits[0]["text"]:
+    if not is_txn and culprit and culprit.f == "read" and culprit.result is None:
         return (
             "Either a write was lost, as in a change of leader or a kill, or a node that had not seen it"
             " answered with error 20 instead of 11. raftdeck judges error 20 like any read; Maelstrom ignores it."

@@ -41,14 +41,17 @@ def judge_workload(
         judgement = judge(history, options.model, Rules(budget, consistency=options.consistency))
     except OutOfBudgetError as error:
         judgement = undecided(str(error))
+    culprit = None
     if judgement.counterexample is not None:
+        culprit = next(iter(judgement.counterexample.culprits), None)
         judgement.findings[0].facts |= culprit_facts(_culprits(judgement.counterexample))
     if options.workload == "lin-kv" and not history.count(Status.OK):
         judgement.findings = [Finding("linearizable", Verdict.UNKNOWN, "nothing was answered")]
     if options.workload.startswith("txn-") and judgement.verdict is Verdict.PASS:
         findings.insert(0, _writes_read(history))
     for finding in (*judgement.findings, replies):
-        if hint := remedy(finding, history, options):
+        blamed = culprit if "culprits" in finding.facts else None
+        if hint := remedy(finding, history, options, culprit=blamed):
             finding.facts["hint"] = hint
             finding.lines.append(f"hint: {hint}")
     judgement.findings += findings

@@ -19,6 +19,7 @@ from cluster.analytics.catalog import DIRECTORY, KINDS, Catalog, Table, View, id
 from cluster.analytics.gaps import count_of, gap_warnings, gaps_of
 from cluster.client.types import ClientError
 from cluster.dlog.admin import Admin
+from cluster.dlog.errors import UnknownTableError
 from cluster.spec import require_extra
 from cluster.system.exits import CommandError, Exit
 from cluster.system.text import Decoder, printable
@@ -130,11 +131,11 @@ def _without_logs(reason: CommandError) -> Iterator[None]:
         note(f"only files are tables: {reason}")
     try:
         yield
+    except UnknownTableError as error:
+        text = f"{error.problem}. It is no file, and {reason}"
+        raise CommandError(reason.exit_code, text) from None
     except ClientError as error:
-        text, is_missing, _ = str(error).partition(". No log and no file")
-        if is_missing or text.startswith("there is no log"):
-            raise CommandError(reason.exit_code, f"{text}. It is no file, and {reason}") from None
-        raise CommandError(Exit.USAGE, text) from None
+        raise CommandError(Exit.USAGE, str(error)) from None
 
 
 def _go_on_in_new_session() -> None:

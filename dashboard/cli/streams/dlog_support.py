@@ -53,7 +53,8 @@ def open_admin(options: Options) -> Iterator[Admin]:
                 raise
     except ClientError as error:
         text = str(error).removesuffix("; see: raftdeck status")
-        code = Exit.USAGE if type(error) in (LogError, QueryError) else Exit.FAILED
+        is_usage = type(error) is LogError or isinstance(error, QueryError)
+        code = Exit.USAGE if is_usage else Exit.FAILED
         if error.timed_out:
             code, text = Exit.NO_QUORUM, why_no_quorum(cluster, text)
         doubt = ["it may have been applied"] if isinstance(error, IndefiniteError) else []

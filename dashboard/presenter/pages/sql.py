@@ -29,6 +29,8 @@ class Answer(NamedTuple):
     seconds: float = 0.0
     problem: str = ""
     warnings: Sequence[str] = ()
+    logs: str | None = None
+    """If the problem is an unknown table: the logs that the cluster has."""
 
 
 def _is_number(value: object) -> bool:
@@ -88,11 +90,11 @@ def sql_page(view: View, size: Size, answer: Answer | None) -> tuple[Row, ...]:
         rows += advice("Queries run only while the view is live; G returns to it.", inner)
     elif answer is None or answer.query != view.query:
         rows += paragraph("running …", inner)
-    elif view.query == FIRST_QUERY and "'telemetry' not found" in answer.problem:
+    elif view.query == FIRST_QUERY and answer.logs is not None:
         text = "Each distributed log is a table. This query needs the log of metrics:"
         rows += advice(text, inner, *_TELEMETRY)
-        if logs := answer.problem.partition("the logs are: ")[2]:
-            rows += [(), *paragraph(cell(f"The logs of this cluster: {logs}"), inner)]
+        logs = f"The logs of this cluster: {answer.logs or 'none'}"
+        rows += [(), *paragraph(cell(logs), inner)]
     elif answer.problem:
         rows += paragraph(cell(answer.problem), inner, "warn")
     else:

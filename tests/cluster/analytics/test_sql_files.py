@@ -23,10 +23,15 @@ import pytest
 from cluster.analytics import csv_files
 from cluster.analytics.files import Files
 from cluster.analytics.warehouse import Warehouse, plan
-from cluster.dlog.errors import QueryError
+from cluster.dlog.errors import QueryError, UnknownTableError
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
+from cluster.system.exits import Exit
 from dashboard.cli.streams.sql_output import RAW_CSV, write_result
+from dashboard.presenter.pages.sql import Answer, sql_page
+from dashboard.presenter.text import plain
+from dashboard.presenter.view import FIRST_QUERY, Size, View
+from tests.support.commands import RAFTDECK
 from tests.support.homes import fresh_home
 
 MENU = {"dish": ["Crème", "Soup"], "price": [1250.75, -8.5]}
@@ -497,3 +502,23 @@ def test_a_warehouse_without_a_cluster_has_files_and_no_logs(tmp_path):
         assert warehouse.sql(f"SELECT * FROM '{tmp_path}/a.csv'").to_pydict() == MENU
         with pytest.raises(QueryError, match="logs need a cluster"):
             warehouse.frame("orders")
+
+
+@pytest.mark.process
+@pytest.mark.long("extended")
+@pytest.mark.parametrize("table", ["orders", "orders AS OF OFFSET 1"])
+def test_an_unknown_table_has_its_own_error_and_the_command_says_that_no_cluster_runs(table, home):
+    text = f"SELECT * FROM {table}"
+    with Warehouse() as warehouse, pytest.raises(UnknownTableError, match="orders"):
+        warehouse.sql(text)
+    done = subprocess.run([*RAFTDECK, "sql", text], capture_output=True, text=True, check=False)
+    assert done.returncode == Exit.NO_CLUSTER
+    assert "It is no file, and" in done.stderr
+    assert "the logs are" not in done.stderr
+
+
+@pytest.mark.parametrize("logs", ["orders", None])
+def test_the_sql_page_offers_telemetry_only_if_its_table_is_unknown(logs):
+    answer = Answer(FIRST_QUERY, problem="any words", logs=logs)
+    page = "\n".join(map(plain, sql_page(View(), Size(80, 20), answer)))
+    assert ("this cluster: orders" in page, "any words" in page) == (bool(logs), not logs)

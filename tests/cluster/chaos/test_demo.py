@@ -43,7 +43,8 @@ from cluster.load.demo import (
 from cluster.load.workload import Workload, synthetic
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
-from cluster.system.exits import OperationFailedError, UnfitEnvironmentError, UsageError
+from cluster.supervisor.control import LateSupervisorError
+from cluster.system.exits import OperationFailedError, UsageError
 from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState, ProcessTruth
 from tests.cluster.fake_client import FakeClient
 from tests.support.waiting import until
@@ -368,7 +369,7 @@ def test_the_demo_keeps_watching_after_a_late_answer_of_the_supervisor(tmp_path)
 
     def listen(feed):
         looks.append(feed)
-        raise UnfitEnvironmentError("the supervisor did not answer")
+        raise LateSupervisorError("in any words")
 
     with (
         LocalCluster.launch(ClusterSpec("late", tmp_path, 1)) as cluster,

@@ -364,3 +364,11 @@ def test_a_zero_for_a_missing_key_gets_its_remedy(tmp_path, name, advice):
 
     result = result_of(tmp_path, name, answer)
     assert (result.verdict, str(result).count(advice)) == ("fail", 1)
+
+
+def test_a_key_that_is_missing_after_a_write_gets_its_remedy(tmp_path):
+    def answer(body):
+        return {"type": "write_ok"} if body["type"] == "write" else {"type": "error", "code": 20}
+
+    result = result_of(tmp_path, "lin-kv", answer)
+    assert (result.verdict, str(result).count("error 20 instead of 11")) == ("fail", 1)
