@@ -83,6 +83,8 @@ def run_scenario(
     if cluster is not None and cluster.spec.apis:
         evidence.notes.append(_ONLY_OWN_CLIENTS)
     evidence.save_recipe(directory, ending=profile_of(scenario).options(program) if program else ())
+    if program is not None and scenario.needs_watching:
+        program = program.watching(files=True)
     run: Run | None = None
     try:
         with contextlib.ExitStack() as stack:

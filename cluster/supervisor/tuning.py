@@ -20,8 +20,9 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, Final
 
+from cluster.faults.guests import check_watchable
 from cluster.knobs.nodes import changed, check_vote_delay, leavers, policy_of, with_policy
-from cluster.knobs.table import KNOBS, NOT_DURABLE, describe_change, read_changes
+from cluster.knobs.table import KNOBS, NOT_DURABLE, describe_change, read_changes, with_watching
 from cluster.spec import ClusterSpec, require_extra
 from cluster.supervisor.arguments import options, step
 from cluster.supervisor.children.starter import Starter
@@ -117,11 +118,15 @@ class Tuning:
 
     def tune(self, args: Mapping[str, Any]) -> Operation:
         """Carry out `LocalCluster.tune`."""
-        changes = read_changes(options(args), self._first.kind)
-        if changes and self._first.server and not self._first.etcd:
+        kind = self._first.kind
+        changes = with_watching(read_changes(options(args), kind), self._knobs, kind)
+        if changes.get("power_loss"):
+            check_watchable("power-loss mode", kind)
+        is_of_load = any(KNOBS[name].part == "load" for name in changes)
+        if is_of_load and self._first.server and not self._first.apis:
             server = self._first.server
             raise UnsupportedFaultError(
-                f"load: it speaks only etcd's API; use a client of {server}"
+                f"load: it speaks only etcd's and Kafka's APIs; use a client of {server}"
             )
         if "nodes" in changes:
             yield from self._operations.replayed()
@@ -160,7 +165,8 @@ class Tuning:
     def _spec_of(self, knobs: Knobs) -> ClusterSpec:
         """Raises `CommandError` if nodes could not run with these knobs."""
         first = self._first
-        check_vote_delay(knobs, min(first.election_ms_min, first.timers.election_ms_min))
+        if first.kind.runs_raft:
+            check_vote_delay(knobs, min(first.election_ms_min, first.timers.election_ms_min))
         if knobs.compression != "none":
             require_extra("compression", "lz4" if knobs.compression == "lz4" else "zstandard")
         return replace(
