@@ -51,6 +51,8 @@ class Words:
     """Completes "the workload is for ..."."""
     no_roles: str = "no status messages"
     """A headline while no node reports a role."""
+    no_roles_short: str = "no status sent"
+    no_log: str = "no node reports its log"
     no_leader: str = "raftdeck knows no leader, because no node reports a role"
 
 
@@ -106,6 +108,10 @@ class NodeKind:
     """The status has the durable index and the terms of entries."""
     reports_latency: bool = False
     """The status has round trips and the lag of the event loop."""
+    reports_replies: bool = False
+    """The status counts the replies to clients. Screens show them while no node reports a role."""
+    is_polled: bool = False
+    """A host asks for the status through the node's own API. Only the figures that it names are known."""
     logs_on_demand: bool = False
     """A node has a write-ahead log only after it has asked for one."""
     has_own_files: bool = False

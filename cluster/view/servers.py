@@ -26,7 +26,7 @@ _RATES: Final = "fsyncs_per_s", "entries_per_fsync", "wal_bytes_per_s", "applied
 def user_document(frame: ClusterFrame) -> dict[str, Any]:
     """Encode a frame for a user's JSON. What a real server has not reported is null."""
     document = with_old_fields(frame.encode())
-    if not frame.server:
+    if not frame.kind.is_polled:
         return document
     _keep(
         document["knobs"] or {},

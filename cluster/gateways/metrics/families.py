@@ -90,7 +90,7 @@ def own_points(frame: ClusterFrame) -> Iterator[Point]:
     for part in frame.nodes:
         yield from _of_node(part)
     known = (part.snapshot.groups for part in frame.nodes if part.snapshot is not None)
-    if frame.server and not has_roles(frame):
+    if frame.kind.is_polled and not has_roles(frame):
         return
     for group in sorted({0, *(state.group for state in chain.from_iterable(known))}):
         yield from _of_group(frame, group)

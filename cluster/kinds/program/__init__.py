@@ -37,6 +37,7 @@ KIND: Final = NodeKind(
     ),
     words=Words(
         nodes="your own node (--bin)",
+        no_log="a node reports its log in a status message",
         no_leader="no node has sent a status message, so raftdeck knows no leader (docs/reference/node-protocol.md)",
     ),
     verbs=OF_PROCESSES | OF_LINKS | OF_WATCHED_DISKS | OF_OWN_FILES | verbs_of(
@@ -87,6 +88,7 @@ KIND: Final = NodeKind(
     child="program",
     counts_from_zero=True,
     has_own_files=True,
+    reports_replies=True,
     logs_on_demand=True,
     names_messages=True,
     runs_program=True,

@@ -39,7 +39,13 @@ KIND: Final = NodeKind(
         check_scenario="",  # `fitting` first leaves out what a mix cannot use
         profile="cluster.kinds.server.profile:PROFILE",
     ),
-    words=Words(nodes=_TITLE, no_roles="roles unknown", no_leader=NO_ROLES),
+    words=Words(
+        nodes=_TITLE,
+        no_roles="roles unknown",
+        no_roles_short="roles unknown",
+        no_log="no server reports a commit index",
+        no_leader=NO_ROLES,
+    ),
     verbs=OF_PROCESSES | OF_LINKS | OF_WATCHED_DISKS | OF_OWN_FILES | verbs_of(
         net="jam delay jitter bandwidth",
         client="cut reset hang delay bandwidth",
@@ -89,6 +95,7 @@ KIND: Final = NodeKind(
         "keys": "use the server's own client to read its keys",
         "sql": "SQL needs raftdeck's own nodes, not a real server",
     },
+    is_polled=True,
     child="server",
     step_timeout_s=SERVER_TIMEOUT_S,
     has_own_files=True,

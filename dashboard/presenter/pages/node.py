@@ -144,7 +144,7 @@ def _process(part: NodeFrame, frame: ClusterFrame) -> Values:
 
 def _raft(part: NodeFrame, frame: ClusterFrame, group: int) -> Values:
     """Return a group's state on a node. A user's program reports only a part of it."""
-    if frame.server:
+    if frame.kind.is_polled:
         return _of_server(part, frame.names)
     state, names = part.last_group(group), frame.names
     if state is None:
@@ -225,7 +225,7 @@ def _disk(seen: cells.Seen) -> Values:
 def _wal(seen: cells.Seen) -> Values:
     """Return the figures of the log. Its rates are those of the first screen."""
     frame, part = seen.frame, seen.part
-    if frame.server:
+    if frame.kind.is_polled:
         rates = {
             "WAL MB/s": cells.wal_rate,
             "entries/fsync": cells.per_fsync,

@@ -46,12 +46,8 @@ def log_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     frame = picture.frame
     if frame is None:
         return box(title, [], size.width, size.height)
-    if not has_roles(frame) or (frame.server and commit_index(frame, view.group) is None):
-        words = (
-            " – no server reports a commit index"
-            if frame.server
-            else " – a node reports its log in a status message"
-        )
+    if not has_roles(frame) or (frame.kind.is_polled and commit_index(frame, view.group) is None):
+        words = f" – {frame.kind.words.no_log}"
         return box(title, [((words, "dim"),)], size.width, size.height)
     inner, room = size.width - 2, size.height - 2
     scale = _scale(picture, frame, view.group, max(8, inner - NAME_CELLS - 2))

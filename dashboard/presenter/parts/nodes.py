@@ -170,7 +170,7 @@ def _guest_columns(frame: ClusterFrame) -> list[_Column]:
     columns = [column for column in _COLUMNS if column.cell not in left_out]
     if frame.has_watched_disks:
         columns = _with_watched_disks(columns, frame)
-    if frame.server:
+    if not frame.kind.reports_replies:
         unknown = cells.vote, cells.traffic, *(() if frame.has_watched_disks else [cells.latencies])
         return [column for column in columns if column.cell not in unknown]
     return [*columns, _Column("replies\nper s", 7, 5, cells.replies)]

@@ -72,7 +72,7 @@ def table_rows(nodes: Sequence[Seen], width: int, *, with_past: bool) -> tuple[R
     bars = _bars(nodes, 0 if is_watched else (room - past - bool(past)) // 3)
     lanes = ThroughputLanes(picture, view.group, past, STEP_MS)
     gap = " " * bars.cells
-    middle = "   commit  behind" if has_roles(frame) or frame.server else "replies/s"
+    middle = "replies/s" if _shows_replies(frame) else "   commit  behind"
     titles = f"  node  role          {middle:>17}{gap}"
     titles += "".join(_OF_DISKS) if is_watched else f"  entries/fsync{gap}  WAL MB/s{gap}"
     titles += "  election timer" * has_timers + f"  last {past} s" * bool(past)
@@ -121,8 +121,12 @@ def _identity(seen: Seen, cut_off: Collection[int]) -> Row:
     )
 
 
+def _shows_replies(frame: ClusterFrame) -> bool:
+    return frame.kind.reports_replies and not has_roles(frame)
+
+
 def _progress(seen: Seen, bars: _Bars) -> list[Span]:
-    if not (has_roles(seen.frame) or seen.frame.server):
+    if _shows_replies(seen.frame):
         return [_right(cells.replies(seen), 17), (" " * bars.cells, "text")]
     lag = bars.draw(seen.lag.ms / LAG_FULL_MS if seen.lag and seen.lags else 0, "warn")
     return [_right(cells.commit(seen), 9), _right(cells.behind(seen), 8), *lag]

@@ -12,7 +12,7 @@ from cluster.view.figures import amplification, figures_of, megabytes, short_num
 from cluster.view.frames import ClusterFrame
 from cluster.view.guests import lacks_wal
 from cluster.view.knobs import TUNED
-from cluster.view.signs import ROLES, UNKNOWN, has_roles, why_no_roles
+from cluster.view.signs import ROLES, UNKNOWN, has_roles
 from dashboard.presenter.chrome.header import leaderless
 from dashboard.presenter.history import Sample
 from dashboard.presenter.pages.lab.effects import BURSTS_MS, SETTLE_MS
@@ -119,9 +119,7 @@ def _drawn(picture: Picture, tile: _Tile, size: Size) -> tuple[Row, ...]:
 def _leader(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
     titles = (f"Leader of group {group}", "Leader") if frame.groups > 1 else ("Leader",)
     if not has_roles(frame):
-        return _Tile(
-            titles, (UNKNOWN, "dim"), why_no_roles(frame) if frame.server else "no status sent"
-        )
+        return _Tile(titles, (UNKNOWN, "dim"), frame.kind.words.no_roles_short)
     leader, present = frame.leader(group), len(frame.present(group))
     has_quorum = present >= frame.quorum(group)
     if leader is None or (state := frame.node(leader).group(group)) is None:
