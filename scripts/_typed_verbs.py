@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import subprocess
+import sys
 from pathlib import Path
-from typing import get_args
+from typing import Final, get_args
 
 from cluster.faults.actions import ACTIONS, Action, Group
 from cluster.faults.options import OPTIONS, Option
@@ -12,13 +14,14 @@ from cluster.faults.verbs import keywords, signature_of
 
 PATH = Path(__file__).resolve().parents[1] / "cluster" / "faults" / "typed_verbs.py"
 
+_ALIASES: Final = {"error": "ErrorName"}
+"""Options with so many words that their list would hide the signature."""
 _HEAD = '''\
 """The signatures of the methods of `cluster.faults.verbs.Verbs`, for editors and type checkers.
 
 Generated from `cluster.faults.actions` by `python -m scripts.reference`. Do not edit.
 """
 
-# fmt: off
 from collections.abc import Collection
 from typing import TYPE_CHECKING, Literal
 
@@ -37,8 +40,14 @@ Time = float | str
 
 
 def source() -> str:
-    """Return the text of the module."""
-    return _HEAD + "".join(map(_class, get_args(Group)))
+    """Return the text of the module, formatted as all other code."""
+    aliases = "".join(
+        f'{alias} = {_literal(OPTIONS[name])}\n"""The words of `{OPTIONS[name].flag}`."""\n'
+        for name, alias in _ALIASES.items()
+    )
+    text = _HEAD + aliases + "".join(map(_class, get_args(Group)))
+    command = [sys.executable, "-m", "ruff", "format", "--stdin-filename", str(PATH)]
+    return subprocess.check_output(command, input=text, encoding="utf-8")
 
 
 def _class(group: str) -> str:
@@ -50,7 +59,10 @@ def _class(group: str) -> str:
 
 
 def _method(action: Action) -> str:
-    types = {keyword: _annotation(OPTIONS[name]) for keyword, name in keywords(action).items()}
+    types = {
+        keyword: _ALIASES.get(name) or _annotation(OPTIONS[name])
+        for keyword, name in keywords(action).items()
+    }
     types |= {"selector": "Selector", "seed": "int | None"}
     parts = ["self"]
     for name, parameter in signature_of(action).parameters.items():
@@ -64,7 +76,11 @@ def _method(action: Action) -> str:
     return f'\n        {signature}\n            """{action.help}"""\n'
 
 
+def _literal(option: Option) -> str:
+    return f"Literal{json.dumps(option.words)}"
+
+
 def _annotation(option: Option) -> str:
-    words = f"Literal{json.dumps(option.words)}"
+    words = _literal(option)
     by_kind = {"TIME": "Time", "SELECTOR": "Selector", "WORD": words, "WORDS": "Collection[str]"}
     return by_kind.get(option.kind, "str | bytes" if option.kind == "TEXT" else "int | str")

@@ -17,7 +17,7 @@ BY_TASK: dict[str, list[tuple[str, str]]] = {
     ],
     "faults": [
         ("cluster.faults.typed_verbs", "NodeVerbs NetVerbs DiskVerbs ClockVerbs FileVerbs"),
-        ("cluster.faults.typed_verbs", "ClientVerbs Selector Time"),
+        ("cluster.faults.typed_verbs", "ClientVerbs Selector Time ErrorName"),
         ("cluster.faults.result", "ActionResult"),
         ("cluster.view.frames", "FaultTruth"),
     ],

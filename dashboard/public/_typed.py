@@ -76,6 +76,7 @@ from cluster.faults.result import ActionResult
 from cluster.faults.typed_verbs import ClientVerbs
 from cluster.faults.typed_verbs import ClockVerbs
 from cluster.faults.typed_verbs import DiskVerbs
+from cluster.faults.typed_verbs import ErrorName
 from cluster.faults.typed_verbs import FileVerbs
 from cluster.faults.typed_verbs import NetVerbs
 from cluster.faults.typed_verbs import NodeVerbs
@@ -276,6 +277,7 @@ __all__ = [
     "Endpoints",
     "Entry",
     "Epoch",
+    "ErrorName",
     "Event",
     "Exit",
     "FOLLOWER",
