@@ -80,5 +80,6 @@ class BatchReader:
         path = f"{self._directory}/{segment_name(number)}"
         with suppress(FileNotFoundError), closing(self._fs.open_read(path)) as file:
             for frame in read_frames(file, number, stop, start=start, chunk_bytes=_CHUNK_BYTES):
-                if frame.fields[0] == Kind.BATCH:
+                kind, _, _, _, _, _ = frame.fields
+                if kind == Kind.BATCH:
                     yield frame

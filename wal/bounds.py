@@ -93,14 +93,22 @@ def check_whole_batches(
     border = index if kind in (_BATCH, _TRUNCATE) else index + 1
     if border not in live:
         return
-    covering = (x for x in reversed(queued) if x[0] == _BATCH and x[4] <= border < x[4] + x[2])
-    newest = next(covering, None)
+    newest, base = _newest_batch_with(border, queued)
     if kind == _BATCH:
         written = log.by_base.get(index, ())[:4]
         if not (newest == fields if newest else written == (term, index, count, size)):
             raise ValueError(f"group {group}: a batch at index {index} overwrites the log")
-    elif not (newest[4] == border if newest else log.begins_batch(border)):
+    elif not (base == border if newest else log.begins_batch(border)):
         what = "a cut at" if kind == _TRUNCATE else "a release up to"
         raise ValueError(
             f"group {group}: {what} index {index}, inside a batch; only whole batches can be removed"
         )
+
+
+def _newest_batch_with(index: int, queued: Sequence[Fields]) -> tuple[Fields | None, int]:
+    """Return the last queued batch that has an entry, and its base index; None if there is none."""
+    for fields in reversed(queued):
+        kind, _, count, _, base, _ = fields
+        if kind == _BATCH and base <= index < base + count:
+            return fields, base
+    return None, 0

@@ -33,7 +33,7 @@ Not thread-safe: drivers hold a lock around every call.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from enum import Enum
 from itertools import chain
 from typing import Final
@@ -67,7 +67,7 @@ from wal.job import AppendHandle, Head, Job
 from wal.operations import Create, Operation, Rename, Sync, SyncDir, Write
 from wal.policy import SyncPolicy
 from wal.pool import SparePool
-from wal.reserve import Queue, Reserve
+from wal.reserve import Queue, Queued, Reserve
 from wal.segment import LogIdentity, SegmentCheckpoint, position_at, segment_name
 from wal.surroundings import drop_behind, drop_rest, prepare_ahead, write_behind
 
@@ -90,6 +90,17 @@ _FLUSH: Final = Record(b"")
 _NO_FIELDS: Final = (0, 0, 0, 0, 0, 0)
 JOBS_MAX: Final = 8
 """Jobs that a pipeline may have at once. While one sync runs (100 µs), about so many 4 KiB are written."""
+
+
+def _new_records_of(group: int, items: Iterable[Queued]) -> list[Fields]:
+    """Return the fields of a group's queued records, without copies."""
+    found = []
+    for _, fields, handle in items:
+        _, owner, _, _, _, _ = fields
+        if owner == group and not handle.again:
+            found.append(fields)
+    return found
+
 
 # ---- the machine -----------------------------------------------------------------------------
 
@@ -205,7 +216,8 @@ class Committer:
 
     def next_index(self, group: int) -> int:
         """Return the index at which the next batch of a group must begin."""
-        return self._bounds.get(group, (0, 1))[1]
+        _, following = self._bounds.get(group, (0, 1))
+        return following
 
     def withdraw(self, error: WalError) -> list[AppendHandle]:
         """Fail the queued batches and flushes of a full log, and return their handles.
@@ -220,7 +232,8 @@ class Committer:
         for item in reversed(queued):
             record, (kind, group, _, _, index, _), handle = item
             if kind == _BATCH:
-                self._bounds[group] = self._bounds[group][0], index
+                released, _ = self._bounds[group]
+                self._bounds[group] = released, index
             elif record is _FLUSH:
                 self._urgent -= 1
             else:
@@ -403,25 +416,24 @@ class Committer:
     def _enqueue(self, handle: AppendHandle, bounds_behind: Bounds) -> None:
         """Queue the records of a handle: all, or none if one is wrong."""
         bounds: dict[int, tuple[int, int]] = {}
-        taken: list[tuple[Record, Fields, AppendHandle]] = []
+        taken: list[Queued] = []
         queued: dict[int, list[Fields]] = {}
         again = handle.again
         for record in handle.records:
             fields = fields_of(record.header)
-            if fields[5] != len(record.body):
+            kind, group, count, _, index, size = fields
+            if size != len(record.body):
                 raise ValueError(
-                    f"a header counts {fields[5]} bytes, but its body has {len(record.body)}"
+                    f"a header counts {size} bytes, but its body has {len(record.body)}"
                 )
-            if again or fields[0] in _INDEXED:
-                group = fields[1]
+            if again or kind in _INDEXED:
                 released, following = bounds.get(group) or self._bounds.get(group, (0, 1))
-                if fields[0] == _BATCH and fields[4] == following and fields[2] and not again:
-                    bounds[group] = released, following + fields[2]  # as `bounds_after` says
+                if kind == _BATCH and index == following and count and not again:
+                    bounds[group] = released, following + count  # as `bounds_after` says
                 else:
                     bounds[group] = bounds_behind(fields, released, following)
                     if not again or group not in queued:  # a copy changes no batch
-                        earlier = chain(self._queue, taken)
-                        queued[group] = [x for _, x, h in earlier if x[1] == group and not h.again]
+                        queued[group] = _new_records_of(group, chain(self._queue, taken))
                     live, log = range(released + 1, following), self.groups.get(group) or GroupLog()
                     check_whole_batches(fields, live, queued[group], log)
             taken.append((record, fields, handle))
@@ -509,9 +521,12 @@ class Committer:
         uid, durable, base = head.uid, head.durable, head.number << 32
         sequence, offset = head.sequence, head.offset
         before, entries, segment_end = offset, 0, self._segment_end
-        while queue and queue[0][0] is not _FLUSH:
+        while queue:
             record, fields, handle = queue[0]
-            wanted = frame_size(fields[5])
+            if record is _FLUSH:
+                break
+            kind, _, _, _, _, body_bytes = fields
+            wanted = frame_size(body_bytes)
             # The first record fits, or gets a new segment of its own size.
             if handles and (
                 len(handles) >= records_max
@@ -522,14 +537,14 @@ class Committer:
             queue.popleft()
             handles.append(handle)
             handle.positions.append(base + offset)
-            if fields[0] not in _OWN:
+            if kind not in _OWN:
                 entries += self._follow(record, fields, handle, base + offset)
-            elif fields[0] == _SEAL:
+            elif kind == _SEAL:
                 self._must_sync = True
                 self._urgent -= 1
-            length = FRAME_BYTES_MIN + fields[5]
+            length = FRAME_BYTES_MIN + body_bytes
             buffers.append(frame_head(uid, sequence, durable, length, record.header))
-            if fields[5]:
+            if body_bytes:
                 buffers.append(record.body)
             if wanted != length:
                 buffers.append(padding_for(length))
@@ -543,8 +558,12 @@ class Committer:
     def _take_flushes(self) -> int:
         """Remove the flushes at the front of the queue; return how many."""
         flushes, queue = 0, self._queue
-        while queue and queue[0][0] is _FLUSH:
-            self._gathered.append(queue.popleft()[2])
+        while queue:
+            record, _, handle = queue[0]
+            if record is not _FLUSH:
+                break
+            self._gathered.append(handle)
+            queue.popleft()
             flushes += 1
         self._urgent -= flushes
         return flushes
@@ -554,20 +573,21 @@ class Committer:
 
         Return the number of its new entries.
         """
-        log = self.groups.get(fields[1])
+        kind, group, _, _, _, body_bytes = fields
+        log = self.groups.get(group)
         if log is None:
-            log = self.groups[fields[1]] = self.make_group()
+            log = self.groups[group] = self.make_group()
         try:
             fresh = log.take(fields, record.body, position)
         except FrameError as error:  # `_enqueue` should have refused it
-            raise AssertionError(f"group {fields[1]}: {error}") from error
+            raise AssertionError(f"group {group}: {error}") from error
         if handle.again:
             assert not fresh, "a copy is of a batch that lives"
-            self.bytes_copied += frame_size(fields[5])
+            self.bytes_copied += frame_size(body_bytes)
             self._may_retire = True
-        elif fields[0] in _FREEING:
+        elif kind in _FREEING:
             self._may_retire = True
-        elif fields[0] == _HARD_STATE:
+        elif kind == _HARD_STATE:
             self._must_sync = True
         return fresh
 

@@ -15,8 +15,8 @@ def first_group(queue: Queue, writes_max: int) -> tuple[int, bool]:
     A record is never cut, so a larger one is a group of its own.
     """
     writes, previous = 0, None
-    for records, (_, fields, handle) in enumerate(queue):
-        writes += int(handle is not previous) if handle.is_atomic else max(1, fields[2])
+    for records, (_, (_, _, entries, _, _, _), handle) in enumerate(queue):
+        writes += int(handle is not previous) if handle.is_atomic else max(1, entries)
         if records and writes > writes_max:
             return records, True
         previous = handle

@@ -19,6 +19,7 @@ from wal.frame import (
     PREFIX_BYTES,
     Fields,
     FramePrefix,
+    Kind,
     RecordHeader,
     decode_head,
     decode_prefix,
@@ -48,6 +49,11 @@ class Frame(NamedTuple):
     def header(self) -> RecordHeader:
         """The complete record header."""
         return RecordHeader.unpack(self.head[PREFIX_BYTES:])
+
+    def begins_segment(self, number: int) -> bool:
+        """Tell whether this is the checkpoint of a segment, and not that of an earlier use of its file."""
+        kind, _, _, _, segment, _ = self.fields
+        return kind == Kind.CHECKPOINT and segment == number
 
     @property
     def prefix(self) -> FramePrefix:
@@ -110,8 +116,9 @@ def read_frames(
         place = offset - base
         try:
             own, number_of, durable, length, payload_crc, fields = decode_head(chunk, place, crc)
-            room = frame_size(fields[5])
-            if length != FRAME_BYTES_MIN + fields[5] or offset + room > size:
+            _, _, _, _, _, body_bytes = fields
+            room = frame_size(body_bytes)
+            if length != FRAME_BYTES_MIN + body_bytes or offset + room > size:
                 raise FrameError(f"frame length {length} does not fit")
             if uid is not None and own != uid:
                 raise FrameError("a frame of an earlier use of this file")

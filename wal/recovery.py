@@ -252,7 +252,7 @@ class _Recovery:
             frame = next(frames, None)
         if frame is None:
             return None
-        if frame.fields[0] != Kind.CHECKPOINT or frame.fields[4] != number:
+        if not frame.begins_segment(number):
             self._start.cause = FrameError("the start of an earlier use of this file")
             return None
         try:

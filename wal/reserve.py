@@ -39,7 +39,8 @@ _RELEASES_BYTES_MIN: Final = 512
 _CRAMPED_SHARE: Final = 32
 """In a cramped log, a batch that begins a segment leaves this part of the reserve, instead of half."""
 
-Queue = deque[tuple[Record, Fields, AppendHandle]]
+Queued = tuple[Record, Fields, AppendHandle]
+Queue = deque[Queued]
 
 
 class Reserve:
@@ -136,7 +137,10 @@ class Reserve:
         return kind == Kind.BATCH
 
     def _next_bytes(self) -> int:
-        return frame_size(self._queue[0][1][5]) if self._queue else 0
+        if not self._queue:
+            return 0
+        _, (_, _, _, _, _, body_bytes), _ = self._queue[0]
+        return frame_size(body_bytes)
 
     def opening_bytes(self, share: int = 2) -> int:
         """Return the size of a segment with only the next record, and 1/`share` of the reserve behind a batch."""

@@ -78,7 +78,7 @@ class Microscope:
         """Tell whether the first frame of this use of a segment exists, which names the segment."""
         with closing(filesystem.open_read(f"{self.directory}/{segment_name(number)}")) as file:
             first = next(read_frames(file, number, Stop()), None)
-        return first is not None and first.fields[4] == number
+        return first is not None and first.begins_segment(number)
 
     def _read(self, file: ReadFile) -> WalSight:
         stop = Stop(self._offset)

@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from contextlib import closing
 
 from wal.filesystem import ReadFilesystem
-from wal.frame import Kind
 from wal.reader import Stop, read_frames
 from wal.recovery import segment_numbers
 from wal.segment import number_of_position, offset_of_position, position_at, segment_name
@@ -96,4 +95,4 @@ class Follower:
             return False
         with closing(file):
             frame = next(read_frames(file, number, Stop()), None)
-        return frame is not None and (frame.fields[0], frame.fields[4]) == (Kind.CHECKPOINT, number)
+        return frame is not None and frame.begins_segment(number)

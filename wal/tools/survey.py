@@ -18,7 +18,7 @@ from typing import Final
 from wal.bookmark import BOOKMARK_NAME
 from wal.errors import CorruptLogError, FrameError
 from wal.filesystem import ReadFile, ReadFilesystem
-from wal.frame import FRAME_BYTES_MIN, PREFIX_BYTES, Kind, RecordHeader, decode_prefix, frame_size
+from wal.frame import FRAME_BYTES_MIN, PREFIX_BYTES, RecordHeader, decode_prefix, frame_size
 from wal.reader import Stop, read_frames, scan_frames
 from wal.recovery import Recovered, recover, segment_numbers
 from wal.segment import SEALED_NAME, number_of_position, position_at, segment_name
@@ -182,7 +182,7 @@ def _own_uid(file: ReadFile, number: int) -> int | None:
     segment was durable, those of an earlier use long before.
     """
     frame = next(read_frames(file, number, Stop()), None)
-    if frame is not None and (frame.fields[0], frame.fields[4]) == (Kind.CHECKPOINT, number):
+    if frame is not None and frame.begins_segment(number):
         return frame.uid
     for _, prefix in scan_frames(file, 0):
         if number_of_position(prefix.durable_pos) in (number - 1, number):
