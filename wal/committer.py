@@ -33,7 +33,7 @@ Not thread-safe: drivers hold a lock around every call.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import Enum
 from itertools import chain
 from typing import Final
@@ -73,6 +73,8 @@ from wal.surroundings import drop_behind, drop_rest, prepare_ahead, write_behind
 
 RECORD_BYTES_MAX = 1 << 30
 """With it, every offset in a segment of at most 2 GiB plus one oversized record fits into 32 bits."""
+
+NODE_REMEDY: Final = "start the node again"
 
 _BATCH: Final = int(Kind.BATCH)
 _TRUNCATE: Final = int(Kind.TRUNCATE)
@@ -123,6 +125,10 @@ class Committer:
         head: Head,
         groups: dict[int, GroupLog],
         draw_uid: Callable[[], int],
+        *,
+        segment_sizes: Mapping[int, int] | None = None,
+        make_group: Callable[[], GroupLog] = GroupLog,
+        remedy: str = NODE_REMEDY,
     ) -> None:
         """Continue at `head`; `draw_uid` returns a fresh random u64 per segment use."""
         self.state = CommitterState.RUNNING
@@ -130,8 +136,8 @@ class Committer:
         self.written = head.durable
         """Position behind the last completed job. In a buffered log it is ahead of `head.durable`."""
         self.groups = groups
-        self.make_group: Callable[[], GroupLog] = GroupLog
-        self.remedy = "start the node again"
+        self.make_group = make_group
+        self.remedy = remedy
         """What the error of a poisoned log advises."""
         self.pool = SparePool(policy)
         self.policy = policy
@@ -143,8 +149,8 @@ class Committer:
         """Bytes of frames that were submitted and are not complete."""
         self.wake_at_ns: int | None = None
         """Call `next_job` again at this time, even if nothing has happened. Until then a group gathers."""
-        self._identity = identity
-        self.segment_sizes: dict[int, int] = {}
+        self.identity = identity
+        self.segment_sizes = dict(segment_sizes or {})
         """Bytes of each older segment that can be overwritten in place when it is a spare file."""
         self._draw_uid = draw_uid
         self._queue: Queue = deque()
@@ -641,7 +647,7 @@ class Committer:
             head.durable = position_at(number, 0)
         groups = tuple(log.checkpoint(group) for group, log in sorted(self.groups.items()))
         checkpoint = SegmentCheckpoint(
-            self._identity, number, previous, previous_end, recycled, groups
+            self.identity, number, previous, previous_end, recycled, groups
         )
         head.add_frame(checkpoint.record(), buffers)
         return max(head.durable, previous_end)

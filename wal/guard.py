@@ -43,7 +43,7 @@ class SegmentWatch:
             found = os.stat(path)
             seen = (number, found.st_dev, found.st_ino)
         except (FileNotFoundError, NotADirectoryError, PermissionError):
-            seen = (number, 0, int(log._fs.exists(path)))  # a simulated disk has no inodes
+            seen = (number, 0, int(log.has_segment(number)))  # a simulated disk has no inodes
         if self._seen[0] != number and seen[2]:
             self._seen = seen
         elif seen != self._seen and number == number_of_position(log.written):

@@ -27,7 +27,7 @@ import msgspec
 
 from wal.arguments import as_number, as_path, as_unsigned, check_filesystem, wrong_type
 from wal.checksum import crc32c
-from wal.committer import Committer, CommitterState
+from wal.committer import NODE_REMEDY, Committer, CommitterState
 from wal.common.compat import old_open_arguments, was_dataclass
 from wal.driver import Driver, InlineDriver, JobRunner, OnComplete, ThreadDriver
 from wal.errors import (
@@ -36,6 +36,7 @@ from wal.errors import (
     FrameError,
     PoisonedLogError,
     ReleasedError,
+    WalError,
     is_no_space,
 )
 from wal.filesystem import Filesystem, Lock, ReadFile, Space, TunableFilesystem
@@ -46,6 +47,7 @@ from wal.frame import (
     Kind,
     Record,
     RecordHeader,
+    batch_of_bytes,
     decode_prefix,
     record_of,
     release_record,
@@ -118,6 +120,8 @@ class OpenOptions:
     """Creates the index that is kept in memory for each group."""
     saves_reserve: bool = field(default=False, kw_only=True)
     """Whether opening and closing write no frame while `Log.is_reserve_low`. For an owner that opens a log often."""
+    remedy: str = field(default=NODE_REMEDY, kw_only=True)
+    """What the error of a poisoned log advises."""
 
     def __post_init__(self) -> None:
         """Refuse options that would fail later, or be ignored."""
@@ -166,9 +170,21 @@ class LogStats(msgspec.Struct, frozen=True):
 class Log:
     """An open log. One writer per directory; `append` and `read` from one thread."""
 
-    def __init__(self, fs: Filesystem, directory: str, lock: Lock, runner: JobRunner) -> None:
-        """Use `Log.open`."""
+    def __init__(
+        self,
+        fs: Filesystem,
+        directory: str,
+        lock: Lock,
+        runner: JobRunner,
+        *,
+        options: OpenOptions | None = None,
+        missing: tuple[Missing, ...] = (),
+    ) -> None:
+        """Start the driver. Use `Log.open`."""
+        options = options or OpenOptions()
         self.directory = directory
+        self.identity = runner.committer.identity
+        """The owner of the log."""
         self.on_complete: OnComplete = _nobody
         """Called with completed (or failed) handles that have a context, on the driver's thread.
 
@@ -178,11 +194,13 @@ class Log:
         self._lock = lock
         self._runner = runner
         self._committer = runner.committer
-        self._driver: Driver | None = None
         self._readers: OrderedDict[int, ReadFile] = OrderedDict()
         self._closed = False
-        self._missing: tuple[Missing, ...] = ()
-        self._saves_reserve = False
+        self._missing = missing
+        self._saves_reserve = options.saves_reserve
+        self.look_at_disk()  # before the driver, which prepares space at once
+        usual = _DRIVERS["inline" if is_finalizing() else self.policy.driver]
+        self._driver = (options.make_driver or usual)(runner, self._completed)
 
     @classmethod
     def open(
@@ -216,13 +234,7 @@ class Log:
             )
             committer = _committer_at(fs, found, identity, replace(options, policy=policy))
             runner = JobRunner(committer, SegmentIO(fs, directory, policy), options.clock)
-            log = cls(fs, directory, lock, runner)
-            log._missing, log._saves_reserve = missing, options.saves_reserve
-            log.look_at_disk()  # before the driver, which prepares space at once
-            make_driver = (
-                options.make_driver or _DRIVERS["inline" if is_finalizing() else policy.driver]
-            )
-            log._driver = make_driver(runner, log._completed)
+            log = cls(fs, directory, lock, runner, options=options, missing=missing)
             undo.callback(log._driver.close)
             if options.saves_reserve and found.number and log.is_reserve_low:
                 log.flush(OWN_RECORD)
@@ -239,7 +251,6 @@ class Log:
         DiskFullError (too much is queued), RecordTooLargeError, ClosedLogError. The batches of a group
         must be consecutive. A wrong record raises TypeError or ValueError, and nothing is queued.
         """
-        assert self._driver is not None
         return self._driver.submit(partial(self._committer.submit, records, context))
 
     def next_index(self, group: int) -> int:
@@ -248,7 +259,6 @@ class Log:
 
     def append_as_one(self, records: Sequence[Record], context: object = None) -> AppendHandle:
         """As `append`, but the policy counts the records as one write. A crash may still keep only the first."""
-        assert self._driver is not None
 
         def submit() -> AppendHandle:
             handle = self._committer.submit(records, context)
@@ -256,6 +266,58 @@ class Log:
             return handle
 
         return self._driver.submit(submit)
+
+    def append_entries(
+        self, group: int, term: int, entries: Sequence[bytes]
+    ) -> tuple[AppendHandle, int] | None:
+        """Queue one batch at the end of a group. Return its handle and its first index; None if the queue is full.
+
+        The arguments are not checked, so this is for `wal.plain`.
+        """
+        committer = self._committer
+        first = committer.next_index(group)  # a counter of the caller could fall behind at a Ctrl-C
+        batch = batch_of_bytes(group, term, first, entries)
+        queued = committer.queued_bytes
+        if queued and queued + len(batch.body) > committer.policy.queue_bytes_max:
+            return None
+        return self._driver.submit(partial(committer.insist, (batch,), None)), first
+
+    def insist(self, records: Sequence[Record], on_queued: Callable[[], None]) -> AppendHandle:
+        """Queue records of this package even if the queue is full.
+
+        `on_queued` is called before any of them is written, also if a Ctrl-C ends this call.
+        """
+
+        def submit() -> AppendHandle:
+            queued = self._committer.queued_bytes
+            try:
+                return self._committer.insist(records, None)
+            finally:
+                if self._committer.queued_bytes > queued:
+                    on_queued()
+
+        return self._driver.submit(submit)
+
+    def withdraw(self, error: WalError) -> bool:
+        """Fail the appends that wait for space, as `Committer.withdraw` does. Tell whether there were any."""
+        victims: list[AppendHandle] = []
+
+        def withdraw() -> AppendHandle:
+            victims.extend(self._committer.withdraw(error))
+            return AppendHandle((), None)
+
+        self._driver.submit(withdraw)
+        for handle in victims:
+            handle.wake_waiter()
+        return bool(victims)
+
+    def group(self, number: int) -> GroupLog:
+        """Return the index of a group, with the records that are being written. The driver changes it."""
+        return self._committer.groups.get(number) or self._committer.make_group()
+
+    def has_segment(self, number: int) -> bool:
+        """Tell whether the file of a segment exists."""
+        return self._fs.exists(f"{self.directory}/{segment_name(number)}")
 
     @property
     def policy(self) -> SyncPolicy:
@@ -267,7 +329,6 @@ class Log:
 
         Raises ValueError for a change outside `wal.policy.LIVE_FIELDS`, and what `append` raises.
         """
-        assert self._driver is not None
         if not isinstance(policy, SyncPolicy):
             raise wrong_type("policy", "a SyncPolicy", policy)
         present = set(CAPABILITIES) - {each.capability for each in self._missing}
@@ -284,7 +345,6 @@ class Log:
         Until the handle is durable, the original can still be read. After that its segment may be
         released. So a group that writes little does not keep old segments. Raises as `append` does.
         """
-        assert self._driver is not None
         return self._driver.submit(lambda: self._committer.submit_again(records, context))
 
     def flush(self, context: object = None) -> AppendHandle:
@@ -293,7 +353,6 @@ class Log:
         The handle says when. Raises as `append` does. Only logs that gather or are buffered need it.
         Others write at once.
         """
-        assert self._driver is not None
         return self._driver.submit(lambda: self._committer.flush(context))
 
     def release(self, group: int, index: int, term: int) -> AppendHandle:
@@ -303,7 +362,6 @@ class Log:
         frees space. Raises ValueError if `index` is inside a batch.
         """
         self._close_released()
-        assert self._driver is not None
         records = [release_record(group, index, term)]
         return self._driver.submit(lambda: self._committer.insist(records, OWN_RECORD))
 
@@ -434,7 +492,6 @@ class Log:
 
     def retry(self) -> None:
         """Try a job again that found no space. The caller decides how often."""
-        assert self._driver is not None
         self._driver.retry()
 
     def stats(self) -> LogStats:
@@ -474,7 +531,6 @@ class Log:
         """
         if self._closed:
             return False
-        assert self._driver is not None
         try:
             with suppress(PoisonedLogError):  # then the state below says so
                 is_saving = self._saves_reserve and self.disk_full and self.is_reserve_low
@@ -502,11 +558,15 @@ class Log:
         """Close without a seal, as after a crash. Queued records may or may not be written."""
         if self._closed:
             return
-        assert self._driver is not None
         try:
             self._driver.close()
         finally:
             self._release()
+
+    def disown(self) -> None:
+        """In a forked child, close the inherited lock. The parent keeps the log, and the child must not use it."""
+        if not self._closed:
+            self._lock.release()
 
     def _release(self) -> None:
         """Close the files, and end the waits of other threads."""
@@ -599,8 +659,10 @@ def _committer_at(
         head.filled_to = sizes.pop(found.number)
         head.durable = found.end
         head.oldest = min(found.segments)
-    committer = Committer(options.policy, identity, head, groups, options.draw_uid)
-    committer.segment_sizes, committer.make_group = sizes, options.make_group
+    committer = Committer(
+        options.policy, identity, head, groups, options.draw_uid,
+        segment_sizes=sizes, make_group=options.make_group, remedy=options.remedy,
+    )  # fmt: skip
     _find_spares(fs, found.directory, committer)
     return committer
 

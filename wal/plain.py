@@ -12,8 +12,7 @@ which every checkpoint and every tool carries along.
 When a full disk has left little of the reserve, the rest is kept for releases that free a segment. Other trims
 then go only to the bookmark (`wal.bookmark`), which takes no new space. The trimmed index is the highest of the three.
 
-Before it acknowledges, a call notes a new durable end in the bookmark. Once in `wal.guard.INTERVAL_NS` and per segment,
-it also checks that the log's file still exists.
+`wal.plain_records` reads the records back, and `wal.plain_guard` notices if the log's file is deleted.
 """
 
 from __future__ import annotations
@@ -22,7 +21,6 @@ import os
 import threading
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from functools import partial
 from sys import is_finalizing
 from typing import Final, Self
 
@@ -31,12 +29,8 @@ from wal.arguments import (
     as_bytes_list,
     as_path,
     as_timeout,
-    as_unsigned,
     check_filesystem,
-    wrong_type,
 )
-from wal.batch_reader import BatchReader
-from wal.bookmark import Bookmark, BookmarkFile
 from wal.common.system.clock import monotonic_ns
 from wal.errors import (
     ClosedLogError,
@@ -44,24 +38,20 @@ from wal.errors import (
     IdentityMismatchError,
     LostLogError,
     PoisonedLogError,
-    ReleasedError,
     WalError,
-    is_no_space,
 )
 from wal.filesystem import Filesystem, OsFilesystem
-from wal.frame import Buffer, batch_of_bytes, hard_state_record, release_record
-from wal.group_log import GroupLog
-from wal.guard import INTERVAL_NS, SegmentWatch
+from wal.frame import Buffer, hard_state_record, release_record
 from wal.job import AppendHandle
 from wal.log import Log, LogStats, OpenOptions
+from wal.plain_guard import FileGuard, remedy_for
+from wal.plain_records import GROUP, TERM, Records
 from wal.policy import RecoveryMode, SyncPolicy, policy_of_text
-from wal.segment import LOCK_NAME, LogIdentity, number_of_position, offset_of_position
+from wal.segment import LOCK_NAME, LogIdentity, number_of_position
 from wal.shutdown import STOPPED
 from wal.sparse import SparseGroupLog
 
 OWNER: Final = LogIdentity(b"raftdeck-openwal", 0)
-GROUP: Final = 0
-TERM: Final = 1
 _BASE_POLICY: Final = SyncPolicy(spare_segments_max=2)
 """A node keeps up to 4 GiB of released segments for reuse. A program expects `trim` to free the disk."""
 _SPACE_CHECK_S: Final = 0.05
@@ -91,7 +81,12 @@ def open_wal(
     if isinstance(policy, str):
         policy = policy_of_text(policy, _BASE_POLICY)
     options = OpenOptions(
-        policy, clock=monotonic_ns, recovery=recovery, make_group=SparseGroupLog, saves_reserve=True
+        policy,
+        clock=monotonic_ns,
+        recovery=recovery,
+        make_group=SparseGroupLog,
+        saves_reserve=True,
+        remedy=remedy_for(path),
     )
     fs = OsFilesystem() if fs is None else fs
     check_filesystem(fs)
@@ -112,11 +107,6 @@ def open_wal(
         raise
 
 
-def trimmed_index(group: GroupLog) -> int:
-    """Return the index up to which the group of such a log was trimmed."""
-    return max(group.released_index, int.from_bytes(group.config, "little"))
-
-
 class Wal:
     """An open write-ahead log, from `open_wal`. Records are numbered from 1. Any thread may use it.
 
@@ -132,28 +122,17 @@ class Wal:
         """Use `open_wal`."""
         self.raw = log
         """The underlying `Log`, for its policy and counters. Do not write to it."""
-        assert log._driver is not None
-        self._driver, self._committer = log._driver, log._committer
-        self._committer.remedy = f"close {log.directory} and open it again"
         self._lock = threading.Lock()
         self._closed = ""
         """Why the log takes no more calls; empty while it is open."""
-        self._failure: WalError | None = None
-        """Why it takes no more writes, if the `Log` below does not know that."""
-        group = self._group()
-        self._trimmed = max(trimmed_index(group), trimmed)
-        self._lost = group.lost
-        self._last = max(group.last_index, self._trimmed)
-        self._reader = BatchReader(fs, log.directory, self._span_of, lambda: self._trimmed)
-        self._waiters: set[threading.Lock] = set()
-        """One held lock for each `read_next` that waits."""
-        self._watch, self._check_at_ns = SegmentWatch("the program"), 0
-        self._bookmark, self._noted_end = BookmarkFile(fs, log.directory), 0
+        self._records = Records(log, fs, trimmed, self._check_open)
+        self._guard = FileGuard(log, fs, self._records)
         self._submitted: AppendHandle | None = None
         """The newest `submit`, until its failure is reported. It fails whenever an earlier one does."""
-        if self._trimmed > group.last_index:  # a power cut or an old repair lost trimmed records
-            log.release(GROUP, self._trimmed, TERM)
-        self._check_file()
+        if self._records.trimmed > log.group(GROUP).last_index:
+            # A power cut or an old repair has lost trimmed records.
+            log.release(GROUP, self._records.trimmed, TERM)
+        self._guard.check_file()
         _open_logs.add(self)
 
     def __enter__(self) -> Self:
@@ -167,9 +146,7 @@ class Wal:
 
     def __len__(self) -> int:
         """Return how many records `replay` would yield."""
-        first = self._trimmed + 1
-        lost = sum(len(range(max(first, each.start), each.stop)) for each in self._lost)
-        return self._last + 1 - first - lost
+        return self._records.count()
 
     def __bool__(self) -> bool:
         """Return True, so that `if log:` tells a log from None."""
@@ -178,12 +155,12 @@ class Wal:
     @property
     def first_index(self) -> int:
         """The index of the oldest record; `last_index + 1` if the log is empty."""
-        return self._live_from(1)
+        return self._records.live_from(1)
 
     @property
     def last_index(self) -> int:
         """The index of the newest acknowledged record, even if it was trimmed; 0 in a new log."""
-        return self._last
+        return self._records.last
 
     def append(self, record: Buffer, *, timeout_s: float | None = None) -> int:
         """Store a record, and return its index."""
@@ -222,8 +199,8 @@ class Wal:
         """
         self._check_open()
         if start is None:
-            return self._records(1, self._last)
-        return self._records(self._as_start(start), self._last)
+            return self._records.between(1, self._records.last)
+        return self._records.between(self._records.as_start(start), self._records.last)
 
     def read(self, index: int) -> bytes:
         """Return one record.
@@ -232,11 +209,11 @@ class Wal:
         and CorruptLogError instead of returning damaged bytes.
         """
         self._check_open()
-        if not (index := self._as_index("index", index, self._last)):
+        if not (index := self._records.as_index("index", index, self._records.last)):
             raise ValueError("index 0 does not exist; records are numbered from 1")
-        for _, record in self._records(index, index):
+        for _, record in self._records.between(index, index):
             return record
-        raise self._released(index)
+        raise self._records.released(index)
 
     def read_next(
         self, start: int | None = None, *, timeout_s: float | None = None
@@ -248,29 +225,30 @@ class Wal:
         """
         deadline_ns = _deadline(timeout_s)
         self._check_open()
-        index = 1 if start is None else self._as_start(start)
-        while (found := next(self._records(index, self._last), None)) is None:
+        index = 1 if start is None else self._records.as_start(start)
+        while (found := next(self._records.between(index, self._records.last), None)) is None:
             self._await_record(index, deadline_ns)
         return found
 
     def trim(self, index: int, *, timeout_s: float | None = None) -> None:
         """Remove all records up to and including `index`. Their indexes are never used again."""
         deadline_ns = _deadline(timeout_s)
-        index = self._as_index("index", index, self._last)
+        index = self._records.as_index("index", index, self._records.last)
         if self.raw.is_reserve_low:
             with suppress(DiskFullError):
                 self._drain(deadline_ns)
         with self._locked():
             self._check_writable()
             # A repeated trim is written again, because the first one may have been interrupted.
-            index = max(index, self._trimmed)
+            index = max(index, self._records.trimmed)
             if self.raw.disk_full and self.raw.is_reserve_low and not self._frees_segment(index):
-                self._trim_in_place(index)
+                if not self._guard.store_trim(index):
+                    raise self._no_space("nothing was trimmed, because that would free no segment")
                 return
             handle = self._enqueue_trim(index)
         self._wait(handle, deadline_ns)
         with self._locked():
-            self._update_bookmark()
+            self._guard.update_bookmark()
             self._advance(0)
 
     def flush(self, *, timeout_s: float | None = None) -> None:
@@ -280,7 +258,7 @@ class Wal:
             self._check_writable()
             self._check_submitted()
             handle, last = self.raw.flush(), self.raw.next_index(GROUP) - 1
-            self._check_at_ns = 0
+            self._guard.check_next_time()
         self._acknowledge(handle, last, deadline_ns)
 
     def stats(self) -> LogStats:
@@ -294,7 +272,7 @@ class Wal:
         acknowledged. Raises LostLogError if it is the first call to find the log's file deleted.
         """
         failure, submitted = None, self._submitted
-        is_reported = self._failure is not None
+        is_reported = self._guard.failure is not None
         try:
             with suppress(ClosedLogError):
                 self.flush()  # Ctrl-C may end this wait; the directory then stays locked
@@ -305,10 +283,9 @@ class Wal:
                 return
             self._closed = "the log is closed"
             _open_logs.discard(self)
-            self._wake_readers()
-            self._update_bookmark()
-            self._bookmark.close()
-            is_sealed = self._failure is None and self.raw.seal_and_close()
+            self._records.wake_readers()
+            self._guard.close()
+            is_sealed = self._guard.failure is None and self.raw.seal_and_close()
             self.raw.abort()
         if isinstance(failure, LostLogError):
             if is_reported:
@@ -324,24 +301,18 @@ class Wal:
         self, entries: list[bytes], deadline_ns: int | None, *, is_awaited: bool = True
     ) -> tuple[AppendHandle, int]:
         """Queue a batch. Return its handle and its first index."""
-        committer = self._committer
         if self.raw.disk_full:  # the reserve is kept for `trim`
             self._drain(deadline_ns)
         while True:
             with self._locked():
-                if self._closed or self._failure:
+                if self._closed or self._guard.failure:
                     self._check_writable()
                 if self._submitted is not None:
                     self._check_submitted()
-                # A counter of our own could fall behind at a Ctrl-C.
-                first = committer.next_index(GROUP)
-                batch = batch_of_bytes(GROUP, TERM, first, entries)
-                queued = committer.queued_bytes
-                if not queued or queued + len(batch.body) <= committer.policy.queue_bytes_max:
-                    handle = self._driver.submit(partial(committer.insist, (batch,), None))
+                if queued := self.raw.append_entries(GROUP, TERM, entries):
                     if not is_awaited:
-                        self._submitted = handle
-                    return handle, first
+                        self._submitted, _ = queued
+                    return queued
             self._drain(deadline_ns)
 
     def _drain(self, deadline_ns: int | None) -> None:
@@ -371,51 +342,28 @@ class Wal:
 
     def _enqueue_trim(self, index: int) -> AppendHandle:
         border = index
-        if index < self._last:
-            border = self._span_of(index + 1)[0] - 1
+        if index < self._records.last:
+            border = self._records.span_of(index + 1)[0] - 1
         records = []
         if border < index:
             records.append(hard_state_record(GROUP, TERM, 0, index.to_bytes(8, "little")))
-        if border == index or border > self._group().released_index:
+        if border == index or border > self.raw.group(GROUP).released_index:
             records.append(release_record(GROUP, border, TERM))
             self._look_at_disk()
 
-        def submit() -> AppendHandle:
-            queued = self._committer.queued_bytes
-            try:
-                return self._committer.insist(records, None)
-            finally:
-                # Also after Ctrl-C, and before a segment is recycled: a replay would take that for damage.
-                if self._committer.queued_bytes > queued:
-                    self._trimmed = index
+        def note_trim() -> None:
+            # Before a segment is recycled: a replay would take that for damage.
+            self._records.trimmed = index
 
-        return self._driver.submit(submit)
+        return self.raw.insist(records, note_trim)
 
     def _frees_segment(self, index: int) -> bool:
         """Tell whether a trim may free a segment. One that empties the log lets a long segment end early."""
-        released = self._group().released_index
-        if index == self._last:
+        released = self.raw.group(GROUP).released_index
+        if index == self._records.last:
             return index > released
-        oldest, kept = self._span_of(released + 1)[1], self._span_of(index + 1)[1]
+        oldest, kept = self._records.span_of(released + 1)[1], self._records.span_of(index + 1)[1]
         return number_of_position(kept) > number_of_position(oldest)
-
-    def _trim_in_place(self, index: int) -> None:
-        """Store a trim only in the bookmark. The caller holds the lock."""
-        self._check_file()
-        try:
-            self._bookmark.open(self._bookmark_now())
-            self._bookmark.write(self._bookmark_now()._replace(trimmed_index=index))
-        except OSError as error:
-            if is_no_space(error):
-                raise self._no_space(
-                    "nothing was trimmed, because that would free no segment"
-                ) from None
-            raise self._fail(error.strerror or str(error)) from error
-        self._trimmed = index
-        try:
-            self._bookmark.sync()
-        except OSError as error:
-            raise self._fail(error.strerror or str(error)) from error
 
     def _acknowledge(self, handle: AppendHandle, last: int, deadline_ns: int | None) -> None:
         if handle.remaining:
@@ -432,17 +380,12 @@ class Wal:
 
     def _advance(self, last: int) -> None:
         """Acknowledge the records up to `last`, unless the log's file is gone. The caller holds the lock."""
-        if self._failure is not None:
-            raise self._failure.with_traceback(None)
-        is_new_segment = number_of_position(self._committer.written) != self._watch.number
-        if (is_new_segment or monotonic_ns() >= self._check_at_ns) and not self._closed:
-            self._check_file()
-        elif self.raw.durable != self._noted_end:
-            self._update_bookmark()
-        if last > self._last:
-            self._last = last
-            if self._waiters:
-                self._wake_readers()
+        self._guard.before_acknowledging(self._closed)
+        records = self._records
+        if last > records.last:
+            records.last = last
+            if records.waiters:
+                records.wake_readers()
 
     def _poll(self, handle: AppendHandle, last: int) -> bool:
         """Tell whether a handle has ended, and acknowledge it if it is complete."""
@@ -474,25 +417,14 @@ class Wal:
                     self.raw.retry()  # performs what was queued for the thread
                 if not self.raw.waits_for_space:
                     continue
-                if has_retried and not self._withdraw():
+                if has_retried and not self.raw.withdraw(
+                    self._no_space("this call stored nothing")
+                ):
                     raise self._no_space("the change stays queued and may still be stored")
                 has_retried = True
                 self._look_for_space()
         if handle.error is not None:
             raise handle.error
-
-    def _withdraw(self) -> bool:
-        """Fail the appends that wait for space, unless a part is written. Tell whether there were any."""
-        victims: list[AppendHandle] = []
-
-        def withdraw() -> AppendHandle:
-            victims.extend(self._committer.withdraw(self._no_space("this call stored nothing")))
-            return AppendHandle((), None)
-
-        self._driver.submit(withdraw)
-        for handle in victims:
-            handle.wake_waiter()
-        return bool(victims)
 
     def _look_for_space(self) -> None:
         self._look_at_disk()
@@ -502,7 +434,7 @@ class Wal:
         try:
             self.raw.look_at_disk()
         except FileNotFoundError:
-            self._check_file()  # says that the directory was deleted
+            self._guard.check_file()  # says that the directory was deleted
             raise
 
     def _no_space(self, outcome: str) -> DiskFullError:
@@ -510,73 +442,14 @@ class Wal:
             f"{self.raw.directory}: the disk is full; {outcome}. Free space, or trim more records"
         )
 
-    # ---- guarding ------------------------------------------------------------------------
-
-    def _check_file(self) -> None:
-        """Raise LostLogError if the log's file was deleted. Update the bookmark in either case."""
-        try:
-            self._watch.check(self.raw)
-            with suppress(OSError):  # as in `_update_bookmark`
-                self._bookmark.open(self._bookmark_now())
-        except LostLogError as error:
-            self._failure = error
-            raise
-        finally:
-            self._update_bookmark()
-        self._check_at_ns = monotonic_ns() + INTERVAL_NS
-
-    def _update_bookmark(self) -> None:
-        mark = self._bookmark_now()
-        self._noted_end = mark.end
-        with suppress(OSError):  # the old content is still true: it only proves less
-            self._bookmark.write(mark)
-
-    def _bookmark_now(self) -> Bookmark:
-        # After a loss, the next open must also miss what a buffered log has not synced.
-        is_lost = isinstance(self._failure, LostLogError)
-        end = (
-            self.raw.written if is_lost else self.raw.durable
-        )  # first, so that the indexes cover it
-        last = max(self._last, self._group().last_index)
-        return Bookmark(
-            self._committer._identity, end if offset_of_position(end) else 0, last, self._trimmed
-        )
-
     def _locked(self) -> threading.Lock:
         """Return the lock. While Python exits, a thread that holds it never runs again (`wal.shutdown`)."""
         if is_finalizing() and self._lock.locked():
             self._lock = threading.Lock()
-            self._fail(STOPPED)
+            self._guard.fail(STOPPED)
         return self._lock
 
-    def _fail(self, reason: str) -> WalError:
-        self._failure = PoisonedLogError(
-            f"{self.raw.directory}: {reason}; nothing more is acknowledged; {self._committer.remedy}"
-        )
-        return self._failure
-
     # ---- reading -------------------------------------------------------------------------
-
-    def _records(self, index: int, last: int) -> Iterator[tuple[int, bytes]]:
-        while (index := self._live_from(index)) <= last:
-            self._check_open()
-            for base, _, records in self._reader.read_from(index):
-                while index < base + len(records):
-                    self._check_open()
-                    if self._trimmed < index <= last:
-                        yield index, bytes(records[index - base])
-                    index += 1
-                if index > last:
-                    self._reader.drop_records()
-                    return
-
-    def _live_from(self, index: int) -> int:
-        """Return the first index from `index` on that is neither trimmed nor lost."""
-        index = max(index, self._trimmed + 1)
-        for lost in self._lost:
-            if index in lost:
-                index = lost.stop
-        return index
 
     def _await_record(self, index: int, deadline_ns: int | None) -> None:
         """Wait until a record at or behind `index` is acknowledged, or the log closes."""
@@ -585,61 +458,26 @@ class Wal:
         try:
             with self._locked():
                 self._check_open()
-                if self._live_from(index) <= self._last:
+                if self._records.live_from(index) <= self._records.last:
                     return
                 if is_finalizing():
                     raise ClosedLogError(
                         f"{self.raw.directory}: Python is exiting; no record can arrive"
                     )
-                self._waiters.add(waiter)
+                self._records.waiters.add(waiter)
             left_s = None if deadline_ns is None else max(0, deadline_ns - monotonic_ns()) / 1e9
             if not waiter.acquire(True, as_timeout(left_s)):
                 raise TimeoutError(f"{self.raw.directory}: no record arrived in time")
         finally:
             with self._locked():
-                self._waiters.discard(waiter)
-
-    def _wake_readers(self) -> None:
-        for waiter in self._waiters:
-            if waiter.locked():
-                waiter.release()
-
-    def _group(self) -> SparseGroupLog:
-        group = self._committer.groups.get(GROUP) or SparseGroupLog()
-        assert isinstance(group, SparseGroupLog)
-        return group
-
-    def _span_of(self, index: int) -> tuple[int, int]:
-        """Return base index and position of a batch at most 1 MiB before a record; zeros if it is released."""
-        ref = self._group().start_for(index)
-        return (0, 0) if ref is None else (ref.base_index, ref.position)
+                self._records.waiters.discard(waiter)
 
     # ---- refusing ------------------------------------------------------------------------
 
-    def _as_index(self, name: str, value: int, highest: int) -> int:
-        if isinstance(value, bool):
-            raise wrong_type(name, "an integer", value)
-        if (index := as_unsigned(name, value)) > highest:
-            raise ValueError(
-                f"{name} {index} is past the end of the log; last_index is {self._last}"
-            )
-        return index
-
-    def _as_start(self, start: int) -> int:
-        if (start := max(1, self._as_index("start", start, self._last + 1))) <= self._trimmed:
-            raise self._released(start)
-        return start
-
-    def _released(self, index: int) -> ReleasedError:
-        fate = "trimmed" if index <= self._trimmed else "lost in a repair"
-        return ReleasedError(
-            f"{self.raw.directory}: record {index} was {fate}; first_index is {self.first_index}"
-        )
-
     def _check_writable(self) -> None:
         self._check_open()
-        if self._failure is not None:
-            raise self._failure.with_traceback(None)
+        if self._guard.failure is not None:
+            raise self._guard.failure.with_traceback(None)
 
     def _check_open(self) -> None:
         if self._closed:
@@ -674,8 +512,7 @@ def _disown_after_fork() -> None:
         wal = _open_logs.pop()
         wal._lock = threading.Lock()
         wal._closed = "the log belongs to the parent process; open a log after the fork"
-        if not wal.raw._closed:
-            wal.raw._lock.release()
+        wal.raw.disown()
 
 
 os.register_at_fork(after_in_child=_disown_after_fork)

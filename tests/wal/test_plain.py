@@ -474,7 +474,7 @@ def test_read_and_len_follow_appends_and_trims_and_an_empty_log_is_true():
 def test_read_next_waits_for_an_append_or_for_close():
     def waiting(start):
         reads = [pool.submit(log.read_next, start, timeout_s=60) for _ in range(2)]
-        while len(log._waiters) < 2:
+        while len(log._records.waiters) < 2:
             assert not wait(reads, 0.001).done
         return reads
 
@@ -489,13 +489,13 @@ def test_read_next_waits_for_an_append_or_for_close():
 def test_a_read_of_a_record_that_is_trimmed_meanwhile_never_returns_the_next_one(tmp_path):
     with open_wal(tmp_path) as log:
         log.append_many([b"one", b"two"])
-        read_from = log._reader.read_from
+        read_from = log._records._reader.read_from
 
         def trim_after_reading(index):
             batch = next(read_from(index))
             log.trim(1)
             yield batch
 
-        log._reader.read_from = trim_after_reading
+        log._records._reader.read_from = trim_after_reading
         with pytest.raises(ReleasedError):
             log.read(1)

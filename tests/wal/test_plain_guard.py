@@ -16,7 +16,7 @@ from wal.tools.repair import repair
 @pytest.fixture
 def clock(monkeypatch):
     now = [0]
-    monkeypatch.setattr("wal.plain.monotonic_ns", lambda: now[0])
+    monkeypatch.setattr("wal.plain_guard.monotonic_ns", lambda: now[0])
     return now
 
 

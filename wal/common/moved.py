@@ -936,6 +936,7 @@ MOVED: Final[dict[str, str]] = {
     "wal.log:pipeline_driver": "wal:pipeline_driver",
     "wal.log:thread_driver": "wal:thread_driver",
     "wal.moved": "wal.common.moved",
+    "wal.plain:trimmed_index": "wal.plain_records",
     "wal.policy:settle": "wal.policy:with_fallbacks",
     "wal.quantiles": "wal.common.quantiles",
     "wal.quantities": "wal.common.quantities",

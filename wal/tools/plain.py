@@ -22,7 +22,8 @@ from wal.errors import CorruptLogError
 from wal.filesystem import ReadFilesystem
 from wal.frame import FRAME_BYTES_MIN, Kind, body_of_hard_state
 from wal.group_log import BatchRef, GroupLog
-from wal.plain import GROUP, OWNER, TERM, trimmed_index
+from wal.plain import OWNER
+from wal.plain_records import GROUP, TERM, trimmed_index
 from wal.recovery import Recovered, segment_numbers
 from wal.sealed import read_sealed
 from wal.segment import LogIdentity, decode_checkpoint, position_at, segment_name

@@ -43,7 +43,7 @@ from wal.filesystem import Filesystem, ReadFilesystem
 from wal.frame import Kind, body_of_hard_state
 from wal.group_log import BatchRef, GroupLog
 from wal.log import OpenOptions
-from wal.plain import GROUP, TERM
+from wal.plain_records import GROUP, TERM
 from wal.recovery import Recovered, recover
 from wal.segment import (
     LOCK_NAME,

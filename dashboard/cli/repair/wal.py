@@ -30,7 +30,7 @@ from wal.bookmark import read_bookmark
 from wal.errors import CorruptLogError, IdentityMismatchError, LockedError, WalError
 from wal.filesystem import OsFilesystem
 from wal.group_log import GroupLog
-from wal.plain import GROUP
+from wal.plain_records import GROUP
 from wal.recovery import Recovered, recover
 from wal.sealed import read_sealed
 from wal.segment import position_at, segment_name, segment_number, spare_number

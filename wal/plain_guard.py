@@ -1,0 +1,112 @@
+"""Makes sure that what a log of `open_wal` acknowledges cannot disappear unnoticed.
+
+Before a call acknowledges, the guard notes a new durable end in the bookmark (`wal.bookmark`). Once in
+`wal.guard.INTERVAL_NS` and per segment, it also checks that the log's file still exists.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from wal.bookmark import Bookmark, BookmarkFile
+from wal.common.system.clock import monotonic_ns
+from wal.errors import LostLogError, PoisonedLogError, WalError, is_no_space
+from wal.filesystem import Filesystem
+from wal.guard import INTERVAL_NS, SegmentWatch
+from wal.log import Log
+from wal.plain_records import GROUP, Records
+from wal.segment import number_of_position, offset_of_position
+
+
+def remedy_for(directory: str) -> str:
+    """Return what the error of a poisoned log advises."""
+    return f"close {directory} and open it again"
+
+
+class FileGuard:
+    """The bookmark of one log, and the watch on its file. The caller holds the lock of `Wal`."""
+
+    def __init__(self, log: Log, fs: Filesystem, records: Records) -> None:
+        """Nothing is checked or written before the first `check_file`."""
+        self.failure: WalError | None = None
+        """Why the log takes no more writes, if the `Log` below does not know that."""
+        self._log, self._records = log, records
+        self._watch, self._check_at_ns = SegmentWatch("the program"), 0
+        self._bookmark, self._noted_end = BookmarkFile(fs, log.directory), 0
+
+    def before_acknowledging(self, closed: str) -> None:
+        """Raise the reason why nothing may be acknowledged, if there is one.
+
+        `closed` is not empty once the log is closed. Its file is then no longer checked.
+        """
+        if self.failure is not None:
+            raise self.failure.with_traceback(None)
+        is_new_segment = number_of_position(self._log.written) != self._watch.number
+        if (is_new_segment or monotonic_ns() >= self._check_at_ns) and not closed:
+            self.check_file()
+        elif self._log.durable != self._noted_end:
+            self.update_bookmark()
+
+    def check_next_time(self) -> None:
+        """Let the next acknowledgement check the file."""
+        self._check_at_ns = 0
+
+    def check_file(self) -> None:
+        """Raise LostLogError if the log's file was deleted. Update the bookmark in either case."""
+        try:
+            self._watch.check(self._log)
+            with suppress(OSError):  # as in `update_bookmark`
+                self._bookmark.open(self._bookmark_now())
+        except LostLogError as error:
+            self.failure = error
+            raise
+        finally:
+            self.update_bookmark()
+        self._check_at_ns = monotonic_ns() + INTERVAL_NS
+
+    def update_bookmark(self) -> None:
+        """Note the present ends of the log, without a sync."""
+        mark = self._bookmark_now()
+        self._noted_end = mark.end
+        try:
+            self._bookmark.write(mark)
+        except OSError:
+            return  # the old content is still true: it only proves less
+
+    def store_trim(self, index: int) -> bool:
+        """Make a trim durable only in the bookmark. False if the disk has no space even for that."""
+        self.check_file()
+        try:
+            self._bookmark.open(self._bookmark_now())
+            self._bookmark.write(self._bookmark_now()._replace(trimmed_index=index))
+        except OSError as error:
+            if is_no_space(error):
+                return False
+            raise self.fail(error.strerror or str(error)) from error
+        self._records.trimmed = index
+        try:
+            self._bookmark.sync()
+        except OSError as error:
+            raise self.fail(error.strerror or str(error)) from error
+        return True
+
+    def fail(self, reason: str) -> WalError:
+        """Refuse all further writes, and return the error."""
+        directory = self._log.directory
+        self.failure = PoisonedLogError(
+            f"{directory}: {reason}; nothing more is acknowledged; {remedy_for(directory)}"
+        )
+        return self.failure
+
+    def close(self) -> None:
+        """Write the bookmark a last time."""
+        self.update_bookmark()
+        self._bookmark.close()
+
+    def _bookmark_now(self) -> Bookmark:
+        log, records = self._log, self._records
+        # After a loss, the next open must also miss what a buffered log has not synced.
+        is_lost = isinstance(self.failure, LostLogError)
+        end = log.written if is_lost else log.durable  # first, so that the indexes cover it
+        last = max(records.last, log.group(GROUP).last_index)
+        return Bookmark(log.identity, end if offset_of_position(end) else 0, last, records.trimmed)

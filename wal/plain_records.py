@@ -1,0 +1,106 @@
+"""Which records a log of `open_wal` has, and how to read them back."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from wal.arguments import as_unsigned, wrong_type
+from wal.batch_reader import BatchReader
+from wal.errors import ReleasedError
+from wal.filesystem import Filesystem
+from wal.group_log import GroupLog
+from wal.log import Log
+from wal.sparse import SparseGroupLog
+
+GROUP: Final = 0
+TERM: Final = 1
+
+
+def trimmed_index(group: GroupLog) -> int:
+    """Return the index up to which the group of such a log was trimmed."""
+    return max(group.released_index, int.from_bytes(group.config, "little"))
+
+
+class Records:
+    """The acknowledged records of one log. Any thread reads; `Wal` moves both ends under its lock."""
+
+    def __init__(
+        self, log: Log, fs: Filesystem, trimmed: int, check_open: Callable[[], None]
+    ) -> None:
+        """`trimmed` is the index in the bookmark. `check_open` raises once the log is closed."""
+        group = log.group(GROUP)
+        assert isinstance(group, SparseGroupLog)
+        self.trimmed = max(trimmed_index(group), trimmed)
+        """The records up to this index are gone."""
+        self.last = max(group.last_index, self.trimmed)
+        """The index of the newest acknowledged record, even if it was trimmed."""
+        self.waiters: set[threading.Lock] = set()
+        """One held lock for each `read_next` that waits."""
+        self._log, self._lost, self._check_open = log, group.lost, check_open
+        self._reader = BatchReader(fs, log.directory, self.span_of, lambda: self.trimmed)
+
+    def count(self) -> int:
+        """Return how many records are neither trimmed nor lost."""
+        first = self.trimmed + 1
+        lost = sum(len(range(max(first, each.start), each.stop)) for each in self._lost)
+        return self.last + 1 - first - lost
+
+    def between(self, index: int, last: int) -> Iterator[tuple[int, bytes]]:
+        """Yield the live records from `index` to `last`."""
+        while (index := self.live_from(index)) <= last:
+            self._check_open()
+            for base, _, records in self._reader.read_from(index):
+                while index < base + len(records):
+                    self._check_open()
+                    if self.trimmed < index <= last:
+                        yield index, bytes(records[index - base])
+                    index += 1
+                if index > last:
+                    self._reader.drop_records()
+                    return
+
+    def live_from(self, index: int) -> int:
+        """Return the first index from `index` on that is neither trimmed nor lost."""
+        index = max(index, self.trimmed + 1)
+        for lost in self._lost:
+            if index in lost:
+                index = lost.stop
+        return index
+
+    def wake_readers(self) -> None:
+        """End the waits for a new record."""
+        for waiter in self.waiters:
+            if waiter.locked():
+                waiter.release()
+
+    def span_of(self, index: int) -> tuple[int, int]:
+        """Return base index and position of a batch at most 1 MiB before a record; zeros if it is released."""
+        group = self._log.group(GROUP)
+        assert isinstance(group, SparseGroupLog)
+        ref = group.start_for(index)
+        return (0, 0) if ref is None else (ref.base_index, ref.position)
+
+    def as_index(self, name: str, value: int, highest: int) -> int:
+        """Check an argument that is an index up to `highest`."""
+        if isinstance(value, bool):
+            raise wrong_type(name, "an integer", value)
+        if (index := as_unsigned(name, value)) > highest:
+            raise ValueError(
+                f"{name} {index} is past the end of the log; last_index is {self.last}"
+            )
+        return index
+
+    def as_start(self, start: int) -> int:
+        """Check an index at which a read begins."""
+        if (start := max(1, self.as_index("start", start, self.last + 1))) <= self.trimmed:
+            raise self.released(start)
+        return start
+
+    def released(self, index: int) -> ReleasedError:
+        """Return the error for a record that was trimmed or lost."""
+        fate = "trimmed" if index <= self.trimmed else "lost in a repair"
+        return ReleasedError(
+            f"{self._log.directory}: record {index} was {fate}; first_index is {self.live_from(1)}"
+        )
