@@ -34,7 +34,7 @@ from node.raft.types import (
     NodeId,
     Term,
 )
-from node.runtime import GroupRuntime
+from node.runtime import GroupRuntime, GroupStart, Shared
 from node.storage.compaction import (
     LOG_STATES,
     LOG_STATES_SMALL,
@@ -84,6 +84,7 @@ class Member:
     """Whether the timers may be long. With `hurries`, every new group begins as with the default ones."""
     elects_as_etcd: bool = field(default=False, kw_only=True)
     """`timers_only` for group 0."""
+    has_ledger: bool = field(default=False, kw_only=True)
 
     def core_config(self, group: GroupId) -> CoreConfig:
         """Return the configuration of one group's core.
@@ -145,6 +146,7 @@ def member_of(config: NodeConfig, life: int) -> Member:
         hurries=not (config.slow or config.hold),
         realistic=config.realistic and (config.etcd or config.kafka),
         elects_as_etcd=config.elects_as_etcd,
+        has_ledger=config.engine == "ledger",
     )
 
 
@@ -161,15 +163,19 @@ class Ports(msgspec.Struct, frozen=True):
     """One for each group. Empty: the state is in memory."""
     dlog: DlogPorts | None = None
     say: Callable[[str], None] = lambda _: None
-    """See `GroupRuntime.say`."""
+    """See `Shared.say`."""
     is_crossing: IsCrossing = never_crossing
 
 
 def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports) -> MultiRaft:
     """Create every group from the recovered log. Nothing is applied or sent yet."""
     contacts: dict[NodeId, int] = {}
-    compression = BatchCompression(member.compression, ports.clock.now_ns)
-    meter = WriteMeter(ports.clock.now_ns)
+    shared = Shared(
+        compression=BatchCompression(member.compression, ports.clock.now_ns),
+        meter=WriteMeter(ports.clock.now_ns),
+        say=ports.say,
+        has_ledger=member.has_ledger,
+    )
 
     def create(group: GroupId, noop: bytes, found: StoredGroup | None) -> GroupRuntime:
         now = ports.clock.now_ns()
@@ -185,14 +191,13 @@ def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports
             core.postpone(timeout * ELECTION_MS[1] // member.election_ms_max - timeout)
         elif member.hurries and group < member.groups:
             core.postpone(-config.election_ns_min * 9 // 10)  # the random part stays
-        runtime = _runtime(core, ports)
-        runtime.compression, runtime.noop, runtime.meter = compression, noop, meter
-        return runtime
+        return _runtime(core, ports, shared, noop)
 
     numbers = map(GroupId, range(member.groups))
     groups = {group: create(group, member.noop, stored.get(group)) for group in numbers}
-    node = MultiRaft(groups, ports.store, ports.transport, ports.clock, contacts)
-    node.compression, node.is_crossing = compression, ports.is_crossing
+    node = MultiRaft(
+        groups, ports.store, ports.transport, ports.clock, contacts, is_crossing=ports.is_crossing
+    )
     if ports.snapshots is not None:
         needs = CompactionPorts(ports.store, ports.snapshots, ports.clock)
         node.compactor = Compactor(node.groups, needs, member.compaction)
@@ -211,7 +216,7 @@ def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports
     return node
 
 
-def _runtime(core: Core, ports: Ports) -> GroupRuntime:
+def _runtime(core: Core, ports: Ports, shared: Shared, noop: bytes) -> GroupRuntime:
     """Give a group the state in its engine, or else that of its snapshot. Raises SnapshotError."""
     group = core.config.group
     disk = ports.engines[group] if group < len(ports.engines) else None
@@ -232,11 +237,5 @@ def _runtime(core: Core, ports: Ports) -> GroupRuntime:
                 pass
         except ValueError as error:
             raise SnapshotError(snapshot.path, str(error)) from None
-    runtime = GroupRuntime(core, machine, ports.store, ports.replies)
-    if snapshot is not None:
-        runtime.restored(snapshot)
-    if kept:
-        runtime.resumed(kept)
-    runtime.say = ports.say
-    runtime.machine_on_disk = disk is not None
-    return runtime
+    start = GroupStart(noop=noop, snapshot=snapshot, kept=kept, machine_on_disk=disk is not None)
+    return GroupRuntime(core, machine, ports.store, ports.replies, shared=shared, start=start)

@@ -32,7 +32,6 @@ from typing import Protocol
 import msgspec
 from msgspec.structs import replace
 
-from node.compression import BatchCompression
 from node.lanes.backlog import SYNCS_AHEAD
 from node.lanes.client_wire import DlogRequest, Request, RequestError, WriteRequest
 from node.lanes.pacer import IsCrossing, never_crossing
@@ -59,7 +58,6 @@ from node.runtime import GroupRuntime
 from node.storage.compaction import Compactor
 from node.storage.transfer import SnapshotTransfer
 from node.sync_queue import SyncQueue
-from wal.compression import Codec
 from wal.policy import SyncPolicy
 
 
@@ -116,8 +114,10 @@ class MultiRaft:
         transport: Transport,
         clock: Clock,
         contacts: dict[NodeId, int],
+        *,
+        is_crossing: IsCrossing = never_crossing,
     ) -> None:
-        """Start with all groups awake. The cores share `contacts`."""
+        """Start with all groups awake. They have the same `Shared`, and their cores share `contacts`."""
         self.groups = dict(sorted(groups.items()))
         self._first = next(iter(self.groups.values()))
         self.meter = self._first.meter
@@ -126,15 +126,14 @@ class MultiRaft:
         self.unused: dict[GroupId, Callable[[], GroupRuntime]] = {}
         """Groups for partitions that nobody has needed yet, and how to create them."""
         self.service: Service | None = None
-        self._awake = dict(self.groups)
-        for group in self.groups.values():
-            group.attention = self._awake
+        self._awake = self._first.attention
+        self._awake.update(self.groups)
         self.pulse = Pulse(self._first.core.config, contacts)
         self._store = store
         self.disk_full = False
         """Whether the disk was full when the last turn began."""
         self._transport = transport
-        self.is_crossing: IsCrossing = never_crossing
+        self.is_crossing = is_crossing
         self._clock = clock
         self._in_flight: deque[_Stored] = deque()
         self._last_turn_ns: int | None = None
@@ -142,7 +141,7 @@ class MultiRaft:
         """Takes snapshots and shortens the logs. None: the node has no place for snapshots."""
         self.snapshot_transfer: SnapshotTransfer | None = None
         """Copies snapshots between nodes. None: as above."""
-        self.compression = BatchCompression(Codec.NONE, clock.now_ns)
+        self.compression = self._first.compression
         """Compresses the batches of all groups, and counts the result."""
         self._memberships: dict[GroupId, Membership] = {}
         """The membership of each group, as `pulse` knows it."""
@@ -178,7 +177,7 @@ class MultiRaft:
         """Return a group. If it is `unused`, create it, so that it can vote and follow."""
         if number in self.unused:
             group = self.groups[number] = self._awake[number] = self.unused.pop(number)()
-            group.attention, group.core.disk_full = self._awake, self.disk_full
+            group.core.disk_full = self.disk_full
             group.core.timeouts, group.core.knows_first_voters = self.pulse.timeouts, False
             group.core.queue_ns = self._queue.wait_ns
             group.core.remark_in(self._ring.remarks)

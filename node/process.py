@@ -159,7 +159,7 @@ class NodeProcess:
             self._node.note_in(self._transport.ring)
             self._node.limit_batches(config.wal.writes_per_sync)
             self.tuner: Tuner = Tuner(config, self._node, log, self._dlog, start.disk)
-            self._relief = self._make_relief()
+            self._relief = Relief(self._node, self._store.log, self._dlog, self._engines)
             self._groups_in_turn = cycle(map(GroupId, range(config.groups + config.dlog_groups)))
             self._waiter = self._make_waiter()
             opening.callback(self._waiter.close)
@@ -185,11 +185,6 @@ class NodeProcess:
             say,
             is_crossing=self._transport.is_crossing,
         )
-
-    def _make_relief(self) -> Relief:
-        for group in self._node.groups.values():
-            group.has_ledger = self._config.engine == "ledger"
-        return Relief(self._node, self._store.log, self._dlog, self._engines)
 
     def _group(self, number: GroupId) -> GroupRuntime | None:
         return self._node.groups.get(number)

@@ -52,7 +52,17 @@ from node.raft.cause import Reason
 from node.raft.core import Core
 from node.raft.ready import ReadGrant
 from node.raft.transfer import TransferRefusal
-from node.raft.types import NO_NODE, Buffer, GroupId, Index, NodeId, ReadContext, Role, Term
+from node.raft.types import (
+    NO_INDEX,
+    NO_NODE,
+    Buffer,
+    GroupId,
+    Index,
+    NodeId,
+    ReadContext,
+    Role,
+    Term,
+)
 from wal.common.quantities import MS
 from wal.compression import Codec
 
@@ -75,13 +85,49 @@ class _Waiting(msgspec.Struct, frozen=True):
     """In place of `requests`, for a batch from the backlog."""
 
 
+class Shared(msgspec.Struct, frozen=True, kw_only=True):
+    """What all groups of a node have in common."""
+
+    compression: BatchCompression = msgspec.field(
+        default_factory=lambda: BatchCompression(Codec.NONE, lambda: 0)
+    )
+    meter: WriteMeter = msgspec.field(default_factory=WriteMeter)
+    attention: dict[GroupId, GroupRuntime] = msgspec.field(default_factory=dict)
+    """The groups that take part in the next turn. A group adds itself when a client's request arrives."""
+    say: Callable[[str], None] = lambda _: None
+    """Writes a line for people into the node's log file."""
+    has_ledger: bool = False
+    """Whether the engine keeps deleted keys, so that deleting frees no space."""
+
+
+class GroupStart(msgspec.Struct, frozen=True, kw_only=True):
+    """How one group begins on this node."""
+
+    noop: bytes = encode_noop()
+    """The entry with which a leader advances the replicated time."""
+    snapshot: Loaded | None = None
+    """The newest snapshot. The machine has at least its state."""
+    kept: Index = NO_INDEX
+    """The machine has kept its state on disk up to this index."""
+    machine_on_disk: bool = False
+    """Then only what is durable here is applied. After a kill, the log must reach the machine."""
+
+
 class GroupRuntime:
     """Core, state machine and waiting clients of one group."""
 
     def __init__(
-        self, core: Core, machine: StateMachine, store: LogStore, replies: ReplySink
+        self,
+        core: Core,
+        machine: StateMachine,
+        store: LogStore,
+        replies: ReplySink,
+        *,
+        shared: Shared | None = None,
+        start: GroupStart | None = None,
     ) -> None:
-        """Use a core with the recovered log. Nothing is applied yet."""
+        """Use a core with the recovered log. Only what `start` names is applied yet."""
+        shared, start = shared or Shared(), start or GroupStart()
         self.core = core
         self.machine = machine
         self.applied = core.log.start.index
@@ -91,26 +137,18 @@ class GroupRuntime:
         self.bytes_applied = 0
         self.bytes_at_snapshot = 0
         """`bytes_applied` when the latest snapshot began."""
-        self.compression = BatchCompression(Codec.NONE, lambda: 0)
-        """All groups of the node share it (see `node.assembly`)."""
-        self.meter = WriteMeter()
-        """Shared in the same way."""
-        self.noop = encode_noop()
-        """The entry with which we tell the time, as a leader."""
-        self.has_ledger = False
-        self.machine_on_disk = False
-        """Then only what is durable here is applied. After a kill, the log must reach the machine."""
+        self.compression, self.meter, self.attention = (
+            shared.compression,
+            shared.meter,
+            shared.attention,
+        )
+        self.say, self.has_ledger = shared.say, shared.has_ledger
+        self.noop, self.machine_on_disk = start.noop, start.machine_on_disk
         self._has_leases = machine.due_ms is not None
         self.turns = 0
         """The turns in which it took part. A quiescent group takes part in none, and so cannot change."""
-        self.attention: dict[GroupId, GroupRuntime] = {}
-        """The groups that take part in the next turn. This group adds itself when a client request
-        arrives.
-        """
         self.waits = Waits()
         """Only group 0 parks reads, because etcd's model needs a cluster with one group."""
-        self.say: Callable[[str], None] = lambda _: None
-        """Writes a line for people into the node's log file."""
         self.writes_max = self.writes_ahead = 0
         """The most writes in a batch, and in all that wait for disks (`node.lanes.backlog`); 0: no limit."""
         self._backlog = Backlog()
@@ -138,6 +176,10 @@ class GroupRuntime:
         self._led_term = Term(0)
         self._led_since_ns = 0
         self._time_base_ms = 0
+        if start.snapshot is not None:
+            self.restored(start.snapshot)
+        if start.kept:
+            self.resumed(start.kept)
 
     @property
     def snapshot_index(self) -> Index:

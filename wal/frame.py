@@ -29,7 +29,6 @@ import msgspec
 
 from wal.arguments import as_bytes, as_bytes_list, as_stable, as_unsigned, wrong_type
 from wal.checksum import Checksum, crc32c
-from wal.common.compat import was_dataclass
 from wal.errors import FrameError, OtherFormatError, RecordTooLargeError
 
 Buffer = bytes | bytearray | memoryview
@@ -75,7 +74,6 @@ class Kind(IntEnum):
 _KINDS: Final = {int(kind): kind for kind in Kind}
 
 
-@was_dataclass
 class RecordHeader(msgspec.Struct, frozen=True):
     """The decoded 64-byte header. Unsigned: group, count u32; term, index, time u64."""
 
@@ -143,7 +141,6 @@ def _foreign(magic: int, version: int, kind: int) -> FrameError | OtherFormatErr
     return FrameError(f"magic {magic:08x}, version {version}, kind {kind}: not of this format")
 
 
-@was_dataclass
 class Record(msgspec.Struct, frozen=True):
     """An encoded record: header bytes and body. It is written as it is.
 

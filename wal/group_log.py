@@ -21,7 +21,7 @@ from functools import partial
 from itertools import takewhile
 from typing import Final, NamedTuple
 
-from wal.common.compat import IndexedValues, old_group_arguments
+from wal.common.compat import IndexedValues
 from wal.errors import FrameError
 from wal.frame import Buffer, Fields, Kind, body_of_hard_state
 from wal.segment import GroupCheckpoint, number_of_position
@@ -53,7 +53,6 @@ _ref_of: Final[Callable[[tuple[int, int, int, int, int]], BatchRef]] = partial(
 """Creates a `BatchRef` from its fields in half the time. This runs once per batch, written or read."""
 
 
-@old_group_arguments
 @dataclass(slots=True)
 class GroupLog:
     """The log of one group, as far as it is needed."""

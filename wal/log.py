@@ -28,7 +28,6 @@ import msgspec
 from wal.arguments import as_number, as_path, as_unsigned, check_filesystem, wrong_type
 from wal.checksum import crc32c
 from wal.committer import NODE_REMEDY, Committer, CommitterState
-from wal.common.compat import old_open_arguments, was_dataclass
 from wal.driver import Driver, InlineDriver, JobRunner, OnComplete, ThreadDriver
 from wal.errors import (
     ClosedLogError,
@@ -100,7 +99,6 @@ def _nobody(handles: Sequence[AppendHandle]) -> None:
     del handles  # the caller did not ask for progress
 
 
-@old_open_arguments
 @dataclass(frozen=True, slots=True)
 class OpenOptions:
     """How to open a log."""
@@ -136,7 +134,6 @@ class OpenOptions:
                 raise wrong_type(name, "a function", value)
 
 
-@was_dataclass
 class LogStats(msgspec.Struct, frozen=True):
     """What a log did since it was opened. Latencies in ns cover the two seconds up to the newest sync."""
 

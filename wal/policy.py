@@ -15,7 +15,6 @@ from typing import Final, Literal, get_args
 import msgspec
 
 from wal.arguments import as_count, wrong_type
-from wal.common.compat import old_policy_arguments
 from wal.common.quantities import read_whole, unit_in_name
 
 Prepare = Literal["recycle", "zero_fill", "fallocate", "append"]
@@ -68,7 +67,6 @@ _GATHER_US_MAX: Final = 10_000_000
 """Ten seconds, longer than any caller should wait for an acknowledgement."""
 
 
-@old_policy_arguments
 @dataclass(frozen=True, slots=True)
 class SyncPolicy:
     """The settings of a log. `wal.policy` documents each."""

@@ -38,7 +38,6 @@ import msgspec
 
 from wal.arguments import as_path, check_filesystem, wrong_type
 from wal.bookmark import BOOKMARK_NAME, Bookmark, read_bookmark
-from wal.common.compat import was_dataclass
 from wal.errors import (
     CorruptLogError,
     FrameError,
@@ -71,7 +70,6 @@ _CHECKPOINT_BYTES: Final = 64 << 10
 """Holds the checkpoint of some hundred groups. A larger checkpoint is read again, completely."""
 
 
-@was_dataclass
 class TornTail(msgspec.Struct, frozen=True):
     """Data at the end that was written and never synced. Only a buffered log acknowledges such data.
 

@@ -20,7 +20,6 @@ from typing import Final
 import msgspec
 
 from wal.arguments import as_bytes, as_unsigned
-from wal.common.compat import was_dataclass
 from wal.errors import FrameError, OtherFormatError
 from wal.frame import Buffer, Kind, Record, RecordHeader, record_of
 
@@ -73,7 +72,6 @@ def offset_of_position(position: int) -> int:
     return position & 0xFFFF_FFFF
 
 
-@was_dataclass
 class LogIdentity(msgspec.Struct, frozen=True):
     """The owner of a log: a 16-byte cluster id and a node number."""
 

@@ -951,3 +951,19 @@ MOVED: Final[dict[str, str]] = {
     "wal:pipeline_driver": "wal.pipeline:PipelineDriver",
     "wal:thread_driver": "wal.driver:ThreadDriver",
 }
+
+ADAPTED: Final[dict[str, str]] = {
+    "node.multiraft:MultiRaft": "node.compat:takes_separate_groups",
+    "wal.frame:Record": "wal.common.compat:was_dataclass",
+    "wal.frame:RecordHeader": "wal.common.compat:was_dataclass",
+    "wal.group_log:GroupLog": "wal.common.compat:old_group_arguments",
+    "wal.log:LogStats": "wal.common.compat:was_dataclass",
+    "wal.log:OpenOptions": "wal.common.compat:old_open_arguments",
+    "wal.policy:SyncPolicy": "wal.common.compat:old_policy_arguments",
+    "wal.recovery:TornTail": "wal.common.compat:was_dataclass",
+    "wal.segment:LogIdentity": "wal.common.compat:was_dataclass",
+}
+"""Classes and commands that also work as in an earlier release, and the function that adapts each in place.
+
+It runs when the module is imported, so the module itself shows only today's interface.
+"""

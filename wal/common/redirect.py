@@ -2,7 +2,7 @@
 
 An old module path gives the very module that the new path gives, so classes, patches and pickles agree.
 An old name is found by a `__getattr__` that its former module gets when it is imported. Nothing is
-imported before somebody asks for it.
+imported before somebody asks for it, except for the adapters of a module.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from importlib.util import find_spec
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
-from wal.common.moved import MOVED
+from wal.common.moved import ADAPTED, MOVED
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 class Redirects:
     """An import finder for a table of moves. It must be first: an old package has the new one's `__path__`."""
 
-    def __init__(self, table: Mapping[str, str]) -> None:
+    def __init__(self, table: Mapping[str, str], adapted: Mapping[str, str] | None = None) -> None:
         self._modules = {
             old: new for old, new in table.items() if ":" not in old and not _is_in(new, old)
         }
@@ -45,6 +45,11 @@ class Redirects:
         for parent in parents:  # a package that has only lost its modules
             above, _, name = parent.rpartition(".")
             self._names.setdefault(self.resolve(above), {}).setdefault(name, parent)
+        self._adapters: dict[str, list[tuple[str, str]]] = {}
+        """By present module: its names that need an adapter, and the path of each adapter."""
+        for place, adapter in (adapted or {}).items():
+            module, _, name = place.partition(":")
+            self._adapters.setdefault(self.resolve(module), []).append((name, adapter))
 
     def resolve(self, path: str) -> str:
         """Return the present path of a module."""
@@ -68,7 +73,7 @@ class Redirects:
         package, _, last = name.rpartition(".")
         if last == "__main__" and (part := self._names.get(package, {}).get("*")):
             return PathFinder.find_spec(name, path) or _alias(name, self.resolve(part))
-        if name not in self._names:
+        if name not in self._names and name not in self._adapters:
             return None
         spec = PathFinder.find_spec(name, path, target)
         if spec is not None and spec.origin is not None:
@@ -79,6 +84,9 @@ class Redirects:
 
     def add_old_names(self, module: ModuleType) -> None:
         """Give a module a `__getattr__` for its old names. Its own `__getattr__` gets the others."""
+        for name, adapter in self._adapters.get(module.__name__, ()):
+            home, _, function = adapter.partition(":")
+            getattr(import_module(home), function)(getattr(module, name))
         names = self._names.get(module.__name__)
         own = vars(module).get("__getattr__")
         if not names:
@@ -201,7 +209,7 @@ class _Emptied:
         self._redirects.add_old_names(module)
 
 
-REDIRECTS: Final = Redirects(MOVED)
+REDIRECTS: Final = Redirects(MOVED, ADAPTED)
 sys.meta_path.insert(0, REDIRECTS)
 
 
