@@ -62,7 +62,7 @@ class Disk:
             (self.side / "root").symlink_to(self.root)
         (self.side / "removed").mkdir(exist_ok=True)
         self.board = board or FaultBoard()
-        """The live faults. A `short` write, or one that fits a `full` disk in part, stores nothing."""
+        """The live faults. A write that fits only in part returns the count of that part, as on a real disk."""
         self._mode = mode
         self._panel = Panel(self.side)
         self._panel.reset()
@@ -153,7 +153,7 @@ class Disk:
 
     def _answer(self, question: Question) -> Answer:
         try:
-            if question.asks == "faults":
+            if question.asks != "hook":
                 return _apply_faults(self.board, question, self.root)
             if (hook := self._hook) is not None:
                 hook(question.operation)
@@ -167,21 +167,29 @@ def _apply_faults(board: FaultBoard, question: Question, root: Path) -> Answer:
     """Ask the board about an operation. This waits as long as the disk is slow or stalled."""
     operation, ticket = question.operation, question.ticket
     kind, path = _AS_FAULT[operation.kind], str(root / operation.path)
+    strike = board.before if question.asks == "faults" else board.after
     try:
-        board.before(kind, path)
+        strike(kind, path)
         if operation.is_synchronous:
-            board.before("sync", path)
+            strike("sync", path)
     except OSError as error:
         return Answer(ticket, error.errno or errno.EIO)
-    size = operation.size if operation.kind == "write" else operation.growth
-    if kind == "write" and size and board.room(path, size, operation.growth) < size:
-        return Answer(ticket, errno.ENOSPC)
-    if kind == "create" and board.refuses_files(path):
+    if question.asks != "faults":
+        return Answer(ticket)
+    size = room = operation.size if operation.kind == "write" else operation.growth
+    if kind == "write" and size:
+        room = board.room(path, size, operation.growth)
+    if (size and not room) or (kind == "create" and board.refuses_files(path)):
         return Answer(ticket, errno.ENOSPC)
     if operation.growth < 0:
         board.freed(-operation.growth)
     is_sync = operation.is_synchronous or kind in ("sync", "dir-sync")
-    return Answer(ticket, lies=is_sync and board.skips_sync(path))
+    return Answer(
+        ticket,
+        room=0 if room == size else room,
+        lies=is_sync and board.skips_sync(path),
+        asks_after=any(x.left_ms and x.fault.point.endswith(".after") for x in board.reports()),
+    )
 
 
 class _Watcher:

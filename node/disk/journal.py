@@ -16,7 +16,7 @@ from typing import Final
 
 from node.disk import channel, tree
 from node.disk.panel import DoubtError
-from node.disk.records import DATA_KINDS, NO_INODE, Ended, Inode, Note, Stored
+from node.disk.records import DATA_KINDS, NO_INODE, RESIZE_KINDS, Ended, Inode, Note, Stored
 
 NOTES_BYTES_MAX: Final = 64 << 20
 """Memory for notes. Beyond any of these bounds the oldest changes reach the disk, as they may at any time."""
@@ -59,6 +59,8 @@ class Notes:
         """Changes of data, oldest first."""
         self.names: deque[Note] = deque()
         self.newest: Note | None = None
+        self._resizes: deque[Note] = deque()
+        """The truncations and allocations that are not yet on ext4."""
         self.memory_bytes = self.unsynced_bytes = self.removed_bytes = self.names_on_ext4 = 0
 
     def all(self) -> list[Note]:
@@ -74,6 +76,8 @@ class Notes:
                 self.files.setdefault(record.operation.inode, deque()).append(record)
             else:
                 self.names.append(record)
+            if record.operation.kind in RESIZE_KINDS and not record.is_on_ext4:
+                self._resizes.append(record)
             self._count(record, 1)
             return []
         if isinstance(record, Ended):
@@ -99,6 +103,8 @@ class Notes:
         if ended.has_failed:
             notes = self.files[operation.inode] if operation.kind in DATA_KINDS else self.names
             notes.pop()
+            if self._resizes and self._resizes[-1] is note:
+                self._resizes.pop()
             if not notes and operation.kind in DATA_KINDS:
                 del self.files[operation.inode]
             return [note]
@@ -118,8 +124,8 @@ class Notes:
                 done.append(notes.popleft())
             if not notes:
                 self.files.pop(inode, None)
-        if stored.names or stored.names_on_ext4:
-            self._store_on_ext4(max(stored.names, stored.names_on_ext4))
+        has_new_length = any(note.operation.growth for note in done)
+        self._store_on_ext4(max(stored.names, stored.on_ext4, stored.data if has_new_length else 0))
         while self.names and self.names[0].operation.number <= stored.names:
             done.append(self.names.popleft())
         for note in done:
@@ -129,6 +135,9 @@ class Notes:
         return done
 
     def _store_on_ext4(self, number: int) -> None:
+        """Commit ext4's own journal, which holds names and lengths in one order, up to an operation."""
+        while self._resizes and self._resizes[0].operation.number <= number:
+            self._resizes.popleft().is_on_ext4 = True
         while self.names_on_ext4 < len(self.names):
             name = self.names[self.names_on_ext4]
             if name.operation.number > number:

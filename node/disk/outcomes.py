@@ -1,8 +1,9 @@
 """The model: which states a power cut can leave. It performs no I/O.
 
 In the *strict* model, each unsynced sector holds any of its versions since the last sync, a change of length is
-atomic, and changes of names reach the disk in order. The *ext4*-like model allows less: a sync of a file also stores
-its name, a file's data is stored before it replaces another file, and an append leaves no zeros.
+atomic, and changes of names reach the disk in order. The *ext4*-like model allows less. Names and truncations share one
+order, and no append overtakes them. A sync of a file also stores its name, a file's data is stored before it replaces
+another file, and an append leaves no zeros.
 """
 
 from __future__ import annotations
@@ -41,10 +42,13 @@ class Lost(NamedTuple):
 
     def __str__(self) -> str:
         """Return one readable line."""
-        return (
-            f"{self.size:,} bytes of {self.writes:,} unsynced writes"
-            f" and {self.names:,} changes of names were lost"
-        )
+        size, writes = _counted(self.size, "byte"), _counted(self.writes, "unsynced write")
+        names = "1 change of a name" if self.names == 1 else f"{self.names:,} changes of names"
+        return f"{size} of {writes} and {names} were lost"
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"1 {noun}" if count == 1 else f"{count:,} {noun}s"
 
 
 class Unsynced:
@@ -52,7 +56,8 @@ class Unsynced:
 
     def __init__(self, notes: Notes) -> None:
         self.notes = notes
-        self.changes: tuple[Operation, ...] = tuple(note.operation for note in notes.all())
+        self._oldest_first = notes.all()
+        self.changes: tuple[Operation, ...] = tuple(note.operation for note in self._oldest_first)
         """What the strict model can lose, oldest first."""
 
     @staticmethod
@@ -95,22 +100,33 @@ class Unsynced:
 
     def complete(self, outcome: Outcome, model: Model = "strict") -> Outcome:
         """Return the nearest outcome that the model allows: without what it stores, and with all that follows."""
-        dropped: set[int] = set()
-        stored: set[int] = set()
+        wishes, losses = _Losses(outcome), _Losses(Outcome())
+        if model == "ext4":
+            self._adapt_to_ext4(wishes)
         for note in self.notes.names:
-            number = note.operation.number
-            if dropped or (number in outcome.dropped and not (model == "ext4" and note.is_on_ext4)):
-                dropped.add(number)
-            elif model == "ext4":
-                stored.update(each.operation.number for each in self.notes.flushed_by(note))
-        wishes = _Losses(outcome)
-        losses = _Losses(Outcome(frozenset(dropped)))
+            if losses.dropped or note.operation.number in wishes.dropped:
+                losses.dropped.add(note.operation.number)
         for notes in self.notes.files.values():
             file = _File(wishes, losses, model)
             for note in notes:
-                if model == "strict" or not (note.is_on_ext4 or note.operation.number in stored):
-                    file.add(note)
+                file.add(note)
         return losses.outcome()
+
+    def _adapt_to_ext4(self, wishes: _Losses) -> None:
+        is_over = False  # whether ext4's own journal has ended
+        for note in self._oldest_first:
+            change = note.operation
+            if note.is_on_ext4:
+                wishes.keep(change.number)
+            elif change.kind == "write":
+                if is_over and change.growth:
+                    wishes.dropped.add(change.number)
+            elif is_over or change.number in wishes.dropped:
+                is_over = True
+                wishes.dropped.add(change.number)
+            else:
+                for flushed in self.notes.flushed_by(note):
+                    wishes.keep(flushed.operation.number)
 
     def needs_strict(self, outcome: Outcome) -> bool:
         """Tell whether an outcome is impossible in the ext4-like model."""
@@ -147,6 +163,11 @@ class _Losses:
         self.torn: dict[int, set[int]] = {}
         for number, sector in outcome.torn:
             self.torn.setdefault(number, set()).add(sector)
+
+    def keep(self, number: int) -> None:
+        self.dropped.discard(number)
+        self.torn.pop(number, None)
+        self.short.pop(number, None)
 
     def outcome(self) -> Outcome:
         torn = frozenset((number, n) for number, sectors in self.torn.items() for n in sectors)

@@ -24,7 +24,9 @@ _OPTIONS: Final = 0x10_009F  # EXITKILL; TRACE: SECCOMP, EXEC, CLONE, VFORK, FOR
 _NT_PRSTATUS, _NT_ARM_SYSTEM_CALL = 1, 0x404
 _ENTRY: Final = struct.Struct("32x6QI")
 _EXIT: Final = struct.Struct("24xq")
-_X86_RAX, _X86_ORIG_RAX = 10, 15
+_IS_X86: Final = os.uname().machine == "x86_64"
+_RESULT, _THIRD_ARGUMENT = (10, 12) if _IS_X86 else (0, 2)  # rax and rdx, or x0 and x2
+_X86_ORIG_RAX: Final = 15
 
 _buffer: Final = ctypes.create_string_buffer(_ENTRY.size)
 _BUFFER_AT: Final = ctypes.addressof(_buffer)
@@ -80,15 +82,29 @@ def former_id(thread: int) -> int:
 
 def skip_call(thread: int, answer: int) -> None:
     """Let a thread go on as if its call had returned `answer`."""
-    registers = (ctypes.c_long * 34)()  # arm64 has 34, x86-64 has 27
-    _registers(_GETREGSET, thread, _NT_PRSTATUS, registers)
-    if os.uname().machine == "x86_64":
-        registers[_X86_ORIG_RAX], registers[_X86_RAX] = -1, answer
+    if _IS_X86:
+        _set_register(thread, _X86_ORIG_RAX, -1)
     else:
-        registers[0] = answer
         _registers(_SETREGSET, thread, _NT_ARM_SYSTEM_CALL, (ctypes.c_int * 1)(-1))
-    _registers(_SETREGSET, thread, _NT_PRSTATUS, registers)
+    set_result(thread, answer)
     resume(thread)
+
+
+def set_result(thread: int, answer: int) -> None:
+    """Change what a call returns."""
+    _set_register(thread, _RESULT, answer)
+
+
+def set_count(thread: int, count: int) -> None:
+    """Change the third argument of a call. The program relies on getting the old value back afterwards."""
+    _set_register(thread, _THIRD_ARGUMENT, count)
+
+
+def _set_register(thread: int, place: int, value: int) -> None:
+    registers = (ctypes.c_long * (27 if _IS_X86 else 34))()
+    _registers(_GETREGSET, thread, _NT_PRSTATUS, registers)
+    registers[place] = value
+    _registers(_SETREGSET, thread, _NT_PRSTATUS, registers)
 
 
 def _registers(

@@ -87,7 +87,8 @@ class Recorder:
     def synced(self, call: Call) -> int:
         """Discard what a sync covers: the changes before its start. Return the written bytes among them."""
         operation, before = call.operation, self._notes.unsynced_bytes
-        files, names, on_ext4 = call.files or (operation.inode,), 0, 0
+        files, names = call.files or (operation.inode,), 0
+        on_ext4 = operation.number if operation.kind == "dir-sync" else 0
         if operation.kind == "sync-all":
             files, names = tuple(self._notes.files), operation.number
         for note in reversed(self._notes.names):
@@ -100,6 +101,8 @@ class Recorder:
                 names = name.number
             elif not on_ext4 and (name.inode in files or _leads_to(name, operation.path)):
                 on_ext4 = name.number
+            if name.kind in ("create", "mkdir") and name.inode == operation.inode:
+                break  # in older notes, this inode is that of a removed directory
         if names or on_ext4 or any(inode in self._notes.files for inode in files):
             self._journal.append(Stored(files, operation.number, names, on_ext4))
         self._publish()

@@ -19,7 +19,8 @@ Kind = Literal[
     "create", "mkdir", "link", "symlink", "rename", "exchange", "unlink", "rmdir",
     "sync", "dir-sync", "sync-all",
 ]  # fmt: skip
-DATA_KINDS: Final = frozenset({"write", "truncate", "allocate"})
+RESIZE_KINDS: Final = frozenset({"truncate", "allocate"})
+DATA_KINDS: Final = RESIZE_KINDS | {"write"}
 SYNC_KINDS: Final = frozenset({"sync", "dir-sync", "sync-all"})
 
 
@@ -119,7 +120,8 @@ class Stored(msgspec.Struct):
     data: int = 0
     """For the data of `files`."""
     names: int = 0
-    names_on_ext4: int = 0
+    on_ext4: int = 0
+    """For names and truncations, in the ext4-like model only."""
 
 
 class Seize(msgspec.Struct):
@@ -129,17 +131,26 @@ class Seize(msgspec.Struct):
     error: int = 0
 
 
+Topic = Literal["faults", "hook", "faults after"]
+
+
 class Question(msgspec.Struct):
     """The watcher holds a thread, and asks its owner about the operation."""
 
     ticket: int
     operation: Operation
-    asks: Literal["faults", "hook"]
+    asks: Topic
 
 
 class Answer(msgspec.Struct):
-    """The operation may run, unless it gets an `error`. If the disk `lies`, a sync stores nothing."""
+    """The thread may go on."""
 
     ticket: int
     error: int = 0
+    """The call returns this error."""
+    room: int = 0
+    """A write stores only so many bytes; 0: all."""
     lies: bool = False
+    """A sync stores nothing."""
+    asks_after: bool = False
+    """The owner wants another question when the call has succeeded."""

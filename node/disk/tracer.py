@@ -11,6 +11,7 @@ When the owner closes the socket, the watcher kills the program and ends. When t
 from __future__ import annotations
 
 import contextlib
+import errno
 import fcntl
 import os
 import signal
@@ -19,7 +20,7 @@ import time
 from collections import deque
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, Literal
+from typing import Final
 
 from node.disk import channel, ptrace
 from node.disk.calls import FOREIGN, Mode, numbers
@@ -27,7 +28,7 @@ from node.disk.journal import Journal, Notes, read_notes
 from node.disk.operations import Arguments, Call, Reader
 from node.disk.panel import DoubtError, Panel, Word
 from node.disk.recorder import Recorder
-from node.disk.records import SYNC_KINDS, Answer, Question, Seize
+from node.disk.records import SYNC_KINDS, Answer, Question, Seize, Topic
 
 STOPS_AT_ONCE: Final = 64
 """After so many stops, the watcher looks for messages of its owner."""
@@ -47,7 +48,9 @@ class _Held:
     arguments: Arguments
     call: Call
     began_ns: int
-    is_lied_to: bool = False
+    faults: Answer | None = None
+    """What the owner has said about the faults."""
+    has_ended: bool = False
 
 
 class Tracer:
@@ -136,7 +139,7 @@ class Tracer:
         self._words[Word.IS_RUNNING] = 1
         self._send(channel.encode(Seize(pid)))
 
-    def _ask(self, held: _Held, asks: Literal["faults", "hook"]) -> None:
+    def _ask(self, held: _Held, asks: Topic) -> None:
         self._tickets += 1
         self._asked[self._tickets] = held
         self._send(channel.encode(Question(self._tickets, held.call.operation, asks)))
@@ -146,13 +149,21 @@ class Tracer:
         if self._held.get(held.thread) is not held:
             return  # it was killed
         try:
-            if answer.error:
+            if held.has_ended:
+                self._release(held)
+                if answer.error:
+                    ptrace.set_result(held.thread, -answer.error)
+                ptrace.resume(held.thread)
+            elif answer.error:
                 self._release(held)
                 ptrace.skip_call(held.thread, -answer.error)
             elif held is self._turn:
                 self._run(held)
+            elif answer.room and held.name not in ("write", "pwrite"):
+                self._release(held)
+                ptrace.skip_call(held.thread, -errno.ENOSPC)
             else:
-                held.is_lied_to = answer.lies
+                held.faults = answer
                 self._queue.append(held)
         except Exception as error:
             self._failed(held.thread, error)
@@ -186,7 +197,6 @@ class Tracer:
             self._bury(thread)
         elif number == ptrace.CALL_ENDED:
             self._leave(self._held[thread], ptrace.result(thread))
-            ptrace.resume(thread)
         else:
             if event == ptrace.EVENT_EXEC:  # the thread takes the id of its process
                 self._bury(thread)
@@ -280,9 +290,12 @@ class Tracer:
     def _run(self, held: _Held) -> None:
         call = held.call
         if self._mode == "fast" and call.is_skippable:
-            self._leave(held, 0)
+            self._record_end(held, 0)
+            self._release(held)
             ptrace.skip_call(held.thread, 0)
             return
+        if held.faults and held.faults.room:
+            ptrace.set_count(held.thread, held.faults.room)
         self._recorder.before(held.thread, call)
         ptrace.run_call(held.thread)
         is_sync = call.operation.kind in SYNC_KINDS
@@ -290,6 +303,19 @@ class Tracer:
             self._turn = None  # a splice may wait for another thread of the program
 
     def _leave(self, held: _Held, result: int) -> None:
+        if held.faults and held.faults.room:
+            ptrace.set_count(held.thread, held.arguments[2])
+        self._record_end(held, result)
+        if held.faults and held.faults.asks_after and result >= 0:
+            held.has_ended = True
+            if self._turn is held:
+                self._turn = None
+            self._ask(held, "faults after")
+        else:
+            self._release(held)
+            ptrace.resume(held.thread)
+
+    def _record_end(self, held: _Held, result: int) -> None:
         call = held.call
         is_sync = call.operation.kind in SYNC_KINDS
         if not is_sync:
@@ -297,9 +323,8 @@ class Tracer:
         # An msync that meets unmapped addresses fails, but has synced the others.
         has_synced = result >= 0 or held.name == "msync"
         if has_synced and (is_sync or call.operation.is_synchronous):
-            size = 0 if held.is_lied_to else self._recorder.synced(call)
+            size = 0 if held.faults and held.faults.lies else self._recorder.synced(call)
             self._panel.count_sync(time.monotonic_ns() - held.began_ns, size)
-        self._release(held)
 
     def _release(self, held: _Held) -> None:
         del self._held[held.thread]

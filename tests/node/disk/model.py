@@ -34,7 +34,8 @@ class Model:
         self.synced = {"strict": {"names": 0}, "ext4": {"names": 0}}
         self.name_steps = []  # the step, its directories, its thing, its path
         self.replacements = []  # the step, and the thing that has replaced another
-        self.shrinks = []  # the step, the thing, its new length
+        self.resizes = []  # the step, the thing, its new length
+        self.shrinks = []  # likewise
 
     # ---- what a step does ----
 
@@ -94,6 +95,8 @@ class Model:
     def _resize(self, step, path, length, _):
         old = self.files[thing := self.names[path]]
         self.files[thing] = old[:length].ljust(length, b"\0")
+        if length != len(old):
+            self.resizes.append((step, thing, length))
         if length < len(old):
             self.shrinks.append((step, thing, length))
 
@@ -103,6 +106,9 @@ class Model:
     def _sync(self, step, path, how):
         thing = self.names.get(path, ROOT)
         strict, ext4 = self.synced["strict"], self.synced["ext4"]
+        lengths = {len(self.version(thing, at)) for at in range(strict.get(thing, 0), step)}
+        if self.kinds[thing] == "dir" or lengths != {len(self.files[thing])}:
+            ext4["names"] = step
         strict[thing] = ext4[thing] = step
         for at, parents, named, name in self.name_steps:
             if thing in parents:
@@ -121,11 +127,19 @@ class Model:
     def version(self, thing, step):
         return self.pictures[step][1].get(thing, b"")
 
+    def content(self, thing, step, model, names_at):
+        first = max(step, self.oldest(thing, model, names_at))
+        content = self.version(thing, first)
+        for at, resized, length in self.resizes if model == "ext4" else ():
+            if resized == thing and first < at <= names_at:
+                content = content[:length].ljust(length, b"\0")
+        return content
+
     def state(self, step, model):
         """Return the directory if all up to a step has reached the disk, and of the rest only what was synced."""
         names_at = max(step, self.synced[model]["names"])
         return {
-            name: self.version(thing, max(step, self.oldest(thing, model, names_at)))
+            name: self.content(thing, step, model, names_at)
             if self.kinds[thing] == "file"
             else {"dir": None, "symlink": "nowhere"}[self.kinds[thing]]
             for name, thing in self.pictures[names_at][0].items()
@@ -145,7 +159,11 @@ class Model:
             return found == {"dir": None, "symlink": "nowhere"}.get(self.kinds[thing], False)
         first = self.oldest(thing, model, names_at)
         steps = range(first, len(self.pictures))
-        for step in steps:
+        lengths = steps
+        if model == "ext4":  # the length is as old as the names, apart from appends
+            resizes = [at for at, resized, _ in self.resizes if resized == thing and at <= names_at]
+            lengths = range(max([first, *resizes]), max(first, names_at) + 1)
+        for step in lengths:
             before, after = (len(self.version(thing, max(first, at))) for at in (step - 1, step))
             is_half_appended = before < len(found) < after and len(found) % SECTOR == 0
             if (len(found) == after or is_half_appended) and all(

@@ -1,5 +1,6 @@
 """The faults of a `FaultBoard` reach a watched program."""
 
+import errno
 import subprocess
 
 import pytest
@@ -51,6 +52,25 @@ def test_a_full_disk_refuses_what_grows_and_the_refused_call_changes_nothing(dis
     disk.board.set(DiskFault("full", LONG_MS))
     assert run(disk, EVERY_CALL) == "append ENOSPC\ncreate ENOSPC\n"
     assert contents(disk.root) == {"h": b"old"}
+
+
+@EXTENDED
+def test_a_write_that_fits_in_part_returns_its_count_and_the_rest_fails(disk):
+    disk.board.set(DiskFault("full", LONG_MS, quota=5000))
+    output = run(disk, """
+        libc, file = ctypes.CDLL(None, use_errno=True), os.open("f", os.O_WRONLY | os.O_APPEND)
+        print(libc.write(file, bytes(9000), 9000), libc.write(file, bytes(4904), 4904), ctypes.get_errno())
+    """)  # fmt: skip
+    assert output == f"4096 -1 {errno.ENOSPC}\n"
+    assert (disk.root / "f").stat().st_size == 3 + 4096
+    assert disk.cut() == Lost(1, 4096)
+
+
+@EXTENDED
+def test_an_error_at_the_point_after_a_call_comes_although_the_call_took_effect(disk):
+    disk.board.set(DiskFault("at", LONG_MS, point="root.rename.after"))
+    assert run(disk, EVERY_CALL) == "rename EIO\n"
+    assert contents(disk.root) == {"d": None, "h": b"old"}
 
 
 @pytest.mark.parametrize("kind", first_by_default(["lie", "fail"]))

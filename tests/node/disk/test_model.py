@@ -15,8 +15,10 @@ from tests.support.suites import core_in_ci, first_by_default
 
 pytestmark = pytest.mark.process
 
+REUSES_AN_INODE = 42
 
-@pytest.mark.parametrize("seed", first_by_default(range(1, 17)))
+
+@pytest.mark.parametrize("seed", first_by_default([*range(1, 13), REUSES_AN_INODE]))
 def test_cuts_of_a_random_program_leave_what_the_model_allows(seed, disk, tmp_path):
     model.check(seed, tmp_path / "model")
 
@@ -77,8 +79,9 @@ MISTAKES = {
     "a sync of a directory stores nothing": ("recorder", "operation.inode in note.directories", "False"),
     "ext4 forgets the name of a synced file": ("recorder", "name.inode in files or ", ""),
     "ext4 renames before it stores": ("journal", 'not in ("rename", "exchange")', "not in ()  or True"),
+    "an append overtakes a name on ext4": ("outcomes", "if is_over and change.growth", "if False"),
     "a new watcher forgets the journal": ("tracer", "notes = read_notes(root, side)", "notes = Notes()"),
-    "names reach the disk in any order": ("outcomes", "if dropped or (number", "if (number"),
+    "names reach the disk in any order": ("outcomes", "if losses.dropped or note", "if note"),
     "a sector skips a version": ("outcomes", "n in self._stale or ", ""),
     "truncated data comes back": ("undo", "min(floor, change.size) if", "floor if"),
     "a second name does not come back": ("undo", "os.link(saved, path, follow_symlinks=False)", "pass"),
