@@ -14,6 +14,7 @@ from cluster.chaos.crash.text import as_text
 from cluster.chaos.evidence import HISTORY, REPORT, Evidence, read_evidence
 from cluster.chaos.findings import finding_of
 from cluster.chaos.last_reads import is_change
+from cluster.chaos.own_files import may_end_program, without_accusations
 from cluster.chaos.profiles import Profile, profile_of
 from cluster.chaos.workloads.verdicts import other_outcomes
 from cluster.check.anomalies import explanation
@@ -202,6 +203,7 @@ def judge_evidence(evidence: Evidence, directory: Path, budget: Budget) -> RunRe
     findings += _unless_attended(evidence, [_no_crash(evidence), *_damage_refused(evidence)])
     findings += [*evidence.found, *_limits(result)]
     findings[:] = [result.profile.excuse(evidence, one) for one in findings]
+    findings[:] = list(without_accusations(evidence, findings))
     return result
 
 
@@ -299,7 +301,7 @@ def _explains(fault: FaultTruth, crash: Event) -> bool:
     if crash.node not in fault.nodes or not fault.strikes or crash.unix_ms < fault.began_unix_ms:
         return False
     after_ms = crash.unix_ms - (fault.ended_unix_ms or crash.unix_ms)
-    return any(
+    return may_end_program(fault, crash) or any(
         after_ms <= grace_ms and re.match(rf"exit ({codes})\b", crash.effect)
         for action, (codes, grace_ms) in _EXITS.items()
         if fault.action.startswith(action)
@@ -308,7 +310,7 @@ def _explains(fault: FaultTruth, crash: Event) -> bool:
 
 def _damage_refused(evidence: Evidence) -> Iterator[Finding]:
     faults = [fault for fault in evidence.faults.values() if fault.action.startswith("file-")]
-    if faults:
+    if faults := [fault for fault in faults if not fault.is_repairable]:
         wrong = [f"{without_duration(f.text)}: {f.proof}" for f in faults if f.unnoticed]
         yield finding_of("damage is refused", wrong, "no node started from damaged files")
 
