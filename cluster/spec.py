@@ -23,7 +23,6 @@ from pathlib import Path
 from random import SystemRandom
 from typing import Any, Final
 
-from cluster.compat import takes_old_spec_order
 from cluster.kinds.names import DEFAULT_KIND, kind_of
 from cluster.kinds.protocol import NodeKind
 from cluster.system.endpoints import APIS, HOST, Api
@@ -75,7 +74,6 @@ _LEFTOVER = re.compile(r"\.CLUSTER\.json\.[0-9]+\.tmp")
 """A launcher that was killed while it wrote the first `CLUSTER.json` leaves this file."""
 
 
-@takes_old_spec_order
 @dataclass(frozen=True, slots=True)
 class ClusterSpec(NodeSettings):
     """The settings of a cluster. Give all but `name`, `data_dir` and `nodes` by keyword.

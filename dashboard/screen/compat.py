@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import wraps
 from pathlib import Path
 from typing import Any, Final
 
@@ -12,7 +13,7 @@ RATE_MAX: Final = 5_000
 
 
 class OldLoadVerbs:
-    """A base of `LiveWriter`, which had a load of its own. These verbs now steer the cluster's."""
+    """Members of `LiveWriter`, which had a load of its own. These verbs now steer the cluster's."""
 
     _run_dir: Path
     load = ""
@@ -35,3 +36,17 @@ class OldLoadVerbs:
         except CommandError as error:
             return error
         return None
+
+
+def with_load_verbs(cls: Any) -> None:
+    """Give `LiveWriter` the members of `OldLoadVerbs`. Its `close` also ends their load."""
+    for name in ("load", "start_load", "stop_load", "_tune"):
+        setattr(cls, name, vars(OldLoadVerbs)[name])
+    close = cls.close
+
+    @wraps(close)
+    def close_with_load(writer: Any) -> None:
+        writer.stop_load()
+        close(writer)
+
+    cls.close = close_with_load

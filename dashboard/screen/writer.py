@@ -15,7 +15,6 @@ from cluster.client.types import ClientConfig, ClientError, DefiniteError
 from cluster.local import LocalCluster
 from cluster.system.exits import CommandError
 from dashboard.presenter.pages.messages.followed_write import Write
-from dashboard.screen.compat import OldLoadVerbs
 from dashboard.sources.node_files import EntryFinder
 
 TIMEOUT_S: Final = 300.0
@@ -39,7 +38,7 @@ class Writer(Protocol):
         """Stop following the write. It may still be applied."""
 
 
-class LiveWriter(OldLoadVerbs):
+class LiveWriter:
     """A `Writer` for a running cluster. Its threads end with the process at the latest."""
 
     def __init__(self, run_dir: Path) -> None:
@@ -61,8 +60,7 @@ class LiveWriter(OldLoadVerbs):
             self.write = None
 
     def close(self) -> None:
-        """Give up the write, and end a load of `start_load`."""
-        self.stop_load()
+        """Give up the write."""
         self.forget()
         if self._client is not None:
             self._client.close()

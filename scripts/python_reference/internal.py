@@ -1,6 +1,6 @@
 """Members of exported classes that only raftdeck itself needs, although they have no underscore.
 
-They keep working, as every released name does. But the reference leaves them out, and their types need not
+The reference leaves them out, so they are no part of the public interface, and their types need not
 be exported. "__init__" means that users get the object from a method, and do not construct it.
 """
 

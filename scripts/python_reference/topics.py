@@ -7,7 +7,7 @@ OVERVIEW: Final = """\
 
 raftdeck makes two promises:
 
-1. **A program written against a release keeps working.** Names, arguments, flags and JSON fields stay, and a name that
+1. **A program written against a release keeps working.** Public names, arguments, flags and JSON fields stay, and a name that
    moves keeps an alias. A wrong result may be corrected.
 2. **What a release has stored can be opened by every later one**, unchanged or through a tested migration.
 
@@ -17,9 +17,9 @@ The public interface is what these pages describe. Import all of it from `raftde
 public function takes, returns or raises, apart from those of Python and of other libraries.
 
 The packages `cluster`, `node`, `wal` and `dashboard` are the implementation, and so are the members of a class that
-these pages leave out. The first promise also covers their released names, but they are written for raftdeck's own use:
-they may not check their arguments, and you have to read their source. A name that begins with an underscore can change
-at any time. `tests/releases/gone.txt` lists the internal names of earlier releases that were lost when their code was replaced.
+these pages leave out. From 0.4.0 on, the first promise covers only the public interface, so a new internal name can
+change at any time. The internal names without an underscore that raftdeck had up to commit c2ccc132 keep working, except
+for those in `tests/releases/gone.txt`.
 
 ## Find your task
 

@@ -2,7 +2,7 @@
 
     python -m tests.releases.history COMMIT      writes samples/COMMIT.tar.xz
 
-Add a sample with each release, and its commit to `names.COMMITS`.
+Add a sample with each release.
 Never write an existing one again: it stands for data that people have.
 """
 

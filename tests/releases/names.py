@@ -1,4 +1,4 @@
-"""Finds the names without an underscore that a release had, and that a program can no longer use.
+"""Finds the names without an underscore that a release up to c2ccc13 had, and that a program can no longer use.
 
     python -m tests.releases.names      lists those that `gone.txt` does not explain
 
@@ -21,6 +21,7 @@ from tests.releases.history import HERE, ROOT, git
 from wal.common.redirect import REDIRECTS
 
 COMMITS = ("b343ef3", "a8dceb0", "01cf2b8", "b5828a6", "a2e4876", "5b2de18", "c2ccc13")
+"""The releases that promised their internal names. The list is closed: later ones promise what is documented."""
 PACKAGES = ("wal", "node", "cluster", "dashboard")
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 
@@ -127,6 +128,7 @@ def modules_of(sources):
     }
 
 
+@cache
 def released(commit):
     packed = git("archive", commit, *(f"{package}/*.py" for package in PACKAGES))
     with tarfile.open(fileobj=io.BytesIO(packed)) as files:
@@ -224,6 +226,62 @@ def lost(modules):
         for path in modules
         for name in (_lost_in(modules, path) if _exists(path) else [REDIRECTS.resolve(path)])
     }
+
+
+def released_rows():
+    """Return the old paths in the table of the last release that promised its internal names."""
+    table = ast.parse(git("show", f"{COMMITS[-1]}:wal/common/moved.py")).body[-1]
+    return ast.literal_eval(table.value).keys()
+
+
+def _documented():
+    """Return "module:name" for each entry of the recorded surface."""
+    lines = map(str.split, (ROOT / "tests/repo/surface.txt").read_text("utf-8").splitlines())
+    return {words[1] for words in lines if words[:1] in (["name"], ["call"])}
+
+
+def needless(table):
+    """Return the old paths of a table that serve no promised name, not even as a link in a chain of rows."""
+    promised = {*released_rows(), *_documented()}
+    for modules in map(released, COMMITS):
+        for path, module in modules.items():
+            promised |= {path, *(f"{path}:{name}" for name in (*module.names, *module.imports))}
+            for name in module.members:
+                promised |= {f"{path}:{name}.{x}" for x in _members(modules, path, name)}
+    paths = set()
+    for path in {name.partition(":")[0] for name in promised}:
+        paths |= set(_way_of(path, table))
+    names = {_today(name, table) for name in promised if ":" in name}
+    names |= {
+        _today(new if ":" in new else f"{new}:{old.partition(':')[2]}", table)
+        for old, new in table.items()
+        if ":" in old
+    }
+
+    def is_needed(old):
+        if ":" in old:
+            return _today(old, table) in names
+        return any(path == old or path.startswith(f"{old}.") for path in paths)
+
+    return [old for old in table if not is_needed(old)]
+
+
+def _way_of(path, table):
+    """Yield the path of a module, and each path that it has had since."""
+    while True:
+        yield path
+        parts = path.split(".")
+        prefixes = (".".join(parts[:count]) for count in range(len(parts), 0, -1))
+        moved = (x for x in prefixes if not table.get(x, f"{x}.").startswith(f"{x}."))
+        if (old := next(moved, None)) is None:
+            return
+        path = table[old] + path.removeprefix(old)
+
+
+def _today(name, table):
+    """Return "module:name" with the present path of its module, and without an argument."""
+    path, _, rest = name.partition("(")[0].partition(":")
+    return f"{[*_way_of(path, table)][-1]}:{rest}"
 
 
 def explained():

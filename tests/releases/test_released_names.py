@@ -1,9 +1,10 @@
-"""No name without an underscore that a release had disappears unnoticed."""
+"""The releases up to c2ccc13 keep their internal names. A newer internal name gets no alias."""
 
 import pytest
 
 from tests.releases import names
 from tests.releases.history import skip_without
+from wal.common.moved import MOVED
 
 PLANTED = """
 NUMBERED = LIMIT = _PRIVATE = 1
@@ -30,3 +31,23 @@ def test_every_released_name_works_or_is_listed_as_gone():
         lost |= names.lost(names.released(commit))
     assert sorted(lost - names.explained()) == [], "give each a row in wal/common/moved.py"
     assert sorted(names.explained() - lost) == [], "these work again; remove them from gone.txt"
+
+
+@pytest.mark.long("extended")
+def test_every_alias_serves_a_documented_name_or_one_of_a_release_up_to_c2ccc13():
+    assert names.COMMITS[-1] == "c2ccc13", "later releases promise only the documented interface"
+    for commit in names.COMMITS:
+        skip_without(commit)
+    needed = {
+        "wal.sparse": "wal.thin",
+        "wal.thin": "wal.thinner",
+        "wal.thin:SparseGroupLog": "wal.group_log",
+        "wal.log:Log.flush": "wal.log:Log.sync",
+    }
+    needless = {
+        "wal.plain_guard": "wal.other",
+        "wal.log:Log.disown": "wal.log:Log.leave",
+        "node.runtime:Shared": "node.assembly",
+    }
+    assert names.needless(MOVED) == [], "these are internal and newer; remove their rows"
+    assert names.needless(MOVED | needed | needless) == [*needless]

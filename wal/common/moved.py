@@ -10,6 +10,8 @@
 
 The longest path wins, so one module can leave a package that moves elsewhere. Rows chain: when a module
 moves again, add a row and leave the earlier one. `wal.common.redirect` applies the table.
+
+A row serves a name of a release up to c2ccc132, or a documented one. An internal name that is newer gets no row.
 """
 
 from typing import Final
@@ -953,6 +955,9 @@ MOVED: Final[dict[str, str]] = {
 }
 
 ADAPTED: Final[dict[str, str]] = {
+    "cluster.kinds.built_in.demo.conduct:Demo": "cluster.kinds.built_in.demo.compat:with_inspector_members",
+    "cluster.spec:ClusterSpec": "cluster.compat:takes_old_spec_order",
+    "dashboard.screen.writer:LiveWriter": "dashboard.screen.compat:with_load_verbs",
     "node.multiraft:MultiRaft": "node.compat:takes_separate_groups",
     "wal.frame:Record": "wal.common.compat:was_dataclass",
     "wal.frame:RecordHeader": "wal.common.compat:was_dataclass",
@@ -963,7 +968,7 @@ ADAPTED: Final[dict[str, str]] = {
     "wal.recovery:TornTail": "wal.common.compat:was_dataclass",
     "wal.segment:LogIdentity": "wal.common.compat:was_dataclass",
 }
-"""Classes and commands that also work as in an earlier release, and the function that adapts each in place.
+"""Classes that also work as in an earlier release, and the function that adapts each in place.
 
 It runs when the module is imported, so the module itself shows only today's interface.
 """

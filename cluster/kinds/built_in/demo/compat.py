@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import fields
+from functools import wraps
 from types import MethodType
 from typing import Any, Final, TypeVar
 
@@ -29,6 +30,14 @@ def with_inspector_members(cls: _Class) -> _Class:
     """Let `demo.now` stand for `demo.inspector.now`, and so on. `Demo` once was its own inspector."""
     for name in _MEMBERS:
         setattr(cls, name, _Forwarded(name))
+    play = vars(cls)["play"]
+
+    @wraps(play)
+    def with_overrides(demo: Any, *given: Any, **named: Any) -> Iterator[None]:
+        follow_overrides(demo)
+        yield from play(demo, *given, **named)
+
+    cls.play = with_overrides  # type: ignore[attr-defined]  # `Demo` has it
     return cls
 
 

@@ -19,7 +19,6 @@ from cluster.chaos.report import conclude
 from cluster.chaos.scenario import SECONDS_MAX, ScenarioCluster
 from cluster.check.budget import Budget
 from cluster.client.api import Client
-from cluster.kinds.built_in.demo.compat import follow_overrides, with_inspector_members
 from cluster.kinds.built_in.demo.inspector import DemoInspector
 from cluster.kinds.built_in.demo.summary import DemoSummary
 from cluster.kinds.built_in.demo.tour import Countdown, TourPlayer, check_steps, load_tour
@@ -36,7 +35,6 @@ SLOW_WRITE_TIMEOUT_S: Final = 50.0
 """In a slow cluster, each split vote delays the next write by up to 8 s."""
 
 
-@with_inspector_members
 class Demo:
     """One demo on a running cluster. Close it at the end."""
 
@@ -61,7 +59,6 @@ class Demo:
         """Start writing, and play the tour in about this time, at least 1 s. Yields while it waits."""
         cluster, evidence = self.cluster, self.evidence
         evidence.scenario = scenario = evidence.scenario.lasting(max(1, seconds))
-        follow_overrides(self)
         self._run = run.Run(cluster, evidence, None, inspector=self.inspector)
         self._open.enter_context(self._run)
         self._player = TourPlayer(
