@@ -16,7 +16,7 @@ from cluster.system.text import printable
 from node.disk.records import DATA_KINDS, SYNC_KINDS, Operation
 
 ROWS_MAX: Final = 2_000
-_NAMED_MAX: Final = 3
+_NAMED_MAX: Final = 2
 _CONTEXT: Final = 100
 """Operations before the cut in the timeline of a failure, besides those that were lost."""
 _MODELS: Final = {
@@ -63,6 +63,7 @@ class Cause:
         self._trace = recording.trace[: self._cut.position]
         self.lost = [one for one in self._cut.pending.changes if one.number in self._damaged]
         known = {x.operation.number: x.operation for x in self._trace}
+        known = {number: one for number, one in known.items() if number not in recording.failed}
         known |= {one.number: one for one in self._cut.pending.changes}
         self.stored = [
             one for number, one in sorted(known.items())
@@ -73,9 +74,9 @@ class Cause:
 
     @property
     def key(self) -> tuple[object, ...]:
-        """Equal for failures that have the same remedy."""
-        syncs = frozenset((one.call, one.after.kind in DATA_KINDS) for one in self.missing)
-        return self._failure.checked.answer, syncs, bool(self.lost)
+        """Equal for failures that have the same kind of remedy."""
+        syncs = frozenset(one.after.kind in DATA_KINDS for one in self.missing)
+        return self._failure.checked.answer, syncs
 
     def reason(self) -> str:
         """Return when it happened."""
@@ -126,6 +127,8 @@ class Cause:
             yield Row("lost", "not on the disk", in_words(operation))
         elif operation.number in self._damaged:
             yield Row("torn", "torn", in_words(operation))
+        elif operation.number in self._recording.failed:
+            yield Row("skipped", "call failed", in_words(operation))
         else:
             label = "done" if operation.kind in SYNC_KINDS else "on the disk"
             yield Row("stored", label, in_words(operation))
@@ -155,8 +158,9 @@ class Cause:
         printed = {x.operation.number: x.printed for x in self._trace}
         start = printed.get(lost.number, self._cut.printed)
         later = [one for one in self.stored if one.number > lost.number]
-        # The program's next step is rarely another write to the same file.
-        step = next((x for x in later if x.kind != "write" or x.path != lost.path), None)
+        renames = (x for x in later if x.kind in ("rename", "link") and x.inode == lost.inode)
+        others = (x for x in later if x.kind != "write" or x.inode != lost.inode)
+        step = next(renames, None) or next(others, None)
         if printed.get(step.number if step else -1, self._cut.printed) > start:
             line = bytes(self._recording.printed[start : start + 40]).partition(b"\n")[0]
             return f'printing "{printable(line)}"'
@@ -172,7 +176,8 @@ def overview(recording: Recording, answers: Mapping[int, Counter[Answer]]) -> li
     rows, printed = list[Row](), 0
     for position, (operation, upto) in enumerate(recording.trace[:ROWS_MAX]):
         rows += _printed(recording, printed, upto)
-        rows.append(Row(*_result(answers.get(position)), in_words(operation)))
+        remark = " (the call failed)" if operation.number in recording.failed else ""
+        rows.append(Row(*_result(answers.get(position)), in_words(operation) + remark))
         printed = upto
     if (more := recording.operations - ROWS_MAX) > 0:
         rows.append(Row("skipped", "", f"… {more:,} more operations"))

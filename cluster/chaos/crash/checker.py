@@ -81,7 +81,7 @@ class Checker:
             answer = Answer.LOST if is_loss or not isinstance(error, Exception) else Answer.NO_START
             text = f"raised {type(error).__name__}"
             message = "".join(traceback.format_exception_only(error))
-            lines = last_lines("\n".join(message.splitlines()[:4]).encode(errors="replace"))
+            lines = last_lines("\n".join(message.splitlines()[:3]).encode(errors="replace"))
         return Checked(answer, text, lines, time.monotonic() - began)
 
     def save(self, script: Path) -> bool:

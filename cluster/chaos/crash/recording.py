@@ -43,6 +43,8 @@ _COPYING_S_FREE: Final = 0.1
 _LINGER_S: Final = 2.0
 """After the program's end, its children may run until they have left the disk alone for so long."""
 _TICK_S: Final = 0.01
+_REMOVALS: Final = ("rename", "unlink", "rmdir")
+_CREATIONS: Final = ("create", "mkdir", "link", "symlink")
 
 
 class Cut(NamedTuple):
@@ -70,6 +72,8 @@ class Recording:
 
     cuts: list[Cut] = field(default_factory=list)
     trace: list[Traced] = field(default_factory=list)
+    failed: set[int] = field(default_factory=set)
+    """The numbers of the traced calls that changed no name, as the first rename of `mv` onto a file."""
     operations: int = 0
     printed: bytearray = field(default_factory=bytearray)
     exit_code: int | None = None
@@ -99,16 +103,16 @@ class Recorder:
         recording = self._recording
         self._disk.hook = self._before
         self._output, far = os.pipe()
-        try:
-            os.set_blocking(self._output, False)
-            self._wait(self._start(far, errors), show)
-        finally:
-            try:
-                self._disk.kill()
-                self._read()
-            finally:
-                os.close(self._output)
+        os.set_blocking(self._output, False)
+        with contextlib.ExitStack() as stack:  # it runs from the last line to the first
+            stack.callback(os.close, self._output)
+            process = self._start(far, errors)
+            stack.callback(self._read)
+            stack.callback(process.wait)
+            stack.callback(self._disk.kill)
+            self._wait(process, show)
         printed = self._whole_lines if recording.exit_code is None else len(recording.printed)
+        self._note_failure()
         recording.figures = self._disk.figures()
         last = self._disk.pending().freeze(self._scratch.base / "end")
         recording.cuts.append(Cut(recording.operations, None, printed, last))
@@ -158,6 +162,7 @@ class Recorder:
     def _before(self, operation: Operation) -> None:
         recording, printed, rank = self._recording, self._read(), self._ranks.random()
         position, began = recording.operations, time.monotonic()
+        self._note_failure()
         recording.operations += 1
         if position < TRACED_MAX:
             recording.trace.append(Traced(operation, printed))
@@ -169,6 +174,16 @@ class Recorder:
                 self._thin_out()
             self._copying_s += time.monotonic() - began
         recording.last_operation_s = time.monotonic() - self._began
+
+    def _note_failure(self) -> None:
+        """Look at the names of the previous operation, which has ended."""
+        recording = self._recording
+        if not 0 < recording.operations <= TRACED_MAX:
+            return
+        last = recording.trace[-1].operation
+        exists = os.path.lexists(self._scratch.directory / (last.source or last.path))
+        if last.kind in (_REMOVALS if exists else _CREATIONS):
+            recording.failed.add(last.number)
 
     def _freeze(self, position: int) -> Pending | None:
         """Return None if another thread stored into a mapped file meanwhile: that copy never existed."""

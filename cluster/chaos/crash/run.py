@@ -64,7 +64,7 @@ def run_crash_test(
 ) -> RunResult:
     """Run a crash test, and write its report into a new directory below `out`.
 
-    Raises `CommandError`, and KeyboardInterrupt. Then no directory is left, unless it has a report.
+    Raises `CommandError`, and KeyboardInterrupt. Then no directory is left.
     """
     if reason := refusal():
         raise UnsupportedFaultError(f"crash-test cannot cut the power here: {reason}")
@@ -181,7 +181,7 @@ class _CrashTest:
         self._found += self._judge_failures(search, recording, end) or [
             self._passed(search, is_done)
         ]
-        record.timelines["The cut before each operation"] = overview(recording, search.answers)
+        record.timelines["Outcomes of the cut before each operation"] = overview(recording, search.answers)
         self._notes += self._coverage(recording, search, is_done)
 
     def _judge_program(self, recording: Recording) -> Finding:
@@ -268,7 +268,7 @@ class _CrashTest:
         elif is_done:
             yield "covered: a seeded sample of the cuts, and the one at the end"
         elif search.failures:
-            yield "covered: a seeded sample; the search ended early"
+            yield "covered: only a part, because the search ends early after failures"
         else:
             yield "covered: a seeded sample of the states, until --time-limit"
         if recording.has_left_children:

@@ -28,7 +28,7 @@ from node.disk import tree
 HOME_VARIABLE: Final = "RAFTDECK_CWD"
 _REDIRECTED: Final = 'cd "$1" && exec /bin/sh -c "$2" <"$3" >>"$4" 2>&1'
 _TAIL_BYTES: Final = 4_096
-_TAIL_LINES: Final = 4
+_TAIL_LINES: Final = 3
 _LINE_CHARACTERS_MAX: Final = 200
 
 
@@ -100,8 +100,8 @@ def last_lines_of(path: Path) -> list[str]:
 
 
 def last_lines(output: bytes) -> list[str]:
-    """Return the end of an output, fit for a terminal."""
-    lines = [line.rstrip() for line in output[-_TAIL_BYTES:].splitlines() if line.strip()]
+    """Return the end of an output, fit for a terminal, and without the carets of a traceback."""
+    lines = [line.rstrip() for line in output[-_TAIL_BYTES:].splitlines() if line.strip(b" \t^~")]
     return [printable(line)[:_LINE_CHARACTERS_MAX] for line in lines[-_TAIL_LINES:]]
 
 
