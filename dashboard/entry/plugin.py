@@ -14,6 +14,7 @@ import random
 import sys
 from collections.abc import Generator, Iterator
 from pathlib import Path
+from types import CodeType
 from typing import TYPE_CHECKING, Any, Final
 
 import pytest
@@ -81,6 +82,18 @@ def _raftdeck_pool(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster
         yield pool
 
 
+def _names_disk(code: CodeType | None) -> bool:
+    """Tell whether a test uses `cluster.disk`, or the knob `sync_ms`. A watcher cannot join a running process.
+
+    A fault that this misses, such as one in a helper, is refused with the advice to pass `power_loss=True`.
+    """
+    if code is None:
+        return False
+    inner = (one for one in code.co_consts if isinstance(one, CodeType))
+    keywords = (word for one in code.co_consts if isinstance(one, tuple) for word in one)
+    return "disk" in code.co_names or "sync_ms" in keywords or any(map(_names_disk, inner))
+
+
 @pytest.fixture
 def raftdeck(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deck]:
     """Start real clusters that a test can break: `raftdeck.cluster(5)`, `.etcd(3)`, `.kafka(3)`, `.play(FILE)`.
@@ -100,6 +113,9 @@ def raftdeck(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deck]:
     pool, failures = request.getfixturevalue("_raftdeck_pool"), request.session.testsfailed
     deck = _DECKS[request.node] = Deck(directory, request.node.name, seed, pool=pool)
     deck.real = request.config.getoption("--raftdeck-real")
+    deck.watches_disks = _names_disk(
+        getattr(getattr(request.node, "function", None), "__code__", None)
+    )
     yield deck
     del _DECKS[request.node]
     if request.session.testsfailed > failures:

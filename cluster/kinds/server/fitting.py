@@ -1,12 +1,14 @@
 """Turns a scenario into one for a real server, and says what that changes.
 
 A user's scenario runs as it is written, or is refused. Those that come with raftdeck were written for nodes that fail
-over in 0.3 s, so they are stretched. They also lose their faults of clocks, which only sharpen their other faults.
+over in 0.3 s, so they are stretched. They also lose their faults of clocks, which only sharpen their other faults,
+and their mixes lose the faults that a right server need not survive.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
@@ -41,7 +43,10 @@ def adapted(scenario: Scenario, api: Api | None, *, traffic: Traffic | None = No
         return scenario
     changes = [f"left out: {x.do}" for x in scenario.step if x.do.startswith("clock ")]
     scenario = replace(scenario, step=tuple(_without_frozen_proofs(_without_clocks(scenario.step))))
-    scenario = replace(scenario, workload=traffic or scenario.workload)
+    mix = {line: weight for line, weight in scenario.mix.items() if not _why_unsuited(line, api)}
+    if left := [parse_command(line).verb.command for line in scenario.mix if line not in mix]:
+        changes.append(f"left out: {', '.join(dict.fromkeys(left))}")
+    scenario = replace(scenario, workload=traffic or scenario.workload, mix=mix)
     if api == "kafka":
         if (kind := scenario.workload.kind) != "log":
             changes.append(f"the workload log replaces {kind}")
@@ -51,14 +56,40 @@ def adapted(scenario: Scenario, api: Api | None, *, traffic: Traffic | None = No
     return scenario.lasting(STRETCH[api] * scenario.seconds).noting(*changes)
 
 
-def fitted(scenario: Scenario, server: str, api: Api | None) -> Scenario:
-    """Return the scenario for a server. Raises `UnsupportedFaultError` or `UsageError`."""
+def unsuited(scenario: Scenario, api: Api | None) -> str:
+    """Say why a right server may not pass a scenario that comes with raftdeck; "" if it must."""
+    return next(
+        filter(None, (_why_unsuited(step.do, api) for step in scenario.step if step.do)), ""
+    )
+
+
+def _why_unsuited(line: str, api: Api | None) -> str:
+    if is_tune(line):
+        return ""
+    verb, _, options = parse_command(line)
+    if verb.group == "file":
+        return "a server need not notice damaged files"
+    if verb.group == "disk" and api == "kafka":
+        return "Kafka does not sync its records by default"
+    if verb.name == "disk-full":
+        return "a server may have reserved its space, and notice a full disk late"
+    if str(options.get("point", "")).startswith("snap."):
+        return "a server takes its snapshots seldom, and in its own way"
+    return ""
+
+
+def fitted(scenario: Scenario, server: str, api: Api | None, *, may_watch: bool = True) -> Scenario:
+    """Return the scenario for a server. Raises `UnsupportedFaultError` or `UsageError`.
+
+    `may_watch` is false for a cluster that already runs without power-loss mode.
+    """
+    refusal = partial(_refusal, may_watch=may_watch)
     if api is None:
         raise UsageError(
             f"no workload speaks the protocol of {server}; test it with your own client, in `raftdeck run` or"
             " `with raftdeck.cluster(3, server=RECIPE)` (docs/how-to/test-real-servers.md)"
         )
-    if problem := next(_obstacles(scenario, api), ""):
+    if problem := next(_obstacles(scenario, api, refusal), ""):
         raise UnsupportedFaultError(problem)
     given, limits = scenario.cluster, scenario.invariants
     shape = ScenarioCluster(server=server, **{key: getattr(given, key) for key in _KEPT})
@@ -66,7 +97,7 @@ def fitted(scenario: Scenario, server: str, api: Api | None) -> Scenario:
     unused = [f"cluster.{key}" for key in keys if getattr(given, key) != getattr(shape, key)]
     unmeasured = dict.fromkeys(("memory_mb_max", "descriptors_max"))
     unused += [f"invariants.{key}" for key in unmeasured if getattr(limits, key) is not None]
-    mix = {line: weight for line, weight in scenario.mix.items() if not _refusal(line)}
+    mix = {line: weight for line, weight in scenario.mix.items() if not refusal(line)}
     unused += dict.fromkeys(
         x if is_tune(x) else parse_command(x).verb.command for x in scenario.mix if x not in mix
     )
@@ -81,11 +112,11 @@ def fitted(scenario: Scenario, server: str, api: Api | None) -> Scenario:
     return scenario.noting(f"left out: {', '.join(unused)}") if unused else scenario
 
 
-def _obstacles(scenario: Scenario, api: Api) -> Iterator[str]:
-    yield from filter(None, (_refusal(step.do) for step in scenario.step if step.do))
+def _obstacles(scenario: Scenario, api: Api, refusal: Callable[[str], str]) -> Iterator[str]:
+    yield from filter(None, (refusal(step.do) for step in scenario.step if step.do))
     drawn = replace(scenario, step=(), mix={}, seconds=20 * scenario.nemesis.interval_s)
-    yield from filter(None, (_refusal(step.do) for step in drawn.steps_of(0)))
-    if all(refusals := [_refusal(line) for line in scenario.mix]):
+    yield from filter(None, (refusal(step.do) for step in drawn.steps_of(0)))
+    if all(refusals := [refusal(line) for line in scenario.mix]):
         yield from refusals
     if scenario.cluster.hold or any(step.expect.startswith("logs ") for step in scenario.step):
         yield "raftdeck cannot hold the messages of a real server, or read its log"
@@ -97,7 +128,7 @@ def _obstacles(scenario: Scenario, api: Api) -> Iterator[str]:
         yield f"the workload {traffic.kind} does not speak {api}'s API; these do: {able}"
 
 
-def _refusal(line: str) -> str:
+def _refusal(line: str, *, may_watch: bool) -> str:
     try:
         if is_tune(line):
             parse_tune(line, KIND)
@@ -106,6 +137,8 @@ def _refusal(line: str) -> str:
             check_fits(verb, options, KIND)
             if verb.name in KIND.needs_power_loss:
                 check_watchable(verb.command, KIND)
+                if not may_watch:
+                    return f"{verb.command} needs a cluster in power-loss mode (up --power-loss)"
     except UsageError as error:
         return str(error)
     return ""

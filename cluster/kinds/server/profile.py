@@ -16,7 +16,8 @@ from cluster.supervisor.children.processes import NodeProgram
 def _fit(scenario: Scenario, program: NodeProgram | None, cluster: LocalCluster | None) -> Scenario:
     server = server_of(program, cluster)
     assert server is not None
-    return fitted(scenario, *server)
+    knobs = None if cluster is None else cluster.frame().knobs
+    return fitted(scenario, *server, may_watch=knobs is None or knobs.power_loss)
 
 
 PROFILE: Final = Profile(

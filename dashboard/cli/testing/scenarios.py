@@ -288,7 +288,7 @@ def _loaded(name: str, given: dict[str, Any]) -> list[Scenario]:
 def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> list[Scenario]:
     """Return the scenarios of one argument, with the options applied."""
     from cluster.chaos.run import for_nodes
-    from cluster.kinds.server.fitting import adapted
+    from cluster.kinds.server.fitting import adapted, unsuited
     from cluster.kinds.server.settings import server_of
 
     def leave_out(scenario: Scenario, reason: str) -> None:
@@ -342,6 +342,9 @@ def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> l
             ):
                 raise
             leave_out(found, f"{found.name}: {error}")
+            continue
+        if name == "all" and server and (why := unsuited(scenario, server[1])):
+            leave_out(found, f"{found.name}: {why}; name the scenario to run it")
             continue
         chosen.append(scenario.lasting(given["length"] or scenario.seconds))
         check(chosen[-1])

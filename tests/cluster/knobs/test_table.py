@@ -5,10 +5,11 @@ from dataclasses import fields
 import pytest
 
 from cluster.chaos.scenario import Scenario, ScenarioCluster, Step, check
+from cluster.kinds.names import load_kind
 from cluster.kinds.program import KIND as GUEST
 from cluster.knobs.nodes import changed, leavers, policy_of, with_policy
 from cluster.knobs.steps import parse_tune
-from cluster.knobs.table import KNOBS, read_changes
+from cluster.knobs.table import KNOBS, read_changes, with_watching
 from cluster.sim.scenario import simulate_scenario
 from cluster.system.exits import CommandError, UsageError
 from cluster.view.knobs import Knobs
@@ -50,8 +51,18 @@ def test_a_bad_value_is_refused_with_the_valid_ones(name, value, message):
         read_changes({name: value})
 
 
-@pytest.mark.parametrize("name", KNOBS)
-def test_a_users_program_has_no_knobs(name):
+def test_the_sync_time_of_a_real_server_comes_and_goes_with_power_loss_mode():
+    server, on = load_kind("server"), Knobs(power_loss=True, sync_ms=4)
+    assert with_watching({"sync_ms": 4}, Knobs(), server) == {"sync_ms": 4, "power_loss": True}
+    assert with_watching({"sync_ms": 2}, on, server) == {"sync_ms": 2}
+    assert with_watching({"power_loss": False}, on, server) == {"sync_ms": 0, "power_loss": False}
+    assert with_watching({"sync_ms": 4}, Knobs(), GUEST) == {"sync_ms": 4}
+    with pytest.raises(UsageError, match="needs power-loss mode"):
+        with_watching({"sync_ms": 4, "power_loss": False}, on, server)
+
+
+@pytest.mark.parametrize("name", [name for name in KNOBS if name not in ("sync_ms", "power_loss")])
+def test_a_users_program_has_only_the_knobs_of_its_disk(name):
     with pytest.raises(UsageError, match="program"):
         read_changes({name: KNOBS[name].steps[0]}, GUEST)
 

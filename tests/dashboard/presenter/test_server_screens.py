@@ -88,7 +88,13 @@ def test_rates_use_the_times_at_which_the_counters_were_read():
 
 def test_the_dashboard_offers_to_heal_only_what_it_can_break():
     verbs = verbs_for(SERVER, ACTIONS_BY_NAME.values())
-    assert {verb.group for verb in verbs if verb.word == "heal"} == {"node", "net", "client"}
+    assert {verb.group for verb in verbs if verb.word == "heal"} == {
+        "node",
+        "net",
+        "client",
+        "disk",
+        "file",
+    }
 
 
 def test_the_ring_says_why_it_shows_no_messages():

@@ -8,29 +8,71 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.chaos.deck import Deck, VerdictError
-from cluster.chaos.run import for_nodes
+from cluster.chaos.run import for_nodes, spec_of
 from cluster.chaos.scenario import Nemesis, Scenario, as_toml, load, names
-from cluster.kinds.server.fitting import adapted, fitted
+from cluster.kinds.server.fitting import adapted, fitted, unsuited
 from cluster.system.exits import UnsupportedFaultError, UsageError
+from node.disk.support import static_refusal
 from tests.support.servers import toy_recipe
 
 ON_ETCD = [
     "bridge-and-ring", "cloudflare-link", "heal-leader-crash", "one-way-leader", "pause-leader-read", "random",
     "pause-storm-backlog", "rejoin-high-term", "restart-all-skewed",
 ]  # fmt: skip
+OF_DISKS = [
+    "crash-before-save", "disk-error-partition", "fsyncgate", "power-cut-all", "power-cut-partition", "torn-tail",
+]  # fmt: skip
+ONLY_BY_NAME = [
+    "amnesia-rejoin",
+    "disk-swap",
+    "enospc-rolling",
+    "wal-truncate-mid",
+]
+needs_watcher = pytest.mark.skipif(bool(static_refusal()), reason=str(static_refusal()))
 
 
 def fit(scenario, api="etcd"):
     return fitted(adapted(scenario, api), api, api)
 
 
+@needs_watcher
 def test_every_scenario_fits_or_is_refused_and_a_fitted_one_can_be_run_again(tmp_path):
-    for name in set(names()) - set(ON_ETCD):
+    fitting = {*ON_ETCD, *OF_DISKS, *ONLY_BY_NAME}
+    for name in set(names()) - fitting:
         with pytest.raises(UnsupportedFaultError):
             fit(load(name))
-    for name in ON_ETCD:
+    assert {name for name in fitting if unsuited(load(name), "etcd")} == set(ONLY_BY_NAME)
+    assert {name for name in fitting if not unsuited(load(name), "kafka")} == set(ON_ETCD)
+    for name in fitting:
         (tmp_path / "again.toml").write_text(as_toml(first := fit(load(name))))
         assert fit(load(tmp_path / "again.toml")) == first
+
+
+@needs_watcher
+def test_only_a_scenario_with_a_disk_fault_watches_the_server(tmp_path):
+    watched = [x for x in (*ON_ETCD, *OF_DISKS) if spec_of(fit(load(x)), 1, tmp_path).power_loss]
+    assert watched == ["random", *OF_DISKS]
+    assert not fit(load("random"), "kafka").needs_power_loss
+    assert fit(Scenario("mine", mix={"disk slow n1": 1})).needs_power_loss
+    assert fit(Scenario("mine", nemesis=Nemesis(("powercut",)))).needs_power_loss
+    assert not fit(Scenario("mine", mix={"file flip n1 --files *.wal": 1})).needs_power_loss
+
+
+@needs_watcher
+def test_a_running_cluster_without_power_loss_mode_gets_no_disk_fault():
+    assert not fitted(load("random"), "etcd", "etcd", may_watch=False).needs_power_loss
+    with pytest.raises(UnsupportedFaultError, match="disk powercut needs a cluster in power-loss"):
+        fitted(load("power-cut-all"), "etcd", "etcd", may_watch=False)
+
+
+def test_a_system_without_the_watcher_refuses_a_disk_fault_by_name(monkeypatch):
+    monkeypatch.setattr("node.disk.support.refusal", lambda: "it needs Linux")
+    with pytest.raises(
+        UnsupportedFaultError, match=r"disk powercut does not work .*: it needs Linux"
+    ):
+        fit(load("power-cut-all"))
+    assert not fit(load("random")).needs_power_loss
+    assert fit(load("wal-truncate-mid")).faults
 
 
 def test_the_step_after_a_fault_of_clocks_selects_its_nodes():
@@ -50,7 +92,7 @@ def test_the_step_after_a_fault_of_clocks_selects_its_nodes():
     [
         (replace(load("pause-leader-read"), title="mine"), "clock drift does not work"),
         (Scenario("mine", nemesis=Nemesis(("kill", "loss"))), "net loss does not work"),
-        (Scenario("mine", mix={"disk full n1": 1}), "disk full does not work"),
+        (Scenario("mine", mix={"file snapshot n1": 1}), "file snapshot does not work"),
         (Scenario("mine"), "register does not speak kafka's API; these do: log"),
     ],
 )

@@ -1,0 +1,195 @@
+"""The faults of disks and files reach a server from a recipe, and the own files of a user's program."""
+
+import contextlib
+import sys
+import threading
+from pathlib import Path
+
+import psutil
+import pytest
+
+from cluster.chaos.deck import Deck, VerdictError
+from cluster.check.verdict import Verdict
+from cluster.system.exits import OperationFailedError
+from node.disk.panel import Panel
+from node.disk.support import static_refusal
+from node.fault_fields import FILES, JOURNAL
+from tests.support.servers import ask, servers, toy_recipe
+
+pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
+needs_watcher = pytest.mark.skipif(bool(static_refusal()), reason=str(static_refusal()))
+WAIT_S = 60
+JOURNAL_NODE = Path(__file__).parents[1] / "program" / "nodes" / "own_journal.py"
+CUT = """
+title = "A power cut after acknowledged writes."
+seconds = 1
+cluster = { nodes = 1 }
+workload = { kind = "g-set", rate = 50, settle_s = 0.1 }
+step = [{ at = 0, expect = "writes" }, { at = 0.2, do = "disk powercut all --for 10ms", expect = "writes" }]
+"""
+
+
+def words(cluster, node=1):
+    return (cluster.spec.node_dir(node) / FILES / "words.log").read_text()
+
+
+def say(cluster, line, node=1):
+    return ask(cluster.server_endpoints()[node], line)
+
+
+def is_traced(cluster):
+    children = psutil.Process(cluster.frame().node(1).process.pid).children()
+    return any("TracerPid:\t0" not in Path(f"/proc/{x.pid}/status").read_text() for x in children)
+
+
+@pytest.fixture
+def watched(home):
+    with servers(home, toy_recipe(home), nodes=1, power_loss=True) as cluster:
+        assert say(cluster, "sync kept,") == "ok"
+        yield cluster
+    assert not (cluster.spec.node_dir(1) / JOURNAL).exists()
+
+
+@needs_watcher
+def test_a_cut_loses_exactly_what_was_not_synced_whatever_came_before(watched):
+    def kill_and_start():
+        watched.node.kill(1)
+        assert words(watched) == "kept,lost"
+        watched.node.start(1)
+
+    for before in (lambda: None, lambda: watched.node.pause(1), kill_and_start):
+        assert say(watched, "write lost") == "ok"
+        watched.wait_for(lambda x: x.node(1).disk and x.node(1).disk.unsynced_bytes == 4, WAIT_S)
+        before()
+        (note,) = watched.disk.powercut(1).notes
+        assert ("own files: 4 bytes" in note, words(watched)) == (True, "kept,")
+        watched.node.start(1)
+    say(watched, "write stays")
+    watched.node.restart(1)
+    watched.disk.powercut(1)
+    assert words(watched) == "kept,stays"
+
+
+@needs_watcher
+def test_errors_a_full_disk_and_a_lie_reach_the_server_with_their_proofs(watched):
+    for strike, answer in ((watched.disk.fail, "EIO"), (watched.disk.full, "ENOSPC")):
+        strike(1, seconds=600)
+        assert say(watched, "sync x") == answer
+        watched.disk.heal(1)
+    assert say(watched, "sync y") == "ok"
+    synced = words(watched)
+    watched.disk.lie(1, seconds=600)
+    assert say(watched, "sync lost") == "ok"
+    watched.disk.heal(1)
+    watched.disk.powercut(1)
+    assert words(watched) == synced
+    assert [bool(fault.strikes) for fault in watched.faults()] == [True] * 4
+
+
+@needs_watcher
+def test_a_stalled_sync_shows_in_the_status_and_a_slow_one_in_the_latency(watched):
+    watched.disk.stall(1, seconds=600)
+    answers = []
+    writer = threading.Thread(target=lambda: answers.append(say(watched, "sync late")))
+    writer.start()
+    watched.wait_for(lambda x: x.node(1).snapshot.wal.stalled_ns > 2e8, WAIT_S)
+    assert answers == []
+    watched.disk.heal(1)
+    writer.join()
+    assert answers == ["ok"]
+    watched.tune(sync_ms=1000)
+    say(watched, "sync slow")
+    watched.wait_for(lambda x: x.node(1).disk.fsync_p99_ns > 9e8, WAIT_S)
+
+
+@needs_watcher
+def test_a_server_may_end_after_a_disk_error_and_not_without_one(home):
+    deck = Deck(home, watches_disks=True)
+    with deck.cluster(1, server=toy_recipe(home)) as cluster:
+        cluster.disk.fail(1)
+        say(cluster, "sync! x")
+        cluster.wait_for(lambda frame: not frame.node(1).process.state.alive, WAIT_S)
+    with (
+        pytest.raises(VerdictError, match="no crash"),
+        deck.cluster(1, server=toy_recipe(home)) as cluster,
+    ):
+        cluster.disk.slow(1)
+        say(cluster, "sync x")
+        say(cluster, "exit")
+        cluster.wait_for(lambda frame: not frame.node(1).process.state.alive, WAIT_S)
+
+
+@needs_watcher
+def test_after_a_cut_in_doubt_even_a_crash_is_unknown(home):
+    deck = Deck(home, watches_disks=True)
+    with pytest.raises(VerdictError, match="proves nothing: n1: it hides") as raised:  # noqa: SIM117
+        with deck.cluster(1, server=toy_recipe(home)) as cluster:
+            say(cluster, "write stays")
+            Panel(cluster.spec.node_dir(1) / JOURNAL).cast_doubt("it hides")
+            cluster.disk.powercut(1)
+            assert words(cluster) == "stays"
+            cluster.node.start(1)
+            say(cluster, "exit")
+            cluster.wait_for(lambda frame: not frame.node(1).process.state.alive, WAIT_S)
+    assert raised.value.result.verdict is Verdict.UNKNOWN
+
+
+@needs_watcher
+def test_a_server_is_watched_only_from_the_restart_that_asks_for_it(home):
+    with servers(home, toy_recipe(home), nodes=1) as cluster:
+        assert not is_traced(cluster)
+        with pytest.raises(OperationFailedError, match="tune --power-loss on --restart"):
+            cluster.disk.slow(1)
+        cluster.tune(power_loss=True, restart=True)
+        assert is_traced(cluster)
+        cluster.disk.slow(1)
+
+
+def test_files_are_damaged_by_a_pattern_without_a_watcher(home):
+    recipe = toy_recipe(home)
+    with Deck(home).cluster(1, server=recipe) as cluster:
+        say(cluster, "write " + "x" * 100)
+        with pytest.raises(OperationFailedError, match=r"no file of n1 matches.*words\.log"):
+            cluster.file.flip(1, files="*.wal")
+        cluster.disk.flip(1, files="*.log", offset=3, bit=0)
+        assert words(cluster) == "xxxy" + "x" * 96
+        cluster.file.truncate(1)
+        cluster.file.heal(1)
+        assert 25 <= len(words(cluster)) <= 50
+        cluster.file.wipe(1, files="w*")
+        cluster.file.heal(1)
+        assert [path.name for path in (cluster.spec.node_dir(1) / FILES).iterdir()] == ["role"]
+
+
+@needs_watcher
+@pytest.mark.parametrize(("arguments", "verdict"), [(["sync"], Verdict.PASS), ([], Verdict.FAIL)])
+def test_a_program_passes_a_cut_only_if_it_syncs_its_own_file(home, arguments, verdict):
+    (home / "cut.toml").write_text(CUT)
+    deck = Deck(home)
+    with contextlib.suppress(VerdictError):
+        deck.play(home / "cut.toml", bin=[sys.executable, JOURNAL_NODE, *arguments])
+    assert deck.results[0].verdict is verdict, deck.results[0]
+
+
+def test_a_cut_that_misses_the_own_files_of_a_program_is_no_pass(home):
+    cluster_of = Deck(home).cluster(1, bin=[sys.executable, JOURNAL_NODE])
+    with (
+        pytest.raises(VerdictError, match="own files are not watched") as raised,
+        cluster_of as cluster,
+    ):
+        cluster.disk.powercut("all")
+    assert raised.value.result.verdict is Verdict.UNKNOWN
+
+
+@needs_watcher
+def test_the_fixture_watches_a_server_if_the_test_names_a_disk_fault(raftdeck, home):
+    with raftdeck.cluster(1, server=toy_recipe(home)) as cluster:
+        say(cluster, "write lost")
+        cluster.disk.powercut(1)
+        assert not (cluster.spec.node_dir(1) / FILES / "words.log").exists()
+
+
+@needs_watcher
+def test_the_fixture_does_not_watch_the_server_of_another_test(raftdeck, home):
+    with raftdeck.cluster(1, server=toy_recipe(home)) as cluster:
+        assert not is_traced(cluster)
