@@ -137,7 +137,7 @@ def run(cluster: LocalCluster, tell: Callable[[str], object] = say) -> None:
                 break
             time.sleep(0.01 * attempt)
         else:
-            raise OperationFailedError("this cluster has an archiver already")
+            raise OperationFailedError("this cluster already has an archiver")
         work = Work(admin, directory, tell)
         while True:
             if not work.turn():

@@ -289,7 +289,7 @@ class Warehouse(Closing):
         for segment in segments:
             if segment.file not in self._intact and crc_of(pins / segment.file) != segment.crc:
                 path = self._directory / segment.file
-                raise QueryError(f"the segment {path} is damaged; put a good copy back")
+                raise QueryError(f"the segment {path} is damaged; restore an intact copy")
             self._intact.add(segment.file)
 
     def _table(

@@ -230,7 +230,7 @@ def read_evidence(directory: Path) -> Evidence:
         evidence = msgspec.json.decode((directory / EVIDENCE).read_bytes(), type=Evidence)
         evidence.take(msgspec.json.decode((directory / FAULTS).read_bytes(), type=list[FaultTruth]))
     except (OSError, msgspec.DecodeError) as error:
-        raise UsageError(f"{directory}: this is no complete run: {error}") from None
+        raise UsageError(f"{directory}: not a complete run: {error}") from None
     return evidence
 
 

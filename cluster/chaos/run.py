@@ -76,7 +76,9 @@ def run_scenario(
     if cluster is not None and any(
         profile_for(kind).needs_new_nodes for kind in (scenario.kind, cluster.spec.kind)
     ):
-        raise UsageError("a test of your own node needs new nodes that have no state: no --cluster")
+        raise UsageError(
+            "a test of your own node needs new nodes that have no state: leave out --cluster"
+        )
     scenario = for_nodes(scenario, program, cluster)
     evidence = Evidence(scenario, seed, command=command_of(bin))
     evidence.notes += _omissions(scenario, cluster, on)
@@ -114,7 +116,10 @@ def _omissions(scenario: Scenario, cluster: LocalCluster | None, on: str) -> Ite
     if unused := unused_keys(scenario):
         yield f"the workload {scenario.workload.kind} ignores {', '.join(unused)}"
     if cluster is not None and (own := scenario.chosen("cluster", without=_OF_ANY_CLUSTER)):
-        yield f"the running cluster keeps its own settings, whatever these say: {', '.join(own.values())}"
+        yield (
+            "the running cluster keeps its own settings, and ignores these:"
+            f" {', '.join(own.values())}"
+        )
     if (on or (cluster and cluster.spec.on)) and scenario.invariants.descriptors_max is not None:
         yield "invariants.descriptors_max is not checked for nodes on other hosts"
 

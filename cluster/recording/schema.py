@@ -186,7 +186,7 @@ def _check(database: sqlite3.Connection, path: Path) -> int:
     [(application,)] = database.execute("PRAGMA application_id").fetchall()
     [(version,)] = database.execute("PRAGMA user_version").fetchall()
     if application != _APPLICATION:
-        raise UsageError(f"{path}: not a recording of raftdeck")
+        raise UsageError(f"{path}: not a raftdeck recording")
     if not 2 <= version <= VERSION:
         raise UnfitEnvironmentError(
             f"{path}: version {version} is newer than {VERSION}, the newest that this raftdeck reads;"
@@ -198,7 +198,7 @@ def _check(database: sqlite3.Connection, path: Path) -> int:
 def unreadable(path: Path, error: Exception) -> CommandError:
     """Return an explanation for a file that SQLite cannot read."""
     if getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_NOTADB:
-        return UsageError(f"{path}: not a recording of raftdeck")
+        return UsageError(f"{path}: not a raftdeck recording")
     why = "the file is damaged" if isinstance(error, UnicodeDecodeError) else error
     return UnfitEnvironmentError(f"{path}: {why}")
 

@@ -179,7 +179,7 @@ class _Writer:
         self._events.clear()
         self._gap = None
         if self.stopped:
-            self._tell(f"recorded again: {self._missing:,} frames are missing")
+            self._tell(f"recording resumed: {self._missing:,} frames are missing")
         self.stopped, self._missing = False, 0
 
     def close(self) -> None:

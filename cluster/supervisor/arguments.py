@@ -26,7 +26,7 @@ def text(args: Mapping[str, Any], name: str) -> str:
     """Return a text that is not too long."""
     value = args.get(name)
     if type(value) is not str or len(value) > ARGUMENT_LENGTH_MAX:
-        raise UsageError(f"{name}: a text of at most {ARGUMENT_LENGTH_MAX} characters is needed")
+        raise UsageError(f"{name}: expected a string of at most {ARGUMENT_LENGTH_MAX} characters")
     return value
 
 
@@ -34,7 +34,7 @@ def step(args: Mapping[str, Any]) -> str:
     """Return the scenario's step that a request names as its cause; "" for a person's request."""
     step = args.get("step", "")
     if not isinstance(step, str) or len(step) > STEP_LENGTH_MAX:
-        raise UsageError(f"step: a text of at most {STEP_LENGTH_MAX} characters is needed")
+        raise UsageError(f"step: expected a string of at most {STEP_LENGTH_MAX} characters")
     return step
 
 

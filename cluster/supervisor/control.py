@@ -155,8 +155,8 @@ class Control(Closing):
                 raise NoClusterError(f"{self._name}: its supervisor is gone; see: raftdeck ls")
             if remaining <= 0 and self._is_shut():
                 raise UnfitEnvironmentError(
-                    f"{self._name}: too many connections to its supervisor are open; end some programs"
-                    " that watch or steer it",
+                    f"{self._name}: too many connections to its supervisor are open; end some"
+                    " programs that watch or control it",
                 )
             if remaining <= 0:
                 kind = UnfitEnvironmentError if self._is_for_node else LateSupervisorError
@@ -244,7 +244,7 @@ def _refuse_fork(made_by: int) -> None:
     """Raise `CommandError` in a forked child, because ZeroMQ's threads exist only in the parent."""
     if os.getpid() != made_by:
         raise UnfitEnvironmentError(
-            "this process was forked and has no connection to the cluster; make one of its own:"
+            "this process was forked and has no connection to the cluster; connect again with"
             " LocalCluster.attach",
         )
 

@@ -105,7 +105,7 @@ def take_lock(stack: contextlib.ExitStack, path: Path, holder: Holder, complaint
         who = f": {path.parent} is held by {other or 'another process'}"
         if is_run_dir:  # the complaint names the cluster
             who = f" (supervisor pid {other.pid})" if other else ""
-        remedy = f"end that with: {how_to_end(other)}, or use another --name and --data"
+        remedy = f"stop it with: {how_to_end(other)}, or use another --name and --data"
         raise UnfitEnvironmentError(f"{complaint}{who}; {remedy}")
     stack.callback(lock.release)
 

@@ -133,7 +133,7 @@ class Tuning:
         if args.get("restart") is True and self._needs_restart(changes):
             yield from self._let_nodes_recover()
         if self._is_restarting and any(KNOBS[name].part != "load" for name in changes):
-            raise OperationFailedError("a rolling restart is under way; try again after it")
+            raise OperationFailedError("a rolling restart is in progress; try again after it")
         before, by = self.knobs, step(args)
         after = changed(before, changes, self._first.wal)
         spec = self._spec_of(after)
@@ -215,7 +215,7 @@ class Tuning:
         ]:  # fmt: skip
             if time.monotonic() > deadline:
                 if refusals := [self._refusals[node] for node in late if node in self._refusals]:
-                    advice = "turn the knob back, or restart that node"
+                    advice = "undo the change, or restart that node"
                     raise OperationFailedError(f"{refusals[0]}; {advice}")
                 if syncing := self._syncing.intersection(late):
                     names = self._first.names.join(sorted(syncing), ", ")
@@ -322,7 +322,7 @@ class Tuning:
         lives = {node: process.starts for node, process in operations.processes.items()}
         self._is_restarting = True
         try:
-            yield from self._members.until_settled("the members change")
+            yield from self._members.until_settled("the membership is changing")
             leader = operations.observer.newest_frame(os.getpid()).leader()
             yield from self._until_healthy()
             for node in sorted(self._members.wanted, key=lambda node: node == leader):
@@ -338,8 +338,9 @@ class Tuning:
             text = f"the rolling restart failed and was undone: {error}"
             if left := (yield from self._undo(new, by)):
                 text += (
-                    f"; the new settings stay on {self._first.names.join(left, ', ')}, because another"
-                    " restart could take the quorum. When all nodes are healthy, restart these one by one"
+                    f"; the new settings stay on {self._first.names.join(left, ', ')}, because"
+                    " another restart could break the quorum. When all nodes are healthy, restart"
+                    " these one by one"
                 )
             raise CommandError(error.exit_code, text) from None
         finally:
@@ -416,7 +417,7 @@ def _has_quorum(frame: ClusterFrame, group: int, index: int) -> bool:
 
 def _not_durable(why: str) -> UnavailableError:
     return UnavailableError(
-        f"NOT DURABLE yet: {why}. The change goes on; repeat the command to wait for it"
+        f"NOT DURABLE yet: {why}. The change continues; repeat the command to wait for it"
     )
 
 

@@ -105,7 +105,7 @@ def test_an_impossible_log_policy_is_refused(changes, text):
         (lambda d: d.update(voters=[1, [2]]), "voters"),
         (lambda d: d.update(wal=[]), "wrong type"),
         (lambda d: d.update(run_dir=None), "wrong type"),
-        (lambda d: d.pop("format"), "format: None"),
+        (lambda d: d.pop("format"), "format: expected 1, got None"),
         (lambda d: d.update(seed="x" * (64 << 10)), "exceeds"),
     ],
 )

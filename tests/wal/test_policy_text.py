@@ -43,7 +43,7 @@ def test_later_words_win_over_earlier_ones() -> None:
     [
         ("fast", "no log policy 'fast'; named ones are natural, naive, "),
         ("speed=9", "no field 'speed'; it has segment_bytes, "),
-        ("gather_us=soon", "gather_us: 'soon' is no time"),
+        ("gather_us=soon", "gather_us: 'soon' is not a valid time"),
         ("io=mmap", r"io: 'mmap' is not one of \('cached', 'direct'\)"),
         ("gather_bytes=10", "need gather_us"),
         ("naive,gather_us=5", "gathers nothing"),

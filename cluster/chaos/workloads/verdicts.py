@@ -107,7 +107,7 @@ def _replies(history: History) -> Finding:
     ]
     if wrong:
         return failure("replies", wrong, {})
-    return Finding("replies", Verdict.PASS, "every reply has the fields that its request calls for")
+    return Finding("replies", Verdict.PASS, "every reply has the fields that its request requires")
 
 
 def _is_served(op: Operation) -> bool:

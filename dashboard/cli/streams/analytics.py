@@ -70,7 +70,7 @@ def _admin(options: Options) -> Iterator[Admin]:
     help="Write the result to a file.",
 )
 @click.option(
-    "--raw", is_flag=True, help="With csv: put no ' before text that looks like a formula."
+    "--raw", is_flag=True, help="With csv: do not put ' before text that looks like a formula."
 )
 @click.option(
     "--threads", type=click.IntRange(1, 256), metavar="N", help="Threads of a query. [all cores]"
@@ -303,7 +303,7 @@ def _words(table: Table) -> str:
 )
 @common
 def add(name: str, columns: Sequence[str], **options: Any) -> None:
-    """Archive a log, or change how."""
+    """Archive a log, or change its archive settings."""
     typed: dict[str, Any] = dict(column.rpartition(":")[::2] for column in columns)
     if not set(typed.values()) <= set(KINDS):
         raise click.UsageError(f"--column takes NAME:TYPE, and TYPE is one of {', '.join(KINDS)}")
@@ -375,7 +375,7 @@ def _listing(rows: list[dict[str, Any]]) -> str:
 @verb("run", example="raftdeck archive run")
 @cluster_option
 def run(cluster: str | None) -> None:
-    """Be the archiver, until Ctrl-C.
+    """Run the archiver, until Ctrl-C.
 
     It writes the segments, and keeps the views up to date. `raftdeck up --archive` does that for you.
     """
@@ -384,7 +384,7 @@ def run(cluster: str | None) -> None:
 
     running = attach(cluster)
     if running.spec.has_archiver:
-        raise CommandError(Exit.FAILED, "this cluster has an archiver already")
+        raise CommandError(Exit.FAILED, "this cluster already has an archiver")
     note(f"archiving to {running.spec.data_dir / DIRECTORY}, until Ctrl-C")
     os.nice(main.NICE)
     main.run(running, note)
@@ -423,7 +423,7 @@ raftdeck view create paid --from orders --join payments --by id --within 10s"""
     "--every",
     callback=_duration,
     metavar="TIME",
-    help="With --window: a window begins so often (sliding). [they do not overlap]",
+    help="With --window: start a window at this interval (sliding). [they do not overlap]",
 )
 @click.option(
     "--session",
@@ -436,7 +436,7 @@ raftdeck view create paid --from orders --join payments --by id --within 10s"""
     "--within",
     callback=_duration,
     metavar="TIME",
-    help="With --join: the most by which their times differ.",
+    help="With --join: the maximum difference between their times.",
 )
 @click.option("--by", default="", metavar="COLUMNS", help="Fields of the JSON values, or key.")
 @click.option(
@@ -451,14 +451,15 @@ raftdeck view create paid --from orders --join payments --by id --within 10s"""
     callback=_duration,
     default="1s",
     metavar="TIME",
-    help="Wait so long for records that are out of order. Later ones are dropped. [1s]",
+    help="Wait this long for records that are out of order. Later ones are dropped. [1s]",
 )
 @click.option(
     "--ahead",
     callback=_duration,
     default="0s",
     metavar="TIME",
-    help="Expect timestamps up to this far in the future. Those far beyond close no window. [0s]",
+    help="Expect timestamps up to this far in the future. Timestamps far beyond that do not close"
+    " a window. [0s]",
 )
 @common
 def create(
@@ -484,7 +485,7 @@ def create(
     ]
     if not all(parsed):
         raise click.UsageError(
-            "--aggregate takes a function and a field, such as 'sum(price)'. A count is always there"
+            "--aggregate takes a function and a field, such as 'sum(price)'. A count is always included"
         )
     kinds: dict[str, Any] = {
         "window": "tumble" if options["every"] is None else "slide",

@@ -278,7 +278,7 @@ def test_a_write_that_the_dying_leader_acked_is_not_the_next_write() -> None:
     assert bench.marks == [
         ("1/1 kill leader", "kill n2: measured", "next write acked in 121 ms · 41 acked")
     ]
-    assert said[-1] == "  n2 killed, says the kernel; next write acked in 121 ms"
+    assert said[-1] == "  n2 killed, confirmed by the kernel; next write acked in 121 ms"
 
 
 def test_a_step_waits_for_the_end_of_an_election() -> None:

@@ -66,7 +66,7 @@ def test_the_example_of_each_fault_parses_and_that_of_the_guide_passes(tmp_path)
             'workload.kind = "registers"',
             "workload.kind: .*did you mean 'register'.*choose from: bank, broadcast, cas",
         ),
-        ('[[step]]\nat = "1 MB"', "step 1 at: '1 MB' is no time"),
+        ('[[step]]\nat = "1 MB"', "step 1 at: '1 MB' is not a valid time"),
         ('[[step]]\ndo = "kill n1"', "step 1: .*did you mean 'node kill'.*begins with: node"),
         (
             '[[step]]\ndo = "node kill leadr"',

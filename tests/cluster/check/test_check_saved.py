@@ -67,8 +67,11 @@ CALL = {"ClientId": 0, "Input": {"f": "read"}, "Call": 1}
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        (json.dumps(CALL | {"Output": {"value": 7}, "Return": "2"}), "Return '2'"),
-        (json.dumps(CALL | {"Output": 7, "Return": 2}), "Output 7"),
+        (
+            json.dumps(CALL | {"Output": {"value": 7}, "Return": "2"}),
+            "Return must be an integer .*, got '2'",
+        ),
+        (json.dumps(CALL | {"Output": 7, "Return": 2}), "Output must be an object or null, got 7"),
         (json.dumps(CALL | {"output": {"value": 7}, "Return": 2}), "Return without Output"),
         ('{"process": 0, "type": "invoke", "f": "write", "Value": 1}', "a field 'Value'"),
         ('{"process": 0, "type": "invoke", "f": "write", "f": "read"}', "'f' is given twice"),

@@ -259,7 +259,7 @@ def test_a_map_that_only_looks_like_bytes_is_a_map(value: str) -> None:
 
 def test_a_position_in_porcupine_style_is_a_number() -> None:
     text = '{"ClientId":0,"Input":{"f":"read"},"Call":1,"Output":{"position":"x"},"Return":2}'
-    with pytest.raises(HistoryError, match="line 1: position 'x'"):
+    with pytest.raises(HistoryError, match="line 1: position must be an integer, got 'x'"):
         verdict_of(text)
 
 

@@ -75,13 +75,13 @@ def test_a_full_disk_stops_the_recording_and_nothing_else(cluster, dashboard):
         client.put(b"key", b"all the same")
     cluster.wait_for(lambda frame: len(frame.healthy()) == 3, 60)
     resource.prlimit(cluster.supervisor_pid, resource.RLIMIT_FSIZE, (hard, hard))
-    screen.await_text("recorded again: [0-9,]+ frames are missi", 60)
+    screen.await_text("recording resumed: [0-9,]+ frames are mi", 60)
     until(lambda: cluster.frame().recording)
     leave(screen)
     with Recording.open(cluster.spec.data_dir) as recording:
         told = [event.text for event in recording.events() if event.kind == "recorder"]
     assert told[0].startswith("not recorded"), "what happened meanwhile is not lost"
-    assert told[1].startswith("recorded again")
+    assert told[1].startswith("recording resumed")
 
 
 @pytest.mark.long("dashboard")

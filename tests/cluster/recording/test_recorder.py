@@ -310,11 +310,11 @@ def test_a_newer_version_is_refused_and_a_foreign_file_named(begin, tmp_path, pl
         Recording.open(tmp_path)
     assert caught.value.exit_code is Exit.UNFIT
     change(place, "PRAGMA application_id = 5")
-    with pytest.raises(CommandError, match="not a recording") as caught:
+    with pytest.raises(CommandError, match="not a raftdeck recording") as caught:
         Recording.open(tmp_path)
     assert caught.value.exit_code is Exit.USAGE
     (place / RECORDING_FILE).write_bytes(b"#!/bin/sh\necho hello, this is no recording\n" * 20)
-    with pytest.raises(CommandError, match=r"recording\.db: not a recording") as caught:
+    with pytest.raises(CommandError, match=r"recording\.db: not a raftdeck recording") as caught:
         Recording.open(tmp_path)
     assert caught.value.exit_code is Exit.USAGE
 
@@ -326,7 +326,7 @@ def test_a_recorder_sets_a_file_aside_that_is_no_recording(begin, tmp_path, plac
     story.tell(5)
     story.recorder.close()
     assert "not recorded: file is not a database" in story.recorder.news()
-    assert story.recorder.news() == "recorded again: 1 frames are missing"
+    assert story.recorder.news() == "recording resumed: 1 frames are missing"
     assert (place / "unreadable.db").read_bytes() == b"rubbish" * 999
     with Recording.open(tmp_path) as recording:
         assert list(recording.frames_since(0)) == story.frames[1:]
@@ -357,7 +357,7 @@ def test_a_failing_disk_is_counted_told_once_and_tried_again(begin, tmp_path, pl
     story.tell(5)
     story.recorder.close()
     assert story.recorder.works
-    assert story.recorder.news() == "recorded again: 5 frames are missing"
+    assert story.recorder.news() == "recording resumed: 5 frames are missing"
     with Recording.open(tmp_path) as recording:
         kept = list(recording.frames_since(0))
         assert [f.sequence for f in kept] == [f.sequence for f in story.frames[5:]]

@@ -199,7 +199,10 @@ def test_runs_are_listed_shown_and_pruned(recorded):
         (("runs", "prune", "nothing.db"), "no such file"),
         (("export", "deck"), "give one of --svg FILE, --cast FILE and --jsonl"),
         (("export", "deck", "--cast", "-", "--size", "big"), "write it as 120x36"),
-        (("export", "deck", "--cast", "-", "--size", "0x9999"), "1 to 1,000 columns"),
+        (
+            ("export", "deck", "--cast", "-", "--size", "0x9999"),
+            "columns and rows must be from 1 to 1,000",
+        ),
     ],
 )
 def test_a_wrong_run_or_option_says_what_is_right(recorded, arguments, words):

@@ -107,7 +107,7 @@ def batch(session: int, *entries: tuple[int, int]) -> Applied:
         ([op("unknown", [(7, 1)])], [batch(7, (1, 1), (1, 2))], "duplicated"),
         ([op("ok", [(7, 1), (9, 1)])], [batch(9, (1, 1))], ""),
         ([op("ok", [(7, 1), (9, 1)])], [batch(7, (1, 1)), batch(9, (1, 2))], "duplicated"),
-        ([op("ok", [(7, 1)])], [batch(7, (1, 1), (2, 2))], "unasked"),
+        ([op("ok", [(7, 1)])], [batch(7, (1, 1), (2, 2))], "never requested"),
         ([op("refused", [])], [], ""),
     ],
 )

@@ -152,7 +152,7 @@ def test_a_mark_is_an_event_with_its_words_its_effect_and_its_step(cluster):
     assert (marked.kind, marked.cause, marked.node) == ("mark", "user", None)
     assert (marked.step, marked.effect) == ("3/6 kill leader", "next write acked after 121 ms")
     assert (len(mine.text), mine.by) == (900, "you")
-    with pytest.raises(CommandError, match="text: a text of at most"):
+    with pytest.raises(CommandError, match="text: expected a string of at most"):
         cluster.mark("x" * 2_000)
 
 
@@ -456,7 +456,7 @@ def test_a_data_directory_has_one_cluster_and_the_error_names_it(cluster):
 @pytest.mark.long("extended")
 def test_a_name_is_used_once_and_the_error_names_its_holder(cluster, tmp_path):
     spec = cluster.spec
-    hint = r"'deck' is already running \(supervisor pid \d+\); end that with: raftdeck down, or"
+    hint = r"'deck' is already running \(supervisor pid \d+\); stop it with: raftdeck down, or"
     with pytest.raises(CommandError, match=hint) as caught:
         launch(replace(spec, data_dir=tmp_path / "elsewhere"))
     assert caught.value.exit_code is Exit.UNFIT
@@ -474,11 +474,9 @@ def test_a_cluster_that_cannot_be_asked_is_ended_with_the_command_that_up_names(
             cluster.run_dir.rmdir()
             with pytest.raises(CommandError, match=r"its run directory .* was removed"):
                 LocalCluster.attach(str(spec.data_dir))
-        with pytest.raises(CommandError, match="end that with: raftdeck down") as caught:
+        with pytest.raises(CommandError, match="stop it with: raftdeck down") as caught:
             launch(replace(spec, name="second"))
-        command = (
-            str(caught.value).partition("end that with: raftdeck ")[2].partition(", or use")[0]
-        )
+        command = str(caught.value).partition("stop it with: raftdeck ")[2].partition(", or use")[0]
         code, out, err = call(*shlex.split(command))
         assert (code, err) == (0, "")
         assert f"data: {spec.data_dir}".encode() in out

@@ -342,7 +342,7 @@ def test_cas_changes_only_what_it_expects(call, held, three):
     code, out, err = call("kv", "cas", "--absent", "lock", "you", "--json")
     assert code == 1
     assert json.loads(out)["code"] == "CONFLICT"
-    assert "was not changed: it is me" in err
+    assert "was not changed: its value is me" in err
     assert held("kv", "cas", "lock", "me", "you")["code"] == "OK"
     assert call("kv", "cas", "lock", "me", "them")[0] == 1
     assert call("kv", "cas", "nothing", "a", "b")[0] == 1

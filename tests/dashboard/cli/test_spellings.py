@@ -147,7 +147,7 @@ def test_values_that_look_like_spellings_stay_values(home):
         ("status --json No", "--json takes no value"),
         ("down 0.5", "write --cluster 0.5"),
         ("export t --out a.png", ".svg or .cast or .jsonl"),
-        ("load --seconds 5MB", "'5MB' is no time"),
+        ("load --seconds 5MB", "'5MB' is not a valid time"),
         ("log", "did you mean: raftdeck logs or raftdeck dlog\n"),
         ("member add", "did you mean: raftdeck node add\n"),
         ("move-leader 2", "did you mean: raftdeck node lead or raftdeck client move-leader\n"),

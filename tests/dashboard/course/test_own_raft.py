@@ -88,7 +88,7 @@ def test_a_copy_can_be_run_and_never_replaces_a_file(tmp_path: Path, monkeypatch
     assert os.access("my_raft.py", os.X_OK)
     Path("my_raft.py").write_text("a week of work")
     assert main(["lesson", "--copy", "skeleton"]) == Exit.USAGE
-    assert "my_raft.py exists already" in capsys.readouterr().err
+    assert "my_raft.py already exists" in capsys.readouterr().err
     assert Path("my_raft.py").read_text() == "a week of work"
 
 

@@ -145,7 +145,7 @@ def test_what_is_no_recording_is_refused_in_words(recorded, home):
         ("absent", 3, "no recording of 'absent'"),
         (home / "absent", 3, "no such file or directory"),
         (home / "empty", 3, "nothing is recorded"),
-        (foreign, 2, "not a recording of raftdeck"),
+        (foreign, 2, "not a raftdeck recording"),
         (short, 4, "malformed"),
     ):
         terminal = Terminal([*RAFTDECK, "dash", "--replay", str(place)])

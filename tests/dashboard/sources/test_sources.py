@@ -194,7 +194,9 @@ def test_without_a_recording_of_this_life_it_is_said_how_far_time_goes(held, rec
         (data_dir / RECORDING_DIRECTORY / RECORDING_FILE).write_bytes(b"rubbish" * 99)
     source = attached(made, run_dir, frames[60])
     try:
-        words = "cannot be read: .*not a recording" if recorded == "rubbish" else NOT_RECORDED
+        words = (
+            "cannot be read: .*not a raftdeck recording" if recorded == "rubbish" else NOT_RECORDED
+        )
         assert wait_until(lambda: re.search(words, source.edge)), source.edge
         assert source.span() == (frames[60].unix_ms, frames[60].unix_ms)
     finally:

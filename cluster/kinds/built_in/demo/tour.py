@@ -108,7 +108,11 @@ class TourPlayer(Player):
                 effect = f"next write acked in {event.next_write_ms:.0f} ms"
             acked = f"{effect} · {self._writer.acked:,} acked"
             self._cluster.mark(f"{event.kind} {event.target}: measured", acked)
-        state = f" {_STATES[event.kind].value}, says the kernel" if event.proof else ": NOT PROVED"
+        state = (
+            f" {_STATES[event.kind].value}, confirmed by the kernel"
+            if event.proof
+            else ": NOT PROVED"
+        )
         self._announce(f"  {event.target}{state}; {effect}")
         return None
 
