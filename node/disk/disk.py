@@ -169,7 +169,7 @@ def _apply_faults(board: FaultBoard, question: Question, root: Path) -> Answer:
     kind, path = _AS_FAULT[operation.kind], str(root / operation.path)
     strike = board.before if question.asks == "faults" else board.after
     try:
-        strike(kind, path)
+        strike("write" if operation.is_synchronous else kind, path)
         if operation.is_synchronous:
             strike("sync", path)
     except OSError as error:

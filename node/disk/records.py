@@ -46,7 +46,7 @@ class Operation(msgspec.Struct):
     source: str = ""
     """rename, exchange: the other name."""
     is_synchronous: bool = False
-    """write: it is a sync too, as with `O_DSYNC`."""
+    """It is a write that syncs, as with `O_DSYNC`. A hook sees it twice: as a write, and then as a sync."""
     number: int = 0
     """Rises in the order in which operations run. With threads, it differs from run to run."""
 

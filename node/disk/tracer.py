@@ -18,9 +18,12 @@ import signal
 import socket
 import time
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from msgspec.structs import replace
 
 from node.disk import channel, ptrace
 from node.disk.calls import FOREIGN, Mode, numbers
@@ -50,7 +53,8 @@ class _Held:
     began_ns: int
     faults: Answer | None = None
     """What the owner has said about the faults."""
-    has_ended: bool = False
+    is_asked: bool = False
+    result: int = 0
 
 
 class Tracer:
@@ -73,8 +77,8 @@ class Tracer:
         self._threads: set[int] = set()
         self._held: dict[int, _Held] = {}
         """By thread, oldest first."""
-        self._asked: dict[int, _Held] = {}
-        """By ticket."""
+        self._asked: dict[int, tuple[_Held, Callable[[_Held, Answer], None]]] = {}
+        """By ticket, with what follows the answer."""
         self._tickets = 0
         self._queue: deque[_Held] = deque()
         self._turn: _Held | None = None
@@ -139,34 +143,22 @@ class Tracer:
         self._words[Word.IS_RUNNING] = 1
         self._send(channel.encode(Seize(pid)))
 
-    def _ask(self, held: _Held, asks: Topic) -> None:
+    def _ask(self, held: _Held, asks: Topic, then: Callable[[_Held, Answer], None]) -> None:
         self._tickets += 1
-        self._asked[self._tickets] = held
+        self._asked[self._tickets] = held, then
+        held.is_asked = True
         self._send(channel.encode(Question(self._tickets, held.call.operation, asks)))
 
     def _answered(self, answer: Answer) -> None:
-        held = self._asked.pop(answer.ticket)
-        if self._held.get(held.thread) is not held:
-            return  # it was killed
-        try:
-            if held.has_ended:
-                self._release(held)
-                if answer.error:
-                    ptrace.set_result(held.thread, -answer.error)
-                ptrace.resume(held.thread)
-            elif answer.error:
-                self._release(held)
-                ptrace.skip_call(held.thread, -answer.error)
-            elif held is self._turn:
-                self._run(held)
-            elif answer.room and held.name not in ("write", "pwrite"):
-                self._release(held)
-                ptrace.skip_call(held.thread, -errno.ENOSPC)
-            else:
-                held.faults = answer
-                self._queue.append(held)
-        except Exception as error:
-            self._failed(held.thread, error)
+        held, then = self._asked.pop(answer.ticket)
+        held.is_asked = False
+        if self._held.get(held.thread) is held:
+            try:
+                then(held, answer)
+            except Exception as error:
+                self._failed(held.thread, error)
+        else:  # it was killed
+            self._end_turn(held)
         self._pass_turn()
 
     # ---- the program -------------------------------------------------------------------------
@@ -257,10 +249,18 @@ class Tracer:
         if len(self._held) == 1:
             self._words[Word.OLDEST_NS] = held.began_ns
         if self._words[Word.HAS_FAULTS]:
-            self._ask(held, "faults")
+            self._ask(held, "faults", self._apply_faults)
         elif self._turn is None:
             self._take_turn(held)
         else:
+            self._queue.append(held)
+
+    def _apply_faults(self, held: _Held, answer: Answer) -> None:
+        if answer.error or (answer.room and held.name not in ("write", "pwrite")):
+            self._release(held)
+            ptrace.skip_call(held.thread, -(answer.error or errno.ENOSPC))
+        else:
+            held.faults = answer
             self._queue.append(held)
 
     def _pass_turn(self) -> None:
@@ -273,8 +273,7 @@ class Tracer:
                     held.call = call
                     self._take_turn(held)
                 else:
-                    self._release(held)
-                    ptrace.resume(held.thread)
+                    self._return(held)
             except Exception as error:
                 self._failed(held.thread, error)
 
@@ -283,14 +282,14 @@ class Tracer:
         self._number += 1
         held.call.operation.number = self._number
         if self._words[Word.HAS_HOOK]:
-            self._ask(held, "hook")
+            self._ask(held, "hook", self._run)
         else:
             self._run(held)
 
-    def _run(self, held: _Held) -> None:
+    def _run(self, held: _Held, _: Answer | None = None) -> None:
         call = held.call
         if self._mode == "fast" and call.is_skippable:
-            self._record_end(held, 0)
+            self._count_sync(held)
             self._release(held)
             ptrace.skip_call(held.thread, 0)
             return
@@ -300,35 +299,49 @@ class Tracer:
         ptrace.run_call(held.thread)
         is_sync = call.operation.kind in SYNC_KINDS
         if held.name == "splice" or (is_sync and not self._words[Word.HAS_HOOK]):
-            self._turn = None  # a splice may wait for another thread of the program
+            self._end_turn(held)  # a splice may wait for another thread of the program
 
     def _leave(self, held: _Held, result: int) -> None:
+        held.result, operation = result, held.call.operation
         if held.faults and held.faults.room:
             ptrace.set_count(held.thread, held.arguments[2])
-        self._record_end(held, result)
-        if held.faults and held.faults.asks_after and result >= 0:
-            held.has_ended = True
-            if self._turn is held:
-                self._turn = None
-            self._ask(held, "faults after")
-        else:
-            self._release(held)
-            ptrace.resume(held.thread)
+        if operation.kind not in SYNC_KINDS:
+            self._recorder.after(held.thread, held.call, result)
+        if operation.is_synchronous and result > 0:  # the power can fail in its second half too
+            sync = replace(operation, kind="sync")
+            held.call = Call(sync)
+            if self._words[Word.HAS_HOOK] and held is self._turn:
+                sync.number = self._number = self._number + 1
+                self._ask(held, "hook", self._finish)
+                return
+        self._finish(held)
 
-    def _record_end(self, held: _Held, result: int) -> None:
-        call = held.call
-        is_sync = call.operation.kind in SYNC_KINDS
-        if not is_sync:
-            self._recorder.after(held.thread, call, result)
+    def _finish(self, held: _Held, _: Answer | None = None) -> None:
         # An msync that meets unmapped addresses fails, but has synced the others.
-        has_synced = result >= 0 or held.name == "msync"
-        if has_synced and (is_sync or call.operation.is_synchronous):
-            size = 0 if held.faults and held.faults.lies else self._recorder.synced(call)
-            self._panel.count_sync(time.monotonic_ns() - held.began_ns, size)
+        if held.call.operation.kind in SYNC_KINDS and (held.result >= 0 or held.name == "msync"):
+            self._count_sync(held)
+        self._end_turn(held)
+        if held.faults and held.faults.asks_after and held.result >= 0:
+            self._ask(held, "faults after", self._return)
+        else:
+            self._return(held)
+
+    def _count_sync(self, held: _Held) -> None:
+        size = 0 if held.faults and held.faults.lies else self._recorder.synced(held.call)
+        self._panel.count_sync(time.monotonic_ns() - held.began_ns, size)
+
+    def _return(self, held: _Held, answer: Answer | None = None) -> None:
+        self._release(held)
+        if answer and answer.error:
+            ptrace.set_result(held.thread, -answer.error)
+        ptrace.resume(held.thread)
+
+    def _end_turn(self, held: _Held) -> None:
+        if self._turn is held and not held.is_asked:  # a hook stays alone, even if its thread dies
+            self._turn = None
 
     def _release(self, held: _Held) -> None:
         del self._held[held.thread]
-        if self._turn is held:
-            self._turn = None
+        self._end_turn(held)
         oldest = next(iter(self._held.values()), None)
         self._words[Word.OLDEST_NS] = oldest.began_ns if oldest else 0

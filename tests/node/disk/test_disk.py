@@ -56,6 +56,33 @@ def test_a_hook_sees_each_operation_and_builds_states_on_a_copy(disk, tmp_path):
     assert not frozen.needs_strict(frozen.lose_all())
 
 
+@EXTENDED
+def test_a_hook_sees_a_synchronous_write_while_it_can_still_be_torn(disk):
+    (disk.root / "f").touch()
+    seen = []
+    disk.hook = lambda operation: seen.append((operation.kind, len(disk.pending().changes)))
+    run(disk, "os.write(os.open('f', os.O_WRONLY | os.O_DSYNC), b'new')")
+    assert seen == [("write", 0), ("sync", 1)]
+    assert disk.cut() == Lost()
+
+
+@EXTENDED
+def test_no_operation_runs_during_a_hook_whose_process_is_killed(disk):
+    entered, may_end = [], threading.Event()
+    disk.hook = lambda operation: entered.append(operation.path) or may_end.wait()
+    with disk.start(["mkdir", "first"], cwd=disk.root) as first:
+        until(lambda: entered)
+        first.kill()
+    with disk.start(["mkdir", "second"], cwd=disk.root):
+        try:
+            until(lambda: disk.figures().operations == 2)
+            shell(disk, "true")  # the watcher has had time to ask by mistake
+            assert entered == ["first"]
+        finally:
+            may_end.set()
+    assert contents(disk.root) == {"second": None}
+
+
 def test_an_exception_of_the_hook_kills_the_program_and_is_raised_later(disk):
     disk.hook = lambda _: 1 / 0
     assert disk.start(["mkdir", "never"], cwd=disk.root).wait() == -signal.SIGKILL
