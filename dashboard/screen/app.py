@@ -29,6 +29,8 @@ INTERRUPTED: Final = 130
 STDIN: Final = 0
 STDOUT: Final = 1
 STDERR: Final = 2
+_PAINT_AGAIN_S: Final = 0.02
+"""A full terminal is asked again after this time."""
 
 
 class DeckApp(StyledApp[int]):
@@ -44,6 +46,7 @@ class DeckApp(StyledApp[int]):
         super().__init__(look)
         self.controller = controller
         self._ticks = 0
+        self._is_paint_due = False
         self._dialog: Dialog | None = None
         """The dialog that is on the screen."""
         self._on_close = on_close
@@ -111,13 +114,15 @@ class DeckApp(StyledApp[int]):
                     screen.paint()
                 elif isinstance(screen, modals.MenuScreen):
                     screen.canvas.paint()
-        else:
-            asyncio.get_running_loop().add_writer(STDOUT, self._paint_late)
+        elif not self._is_paint_due:
+            # Not `add_writer`: on macOS the loop uses kqueue, which does not support every terminal.
+            self._is_paint_due = True
+            asyncio.get_running_loop().call_later(_PAINT_AGAIN_S, self._paint_late)
 
     def _paint_late(self) -> None:
-        """Paint, because the terminal has room again."""
-        asyncio.get_running_loop().remove_writer(STDOUT)
-        self.paint()
+        self._is_paint_due = False
+        if self.is_running:
+            self.paint()
 
     async def on_event(self, event: events.Event) -> None:
         """Give keys and pasted text to an open dialog, and clicks to a page, strictly in their order."""

@@ -8,14 +8,13 @@ from __future__ import annotations
 
 import contextlib
 import os
-import selectors
 import termios
 import threading
 from typing import Final
 
 from cluster.chaos.command.transcript import Transcript
 from cluster.system.closing import Closing
-from node.system.waiting import readable
+from node.system.waiting import readable, writable
 
 STDOUT: Final = 1
 STDERR: Final = 2
@@ -77,6 +76,4 @@ def _write(target: int, chunk: bytes) -> None:
             try:
                 chunk = chunk[os.write(target, chunk) :]
             except BlockingIOError:  # Node.js makes shared descriptors non-blocking
-                with selectors.DefaultSelector() as selector:
-                    selector.register(target, selectors.EVENT_WRITE)
-                    selector.select()
+                writable([target], None)

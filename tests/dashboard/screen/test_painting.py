@@ -167,3 +167,20 @@ def test_signs_of_two_cells_or_none_move_nothing(make_rig):
             await until(app, is_whole)
 
     run(story, rig)
+
+
+def test_a_full_terminal_is_painted_later_and_is_never_given_to_the_event_loop(rig, monkeypatch):
+    async def story(app, pilot):
+        await assert_exact(app, pilot, "before")
+        looks, room = [], []
+        monkeypatch.setattr("dashboard.screen.app.writable", lambda *_: looks.append(1) or room)
+        monkeypatch.setattr(asyncio.get_running_loop(), "add_writer", None)
+        before = app.terminal.text
+        rig.controller.say("room again")
+        app.paint()
+        await until(app, lambda: len(looks) > 2)
+        assert app.terminal.text == before
+        room.append(1)
+        await until(app, lambda: "room again" in app.terminal.text)
+
+    run(story, rig)
