@@ -8,6 +8,7 @@ from typing import Any, Final
 from cluster.client.core import ClientCore
 from cluster.client.types import ClientConfig, Ticket
 from cluster.dlog.map import Map, Subject
+from cluster.sim.world.dlog import LogUsers, LogWorld
 from cluster.sim.world.node import CLUSTER_ID, NodeWorld, SimNode
 from node.dlog.ids import EPOCH_MS
 from node.dlog.loop import Later, Loop
@@ -74,3 +75,23 @@ class MapClient:
             self._timer_at = max(due, now)
             self._heap.at(self._timer_at, self._drive)
         self._run()
+
+
+class MapUsers(LogUsers):
+    """Users of a log that also use the map."""
+
+    def __init__(self, world: LogWorld) -> None:
+        super().__init__(world)
+        self._client = MapClient(world, world.nodes, self._run)
+
+    def receive(self, node: int, target: int, frame: object) -> None:
+        """Take a reply."""
+        if target == ADDRESS:
+            self._client.receive(node, frame)
+        else:
+            super().receive(node, target, frame)
+
+    def node_lost(self, node: int) -> None:
+        """Note a broken connection."""
+        self._client.node_lost(node)
+        super().node_lost(node)

@@ -17,8 +17,8 @@ from cluster.dlog.groups import Groups, Offset, Progress
 from cluster.dlog.reader import Entry, Reader, entries_of
 from cluster.dlog.writer import Chunk, LogWriter, Position
 from cluster.sim.checks.exposure import Exposure
-from cluster.sim.world.dlog import LogUsers, LogWorld
-from cluster.sim.world.map import ADDRESS, MapClient
+from cluster.sim.world.dlog import LogWorld
+from cluster.sim.world.map import MapUsers
 from node.dlog.catalog import LogSpec
 from node.dlog.loop import Later
 from node.raft.types import FOREVER
@@ -40,13 +40,12 @@ class ExposedWorld(LogWorld, Protocol):
     exposure: Exposure
 
 
-class SyncUsers(LogUsers):
+class SyncUsers(MapUsers):
     """`judged` gives the history without what the losses excuse."""
 
     def __init__(self, world: ExposedWorld) -> None:
         super().__init__(world)
         self._exposure = world.exposure
-        self._client = MapClient(world, world.nodes, self._run)
         self._groups = Groups(self._client.map_for(self._loop))
         stream = Stream(world.plan.seed, "pauses")
         self._read_pause_ns, self._group_pause_ns = (stream.pick(_PAUSES_NS) for _ in range(2))
@@ -58,18 +57,6 @@ class SyncUsers(LogUsers):
         """For each partition: whether the group has read it to the end."""
 
     # ---- for the world --------------------------------------------------------------------
-
-    def receive(self, node: int, target: int, frame: object) -> None:
-        """Take a reply."""
-        if target == ADDRESS:
-            self._client.receive(node, frame)
-        else:
-            super().receive(node, target, frame)
-
-    def node_lost(self, node: int) -> None:
-        """Note a broken connection."""
-        self._client.node_lost(node)
-        super().node_lost(node)
 
     def missing(self) -> list[str]:
         """In the end, the group has read everything too."""

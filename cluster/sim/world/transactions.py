@@ -20,8 +20,8 @@ from cluster.dlog.percolator.timestamps import SOURCES, Timestamps
 from cluster.dlog.percolator.transaction import Transaction
 from cluster.dlog.transactions import Holder, Transactions
 from cluster.dlog.writer import LogWriter, Position
-from cluster.sim.world.dlog import LogUsers, LogWorld
-from cluster.sim.world.map import ADDRESS, MapClient
+from cluster.sim.world.dlog import LogWorld
+from cluster.sim.world.map import MapUsers
 from node.dlog.loop import Later
 from node.dlog.messages import Place
 from node.raft.types import FOREVER
@@ -33,14 +33,13 @@ _LISTS: Final = 3
 _SKEW_MS: Final = 30
 
 
-class TransactionUsers(LogUsers):
+class TransactionUsers(MapUsers):
     """`history` has the records of the log, and `lists` the history of Percolator."""
 
     def __init__(self, world: LogWorld) -> None:
         super().__init__(world)
         self.history.has_markers = True
         self.lists = io.StringIO()
-        self._client = MapClient(world, world.nodes, self._run)
         self._transactions = Transactions(
             self._router(), self._client.map_for(self._loop), 2 * SECOND
         )
@@ -53,18 +52,6 @@ class TransactionUsers(LogUsers):
             self._loop.spawn(
                 self._use_lists(number, shared, Timestamps(shared, source, number, _SKEW_MS))
             )
-
-    def receive(self, node: int, target: int, frame: object) -> None:
-        """Take a reply."""
-        if target == ADDRESS:
-            self._client.receive(node, frame)
-        else:
-            super().receive(node, target, frame)
-
-    def node_lost(self, node: int) -> None:
-        """Note a broken connection."""
-        self._client.node_lost(node)
-        super().node_lost(node)
 
     async def _survives(self, work: Coroutine[Any, Any, object], stream: Stream) -> bool:
         """Run the work of a client that may die in the middle. Tell whether it has ended without an error."""
