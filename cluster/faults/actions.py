@@ -434,7 +434,7 @@ _NODES_AND_DISKS: Final = (
         "Simulate a power cut: unsynced data is lost.",
         " --seed 7",
         key="c",
-        effect="SIGKILL, and unsynced data of its log is lost (needs up --power-loss)",
+        effect="SIGKILL, and unsynced data is lost (needs up --power-loss)",
         sim=_as("power"),
     ),
     _disk(

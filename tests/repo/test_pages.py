@@ -28,6 +28,7 @@ RUN = ROOT / "docs/how-to/run.md"
 """Its examples need Go, Java and Node.js, so test_run_page.py follows them one by one."""
 SERVERS = {
     "real-servers.md": ["pinned_etcd"],
+    "disk-bugs.md": ["pinned_etcd"],
     "testing.md": ["pinned_etcd"],
     "server-weaknesses.md": ["pinned_etcd", "installed_valkey"],
     "test-real-servers.md": ["pinned_etcd", "pinned_kafka"],

@@ -1,4 +1,4 @@
-"""The parts of the bench: `calls`, `gateway`, `keys` and `proxy`."""
+"""The parts of the bench: `calls`, `gateway`, `keys`, `proxy` and `watcher`."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from cluster.bench.children import Child
 from cluster.bench.clusters import launched, restart_seconds
 from cluster.bench.engines.worker import key_of
 from cluster.bench.etcd.proxy import measure_proxy
+from cluster.bench.etcd.watcher import CLIENTS, measure_watcher
 from cluster.bench.harness import (
     LEAST_S,
     Bench,
@@ -65,11 +66,11 @@ _CALLS_ROWS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class EtcdBench(Bench):
-    """`seconds` is one turn of the parts `calls`, `gateway` and `proxy`."""
+    """`seconds` is one turn of the parts `calls`, `gateway`, `proxy` and `watcher`."""
 
     name = "etcd"
     directory: Path
-    parts: Sequence[str] = ("gateway", "keys", "calls", "proxy")
+    parts: Sequence[str] = ("gateway", "keys", "calls", "proxy", "watcher")
     engines: Sequence[str] = ENGINES
     keys: int = 1_000_000
     rounds: int = 5
@@ -121,6 +122,10 @@ class EtcdBench(Bench):
             found = measure_proxy(self.directory, self.rounds, self.seconds, say)
             rows += found.rows
             ratios += found.ratios
+        if "watcher" in self.parts:
+            found = measure_watcher(self.directory, self.rounds, self.seconds, say)
+            rows += found.rows
+            ratios += found.ratios
         return Results(rows, ratios)
 
 
@@ -145,6 +150,11 @@ def sections(report: BenchReport) -> Iterator[Section]:
         table = [[row[name] for name in _PROXY_COLUMNS] for row in rows]
         title = f"etcd {rows[0]['version']}, alone and behind raftdeck's proxies"
         yield Section(title, [text], tuple(_PROXY_COLUMNS.values()), table)
+    if rows := report.section("watcher"):
+        text = f"Three members without proxies. Each of {CLIENTS} clients sends one put of 256 bytes at a time."
+        cells = [(x["who"], x["puts_per_s"], spread_percent(x["puts_per_s_rounds"])) for x in rows]
+        title = f"etcd {rows[0]['version']}, without and with --power-loss"
+        yield Section(title, [text], ("WHO", "PUTS/s", "± %"), cells)
     if rows := report.section("keys"):
         text = (
             "RESTART: from killing a follower until it answers a linearizable read. REBUILD: the same"

@@ -64,14 +64,22 @@ class PeerSide(Resources):
     """One side of a comparison."""
 
     def __init__(
-        self, product: Product, directory: Path, nodes: int = 3, *, proxies: bool = False
+        self,
+        product: Product,
+        directory: Path,
+        nodes: int = 3,
+        *,
+        proxies: bool = False,
+        power_loss: bool = False,
     ) -> None:
         """Start the members, and wait until all know the leader. Their files are in `directory` until `close`."""
         self._name = directory.name
         with contextlib.ExitStack() as stack:
             stack.enter_context(temporary(directory))
             program = (product.behind_proxies if proxies else product.direct)(directory)
-            self.cluster = stack.enter_context(launched(directory, nodes, program, etcd_port=0))
+            self.cluster = stack.enter_context(
+                launched(directory, nodes, program, etcd_port=0, power_loss=power_loss)
+            )
             pairs = [own["client"] for own in read_layout(self.cluster.spec.data_dir).values()]
             self.ports = [pair.outer if proxies else pair.inner for pair in pairs]
             self.endpoints = {node: f"{HOST}:{port}" for node, port in enumerate(self.ports, 1)}

@@ -65,8 +65,8 @@ def check_perf(endpoint: str, puts: Callable[[], int], seconds: float) -> float:
 class EtcdSide(PeerSide):
     """etcd, loaded by its own tool."""
 
-    def __init__(self, directory: Path, *, proxies: bool = False) -> None:
-        super().__init__(Product(require_etcd()), directory, proxies=proxies)
+    def __init__(self, directory: Path, *, proxies: bool = False, power_loss: bool = False) -> None:
+        super().__init__(Product(require_etcd()), directory, proxies=proxies, power_loss=power_loss)
 
     def measure(self, seconds: float) -> Sample:
         """Count puts by the revision."""

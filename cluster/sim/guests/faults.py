@@ -12,7 +12,7 @@ from cluster.sim.guests.clock import TRUE_RATE
 from cluster.sim.guests.context import Run
 from cluster.sim.guests.exercised import count
 from cluster.sim.guests.moments import Moments, Output, changes
-from cluster.sim.guests.node import GuestNode
+from cluster.sim.guests.node import OWN_FILES_SPARED, GuestNode
 from cluster.sim.guests.outcome import Sent
 from cluster.sim.guests.plan import ALL_TYPES, HEALING, MOMENTS, NEMESIS_OF, GuestFault
 from cluster.sim.world.network import Network
@@ -107,6 +107,8 @@ class GuestFaults:
             run.outcome.spared = self._spared
         elif self._softened and not self._has_synced():
             run.warn("power", "power cuts were only kills: the program never asks wal for a sync")
+            if any(run.processes.has_files(node) for node in self.nodes):
+                run.warn("files", OWN_FILES_SPARED)
 
     def boot(self, node: NodeId) -> None:
         """Start a node."""

@@ -39,6 +39,11 @@ PAST_WAKE: Final = (
 )
 _STDERR_BYTES: Final = 16 << 10
 
+OWN_FILES_SPARED: Final = (
+    "simulated power cuts have no effect on the files in $RAFTDECK_NODE_DIR, so a missing fsync goes unnoticed;"
+    " to test them, use: raftdeck test --nemesis powercut"
+)
+
 
 class GuestNode:
     """A node through all its lives."""
@@ -100,6 +105,8 @@ class GuestNode:
     def power_loss(self) -> None:
         """See `Victim`."""
         self._run.note("power", self.node)
+        if self._run.processes.has_files(self.node):
+            self._run.warn("files", OWN_FILES_SPARED)
         self._end_life()
         self.wal.power_cut(torn=self._run.plan.torn)
 

@@ -106,7 +106,8 @@ _POLICY: Final[tuple[str, ...]] = ("segment_bytes", "fill_step_bytes", "prepare"
     "--power-loss/--no-power-loss",
     default=None,
     help="Simulate power loss: unsynced data stays in memory, so a killed node loses it."
-    " `raftdeck disk powercut` needs this. [--no-power-loss]",
+    " With --server or --bin, raftdeck watches the nodes' own files. `raftdeck disk powercut` needs this, and so"
+    " do most disk faults of a real server. [--no-power-loss]",
 )
 @json_option
 def up(

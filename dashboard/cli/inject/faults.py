@@ -19,8 +19,8 @@ _HELPS: Final[dict[Group, str]] = {
     "disk": "Cause disk faults on nodes. docs/explanation/durability.md explains each fault.",
     "net": "Cut or disturb the links between nodes. For those of clients, see: raftdeck client",
     "clock": "Make the clocks of nodes wrong. A clock keeps the offset that it has gained or lost.",
-    "file": "Stop nodes, and start them on a damaged copy of their files, which they must refuse."
-    " They get the intact files back when the fault ends.",
+    "file": "Stop nodes, and start them on a damaged copy of their files, which raftdeck's own nodes must refuse."
+    " A node that refuses gets the intact files back when the fault ends.",
     "client": "Cause faults between the clients of etcd's or Kafka's API and the ports of nodes."
     " They do not affect raftdeck's own clients.",
 }

@@ -1,10 +1,11 @@
-"""`bench etcd --only proxy`, on a real etcd."""
+"""`bench etcd --only proxy` and `--only watcher`, on a real etcd."""
 
 import pytest
 
 from cluster.bench.etcd.run import EtcdBench, sections
 from cluster.bench.harness import run_bench
 from cluster.bench.peers.etcd import find_etcd
+from node.disk.support import static_refusal
 
 
 @pytest.mark.process
@@ -14,4 +15,15 @@ def test_the_bench_of_the_proxy_has_every_figure_and_leaves_no_file(tmp_path):
     report = run_bench(EtcdBench(tmp_path, ["proxy"], rounds=1, seconds=1), print)
     assert [row[0] for row in next(sections(report)).rows] == ["direct", "proxied"]
     assert [ratio.value > 0 for ratio in report.ratios] == [True] * 3
+    assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.process
+@pytest.mark.long("server-scenarios")
+@pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd")
+@pytest.mark.skipif(bool(static_refusal()), reason="needs the watcher of disks")
+def test_the_bench_of_the_watcher_compares_both_sides_and_leaves_no_file(tmp_path):
+    report = run_bench(EtcdBench(tmp_path, ["watcher"], rounds=1, seconds=1), print)
+    assert [row[0] for row in next(sections(report)).rows] == ["unwatched", "watched"]
+    assert [ratio.value > 0 for ratio in report.ratios] == [True]
     assert not list(tmp_path.iterdir())

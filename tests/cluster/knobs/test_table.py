@@ -41,7 +41,7 @@ def test_a_knob_turns_through_its_steps_and_reads_what_it_shows(knob):
         ("value_bytes", "5MiB", "8 B to 4 MiB"),
         ("sync", "niave", "did you mean 'naive'"),
         ("sync", None, "choose from: naive, group, off"),
-        ("wait_ms", "soon", "batch wait: 'soon' is no time"),
+        ("wait_ms", "soon", "batch wait: 'soon' is not a valid time"),
         ("wal", "io=fast", "log options: io"),
         ("writer", 1, "did you mean 'writers'"),
     ],

@@ -12,6 +12,7 @@ from cluster.chaos.scenario import Traffic
 from cluster.sim.campaigns.programs import GuestProfile
 from cluster.sim.campaigns.shrink_guests import shrink_guest
 from cluster.sim.guests.clock import NodeClock
+from cluster.sim.guests.node import OWN_FILES_SPARED
 from cluster.sim.guests.outcome import Note, Step
 from cluster.sim.guests.plan import HEALING, MOMENTS, GuestFault, GuestPlan, draw_guest_plan
 from cluster.sim.guests.processes import Processes, command_for
@@ -312,3 +313,11 @@ def test_a_mistake_that_needs_a_rare_fault_is_found(name, tmp_path):
     assert failing_seed(
         edited(MISTAKES[name], tmp_path), lambda plan: plan.traffic.rate >= rate_min
     )
+
+
+@pytest.mark.parametrize(("kind", "is_told"), [(FaultKind.POWER, True), (FaultKind.CRASH, False)])
+def test_a_simulated_cut_says_that_it_spares_the_own_files_of_a_node(kind, is_told):
+    fault = GuestFault(0, SECOND, kind, "all", 100 * MS)
+    plan = replace(short(fault, nodes=1), traffic=Traffic(kind="g-set", rate=20, concurrency=1))
+    with Processes(python(NODES / "virtual.py", "g-set", "files")) as processes:
+        assert (OWN_FILES_SPARED in run_guest(plan, processes).warnings) is is_told

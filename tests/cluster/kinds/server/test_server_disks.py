@@ -102,36 +102,40 @@ def test_a_stalled_sync_shows_in_the_status_and_a_slow_one_in_the_latency(watche
     watched.wait_for(lambda x: x.node(1).disk.fsync_p99_ns > 9e8, WAIT_S)
 
 
-@needs_watcher
-def test_a_server_may_end_after_a_disk_error_and_not_without_one(home):
+def judged(home, strike, last_word):
+    """Return the result of a watched server that gets a fault, and ends after its last word."""
     deck = Deck(home, watches_disks=True)
-    with deck.cluster(1, server=toy_recipe(home)) as cluster:
-        cluster.disk.fail(1)
-        say(cluster, "sync! x")
+    with contextlib.suppress(VerdictError), deck.cluster(1, server=toy_recipe(home)) as cluster:
+        strike(cluster)
+        say(cluster, last_word)
         cluster.wait_for(lambda frame: not frame.node(1).process.state.alive, WAIT_S)
-    with (
-        pytest.raises(VerdictError, match="no crash"),
-        deck.cluster(1, server=toy_recipe(home)) as cluster,
-    ):
-        cluster.disk.slow(1)
+    return deck.results[0]
+
+
+@needs_watcher
+def test_a_server_may_end_after_a_disk_error_and_not_after_a_slow_sync(home):
+    def slow(cluster):
+        cluster.disk.slow(1, seconds=600)
         say(cluster, "sync x")
-        say(cluster, "exit")
-        cluster.wait_for(lambda frame: not frame.node(1).process.state.alive, WAIT_S)
+
+    result = judged(home, lambda cluster: cluster.disk.fail(1, seconds=600), "sync! x")
+    assert result.verdict is Verdict.PASS, result
+    assert [one.judge for one in judged(home, slow, "exit").problems] == ["no crash"]
 
 
 @needs_watcher
 def test_after_a_cut_in_doubt_even_a_crash_is_unknown(home):
-    deck = Deck(home, watches_disks=True)
-    with pytest.raises(VerdictError, match="proves nothing: n1: it hides") as raised:  # noqa: SIM117
-        with deck.cluster(1, server=toy_recipe(home)) as cluster:
-            say(cluster, "write stays")
-            Panel(cluster.spec.node_dir(1) / JOURNAL).cast_doubt("it hides")
-            cluster.disk.powercut(1)
-            assert words(cluster) == "stays"
-            cluster.node.start(1)
-            say(cluster, "exit")
-            cluster.wait_for(lambda frame: not frame.node(1).process.state.alive, WAIT_S)
-    assert raised.value.result.verdict is Verdict.UNKNOWN
+    def cut(cluster):
+        say(cluster, "write stays")
+        Panel(cluster.spec.node_dir(1) / JOURNAL).cast_doubt("it hides")
+        cluster.disk.powercut(1)
+        assert words(cluster) == "stays"
+        cluster.node.start(1)
+
+    result = judged(home, cut, "exit")
+    assert result.verdict is Verdict.UNKNOWN
+    assert "proves nothing: n1: it hides" in str(result)
+    assert "no crash: unknown" in str(result)
 
 
 @needs_watcher
