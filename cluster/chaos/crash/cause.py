@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
@@ -37,13 +38,18 @@ class MissingSync(NamedTuple):
     def call(self) -> str:
         """The sync in words."""
         if self.after.kind in DATA_KINDS:
-            return f"fsync of {printable(self.path)}"
+            return f"fsync of {_readable(self.path)}"
         return f"fsync of the directory {printable(self.path)}".removesuffix(" .")
 
 
 def in_words(operation: Operation) -> str:
     """Return an operation as in "#2 rename f.new to f"."""
-    return f"#{operation.number} {printable(str(operation))}".removesuffix(" .")
+    return f"#{operation.number} {_readable(str(operation))}".removesuffix(" .")
+
+
+def _readable(text: str) -> str:
+    """Linux calls a file of `O_TMPFILE` "#" and its inode, which looks like the number of an operation."""
+    return re.sub(r"(?<![^ /])#\d+(?![^ ])", "(unnamed file)", printable(text))
 
 
 def moment(cut: Cut, recording: Recording) -> str:
