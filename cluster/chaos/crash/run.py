@@ -71,7 +71,9 @@ def run_crash_test(
     if not plan.command:
         raise UsageError("name a program after --, as in: --check ./verify.sh -- python save.py")
     if isinstance(plan.check, str) and not plan.check.strip():
-        raise UsageError("the check is empty, so every state would pass; name a command")
+        raise UsageError(
+            "name a check that judges the files after each cut, as in: --check ./verify.sh"
+        )
     directory = new_directory(out, plan.name, seed)
     try:
         with Scratch() as scratch:
@@ -181,7 +183,9 @@ class _CrashTest:
         self._found += self._judge_failures(search, recording, end) or [
             self._passed(search, is_done)
         ]
-        record.timelines["Outcomes of the cut before each operation"] = overview(recording, search.answers)
+        record.timelines["Outcomes of the cut before each operation"] = overview(
+            recording, search.answers
+        )
         self._notes += self._coverage(recording, search, is_done)
 
     def _judge_program(self, recording: Recording) -> Finding:

@@ -35,7 +35,7 @@ _LOG_EVERY_S: Final = 15.0
     "raftdeck crash-test --setup 'seq 9 > f' --check 'test -s f' -- sed -i s/1/2/ f",
 )
 @click.argument("command", nargs=-1, type=click.Path(readable=False), metavar="-- PROGRAM ...")
-@click.option("--check", required=True, metavar="LINE", help="Shell command that judges the directory after each cut. Its stdin is what the program had printed. Exit with 0 if all is well, with 10 if the program does not start, else data is lost.")  # fmt: skip
+@click.option("--check", default="", metavar="LINE", help="Required. Shell command that judges the directory after each cut. Its stdin is what the program had printed. Exit with 0 if all is well, with 10 if the program does not start, else data is lost.")  # fmt: skip
 @click.option("--setup", metavar="LINE", help="Shell command that fills the directory first. Its files are never lost.")  # fmt: skip
 @click.option("--model", type=click.Choice(["strict", "ext4"]), default="strict", help="What a cut may lose: what POSIX allows, or only what ext4 can lose. [strict]")  # fmt: skip
 @click.option("--time-limit", "limit_s", type=click.FloatRange(1, SECONDS_MAX), default=TIME_LIMIT_S, metavar="S", help=f"Check a sample if all cuts take longer. The program gets half of this time. [{TIME_LIMIT_S:g}]")  # fmt: skip

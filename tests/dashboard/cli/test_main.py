@@ -55,7 +55,7 @@ RETIRED_OPTIONS = {("replay",): {"plain"}, ("lesson",): {"step", "only", "record
 
 def test_the_table_of_verbs_is_the_documented_one():
     documented = (
-        ["demo", "up", "status", "dash", "kv", "logs", "down", "ls", "rm", "node", "net", "disk", "clock", "file", "client", "faults", "leader", "dlog", "sql", "archive", "view", "test", "run", "check", "sim", "load", "tune", "bench", "claims", "lesson", "messages", "replay", "runs", "mark", "export", "endpoints", "metrics", "serve", "snapshot", "recover", "wal", "ledger", "docs", "doctor", "config", "completion", "bundle"]
+        ["demo", "up", "status", "dash", "kv", "logs", "down", "ls", "rm", "node", "net", "disk", "clock", "file", "client", "faults", "leader", "dlog", "sql", "archive", "view", "test", "run", "crash-test", "check", "sim", "load", "tune", "bench", "claims", "lesson", "messages", "replay", "runs", "mark", "export", "endpoints", "metrics", "serve", "snapshot", "recover", "wal", "ledger", "docs", "doctor", "config", "completion", "bundle"]
     )  # fmt: skip
     assert list(VERBS) == documented
     kv = {path[2] for path, _ in ALL if path[:2] == ("raftdeck", "kv") and len(path) == 3}
@@ -96,7 +96,7 @@ def test_data_verbs_have_json_and_cluster_verbs_have_cluster():
         "restore",
         "recover",
     }
-    of_runs = {"replay", "export", "runs", "sim"}
+    of_runs = {"replay", "export", "runs", "sim", "crash-test"}
     for path, command in ALL:
         if isinstance(command, click.Group):
             continue

@@ -250,6 +250,7 @@ REFUSED = {
     ("losing-the-quorum", "kv put colour blue --timeout 2"): Exit.NO_QUORUM,
     ("partitions", "kv put colour blue --timeout 2"): Exit.NO_QUORUM,
     ("lying-disk", "node start all"): Exit.FAILED,
+    ("replace-a-file", LESSONS["replace-a-file"].exercise.splitlines()[-1].strip()): Exit.FAILED,
 }
 """The commands of exercises that are meant to fail, with their exit codes. All others succeed."""
 

@@ -263,7 +263,7 @@ def test_a_check_that_hangs_is_unknown(monkeypatch):
         ({"check": "./absent.sh"}, "absent.sh: .*not found"),
         ({"setup": "cp absent f"}, "the setup exited with 1"),
         ({"command": ["./absent"]}, "command not found"),
-        ({"check": " "}, "the check is empty"),
+        ({"check": " "}, "name a check"),
         ({"model": "xfs"}, "expected 'strict' or 'ext4'"),
     ],
 )
