@@ -35,7 +35,8 @@ def with_inspector_members(cls: _Class) -> _Class:
     @wraps(play)
     def with_overrides(demo: Any, *given: Any, **named: Any) -> Iterator[None]:
         follow_overrides(demo)
-        yield from play(demo, *given, **named)
+        steps: Iterator[None] = play(demo, *given, **named)
+        return steps
 
     cls.play = with_overrides  # type: ignore[attr-defined]  # `Demo` has it
     return cls
