@@ -96,7 +96,9 @@ class DiskRates:
     """Rates of all files of a watched server or program."""
 
     fsyncs_per_s: float
+    """Syncs of files and of directories."""
     bytes_per_s: float
+    """Bytes written."""
     bytes_per_fsync: float | None
     """None without a sync."""
 

@@ -34,6 +34,7 @@ BY_TASK: dict[str, list[tuple[str, str]]] = {
     ],
     "status": [
         ("cluster.view.frames", "ClusterFrame NodeFrame Event ProcessTruth NodeRates Obstacle"),
+        ("cluster.view.frames", "DiskRates"),
         ("cluster.view.states", "ProcessState"),
         ("cluster.supervisor.control", "FrameStream"),
         ("cluster.view.messages", "MessageRecord"),
@@ -42,6 +43,7 @@ BY_TASK: dict[str, list[tuple[str, str]]] = {
         ("node.status.metrics", "WritesSnapshot LinkSnapshot TrafficSnapshot LaneSnapshot"),
         ("node.status.metrics", "CompressionSnapshot"),
         ("node.dlog.status", "DlogSnapshot PartitionSnapshot ConsumerGroupSnapshot NodeSet"),
+        ("node.status.disk", "DiskSnapshot"),
         ("node.status.server", "ServerSnapshot KafkaSnapshot KafkaPartition"),
     ],
     "client": [

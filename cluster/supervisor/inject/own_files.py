@@ -90,12 +90,10 @@ def chosen(root: Path, given: Options, node_name: str) -> dict[str, int]:
 
 def used_bytes(path: Path) -> int:
     """Return the length without the zeros at the end. Damage to preallocated space would test nothing."""
-    try:
-        with path.open("rb", buffering=0) as file:
-            for start in reversed(range(0, os.fstat(file.fileno()).st_size, _CHUNK)):
-                chunk = os.pread(file.fileno(), _CHUNK, start)
-                if chunk != bytes(len(chunk)):
-                    return start + len(chunk.rstrip(b"\0"))
-    except FileNotFoundError:  # the node runs
-        pass
+    # The node runs, and may have removed the file.
+    with contextlib.suppress(FileNotFoundError), path.open("rb", buffering=0) as file:
+        for start in reversed(range(0, os.fstat(file.fileno()).st_size, _CHUNK)):
+            chunk = os.pread(file.fileno(), _CHUNK, start)
+            if chunk != bytes(len(chunk)):
+                return start + len(chunk.rstrip(b"\0"))
     return 0
