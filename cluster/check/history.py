@@ -247,7 +247,7 @@ def _check_nemesis(history: History) -> None:
                 " nemesis; give the client a number",
             )
         skipped.add(event.line)
-    history.warn(f"skipped {skipped.describe('whose process is no client')}")
+    history.warn(f"skipped {skipped.describe('whose process is not a client')}")
 
 
 def _take_by_steps(open_now: dict[Hashable, Operation], event: Event) -> Operation | None:

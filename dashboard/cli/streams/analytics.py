@@ -132,7 +132,7 @@ def _without_logs(reason: CommandError) -> Iterator[None]:
     try:
         yield
     except UnknownTableError as error:
-        text = f"{error.problem}. It is no file, and {reason}"
+        text = f"{error.problem}. It is not a file, and {reason}"
         raise CommandError(reason.exit_code, text) from None
     except ClientError as error:
         raise CommandError(Exit.USAGE, str(error)) from None

@@ -513,7 +513,7 @@ def test_an_unknown_table_has_its_own_error_and_the_command_says_that_no_cluster
         warehouse.sql(text)
     done = subprocess.run([*RAFTDECK, "sql", text], capture_output=True, text=True, check=False)
     assert done.returncode == Exit.NO_CLUSTER
-    assert "It is no file, and" in done.stderr
+    assert "It is not a file, and" in done.stderr
     assert "the logs are" not in done.stderr
 
 

@@ -109,7 +109,7 @@ def test_extra_fields_and_events_are_named_and_change_nothing():
     assert verdict(text) == "pass"
     assert read_history(text.encode()).warnings == [
         "ignored unknown fields: 'client', 'missing?', 'raft/index'",
-        "skipped 1 line whose process is no client (line 3)",
+        "skipped 1 line whose process is not a client (line 3)",
     ]
 
 
