@@ -188,3 +188,16 @@ def test_a_window_of_pieces_takes_the_arguments_of_0_2_0():
     window = PieceWindow(piece_bytes_max=2)
     assert window.requests(3, 0) == [(0, 2), (2, 1)]
     assert window.take(0, b"ab", now=1) == [b"ab"]
+
+
+def test_groups_that_were_made_one_by_one_wake_the_same_node():
+    from node.multiraft import MultiRaft
+    from node.runtime import GroupRuntime
+    from tests.node.rig import Node
+
+    node = Node(groups=2)
+    made = node.multi.groups.items()
+    groups = {n: GroupRuntime(x.core, x.machine, node.store, node.replies) for n, x in made}
+    MultiRaft(groups, node.store, node.wire, node.clock, {})
+    assert groups[0].attention is groups[1].attention
+    assert groups[1].attention == groups

@@ -255,7 +255,7 @@ def test_a_late_supervisor_makes_the_verdict_unknown(tmp_path, monkeypatch):
         finally:
             os.kill(pid, signal.SIGCONT)
 
-    monkeypatch.setattr("cluster.kinds.program.inspector.heal_all", heal_late)
+    monkeypatch.setattr("cluster.chaos.inspector.heal_all", heal_late)
     result = play_store(tmp_path, 50, "")
     assert result.verdict == "unknown"
     assert "raftdeck could not keep up" in str(result)
