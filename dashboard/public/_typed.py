@@ -102,6 +102,7 @@ from cluster.system.exits import UnsupportedFaultError
 from cluster.system.exits import UsageError
 from cluster.system.exits import WaitTimeoutError
 from cluster.view.frames import ClusterFrame
+from cluster.view.frames import DiskRates
 from cluster.view.frames import Event
 from cluster.view.frames import FaultTruth
 from cluster.view.frames import NodeFrame
@@ -172,6 +173,7 @@ from node.kv.outcomes import Outcome
 from node.lanes.client_wire import Consistency
 from node.lanes.client_wire import Status
 from node.raft.types import NodeId
+from node.status.disk import DiskSnapshot
 from node.status.metrics import CompressionSnapshot
 from node.status.metrics import GroupSnapshot
 from node.status.metrics import LaneSnapshot
@@ -270,6 +272,8 @@ __all__ = [
     "Delete",
     "DiskFault",
     "DiskFullError",
+    "DiskRates",
+    "DiskSnapshot",
     "DiskVerbs",
     "DivergedError",
     "DlogSnapshot",

@@ -6,8 +6,10 @@ from functools import wraps
 from pathlib import Path
 from typing import Any, Final
 
+from cluster.kinds.program import KIND
 from cluster.local import LocalCluster
 from cluster.system.exits import CommandError
+from dashboard.screen.guests import key_refusal
 
 RATE_MAX: Final = 5_000
 
@@ -50,3 +52,11 @@ def with_load_verbs(cls: Any) -> None:
         close(writer)
 
     cls.close = close_with_load
+
+
+REFUSED: Final = {
+    command: why
+    for command in ("write", "load", "toggle load", "keys", "dlog", "sql")
+    if (why := key_refusal(KIND, command))
+}
+"""Why the command of a key cannot work with a user's program."""

@@ -752,7 +752,7 @@ MOVED: Final[dict[str, str]] = {
     "dashboard.screen.app:DeckApp.desk": "dashboard.screen.app:DeckApp.controller",
     "dashboard.screen.app:READ_EVERY": "dashboard.screen.file_reader",
     "dashboard.screen.app:TICK_S": "dashboard.screen.look",
-    "dashboard.screen.guests:REFUSED": "dashboard.screen.guests:_NEED_CLIENTS",
+    "dashboard.screen.guests:REFUSED": "dashboard.screen.compat",
     "dashboard.screen.keys:KEYS": "dashboard.screen.keymap",
     "dashboard.screen.live_tour:Conductor": "dashboard.screen.live_tour:LiveTour",
     "dashboard.screen.live_tour:TourPlayer": "dashboard.screen.live_tour:LiveTour",
