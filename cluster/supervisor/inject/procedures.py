@@ -30,6 +30,7 @@ from cluster.system.exits import (
     CommandError,
     OperationFailedError,
     UnfitEnvironmentError,
+    UnsupportedFaultError,
     UsageError,
 )
 from cluster.view.frames import ProcessState
@@ -186,14 +187,14 @@ def _disk_request(faults: Faults, fault: Running) -> dict[str, Any]:
     kind, spec = fault.verb.word, faults.operations.spec
     if fault.verb.name in spec.kind.needs_power_loss and not spec.power_loss:
         check_watchable(fault.verb.command, spec.kind)
-        why = (
-            "its files are not watched"
-            if spec.kind.needs_watcher
-            else "a killed node loses nothing"
-        )
+        if spec.kind.needs_watcher:
+            raise UnsupportedFaultError(
+                f"disk {kind} needs power-loss mode, in which raftdeck watches a server's files; use up --power-loss"
+                " (in Python: power_loss=True), or run: raftdeck tune --power-loss on --restart"
+            )
         raise OperationFailedError(
             f"disk {kind}: first run `raftdeck tune --power-loss on --restart`. Cluster {spec.name!r} is not in"
-            f" power-loss mode (up --power-loss), so {why}",
+            " power-loss mode (up --power-loss), so a killed node loses nothing",
         )
     known = {**fault.given, "seed": fault.seed % (1 << 63), "number": fault.number}
     return {"kind": kind} | {name: known[name] for name in FIELDS[kind] if name in known}

@@ -10,7 +10,7 @@ import pytest
 
 from cluster.chaos.deck import Deck, VerdictError
 from cluster.check.verdict import Verdict
-from cluster.system.exits import OperationFailedError
+from cluster.system.exits import OperationFailedError, UnsupportedFaultError
 from node.disk.panel import Panel
 from node.disk.support import static_refusal
 from node.fault_fields import FILES, JOURNAL
@@ -142,7 +142,7 @@ def test_after_a_cut_in_doubt_even_a_crash_is_unknown(home):
 def test_a_server_is_watched_only_from_the_restart_that_asks_for_it(home):
     with servers(home, toy_recipe(home), nodes=1) as cluster:
         assert not is_traced(cluster)
-        with pytest.raises(OperationFailedError, match="tune --power-loss on --restart"):
+        with pytest.raises(UnsupportedFaultError, match="tune --power-loss on --restart"):
             cluster.disk.slow(1)
         cluster.tune(power_loss=True, restart=True)
         assert is_traced(cluster)
