@@ -97,7 +97,9 @@ class Reader:
             case "fsync" | "fdatasync":
                 return self._sync(thread, arguments[0])
             case "sync" | "syncfs":
-                return Call(Operation("sync-all", "."), is_skippable=name == "sync")
+                if name == "syncfs" and _position_and_flags(thread, arguments[0])[1] & O_PATH:
+                    return None
+                return Call(Operation("sync-all", "."), is_skippable=True)
             case "msync":
                 return self._msync(thread, arguments[0], arguments[0] + arguments[1])
             case "open" | "creat" | "openat" | "openat2":

@@ -16,7 +16,7 @@ import threading
 import pytest
 
 from node.disk.outcomes import Outcome
-from tests.node.disk.rig import shell, start
+from tests.node.disk.rig import shell, start, watched
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.long("programs")]
@@ -24,6 +24,12 @@ pytestmark = [pytest.mark.process, pytest.mark.long("programs")]
 CUTS = 200
 UNSAFE_CUTS = 5
 QUIET = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
+
+
+@pytest.fixture
+def disk(tmp_path):
+    with watched(tmp_path, mode="fast") as made:
+        yield made
 
 
 class NoStartError(Exception):
@@ -116,10 +122,16 @@ def postgresql(disk, is_safe):
     place = ["-h", "127.0.0.1", "-p", free_port()]
     command = [need("postgres"), "-D", ".", *place, "-k", "", "--shared_buffers=8MB"]
     command += ["--dynamic_shared_memory_type=mmap", f"--fsync={is_safe}"]
+    command += ["--recovery_init_sync_method=syncfs"]  # instead of a thousand syncs at each start
+
+    def is_ready():
+        with contextlib.suppress(FileNotFoundError):
+            return {place[-1], "ready"} <= {*(disk.root / "postmaster.pid").read_text().split()}
+
     psql = [need("psql"), *place, "-XqAt", "-F", " ", "-v", "ON_ERROR_STOP=1", "postgres", "u"]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.DEVNULL}
     with (
-        server(disk, command, lambda: not subprocess.call([*psql, "-c", ""], **QUIET)),
+        server(disk, command, is_ready),
         subprocess.Popen(psql, text=True, **pipes) as client,
     ):
         create = "create table if not exists t (n int primary key, pad text);"
