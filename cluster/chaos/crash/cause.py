@@ -111,7 +111,7 @@ class Cause:
             "cut_before": before and in_words(before),
             "stored": [in_words(one) for one in self.stored[-_CONTEXT:]],
             "not_stored": [self._named(one) for one in self.lost[:_CONTEXT]],
-            "missing_syncs": [one.path for one in self.missing],
+            "missing_syncs": [printable(one.path) for one in self.missing],
         }
 
     def timeline(self) -> list[Row]:

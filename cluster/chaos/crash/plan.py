@@ -11,6 +11,7 @@ from typing import Final, get_args
 
 from cluster.system.arguments import check_has, check_seconds, check_type
 from cluster.system.exits import UsageError
+from cluster.system.text import printable
 from node.disk.outcomes import Model
 
 TIME_LIMIT_S: Final = 120.0
@@ -40,7 +41,7 @@ class Plan:
     def name(self) -> str:
         """The name of the test: that of the program, or of an interpreter's script."""
         script = [word for word in self.command[1:2] if word.endswith((".py", ".sh", ".js"))]
-        return Path([*script, *self.command][0]).name
+        return printable(Path([*script, *self.command][0]).name)
 
     def arguments(self, seed: int) -> list[str] | None:
         """Return the words after `raftdeck crash-test` that repeat it; None if it has functions."""
@@ -83,5 +84,5 @@ def plan_of(
 def describe(step: Setup | Check | None) -> str:
     """Return a setup or a check for people to read."""
     if step is None or isinstance(step, str):
-        return step or ""
+        return printable(step or "", keep="\n")
     return f"{getattr(step, '__name__', type(step).__name__)}()"

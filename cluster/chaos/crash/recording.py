@@ -137,6 +137,7 @@ class Recorder:
     def _wait(self, process: subprocess.Popen[bytes], show: Callable[[int], None]) -> None:
         recording, ended_s = self._recording, 0.0
         while process.poll() is None or self._disk.is_running:
+            known = len(recording.printed)
             self._read()
             show(recording.operations)
             now_s = recording.seconds = time.monotonic() - self._began
@@ -146,7 +147,8 @@ class Recorder:
             if is_idle or is_over:
                 recording.has_left_children = process.returncode is not None
                 break
-            time.sleep(_TICK_S)
+            if len(recording.printed) == known:  # else the program may be waiting for the pipe
+                time.sleep(_TICK_S)
         recording.exit_code = process.returncode
 
     def _read(self) -> int:

@@ -33,6 +33,7 @@ from cluster.chaos.report import conclude
 from cluster.chaos.scenario import Scenario
 from cluster.check.verdict import Finding, Verdict
 from cluster.system.exits import UnfitEnvironmentError, UnsupportedFaultError, UsageError
+from cluster.system.text import printable
 from node.disk.disk import Disk
 from node.disk.outcomes import Outcome
 from node.disk.panel import DoubtError
@@ -100,7 +101,10 @@ class _CrashTest:
         self._directory, self._show = directory, show
         self._began = time.monotonic()
         self._record = CrashRecord(
-            list(plan.command), describe(plan.setup), describe(plan.check), plan.model
+            list(map(printable, plan.command)),
+            describe(plan.setup),
+            describe(plan.check),
+            plan.model,
         )
         self._evidence = Evidence(Scenario(_TITLE, name=plan.name), seed, crash=self._record)
         self._evidence.began_unix_ms = round(1000 * time.time())
@@ -255,10 +259,11 @@ class _CrashTest:
         place.mkdir()
         (place / "printed").write_bytes(search.build(failure.state))
         failure.state.cut.pending.copy(failure.state.outcome, place / "directory")
-        kept = {"directory": str(place / "directory")}
+        kept = {"directory": printable(str(place / "directory"))}
         if not search.checker.save(script := place / "check.sh"):
-            return f"kept: {place / 'directory'}", kept
-        return f"repeat: {shlex.quote(str(script))}", kept | {"repeat": shlex.quote(str(script))}
+            return f"kept: {kept['directory']}", kept
+        command = printable(shlex.quote(str(script)))
+        return f"repeat: {command}", kept | {"repeat": command}
 
     def _coverage(self, recording: Recording, search: Search, is_done: bool) -> Iterator[str]:
         record = self._record

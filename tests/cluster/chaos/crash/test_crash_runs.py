@@ -98,11 +98,12 @@ def test_the_model_ext4_leaves_out_what_only_the_strict_one_allows():
 
 
 @extended
-def test_a_torn_write_is_not_blamed_on_the_sync_that_follows_it():
+@pytest.mark.parametrize("flags", ["os.O_WRONLY", "os.O_WRONLY | os.O_DSYNC"])
+def test_a_torn_write_is_not_blamed_on_the_sync_that_follows_it(flags):
     def is_uniform(directory, _):
         return len(set((directory / "f").read_bytes())) == 1
 
-    source = "import os; f = os.open('f', os.O_WRONLY); os.write(f, b'x' * 2048); os.fsync(f)"
+    source = f"import os; f = os.open('f', {flags}); os.write(f, b'x' * 2048); os.fsync(f)"
     result = result_of(python(source), is_uniform, "head -c 2048 /dev/zero > f")
 
     assert causes(result) == [("lost", [], "ext4")]
@@ -160,6 +161,21 @@ def test_the_check_gets_only_whole_lines_that_were_flushed():
     result_of(python(source), lambda _, printed: seen.add(printed))
 
     assert seen == {"", "one\n", "one\ntwo\nthree\n"}
+
+
+@extended
+def test_a_name_that_is_not_utf_8_is_reported():
+    result = result_of(UNSAFE.replace("tmp", os.fsdecode(b"\xff")), "test -s f")
+
+    assert causes(result) == [("lost", ["\\udcff"], "strict")]
+
+
+@extended
+def test_a_program_that_prints_without_end_is_stopped(monkeypatch):
+    monkeypatch.setattr(recording, "PRINTED_BYTES_MAX", 1 << 16)
+    monkeypatch.setattr(run, "PRINTED_BYTES_MAX", 1 << 16)
+
+    assert "let it print less" in doubt(result_of("touch g; exec yes", "true"))
 
 
 @extended
