@@ -7,13 +7,12 @@ from functools import partial
 from typing import Final
 
 from cluster.faults.actions import Action
-from cluster.faults.guests import refusal
 from dashboard.presenter.chrome.fault_menu import ChordView
 from dashboard.presenter.view import UndoStep
 from dashboard.screen.chord import absence, action_for, chord_view, options_for, selector_for
 from dashboard.screen.deck import Deck
 from dashboard.screen.dialogs import Menu, Question
-from dashboard.screen.guests import verbs_for
+from dashboard.screen.guests import verb_refusal, verbs_for
 from dashboard.screen.keys import Key, move_node
 from dashboard.screen.undo import Runner, UndoList
 
@@ -86,7 +85,7 @@ class Faults:
 
     def ask_or_act(self, action: Action, selector: str, cause: str) -> None:
         """Run a verb, after a question if nothing undoes it."""
-        if why := refusal(action, self._deck.kind):
+        if why := verb_refusal(action, self._deck.kind):
             self._deck.say(f"{action.name}: {why}")
         elif action.asks:
             words = (action.effect or action.help).removesuffix(".")

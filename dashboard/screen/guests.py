@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
-from cluster.faults.actions import Action
+from cluster.faults.actions import ACTIONS_BY_NAME, Action
 from cluster.faults.guests import refusal
 from cluster.kinds.protocol import Feature, NodeKind
 from cluster.view.frames import HOLD
@@ -43,9 +43,14 @@ def keys_for(kind: NodeKind, keys: Iterable[Key]) -> tuple[Key, ...]:
     return tuple(replace(key, help=words) if key.command == "hold network" else key for key in keys)
 
 
+def verb_refusal(action: Action, kind: NodeKind) -> str:
+    """Return why a verb cannot work. One that the caller has added to the table is left to the caller's runner."""
+    return refusal(action, kind) if action.name in ACTIONS_BY_NAME else ""
+
+
 def verbs_for(kind: NodeKind, actions: Iterable[Action]) -> tuple[Action, ...]:
     """Return the verbs that work on these nodes."""
-    usable = tuple(action for action in actions if not refusal(action, kind))
+    usable = tuple(action for action in actions if not verb_refusal(action, kind))
     groups = {one.group for one in usable if not one.ends_faults}
     usable = tuple(one for one in usable if one.group in groups)
     if kind.exposes_timers:
