@@ -376,4 +376,4 @@ def _node_numbers(name: str, value: object) -> tuple[int, ...]:
 
 def _require(name: str, value: object, low: int, high: int) -> None:
     if type(value) is not int or not low <= value <= high:
-        raise UsageError(f"{name}: {value!r} is not a whole number from {low} to {high}")
+        raise UsageError(f"{name}: expected an integer from {low} to {high}, got {value!r}")

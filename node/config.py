@@ -486,7 +486,7 @@ def policy_from(document: Mapping[str, Any]) -> SyncPolicy:
 
 def _require_int(name: str, value: object, low: int, high: int) -> None:
     if type(value) is not int or not low <= value <= high:
-        raise ConfigError(f"{name}: {value!r} is not a whole number from {low} to {high}")
+        raise ConfigError(f"{name}: expected an integer from {low} to {high}, got {value!r}")
 
 
 def check_members(voters: tuple[int, ...], most: int = NODES_MAX) -> None:

@@ -119,7 +119,7 @@ def _checked(name: str, value: object) -> int | str:
     low, high = NUMBERS[name]
     if type(value) is not int or not low <= value <= high:
         raise FaultError(
-            f"{name}: {reprlib.repr(value)} is not a whole number from {low} to {high}"
+            f"{name}: expected an integer from {low} to {high}, got {reprlib.repr(value)}"
         )
     return value
 
@@ -240,7 +240,7 @@ class DiskFaults:
         idle = threading.Timer(STRIKE_S, strike, [None])
         idle.daemon = True
         idle.start()
-        return f"the power fails {wanted}, at the latest in {STRIKE_S:g} s"
+        return f"the power fails {wanted}, or at the latest in {STRIKE_S:g} s"
 
     def _flip(self, request: FaultRequest, log: Log | None) -> str:
         """Flip one durable bit: the given one, or a random one."""

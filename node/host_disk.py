@@ -114,7 +114,7 @@ class HostDisk:
         """Answer the admin verb `tune`. Of its settings, a host has only the sync time."""
         delay_us = args.get("sync_delay_us")
         if type(delay_us) is not int or delay_us < 0:
-            raise AdminError("tune: sync_delay_us must be an integer from 0 on")
+            raise AdminError("tune: sync_delay_us must be an integer of 0 or more")
         self._board.delay_syncs(delay_us)
         return True
 

@@ -81,8 +81,8 @@ def recognise(data_dir: Path, text: bytes | None, identity: Identity) -> None:
     if text is None:
         raise LostLogError(
             str(data_dir),
-            f"{IDENTITY_FILE} is missing: somebody emptied the directory, which had votes and entries"
-            " that other nodes rely on",
+            f"{IDENTITY_FILE} is missing: the directory was emptied, but it held votes and"
+            " entries that other nodes rely on",
         )
     _compare(data_dir, _decode(data_dir / IDENTITY_FILE, text), identity)
 

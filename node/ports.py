@@ -285,8 +285,8 @@ class SnapshotError(CorruptLogError):
         """Take the file and what is wrong with it."""
         super().__init__(path, 0, reason)
         text = (
-            f"{path}: {reason}; the log before it is released, so that this node cannot rebuild"
-            " its state and stays out: restore the file"
+            f"{path}: {reason}; the log before this snapshot was released, so this node cannot"
+            " rebuild its state and cannot join the cluster; restore the file"
         )
         self.args = (text,)
 

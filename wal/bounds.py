@@ -58,16 +58,19 @@ def bounds_after(fields: Fields, released: int, following: int) -> tuple[int, in
     kind, group, count, _, index, _ = fields
     if kind == _BATCH:
         if not count:
-            raise ValueError(f"group {group}: a batch without entries")
+            raise ValueError(f"group {group}: a batch must have at least one entry")
         if index != following:
             raise ValueError(
-                f"group {group}: a batch at {index}, not at {following}; continue at next_index({group})"
+                f"group {group}: the batch starts at index {index}, expected {following};"
+                f" continue at next_index({group})"
             )
         return released, index + count
     if kind == _TRUNCATE:
         if not released < index <= following:
             expected = f"between {released + 1} and {following}"
-            raise ValueError(f"group {group}: a cut at {index}, not {expected}")
+            raise ValueError(
+                f"group {group}: cannot truncate at index {index}; the index must be {expected}"
+            )
         return released, index
     return max(released, index), max(following, index + 1)
 
@@ -76,9 +79,12 @@ def bounds_of_copy(fields: Fields, released: int, following: int) -> tuple[int, 
     """Check that a record can be the copy of a live batch. A copy changes no index."""
     kind, group, count, _, index, _ = fields
     if kind != _BATCH:
-        raise ValueError("only batches are appended again")
+        raise ValueError("only batches can be appended again")
     if not released < index < index + count <= following:
-        raise ValueError(f"group {group}: no copy of {index}, because that batch is not live")
+        raise ValueError(
+            f"group {group}: cannot append a copy of the batch at index {index}, because that"
+            " batch is not live"
+        )
     return released, following
 
 
@@ -99,9 +105,9 @@ def check_whole_batches(
         if not (newest == fields if newest else written == (term, index, count, size)):
             raise ValueError(f"group {group}: a batch at index {index} overwrites the log")
     elif not (base == border if newest else log.begins_batch(border)):
-        what = "a cut at" if kind == _TRUNCATE else "a release up to"
+        what = "a truncation at" if kind == _TRUNCATE else "a release up to"
         raise ValueError(
-            f"group {group}: {what} index {index}, inside a batch; only whole batches can be removed"
+            f"group {group}: {what} index {index} is inside a batch; only whole batches can be removed"
         )
 
 

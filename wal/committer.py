@@ -254,18 +254,18 @@ class Committer:
     def _check_room(self, size: int) -> None:
         if self.queued_bytes + size > self.policy.queue_bytes_max:
             raise self._refusal_now() or DiskFullError(
-                f"{self.queued_bytes} bytes wait for the disk already; free space or wait"
+                f"{self.queued_bytes} bytes are already waiting for the disk; free space or wait"
             )
 
     def _accept(self, handle: AppendHandle, bounds_behind: Bounds) -> AppendHandle:
         if self._refusal is not None and (refusal := self._refusal_now()) is not None:
             raise refusal
-        assert handle.records, "an append holds at least one record"
+        assert handle.records, "an append needs at least one record"
         if handle.size > RECORD_BYTES_MAX:  # one of them may be
             longest = max(len(record.body) for record in handle.records)
             if longest > RECORD_BYTES_MAX:
                 raise RecordTooLargeError(
-                    f"a record of {longest} bytes; the limit is {RECORD_BYTES_MAX}"
+                    f"the record has {longest} bytes; the limit is {RECORD_BYTES_MAX}"
                 )
         self._enqueue(handle, bounds_behind)
         return handle
@@ -381,8 +381,8 @@ class Committer:
         self.state = CommitterState.POISONED
         return self._refuse(
             PoisonedLogError(
-                f"{segment_name(self.head.number)}: {reason}; nothing in flight is acknowledged;"
-                f" check the disk, then {self.remedy}"
+                f"{segment_name(self.head.number)}: {reason}; pending writes are not"
+                f" acknowledged; check the disk, then {self.remedy}"
             )
         )
 
@@ -390,7 +390,7 @@ class Committer:
         """Close the log after its driver has ended. Return the handles that will never complete."""
         if self.state is CommitterState.POISONED and self._refusal is not None:
             return self._refuse(self._refusal)
-        return self._refuse(ClosedLogError("the log was closed before this was durable"))
+        return self._refuse(ClosedLogError("the log was closed before this write was durable"))
 
     @property
     def has_job(self) -> bool:
@@ -430,7 +430,7 @@ class Committer:
             kind, group, count, _, index, size = fields
             if size != len(record.body):
                 raise ValueError(
-                    f"a header counts {size} bytes, but its body has {len(record.body)}"
+                    f"a header declares {size} bytes, but its body has {len(record.body)}"
                 )
             if again or kind in _INDEXED:
                 released, following = bounds.get(group) or self._bounds.get(group, (0, 1))

@@ -79,7 +79,7 @@ def codec_of(flags: int) -> Codec:
         return Codec(flags)
     except ValueError:
         raise OtherFormatError(
-            f"flags {flags:04x}: a codec that this version does not know; update raftdeck"
+            f"flags {flags:04x}: this version does not know the codec; update raftdeck"
         ) from None
 
 
@@ -117,11 +117,12 @@ def decompress(codec: Codec, body: Buffer, plain_bytes_max: int) -> Buffer:
     if codec is Codec.NONE:
         return body
     if len(body) < _LENGTH.size:
-        raise FrameError("compressed body: cut off")
+        raise FrameError("compressed body: truncated")
     (plain_len,) = _LENGTH.unpack_from(body)
     if not BODY_BYTES_MIN <= plain_len <= plain_bytes_max:
         raise FrameError(
-            f"compressed body: {plain_len} bytes, and at most {plain_bytes_max} may be"
+            f"compressed body: invalid uncompressed size of {plain_len} bytes; the limit is"
+            f" {plain_bytes_max}"
         )
     return _functions(codec).decompress(memoryview(body)[_LENGTH.size :], plain_len)
 
@@ -179,7 +180,9 @@ def _zstd(module: Any) -> _Functions:
         try:
             # The size in the frame decides how much is allocated, so it must equal the checked one.
             if module.frame_content_size(bytes(block[:_ZSTD_HEAD_BYTES])) != plain_len:
-                raise FrameError("compressed body: the frame states another size")
+                raise FrameError(
+                    "compressed body: the size in the frame differs from the declared size"
+                )
             plain: bytes = decompressor.decompress(
                 block, max_output_size=plain_len, allow_extra_data=False
             )
@@ -196,7 +199,9 @@ _ZSTD_HEAD_BYTES: Final = 18
 
 def _of_length(plain: bytes, plain_len: int) -> bytes:
     if len(plain) != plain_len:
-        raise FrameError(f"compressed body: {len(plain)} bytes, not {plain_len}")
+        raise FrameError(
+            f"compressed body: decompressed to {len(plain)} bytes, expected {plain_len}"
+        )
     return plain
 
 

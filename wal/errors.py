@@ -67,8 +67,8 @@ class CorruptLogError(WalError):
         place = f"{position_text(position)}: " if position else ""
         proof = "" if evidence is None else f"; proved durable by {position_text(evidence)}"
         super().__init__(
-            f"{directory}: {place}{reason}{proof};"
-            f' the log is left as it is; run "raftdeck wal verify {directory}"'
+            f'{directory}: {place}{reason}{proof}; the log was not changed; run "raftdeck wal'
+            f' verify {directory}"'
         )
 
 
@@ -89,10 +89,10 @@ class TornTailError(WalError):
         self.directory = directory
         self.position = position
         super().__init__(
-            f"{directory}: {position_text(position)}: torn tail of {size} bytes ({reason}); strict"
-            " recovery refuses it and the log is left as it is. Nothing proves that it was"
-            ' acknowledged: look with "raftdeck wal verify", then start with --recovery default,'
-            " which cuts it"
+            f"{directory}: {position_text(position)}: torn tail of {size} bytes ({reason});"
+            " strict recovery refuses it, and the log was not changed. Nothing proves that the"
+            ' tail was acknowledged: inspect it with "raftdeck wal verify", then start with'
+            " --recovery default, which truncates it"
         )
 
 

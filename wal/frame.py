@@ -114,7 +114,7 @@ class RecordHeader(msgspec.Struct, frozen=True):
         ) = _HEADER_AND_CRC.unpack(buffer)  # fmt: skip
         computed = crc32c(buffer[: _HEADER.size])
         if stored != computed:
-            raise FrameError("header CRC", stored, computed)
+            raise FrameError("header CRC mismatch", stored, computed)
         if magic != MAGIC or version != VERSION or kind not in _KINDS or reserved or reserved_too:
             raise _foreign(magic, version, kind)
         return cls(
@@ -135,10 +135,12 @@ def _foreign(magic: int, version: int, kind: int) -> FrameError | OtherFormatErr
         )
     if magic == MAGIC and 0 < version < VERSION:
         return OtherFormatError(
-            f"record format {version} is older than {VERSION}, the only one that this version reads;"
-            " go on with the raftdeck that wrote it, or begin a new cluster"
+            f"record format {version} is older than {VERSION}, the only one that this version"
+            " reads; use the raftdeck version that wrote it, or start a new cluster"
         )
-    return FrameError(f"magic {magic:08x}, version {version}, kind {kind}: not of this format")
+    return FrameError(
+        f"magic {magic:08x}, version {version}, kind {kind}: not a valid record header"
+    )
 
 
 class Record(msgspec.Struct, frozen=True):
@@ -205,7 +207,7 @@ def batch_of_bytes(group: int, term: int, base_index: int, entries: Sequence[byt
     try:
         lengths = Struct(f"<{len(entries)}I").pack(*map(len, entries))
     except error:
-        raise RecordTooLargeError("an entry of 4 GiB or more fits into no record") from None
+        raise RecordTooLargeError("an entry of 4 GiB or more is too large for a record") from None
     body = b"".join([lengths, *entries])
     header = RecordHeader(
         Kind.BATCH, group, len(entries), term, base_index, 0, len(body), crc32c(body)
@@ -242,10 +244,12 @@ def split_batch_body(count: int, body: Buffer) -> list[memoryview]:
     """Return the entries of a batch body. `FrameError` if the lengths do not match its size."""
     view = memoryview(body)
     if count * 4 > len(view):
-        raise FrameError(f"{count} lengths do not fit {len(view)} bytes")
+        raise FrameError(
+            f"a batch body of {len(view)} bytes is too short for {count} entry lengths"
+        )
     lengths = Struct(f"<{count}I").unpack_from(view)
     if sum(lengths) != len(view) - count * 4:
-        raise FrameError("the lengths of a batch do not add up to its body")
+        raise FrameError("the entry lengths of a batch do not match the size of its body")
     entries, start = [], count * 4
     for length in lengths:
         entries.append(view[start : start + length])
@@ -295,12 +299,12 @@ def decode_head(
     bound = view[start : start + HEADER_BYTES - _CRC.size]
     computed = crc(bound, 0)
     if computed != head[18]:
-        raise FrameError("header CRC", head[18], computed)
+        raise FrameError("header CRC mismatch", head[18], computed)
     if magic == MAGIC and version != VERSION:
         raise _foreign(magic, version, kind)  # the frame CRC may belong to another format
     computed = crc(bound, crc(view[offset : start - _CRC.size], 0))
     if computed != frame_crc:
-        raise FrameError("frame CRC", frame_crc, computed)
+        raise FrameError("frame CRC mismatch", frame_crc, computed)
     if magic != MAGIC or version != VERSION or kind not in _KINDS or head[16] or head[17]:
         raise _foreign(magic, version, kind)
     fields = kind, head[9], head[10], head[11], head[12], head[14]
@@ -311,10 +315,10 @@ def decode_prefix(buffer: Buffer) -> FramePrefix:
     """Decode the first 96 bytes of a frame and check the frame CRC; `FrameError` if invalid."""
     view = memoryview(buffer)
     if len(view) < FRAME_BYTES_MIN:
-        raise FrameError("the frame is cut off")
+        raise FrameError("the frame is truncated")
     (stored,) = _CRC.unpack_from(view, _PREFIX.size)
     bound = view[PREFIX_BYTES : FRAME_BYTES_MIN - _CRC.size]
     computed = crc32c(bound, crc32c(view[: _PREFIX.size]))
     if stored != computed:
-        raise FrameError("frame CRC", stored, computed)
+        raise FrameError("frame CRC mismatch", stored, computed)
     return FramePrefix(*_PREFIX.unpack_from(view))

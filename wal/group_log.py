@@ -141,7 +141,7 @@ class GroupLog:
                 missing = f"entries {self.last_index + 1} to {index - 1} are missing"
                 raise FrameError(f"group {group}: {missing}")
             if not count:
-                raise FrameError("a batch without entries")
+                raise FrameError("a batch has no entries")
             self._move(ref)
         elif kind == _HARD_STATE:
             self.term = term
@@ -186,7 +186,7 @@ class GroupLog:
         while batches and next(reversed(batches)) >= index:
             self._leave(batches.popitem()[1])
         if batches and batches[next(reversed(batches))].last_index >= index:
-            raise FrameError(f"a cut at index {index}, inside a batch")
+            raise FrameError(f"a truncation at index {index} is inside a batch")
         self.elsewhere = min(self.elsewhere, index - 1)
         self.last_index = max(min(self.last_index, index - 1), self.released_index)
 
@@ -199,7 +199,7 @@ class GroupLog:
             batch = self.by_base.pop(base)
             self._leave(batch)
             if batch.last_index > index:
-                raise FrameError(f"a release up to index {index}, inside a batch")
+                raise FrameError(f"a release up to index {index} is inside a batch")
 
     # ---- the end of a recovery ---------------------------------------------------------------
 

@@ -49,6 +49,6 @@ class SegmentWatch:
         elif seen != self._seen and number == number_of_position(log.written):
             raise LostLogError(
                 log.directory,
-                f"{name} was removed or replaced while {self._user} was running: nothing more is"
-                " acknowledged",
+                f"{name} was removed or replaced while {self._user} was running: no further"
+                " writes are acknowledged",
             )

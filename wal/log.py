@@ -395,11 +395,11 @@ class Log:
         header = RecordHeader.unpack(view[PREFIX_BYTES:FRAME_BYTES_MIN])
         found = (header.group, header.term, header.base_index, header.payload_len)
         if header.kind is not Kind.BATCH or found != (group, ref.term, ref.base_index, ref.size):
-            raise FrameError("another record stands here")
+            raise FrameError("a different record is stored at this position")
         body = view[FRAME_BYTES_MIN:]
         computed = crc32c(body)
         if computed != header.payload_crc:
-            raise FrameError("body CRC", header.payload_crc, computed)
+            raise FrameError("body CRC mismatch", header.payload_crc, computed)
         return Record(bytes(view[PREFIX_BYTES : PREFIX_BYTES + HEADER_BYTES]), body)
 
     def _check_readable(self, ref: BatchRef) -> None:
@@ -407,7 +407,9 @@ class Log:
             raise ClosedLogError("the log is closed")
         number = number_of_position(ref.position)
         if number < self._committer.head.oldest:
-            raise ReleasedError(f"{segment_name(number)} was given back: nothing in it is needed")
+            raise ReleasedError(
+                f"{segment_name(number)} was released, because none of its records is needed"
+            )
 
     @property
     def disk_full(self) -> bool:

@@ -94,7 +94,7 @@ class FileGuard:
         """Refuse all further writes, and return the error."""
         directory = self._log.directory
         self.failure = PoisonedLogError(
-            f"{directory}: {reason}; nothing more is acknowledged; {remedy_for(directory)}"
+            f"{directory}: {reason}; no further writes are acknowledged; {remedy_for(directory)}"
         )
         return self.failure
 

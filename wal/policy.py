@@ -118,7 +118,7 @@ class SyncPolicy:
         if not 0 < self.fill_step_bytes <= self.segment_bytes:
             raise ValueError("fill_step_bytes must be between 4096 and segment_bytes")
         if self.job_records_max < 2 or self.job_bytes_max < _ALIGNMENT:
-            raise ValueError("job_records_max is at least 2, job_bytes_max at least 4096")
+            raise ValueError("job_records_max must be at least 2, and job_bytes_max at least 4096")
         if self.queue_bytes_max < 1:
             raise ValueError("queue_bytes_max must be positive")
         if min(self.spare_segments_max, self.writeback_bytes, self.reserve_bytes) < 0:
@@ -126,7 +126,10 @@ class SyncPolicy:
                 "spare_segments_max, writeback_bytes and reserve_bytes must not be negative"
             )
         if self.commit == "buffered" and self.sync == "o_dsync":
-            raise ValueError("commit 'buffered' does not sync its writes; 'o_dsync' syncs each")
+            raise ValueError(
+                "commit 'buffered' does not sync its writes, so it cannot use 'o_dsync', which"
+                " syncs each write"
+            )
         self._check_gathering()
 
     def _check_numbers(self) -> None:
@@ -141,9 +144,11 @@ class SyncPolicy:
         if not 0 <= self.gather_us <= _GATHER_US_MAX:
             raise ValueError(f"gather_us must be between 0 and {_GATHER_US_MAX}")
         if self.gather_bytes and not self.gather_us:
-            raise ValueError("groups of gather_bytes need gather_us, because one may never fill")
+            raise ValueError(
+                "gather_bytes needs gather_us, because a group may never reach that size"
+            )
         if self.gather_us and self.commit == "record":
-            raise ValueError("commit 'record' gathers nothing: gather_us must be 0")
+            raise ValueError("commit 'record' does not group writes: gather_us must be 0")
         if self.gather_us and self.driver == "inline":
             raise ValueError(
                 "driver 'inline' writes before append returns: gather_us must be 0; append many"
@@ -246,7 +251,7 @@ def policy_of_text(text: str, base: SyncPolicy | None = None) -> SyncPolicy:
             changes |= PRESETS[name]
         else:
             raise ValueError(
-                f"no log policy {name!r}; named ones are {', '.join(PRESETS)}; or FIELD=VALUE"
+                f"unknown log policy {name!r}; use one of {', '.join(PRESETS)}, or FIELD=VALUE"
             )
     if "segment_bytes" in changes:
         changes.setdefault(
@@ -284,7 +289,7 @@ class Missing(msgspec.Struct, frozen=True):
 
     def __str__(self) -> str:
         """Return one readable line."""
-        return f"{self.capability} is missing here: {self.instead}"
+        return f"{self.capability} is not available here: {self.instead}"
 
 
 _FALLBACKS: Final[Mapping[Capability, tuple[str, str | int, str | int, str]]] = {
@@ -293,7 +298,7 @@ _FALLBACKS: Final[Mapping[Capability, tuple[str, str | int, str | int, str]]] = 
     "o_dsync": ("sync", "o_dsync", "fdatasync", "every write is followed by fdatasync"),
     "fadvise": ("page_cache", "drop", "keep", "what was written stays in the page cache"),
     "sync_file_range": (
-        "writeback_bytes", 1, 0, "the sync of a segment's end has everything to write",
+        "writeback_bytes", 1, 0, "all data is written back by the sync at the end of a segment",
     ),
 }  # fmt: skip
 """Capability → field, value that needs it (1: any), replacement, and what that means. No replacement

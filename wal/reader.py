@@ -119,11 +119,11 @@ def read_frames(
             _, _, _, _, _, body_bytes = fields
             room = frame_size(body_bytes)
             if length != FRAME_BYTES_MIN + body_bytes or offset + room > size:
-                raise FrameError(f"frame length {length} does not fit")
+                raise FrameError(f"invalid frame length {length}")
             if uid is not None and own != uid:
-                raise FrameError("a frame of an earlier use of this file")
+                raise FrameError("an old frame from an earlier use of this file")
             if sequence is not None and number_of != sequence:
-                raise FrameError(f"sequence {number_of}, not {sequence}")
+                raise FrameError(f"sequence number {number_of}, expected {sequence}")
             if place + room > len(chunk):
                 wanted = max(chunk_bytes // room, 1) * room
                 chunk = memoryview(file.pread(wanted, offset))
@@ -131,7 +131,7 @@ def read_frames(
             body = chunk[place + FRAME_BYTES_MIN : place + length]
             computed = crc(body, 0)
             if computed != payload_crc:
-                raise FrameError("body CRC", payload_crc, computed)
+                raise FrameError("body CRC mismatch", payload_crc, computed)
             if room != length and any(chunk[place + length : place + room]):
                 raise FrameError("padding is not zero")
         except FrameError as error:

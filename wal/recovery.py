@@ -235,8 +235,8 @@ class _Recovery:
             if (missing := log.place_copies()) is not None:
                 raise self._corrupt(
                     position_at(numbers[0], 0),
-                    f"group {group}: entries {missing[0]} to {missing[1]} are missing: they lay in"
-                    " segments before this one",
+                    f"group {group}: entries {missing[0]} to {missing[1]} are missing: they were"
+                    " in segments before this one",
                 )
         return found
 
@@ -251,7 +251,7 @@ class _Recovery:
         if frame is None:
             return None
         if not frame.begins_segment(number):
-            self._start.cause = FrameError("the start of an earlier use of this file")
+            self._start.cause = FrameError("the first frame is from an earlier use of this file")
             return None
         try:
             checkpoint = decode_checkpoint(frame.body)
@@ -281,7 +281,8 @@ class _Recovery:
         if checkpoint.previous_end < found.end:
             raise self._corrupt(
                 checkpoint.previous_end,
-                f"{segment_name(number)} continues a log that ended here, and this one did not",
+                f"{segment_name(number)} expects the previous segment to end here, but that"
+                " segment is longer",
                 evidence=begin,
             )
 
@@ -307,7 +308,7 @@ class _Recovery:
                     except FrameError as error:
                         raise self._corrupt(frame.position, str(error), cause=error) from None
         if frame is None:
-            reason = f"the checkpoint could be read once, and not again: {self._stop.reason}"
+            reason = f"the checkpoint could not be read a second time: {self._stop.reason}"
             raise self._corrupt(position_at(number, 0), reason, cause=self._stop.cause)
         found.uid, found.sequence = frame.uid, frame.sequence + 1
         found.proved = frame.durable_pos
@@ -317,15 +318,19 @@ class _Recovery:
     def _take_checkpoint(self, frame: Frame, checkpoint: SegmentCheckpoint) -> None:
         found = self._found
         if offset_of_position(frame.position):
-            raise self._corrupt(frame.position, "a checkpoint inside a segment")
+            raise self._corrupt(frame.position, "unexpected checkpoint inside a segment")
         if not found.end:
             for group in checkpoint.groups:
                 self._groups.setdefault(group.group, self._make_group()).begin(group)
             return
         if frame.sequence != found.sequence:
-            raise self._corrupt(frame.position, "the sequence of frames does not continue")
+            raise self._corrupt(
+                frame.position, "the sequence numbers of the frames are not consecutive"
+            )
         if len(checkpoint.groups) != len(self._groups):
-            raise self._corrupt(frame.position, "the checkpoint names other groups than the log")
+            raise self._corrupt(
+                frame.position, "the groups in the checkpoint differ from those in the log"
+            )
         for group in checkpoint.groups:
             log = self._groups.get(group.group)
             if log is None or not log.agrees_with(group):
@@ -344,7 +349,7 @@ class _Recovery:
         if later:
             raise self._shorter(position_at(later[0], 0))
         if not found.end and number != 1:
-            raise self._corrupt(begin, f"{self._start.reason}; nothing is left of the log before")
+            raise self._corrupt(begin, f"{self._start.reason}; all earlier segments are missing")
 
     def _judge_end(self) -> None:
         """Raise CorruptLogError if there is proof that durable data followed the end."""
@@ -353,7 +358,9 @@ class _Recovery:
             if sealed_end > found.end:
                 raise self._shorter(None)
             if sealed_end < found.end or found.unstarted:
-                raise self._corrupt(sealed_end, "something stands behind the end of a clean stop")
+                raise self._corrupt(
+                    sealed_end, "there is data after the position where the log was stopped cleanly"
+                )
             found.sealed = True
             return
         head = self._trace_head()
@@ -377,7 +384,7 @@ class _Recovery:
         found = self._found
         if found.identity not in (None, bookmark.owner):
             raise IdentityMismatchError(
-                f"{self._directory}: {BOOKMARK_NAME} belongs to another log; put it back there"
+                f"{self._directory}: {BOOKMARK_NAME} belongs to another log; move it back to that log"
             )
         if found.end < bookmark.end:
             known = f"it was durable up to {position_text(bookmark.end)}"
@@ -387,8 +394,9 @@ class _Recovery:
             state = f"ends at {position_text(found.end)}" if found.end else "is gone"
             raise LostLogError(
                 self._directory,
-                f"the log {state}, but {known}; put the missing files back, or accept the loss with"
-                f' "raftdeck wal repair". If this is an older copy on purpose, delete its {BOOKMARK_NAME}',
+                f"the log {state}, but {known}; put the missing files back, or accept the loss"
+                ' with "raftdeck wal repair". If you restored an older copy on purpose, delete'
+                f" its {BOOKMARK_NAME}",
             )
         found.bookmark = bookmark
 

@@ -66,7 +66,9 @@ def read_sealed(fs: ReadFilesystem, directory: str) -> int | None:
                     f" {_VERSION.decode()}; update raftdeck"
                 )
             return int(end)
-    raise CorruptLogError(directory, 0, f"the file {SEALED_NAME} of the clean stop is damaged")
+    raise CorruptLogError(
+        directory, 0, f"the file {SEALED_NAME}, which records a clean stop, is damaged"
+    )
 
 
 def forget_sealed(fs: Filesystem, directory: str) -> None:

@@ -171,7 +171,7 @@ def decode_checkpoint(body: Buffer) -> SegmentCheckpoint:
     except error as problem:
         raise FrameError(f"CHECKPOINT: {problem}") from None
     if version != FORMAT or offset != len(body):
-        raise FrameError("CHECKPOINT: the body does not add up")
+        raise FrameError("CHECKPOINT: malformed body")
     identity = LogIdentity(cluster_id, node)
     return SegmentCheckpoint(
         identity, number, previous, previous_end, bool(recycled), tuple(groups)

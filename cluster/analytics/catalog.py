@@ -190,9 +190,7 @@ class Catalog:
                 found[segment.partition].append(segment)
             if all(x.end == y.start for own in found.values() for x, y in pairwise(own)):
                 return found
-        raise LogError(
-            f"somebody has deleted a key below {self._segments.decode()}{log}; put it back"
-        )
+        raise LogError(f"a key under {self._segments.decode()}{log} was deleted; restore it")
 
     def put_segment(self, log: int, new: Segment, replaced: Sequence[Segment] = ()) -> None:
         """List a file, in place of some others. Only the archiver does that. Raises `ReplacedError`."""

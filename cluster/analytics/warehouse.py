@@ -279,7 +279,7 @@ class Warehouse(Closing):
                     (pins / segment.file).hardlink_to(self._directory / segment.file)
             except FileNotFoundError as error:
                 if error.filename == missing:  # it is still listed, so no merge has replaced it
-                    raise QueryError(f"the segment {missing} is missing; put it back") from None
+                    raise QueryError(f"the segment {missing} is missing; restore it") from None
                 missing = error.filename
             else:
                 self._check(pins, segments)

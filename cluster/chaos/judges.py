@@ -258,7 +258,7 @@ def _faults_struck(evidence: Evidence) -> Finding:
         one.proof.removeprefix(BYPASSED) for one in links if one.proof.startswith(BYPASSED)
     ]
     if bypasses and links:
-        reason = f"the faults of links prove nothing, because {bypasses[0]}"
+        reason = f"the link faults prove nothing, because {bypasses[0]}"
         return Finding("faults struck", Verdict.UNKNOWN, reason)
     spared, why_spared = profile_of(evidence.scenario).spared_faults(evidence)
     idle = [one for one in evidence.faults.values() if not one.strikes and one not in spared]
@@ -286,7 +286,7 @@ def _no_crash(evidence: Evidence) -> Finding:
         and not any(_explains(f, event) for f in evidence.faults.values())
     ]
     wrong = [f"at {at_s:.1f} s: {text}" for at_s, text in crashes]
-    otherwise = "no node ended without a fault that explains it"
+    otherwise = "no node ended unexpectedly"
     return finding_of("no crash", wrong, otherwise, crashes[0][0] if crashes else None)
 
 
@@ -329,7 +329,9 @@ def _limits(result: RunResult) -> Iterator[Finding]:
     if limits.gap_s_max is not None and limits.gap_s_max < least and not result.gaps:
         del measured["gap_s_max"]
         yield Finding(
-            "gap_s_max", Verdict.UNKNOWN, f"at this rate, only gaps above {least:g} s show"
+            "gap_s_max",
+            Verdict.UNKNOWN,
+            f"at this rate, only gaps above {least:g} s can be detected",
         )
     if (
         limits.elections_max is not None

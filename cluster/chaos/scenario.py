@@ -547,7 +547,7 @@ def check_step(step: Step, known: Collection[str]) -> None:
         near = did_you_mean(
             step.expect, [*EXPECTATIONS, *DIRECTED, "healthy=all", "leader=1", "caughtup=all"]
         )
-        valid = f"{', '.join(EXPECTATIONS)}, or a condition as healthy=all"
+        valid = f"{', '.join(EXPECTATIONS)}, or a condition such as healthy=all"
         raise _wrong(f"expect: there is no {step.expect!r}{near}; choose from: {valid}")
 
 
@@ -555,7 +555,7 @@ def _check_selectors(selectors: list[str], known: Collection[str]) -> None:
     for term in (term for selector in selectors for term in re.split(",-?", selector)):
         if term not in known and not is_selector(term):
             valid = choices(term, [*known, "n3", *list(SELECTORS)[1:]])
-            raise _wrong(f"{term!r} is no selector, and no earlier step has this name{valid}")
+            raise _wrong(f"{term!r} is not a selector, and no earlier step has this name{valid}")
 
 
 def _check_name(step: Step) -> None:
@@ -565,7 +565,7 @@ def _check_name(step: Step) -> None:
         problem = "only a step with `do` has nodes to name; for a heading, use title"
     elif step.name.islower() and is_selector(step.name):
         problem = (
-            f"this is a selector already; choose another word, such as 'the_{step.name}'."
+            f"this name is already a selector; choose another word, such as 'the_{step.name}'."
             f" The selectors are: {', '.join(SELECTORS)}"
         )
     elif not step.name.isidentifier():

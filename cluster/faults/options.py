@@ -44,7 +44,9 @@ class Option:
         if self.kind == "TEXT":
             if isinstance(value, str) and 0 < len(value) <= self.limits[1] and value.isprintable():
                 return value
-            raise self._refusal(value, f"not a text of 1 to {self.limits[1]} printable characters")
+            raise self._refusal(
+                value, f"not a string of 1 to {self.limits[1]} printable characters"
+            )
         if isinstance(value, str):
             given = value.split(",") if self.kind == "WORDS" else [value]
             wrong = [word for word in given if word not in self.words]
@@ -75,8 +77,8 @@ class Option:
             raise CommandError(Exit.USAGE, f"{self.flag}: {error}") from None
         low, high = self.limits
         if type(number) is not int or not low <= number <= high:
-            what = "time" if self.kind == "TIME" else "whole number"
-            raise self._refusal(value, f"not a {what} from {self.show(low)} to {self.show(high)}")
+            what = "a time" if self.kind == "TIME" else "an integer"
+            raise self._refusal(value, f"not {what} from {self.show(low)} to {self.show(high)}")
         return number
 
     def _refusal(self, value: object, what: str) -> CommandError:
@@ -89,7 +91,7 @@ OPTIONS: Final[Mapping[str, Option]] = {
     "every_ms": Option("--every", "TIME", "Time between two changes.", (10, 60_000)),
     "odds": Option("--odds", "N", "Percent of the operations, messages or requests that it affects.", NUMBERS["odds"], unit="%"),
     "peer": Option("--peer", "SELECTOR", "Only the links with these nodes; in a partition, the second side. [all]"),
-    "messages": Option("--messages", "WORDS", "Only these types of messages, by commas; with --bin: type:NAME.", words=_MESSAGES),
+    "messages": Option("--messages", "WORDS", "Only these types of messages, separated by commas; with --bin: type:NAME.", words=_MESSAGES),
     "to": Option("--to", "SELECTOR", "Only messages to these nodes. [all]"),
     "how_many": Option("--count", "N", "How many messages, oldest first; 0: all that match.", (0, 1_000_000)),
     "message_id": Option("--id", "N", "Only the message with this number: 17 for n1.17 in `raftdeck messages`.", (1, 1 << 62)),
@@ -107,8 +109,8 @@ OPTIONS: Final[Mapping[str, Option]] = {
     "files": Option("--files", "TEXT", "With --server or --bin: only the own files whose path ends like this pattern, such as '*.wal'. [the fullest file; wipe: all]", (1, 1_024)),
     "logs": Option("--logs", "WORD", "If the change would stop a distributed log: protect refuses it, and stop lets it happen. [protect]", words=("protect", "stop")),
     "point": Option("POINT", "WORD", "A point of the write path.", words=WORDS["point"]),
-    "effect": Option("ACTION", "WORD", "What happens there.", words=WORDS["effect"]),
-    "requests": Option("KIND", "WORDS", "The kinds of requests, by commas.", words=sum(REQUESTS.values(), ())),
+    "effect": Option("ACTION", "WORD", "What happens at that point.", words=WORDS["effect"]),
+    "requests": Option("KIND", "WORDS", "The kinds of requests, separated by commas.", words=sum(REQUESTS.values(), ())),
     "error": Option("--error", "WORD", f"The error that the client gets. [{ERRORS['etcd'][0]}; Kafka: {ERRORS['kafka'][0]}, or with --realistic one that fits the request]", words=sum(ERRORS.values(), ())),
     "api": Option("--api", "WORD", "Only the ports of this API. [all]", words=tuple(REQUESTS)),
     "key": Option("--key", "TEXT", "Only the requests, watches or leases of keys with this prefix. [all]", (1, 1_024)),

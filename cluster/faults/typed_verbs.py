@@ -206,12 +206,12 @@ class NodeVerbs(Verbs):
         def descriptors(
             self, selector: Selector, *, seconds: Time = ..., seed: int | None = None
         ) -> ActionResult:
-            """Refuse processes any further file descriptor."""
+            """Prevent processes from opening more file descriptors."""
 
         def memory(
             self, selector: Selector, *, seconds: Time = ..., seed: int | None = None
         ) -> ActionResult:
-            """Refuse processes any further memory."""
+            """Prevent processes from allocating more memory."""
 
         def storm(
             self,
@@ -233,7 +233,7 @@ class NodeVerbs(Verbs):
             logs: Literal["protect", "stop"] = ...,
             seed: int | None = None,
         ) -> ActionResult:
-            """Add nodes again and again, and remove as many: selected or new ones."""
+            """Add and remove nodes repeatedly. The removed nodes are the selected or the new ones."""
 
         def burst(
             self, selector: Selector, *, seconds: Time = ..., seed: int | None = None
@@ -384,7 +384,7 @@ class DiskVerbs(Verbs, OldDiskCall[ActionResult]):
         def lie(
             self, selector: Selector, *, seconds: Time = ..., seed: int | None = None
         ) -> ActionResult:
-            """Make syncs report success and store nothing. A kill or power cut before a true sync loses the data for good."""
+            """Make syncs report success and store nothing. A kill or power cut before a true sync loses the data permanently."""
 
         def show(self, selector: Selector, *, seed: int | None = None) -> ActionResult:
             """Show the disk faults: state, how often each took effect, and where."""
@@ -451,7 +451,7 @@ class NetVerbs(Verbs):
         def ring(
             self, selector: Selector, *, seconds: Time = ..., seed: int | None = None
         ) -> ActionResult:
-            """Let each node reach another majority. Needs four nodes or more."""
+            """Let each node reach a different majority. Needs four nodes or more."""
 
         def swizzle(
             self, selector: Selector, *, seconds: Time = ..., seed: int | None = None
@@ -468,7 +468,7 @@ class NetVerbs(Verbs):
             messages: Collection[str] = ...,
             seed: int | None = None,
         ) -> ActionResult:
-            """Cut and repair links in turn."""
+            """Cut and repair links alternately."""
 
         def jam(
             self,
@@ -588,7 +588,7 @@ class NetVerbs(Verbs):
             """Hold the messages that these nodes send, and stop their timers."""
 
         def release(self, selector: Selector, *, seed: int | None = None) -> ActionResult:
-            """End a hold: the held messages leave, and the timers run again."""
+            """End a hold: the held messages are sent, and the timers run again."""
 
         def deliver(
             self,
@@ -660,7 +660,7 @@ class ClockVerbs(Verbs):
             every: Time = ...,
             seed: int | None = None,
         ) -> ActionResult:
-            """Let clocks stand still and jump in turn."""
+            """Let clocks stop and jump alternately."""
 
         def heal(self, selector: Selector = "all", *, seed: int | None = None) -> ActionResult:
             """Let clocks run at the true speed again. They keep their offset."""
@@ -699,7 +699,7 @@ class FileVerbs(Verbs):
             files: str | bytes = ...,
             seed: int | None = None,
         ) -> ActionResult:
-            """Cut off the end of the log."""
+            """Truncate the end of the log."""
 
         def hole(
             self,

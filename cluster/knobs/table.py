@@ -147,14 +147,14 @@ class Knob:
 
 _ROWS: Final = (
     Knob("load", "load", "load", "SWITCH", "The cluster's own load, which overwrites a fixed set of keys.", (False, True)),
-    Knob("rate", "rate", "load", "RATE", "Most writes per second of the load.", (1, 10, 100, 1_000, 10_000, 0), (0.1, 1_000_000), may_be_unlimited=True),
+    Knob("rate", "rate", "load", "RATE", "Maximum writes per second of the load.", (1, 10, 100, 1_000, 10_000, 0), (0.1, 1_000_000), may_be_unlimited=True),
     Knob("writers", "writers", "load", "N", "Concurrent writers. Each waits for its answer before it writes again.", (1, 4, 16, 64, 256, 1_000), (1, 10_000)),
     Knob("value_bytes", "value size", "load", "BYTES", "Size of each value of the load.", (16, 128, 1 << 10, 16 << 10, 128 << 10, MIB), (8, VALUE_BYTES_MAX)),
     Knob(
         "sync", "sync policy", "log", "WORD", "naive: one fsync per write. group: one per batch. off: none (not durable).",
         ("naive", "group", "off"), synonyms={"record": "naive", "natural": "group", "buffered": "off"},
     ),
-    Knob("batch", "batch size", "log", "N", "Most writes that share one fsync in a group commit.", (1, 10, 100, 1_000, 0), (1, 1_000_000), may_be_unlimited=True),
+    Knob("batch", "batch size", "log", "N", "Maximum number of writes that share one fsync in a group commit.", (1, 10, 100, 1_000, 0), (1, 1_000_000), may_be_unlimited=True),
     Knob("wait_ms", "batch wait", "log", "MS", "How long a group commit waits for its batch to fill.", (0, 1, 2, 5, 10, 50, 100), (0, 10_000)),
     Knob("sync_ms", "sync time", "log", "MS", "Time added to every sync of the logs, as on a slower disk.", (0, 1, 2, 4, 10, 20, 50), (0, 1_000)),
     Knob("compression", "compression", "log", "WORD", "Compression of new batches.", tuple(CODECS), synonyms={"off": "none"}),

@@ -12,7 +12,7 @@ class KnobValues(TypedDict, total=False):
     load: bool
     """The cluster's own load, which overwrites a fixed set of keys."""
     rate: float | str
-    """Most writes per second of the load."""
+    """Maximum writes per second of the load."""
     writers: int | str
     """Concurrent writers. Each waits for its answer before it writes again."""
     value_bytes: int | str
@@ -20,7 +20,7 @@ class KnobValues(TypedDict, total=False):
     sync: Literal["naive", "group", "off"]
     """naive: one fsync per write. group: one per batch. off: none (not durable)."""
     batch: int | str
-    """Most writes that share one fsync in a group commit."""
+    """Maximum number of writes that share one fsync in a group commit."""
     wait_ms: float | str
     """How long a group commit waits for its batch to fill."""
     sync_ms: float | str

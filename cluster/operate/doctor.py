@@ -229,8 +229,8 @@ def _lifeline(name: str, _: Path) -> Diagnosis:
     ready = readable([read_end], 1)
     os.close(read_end)
     if not ready:
-        return Diagnosis(name, "unfit", "the end of a pipe is not noticed")
-    return Diagnosis(name, "fit", "the end of a pipe is noticed")
+        return Diagnosis(name, "unfit", "the closing of a pipe is not detected")
+    return Diagnosis(name, "fit", "the closing of a pipe is detected")
 
 
 def _checksum(name: str, _: Path) -> Diagnosis:
@@ -258,7 +258,9 @@ def _file_system(name: str, data_dir: Path) -> Diagnosis:
     if not os.access(place, os.W_OK | os.X_OK):
         return Diagnosis(name, "unfit", f"{found}; not writable", "give --data another directory")
     if kind in _MEMORY:
-        return Diagnosis(name, "unusual", found, "fsync does nothing in memory: use a disk's")
+        return Diagnosis(
+            name, "unusual", found, "fsync does nothing in memory; use a directory on a disk"
+        )
     if kind in _NETWORK:
         return Diagnosis(name, "unusual", found, "locks and fsync differ over a network")
     if free < FREE_BYTES_MIN:
@@ -295,7 +297,9 @@ def _log_policies(name: str, data_dir: Path) -> Diagnosis:
     missing = [each for each in CAPABILITIES if each not in present]
     found = ", ".join(each for each in CAPABILITIES if each in present) or "none"
     if missing:
-        remedy = "policies that ask for these do without; raftdeck bench wal says what that costs"
+        remedy = (
+            "policies that need these features use a fallback; raftdeck bench wal shows the cost"
+        )
         return Diagnosis(name, "unusual", f"{found}; without {', '.join(missing)}", remedy)
     return Diagnosis(name, "fit", found)
 

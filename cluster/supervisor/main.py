@@ -398,7 +398,7 @@ class Supervisor:
             self._frames_in += 1
             try:
                 if len(parts) != 2:
-                    raise Malformed(f"a request of {len(parts) - 1} parts")
+                    raise Malformed(f"invalid request with {len(parts) - 1} parts")
                 request = decode_request(parts[1])
             except Malformed:
                 self._malformed += 1
@@ -468,7 +468,7 @@ class Supervisor:
                 wanted = ActionRequest(action, selector, seed, step(args), options(args))
                 return self._operations.act(wanted)
             case other:
-                raise UsageError(f"no control verb {other!r}")
+                raise UsageError(f"unknown control verb {other!r}")
 
     def _new_process(self, spec: ClusterSpec, node: int) -> NodeProcess:
         if self._hosts is not None:
@@ -518,7 +518,7 @@ class Supervisor:
         if self._leaving is not None:
             raise NoClusterError("the cluster is going down")
         if len(self._pending) >= OPERATIONS_MAX:
-            raise OperationFailedError(f"{OPERATIONS_MAX} operations are at work; try again")
+            raise OperationFailedError(f"{OPERATIONS_MAX} operations are in progress; try again")
         self._pending.append(_Pending(client, number, operation))
 
     def _refuse(self, client: bytes, number: int, error: CommandError) -> None:
@@ -549,12 +549,12 @@ class Supervisor:
         """Begin to stop the cluster. Running operations are given up."""
         if self._leaving is not None:
             return
-        self._events.add("down", f"cluster goes down: {why}", cause="user")
+        self._events.add("down", f"cluster is shutting down: {why}", cause="user")
         for pending in self._pending:
             pending.operation.close()
             error = NoClusterError(
-                "the cluster is going down; the command may have begun, and a change of members or"
-                " settings that has begun goes on at the next start"
+                "the cluster is going down; the command may have begun, and a change of members"
+                " or settings that has begun continues at the next start"
             )
             self._refuse(pending.client, pending.number, error)
         self._pending.clear()

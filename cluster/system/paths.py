@@ -109,8 +109,9 @@ def check_socket_paths(run_dir: Path, nodes: int) -> None:
     length = len(os.fsencode(longest))
     if length > SOCKET_PATH_BYTES_MAX:
         raise UnfitEnvironmentError(
-            f"socket path {longest}: {length} bytes, {SOCKET_PATH_BYTES_MAX} are possible;"
-            " use a shorter --name, or set XDG_RUNTIME_DIR or TMPDIR to a shorter directory",
+            f"socket path {longest}: it has {length} bytes, but the limit is"
+            f" {SOCKET_PATH_BYTES_MAX}; use a shorter --name, or set XDG_RUNTIME_DIR or TMPDIR to"
+            " a shorter directory",
         )
 
 

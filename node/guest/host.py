@@ -193,7 +193,9 @@ class Host:
                 check_src(message, head, self._network.numbers)
                 self._network.note(message, head)
                 if not self._open_wal().take(message, head):
-                    raise MistakeError("flood", "floods wal with requests; wait for its replies")
+                    raise MistakeError(
+                        "flood", "floods the service wal with requests; wait for its replies"
+                    )
             else:
                 self._network.send(message, head)
                 is_starting = "peer" in self._early and self._init_waited_ns is not None

@@ -195,5 +195,5 @@ def _why_not_started(path: str, error: OSError) -> str:
     elif error.errno == errno.ENOENT and os.path.exists(path) and error.filename == path:
         advice = "the interpreter in its #! line is missing, or that line has a Windows line ending"
     else:
-        advice = "check that it exists and may be run"
+        advice = "check that it exists and is executable"
     return f"cannot be started: {error.filename}: {error.strerror}; {advice}"

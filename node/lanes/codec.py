@@ -244,7 +244,7 @@ def _check_lengths(count: int, body: Buffer) -> None:
     if not 0 < count <= BATCH_ENTRIES_MAX or start > len(body):
         raise WireError(f"batch: invalid count of {count} entries for {len(body)} bytes")
     if start + sum(unpack_from(f"<{count}I", body)) != len(body):
-        raise WireError("batch: the lengths of its entries do not add up to its body")
+        raise WireError("batch: the entry lengths do not match the size of its body")
 
 
 # ---- frames ----------------------------------------------------------------------------------

@@ -64,8 +64,8 @@ def read_end(data_dir: Path) -> int:
     if found is None:
         raise StartError(
             NodeExit.DATA_DIR_UNUSABLE,
-            f"{path}: does not say where a log ends; if {data_dir} is as the node left it, and no older"
-            " copy, remove this file and start the node again",
+            f"{path}: does not hold a valid log position; if {data_dir} is as the node left it,"
+            " and not an older copy, remove this file and start the node again",
         )
     return position_at(int(found[1]), int(found[2]))
 
@@ -101,9 +101,9 @@ class LogGuard:
     def remedy(self) -> str:
         """What to do about a directory that lost files. Only the first sentence is always safe."""
         return (
-            "put back the newest state of this directory, never an older copy; or replace the node"
-            f" while the others run (raftdeck node replace {self._path.stem})."
-            f" Only if neither is possible: remove {self._path} to accept the loss"
+            "restore the newest state of this directory, never an older copy; or replace the node"
+            f" while the others run (raftdeck node replace {self._path.stem}). Only if neither is"
+            f" possible: remove {self._path} to accept the loss"
         )
 
     def reached(self, end: int) -> None:

@@ -337,7 +337,8 @@ class SnapshotStore:
         loaded = self._load(names[-1], group)
         if loaded.place.index < released:
             raise SnapshotError(
-                loaded.path, f"the log is released up to {released}, behind this snapshot"
+                loaded.path,
+                f"the log is released up to {released}, which is after the end of this snapshot",
             )
         return loaded
 
@@ -363,7 +364,9 @@ class SnapshotStore:
             for _ in self._load(name, group).chunks:
                 pass
         except SnapshotError as error:
-            return OSError(errno.EIO, f"reads back wrong: {error.reason}", error.directory)
+            return OSError(
+                errno.EIO, f"verification after writing failed: {error.reason}", error.directory
+            )
         except Exception as error:  # the error must leave the runner's thread, or it would be lost
             return error
         return None
@@ -421,7 +424,7 @@ def read_header(data: bytes, path: str) -> SnapshotHeader:
     """Decode the header with which `data` begins. Raises SnapshotError, OtherFormatError."""
     data = data[: _HEADER.size + _CRC.size]
     if len(data) != _HEADER.size + _CRC.size:
-        raise SnapshotError(path, "the header is cut off")
+        raise SnapshotError(path, "the header is truncated")
     (stored,) = _CRC.unpack_from(data, _HEADER.size)
     if stored != crc32c(data[: _HEADER.size]):
         raise SnapshotError(path, "the header's CRC does not match")
@@ -465,14 +468,14 @@ def _read_chunks(file: ReadFile, path: str) -> Iterator[bytes]:
         while True:
             head = file.pread(_TRAILER.size, offset)
             if len(head) < _CHUNK.size:
-                raise SnapshotError(path, f"cut off at byte {offset}")
+                raise SnapshotError(path, f"truncated at byte {offset}")
             length, crc = _CHUNK.unpack_from(head)
             if length == _END:
                 if head != _TRAILER.pack(_END, total, chunks):
                     raise SnapshotError(path, "the trailer does not match the chunks")
                 return
             if length > SNAPSHOT_CHUNK_BYTES_MAX:
-                raise SnapshotError(path, f"a chunk of {length} bytes at byte {offset}")
+                raise SnapshotError(path, f"invalid chunk length {length} at byte {offset}")
             data = file.pread(length, offset + _CHUNK.size)
             computed = crc32c(data)
             if len(data) != length or computed != crc:

@@ -52,7 +52,7 @@ def test_every_cluster_has_an_id_of_its_own(tmp_path):
         ({"name": ""}, "cluster name"),
         ({"name": "Deck"}, "cluster name"),
         ({"name": "x" * 33}, "cluster name"),
-        ({"nodes": 0}, "nodes: 0"),
+        ({"nodes": 0}, "nodes: expected an integer from 1 to 15, got 0"),
         ({"nodes": 16}, "1 to 15"),
         ({"groups": 0}, "groups"),
         ({"heartbeat_ms": 200}, "timers"),

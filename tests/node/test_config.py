@@ -56,7 +56,7 @@ def test_a_configuration_file_names_itself_in_errors(tmp_path):
         ({"cluster_name": "a/b"}, "cluster_name"),
         ({"wal": SyncPolicy(queue_bytes_max=1_000_000)}, "1000000 .* the minimum is 177209344"),
         ({"wal": SyncPolicy(gather_us=150_000)}, "so that elections fail"),
-        ({"node": 0, "voters": (0, 1)}, "voters: 0"),
+        ({"node": 0, "voters": (0, 1)}, "voters: expected an integer from 1 to .*, got 0"),
         ({"voters": (2, 2)}, "names a node twice"),
         ({"voters": ()}, "1 to 15"),
         ({"voters": tuple(range(1, NODES_MAX + 2))}, "1 to 15"),

@@ -56,7 +56,7 @@ def test_a_directory_that_served_is_recognised_and_an_emptied_one_is_refused(tmp
     with pytest.raises(IdentityError, match="not to n2"):
         recognise_directory(tmp_path, Identity(OURS.cluster_id, 2))
     (tmp_path / IDENTITY_FILE).unlink()
-    with pytest.raises(LostLogError, match="emptied the directory, which had votes"):
+    with pytest.raises(LostLogError, match="the directory was emptied, but it held votes"):
         recognise_directory(tmp_path, OURS)
     assert not list(tmp_path.iterdir()), "a refused start writes nothing"
 

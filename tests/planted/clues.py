@@ -64,9 +64,9 @@ CRASH_POINT_CLUES = {
     "reuse before the release": Clue(62, "entries .* are missing"),
     "copy counts when queued": Clue(10, "entries .* are missing|log of n"),
     "snapshot renamed without a directory sync": Clue(0, "the snapshot is missing"),
-    "snapshot believed before it is durable": Clue(11, "behind this snapshot"),
+    "snapshot believed before it is durable": Clue(11, "which is after the end of this snapshot"),
     "old snapshots removed first": Clue(14, "the snapshot is missing"),
-    "names of snapshots believed at a start": Clue(271, "behind this snapshot"),
+    "names of snapshots believed at a start": Clue(271, "which is after the end of this snapshot"),
     "checkpoint without the vote": Clue(0, "recovery: node . found"),
 }
 """Bugs of the storage, found by crash points."""

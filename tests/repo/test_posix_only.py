@@ -187,7 +187,7 @@ class TestWithPosixOnly:
         assert proofs() >= 5
 
     def test_the_lesson_on_the_page_cache_says_what_is_missing(self):
-        assert "fadvise is missing here" in succeed("lesson", "page-cache", "--auto")
+        assert "fadvise is not available here" in succeed("lesson", "page-cache", "--auto")
 
     def test_a_scenario_passes(self, proofs):
         succeed("test", "one-way-leader", "--seed", 1)

@@ -28,6 +28,8 @@ CHANGELOG_SECTIONS = {"Added", "Changed", "Deprecated", "Removed", "Fixed", "Sec
 UNFINISHED = re.compile(r"\b(FIXME|TODO|XXX)\b")  # this file is not searched for them
 MACHINE_PATH = re.compile(r"(?<![\w.~-])/(root|home|work|tmp|Users|opt)/")
 TEST_MODULE = re.compile(r"^\w+ (tests\b.*|\..*)?\b(test_\w+|conftest)\b")
+# "is no voter" is a statement in the files of lessons.
+STILTED = re.compile(r"(?<![Tt]here )\b(is|are) no (?!longer|voter)|whole number|exists already")
 OUTSIDE = re.compile(r"\.\./shared|ROOT\.parent|ROOT / \"\.\.|/ \"shared\" /")
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
@@ -86,6 +88,19 @@ def sleep(source: str) -> Iterator[str]:
             yield f"line {node.lineno}: wait for the event, not for time"
         if isinstance(node, ast.ImportFrom) and any(name.name == "sleep" for name in node.names):
             yield f"line {node.lineno}: wait for the event, not for time"
+
+
+def stilted_message(source: str) -> Iterator[str]:
+    """Search all strings but docstrings and the texts of assertions, which users do not see."""
+    statements = statements_of(source)
+    unseen = {node.value for node in statements if isinstance(node, ast.Expr)}
+    for node in statements:
+        if isinstance(node, ast.Assert) and node.msg:
+            unseen.update(ast.walk(node.msg))
+    for node in ast.walk(statements[0]):
+        is_text = isinstance(node, ast.Constant) and isinstance(node.value, str)
+        if is_text and node not in unseen and (found := STILTED.search(node.value)):
+            yield f'line {node.lineno}: {found[0]!r}; write "is not a", "integer" or "already exists"'
 
 
 def undocumented(source: str) -> Iterator[str]:
@@ -194,6 +209,7 @@ RULES: list[tuple[Rule, Callable[[], list[Path]]]] = [
         outside_input,
         lambda: [path for path in python_files("tests") if not path.samefile(__file__)],
     ),
+    (stilted_message, lambda: python_files(*PACKAGES)),
     (undocumented, lambda: python_files(*PACKAGES)),
     (machine_path, lambda: [ROOT / "requirements.lock", ROOT / "pyproject.toml"]),
     (address, lambda: [ROOT / "requirements.lock"]),
@@ -220,6 +236,9 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (import_of_tests, "import test_open", "import latest_open"),
     (outside_input, 'ROOT.parents[1] / "data"', 'ROOT / "data"'),
     (outside_input, 'open("../shared/data")', 'admin.create("shared")'),
+    (stilted_message, 'fail(f"{x} is no number")', 'fail(f"{x} is not a number")'),
+    (stilted_message, 'fail("a whole number")', '"""A whole number."""'),
+    (stilted_message, 'fail("it is no log")', 'fail("there is no log"); assert x, "it is no log"'),
     (undocumented, "x = 1", '"""Why."""\nx = 1'),
     (undocumented, '"""M."""\ndef f(): ...', '"""M."""\ndef _f(): ...'),
     (undocumented, '"""M."""\nclass A:\n  "A."\n  def f(self): ...', '"""M."""\nclass A: "A."'),

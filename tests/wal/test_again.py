@@ -162,9 +162,9 @@ def test_what_is_missing_of_a_tail_that_was_copied_in_halves_is_named(
 @pytest.mark.parametrize(
     ("before", "copy", "reason"),
     [
-        ([release_record(7, 2, 3)], QUIET[1:2], "no copy of 2"),
-        ([truncate_record(7, 4)], QUIET[3:4], "no copy of 4"),
-        ([], [batch(6, group=7)], "no copy of 6"),
+        ([release_record(7, 2, 3)], QUIET[1:2], "a copy of the batch at index 2"),
+        ([truncate_record(7, 4)], QUIET[3:4], "a copy of the batch at index 4"),
+        ([], [batch(6, group=7)], "a copy of the batch at index 6"),
         ([], [hard_state_record(7, 3, 1)], "only batches"),
     ],
 )
@@ -190,7 +190,7 @@ def test_two_batches_in_one_are_no_copy_of_either() -> None:
 def test_a_batch_that_lies_in_the_log_already_is_no_append() -> None:
     with opened(MemoryDisk()) as log:
         log.append(QUIET)
-        with pytest.raises(ValueError, match="a batch at 1, not at 6"):
+        with pytest.raises(ValueError, match="the batch starts at index 1, expected 6"):
             log.append(QUIET[:1])
 
 

@@ -80,7 +80,7 @@ def test_a_body_may_not_become_larger_than_allowed(codec: Codec) -> None:
     stored = compress(codec, TEXT)
     assert stored is not None
     assert decompress(codec, stored, len(TEXT)) == TEXT
-    with pytest.raises(FrameError, match="at most"):
+    with pytest.raises(FrameError, match="the limit is"):
         decompress(codec, stored, len(TEXT) - 1)
 
 
@@ -98,7 +98,7 @@ def test_a_bomb_is_refused_before_it_is_unpacked(codec: Codec) -> None:
 def test_a_zstd_frame_that_states_no_size_or_another_one_is_refused() -> None:
     zstandard = import_module("zstandard")
     silent = zstandard.ZstdCompressor(write_content_size=False).compress(TEXT)
-    with pytest.raises(FrameError, match="states another size"):
+    with pytest.raises(FrameError, match="differs from the declared size"):
         decompress(Codec.ZSTD, pack("<I", len(TEXT)) + silent, LIMIT)
     honest = zstandard.ZstdCompressor().compress(TEXT)
     assert decompress(Codec.ZSTD, pack("<I", len(TEXT)) + honest, LIMIT) == TEXT

@@ -176,7 +176,7 @@ def test_frames_behind_a_clean_stop_are_refused() -> None:
     with opened(fs) as log:
         log.append([batch(2)])
     fs.put(f"{DIRECTORY}/SEALED", sealed)
-    assert "clean stop" in refused(fs).reason
+    assert "stopped cleanly" in refused(fs).reason
 
 
 def test_a_damaged_checkpoint_cannot_hide_the_later_jobs_of_its_segment() -> None:
@@ -198,7 +198,7 @@ def test_a_damaged_checkpoint_cannot_hide_the_later_jobs_of_its_segment() -> Non
     error = refused(fs)
     assert error.evidence is not None
     assert error.position == 4 << 32
-    assert error.reason == "the start of an earlier use of this file"
+    assert error.reason == "the first frame is from an earlier use of this file"
 
 
 def planted_frame(fs: MemoryDisk, *, uid: int = 0, sequence: int = 0) -> None:

@@ -178,7 +178,7 @@ ROWS: Mapping[str, Row] = {
         lambda: flipped(one_write_of_three(), 2), last=1, torn="body CRC"
     ),
     "file ends in the last flush": Row(
-        lambda: cut_down(three_flushes(), 3), last=2, torn="does not fit"
+        lambda: cut_down(three_flushes(), 3), last=2, torn="invalid frame length"
     ),
     "before the last flush": Row(lambda: flipped(three_flushes(), 2), refused="proved durable by"),
     "before the last flush, stopped": Row(
@@ -212,7 +212,7 @@ ROWS: Mapping[str, Row] = {
     "stale frames behind the end": Row(stale_behind),
     "SEALED damaged": Row(
         lambda: with_bytes(three_flushes(sealed=True), SEALED, b"\xff", 9),
-        refused="the file SEALED of the clean stop is damaged",
+        refused="the file SEALED, which records a clean stop, is damaged",
     ),
 }
 

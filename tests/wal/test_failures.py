@@ -150,7 +150,7 @@ def test_what_waits_for_the_disk_is_bounded() -> None:
     policy = SyncPolicy(segment_bytes=65536, fill_step_bytes=4096, queue_bytes_max=20_000)
     log, driver = step_log(MemoryDisk(), policy)
     log.append([batch(1, size=18_000)], context="a")
-    with pytest.raises(DiskFullError, match="wait for the disk"):
+    with pytest.raises(DiskFullError, match="waiting for the disk"):
         log.append([batch(2, size=2_000)], context="b")
     assert log.queued_bytes == 18_000 + 100 + 4, "a frame, its header and one length, padded"
     while driver.pump():
@@ -218,7 +218,7 @@ def test_waiters_of_a_poisoned_log_are_told() -> None:
     log, _ = open_log(fs)
     fs.before = Refusal("pwritev", errno.EIO)
     handle = log.append([batch(1)])
-    with pytest.raises(PoisonedLogError, match="nothing in flight is acknowledged"):
+    with pytest.raises(PoisonedLogError, match="pending writes are not acknowledged"):
         handle.wait(0)
 
 
@@ -496,7 +496,7 @@ def test_a_record_moves_the_bounds_that_the_next_one_must_keep(
     """Behind index 2 as released and 6 as the last. The committer has the batch's case inline."""
     fields = fields_of(record.header)
     if behind is None:
-        with pytest.raises(ValueError, match=r"group 0: a (batch|cut) at"):
+        with pytest.raises(ValueError, match=r"group 0: (the batch starts|cannot truncate) at"):
             bounds_after(fields, 2, 7)
     else:
         assert bounds_after(fields, 2, 7) == behind

@@ -141,7 +141,7 @@ def test_after_a_clean_stop_a_flip_at_any_byte_is_corruption() -> None:
         fs.flip(FIRST, offset, mask)
     for offset, mask in flips(len(fs.read(SEALED))):
         fs.flip(SEALED, offset, mask)
-        with pytest.raises(CorruptLogError, match="SEALED of the clean stop is damaged"):
+        with pytest.raises(CorruptLogError, match="SEALED, which records a clean stop, is damaged"):
             recover(fs, DIRECTORY, IDENTITY)
         fs.flip(SEALED, offset, mask)
     assert recover(fs, DIRECTORY, IDENTITY).sealed, "every flip was taken back"
@@ -174,7 +174,7 @@ def test_after_a_clean_stop_nothing_may_be_missing() -> None:
     for cut_off in (1, 96):
         reason = refused_with({"00000002.wal": newest[: end - cut_off]})
         assert reason == "end of file; the log was stopped cleanly"
-    assert "behind the end" in refused_with({"00000003.wal": b""})
+    assert "after the position where the log was stopped" in refused_with({"00000003.wal": b""})
     assert "the disk lies about fsync" in refused_with({"SEALED": b""})
     assert "damaged" in refused_with({"SEALED": pristine["SEALED"] + b"\0"})
 
@@ -220,8 +220,8 @@ def test_the_error_says_what_where_and_what_to_do() -> None:
     assert error.cause.stored == frame.header.payload_crc
     assert error.cause.computed not in (None, frame.header.payload_crc)
     assert str(error) == (
-        f"/log: segment 00000001.wal, byte {offset}: body CRC (stored {error.cause.stored:08x},"
+        f"/log: segment 00000001.wal, byte {offset}: body CRC mismatch (stored {error.cause.stored:08x},"
         f" computed {error.cause.computed:08x}); proved durable by segment 00000001.wal, byte"
-        f" {(error.evidence or 0) & 0xFFFFFFFF}; the log is left as it is; run"
+        f" {(error.evidence or 0) & 0xFFFFFFFF}; the log was not changed; run"
         ' "raftdeck wal verify /log"'
     )

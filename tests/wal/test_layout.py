@@ -261,11 +261,11 @@ def test_a_header_that_is_not_of_this_format_is_no_header(offset: int, value: in
     header = bytearray(truncate_record(0, 1).header[:60])
     header[offset] = value
     foreign = with_crc(bytes(header))
-    with pytest.raises(FrameError, match="not of this format"):
+    with pytest.raises(FrameError, match="not a valid record header"):
         RecordHeader.unpack(foreign)
     frame = frame_head(1, 2, 3, 96, foreign)
     assert decode_prefix(frame).sequence == 2
-    with pytest.raises(FrameError, match="not of this format"):
+    with pytest.raises(FrameError, match="not a valid record header"):
         decode_head(memoryview(frame), 0, crc32c)
 
 
@@ -278,15 +278,15 @@ def test_a_newer_checkpoint_is_told_from_damage() -> None:
 
 
 def test_lengths_that_do_not_add_up_are_refused() -> None:
-    with pytest.raises(FrameError, match="do not add up"):
+    with pytest.raises(FrameError, match="do not match the size"):
         split_batch_body(1, struct.pack("<I", 3) + b"ab")
-    with pytest.raises(FrameError, match="do not fit"):
+    with pytest.raises(FrameError, match="is too short for 3 entry lengths"):
         split_batch_body(3, bytes(8))
     with pytest.raises(FrameError, match="too short"):
         body_of_hard_state(bytes(7))
     with pytest.raises(FrameError, match="64 bytes, not 63"):
         RecordHeader.unpack(bytes(63))
-    with pytest.raises(FrameError, match="cut off"):
+    with pytest.raises(FrameError, match="truncated"):
         decode_prefix(bytes(95))
 
 

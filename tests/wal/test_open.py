@@ -198,13 +198,13 @@ def recover_end_before_newer(fs: MemoryDisk) -> int:
 @pytest.mark.parametrize(
     ("kind", "count", "index", "body", "reason"),
     [
-        (Kind.BATCH, 0, 3, b"", "a batch without entries"),
+        (Kind.BATCH, 0, 3, b"", "a batch has no entries"),
         (Kind.BATCH, 1, 2, b"\0" * 4, "a batch at index 2 overwrites the log"),
         (Kind.BATCH, 1, 5, b"\0" * 4, "group 0: entries 3 to 4 are missing"),
-        (Kind.TRUNCATE, 0, 2, b"", "a cut at index 2, inside a batch"),
-        (Kind.RELEASE, 0, 1, b"", "a release up to index 1, inside a batch"),
+        (Kind.TRUNCATE, 0, 2, b"", "a truncation at index 2 is inside a batch"),
+        (Kind.RELEASE, 0, 1, b"", "a release up to index 1 is inside a batch"),
         (Kind.HARD_STATE, 0, 0, b"short", "the body is too short"),
-        (Kind.CHECKPOINT, 0, 1, b"", "a checkpoint inside a segment"),
+        (Kind.CHECKPOINT, 0, 1, b"", "unexpected checkpoint inside a segment"),
     ],
 )
 def test_records_that_contradict_the_log_are_corruption(kind, count, index, body, reason) -> None:
@@ -274,8 +274,8 @@ def forge_checkpoint(
         (other_group(last_index=8), "group 0: the checkpoint contradicts the log"),
         (other_group(last_index=10), "group 0: the checkpoint contradicts the log"),
         (other_group(group=9), "group 9: the checkpoint contradicts the log"),
-        (one_group_more, "the checkpoint names other groups than the log"),
-        (lambda groups: groups[:1], "the checkpoint names other groups than the log"),
+        (one_group_more, "the groups in the checkpoint differ from those in the log"),
+        (lambda groups: groups[:1], "the groups in the checkpoint differ from those in the log"),
     ],
 )
 def test_a_checkpoint_that_contradicts_the_log_before_it_is_corruption(
@@ -294,7 +294,9 @@ def test_a_checkpoint_that_contradicts_the_log_before_it_is_corruption(
 def test_a_checkpoint_whose_sequence_does_not_continue_is_corruption(off: int) -> None:
     fs = two_segments()
     forge_checkpoint(fs, lambda groups: groups, sequence=off)
-    with pytest.raises(CorruptLogError, match="the sequence of frames does not continue") as caught:
+    with pytest.raises(
+        CorruptLogError, match="the sequence numbers of the frames are not consecutive"
+    ) as caught:
         open_log(fs)
     assert caught.value.position == 2 << 32
 
@@ -317,7 +319,7 @@ def test_a_checkpoint_that_cannot_be_read_a_second_time_is_corruption(number: in
     with opened(fs) as log:
         fill_segments(log, 1, 9)
     fs.reads = 0
-    with pytest.raises(CorruptLogError, match="could be read once, and not again: ") as caught:
+    with pytest.raises(CorruptLogError, match="could not be read a second time: ") as caught:
         recover(fs, DIRECTORY)
     assert caught.value.position == number << 32
     assert caught.value.cause is not None

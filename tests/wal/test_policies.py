@@ -401,7 +401,7 @@ def test_what_a_file_system_cannot_do_is_named_and_not_faked(text: str, capabili
     log, _ = open_log(fs, policy=wanted)
     (missing,) = log.stats().missing
     assert missing.capability == capability
-    assert str(missing).startswith(f"{capability} is missing here: ")
+    assert str(missing).startswith(f"{capability} is not available here: ")
     log.append([batch(1)]).wait(0)
     log.abort()
     kept, _ = with_fallbacks(wanted, fs.can)

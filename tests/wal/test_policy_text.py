@@ -41,12 +41,12 @@ def test_later_words_win_over_earlier_ones() -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("fast", "no log policy 'fast'; named ones are natural, naive, "),
+        ("fast", "unknown log policy 'fast'; use one of natural, naive, "),
         ("speed=9", "no field 'speed'; it has segment_bytes, "),
         ("gather_us=soon", "gather_us: 'soon' is not a valid time"),
         ("io=mmap", r"io: 'mmap' is not one of \('cached', 'direct'\)"),
-        ("gather_bytes=10", "need gather_us"),
-        ("naive,gather_us=5", "gathers nothing"),
+        ("gather_bytes=10", "needs gather_us"),
+        ("naive,gather_us=5", "does not group writes"),
         ("driver=inline,gather_us=5", "gather_us must be 0"),
         ("gather_us=99999999", "between 0 and"),
         ("buffered,sync=o_dsync", "does not sync its writes"),

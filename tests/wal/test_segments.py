@@ -262,7 +262,7 @@ def test_a_batch_of_a_freed_segment_is_refused_and_its_file_is_closed() -> None:
     assert log.read(0, first) == batch(1, size=8000)
     fill_segments(log, 10, 9)
     log.release(0, 18, 1)
-    with pytest.raises(ReleasedError, match=r"00000001\.wal was given back"):
+    with pytest.raises(ReleasedError, match=r"00000001\.wal was released"):
         log.read(0, first)
     assert not [handle for handle in fs.handles if handle.path == path(1)]
 

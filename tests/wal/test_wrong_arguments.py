@@ -118,9 +118,9 @@ WRONG_FOR_LOG = {
     "invalid header": lambda log: log.append([Record(bytes(64))]),
     "kind 5": lambda log: log.append([record_of(RecordHeader(Kind.CHECKPOINT))]),
     "no vote": lambda log: log.append([record_of(RecordHeader(Kind.HARD_STATE))]),
-    "not at 4": lambda log: log.append([batch_record(0, 1, 1, [b"x"])]),
-    "index 2, inside a batch": lambda log: log.release(0, 2, 1),
-    "index 5, inside a batch": lambda log: log.append(
+    "expected 4": lambda log: log.append([batch_record(0, 1, 1, [b"x"])]),
+    "index 2 is inside a batch": lambda log: log.release(0, 2, 1),
+    "index 5 is inside a batch": lambda log: log.append(
         [batch_record(0, 1, 4, [b"x", b"y"]), truncate_record(0, 5)]
     ),
     "overwrites": lambda log: log.append_again([batch_record(0, 1, 1, [b"x"])]),
@@ -141,7 +141,7 @@ WRONG_FOR_WAL = {
 }
 WRONG_AT_START = {
     "directory must not be empty": lambda fs: open_wal("", fs=fs),
-    "no log policy": lambda fs: open_wal("/log", "fast", fs=fs),
+    "unknown log policy": lambda fs: open_wal("/log", "fast", fs=fs),
     "recovery": lambda fs: open_wal("/log", recovery="stict", fs=fs),
     "a file system": lambda _: Log.open(MemoryDisk, "/log", OWNER),
     "a LogIdentity": lambda fs: Log.open(fs, "/log", None),

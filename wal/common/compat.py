@@ -56,8 +56,8 @@ def _is_old_policy(given: tuple[Any, ...]) -> bool:
         return False
     if len(given) <= (commit := _POLICY_ORDER.index("commit")):
         raise TypeError(
-            "SyncPolicy: the fifth positional argument is job_bytes_max in one release and reserve_bytes"
-            " in the next; give it and all after it by keyword"
+            "SyncPolicy: the fifth positional argument is job_bytes_max in one release and"
+            " reserve_bytes in the next; pass it and all later arguments by keyword"
         )
     return isinstance(given[commit], str)
 

@@ -180,7 +180,7 @@ class FaultBoard:
         with self._changed:
             self._sweep()
             if len(self._standing) >= FAULTS_MAX:
-                raise ValueError(f"{FAULTS_MAX} disk faults stand already; heal them first")
+                raise ValueError(f"{FAULTS_MAX} disk faults are already active; heal them first")
             until = self._clock() + fault.for_ms * MS
             self._standing.append(_Standing(fault, until, fault.quota))
             self._arm()
@@ -333,7 +333,7 @@ class FaultBoard:
             first = each.bites == 1
         if first:
             name = f" (fault {fault.number})" if fault.number else ""
-            self._tell(f"{fault.kind}: {fault}; it bites at the {each.where}{name}")
+            self._tell(f"{fault.kind}: {fault}; it took effect at the {each.where}{name}")
         return True
 
     def _wait(self, each: _Standing, until_ns: int) -> None:

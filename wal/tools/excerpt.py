@@ -51,7 +51,7 @@ def record_at(fs: ReadFilesystem, directory: str, position: int) -> Record:
         length = decode_prefix(head).frame_len
         header = RecordHeader.unpack(head[PREFIX_BYTES:])
         if length != FRAME_BYTES_MIN + header.payload_len:
-            raise FrameError(f"frame length {length} does not fit")
+            raise FrameError(f"invalid frame length {length}")
         body = file.pread(header.payload_len, offset + FRAME_BYTES_MIN)
     computed = crc32c(body)
     if computed != header.payload_crc:

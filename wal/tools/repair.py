@@ -405,7 +405,7 @@ def _noted(fs: ReadFilesystem, directory: str) -> str | None:
     head, slash, _ = directory.rpartition("/")
     copy = f"{head}{slash}{name}"
     if not fs.exists(copy):
-        raise RepairError(f"{path}: names {copy}, and that is not there; put it back")
+        raise RepairError(f"{path}: refers to {copy}, which is missing; restore it")
     return copy
 
 

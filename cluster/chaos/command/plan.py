@@ -98,7 +98,7 @@ def scenario_for(command: Sequence[str], where: str | None) -> Scenario:
         )
     scenario = load(where)
     if scenario.cluster.hold or scenario.has_guests:
-        raise UsageError(f"{scenario.name} directs the nodes itself; play it with: raftdeck test")
+        raise UsageError(f"{scenario.name} controls the nodes itself; run it with: raftdeck test")
     return scenario
 
 

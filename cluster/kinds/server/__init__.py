@@ -67,7 +67,7 @@ KIND: Final = NodeKind(
         **dict.fromkeys(("add", "remove", "replace", "churn"), _FIXED_MEMBERS),
         "burst": "it writes to raftdeck's own map",
         "timeout": "raftdeck cannot reach the timers of a server; isolate the node instead",
-        **dict.fromkeys(("descriptors", "memory"), "raftdeck cannot prove from outside that the limit has hit the server"),
+        **dict.fromkeys(("descriptors", "memory"), "raftdeck cannot prove from outside that the limit has affected the server"),
         "file-snapshot": "raftdeck does not know which file is a snapshot; use file flip --files PATTERN",
         "clock": "a server reads the machine's clock; use node pause or node throttle",
         "net": "the proxy sees streams of bytes, not single messages",

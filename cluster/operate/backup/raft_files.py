@@ -50,7 +50,10 @@ class RaftFiles:
         if self.owner not in (header.owner, None) or header.group != group:
             raise SnapshotError(path, "it belongs to another group, node or cluster")
         if loaded.place.index < released:
-            raise SnapshotError(path, f"the log is released up to {released}")
+            raise SnapshotError(
+                path,
+                f"the log is released up to {released}, which is after the end of this snapshot",
+            )
         return loaded
 
     def machine(self, group: int, disk: EngineDirectory | None = None) -> KeyValueMachine:

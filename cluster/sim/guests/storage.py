@@ -95,7 +95,9 @@ class SimWal:
         self.has_stored |= head.type == "append"
         self.has_synced |= head.type == "sync"
         if not self._life.entries.take(request, head):
-            raise MistakeError("flood", "floods wal with requests; wait for its replies")
+            raise MistakeError(
+                "flood", "floods the service wal with requests; wait for its replies"
+            )
         if not self._is_syncing:
             self._answer(self._life)
 

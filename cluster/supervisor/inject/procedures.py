@@ -306,7 +306,7 @@ def _end_at_work(operations: Operations, node: int, args: Mapping[str, Any]) -> 
         late = time.monotonic() - began
         if late > END_TIMEOUT_S:
             raise UnfitEnvironmentError(
-                f"{operations.spec.names(node)} does not die ({END_TIMEOUT_S:.0f} s)"
+                f"{operations.spec.names(node)} did not exit within {END_TIMEOUT_S:.0f} s"
             )
         if late > CUT_TIMEOUT_S or process.state is ProcessState.FROZEN:
             process.kill()

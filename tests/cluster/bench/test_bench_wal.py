@@ -493,7 +493,7 @@ def test_the_svg_is_whole_and_needs_nothing_from_a_network(tmp_path: Path) -> No
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (["--policy", "fast"], "no log policy 'fast'"),
+        (["--policy", "fast"], "unknown log policy 'fast'"),
         (["--policy", "io=mmap"], "is not one of"),
         (["--rounds", "0"], "not in the range"),
         (["--svg", "/no/such/directory/x.svg"], "its directory does not exist"),

@@ -53,7 +53,7 @@ def test_the_example_of_each_fault_parses_and_that_of_the_guide_passes(tmp_path)
         ("[[step]]\ndoo = 1", "unknown field doo.*step 1"),
         ('[[step]]\ndo = "net isolat n1"', "step 1: .*did you mean 'net isolate'"),
         ('[[step]]\ndo = "net isolate"', "needs a selector"),
-        ('[[step]]\ndo = "net isolate boss"', "'boss' is no selector"),
+        ('[[step]]\ndo = "net isolate boss"', "'boss' is not a selector"),
         ('[[step]]\ndo = "net isolate n1 --by 1s"', "no option --by; it has: --for"),
         ('[[step]]\ndo = "net loss n1 --odds 101"', "from 1 to 100"),
         ('[[step]]\ndo = "net loss n1 --messages Love"', "choose from: PreVote"),
@@ -74,7 +74,7 @@ def test_the_example_of_each_fault_parses_and_that_of_the_guide_passes(tmp_path)
         ),
         (
             '[[step]]\ndo = "node kill n1"\nname = "minority"',
-            "step 1: name = 'minority': this is a selector",
+            "step 1: name = 'minority': this name is already a selector",
         ),
         ("workload.rate = nan", "workload.rate"),
         ('cluster.groups = 2\nworkload.kind = "bank"', "needs one group"),

@@ -64,7 +64,7 @@ ASKED = {
         ("fail-after all Put --topic a", "Put does not specify a topic.*Produce"),
         ("fail-after all Range,Watch --error ErrCompacted", "Watch.*use: client fail"),
         ("fail-after all LeaseKeepAlive --error ErrLeaseNotFound", "use: client fail"),
-        ("end-watch all --key", "not a text of 1 to"),
+        ("end-watch all --key", "not a string of 1 to"),
     ],
 )
 def test_a_wrong_word_is_refused_with_the_right_one(line, words):

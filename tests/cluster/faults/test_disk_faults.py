@@ -200,7 +200,7 @@ def test_a_follower_whose_sync_fails_ends_with_74_and_comes_back(load: Load) -> 
     frame = load.wait(lambda f: not f.node(victim).process.state.alive, "it lives on")
     process = frame.node(victim).process
     assert (process.state, process.exit_code) == (ProcessState.CRASHED, 74)
-    assert any("it bites at the sync" in line for line in process.last_log), process.last_log
+    assert any("it took effect at the sync" in line for line in process.last_log), process.last_log
     load.more_acks()
     load.cluster.act("start", "down")
     load.cluster.wait_ready(WAIT_S)

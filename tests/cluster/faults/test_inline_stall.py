@@ -20,6 +20,6 @@ def test_healing_ends_a_stall_in_which_the_main_thread_waits(home, verb):
         client.put(b"before", b"", 60)
         cluster.disk.stall("n1", seconds=600)
         pending = client.put_nowait(b"key", b"value", timeout=40)
-        until(lambda: "it bites" in (spec.node_dir(1) / "node.log").read_text())
+        until(lambda: "it took effect" in (spec.node_dir(1) / "node.log").read_text())
         cluster.act(verb, "n1")
         assert pending.result()

@@ -93,7 +93,7 @@ def test_a_runtime_directory_that_is_too_deep_is_unfit(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(deep))
     [found] = [f for f in examine(tmp_path) if f.name == "run directory"]
     assert found.verdict == "unfit"
-    assert f"{SOCKET_PATH_BYTES_MAX} are possible" in found.found
+    assert f"the limit is {SOCKET_PATH_BYTES_MAX}" in found.found
 
 
 @pytest.mark.skipif(not Path("/dev/shm").is_dir(), reason="no /dev/shm to look at")

@@ -27,7 +27,7 @@ def test_what_to_do_about_a_lost_log_is_quoted_whole(tmp_path):
     text = f"12:00:00 error: {directory}: {reason}: this is an older copy; {remedy}"
     line = last_line(tmp_path, text)
     assert line == text
-    assert remedy.index("put back") < remedy.index("remove")
+    assert remedy.index("restore") < remedy.index("remove")
     assert EventLog().add("crashed", f"n2 crashed: {line}", cause="system").text.endswith(text)
 
 

@@ -83,7 +83,7 @@ def test_a_disk_fault_that_one_node_refuses_stands_on_no_node(home):
     with running(home, nodes=2) as cluster:
         for _ in range(FAULTS_MAX):
             cluster.disk.slow("n2", by="1ms", seconds=600)
-        with pytest.raises(CommandError, match="disk faults stand already"):
+        with pytest.raises(CommandError, match="disk faults are already active"):
             cluster.disk.stall("n1,n2", seconds=600)
         with cluster.client() as client:
             client.put(b"key", b"both nodes sync", WAIT_S)

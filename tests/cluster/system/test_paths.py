@@ -48,7 +48,7 @@ def test_the_limit_of_socket_paths_is_the_kernels(tmp_path):
     """Bind a socket at the longest path that passes, and fail to at one byte more."""
     longest = Path("/tmp/" + "y" * (107 - len("/tmp//supervisor.control")))
     check_socket_paths(longest, 15)
-    with pytest.raises(CommandError, match="108 bytes, 107 are possible") as caught:
+    with pytest.raises(CommandError, match="108 bytes, but the limit is 107") as caught:
         check_socket_paths(Path(f"{longest}z"), 15)
     assert caught.value.exit_code is Exit.UNFIT
     with socket.socket(socket.AF_UNIX) as probe, pytest.raises(FileNotFoundError):

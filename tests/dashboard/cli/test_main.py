@@ -284,7 +284,7 @@ def test_every_setting_is_an_option_of_a_verb():
         ),
         (["up", "--hug"], "No such option"),
         (["up", "-n", "many"], "'many' is not a valid number; write it as 500, 10k or 2M"),
-        (["up", "-n", "16"], "nodes: 16 is not a whole number from 1 to 15"),
+        (["up", "-n", "16"], "nodes: expected an integer from 1 to 15, got 16"),
         (["up", "-n", "0"], "from 1 to 15"),
         (["up", "--name", "../x"], "cluster name"),
         (["up", "--heartbeat-ms", "200"], "timers"),

@@ -147,8 +147,8 @@ def test_a_read_returns_only_what_a_write_may_have_stored(code, offset, wrong) -
     ("kind", "step", "words"),
     [
         ("lin-kv", 'send = "delete to leader"', "step 1: send: write it as"),
-        ("lin-kv", 'send = "write 3 to old"', "'old' is no selector"),
-        ("lin-kv", 'expect = "leader not old"', "'old' is no selector"),
+        ("lin-kv", 'send = "write 3 to old"', "'old' is not a selector"),
+        ("lin-kv", 'expect = "leader not old"', "'old' is not a selector"),
         ("register", 'send = "read to leader"', "lin-kv"),
         ("echo", 'expect = "one leader"', "lin-kv"),
     ],

@@ -134,7 +134,7 @@ def test_the_rest_of_a_double_click_answers_no_question(rig):
 @pytest.mark.long("extended")
 def test_a_click_in_the_fault_menu_runs_that_verb(rig):
     async def story(app, pilot):
-        for words, verb in (("gone at once", "kill"), ("disk-full", "disk-full")):
+        for words, verb in (("ends at once", "kill"), ("disk-full", "disk-full")):
             rig.runner.did.clear()
             await send(app, "x")
             await click(app, words)

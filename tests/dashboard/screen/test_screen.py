@@ -68,7 +68,7 @@ def test_a_presenter_kills_the_leader_by_keys_restarts_it_and_leaves(tmp_path, h
     assert len(processes_of(home)) >= 5
     screen.press("lx")
     old = screen.await_text(r"Fault on n(\d) ▲ LEADER")[1]  # perhaps no longer the first one
-    screen.await_text(r"k +kill +SIGKILL: gone at once")
+    screen.await_text(r"k +kill +SIGKILL: ends at once")
     screen.press("k")
     screen.await_text(rf"n{old} killed by you \(x k\)")
     new = screen.await_text(rf"▲ n([^{old}]) term (\d+)")

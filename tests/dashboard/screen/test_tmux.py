@@ -110,7 +110,7 @@ def test_a_presenter_in_tmux_kills_the_leader_restarts_it_and_leaves(tmux, tmp_p
     led = begin(tmux, tmp_path, home)
     tmux.press("l", "x")
     old = tmux.await_text(r"Fault on n(\d) ▲ LEADER")[1]  # perhaps no longer the first one
-    tmux.await_text("SIGKILL: gone at once")
+    tmux.await_text("SIGKILL: ends at once")
     tmux.press("k")
     tmux.await_text(rf"n{old} killed by you \(x k\)")
     new = tmux.await_text(rf"▲ n([^{old}]) term (\d+)")

@@ -81,7 +81,7 @@ def test_a_disk_that_takes_no_note_keeps_the_older_one(tmp_path, clock, monkeypa
 def test_a_damaged_note_is_refused_and_named(tmp_path, text):
     LogGuard(tmp_path / "n1").close(SEGMENT + 100)
     end_path(tmp_path / "n1").write_text(text)
-    with pytest.raises(StartError, match="log-ends/n1: does not say where a log ends"):
+    with pytest.raises(StartError, match="log-ends/n1: does not hold a valid log position"):
         LogGuard(tmp_path / "n1")
 
 

@@ -108,7 +108,7 @@ def test_a_group_without_a_snapshot_starts_empty_unless_its_log_was_released(
     assert store.newest(GroupId(1), NOTHING) is None
     with pytest.raises(SnapshotError, match="missing"):
         store.newest(GroupId(1), Index(7))
-    with pytest.raises(SnapshotError, match="behind this snapshot"):
+    with pytest.raises(SnapshotError, match="which is after the end of this snapshot"):
         store.newest(GROUP, Index(6))
 
 
@@ -219,7 +219,7 @@ def test_what_cannot_be_read_back_does_not_take_the_place_of_what_can(tmp_path: 
 
     with patch.object(SegmentIO, "perform", lambda _, operation: damage(operation)):
         writer = write(store, 9, b"head", b"more")
-    assert "reads back wrong: bad chunk" in str(error_of(writer))
+    assert "verification after writing failed: bad chunk" in str(error_of(writer))
     assert [path.name for path in tmp_path.iterdir()] == ["000000-0000000000000005.snap"]
     assert read_all(tmp_path) == [b"old"]
 

@@ -57,7 +57,7 @@ def test_an_eio_bites_once_says_so_and_is_over(rig: Rig) -> None:
     assert (report.bites, report.bit_ago_ms, report.left_ms) == (1, 0, 0)
     assert report.where == "write of a"
     assert not rig.board.armed, "a fault that is over costs nothing"
-    assert rig.told == [f"fail: {report.fault}; it bites at the write of a"]
+    assert rig.told == [f"fail: {report.fault}; it took effect at the write of a"]
 
 
 @pytest.mark.parametrize(

@@ -71,7 +71,7 @@ def test_a_frame_whose_length_is_not_its_records_is_refused() -> None:
     place = position & 0xFFFF_FFFF
     content[place : place + 96] = head
     fs.put(FIRST, bytes(content))
-    with pytest.raises(FrameError, match="frame length 101 does not fit"):
+    with pytest.raises(FrameError, match="invalid frame length 101"):
         record_at(fs, DIRECTORY, position)
 
 

@@ -58,7 +58,7 @@ def test_verify_locates_damage_and_names_the_evidence(node: Path) -> None:
     lines = result.stdout.splitlines()
     assert lines[0] == f"damaged    {node}/wal"
     assert lines[1].startswith("where      00000001.wal, byte 8")
-    assert lines[2].startswith("what       body CRC (stored ")
+    assert lines[2].startswith("what       body CRC mismatch (stored ")
     assert lines[3].startswith("evidence   00000002.wal, byte 0")
     document = json.loads(run("verify", "--json", node).stdout)
     assert document["verdict"] == "damaged"

@@ -342,5 +342,5 @@ def test_a_note_whose_copy_is_gone_is_told() -> None:
     original, _ = damaged_log(1)
     fs = restored(snapshot(original))
     fs.put(f"{DIRECTORY}/SEALED", b"raftdeck wal repair: not a log; the original is in gone-1\n")
-    with pytest.raises(RepairError, match="put it back"):
+    with pytest.raises(RepairError, match="restore it"):
         mend(fs)

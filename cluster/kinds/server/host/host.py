@@ -249,7 +249,7 @@ class Host:
         """Answer in the layout of `node.status.wire`."""
         reading, uptime_ns = self._reading, max(0, now - self._started_ns)
         if reading.groups and uptime_ns > reading.uptime_ns + STALE_NS:
-            reading = _unknown(reading, "it has not answered lately")
+            reading = _unknown(reading, "it has not answered recently")
         assert reading.server is not None
         server = replace(reading.server, has_roles=bool(self._recipe.api or self._recipe.role))
         own = self._proxy.report(replace(reading, uptime_ns=uptime_ns, server=server), now)

@@ -135,9 +135,9 @@ class Programs:
             if not (ports := {x for x in ports if owners.get(OpenSocket("TCP", x, 0)) == 0}):
                 return
         raise ServerError(
-            f"the process that listens on port {min(ports)} is hidden or no part of this node, so"
-            " faults would miss it; run the server directly, without a container, sudo or setcap,"
-            " and do not let it switch to another user"
+            f"the process that listens on port {min(ports)} is hidden or not part of this node,"
+            " so faults would miss it; run the server directly, without a container, sudo or"
+            " setcap, and do not let it switch to another user"
         )
 
     def check_loopback(self) -> None:

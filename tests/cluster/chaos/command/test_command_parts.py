@@ -24,7 +24,7 @@ from tests.support.commands import call_raftdeck
         ("--etcd -- no-such-program", "no-such-program: command not found"),
         ("--etcd -- A=1 true", "sh -c 'A=1 true'"),
         ("--etcd -- orders.txt", "make it executable"),
-        ("--etcd --scenario figure-8 true", "play it with: raftdeck test"),
+        ("--etcd --scenario figure-8 true", "run it with: raftdeck test"),
         ("--etcd -n 1 --nemesis partition true --help", "needs at least 2 nodes"),
         ("--etcd --seconds 5 true", "use --time-limit"),
         ("--etcd --nemesis-interval 5 true", "name them with --nemesis"),
