@@ -7,7 +7,10 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import struct
+import sys
+from pathlib import Path
 from typing import Final, Literal, NamedTuple
 
 Mode = Literal["all", "fast", "syncs"]
@@ -21,6 +24,9 @@ O_APPEND: Final = 0o2000
 O_DSYNC: Final = 0o10000
 O_PATH: Final = 0o10000000
 O_TMPFILE: Final = 0o20000000
+
+KERNEL_MIN: Final = (5, 3)
+"""It brought `PTRACE_GET_SYSCALL_INFO`."""
 
 FOREIGN: Final = 0xFFFF
 """What the filter tells the watcher about a call of another ABI. For other calls it tells their number."""
@@ -69,6 +75,18 @@ class Machine(NamedTuple):
 
 
 MACHINES: Final = {"x86_64": Machine(0, 0xC000_003E), "aarch64": Machine(1, 0xC000_00B7)}
+
+
+def static_refusal() -> str | None:
+    """Return why this system cannot watch a disk, as far as that is known without a trial."""
+    system = os.uname()
+    if system.sysname != "Linux" or not Path("/proc/self/fdinfo").is_dir():
+        return "it needs Linux's ptrace, seccomp and /proc; run it on Linux, for example in a container"
+    if system.machine not in MACHINES or sys.maxsize < 1 << 32:
+        return f"it needs a 64-bit Python on x86-64 or arm64, and this machine is {system.machine}"
+    if tuple(map(int, re.findall(r"\d+", system.release)[:2])) < KERNEL_MIN:
+        return f"it needs Linux {KERNEL_MIN[0]}.{KERNEL_MIN[1]}, and this is {system.release}"
+    return None
 
 
 def numbers(machine: str = os.uname().machine) -> dict[str, int]:

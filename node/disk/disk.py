@@ -17,11 +17,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from node.disk import channel, journal, pending
-from node.disk.calls import Mode, numbers, seccomp_filter
+from node.disk.calls import Mode, numbers, seccomp_filter, static_refusal
 from node.disk.outcomes import Lost, Model
 from node.disk.panel import Figures, Panel, Word
 from node.disk.records import Answer, Kind, Operation, Question, Seize
-from node.disk.support import static_refusal
 from wal.faults.faults import FaultBoard
 from wal.faults.points import DiskOperation
 

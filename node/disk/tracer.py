@@ -113,8 +113,9 @@ class Tracer:
     def _serve_owner(self) -> bool:
         """Exchange messages. Return False once the owner has hung up."""
         try:
-            while chunk := self._owner.recv(1 << 16):
-                self._received += chunk
+            with contextlib.suppress(ConnectionError):  # the owner has died
+                while chunk := self._owner.recv(1 << 16):
+                    self._received += chunk
         except BlockingIOError:
             for message in channel.take_records(self._received):
                 if isinstance(message, Seize):
@@ -123,8 +124,6 @@ class Tracer:
                     self._answered(message)
             self._send(b"")
             return True
-        except ConnectionError:
-            pass  # the owner has died
         return False
 
     def _send(self, frame: bytes) -> None:

@@ -83,6 +83,19 @@ def test_no_operation_runs_during_a_hook_whose_process_is_killed(disk):
     assert contents(disk.root) == {"second": None}
 
 
+@EXTENDED
+def test_a_lost_write_takes_along_the_later_ones_in_its_sector(disk):
+    (disk.root / "f").write_bytes(bytes(1024))
+    run(
+        disk,
+        "for at, size in (0, 1), (9, 1), (500, 99): os.pwrite(os.open('f', 1), b'x' * size, at)",
+    )
+    first, second, third = (change.number for change in disk.pending().changes)
+    outcome = disk.pending().complete(Outcome(dropped=frozenset({first})))
+    assert outcome == Outcome(frozenset({first, second}), frozenset({(third, 0)}))
+    assert disk.pending().count(outcome) == Lost(writes=3, size=14, sectors=1)
+
+
 def test_an_exception_of_the_hook_kills_the_program_and_is_raised_later(disk):
     disk.hook = lambda _: 1 / 0
     assert disk.start(["mkdir", "never"], cwd=disk.root).wait() == -signal.SIGKILL

@@ -82,7 +82,7 @@ MISTAKES = {
     "an append overtakes a name on ext4": ("outcomes", "if is_over and change.growth", "if False"),
     "a new watcher forgets the journal": ("tracer", "notes = read_notes(root, side)", "notes = Notes()"),
     "names reach the disk in any order": ("outcomes", "if losses.dropped or note", "if note"),
-    "a sector skips a version": ("outcomes", "n in self._stale or ", ""),
+    "a note lacks the end of its last sector": ("recorder", "end + -end % SECTOR", "end"),
     "truncated data comes back": ("undo", "min(floor, change.size) if", "floor if"),
     "a second name does not come back": ("undo", "os.link(saved, path, follow_symlinks=False)", "pass"),
 }  # fmt: skip
