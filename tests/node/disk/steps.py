@@ -32,8 +32,12 @@ def write(path, offset, text, how):
             os.write(file, content)
         elif how == "writev":
             os.writev(file, [content[:3], content[3:]])
-        elif how in ("pwritev", "RWF_DSYNC"):
-            os.pwritev(file, [content[:3], content[3:]], offset, 2 if how == "RWF_DSYNC" else 0)
+        elif how == "pwritev":
+            os.pwritev(file, [content[:3], content[3:]], offset)
+        elif how == "RWF_DSYNC":  # conda-forge's Python has no flags for `os.pwritev`
+            buffer = ctypes.create_string_buffer(content)
+            vector = (ctypes.c_size_t * 2)(ctypes.addressof(buffer), len(content))
+            assert LIBC.pwritev2(file, vector, 1, ctypes.c_long(offset), 2) == len(content)
         elif how == "sendfile":
             Path(OUTSIDE).write_bytes(content)
             with opened(OUTSIDE, os.O_RDONLY) as source:
