@@ -16,7 +16,7 @@ from cluster.faults.actions import ACTIONS
 from cluster.knobs.table import KNOBS, Changes, Knob, Value, read_changes, with_watching
 from cluster.system.exits import UsageError
 from cluster.view.knobs import Knobs
-from dashboard.presenter.pages.lab.knobs import power_refusal
+from dashboard.presenter.pages.lab.knobs import power_refusal, takes_load
 from dashboard.screen.deck import Deck
 from dashboard.screen.dialogs import Prompt, Question
 from dashboard.screen.faults import Faults
@@ -100,7 +100,9 @@ class Tuning:
             deck.say(f"power cut: {why}")
         elif (knobs := self._in_force()) is not None:
             count = "The load then counts" if knobs.load else "Start a load first (W) to count"
-            detail = f"The cut loses what they have not synced. {count} the lost writes."
+            detail, frame = "The cut loses what they have not synced.", deck.source.latest()
+            if knobs.load or (frame is not None and takes_load(frame)):
+                detail += f" {count} the lost writes."
             deck.dialog = Question(
                 "cut the power of all nodes?",
                 detail if knobs.power_loss else f"{_PREPARATION} {detail}",

@@ -251,11 +251,11 @@ def test_a_prepared_power_cut_waits_a_while_for_a_write_to_lose(rig, seconds, ac
     assert rig.runner.did[1:] == [("disk-powercut", "all --for 1s")]
 
 
-def test_no_power_cut_is_offered_for_a_program(rig):
+def test_the_power_cut_of_a_program_does_not_suggest_a_load(rig):
     go_on(rig, guests=True)
     rig.press("c")
-    assert rig.controller.dialog is None
-    assert re.search(r"cut the power +not available[\s\S]*needs raftdeck's own", screen(rig))
+    assert "cut the power of all nodes?" in repr(rig.controller.dialog)
+    assert "lost writes" not in repr(rig.controller.dialog)
 
 
 def test_the_notice_of_a_power_cut_takes_one_row(rig):

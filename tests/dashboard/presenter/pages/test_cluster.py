@@ -152,7 +152,8 @@ def test_an_idle_cluster_says_how_to_get_a_load_where_that_works():
     assert "n2: no fsync now" in screen_text(screen(idle))
     assert "W starts a load" in screen_text(screen(idle))
     assert "W starts a load" in screen_text(screen(changed(idle, server="etcd")))
-    assert "a load" not in screen_text(screen(changed(idle, server="kafka")))
+    assert "W starts a load" in screen_text(screen(changed(idle, server="kafka")))
+    assert "a load" not in screen_text(screen(changed(idle, server="valkey")))
     assert "a load" not in screen_text(screen([*busy[:-1], idle[-1]]))
     for view in ({"readonly": True}, {"mode": "replay"}, {"demo": True}):
         assert "a load" not in screen_text(screen(idle, **view))
