@@ -14,7 +14,7 @@ GUARDS = {
 OTHERS = {
     "seeds": "simulator seeds and examples of Hypothesis that are new in every run",
     "guests": "other programs as nodes: their hosts, each workload, and each stage of the Raft track once",
-    "programs": "real programs under faults: kube-apiserver, Patroni, Quix Streams, aiokafka and the classic mistakes",
+    "programs": "real programs under faults: kube-apiserver, Patroni, Quix Streams, aiokafka, the classic mistakes, and power cuts of databases",
     "clients": "Go and Java programs with third-party libraries, which `scripts/servers go java` provides",
     "server-scenarios": "scenarios, classic mistakes and known weaknesses on real servers",
     "simulator": "large campaigns, planted bugs, crash points, models of Raft and of the log",

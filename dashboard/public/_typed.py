@@ -64,6 +64,7 @@ from cluster.dlog.errors import MarkerError
 from cluster.dlog.errors import QueryError
 from cluster.dlog.errors import RebalancedError
 from cluster.dlog.errors import TrimmedError
+from cluster.dlog.errors import UnknownTableError
 from cluster.dlog.group_consumer import GroupConsumer
 from cluster.dlog.percolator.client import Percolator
 from cluster.dlog.percolator.client import PercolatorTransaction
@@ -434,6 +435,7 @@ __all__ = [
     "Txn",
     "UnavailableError",
     "UnfitEnvironmentError",
+    "UnknownTableError",
     "UnsupportedFaultError",
     "UsageError",
     "Verdict",

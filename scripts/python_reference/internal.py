@@ -27,7 +27,7 @@ INTERNAL: Final[dict[str, str]] = {
     "Log": "__init__ append_entries insist withdraw group has_segment disown",
     "LogSpec": "candidates placement replicas",
     "LostLogError": "args",
-    "NodeProgram": "server shared_module home encode decode",
+    "NodeProgram": "kind server shared_module home encode decode",
     "OldNodeVerbs": "kill stop start restart pause resume",
     "OpenOptions": "make_driver make_group remedy",
     "Operation": "opcode flags key_len expect_len body",
