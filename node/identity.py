@@ -45,10 +45,11 @@ def claim_directory(data_dir: Path, identity: Identity) -> None:
     or 73 (cannot be used). Then nothing in the directory is changed.
     """
     try:
-        data_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
+        make_directory(data_dir)
         found = read_identity(data_dir)
         if found is None:
             _refuse_orphans(data_dir)
+            sync_path(data_dir.parent)  # the supervisor may have made the directory
             write_atomically(data_dir / IDENTITY_FILE, encode_identity(identity))
             return
     except OSError as error:
@@ -127,6 +128,14 @@ def _decode(path: Path, text: bytes) -> Identity:
             f"{path}: this is not an identity file; restore it, since the node cannot start without it",
         )
     return Identity(cluster_id, node)
+
+
+def make_directory(path: Path) -> None:
+    """Create a private directory and its parents if they are missing, with durable names. Raises OSError."""
+    missing = [each for each in (path, *path.parents) if not each.exists()]
+    path.mkdir(parents=True, exist_ok=True, mode=0o700)
+    for made in reversed(missing):
+        sync_path(made.parent)
 
 
 def write_atomically(path: Path, text: str) -> None:

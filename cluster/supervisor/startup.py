@@ -25,6 +25,7 @@ from cluster.system.paths import (
     make_private,
     remove_run_files,
 )
+from node.identity import make_directory
 from node.system.waiting import nonblocking_pipe
 
 STOP_SIGNALS: Final = frozenset({signal.SIGTERM, signal.SIGINT, signal.SIGHUP})
@@ -87,7 +88,7 @@ def remove_empty(directory: Path) -> None:
 def make_data_dir(data_dir: Path) -> None:
     """Create the data directory. Raises `UnfitEnvironmentError`."""
     try:
-        data_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
+        make_directory(data_dir)
     except OSError as error:
         raise UnfitEnvironmentError(f"data directory {data_dir}: {error.strerror}") from None
 

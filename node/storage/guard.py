@@ -29,7 +29,7 @@ from node.exits import NodeExit, StartError
 from node.formats import mark_format, require_known_format
 from node.identity import write_atomically
 from wal import Log, OsFilesystem
-from wal.common.system.sync import datasync
+from wal.common.system.sync import datasync, sync_path
 from wal.guard import INTERVAL_NS as INTERVAL_NS  # noqa: PLC0414 - its earlier home
 from wal.guard import SegmentWatch
 from wal.segment import number_of_position, offset_of_position, position_at
@@ -138,6 +138,7 @@ class LogGuard:
         with self._writing, contextlib.suppress(OSError):
             self._noted = max(self._noted, end)
             self._path.parent.mkdir(exist_ok=True)
+            sync_path(self._path.parent.parent)
             write_atomically(self._path, _line(self._noted))
             descriptor = os.open(self._path, os.O_WRONLY | os.O_CLOEXEC)
             os.close(self._descriptor)
