@@ -26,9 +26,11 @@ from cluster.system.paths import (
     SPEC_FILE,
     FileLock,
     Holder,
+    default_data_dir,
     holder_of_data,
     how_to_end,
 )
+from cluster.system.set_aside import undo_interrupted_recovery
 from cluster.system.sizes import file_states
 
 _NODE: Final = re.compile(r"n([1-9][0-9]{0,9})", re.ASCII)
@@ -68,12 +70,15 @@ def find_stored(where: str) -> StoredCluster:
     """Return the cluster with a name, or in a directory. `CommandError` if there is none."""
     if os.sep in where or where in (".", ".."):
         data_dir = Path(where).expanduser().absolute()
+        undo_interrupted_recovery(data_dir)
         found = look_at(data_dir)
         if found is None:
             raise UsageError(
                 f"{data_dir}: not a raftdeck data directory (it has no valid {SPEC_FILE})",
             )
         return found
+    with contextlib.suppress(UsageError):  # no cluster can have this name
+        undo_interrupted_recovery(default_data_dir(where))
     known = known_clusters()
     places = [path for name, path in known if name == where]
     if len(places) > 1:

@@ -26,6 +26,7 @@ from cluster.system.paths import (
     make_private,
     run_dir_of,
 )
+from cluster.system.set_aside import undo_interrupted_recovery
 from node.config import DISK_ENGINES
 from node.system.machine import raise_descriptor_limit
 from node.system.waiting import readable
@@ -55,6 +56,7 @@ def start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProgr
     require_extras(spec)
     if program is not None and spec.on:
         raise UsageError("on: a custom node program runs only on this machine")
+    undo_interrupted_recovery(spec.data_dir)
     if (found := load_spec(spec.data_dir)) is not None:
         spec = replace(spec, cluster_id=found.cluster_id)
     run_dir = run_dir_of(spec.name)

@@ -27,7 +27,6 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import chain, count
 from pathlib import Path
-from typing import Final
 
 from cluster.operate.backup.archive import GroupState
 from cluster.operate.backup.gather import (
@@ -46,6 +45,7 @@ from cluster.spec import load_spec, require_extra
 from cluster.system.closing import Closing
 from cluster.system.exits import OperationFailedError, UnfitEnvironmentError, UsageError
 from cluster.system.paths import DATA_LOCK_FILE, FileLock, Holder, holder_of_data, how_to_end
+from cluster.system.set_aside import ASIDE, recovered_path, undo_interrupted_recovery
 from node.config import DISK_ENGINES
 from node.console import say
 from node.dlog.epochs import PartitionState
@@ -60,9 +60,6 @@ from node.storage.store import hard_state_of
 from wal import GroupLog, LogIdentity, LostLogError, OsFilesystem, Recovered, WalError
 from wal.recovery import refuse_lost
 from wal.tools.survey import recovered
-
-ASIDE: Final = "before-recovery"
-"""The old directory of cluster `deck` becomes `deck.before-recovery`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,7 +99,8 @@ class LostCluster(Closing):
     """A stopped cluster, which cannot start while this is open. `CommandError`: it runs, or has no data."""
 
     def __init__(self, data_dir: Path, fs: OsFilesystem | None = None) -> None:
-        """Read everything that the nodes have. Changes nothing."""
+        """Read everything that the nodes have. Changes none of their files."""
+        undo_interrupted_recovery(data_dir)
         spec = load_spec(data_dir)
         if spec is None:
             raise UsageError(f"{data_dir}: no cluster here")
@@ -163,9 +161,10 @@ class LostCluster(Closing):
     def recover(self, nodes: int, *, show: Show = show_nothing) -> Path:
         """Replace the cluster by a new one of `nodes` nodes. Return where the old data is now."""
         place = self.spec.data_dir
-        made = _free_name(place.with_name(f"{place.name}.recovered"))
+        made = recovered_path(place, self.spec.cluster_id)
         aside = _free_name(place.with_name(f"{place.name}.{ASIDE}"))
         try:
+            shutil.rmtree(made, ignore_errors=True)  # an interrupted recovery has left it
             restore_cluster(self, new_cluster(self.spec, self.spec.name, made, nodes), show=show)
             place.rename(aside)
             made.rename(place)
