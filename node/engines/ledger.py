@@ -37,7 +37,7 @@ from node.engines.protocol import FORMAT, Change, Engine, EngineError, EngineSta
 from node.formats import FORMAT_FILE, has_known_format
 from node.identity import write_atomically
 from wal.arguments import as_bytes, as_unsigned
-from wal.common.system.sync import datasync, sync
+from wal.common.system.sync import datasync
 
 ENTRIES_FILE: Final = "entries"
 HEAD_FILE: Final = "head.json"
@@ -265,10 +265,8 @@ def read_head(path: Path, *, content: bytes | None = None) -> SignedHead:
 
 def _secret_in(path: Path) -> bytes:
     """Return the secret in a file. If there is none, make one."""
-    with open(os.open(path, os.O_RDWR | os.O_CREAT, 0o600), "r+b", buffering=0) as file:
-        secret = file.read(_SECRET_BYTES)
-        if len(secret) < _SECRET_BYTES:
-            secret = os.urandom(_SECRET_BYTES)
-            os.pwrite(file.fileno(), secret, 0)
-            sync(file.fileno())
+    secret = path.read_bytes()[:_SECRET_BYTES] if path.exists() else b""
+    if len(secret) < _SECRET_BYTES:
+        secret = os.urandom(_SECRET_BYTES)
+        write_atomically(path, secret)  # in place, a power cut could leave zeros
     return secret

@@ -176,3 +176,21 @@ def test_a_read_finds_a_change_that_was_made_while_the_ledger_was_open(tmp_path)
         file.write_bytes(file.read_bytes().replace(b"two", b"six"))
         with pytest.raises(EngineError, match="does not match its hash"):
             ledger.get(b"b")
+
+
+def test_the_signing_key_gets_its_name_only_after_it_is_durable(tmp_path, monkeypatch):
+    """Otherwise a power cut can leave a key of zeros, with which anybody can sign."""
+
+    def power_cut(_):
+        raise OSError("power cut")
+
+    (directory := tmp_path / "0").mkdir()
+    with monkeypatch.context() as patch:
+        patch.setattr("node.identity.sync", power_cut)
+        patch.setattr("os.fsync", power_cut)
+        with pytest.raises(OSError, match="power cut"):
+            LedgerEngine(directory)
+    assert not (tmp_path / "0.key").exists()
+    LedgerEngine(directory).close()
+    assert (tmp_path / "0.key").stat().st_mode & 0o777 == 0o600
+    CheckedLedger(directory)
