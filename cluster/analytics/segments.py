@@ -103,6 +103,7 @@ def _write(directory: Path, name: str, rows: pa.Table, table: Table, place: File
     if table.search:
         index_path(directory / name).mkdir()
         build_index(rows, index_path(directory / name))
+        sync_directory(index_path(directory / name))  # Tantivy does not sync its last rename
     sync_directory(directory)
     return Segment(
         *place[1:],
