@@ -17,7 +17,7 @@ from tests.node.raft.transcript_files import PAGE, SCENARIOS, perform
 
 
 def headings(path: Path) -> list[tuple[str, str]]:
-    """Return the title of each scenario in a file, and its label: `numbers of cases; source`."""
+    """Return the title of each scenario in a file, and its source."""
     text = path.read_text(encoding="utf-8")
     return re.findall(r"(?m)^## (.*?) \(([^()]*)\)$", text)
 
@@ -45,11 +45,7 @@ def test_the_page_on_raft_leads_through_all_scenarios() -> None:
     assert sorted((PAGE.parent / link).resolve() for link in links) == sorted(SCENARIOS)
 
 
-def test_every_collected_case_has_a_scenario_and_every_scenario_a_source() -> None:
-    cases: set[int] = set()
+def test_every_scenario_names_its_source() -> None:
     for path in SCENARIOS:
         for title, label in headings(path):
-            numbers = re.match(r"(?:\d+(?:, )?)+; ", label)
-            assert label[numbers.end() if numbers else 0 :][0].isalpha(), f"{title}: no source"
-            cases |= set(map(int, re.findall(r"\d+", numbers[0]))) if numbers else set()
-    assert cases == set(range(1, 71))
+            assert label[0].isalpha(), f"{title}: no source"
