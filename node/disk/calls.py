@@ -13,9 +13,8 @@ import sys
 from pathlib import Path
 from typing import Final, Literal, NamedTuple
 
-Mode = Literal["all", "fast", "syncs"]
-"""all: watch every operation. fast: likewise, but a sync does not wait for the real disk. syncs: see only syncs,
-which costs almost nothing and allows no power cut."""
+Mode = Literal["all", "fast"]
+"""all: watch every operation. fast: likewise, but a sync does not wait for the real disk."""
 
 # Linux's values, the same on both machines.
 O_CREAT: Final = 0o100
@@ -44,7 +43,7 @@ _NUMBERS: Final[dict[str, tuple[int | None, int | None]]] = {  # x86-64, arm64
     "ptrace": (101, 117), "seccomp": (317, 277),
     "io_setup": (206, 0), "io_uring_setup": (425, 425), "io_uring_enter": (426, 426),
 }  # fmt: skip
-SYNCS: Final = ("fsync", "fdatasync", "msync", "sync", "syncfs")
+
 _REFUSED: Final = {
     "io_setup": errno.ENOSYS,
     "io_uring_setup": errno.ENOSYS,
@@ -95,14 +94,12 @@ def numbers(machine: str = os.uname().machine) -> dict[str, int]:
     return {name: n for name, row in _NUMBERS.items() if (n := row[column]) is not None}
 
 
-def seccomp_filter(mode: Mode, machine: str = os.uname().machine) -> bytes:
+def seccomp_filter(machine: str = os.uname().machine) -> bytes:
     """Return the filter, as instructions of classic BPF."""
     allow, foreign = (_RETURN, 0, 0, _ALLOW), (_RETURN, 0, 0, _TRACE | FOREIGN)
     code = [(_LOAD, 0, 0, 4), (_EQUAL, 1, 0, MACHINES[machine].audit), foreign]
     code += [(_LOAD, 0, 0, 0), (_AT_LEAST, 0, 2, _X32), (_AT_LEAST, 1, 0, 2 * _X32), foreign]
     for name, number in numbers(machine).items():
-        if mode == "syncs" and name not in SYNCS:
-            continue
         body = [(_RETURN, 0, 0, _ERRNO | _REFUSED[name] if name in _REFUSED else _TRACE | number)]
         if name in _ONLY_IF:
             argument, test, values = _ONLY_IF[name]

@@ -65,8 +65,6 @@ class Disk:
         self._mode = mode
         self._panel = Panel(self.side)
         self._panel.reset()
-        if mode == "syncs":
-            self._panel.cast_doubt("only syncs were watched")
         self._hook: Hook | None = None
         self._failure: BaseException | None = None
         self._lock = threading.RLock()
@@ -116,7 +114,7 @@ class Disk:
                 self._watcher = _Watcher(
                     [self.root, self.side, self._mode], self.side, self._answer
                 )
-            return _launch(self._watcher, self._mode, command, options)
+            return _launch(self._watcher, command, options)
 
     def kill(self) -> None:
         """Kill all watched processes, also frozen ones, and wait for their end. The caller reaps its children."""
@@ -287,7 +285,7 @@ def _spawn_watcher(arguments: list[str | Path], side: Path, end: int) -> subproc
 
 
 def _launch(
-    watcher: _Watcher, mode: Mode, command: Sequence[str | Path], options: dict[str, Any]
+    watcher: _Watcher, command: Sequence[str | Path], options: dict[str, Any]
 ) -> subprocess.Popen[Any]:
     ours, theirs = socket.socketpair()
     with ours:
@@ -303,7 +301,7 @@ def _launch(
                 if not ours.recv(1):
                     return child
                 watcher.seize(child.pid)
-                ours.sendall(seccomp_filter(mode))
+                ours.sendall(seccomp_filter())
                 ours.shutdown(socket.SHUT_WR)
                 if failure := ours.recv(64):
                     _raise_failure(failure, command[0])

@@ -11,7 +11,7 @@ from cluster.operate.doctor import CHECKS
 from node.disk import calls, pending, support
 from node.disk.outcomes import Lost
 from node.disk.panel import DoubtError
-from tests.node.disk.rig import contents, run, shell, watched
+from tests.node.disk.rig import contents, run, shell
 from tests.support.suites import EXTENDED
 
 pytestmark = pytest.mark.process
@@ -65,13 +65,6 @@ def test_a_process_that_cannot_be_inspected_refuses_the_cut(disk):
     assert_refused(disk, "PR_SET_DUMPABLE")
 
 
-def test_the_mode_that_sees_only_syncs_counts_them_and_refuses_the_cut(tmp_path):
-    with watched(tmp_path, mode="syncs") as disk:
-        run(disk, WRITE + "os.fsync(os.open('f', 0))")
-        assert (disk.figures().operations, disk.figures().syncs) == (1, 1)
-        assert_refused(disk, "only syncs")
-
-
 def test_a_damaged_journal_refuses_the_cut_until_it_is_forgotten(disk):
     shell(disk, "echo a > f")
     disk.kill()
@@ -113,7 +106,7 @@ def run_filter(code, audit, number, arguments):
     ("machine", "fsync", "openat", "read"), [("x86_64", 74, 257, 0), ("aarch64", 82, 56, 63)]
 )
 def test_the_filter_of_each_machine_stops_only_changes_and_syncs(machine, fsync, openat, read):
-    code, audit = calls.seccomp_filter("all", machine), calls.MACHINES[machine].audit
+    code, audit = calls.seccomp_filter(machine), calls.MACHINES[machine].audit
     allow, trace, zeros = 0x7FFF_0000, 0x7FF0_0000, [0] * 6
     assert run_filter(code, audit, fsync, zeros) == trace | fsync
     assert run_filter(code, audit, openat, [0, 0, 0o101, 0, 0, 0]) == trace | openat
