@@ -24,7 +24,7 @@ from random import SystemRandom
 from typing import Any, Final
 
 from cluster.kinds.names import DEFAULT_KIND, kind_of
-from cluster.kinds.protocol import NodeKind
+from cluster.kinds.protocol import FREE_SETTINGS, NodeKind
 from cluster.system.endpoints import APIS, HOST, Api
 from cluster.system.exits import (
     CommandError,
@@ -163,7 +163,7 @@ class ClusterSpec(NodeSettings):
     def _check_kind(self) -> None:
         kind, defaults = self.kind, NodeSettings()
         for name in (one.name for one in fields(NodeSettings)):
-            is_free = name in kind.settings or name in ("seed", "kind_name")
+            is_free = name in kind.settings or name in FREE_SETTINGS
             if not is_free and getattr(self, name) != getattr(defaults, name):
                 raise UsageError(f"{name}: {kind.refused_settings.get(name, kind.not_offered)}")
 

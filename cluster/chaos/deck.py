@@ -73,7 +73,7 @@ class Deck:
     real: bool = field(default=False, kw_only=True)
     """Whether a cluster with etcd's or Kafka's API is the real server, unless the test says `real=False`."""
     watches_disks: bool = field(default=False, kw_only=True)
-    """Whether the files of a real server or a program are watched for disk faults, unless `power_loss` says it."""
+    """Whether the files of a real server are watched for disk faults, unless `power_loss` says it."""
     _open: dict[Path, Evidence] = field(default_factory=dict, init=False, repr=False)
     """The runs whose `with` block has not ended."""
     _is_skipped: bool = field(default=False, init=False, repr=False)
@@ -119,11 +119,8 @@ class Deck:
         directory = new_directory(Path(expand_home(self.out)), self.name, self.seed)
         evidence = Evidence(scenario, self.seed, command=command_of(bin))
         defaults: dict[str, Any] = {"power_loss": not real_nodes, "server": scenario.cluster.server}
-        if program is not None and "power_loss" not in settings:
-            if self.watches_disks and not watcher_refusal():
-                defaults["power_loss"] = True
-            elif not real_nodes:  # the service `wal` has its power-loss mode all the same
-                program = program.watching(files=False)
+        if real_nodes and self.watches_disks and not watcher_refusal():
+            defaults["power_loss"] = True
         spec = replace(spec_of(scenario, self.seed, directory), **defaults | settings)
         imitates = (spec.realistic or spec.failover_ms) and not real_nodes
         for warning in spec.idle_settings() if imitates else ():

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import math
-import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
 from pathlib import Path
@@ -33,14 +32,15 @@ GAP_S: Final = 0.2
 RATE_SHARE_MIN: Final = 0.95
 """If the clients reach less of the rate, the result says so."""
 _SHOWN_MAX: Final = 10
-_EXITS: Final = {
-    "file-": (r"65|73|76|78", 0),
-    "disk-fail": (r"74", 3_000),
-    "disk-at": (r"74|-9", 3_000),
-    "disk-flip": (r"65", math.inf),
-    "disk-lie": (r"65", math.inf),
-    "descriptors": (r"-?\d+", 0),
-    "memory": (r"-?\d+", 0),
+_ANY_EXIT: Final = range(-128, 256)
+_EXITS: Final[Mapping[str, tuple[Container[int | None], float]]] = {
+    "file-": ((65, 73, 76, 78), 0),
+    "disk-fail": ((74,), 3_000),
+    "disk-at": ((74, -9), 3_000),
+    "disk-flip": ((65,), math.inf),
+    "disk-lie": ((65,), math.inf),
+    "descriptors": (_ANY_EXIT, 0),
+    "memory": (_ANY_EXIT, 0),
 }
 """The faults that may end a node: with which exit code (-9: SIGKILL), and how many ms after their end."""
 
@@ -302,7 +302,7 @@ def _explains(fault: FaultTruth, crash: Event) -> bool:
         return False
     after_ms = crash.unix_ms - (fault.ended_unix_ms or crash.unix_ms)
     return may_end_program(fault, crash) or any(
-        after_ms <= grace_ms and re.match(rf"exit ({codes})\b", crash.effect)
+        after_ms <= grace_ms and crash.exit_number in codes
         for action, (codes, grace_ms) in _EXITS.items()
         if fault.action.startswith(action)
     )

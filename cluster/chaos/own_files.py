@@ -23,7 +23,7 @@ _GRACE_MS: Final = 3_000
 
 def may_end_program(fault: FaultTruth, crash: Event) -> bool:
     """Tell whether a fault that struck this node before lets a right program end."""
-    if crash.effect.split()[:2] != ["exit", str(NodeExit.GUEST_FAILED.value)]:
+    if crash.exit_number != NodeExit.GUEST_FAILED:
         return False
     after_ms = crash.unix_ms - (fault.ended_unix_ms or crash.unix_ms)
     if fault.action in _OF_ERRORS:

@@ -22,7 +22,7 @@ def check_fits(verb: Action, given: Options, kind: NodeKind) -> None:
     if why := refusal(verb, kind):
         raise UnsupportedFaultError(f"{verb.command} does not work with {nodes}: {why}")
     if "messages" in given and kind.lacks("messages"):
-        why = kind.refused_verbs.get(verb.group) or kind.lacks("messages")
+        why = kind.lacks("messages")
         raise UnsupportedFaultError(f"{verb.command} --messages does not work with {nodes}: {why}")
     if "files" in given and not kind.has_own_files:
         raise UnsupportedFaultError(

@@ -77,7 +77,7 @@ class NodeKind:
     knobs: frozenset[str] = frozenset()
     """The names of the knobs that work (`cluster.knobs.table`)."""
     settings: frozenset[str] = frozenset()
-    """The fields of `NodeSettings` that may differ from their defaults, besides `seed`."""
+    """The fields of `NodeSettings` that may differ from their defaults, besides `FREE_SETTINGS`."""
     scenario_keys: frozenset[str] = frozenset()
     """The keys of a scenario that work, among those that depend on the kind (`cluster.chaos.scenario`)."""
     features: frozenset[Feature] = frozenset()
@@ -171,3 +171,5 @@ OF_OWN_FILES: Final = verbs_of(
     disk="flip show", file="wipe rollback swap truncate hole misdirect flip"
 )
 """The other verbs for such files. They work on every system."""
+FREE_SETTINGS: Final = frozenset({"seed", "kind_name"})
+"""The settings that every kind has."""

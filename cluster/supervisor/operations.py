@@ -97,7 +97,7 @@ class Operations:
     faults: Callable[[Action, tuple[int, ...], ActionRequest], Operation] = field(init=False)
     """Begins or heals a fault (`cluster.supervisor.inject.faults`)."""
     damaged: set[int] = field(default_factory=set)
-    """Nodes whose files are damaged on purpose. Only that fault may start or stop them."""
+    """Nodes whose files a fault has damaged, or is cutting. Only that fault may start or stop them."""
     supervision: Supervision = field(init=False)
     """The part that depends on the kind of node."""
     _busy: set[int] = field(default_factory=set)

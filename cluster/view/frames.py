@@ -236,6 +236,12 @@ class Event:
     group: int | None = None
 
     @property
+    def exit_number(self) -> int | None:
+        """For the end of a process: its exit code, or its signal below zero. Recordings store it in `effect`."""
+        found = re.match(r"exit (-?\d+)\b", self.effect)
+        return int(found[1]) if found else None
+
+    @property
     def by(self) -> str:
         """The cause as readable text."""
         if self.step:

@@ -10,6 +10,7 @@ A project with its own module `cluster` can run all tests that do not ask for it
 
 from __future__ import annotations
 
+import inspect
 import random
 import sys
 from collections.abc import Generator, Iterator
@@ -83,9 +84,9 @@ def _raftdeck_pool(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster
 
 
 def _names_disk(code: CodeType | None) -> bool:
-    """Tell whether a test uses `cluster.disk`, or the knob `sync_ms`. A watcher cannot join a running process.
+    """Tell whether a test uses `cluster.disk`, or the knob `sync_ms`.
 
-    A fault that this misses, such as one in a helper, is refused with the advice to pass `power_loss=True`.
+    A watcher cannot join a real server that runs, and would slow down every test that does not need it. A fault that this misses, such as one in a helper, is refused with the advice to pass `power_loss=True`.
     """
     if code is None:
         return False
@@ -113,9 +114,8 @@ def raftdeck(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deck]:
     pool, failures = request.getfixturevalue("_raftdeck_pool"), request.session.testsfailed
     deck = _DECKS[request.node] = Deck(directory, request.node.name, seed, pool=pool)
     deck.real = request.config.getoption("--raftdeck-real")
-    deck.watches_disks = _names_disk(
-        getattr(getattr(request.node, "function", None), "__code__", None)
-    )
+    test = inspect.unwrap(getattr(request.node, "function", print))
+    deck.watches_disks = _names_disk(getattr(test, "__code__", None))
     yield deck
     del _DECKS[request.node]
     if request.session.testsfailed > failures:

@@ -7,7 +7,7 @@ from tests.support.paths import ROOT
 BUILT_NAME = re.compile(r"""(?<![\w\\/])n(\{|%[ds]|["'] \+)""")
 """An "n" before a number, unless it follows a slash in a path."""
 OWN_NODES_ONLY = {
-    "cluster": "bench/ sim/ dlog/ gateways/ operate/backup/ chaos/demo/",
+    "cluster": "bench/ sim/ dlog/ gateways/ operate/backup/ kinds/built_in/demo/ kinds/server/host/",
     "cluster/supervisor": "hosts/ inject/client_faults.py members.py children/ports.py",
     "cluster/view": "ballots.py elections.py raft_messages.py",
     "dashboard": "course/",

@@ -4,6 +4,7 @@ from dataclasses import fields
 from typing import Final
 
 from cluster.kinds.protocol import (
+    FREE_SETTINGS,
     OF_LINKS,
     OF_OWN_FILES,
     OF_PROCESSES,
@@ -20,6 +21,13 @@ _NO_TRANSFER: Final = (
     "raftdeck cannot ask a program to hand over its leadership; kill or isolate the leader"
 )
 _TITLE: Final = "a program of your own"
+_SETTINGS: Final = frozenset({
+    "guests", "latency_ms", "latency_dist", "hold", "wal", "power_loss", "recovery",
+    # These have no effect, but earlier releases accepted and stored them.
+    "dlog_groups", "heartbeat_ms", "election_ms_min", "election_ms_max", "slow", "pre_vote", "append_batches",
+    "compression", "retain_bytes", "retain_s", "history_bytes", "etcd_port", "kafka_port", "kafka_partitions",
+    "kafka_dead_brokers", "strict", "realistic", "failover_ms",
+})  # fmt: skip
 
 KIND: Final = NodeKind(
     name="program",
@@ -46,13 +54,7 @@ KIND: Final = NodeKind(
             " loss duplicate replay reorder corrupt hold release deliver drop copy",
     ),
     knobs=frozenset({"sync_ms", "power_loss"}),
-    settings=frozenset({
-        "guests", "latency_ms", "latency_dist", "hold", "wal", "power_loss", "recovery",
-        # These have no effect, but earlier releases accepted and stored them.
-        "dlog_groups", "heartbeat_ms", "election_ms_min", "election_ms_max", "slow", "pre_vote", "append_batches",
-        "compression", "retain_bytes", "retain_s", "history_bytes", "etcd_port", "kafka_port", "kafka_partitions",
-        "kafka_dead_brokers", "strict", "realistic", "failover_ms",
-    }),
+    settings=_SETTINGS,
     scenario_keys=frozenset({
         "latency_ms", "latency_dist", "timeout_s", "settle_s", "topology", "consistency_models", "key_count",
         "max_txn_length", "max_writes_per_key", "availability_min",
@@ -73,7 +75,8 @@ KIND: Final = NodeKind(
         "members": FIXED_MEMBERS,
     },
     refused_settings=dict.fromkeys(
-        (one.name for one in fields(NodeSettings)), "only for raftdeck's own nodes, not with --bin"
+        {one.name for one in fields(NodeSettings)} - _SETTINGS - FREE_SETTINGS,
+        "only for raftdeck's own nodes, not with --bin"
     ),
     refused_features={
         "clients": "to send it requests, start it with --workload",

@@ -4,6 +4,7 @@ from dataclasses import fields
 from typing import Final
 
 from cluster.kinds.protocol import (
+    FREE_SETTINGS,
     OF_LINKS,
     OF_OWN_FILES,
     OF_PROCESSES,
@@ -20,7 +21,12 @@ NO_ROLES: Final = "raftdeck knows no leader, because the recipe has no [role] or
 SERVER_TIMEOUT_S: Final = 90.0
 """For a step of a scenario. A restart of Kafka takes a new JVM, the end of a session, and perhaps an election."""
 _FIXED_MEMBERS: Final = "a recipe names the members once, so they cannot change"
+_ONLY_STREAMS: Final = "the proxy sees streams of bytes, not single messages"
 _TITLE: Final = "a real server"
+_SETTINGS: Final = frozenset({
+    "server", "etcd", "etcd_port", "kafka", "kafka_port", "kafka_partitions", "strict", "realistic",
+    "latency_dist", "power_loss",
+})  # fmt: skip
 
 KIND: Final = NodeKind(
     name="server",
@@ -51,10 +57,7 @@ KIND: Final = NodeKind(
         client="cut reset hang delay bandwidth",
     ),
     knobs=frozenset({"load", "rate", "writers", "value_bytes", "sync_ms", "power_loss"}),
-    settings=frozenset({
-        "server", "etcd", "etcd_port", "kafka", "kafka_port", "kafka_partitions", "strict", "realistic",
-        "latency_dist", "power_loss",
-    }),
+    settings=_SETTINGS,
     # `fitting` leaves out those of the cluster, and says so.
     scenario_keys=frozenset({
         "groups", "election_ms", "engine", "history_kib", "slow", "hold", "pre_vote", "append_batches", "realistic",
@@ -70,8 +73,11 @@ KIND: Final = NodeKind(
         **dict.fromkeys(("descriptors", "memory"), "raftdeck cannot prove from outside that the limit has affected the server"),
         "file-snapshot": "raftdeck does not know which file is a snapshot; use file flip --files PATTERN",
         "clock": "a server reads the machine's clock; use node pause or node throttle",
-        "net": "the proxy sees streams of bytes, not single messages",
-        "client": "the proxy sees connections, not single requests",
+        **dict.fromkeys(verbs_of(net="loss duplicate replay reorder corrupt hold release deliver drop copy"), _ONLY_STREAMS),
+        **dict.fromkeys(
+            verbs_of(client="fail fail-after lose-reply end-watch compact expire-lease expire-token rebalance move-leader expire-transaction"),
+            "the proxy sees connections, not single requests",
+        ),
     },
     refused_knobs={
         "load": "only the load of raftdeck's own nodes has it",
@@ -80,7 +86,7 @@ KIND: Final = NodeKind(
     },
     refused_settings={
         **dict.fromkeys(
-            (one.name for one in fields(NodeSettings)),
+            {one.name for one in fields(NodeSettings)} - _SETTINGS - FREE_SETTINGS,
             "only for raftdeck's own nodes; give a real server its own flags after --, or --property",
         ),
         "latency_ms": "only for a program of your own; use: raftdeck net delay",

@@ -37,7 +37,7 @@ def take_server(
                 "broker.heartbeat.interval.ms": failover_ms // 5,
                 **(properties or {}),
             }
-    for name in sorted(settings.keys() & KIND.refused_settings.keys() - KIND.settings - {"seed"}):
+    for name in sorted(settings.keys() & KIND.refused_settings):
         if settings[name] != getattr(NodeSettings(), name):
             raise UnsupportedFaultError(f"the setting {name} is only for raftdeck's own nodes")
     return NodeProgram.of_server(which, args, properties=properties)

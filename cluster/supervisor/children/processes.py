@@ -33,6 +33,7 @@ from cluster.view.frames import Cause, ProcessState, ProcessTruth
 from node.config import EntryOption, NodeConfig
 from node.exits import NodeExit
 from node.fault_fields import WATCH
+from wal.common.redirect import REDIRECTS
 
 if TYPE_CHECKING:
     from cluster.kinds.server.placeholders import Server
@@ -112,7 +113,8 @@ class NodeProgram:
         """What these nodes can do. A module that no kind names is a variant of raftdeck's own node."""
         if self.kind_name:
             return load_kind(self.kind_name)
-        return next((x for x in shipped_kinds() if x.code.module == self.module), DEFAULT_KIND)
+        module = REDIRECTS.resolve(self.module)
+        return next((x for x in shipped_kinds() if x.code.module == module), DEFAULT_KIND)
 
     @property
     def server(self) -> Server | None:

@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from cluster.faults.guests import check_watchable
+from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProcess
 from cluster.supervisor.inject.by_hand import pass_on
 from cluster.supervisor.inject.client_faults import at_the_ports
@@ -240,7 +241,9 @@ def _disk(faults: Faults, fault: Running) -> Operation:
             text = yield from operations.on_disk(process.node, args)
             fault.notes.append(text)
             if has_unwatched_files(operations.spec.node_dir(process.node)):
-                fault.notes.append(f"{fault.names(process.node)}: {_why_unwatched()}")
+                fault.notes.append(
+                    f"{fault.names(process.node)}: {_why_unwatched(operations.spec)}"
+                )
         except CommandError:
             # Otherwise the fault may have been faster than the answer.
             if process.lives(lives[process.node]):
@@ -282,7 +285,7 @@ def _cut(operations: Operations, fault: Running, node: int, args: Mapping[str, A
             except DoubtfulCutError as error:
                 doubt = str(error)
         elif has_started and has_unwatched_files(directory):
-            doubt = _why_unwatched()
+            doubt = _why_unwatched(operations.spec)
     finally:
         operations.damaged -= own_files
     if doubt:
@@ -316,11 +319,11 @@ def _end_at_work(operations: Operations, node: int, args: Mapping[str, Any]) -> 
     return words[-1].partition(POWER_CUT)[2] if words and not is_killed else "killed from outside"
 
 
-def _why_unwatched() -> str:
-    why = (
-        static_refusal()
-        or "start the cluster with --power-loss (in Python: power_loss=True); see also: raftdeck doctor"
-    )
+def _why_unwatched(spec: ClusterSpec) -> str:
+    why = "start the cluster with --power-loss (in Python: power_loss=True)"
+    if spec.power_loss:  # a trial would hold up the supervisor's loop
+        why = "this system cannot watch them; see: raftdeck doctor"
+    why = static_refusal() or why
     return f"its own files are not watched, so disk faults miss them; {why}"
 
 

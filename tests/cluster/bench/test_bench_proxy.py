@@ -5,7 +5,7 @@ import pytest
 from cluster.bench.etcd.run import EtcdBench, sections
 from cluster.bench.harness import run_bench
 from cluster.bench.peers.etcd import find_etcd
-from node.disk.support import static_refusal
+from node.disk.support import refusal
 
 
 @pytest.mark.process
@@ -21,7 +21,7 @@ def test_the_bench_of_the_proxy_has_every_figure_and_leaves_no_file(tmp_path):
 @pytest.mark.process
 @pytest.mark.long("server-scenarios")
 @pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd")
-@pytest.mark.skipif(bool(static_refusal()), reason="needs the watcher of disks")
+@pytest.mark.skipif(bool(refusal()), reason="needs the watcher of disks")
 def test_the_bench_of_the_watcher_compares_both_sides_and_leaves_no_file(tmp_path):
     report = run_bench(EtcdBench(tmp_path, ["watcher"], rounds=1, seconds=1), print)
     assert [row[0] for row in next(sections(report)).rows] == ["unwatched", "watched"]

@@ -27,7 +27,7 @@ every_kind = pytest.mark.parametrize("kind", shipped_kinds(), ids=lambda kind: k
 
 @pytest.fixture
 def toy(monkeypatch):
-    folder = str(ROOT / "docs/contributing")
+    folder = str(ROOT / "tests/cluster/kinds/toy")
     monkeypatch.syspath_prepend(folder)
     monkeypatch.setenv("PYTHONPATH", folder)
     yield load_kind("toy")

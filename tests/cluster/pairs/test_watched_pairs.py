@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.kinds.server import KIND
-from node.disk.support import static_refusal
+from node.disk.support import refusal
 from node.fault_fields import FILES
 from tests.cluster.pairs.plan import LASTING, fault_of
 from tests.support.servers import ask, servers, toy_recipe
@@ -11,7 +11,7 @@ from tests.support.servers import ask, servers, toy_recipe
 pytestmark = [
     pytest.mark.process,
     pytest.mark.long("faults"),
-    pytest.mark.skipif(bool(static_refusal()), reason=str(static_refusal())),
+    pytest.mark.skipif(bool(refusal()), reason=str(refusal())),
 ]
 ENDING = ("kill", "stop", "crashloop", "disk-powercut", "disk-torn")
 """A node that is down cannot lose power."""

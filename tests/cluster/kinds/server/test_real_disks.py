@@ -3,12 +3,12 @@
 import pytest
 
 from cluster.chaos.deck import Deck
-from node.disk.support import static_refusal
+from node.disk.support import refusal
 from tests.support.servers import servers
 
 pytestmark = [
     pytest.mark.process,
-    pytest.mark.skipif(bool(static_refusal()), reason=str(static_refusal())),
+    pytest.mark.skipif(bool(refusal()), reason=str(refusal())),
     pytest.mark.timeout(600),
 ]
 WAIT_S = 180

@@ -12,7 +12,7 @@ from cluster.chaos.run import for_nodes, spec_of
 from cluster.chaos.scenario import Nemesis, Scenario, as_toml, load, names
 from cluster.kinds.server.fitting import adapted, fitted, unsuited
 from cluster.system.exits import UnsupportedFaultError, UsageError
-from node.disk.support import static_refusal
+from node.disk.support import refusal
 from tests.support.servers import toy_recipe
 
 ON_ETCD = [
@@ -28,7 +28,7 @@ ONLY_BY_NAME = [
     "enospc-rolling",
     "wal-truncate-mid",
 ]
-needs_watcher = pytest.mark.skipif(bool(static_refusal()), reason=str(static_refusal()))
+needs_watcher = pytest.mark.skipif(bool(refusal()), reason=str(refusal()))
 
 
 def fit(scenario, api="etcd"):

@@ -10,14 +10,15 @@ import pytest
 
 from cluster.chaos.deck import Deck, VerdictError
 from cluster.check.verdict import Verdict
+from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import OperationFailedError, UnsupportedFaultError
 from node.disk.panel import Panel
-from node.disk.support import static_refusal
+from node.disk.support import refusal
 from node.fault_fields import FILES, JOURNAL
 from tests.support.servers import ask, servers, toy_recipe
 
 pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
-needs_watcher = pytest.mark.skipif(bool(static_refusal()), reason=str(static_refusal()))
+needs_watcher = pytest.mark.skipif(bool(refusal()), reason=str(refusal()))
 WAIT_S = 60
 JOURNAL_NODE = Path(__file__).parents[1] / "program" / "nodes" / "own_journal.py"
 CUT = """
@@ -175,7 +176,9 @@ def test_a_program_passes_a_cut_only_if_it_syncs_its_own_file(home, arguments, v
     assert deck.results[0].verdict is verdict, deck.results[0]
 
 
-def test_a_cut_that_misses_the_own_files_of_a_program_is_no_pass(home):
+def test_a_cut_that_misses_the_own_files_of_a_program_is_no_pass(home, monkeypatch):
+    unwatched = NodeProgram.of_guest([sys.executable, JOURNAL_NODE]).watching(files=False)
+    monkeypatch.setattr("cluster.chaos.deck.program_for", lambda *_: unwatched)  # as without ptrace
     cluster_of = Deck(home).cluster(1, bin=[sys.executable, JOURNAL_NODE])
     with (
         pytest.raises(VerdictError, match="own files are not watched") as raised,
@@ -183,6 +186,15 @@ def test_a_cut_that_misses_the_own_files_of_a_program_is_no_pass(home):
     ):
         cluster.disk.powercut("all")
     assert raised.value.result.verdict is Verdict.UNKNOWN
+
+
+@needs_watcher
+def test_the_files_of_a_program_are_watched_wherever_a_test_cuts_its_power(home):
+    deck = Deck(home)
+    with deck.cluster(1, bin=[sys.executable, JOURNAL_NODE]) as cluster:
+        cluster.act("disk-powercut", "all")
+        assert not cluster.faults()[0].doubt
+    assert deck.results[0].verdict is Verdict.PASS
 
 
 @needs_watcher
