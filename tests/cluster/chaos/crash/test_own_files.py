@@ -245,8 +245,9 @@ def test_a_backup_is_whole_or_missing(search, home):
     def check(directory, printed):
         if "done" not in printed and not (directory / "backup").exists():
             succeed("snapshot", "save", directory / "backup", "-c", home / "data")
-        succeed("snapshot", "restore", directory / "backup", "--data", directory / "new")
-        check_filled(directory / "new")
+        new = directory / "new"
+        succeed("snapshot", "restore", directory / "backup", "--data", new, "--name", "new")
+        check_filled(new)
 
     fill(home / "data")
     with running(home / "data"):
