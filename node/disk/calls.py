@@ -40,17 +40,14 @@ _NUMBERS: Final[dict[str, tuple[int | None, int | None]]] = {  # x86-64, arm64
     "symlink": (88, None), "symlinkat": (266, 36), "link": (86, None), "linkat": (265, 37),
     "unlink": (87, None), "rmdir": (84, None), "unlinkat": (263, 35),
     "rename": (82, None), "renameat": (264, 38), "renameat2": (316, 276),
-    "ptrace": (101, 117), "seccomp": (317, 277),
+    "mprotect": (10, 226), "pkey_mprotect": (329, 288), "ptrace": (101, 117), "seccomp": (317, 277),
     "io_setup": (206, 0), "io_uring_setup": (425, 425), "io_uring_enter": (426, 426),
 }  # fmt: skip
 
-_REFUSED: Final = {
-    "io_setup": errno.ENOSYS,
-    "io_uring_setup": errno.ENOSYS,
-    "io_uring_enter": errno.ENOSYS,
-    "ioctl": errno.EOPNOTSUPP,
-}
-"""AIO and io_uring could sync unseen, and a clone has no undo. Programs fall back to the ordinary calls."""
+ASYNCHRONOUS: Final = frozenset({"io_setup", "io_uring_setup", "io_uring_enter"})
+"""AIO and io_uring could sync unseen, so the watcher refuses them. Most programs fall back to the ordinary calls."""
+_REFUSED: Final = {"ioctl": errno.EOPNOTSUPP}
+"""A clone has no undo. The filter answers as ext4 does."""
 
 _LOAD, _EQUAL, _AT_LEAST, _ANY_BIT, _RETURN = 0x20, 0x15, 0x35, 0x45, 0x06
 _ALLOW, _TRACE, _ERRNO = 0x7FFF_0000, 0x7FF0_0000, 0x0005_0000
@@ -61,6 +58,8 @@ _ONLY_IF: Final = {  # the argument, the test, and the values of which one must 
     "openat": (2, _ANY_BIT, [_CREATES]),
     "msync": (2, _ANY_BIT, [4]),  # MS_SYNC; the other flags do nothing for the disk
     "mmap": (3, _ANY_BIT, [1]),  # MAP_SHARED
+    "mprotect": (2, _ANY_BIT, [2]),  # PROT_WRITE
+    "pkey_mprotect": (2, _ANY_BIT, [2]),
     "ioctl": (1, _EQUAL, [0x4004_9409, 0x4020_940D]),  # FICLONE, FICLONERANGE
     "seccomp": (1, _ANY_BIT, [8]),  # a filter with a listener takes precedence over ours
 }

@@ -114,7 +114,7 @@ class Notes:
         if ended.inode != NO_INODE:
             operation.inode = ended.inode
         self._count(note, 1)
-        return []
+        return [] if note.has_undo else self._store(Stored(names=operation.number))
 
     def _store(self, stored: Stored) -> list[Note]:
         done = []
@@ -237,11 +237,6 @@ class Journal:
         if notes := self.notes.files.get(inode):
             return len(self.append(Stored((inode,), notes[-1].operation.number)))
         return 0
-
-    def store_names(self) -> int:
-        """Let all names reach the disk. Return the number of their changes."""
-        names = self.notes.names
-        return len(self.append(Stored(names=names[-1].operation.number))) if names else 0
 
     def keep_bounds(self) -> int:
         """Let the oldest changes reach the disk until the bounds hold. Return their number."""

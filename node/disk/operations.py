@@ -75,9 +75,11 @@ class Call(NamedTuple):
 class Reader:
     """Reads calls for one watched directory."""
 
-    def __init__(self, root: str, notes: Notes, on_mapping: Callable[[], None]) -> None:
+    def __init__(self, root: str, notes: Notes, on_mapping: Callable[[str], None]) -> None:
         self._root, self._prefix, self._notes = root, root + "/", notes
         self._on_mapping = on_mapping
+        self._awaits_mprotect: bool | None = None
+        """True while the only mappings are read-only ones that could become writable; None before any mapping."""
 
     def read(self, thread: int, name: str, arguments: Arguments) -> Call | None:
         """Return what a call does in the directory, if anything. Raises `DoubtError`, or OSError if it cannot tell."""
@@ -97,7 +99,7 @@ class Reader:
             case "fsync" | "fdatasync":
                 return self._sync(thread, arguments[0])
             case "sync" | "syncfs":
-                if name == "syncfs" and _position_and_flags(thread, arguments[0])[1] & O_PATH:
+                if name == "syncfs" and not self._is_our_file_system(thread, arguments[0]):
                     return None
                 return Call(Operation("sync-all", "."), is_skippable=True)
             case "msync":
@@ -113,9 +115,10 @@ class Reader:
                 flags = arguments[4] if name == "renameat2" else 0
                 return self._rename(thread, (*arguments[:4], flags))
             case "mmap":
-                handle = _handle(thread, arguments[4])
-                if arguments[2] & _PROT_WRITE and self._is_inside(os.readlink(handle)):
-                    self._on_mapping()
+                self._mmap(thread, arguments[4], arguments[2])
+                return None
+            case "mprotect" | "pkey_mprotect":
+                self._mprotect(thread, arguments[0], arguments[0] + arguments[1])
                 return None
             case "ptrace":
                 raise DoubtError("the program uses ptrace, which a watched program cannot")
@@ -183,6 +186,25 @@ class Reader:
         operation = Operation(kind, path, inode_of(status), size=size, growth=growth)
         return Call(operation, handle, status.st_size)
 
+    def _mmap(self, thread: int, descriptor: int, protection: int) -> None:
+        if not self._is_inside(path := os.readlink(_handle(thread, descriptor))):
+            return
+        if protection & _PROT_WRITE:
+            self._count_mapping(path.removesuffix(_DELETED))
+        elif (
+            self._awaits_mprotect is None and _position_and_flags(thread, descriptor)[1] & os.O_RDWR
+        ):
+            self._awaits_mprotect = True
+
+    def _mprotect(self, thread: int, low: int, high: int) -> None:
+        if self._awaits_mprotect:  # reading the mappings is slow
+            for path in filter(self._is_inside, _shared_files(thread, low, high).values()):
+                self._count_mapping(path)
+
+    def _count_mapping(self, path: str) -> None:
+        self._awaits_mprotect = False
+        self._on_mapping(self._relative(path))
+
     # ---- syncs -------------------------------------------------------------------------------
 
     def _sync(self, thread: int, descriptor: int) -> Call | None:
@@ -201,19 +223,26 @@ class Reader:
         is_open = not _position_and_flags(thread, descriptor)[1] & O_PATH
         return Call(operation, files=(inode,), is_skippable=is_open)
 
+    def _is_our_file_system(self, thread: int, descriptor: int) -> bool:
+        """Tell whether a `syncfs` covers the directory. In doubt it does, because no sync may be missed."""
+        if _position_and_flags(thread, descriptor)[1] & O_PATH:
+            return False
+        if self._is_inside(os.readlink(_handle(thread, descriptor))):
+            return True
+        root = os.open(self._root, O_PATH)
+        try:
+            ours, theirs = _file_system(os.getpid(), root), _file_system(thread, descriptor)
+        finally:
+            os.close(root)
+        return ours == theirs or ours is None or theirs is None
+
     def _is_named(self, inode: Inode) -> bool:
         names = self._notes.names
         return any(inode == name.operation.inode or inode in name.directories for name in names)
 
     def _msync(self, thread: int, low: int, high: int) -> Call | None:
         """The whole of each mapped file counts as synced. `maps` may name another device than `stat` does."""
-        paths: dict[int, str] = {}
-        with open(f"/proc/{thread}/maps", "rb") as maps:
-            for line in maps:
-                span, access, _, _, number, *rest = line.rstrip(b"\n").split(None, 5)
-                first, end = (int(text, 16) for text in span.split(b"-"))
-                if first < high and low < end and access.endswith(b"s") and rest:
-                    paths[int(number)] = os.fsdecode(rest[0]).removesuffix(_DELETED)
+        paths = _shared_files(thread, low, high)
         files = [inode for inode in self._notes.files if inode[1] in paths]
         inside = [path for path in paths.values() if self._is_inside(path)]
         files += map(tree.inode_at, inside)
@@ -297,6 +326,25 @@ def _read(path: str, size: int, offset: int = 0) -> bytes:
 def _position_and_flags(thread: int, descriptor: int) -> tuple[int, int]:
     words = _read(f"/proc/{thread}/fdinfo/{descriptor & 0xFFFF_FFFF}", 64).split()
     return int(words[1]), int(words[3], 8)
+
+
+def _file_system(thread: int, descriptor: int) -> bytes | None:
+    """Return the device of a descriptor's mount. `stat` would give each subvolume of btrfs another one."""
+    mount = _read(f"/proc/{thread}/fdinfo/{descriptor & 0xFFFF_FFFF}", 128).split()[5]
+    with open(f"/proc/{thread}/mountinfo", "rb") as mounts:
+        return next((words[2] for words in map(bytes.split, mounts) if words[0] == mount), None)
+
+
+def _shared_files(thread: int, low: int, high: int) -> dict[int, str]:
+    """Return the paths of the shared mappings between two addresses, by the number of their inode."""
+    paths = {}
+    with open(f"/proc/{thread}/maps", "rb") as maps:
+        for line in maps:
+            span, access, _, _, number, *rest = line.rstrip(b"\n").split(None, 5)
+            first, end = (int(text, 16) for text in span.split(b"-"))
+            if first < high and low < end and access.endswith(b"s") and rest:
+                paths[int(number)] = os.fsdecode(rest[0]).removesuffix(_DELETED)
+    return paths
 
 
 def _memory(thread: int, address: int, size: int, least: int | None = None) -> bytes:

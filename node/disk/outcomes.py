@@ -42,9 +42,17 @@ class Lost(NamedTuple):
 
     def __str__(self) -> str:
         """Return one readable line."""
-        size, writes = _counted(self.size, "byte"), _counted(self.writes, "unsynced write")
+        data = f"{_counted(self.size, 'byte')} in {_counted(self.writes, 'write')}"
+        if not self.size:
+            data = (
+                "1 change of a length"
+                if self.writes == 1
+                else f"{self.writes:,} changes of lengths"
+            )
         names = "1 change of a name" if self.names == 1 else f"{self.names:,} changes of names"
-        return f"{size} of {writes} and {names} were lost"
+        if parts := [text for text, count in ((data, self.writes), (names, self.names)) if count]:
+            return f"lost {', and '.join(parts)}"
+        return "lost nothing"
 
 
 def _counted(count: int, noun: str) -> str:

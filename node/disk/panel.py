@@ -12,9 +12,11 @@ from enum import IntEnum
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from node.disk.untested import Untested
+
 RECENT_SYNCS: Final = 1024
 """So many durations are kept: a tenth of a second of the fastest disk."""
-_DOUBT_BYTES: Final = 1024
+_TEXT_BYTES: Final = 1024
 
 
 class DoubtError(Exception):
@@ -50,6 +52,10 @@ class Figures(NamedTuple):
     """The durations of the last `RECENT_SYNCS` syncs, oldest first."""
     doubt: str
     """Why a cut would raise `DoubtError`; empty if it would not."""
+    refused_call: str = ""
+    """The first call of AIO or io_uring that got `ENOSYS`. A program that ends with an error may have needed it."""
+    untested: tuple[str, ...] = ()
+    """A sentence for each reason why changes count as stored without a sync, mappings included."""
 
 
 class Word(IntEnum):
@@ -72,7 +78,9 @@ class Word(IntEnum):
     RECENT = 14
 
 
-_DOUBT_AT: Final = 8 * (Word.RECENT + RECENT_SYNCS)
+_REFUSED_AT: Final = 8 * (Word.RECENT + RECENT_SYNCS)
+_UNTESTED_AT: Final = {why: _REFUSED_AT + n * _TEXT_BYTES for n, why in enumerate(Untested, 1)}
+_DOUBT_AT: Final = max(_UNTESTED_AT.values()) + _TEXT_BYTES
 
 
 class Panel:
@@ -81,7 +89,7 @@ class Panel:
     def __init__(self, side: Path) -> None:
         descriptor = os.open(side / "panel", os.O_RDWR | os.O_CREAT, 0o600)
         try:
-            size = _DOUBT_AT + _DOUBT_BYTES
+            size = _DOUBT_AT + _TEXT_BYTES
             if os.fstat(descriptor).st_size != size:
                 os.write(descriptor, bytes(size))
             self._bytes = mmap.mmap(descriptor, size)
@@ -91,24 +99,41 @@ class Panel:
         """Indexed by `Word`."""
 
     def reset(self) -> None:
-        """Set every word to zero. A doubt stays."""
+        """Set every figure to zero. A doubt stays."""
         self._bytes[:_DOUBT_AT] = bytes(_DOUBT_AT)
 
     @property
     def doubt(self) -> str:
         """The first reason for doubt, or nothing."""
-        return self._bytes[_DOUBT_AT:].partition(b"\0")[0].decode(errors="replace")
+        return self._text(_DOUBT_AT)
 
     def cast_doubt(self, reason: str) -> None:
         """Keep a reason for doubt, unless there is one already."""
-        if not self._bytes[_DOUBT_AT]:
-            text = reason.encode(errors="replace")[:_DOUBT_BYTES]
-            self._bytes[_DOUBT_AT : _DOUBT_AT + len(text)] = text
+        self._keep_first(_DOUBT_AT, reason)
+
+    def note_refused(self, call: str) -> None:
+        """Keep the name of a refused call, unless there is one already."""
+        self._keep_first(_REFUSED_AT, call)
+
+    def note_untested(self, why: Untested, path: str) -> None:
+        """Keep the first path for each reason."""
+        self._keep_first(_UNTESTED_AT[why], path)
+
+    def _text(self, at: int) -> str:
+        if not self._bytes[at]:
+            return ""
+        return self._bytes[at : at + _TEXT_BYTES].partition(b"\0")[0].decode(errors="replace")
+
+    def _keep_first(self, at: int, text: str) -> None:
+        if text and not self._bytes[at]:
+            content = text.encode(errors="replace")[:_TEXT_BYTES]
+            self._bytes[at + 1 : at + len(content)] = content[1:]
+            self._bytes[at] = content[0]  # last, so that a reader never sees a part
 
     def clear(self) -> None:
         """Say that nothing is unsynced, and nothing in doubt."""
         self.words[Word.UNSYNCED_BYTES] = self.words[Word.UNSYNCED_NAMES] = 0
-        self._bytes[_DOUBT_AT:] = bytes(_DOUBT_BYTES)
+        self._bytes[_DOUBT_AT:] = bytes(_TEXT_BYTES)
 
     def count_sync(self, duration_ns: int, size: int) -> None:
         """Count a sync that made `size` written bytes durable."""
@@ -124,4 +149,8 @@ class Panel:
         ring = self.words[Word.RECENT : Word.RECENT + RECENT_SYNCS].tolist()
         laps, at = divmod(counts[Word.SYNCS], RECENT_SYNCS)
         recent = ring[at:] + ring[:at] if laps else ring[:at]
-        return Figures._make([*counts, tuple(recent), self.doubt])
+        paths = {why: self._text(at) for why, at in _UNTESTED_AT.items()}
+        untested = tuple(why.value.format(path) for why, path in paths.items() if path)
+        return Figures._make(
+            [*counts, tuple(recent), self.doubt, self._text(_REFUSED_AT), untested]
+        )

@@ -13,6 +13,7 @@ from node.disk.outcomes import Lost, Model, Outcome, Unsynced
 from node.disk.panel import DoubtError, Panel
 from node.disk.records import Inode, Stored, inode_of
 from node.disk.undo import Names, undo_data
+from node.disk.untested import Untested
 
 
 class Pending(Unsynced):
@@ -78,26 +79,28 @@ def _files(*tops: Path) -> dict[Inode, list[Path]]:
 
 def read_pending(root: Path, side: Path) -> Pending:
     """Return what is unsynced, while no operation runs. Raises `DoubtError`."""
-    if doubt := Panel(side).doubt:
+    panel = Panel(side)
+    if doubt := panel.doubt:
         raise DoubtError(doubt)
     root = _watched(root, side)
     notes = journal.read_notes(root, side)
     try:
         files = _files(root, side / "removed") if notes.files else {}
         for inode, file in list(notes.files.items()):
-            if not _is_undoable(files.get(inode, []), file[0].generation):
+            paths = files.get(inode, [])
+            is_linked = bool(paths) and paths[0].lstat().st_nlink > len(paths)
+            if is_linked:
+                panel.note_untested(Untested.LINKED, file[0].operation.path)
+            if is_linked or not paths or _generation(paths[0]) != file[0].generation:
                 notes.apply(Stored((inode,), file[-1].operation.number))
     except PermissionError as error:
         raise DoubtError(f"{error.filename} cannot be read") from None
     return Pending(notes, root, side / "removed", {})
 
 
-def _is_undoable(paths: list[Path], generation: int) -> bool:
-    """Tell whether a file is still the one that was noted, and has no name outside the directory."""
-    if not paths or paths[0].lstat().st_nlink > len(paths):
-        return False
-    with tree.permitted(paths[0], os.R_OK), paths[0].open("rb", buffering=0) as file:
-        return tree.generation(file.fileno()) == generation
+def _generation(path: Path) -> int:
+    with tree.permitted(path, os.R_OK), path.open("rb", buffering=0) as file:
+        return tree.generation(file.fileno())
 
 
 def cut(root: Path, side: Path, seed: int | None = None, model: Model = "ext4") -> Lost:

@@ -28,6 +28,7 @@ from node.disk.records import (
     Stored,
     inode_of,
 )
+from node.disk.untested import Untested
 
 
 class Recorder:
@@ -47,7 +48,7 @@ class Recorder:
             return
         if call.is_opaque:
             self._opaque[thread] = operation.inode
-            self._write_back(operation.inode)
+            self._write_back(operation, Untested.OPAQUE)
         elif operation.kind not in DATA_KINDS:
             self._note_name(thread, operation)
         elif operation.inode not in self._opaque.values():
@@ -70,18 +71,18 @@ class Recorder:
         if note is not None and note.thread == thread:
             size = result if call.is_counted else operation.size
             has_failed = result < 0 or (call.is_counted and not result)
-            self._journal.append(Ended(has_failed, size, created))
+            self._end(note, Ended(has_failed, size, created))
         if operation.kind == "create":  # a file that had this inode before is gone
             self._journal.store_file(created)
-        if self._notes.newest is None:
-            self._words[Word.WRITTEN_BACK] += self._journal.keep_bounds()
+        if self._notes.newest is None and (count := self._journal.keep_bounds()):
+            self._count_untested(count, Untested.TOO_MUCH, operation.path)
         self._publish()
 
     def abandon(self, thread: int) -> None:
         """Complete the note of a call whose thread has died, if there is one."""
         self._opaque.pop(thread, None)
         if (note := self._notes.newest) is not None and note.thread == thread:
-            self._journal.append(guess_end(self._root, note))
+            self._end(note, guess_end(self._root, note))
         self._publish()
 
     def synced(self, call: Call) -> int:
@@ -113,10 +114,25 @@ class Recorder:
         self._words[Word.UNSYNCED_BYTES] = notes.unsynced_bytes
         self._words[Word.UNSYNCED_NAMES] = len(notes.names) - notes.names_on_ext4
 
-    def _write_back(self, inode: Inode) -> None:
+    def _end(self, note: Note, ended: Ended) -> None:
+        discarded, change = self._journal.append(ended), note.operation
+        if note.has_undo or ended.has_failed:
+            return
+        if change.source.startswith("/"):
+            self._count_untested(len(discarded), Untested.MOVED_IN, change.path)
+        elif change.source and change.path.startswith("/"):
+            self._count_untested(len(discarded), Untested.MOVED_OUT, change.source)
+        else:
+            self._count_untested(len(discarded), Untested.NOT_KEPT, change.path)
+
+    def _count_untested(self, count: int, why: Untested, path: str) -> None:
+        self._words[Word.WRITTEN_BACK] += count
+        self._panel.note_untested(why, path)
+
+    def _write_back(self, operation: Operation, why: Untested) -> None:
         """Let a file's data reach the disk, with the change that is about to run."""
-        if inode != NO_INODE:
-            self._words[Word.WRITTEN_BACK] += 1 + self._journal.store_file(inode)
+        if operation.inode != NO_INODE:
+            self._count_untested(1 + self._journal.store_file(operation.inode), why, operation.path)
 
     def _note_data(self, thread: int, call: Call) -> None:
         operation = call.operation
@@ -126,12 +142,12 @@ class Recorder:
         end = operation.offset + operation.size if operation.kind == "write" else call.length
         size = min(end + -end % SECTOR, call.length) - note.start
         if size > NOTES_BYTES_MAX:
-            self._write_back(operation.inode)
+            self._write_back(operation, Untested.TOO_LARGE)
             return
         try:
             descriptor = os.open(call.handle, os.O_RDONLY | os.O_NONBLOCK)
         except (PermissionError, BlockingIOError, FileNotFoundError):  # its mode, a lease, a close
-            self._write_back(operation.inode)
+            self._write_back(operation, Untested.UNREADABLE)
             return
         try:
             if inode_of(os.fstat(descriptor)) != operation.inode:
@@ -147,12 +163,11 @@ class Recorder:
 
     def _note_name(self, thread: int, operation: Operation) -> None:
         names = [name for name in (operation.path, operation.source) if name]
-        if any(name.startswith("/") for name in names):  # its undo would reach outside
-            self._words[Word.WRITTEN_BACK] += 1 + self._journal.store_names()
-            return
         directories = tuple(tree.inode_at((self._root / name).parent) for name in names)
         note, path = Note(operation, thread, directories=directories), self._root / operation.path
-        if (status := tree.status_at(path)) is not None:
+        if any(name.startswith("/") for name in names):  # its undo would reach outside
+            note.has_undo, note.removed = False, tree.inode_at(path)
+        elif (status := tree.status_at(path)) is not None:
             note.removed, note.removed_mode = inode_of(status), status.st_mode
             note.comeback = "" if operation.kind == "exchange" else self._comeback(status)
             if note.comeback == "saved":
@@ -160,8 +175,7 @@ class Recorder:
                 try:
                     os.link(path, self._journal.removed_path(note), follow_symlinks=False)
                 except OSError:  # another file system, or another user's file
-                    self._words[Word.WRITTEN_BACK] += 1 + self._journal.store_names()
-                    return
+                    note.has_undo = False
         self._journal.append(note)
 
     def _comeback(self, status: os.stat_result) -> Literal["saved", "link", "new"]:

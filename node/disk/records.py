@@ -94,6 +94,8 @@ class Note(msgspec.Struct):
     """Name: its type and permissions."""
     is_on_ext4: bool = False
     """Whether it has reached the disk in the ext4-like model."""
+    has_undo: bool = True
+    """Name: if not, the change is stored when it succeeds, and all earlier ones with it."""
 
     @property
     def start(self) -> int:

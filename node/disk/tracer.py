@@ -26,12 +26,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.disk import channel, ptrace
-from node.disk.calls import FOREIGN, Mode, numbers
+from node.disk.calls import ASYNCHRONOUS, FOREIGN, Mode, numbers
 from node.disk.journal import Journal, Notes, read_notes
 from node.disk.operations import Arguments, Call, Reader
 from node.disk.panel import DoubtError, Panel, Word
 from node.disk.recorder import Recorder
 from node.disk.records import SYNC_KINDS, Answer, Question, Seize, Topic
+from node.disk.untested import Untested
 
 STOPS_AT_ONCE: Final = 64
 """After so many stops, the watcher looks for messages of its owner."""
@@ -227,8 +228,9 @@ class Tracer:
             except OSError as error:
                 self._panel.cast_doubt(f"the watcher could not write its journal: {error}")
 
-    def _count_mapping(self) -> None:
+    def _count_mapping(self, path: str) -> None:
         self._words[Word.MAPPED_FILES] += 1
+        self._panel.note_untested(Untested.MAPPED, path)
 
     # ---- an operation ------------------------------------------------------------------------
 
@@ -240,6 +242,10 @@ class Tracer:
                 if arguments[6] == FOREIGN
                 else "the program's own seccomp filter expects a tracer"
             )
+        if name in ASYNCHRONOUS:
+            self._panel.note_refused(name)
+            ptrace.skip_call(thread, -errno.ENOSYS)
+            return
         if (call := self._reader.read(thread, name, arguments)) is None:
             ptrace.resume(thread)
             return

@@ -1,0 +1,19 @@
+"""Why a change counts as stored although no sync has covered it. A missing sync for such a change is not found."""
+
+from __future__ import annotations
+
+from enum import Enum
+
+
+class Untested(Enum):
+    """Each value is a sentence for the user, with a place for the path of the first such change."""
+
+    MOVED_IN = "{} came from outside the directory, so it was not tested; create the temporary file beside it"
+    MOVED_OUT = "{} was moved out of the directory, so that and all earlier changes of names were not tested"
+    LINKED = "{} has a hard link outside the directory, so its data was not tested; use a copy"
+    MAPPED = "{} is mapped with mmap, and stores into a mapping were not tested"
+    OPAQUE = "{} was changed by splice or a rare mode of fallocate, so its data was not tested"
+    UNREADABLE = "{} could not be read before a change, so its data was not tested"
+    NOT_KEPT = "{} could not be kept when it was removed, so that and all earlier changes of names were not tested"
+    TOO_LARGE = "one change of {} was too large to undo, so it was not tested"
+    TOO_MUCH = "so much was unsynced at a change of {} that the oldest part was not tested"
