@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import stat
 import tempfile
@@ -40,22 +41,22 @@ class Pending(Unsynced):
             return self._copied(destination, Path(scratch, "removed")).apply(outcome)
 
     def _copied(self, root: Path, removed: Path) -> Pending:
-        copies: dict[Inode, Path] = {}
-        tree.copy(self.root, root, copies)
-        tree.copy(self._removed, removed, copies)
-        known = self._originals
-        originals = {tree.inode_at(new): known.get(old, old) for old, new in copies.items()}
+        copied = tree.copy({self.root: root, self._removed: removed})
+        originals = {new: self._originals.get(old, old) for new, old in copied.items()}
         return Pending(self.notes, root, removed, originals)
 
     def apply(self, outcome: Outcome) -> Lost:
         """Change `root` itself to what a cut would leave, which ends the use of this object."""
-        outcome = self.complete(outcome)
+        with contextlib.ExitStack() as opened:
+            return self._undo(self.complete(outcome), _files(opened, self.root, self._removed))
+
+    def _undo(self, outcome: Outcome, files: dict[Inode, list[Path]]) -> Lost:
         torn: dict[int, list[int]] = {}
         for number, sector in outcome.torn:
             torn.setdefault(number, []).append(sector)
         short, dropped = dict(outcome.short), set(outcome.dropped)
         touched = {*dropped, *torn, *short}
-        for inode, paths in _files(self.root, self._removed).items():
+        for inode, paths in files.items():
             notes = self.notes.files.get(self._originals.get(inode, inode), ())
             if any(note.operation.number in touched for note in notes):
                 undo_data(paths[0], notes, dropped, torn, short)
@@ -67,11 +68,11 @@ class Pending(Unsynced):
         return self.count(outcome._replace(dropped=frozenset(dropped)))
 
 
-def _files(*tops: Path) -> dict[Inode, list[Path]]:
-    """Return the names of each regular file."""
+def _files(opened: contextlib.ExitStack, *tops: Path) -> dict[Inode, list[Path]]:
+    """Return the names of each regular file. They can be reached until `opened` ends."""
     files: dict[Inode, list[Path]] = {}
     for top in tops:
-        for path, status in tree.walk(top):
+        for path, status in tree.walk(top, opened):
             if stat.S_ISREG(status.st_mode):
                 files.setdefault(inode_of(status), []).append(path)
     return files
@@ -84,8 +85,9 @@ def read_pending(root: Path, side: Path) -> Pending:
         raise DoubtError(doubt)
     root = _watched(root, side)
     notes = journal.read_notes(root, side)
+    opened = contextlib.ExitStack()
     try:
-        files = _files(root, side / "removed") if notes.files else {}
+        files = _files(opened, root, side / "removed") if notes.files else {}
         for inode, file in list(notes.files.items()):
             paths = files.get(inode, [])
             is_linked = bool(paths) and paths[0].lstat().st_nlink > len(paths)
@@ -95,6 +97,8 @@ def read_pending(root: Path, side: Path) -> Pending:
                 notes.apply(Stored((inode,), file[-1].operation.number))
     except PermissionError as error:
         raise DoubtError(f"{error.filename} cannot be read") from None
+    finally:
+        opened.close()
     return Pending(notes, root, side / "removed", {})
 
 

@@ -153,7 +153,7 @@ class Recorder:
             if inode_of(os.fstat(descriptor)) != operation.inode:
                 return  # another thread has closed the descriptor
             note.generation = tree.generation(descriptor)
-            note.old = os.pread(descriptor, max(0, size), note.start).rstrip(b"\0")
+            note.old = tree.read_trimmed(descriptor, note.start, note.start + size)
         finally:
             os.close(descriptor)
         older = self._notes.files.get(operation.inode)
@@ -168,14 +168,16 @@ class Recorder:
         if any(name.startswith("/") for name in names):  # its undo would reach outside
             note.has_undo, note.removed = False, tree.inode_at(path)
         elif (status := tree.status_at(path)) is not None:
-            note.removed, note.removed_mode = inode_of(status), status.st_mode
+            note.removed = inode_of(status)
             note.comeback = "" if operation.kind == "exchange" else self._comeback(status)
-            if note.comeback == "saved":
-                note.removed_bytes = status.st_blocks * 512
-                try:
+            try:
+                if note.comeback == "new":
+                    note.removed_metadata = tree.metadata_of(path, status)
+                elif note.comeback == "saved":
+                    note.removed_bytes = status.st_blocks * 512
                     os.link(path, self._journal.removed_path(note), follow_symlinks=False)
-                except OSError:  # another file system, or another user's file
-                    note.has_undo = False
+            except OSError:  # another file system, or another user's file
+                note.has_undo = False
         self._journal.append(note)
 
     def _comeback(self, status: os.stat_result) -> Literal["saved", "link", "new"]:

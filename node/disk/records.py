@@ -69,6 +69,19 @@ class Operation(msgspec.Struct):
         return f"{self.kind} {self.path}"
 
 
+class Metadata(msgspec.Struct):
+    """What a file has besides its content. A cut loses no change of it."""
+
+    mode: int
+    """Its type and permissions."""
+    owner: tuple[int, int]
+    """The user and the group."""
+    times_ns: tuple[int, int]
+    """Of the last access, and of the last change."""
+    attributes: dict[str, bytes]
+    """The extended attributes, with ACLs."""
+
+
 class Note(msgspec.Struct):
     """How to undo an operation. It is written before the operation runs."""
 
@@ -90,8 +103,8 @@ class Note(msgspec.Struct):
     link: it has another name. new: it is empty. The last two keep its count of links true, which locks rely on."""
     removed_bytes: int = 0
     """Name: its size on the disk."""
-    removed_mode: int = 0
-    """Name: its type and permissions."""
+    removed_metadata: Metadata | None = None
+    """Name: for the comeback "new"."""
     is_on_ext4: bool = False
     """Whether it has reached the disk in the ext4-like model."""
     has_undo: bool = True

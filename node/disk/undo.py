@@ -20,6 +20,7 @@ def undo_data(
     short: Mapping[int, int],
 ) -> None:
     """Apply a complete outcome to one file. The newest note comes first, so the oldest lost version stays."""
+    metadata = tree.metadata_of(path, path.lstat())
     with tree.permitted(path, os.W_OK):
         descriptor = os.open(path, os.O_WRONLY | os.O_NOFOLLOW)
     try:
@@ -50,6 +51,8 @@ def undo_data(
         os.ftruncate(descriptor, length)
     finally:
         os.close(descriptor)
+    with contextlib.suppress(tree.CopyError):  # a write ends capabilities, which only root can set
+        tree.set_metadata(path, metadata)
 
 
 def _write(descriptor: int, content: bytes, offset: int) -> None:
@@ -86,6 +89,9 @@ class Names:
             return False
         with contextlib.ExitStack() as stack:
             for parent in {path.parent, source.parent}:
+                status = parent.lstat()
+                if status.st_uid == os.geteuid():
+                    stack.callback(os.utime, parent, ns=(status.st_atime_ns, status.st_mtime_ns))
                 stack.enter_context(tree.permitted(parent, os.W_OK))
             for name in sockets:  # `bind` is not watched
                 name.unlink()
@@ -105,9 +111,9 @@ class Names:
             saved.rename(path)
         elif note.comeback == "link":
             os.link(saved, path, follow_symlinks=False)
-        elif note.comeback == "new":
-            (path.mkdir if stat.S_ISDIR(note.removed_mode) else path.touch)()
-            path.chmod(stat.S_IMODE(note.removed_mode))
+        elif metadata := note.removed_metadata:
+            (path.mkdir if stat.S_ISDIR(metadata.mode) else path.touch)()
+            tree.set_metadata(path, metadata)
             self._originals[tree.inode_at(path)] = note.removed
 
     def _inode(self, path: Path) -> Inode:

@@ -196,7 +196,7 @@ def _result(answers: Counter[Answer] | None) -> tuple[Fate, str]:
     if not answers:
         return "skipped", "not in the sample"
     if failed := answers.total() - answers[Answer.PASSED]:
-        return "failed", f"{failed} of {answers.total()} failed"
+        return "failed", f"{failed} of {answers.total()} outcomes failed"
     return "passed", f"{answers.total()} passed"
 
 

@@ -18,6 +18,11 @@ ELSEWHERE: Final = (
     f"Commands run in a scratch directory; ${HOME_VARIABLE} names your working directory."
 )
 
+_SHELL_ADVICE: Final[dict[int | None, str]] = {
+    126: "The shell could not run a command. Make a script executable with: chmod +x FILE",
+    127: "The shell did not find a command. Name a script with ./ before it, as in ./verify.sh",
+}
+
 
 class Answer(StrEnum):
     """What a check says about a state."""
@@ -35,6 +40,8 @@ class Checked(NamedTuple):
     ending: str
     lines: list[str]
     seconds: float
+    advice: str = ""
+    """What to do if the shell could not start the command."""
 
 
 def set_up(setup: Setup | None, scratch: Scratch, limit_s: float) -> None:
@@ -42,7 +49,8 @@ def set_up(setup: Setup | None, scratch: Scratch, limit_s: float) -> None:
     if isinstance(setup, str):
         ending, lines = scratch.run(scratch.scripts.in_line(setup), b"", limit_s)
         if ending.code or ending.problem:
-            raise UsageError(explained(f"the setup {describe(ending)}", lines, ELSEWHERE))
+            advice = f"{_SHELL_ADVICE.get(ending.code, '')}\n{ELSEWHERE}".lstrip()
+            raise UsageError(explained(f"the setup {describe(ending)}", lines, advice))
     elif setup is not None:
         setup(scratch.directory)
 
@@ -69,7 +77,8 @@ class Checker:
             answer, text = answers.get(ending.code, Answer.LOST), describe(ending)
             if ending.problem:
                 answer, text = Answer.HANGS, f"did not end within {limit_s:.3g} s"
-            return Checked(answer, text, lines, time.monotonic() - began)
+            advice = _SHELL_ADVICE.get(ending.code, "")
+            return Checked(answer, text, lines, time.monotonic() - began, advice)
         answer, text, lines = Answer.PASSED, "returned", []
         try:
             if self._check(self._scratch.directory, printed.decode(errors="replace")) is False:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
@@ -14,6 +15,27 @@ class Row(NamedTuple):
     fate: Fate
     label: str
     text: str
+
+
+class Kept(NamedTuple):
+    """Where a failing state is kept. The fields are facts of its finding."""
+
+    directory: str
+    repeat: str = ""
+    """The command that repeats the check; empty for a function."""
+
+    @classmethod
+    def among(cls, facts: Mapping[str, Any]) -> Kept:
+        """Return it from the facts of a finding."""
+        return cls(*(facts.get(name, "") for name in cls._fields))
+
+    def facts(self) -> dict[str, str]:
+        """Return the fields that are set."""
+        return {name: text for name, text in self._asdict().items() if text}
+
+    def __str__(self) -> str:
+        """Return the last line of the finding."""
+        return f"repeat: {self.repeat}" if self.repeat else f"kept: {self.directory}"
 
 
 @dataclass(slots=True)
@@ -34,6 +56,9 @@ class CrashRecord:
     states: int = 0
     """Equal states count once."""
     failed_states: int = 0
+    outcomes: int = 0
+    """Of all cuts together. Several outcomes can leave the same state."""
+    failed_outcomes: int = 0
     is_complete: bool = False
     """Every outcome that raftdeck proposes was checked, at every cut."""
     timelines: dict[str, list[Row]] = field(default_factory=dict)
@@ -50,8 +75,8 @@ class CrashRecord:
         return {
             "disk operations": f"{self.operations:,}",
             "power cuts": f"{self.cuts:,} of {self.cuts_possible:,}",
-            "different states checked": f"{self.states:,}",
-            "states failed": f"{self.failed_states:,}",
+            "outcomes failed": f"{self.failed_outcomes:,} of {self.outcomes:,}",
+            "different states failed": f"{self.failed_states:,} of {self.states:,}",
         }
 
     def document(self) -> dict[str, Any]:

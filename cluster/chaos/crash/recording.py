@@ -113,8 +113,8 @@ class Recorder:
             self._wait(process, show)
         printed = self._whole_lines if recording.exit_code is None else len(recording.printed)
         self._note_failure()
-        recording.figures = self._disk.figures()
         last = self._disk.pending().freeze(self._scratch.base / "end")
+        recording.figures = self._disk.figures()  # `pending` can add a reason
         recording.cuts.append(Cut(recording.operations, None, printed, last))
         return recording
 

@@ -10,6 +10,7 @@ import errno
 import os
 import shlex
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from functools import partial
@@ -23,7 +24,7 @@ from cluster.chaos.command.transcript import OUTPUT
 from cluster.chaos.crash.cause import Cause, overview
 from cluster.chaos.crash.checker import ELSEWHERE, Answer, Checked, Checker, explained, set_up
 from cluster.chaos.crash.plan import Plan, describe
-from cluster.chaos.crash.record import CrashRecord
+from cluster.chaos.crash.record import CrashRecord, Kept
 from cluster.chaos.crash.recording import PRINTED_BYTES_MAX, Cut, Recorder, Recording
 from cluster.chaos.crash.scratch import Scratch, last_lines, last_lines_of
 from cluster.chaos.crash.search import Failure, Search, State
@@ -37,8 +38,9 @@ from cluster.system.text import printable
 from node.disk.disk import Disk
 from node.disk.outcomes import Outcome
 from node.disk.panel import DoubtError
+from node.disk.records import DATA_KINDS
 from node.disk.support import refusal
-from node.disk.tree import remove
+from node.disk.tree import CopyError, remove
 
 PROGRAM: Final = "the program"
 CHECK: Final = "the check"
@@ -50,6 +52,7 @@ CHECK_S_MIN: Final = 30.0
 _CHECK_FACTOR: Final = 10
 _SHRINKING_SHARE: Final = 0.25
 """Of the time limit; it comes on top, and only after a failure."""
+_NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
 _TITLE: Final = "raftdeck cut the power under the program, and ran the check on what was left."
 
 
@@ -82,7 +85,7 @@ def run_crash_test(
         return conclude(directory)
     except BaseException as error:
         remove(directory)
-        if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
+        if isinstance(error, OSError) and error.errno in _NO_SPACE:
             advice = "free some space, or choose other places with TMPDIR and --out"
             raise UnfitEnvironmentError(f"{error.strerror}; {advice}") from None
         raise
@@ -134,6 +137,11 @@ class _CrashTest:
         except DoubtError as error:
             reason = f"raftdeck cannot tell what was synced: {error}"
             self._found[:] = [Finding(CUTS, Verdict.UNKNOWN, reason)]
+        except CopyError as error:
+            if error.errno in _NO_SPACE:
+                raise
+            reason = f"raftdeck cannot make a true copy of the directory: {error.strerror}"
+            self._found[:] = [Finding(CUTS, Verdict.UNKNOWN, reason)]
         self._evidence.seconds = self._elapsed_s
         self._evidence.save(self._directory)
         self._save_recipe()
@@ -148,7 +156,8 @@ class _CrashTest:
         aside.rename(directory)
         if checked.answer is not Answer.PASSED:
             problem = f"the check {checked.ending} without any cut, before the program ran"
-            advice = "It must accept the state after the setup, when nothing has been printed."
+            rule = "It must accept the state after the setup, when nothing has been printed."
+            advice = checked.advice or rule
             raise UsageError(explained(problem, checked.lines, f"{advice}\n{ELSEWHERE}"))
 
     def _show_program(self, operations: int) -> None:
@@ -162,7 +171,7 @@ class _CrashTest:
         record.cuts_possible = recording.operations + 1
         ending = self._judge_program(recording)
         self._found.append(ending)
-        if not recording.operations:
+        if not recording.operations or _may_need_refused_call(recording):
             return
         search = Search(self._scratch, checker, printed, self._plan.limit_s)
         end = State(recording.cuts[-1], Outcome())
@@ -170,7 +179,9 @@ class _CrashTest:
         if checked.answer is not Answer.PASSED:
             problem = f"the check {checked.ending} without any cut, after the program ran"
             if recording.exit_code == 0:
-                advice = "It must accept the final state, with all output on stdin."
+                advice = (
+                    checked.advice or "It must accept the final state, with all output on stdin."
+                )
                 raise UsageError(explained(problem, checked.lines, f"{advice}\n{ELSEWHERE}"))
             problem = f"it {checked.ending} on what the program left; let the program end well"
             self._found.append(Finding(CHECK, Verdict.UNKNOWN, problem, _quoted(checked.lines)))
@@ -183,13 +194,15 @@ class _CrashTest:
         record.failed_states = sum(
             x.answer in (Answer.LOST, Answer.NO_START) for x in search.checked
         )
+        outcomes = sum(search.answers.values(), Counter[Answer]())
+        record.outcomes = outcomes.total()
+        record.failed_outcomes = record.outcomes - outcomes[Answer.PASSED]
         record.is_complete = is_done and record.cuts == record.cuts_possible
         self._found += self._judge_failures(search, recording, end) or [
-            self._passed(search, is_done)
+            self._passed(recording, search, is_done)
         ]
-        record.timelines["Outcomes of the cut before each operation"] = overview(
-            recording, search.answers
-        )
+        title = "Outcomes of the cut before each operation (several can leave the same state)"
+        record.timelines[title] = overview(recording, search.answers)
         self._notes += self._coverage(recording, search, is_done)
 
     def _judge_program(self, recording: Recording) -> Finding:
@@ -197,6 +210,9 @@ class _CrashTest:
         code, idle_s = recording.exit_code, recording.seconds - recording.last_operation_s
         if code:
             reason = f"it {judges.describe(Ending(0, code))}"
+            if call := _may_need_refused_call(recording):
+                reason += f" after raftdeck refused {call}; let it use ordinary writes and syncs"
+                return Finding(PROGRAM, Verdict.UNKNOWN, reason, _quoted(output[-4:]))
             return Finding(PROGRAM, Verdict.UNKNOWN, reason, [*_quoted(output[-4:]), ELSEWHERE])
         if len(recording.printed) > PRINTED_BYTES_MAX:
             reason = (
@@ -207,6 +223,8 @@ class _CrashTest:
                 f"it was stopped after {recording.seconds:.1f} s, and had not touched the directory"
                 f" for {idle_s:.1f} s; if it does not hang, raise --time-limit"
             )
+        elif not recording.operations and recording.figures and recording.figures.untested:
+            reason = f"there was nothing to cut: {recording.figures.untested[0]}"
         elif not recording.operations:
             reason = "it changed nothing in its working directory, so there was nothing to cut"
         else:
@@ -217,7 +235,9 @@ class _CrashTest:
     def _goes_on(self, search: Search, done: float) -> bool:
         share = self._elapsed_s / self._plan.limit_s
         cuts = f"{len(search.answers):,} of {self._record.cuts_possible:,} cuts"
-        self._show(Progress(max(share, done), f"checking: {cuts}, {len(search.checked):,} states"))
+        failed = ", with a failure" if search.failures else ""
+        text = f"checking: {cuts}, {len(search.checked):,} states{failed}"
+        self._show(Progress(max(share, done), text))
         return share < 1
 
     def _judge_failures(self, search: Search, recording: Recording, end: State) -> list[Finding]:
@@ -232,15 +252,15 @@ class _CrashTest:
                 self._record.timelines.clear()
                 return [Finding(CHECK, Verdict.UNKNOWN, f"it is not reliable: {doubt}")]
             place = self._directory / f"failure-{len(causes)}"
-            how, kept = self._keep(search, failure, place)
+            kept = self._keep(search, failure, place)
             if answer is Answer.HANGS:
                 advice = "If a hang is a failure, begin the check with: timeout 10"
                 reason = f"it {failure.checked.ending}, after a {cause.reason()}"
-                finding = Finding(CHECK, Verdict.UNKNOWN, reason, [advice, how], kept)
+                finding = Finding(CHECK, Verdict.UNKNOWN, reason, [advice, str(kept)], kept.facts())
             else:
-                lines = [*cause.lines(), how]
+                lines = [*cause.lines(), str(kept)]
                 finding = Finding(
-                    answer.value, Verdict.FAIL, cause.reason(), lines, cause.facts() | kept
+                    answer.value, Verdict.FAIL, cause.reason(), lines, cause.facts() | kept.facts()
                 )
             findings.append(finding)
             self._record.timelines[f"Failure {len(causes)}: {answer}"] = cause.timeline()
@@ -248,22 +268,26 @@ class _CrashTest:
                 break
         return findings
 
-    def _passed(self, search: Search, is_done: bool) -> Finding:
+    def _passed(self, recording: Recording, search: Search, is_done: bool) -> Finding:
+        changes = (change for cut in recording.cuts for change in cut.pending.changes)
+        has_untested = recording.figures and recording.figures.untested
+        if has_untested and not any(change.kind in DATA_KINDS for change in changes):
+            reason = "no cut could lose any data, because the writes that matter were not tested"
+            return Finding(CUTS, Verdict.UNKNOWN, reason)
         if not is_done and not search.has_lost_something:
             reason = "the time was over before any cut lost something; raise --time-limit"
             return Finding(CUTS, Verdict.UNKNOWN, reason)
         return Finding(CUTS, Verdict.PASS, f"the check passed on {self._record.states:,} states")
 
-    def _keep(self, search: Search, failure: Failure, place: Path) -> tuple[str, dict[str, str]]:
-        """Keep the state as it was before the check. Return a line and the facts that name it."""
+    def _keep(self, search: Search, failure: Failure, place: Path) -> Kept:
+        """Keep the state as it was before the check."""
         place.mkdir()
         (place / "printed").write_bytes(search.build(failure.state))
         failure.state.cut.pending.copy(failure.state.outcome, place / "directory")
-        kept = {"directory": printable(str(place / "directory"))}
+        directory = printable(str(place / "directory"))
         if not search.checker.save(script := place / "check.sh"):
-            return f"kept: {kept['directory']}", kept
-        command = printable(shlex.quote(str(script)))
-        return f"repeat: {command}", kept | {"repeat": command}
+            return Kept(directory)
+        return Kept(directory, printable(shlex.quote(str(script))))
 
     def _coverage(self, recording: Recording, search: Search, is_done: bool) -> Iterator[str]:
         record = self._record
@@ -287,10 +311,8 @@ class _CrashTest:
                 "All output came after the last disk operation. If a line acknowledges a write,"
                 " flush it at once."
             )
-        if recording.figures and recording.figures.mapped_files:
-            yield "The program uses mmap. Stores into a mapping are never lost here, so they are not tested."
-        if recording.figures and recording.figures.written_back:
-            yield "The program left so much unsynced that a part of it counted as stored."
+        if recording.figures:
+            yield from (f"{printable(sentence)}." for sentence in recording.figures.untested)
 
     def _save_recipe(self) -> None:
         if (words := self._plan.arguments(self._seed)) is None:
@@ -303,6 +325,11 @@ class _CrashTest:
             errors="surrogateescape",
         )
         script.chmod(0o755)
+
+
+def _may_need_refused_call(recording: Recording) -> str:
+    """Return the call that the watcher refused to a program which then ended with an error, or nothing."""
+    return recording.figures.refused_call if recording.exit_code and recording.figures else ""
 
 
 def _quoted(output: list[str]) -> list[str]:

@@ -106,16 +106,21 @@ def last_lines(output: bytes) -> list[str]:
 
 
 def fingerprint(directory: Path) -> bytes:
-    """Return a hash of the names, links and contents in a tree."""
+    """Return a hash of the names, links, contents and metadata in a tree, without the times."""
     digest, first_names = hashlib.sha256(), dict[int, str]()
     for path, status in tree.walk(directory):
         name = str(path.relative_to(directory))
         target = path.readlink() if stat.S_ISLNK(status.st_mode) else ""
         first = first_names.setdefault(status.st_ino, name)
-        digest.update(ascii((name, status.st_mode, first, target)).encode())
+        found = tree.metadata_of(path, status)
+        looks = name, first, target, found.mode, found.owner, sorted(found.attributes.items())
+        digest.update(ascii(looks).encode())
         if stat.S_ISREG(status.st_mode):
             with tree.permitted(path, os.R_OK), path.open("rb") as file:
-                digest.update(hashlib.file_digest(file, "sha256").digest())
+                digest.update(b"%d bytes" % status.st_size)
+                for at, block in tree.blocks(file.fileno(), 0, status.st_size):
+                    digest.update(b"at %d:" % at)
+                    digest.update(block)
     return digest.digest()
 
 

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from cluster.chaos.crash.record import Kept
 from cluster.chaos.evidence import Evidence
 from cluster.check.verdict import Finding, Verdict
 from cluster.system.text import printable
@@ -21,19 +22,18 @@ def as_text(verdict: Verdict, evidence: Evidence, problems: Sequence[Finding], r
     name = f"{evidence.scenario.name}, seed {evidence.seed}"
     lines = [f"{verdict:<7} {name}: {evidence.crash.headline()}"]
     for one in problems:
-        lines += _wrapped(f"{one.judge}: {one.verdict}: {one.reason}", "")
-        lines += [part for line in one.lines for part in _wrapped(line, "  ")]
+        label = one.judge if one.verdict is Verdict.FAIL else f"no verdict on {one.judge}"
+        lines += _wrapped(f"{label}: {one.reason}", "")
+        kept = str(Kept.among(one.facts))  # it stays in one line, so that it can be copied
+        for line in one.lines:
+            lines += [f"{_INDENT}  {line}"] if line == kept else _wrapped(line, "  ")
     lines += [part for note in evidence.notes for part in _wrapped(note, "")]
     lines += [f"{_INDENT}report: {report}"] if problems else []
     return printable("\n".join(lines), keep="\n")
 
 
 def _wrapped(text: str, indent: str) -> list[str]:
-    """Paths stay whole and beside their label, so that they can be copied."""
-    first = _INDENT + indent
-    if text.startswith(("repeat: ", "kept: ")):
-        return [first + text]
     return textwrap.wrap(
-        text, _WIDTH, initial_indent=first, subsequent_indent=_INDENT + "    ",
+        text, _WIDTH, initial_indent=_INDENT + indent, subsequent_indent=_INDENT + "    ",
         break_long_words=False, break_on_hyphens=False,
     )  # fmt: skip

@@ -35,7 +35,7 @@ _LOG_EVERY_S: Final = 15.0
     "raftdeck crash-test --setup 'seq 9 > f' --check 'test -s f' -- sed -i s/1/2/ f",
 )
 @click.argument("command", nargs=-1, type=click.Path(readable=False), metavar="-- PROGRAM ...")
-@click.option("--check", default="", metavar="LINE", help="Required. Shell command that judges the directory after each cut. Its stdin is what the program had printed. Exit with 0 if all is well, with 10 if the program does not start, else data is lost.")  # fmt: skip
+@click.option("--check", default="", metavar="LINE", help="Required. Shell command that judges the directory after each cut. Its stdin is what the program had printed. Exit code 0 means that the files are right, and 10 that the program does not start. Any other code means lost data.")  # fmt: skip
 @click.option("--setup", metavar="LINE", help="Shell command that fills the directory first. Its files are never lost.")  # fmt: skip
 @click.option("--model", type=click.Choice(["strict", "ext4"]), default="strict", help="What a cut may lose: what POSIX allows, or only what ext4 can lose. [strict]")  # fmt: skip
 @click.option("--time-limit", "limit_s", type=click.FloatRange(1, SECONDS_MAX), default=TIME_LIMIT_S, metavar="S", help=f"Check a sample if all cuts take longer. The program gets half of this time. [{TIME_LIMIT_S:g}]")  # fmt: skip
@@ -51,7 +51,7 @@ def crash_test(command: tuple[str, ...], *, as_json: bool, **given: Any) -> int:
     docs/how-to/crash-test.md.
 
     Exit codes: 0 pass, 1 fail, 2 a wrong option or a check that fails without a cut, 3 unknown (the program
-    failed or never touched the directory, or the check is not reliable).
+    failed, no cut could lose anything, or the check is not reliable).
     """
     from cluster.chaos.crash.run import run_crash_test
 
@@ -73,10 +73,11 @@ crash_test.allow_interspersed_args = False  # the options after the program's na
 
 @contextlib.contextmanager
 def _progress_bar() -> Iterator[Callable[[Progress], None]]:
-    """On a terminal one line is redrawn. A log gets a line now and then."""
+    """On a terminal one line is redrawn. A log gets a line now and then. Ctrl-C leaves the last one."""
     is_terminal = sys.stderr is not None and sys.stderr.isatty()
     every_s = _TERMINAL_EVERY_S if is_terminal else _LOG_EVERY_S
     due = time.monotonic() + max(_SILENT_S, every_s)
+    last = "the program had not started"
 
     def draw(line: str) -> None:
         with contextlib.suppress(OSError):  # the terminal has hung up
@@ -85,14 +86,20 @@ def _progress_bar() -> Iterator[Callable[[Progress], None]]:
             )
 
     def show(progress: Progress) -> None:
-        nonlocal due
+        nonlocal due, last
+        last = progress.text
         if time.monotonic() >= due:
             due = time.monotonic() + every_s
             bar = ("#" * int(_BAR_CELLS * min(1, progress.share))).ljust(_BAR_CELLS, "-")
             (draw if is_terminal else note)(f"[{bar}] {progress.text}")
 
     try:
-        yield show
-    finally:
-        if is_terminal:
-            draw("")
+        try:
+            yield show
+        finally:
+            if is_terminal:
+                draw("")
+    except KeyboardInterrupt:
+        with contextlib.suppress(OSError):  # the terminal has hung up
+            note(f"The test was stopped without a verdict ({last}).")
+        raise

@@ -1,5 +1,6 @@
 """Crash tests of real programs: right ones pass, wrong ones get their cause, and doubt is `unknown`."""
 
+import errno
 import itertools
 import json
 import os
@@ -16,9 +17,12 @@ import pytest
 
 from cluster.chaos.crash import recording, run
 from cluster.chaos.crash.call import crash_test
+from cluster.chaos.crash.scratch import fingerprint
 from cluster.chaos.deck import VerdictError
 from cluster.system.exits import UnsupportedFaultError, UsageError
+from node.disk.calls import numbers
 from node.disk.support import refusal
+from tests.node.disk.test_copies import mark
 from tests.support.commands import RAFTDECK, call_raftdeck
 from tests.support.waiting import wait_until
 
@@ -236,6 +240,65 @@ def test_a_program_that_does_nothing_or_fails_is_unknown(command, reason):
 
 
 @extended
+def test_a_program_that_marks_a_torn_file_with_an_attribute_passes(home):
+    def is_whole_or_marked(directory, _):
+        marks = os.listxattr(directory / "f")
+        return "user.mark" in marks or len(set((directory / "f").read_bytes())) == 1
+
+    mark(home)
+    source = """if True:
+        import os
+        os.setxattr(file := os.open("f", os.O_RDWR), "user.mark", b"1"); os.fsync(file)
+        os.write(file, b"x" * 2048); os.fsync(file); os.removexattr(file, "user.mark")
+    """
+
+    result = result_of(python(source), is_whole_or_marked, "head -c 2048 /dev/zero > f")
+
+    assert result.verdict == "pass"
+
+
+@extended
+def test_a_directory_that_cannot_be_copied_is_unknown(monkeypatch):
+    def refuse(*_, **__):
+        raise PermissionError(errno.EPERM, "not permitted")
+
+    monkeypatch.setattr(os, "mknod", refuse)
+
+    assert "pipe cannot be copied" in doubt(result_of("mkfifo pipe", "true"))
+
+
+def test_a_fingerprint_sees_attributes_and_lengths_but_not_holes(home):
+    (home / "f").write_bytes(bytes(1 << 18))
+    dense = fingerprint(home)
+    os.truncate(home / "f", 0)
+    os.truncate(home / "f", 1 << 18)
+    assert fingerprint(home) == dense
+    mark(home / "f")
+    assert (marked := fingerprint(home)) != dense
+    os.truncate(home / "f", 1 << 40)
+    assert fingerprint(home) != marked
+
+
+@extended
+def test_a_program_that_fails_after_a_refused_call_is_unknown():
+    source = f"""if True:
+        import ctypes, os
+        os.rename("f", "g"); os.rename("g", "f")
+        os._exit(-ctypes.CDLL(None).syscall({numbers()["io_setup"]}, 8, 0))
+    """
+
+    assert "refused io_setup" in doubt(result_of(python(source)))
+
+
+@extended
+def test_a_file_from_outside_is_unknown_with_the_reason():
+    result = result_of('echo new > "$TMPDIR/t"; mv "$TMPDIR/t" f; echo saved')
+
+    assert "no verdict on power cuts: no cut could lose any data" in str(result)
+    assert "f came from outside the directory" in str(result)
+
+
+@extended
 def test_a_program_that_hangs_is_unknown():
     assert "it was stopped" in doubt(
         result_of("sleep 600", time_limit_s=1, setup=None, check=print)
@@ -277,6 +340,8 @@ def test_a_check_that_hangs_is_unknown(monkeypatch):
         ({"check": "grep -q new f"}, "without any cut, before the program ran"),
         ({"check": "grep -q old f"}, "without any cut, after the program ran"),
         ({"check": "./absent.sh"}, "absent.sh: .*not found"),
+        ({"check": "absent.sh"}, "Name a script with ./"),
+        ({"check": "./f"}, r"chmod \+x"),
         ({"setup": "cp absent f"}, "the setup exited with 1"),
         ({"command": ["./absent"]}, "command not found"),
         ({"check": " "}, "name a check"),
@@ -330,7 +395,12 @@ def test_nothing_is_left_when_raftdeck_is_ended(home, number, where):
     program, check = (daemon, "true") if where == "program" else ("true", daemon)
     command = [*RAFTDECK, "crash-test", "--check", check, "sh", "-c", program]
 
-    with subprocess.Popen(command, stdin=subprocess.DEVNULL, process_group=0) as process:
+    with (
+        (home / "errors").open("w") as errors,
+        subprocess.Popen(
+            command, stdin=subprocess.DEVNULL, stderr=errors, process_group=0
+        ) as process,
+    ):
         try:
             assert wait_until(lambda: (home / "pid").exists() and (home / "pid").read_text())
             left = psutil.Process(int((home / "pid").read_text()))
@@ -338,4 +408,6 @@ def test_nothing_is_left_when_raftdeck_is_ended(home, number, where):
             os.killpg(process.pid, number)
 
     assert process.returncode == (130 if number == signal.SIGINT else -number)
+    if number == signal.SIGINT:
+        assert "stopped without a verdict (the program " in (home / "errors").read_text()
     assert wait_until(lambda: not left.is_running() or left.status() == psutil.STATUS_ZOMBIE)
