@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import shutil
 import sys
 import textwrap
@@ -17,6 +18,10 @@ from dashboard.course.player import Tone
 from dashboard.course.statements import unmarked
 
 WIDTH_MAX: Final = 96
+_WORD: Final = r"""(?:'[^']*'|"(?:\\.|[^"\\])*"|\\.|\S)+"""
+_ARGUMENT: Final = re.compile(rf"(?:--\S+ (?!-))?{_WORD}")
+"""A word of the shell, with the option before it."""
+_COLUMN_GAP: Final = re.compile(r"\w {3,}\w")
 _STYLES: Final[dict[Tone, dict[str, object]]] = {
     "text": {},
     "heading": {"bold": True, "underline": True},
@@ -27,10 +32,11 @@ _STYLES: Final[dict[Tone, dict[str, object]]] = {
 
 
 def paragraphs(text: str, width: int) -> Iterator[list[str]]:
-    """Yield the lines of each paragraph. A paragraph that is indented keeps its lines: it has commands."""
+    """Yield the lines of each paragraph. A paragraph that is indented keeps its lines: it has commands or a table."""
     for part in filter(str.strip, unmarked(text).strip("\n").split("\n\n")):
         if part.startswith("  "):
-            yield [row for line in part.splitlines() for row in folded(line, width)]
+            wrap = folded if _COLUMN_GAP.search(part) else continued
+            yield [row for line in part.splitlines() for row in wrap(line, width)]
         else:
             yield textwrap.wrap(" ".join(part.split()), width, break_on_hyphens=False)
 
@@ -39,6 +45,22 @@ def folded(line: str, width: int) -> list[str]:
     """Return a line of output as rows of this width. Later rows are indented more than the first."""
     indent = " " * min(len(line) - len(line.lstrip(" ")) + 4, width // 2)
     return textwrap.wrap(line, width, subsequent_indent=indent, break_on_hyphens=False) or [""]
+
+
+def continued(command: str, width: int) -> list[str]:
+    """Return a command as rows that can be pasted: they break between arguments, and end with a backslash."""
+    if len(command) <= width:
+        return [command]
+    margin = " " * (len(command) - len(command.lstrip(" ")))
+    first, *others = _ARGUMENT.findall(command) or [""]
+    rows = [margin + first]
+    for argument in others:
+        if len(f"{rows[-1]} {argument} \\") <= width:
+            rows[-1] += f" {argument}"
+        else:
+            rows[-1] += " \\"
+            rows.append(f"{margin}    {argument}")
+    return rows
 
 
 def choices(step: Step) -> str:
@@ -89,7 +111,10 @@ class Learner:
         """Print a line of output."""
         self.progress("")
         self._is_in_output = True
-        click.secho("\n".join(folded(line, self._width + 1)), bold=line.startswith("$ ") or None)
+        if line.startswith("$ "):
+            click.secho("\n".join(continued(line, self._width + 1)), bold=True)
+        else:
+            click.echo("\n".join(folded(line, self._width + 1)))
 
     def show_drawn(self, line: str) -> None:
         """Print a line about messages or logs."""
@@ -136,6 +161,8 @@ class Learner:
             return
         self.say("Type commands of raftdeck here; help lists them. An empty line ends the lesson.")
         while line := self.read("raftdeck> "):
+            while line.endswith("\\"):
+                line = line[:-1] + self.read("> ")
             try:
                 lab.hand_over("--help" if line == "help" else line)
             except ValueError as error:  # a quotation mark is missing
