@@ -45,6 +45,7 @@ from cluster.system.arguments import check_has, check_seconds, check_type
 from cluster.system.endpoints import HOST, WHOLE_CLUSTER, Api, Published
 from cluster.system.exits import (
     CommandError,
+    InconclusiveError,
     NoClusterError,
     OperationFailedError,
     UnfitEnvironmentError,
@@ -70,7 +71,7 @@ from cluster.system.paths import (
 from cluster.system.sizes import LOAD_S_MAX, load_allowance_s
 from cluster.view.states import ProcessState
 from node.config import lane_endpoint
-from node.exits import NodeExit
+from node.exits import PROGRAM_ENDS, NodeExit
 from wal.arguments import expand_home
 from wal.common.system.clock import monotonic
 
@@ -390,11 +391,11 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
 
     def _not_ready(self, ended: list[view.frames.NodeFrame], nodes: int) -> CommandError:
         """Give the reason and, if only a minority is damaged, the way to go on without it."""
-        if ended[0].process.exit_code == NodeExit.GUEST_FAILED:
+        if (code := ended[0].process.exit_code) in PROGRAM_ENDS:
             own = [one for one in self.guest_report().mistakes if one.node == ended[0].node]
-            return OperationFailedError(
-                "\n".join([*(one.text for one in own[:-1]), *map(str, own[-1:])])
-            )
+            text = "\n".join([*(one.text for one in own[:-1]), *map(str, own[-1:])])
+            is_excused = code == NodeExit.CALL_REFUSED
+            return InconclusiveError(text) if is_excused else OperationFailedError(text)
         error = node_error(ended[0], names=self.spec.names)
         if ended[0].process.exit_code in _DAMAGED and 2 * len(ended) < nodes:
             where = shlex.quote(str(self.spec.data_dir))

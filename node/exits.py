@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from enum import IntEnum
+from typing import Final
 
 
 class NodeExit(IntEnum):
@@ -15,11 +16,17 @@ class NodeExit(IntEnum):
     """No process returns this. The supervisor uses it if a host of Ray does not answer."""
     GUEST_FAILED = 70
     """The user's program has ended or cannot go on (`node.guest.host`)."""
+    CALL_REFUSED = 71
+    """A watched server or program has ended after a system call that the watcher refuses (`node.host_disk`)."""
     DATA_DIR_UNUSABLE = 73
     POISONED_LOG = 74
     IN_USE = 75
     OTHER_FORMAT = 76
     FOREIGN_IDENTITY = 78
+
+
+PROGRAM_ENDS: Final = (NodeExit.GUEST_FAILED, NodeExit.CALL_REFUSED)
+"""The exit codes of a host whose server or program has ended."""
 
 
 class StartError(Exception):

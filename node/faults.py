@@ -21,6 +21,7 @@ import threading
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Final, get_args
 
 import msgspec
@@ -228,7 +229,7 @@ class DiskFaults:
                 lost = cache.unsynced
                 torn = request.kind == "torn" or moment == "mid-sync"
                 kept = cache.tear(seed) if torn else "none of it reached the disk"
-                when = f"in {moment}" if moment else f"not {wanted} within {STRIKE_S:g} s"
+                when = f"in {moment}" if moment else "cut while idle"
                 if log is None and not lost.writes:  # a host without the service `wal`
                     _end(f"{POWER_CUT}{when}")
                 _end(
@@ -255,6 +256,11 @@ class DiskFaults:
         bit = request.number("bit", Stream(seed, "bit").below(8))
         path = str(self._config.wal_dir / segment_name(segment))
         try:
+            if Path(path).stat().st_nlink > 1:
+                raise ValueError(
+                    "the file has another hard link, which would be damaged too;"
+                    " remove that link, or use: raftdeck file flip"
+                )
             flip = flip_bit(self._disk, path, offset, bit)
         except (OSError, ValueError) as error:
             raise FaultError(f"disk flip: {path}, byte {offset}: {error}") from None

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import subprocess
 import time
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -24,6 +25,7 @@ from node.status.disk import DiskSnapshot
 from node.status.metrics import NodeSnapshot
 from wal import Log, OsFilesystem
 from wal.common.quantiles import RecentTimes
+from wal.driver import bucket_of
 
 if TYPE_CHECKING:
     from node.disk.disk import Disk
@@ -53,6 +55,7 @@ class HostDisk:
         self._board = self.faults.filesystem.board
         self._watched: Disk | None = None
         self._times, self._timed = RecentTimes(), 0
+        self._latency_us = Counter[int]()
         self._started_ns = time.monotonic_ns()
 
     def watch(self) -> None:
@@ -88,6 +91,14 @@ class HostDisk:
         if self._watched is not None:
             self._watched.close()
         forget_unsynced(self._config.data_dir)
+
+    def excuse(self) -> str:
+        """Return how the watcher may have caused the end of the program; empty if it cannot have."""
+        call = "" if self._watched is None else self._watched.figures().refused_call
+        return call and (
+            f"it may need {call}, which raftdeck refuses while it watches the files; let the program use ordinary"
+            " writes, or leave out power-loss mode and the disk faults"
+        )
 
     def apply(self, args: Mapping[str, Any], log: Log | None = None) -> dict[str, Any]:
         """Answer the admin verb `fault`."""
@@ -132,9 +143,12 @@ class HostDisk:
         new = min(seen.syncs - self._timed, len(seen.recent_sync_ns))
         for elapsed_ns in seen.recent_sync_ns[len(seen.recent_sync_ns) - new :]:
             self._times.add(elapsed_ns, now)
+            self._latency_us[bucket_of(elapsed_ns // 1_000)] += 1
         self._timed = seen.syncs
         p50_ns, p99_ns = self._times.quantiles(0.5, 0.99)
+        buckets = self._latency_us + Counter(dict(enumerate(wal.sync_latency_us)))
         disk = DiskSnapshot(
+            sync_latency_us=tuple(buckets[n] for n in range(max(buckets, default=-1) + 1)),
             fsyncs=seen.syncs, bytes_written=seen.written_bytes, fsync_p50_ns=p50_ns, fsync_p99_ns=p99_ns,
             unsynced_bytes=seen.unsynced_bytes, unsynced_names=seen.unsynced_names, doubt=seen.doubt,
         )  # fmt: skip

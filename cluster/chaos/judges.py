@@ -13,7 +13,7 @@ from cluster.chaos.crash.text import as_text
 from cluster.chaos.evidence import HISTORY, REPORT, Evidence, read_evidence
 from cluster.chaos.findings import finding_of
 from cluster.chaos.last_reads import is_change
-from cluster.chaos.own_files import may_end_program, without_accusations
+from cluster.chaos.own_files import cut_warnings, hint_at_loss, may_end_program, without_accusations
 from cluster.chaos.profiles import Profile, profile_of
 from cluster.chaos.workloads.verdicts import other_outcomes
 from cluster.check.anomalies import explanation
@@ -117,7 +117,11 @@ class RunResult:
             )
         for one in self.judgement.findings:
             notes += one.lines if (one.judge, one.verdict) == ("kafka", Verdict.PASS) else []
-        return notes + self.profile.notes(evidence, self.judgement.findings)
+        return (
+            notes
+            + list(cut_warnings(evidence))
+            + self.profile.notes(evidence, self.judgement.findings)
+        )
 
     def __str__(self) -> str:
         """Return the verdict in one line. If it is no pass, the reasons and the report follow."""
@@ -197,13 +201,15 @@ def judge_evidence(evidence: Evidence, directory: Path, budget: Budget) -> RunRe
     if evidence.model:
         _judge_history(result, budget)
     findings = result.judgement.findings
+    for one in findings:
+        hint_at_loss(evidence, one)
     if evidence.faults or evidence.left_out:
         findings += _unless_attended(evidence, [_faults_struck(evidence)])
     findings[:] = result.profile.judge_nodes(evidence, result.history, findings)
     findings += _unless_attended(evidence, [_no_crash(evidence), *_damage_refused(evidence)])
     findings += [*evidence.found, *_limits(result)]
     findings[:] = [result.profile.excuse(evidence, one) for one in findings]
-    findings[:] = list(without_accusations(evidence, findings))
+    findings[:] = list(without_accusations(evidence, findings, _unexplained(evidence)))
     return result
 
 
@@ -278,13 +284,17 @@ def _faults_struck(evidence: Evidence) -> Finding:
     return Finding("faults struck", Verdict.PASS, reason, lines)
 
 
-def _no_crash(evidence: Evidence) -> Finding:
-    crashes = [
-        (evidence.at(event.unix_ms), _crash_text(evidence, event))
+def _unexplained(evidence: Evidence) -> list[Event]:
+    return [
+        event
         for event in evidence.events
         if event.kind == "crashed"
         and not any(_explains(f, event) for f in evidence.faults.values())
     ]
+
+
+def _no_crash(evidence: Evidence) -> Finding:
+    crashes = [(evidence.at(x.unix_ms), _crash_text(evidence, x)) for x in _unexplained(evidence)]
     wrong = [f"at {at_s:.1f} s: {text}" for at_s, text in crashes]
     otherwise = "no node ended unexpectedly"
     return finding_of("no crash", wrong, otherwise, crashes[0][0] if crashes else None)

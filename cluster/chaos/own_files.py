@@ -6,6 +6,7 @@ power cut that is in doubt, nothing that it did is held against it.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
@@ -13,17 +14,19 @@ from typing import Final
 from cluster.chaos.evidence import Evidence
 from cluster.check.verdict import Finding, Verdict
 from cluster.view.frames import Event, FaultTruth, without_duration
-from node.exits import NodeExit
+from node.exits import PROGRAM_ENDS, NodeExit
 
 POWER_CUTS: Final = "power cuts"
 _OF_ERRORS: Final = ("disk-fail", "disk-full", "disk-short", "disk-at")
+_REASONS_MAX: Final = 5
+"""A reason names a file, so a long run could have hundreds."""
 _GRACE_MS: Final = 3_000
 """A program may need this long to end after its disk has returned an error."""
 
 
 def may_end_program(fault: FaultTruth, crash: Event) -> bool:
     """Tell whether a fault that struck this node before lets a right program end."""
-    if crash.exit_number != NodeExit.GUEST_FAILED:
+    if crash.exit_number not in PROGRAM_ENDS:
         return False
     after_ms = crash.unix_ms - (fault.ended_unix_ms or crash.unix_ms)
     if fault.action in _OF_ERRORS:
@@ -36,16 +39,26 @@ def _leaves_damage(fault: FaultTruth) -> bool:
     return fault.action == "disk-lie" or (fault.is_repairable and stays)
 
 
-def without_accusations(evidence: Evidence, findings: Sequence[Finding]) -> Iterator[Finding]:
-    """Return the findings, with every failure as unknown that raftdeck's own doubt or damage can explain."""
+def without_accusations(
+    evidence: Evidence, findings: Sequence[Finding], unexplained: Sequence[Event]
+) -> Iterator[Finding]:
+    """Return the findings, with every failure as unknown that raftdeck's own doubt or damage can explain.
+
+    `unexplained` are the crashes that no fault accounts for.
+    """
     doubted = next((fault for fault in evidence.faults.values() if fault.doubt), None)
     if doubted is not None:
         reason = f"`{without_duration(doubted.text)}` proves nothing: {doubted.doubt}"
         yield Finding(POWER_CUTS, Verdict.UNKNOWN, reason)
+    refused = next((x for x in unexplained if x.exit_number == NodeExit.CALL_REFUSED), None)
+    if refused is not None:
+        yield Finding(POWER_CUTS, Verdict.UNKNOWN, refused.text)
     broken = next(_ended_by_damage(evidence), None)
     for one in findings:
         if one.verdict is Verdict.FAIL and doubted is not None:
             yield _unknown(one, "a power cut is in doubt")
+        elif one.verdict is Verdict.FAIL and refused is not None:
+            yield _unknown(one, "raftdeck refused a system call")
         elif one.verdict is Verdict.FAIL and one.judge == "recovery" and broken is not None:
             yield _unknown(
                 one, f"a node may refuse the files that `{without_duration(broken.text)}` left"
@@ -66,3 +79,42 @@ def _unknown(finding: Finding, why: str) -> Finding:
     return replace(
         finding, verdict=Verdict.UNKNOWN, reason=f"not judged, because {why}: {finding.reason}"
     )
+
+
+def cut_warnings(evidence: Evidence) -> Iterator[str]:
+    """Say where the power cuts could not reach the data of a node, so that a pass says little about its syncs."""
+    cuts = [cut for fault in evidence.faults.values() for cut in fault.own_files]
+    if unused := {x.node for x in cuts} - {x.node for x in cuts if not x.is_unused}:
+        yield (
+            f"warning: the power cuts of {evidence.names.join(sorted(unused))} could lose nothing, because nothing"
+            f" was written to {evidence.scenario.kind.words.storage}; files in other places never lose power"
+        )
+    for reason in list(dict.fromkeys(x for cut in cuts for x in cut.missed))[:_REASONS_MAX]:
+        nodes = evidence.names.join(sorted({cut.node for cut in cuts if reason in cut.missed}))
+        yield f"warning: the power cuts did not reach all data of {nodes}: {reason}"
+
+
+def hint_at_loss(evidence: Evidence, finding: Finding) -> None:
+    """Begin the hint of a failed check of the history with the last cut before it that lost data."""
+    culprits = finding.facts.get("culprits", ())
+    failed_s = max((one.get("call_ns") or 0 for one in culprits), default=0) / 1e9 or math.inf
+    losses = [
+        (at_s, cut.lost_bytes, cut)
+        for fault in evidence.faults.values()
+        for cut in fault.own_files
+        if (cut.lost_bytes or cut.lost_names)
+        and (at_s := evidence.at(fault.began_unix_ms)) < failed_s
+    ]
+    if finding.verdict is not Verdict.FAIL or not losses:
+        return
+    at_s, size, cut = max(losses, key=lambda loss: loss[:2])
+    if size:
+        lost, synced = f"{size:,} unsynced byte{'' if size == 1 else 's'}", ""
+    else:
+        lost, synced = "an unsynced change of a file name", " the directory"
+    hint = f"The cut at {at_s:.1f} s took {lost} from {evidence.names(cut.node)}. Does the node sync{synced} before it answers?"
+    if other := finding.facts.get("hint"):
+        finding.lines.remove(f"hint: {other}")
+        hint += f" If it does: {other}"
+    finding.facts["hint"] = hint
+    finding.lines.append(f"hint: {hint}")

@@ -15,7 +15,7 @@ from cluster.faults.actions import Action
 from cluster.faults.options import SELECTING, Options, message_kinds
 from cluster.system.exits import UsageError
 from cluster.system.names import NUMBERED, NodeNames
-from cluster.view.frames import ClusterFrame, FaultTruth
+from cluster.view.frames import ClusterFrame, CutTruth, FaultTruth
 from cluster.view.selectors import select
 from node.fault_rules import Link, LinkEffect, Rule
 from node.raft.types import FOREVER
@@ -54,6 +54,8 @@ class ActiveFault:
     """See `FaultTruth.doubt`."""
     is_repairable: bool = field(default=False, kw_only=True)
     """See `FaultTruth.is_repairable`."""
+    own_files: list[CutTruth] = field(default_factory=list, kw_only=True)
+    """See `FaultTruth.own_files`."""
 
     def __post_init__(self) -> None:
         """Set the end."""
@@ -119,6 +121,7 @@ class ActiveFault:
             operation=str(self.given.get("on", "")),
             doubt=self.doubt,
             is_repairable=self.is_repairable,
+            own_files=tuple(self.own_files),
         )
 
     def rules(self, members: Sequence[int]) -> list[Rule]:

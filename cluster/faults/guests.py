@@ -2,11 +2,39 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from cluster.faults.actions import ACTIONS_BY_NAME, Action
 from cluster.faults.options import Options
 from cluster.kinds.names import load_kind
 from cluster.kinds.protocol import NodeKind
 from cluster.system.exits import UnsupportedFaultError, UsageError
+from cluster.view.states import ProcessState
+
+_OF_OWN_FILES: Final = {
+    "disk-slow": "every sync takes 100 ms longer, for 10 s",
+    "disk-fail": "its next sync fails with EIO",
+    "disk-short": "its next write ends half-way with ENOSPC",
+    "disk-flip": "one bit of its stored data flips, for good",
+    "kill": "SIGKILL: ends at once, with no warning; its files stay as they are",
+    "start": "a new process on the old files",
+    "restart": "SIGTERM, then a new process on the same files",
+}
+"""Effects that promise nothing of what a server or program does next."""
+_UNSYNCED: Final = frozenset(ProcessState) - {ProcessState.STOPPED}
+"""The states in which own files may have unsynced changes."""
+
+
+def effect_of(verb: Action, kind: NodeKind | None) -> str:
+    """Return `Action.effect` for a kind of node."""
+    is_own = kind is not None and kind.has_own_files
+    return _OF_OWN_FILES.get(verb.name, verb.effect) if is_own else verb.effect
+
+
+def states_for(verb: Action, kind: NodeKind) -> frozenset[ProcessState]:
+    """Return `Action.applies_to` for a kind of node. Own files can lose their power without the node's help."""
+    is_cut = verb.name in ("disk-powercut", "disk-torn")
+    return _UNSYNCED if is_cut and kind.has_own_files else verb.applies_to
 
 
 def refusal(action: Action | str, kind: NodeKind | None = None) -> str:

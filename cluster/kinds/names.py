@@ -51,6 +51,11 @@ def load_kind(name: str) -> NodeKind:
         ) from None
     if not isinstance(kind, NodeKind) or kind.name != name:
         raise UsageError(f"the module {module} must define KIND = NodeKind(name={name!r}, ...)")
+    if (verbs := kind.verbs & kind.needs_power_loss) and "power_loss" not in kind.settings:
+        raise UsageError(
+            f"the module {module} declares verbs that need power-loss mode, such as {min(verbs)};"
+            ' add "power_loss" to the settings of its KIND'
+        )
     return kind
 
 

@@ -54,6 +54,8 @@ class Words:
     no_roles_short: str = "no status sent"
     no_log: str = "no node reports its log"
     no_leader: str = "raftdeck knows no leader, because no node reports a role"
+    storage: str = "the directory `files` of the node"
+    """Where a power cut reaches the data of a node with own files. Completes "nothing was written to ..."."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)

@@ -40,6 +40,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+import msgspec
 import zmq
 
 from cluster.kinds.names import load_code
@@ -55,6 +56,7 @@ from cluster.supervisor.hosts.connection import connect
 from cluster.supervisor.hosts.homes import Hosts
 from cluster.supervisor.inject.damage import put_back
 from cluster.supervisor.inject.faults import Faults
+from cluster.supervisor.inject.own_files import forget_earlier_run
 from cluster.supervisor.inject.procedures import PROCEDURES
 from cluster.supervisor.launch import start_failure
 from cluster.supervisor.members import Members
@@ -221,7 +223,9 @@ class Supervisor:
         self._ports.open()  # first, because they load the most code
         for node in self._spec.node_ids:
             put_back(self._spec.node_dir(node))
-            forget_unsynced(self._spec.node_dir(node))  # the machine may have restarted since
+            if doubt := forget_earlier_run(self._spec.node_dir(node)):
+                text = f"the files of {self._spec.names(node)} are in doubt: {doubt}"
+                self._operations.events.add("doubt", text, cause="system", node=node)
             self._operations.begin(node)
         if self._spec.names.zero and not self._spec.on:
             self._link_name(self._spec.names.zero)
@@ -432,7 +436,7 @@ class Supervisor:
                 since = integer(args, "since", 0)
                 payload = [plain(event) for event in self._events.since(since or 0)]
             case "faults":
-                payload = [plain(one) for one in self._faults.known(integer(args, "since", 0) or 0)]
+                payload = msgspec.to_builtins(self._faults.known(integer(args, "since", 0) or 0))
             case "mark":
                 effect = text({"effect": "", **args}, "effect")
                 payload = plain(self._events.mark(text(args, "text"), effect, step(args)))

@@ -20,7 +20,7 @@ from typing import Any, Final
 
 from cluster.faults.actions import ACTIONS_BY_NAME, Action
 from cluster.faults.fault import with_peers
-from cluster.faults.guests import check_fits
+from cluster.faults.guests import check_fits, states_for
 from cluster.faults.options import SELECTING, Options
 from cluster.kinds.names import load_code
 from cluster.spec import KEEPERS_S, ClusterSpec
@@ -175,10 +175,13 @@ class Operations:
             BUSY_TIMEOUT_S,
             "another operation is in progress",
         )
+        states_of_intact = states_for(verb, self.spec.kind)
         chosen = [
             n
             for n in selection.nodes
-            if n in self.processes and self.processes[n].state in verb.applies_to
+            if n in self.processes
+            and self.processes[n].state
+            in (verb.applies_to if n in self.damaged else states_of_intact)
         ]
         skipped = [n for n in selection.nodes if n not in chosen]
         if action == "lead" and len(chosen) > 1:

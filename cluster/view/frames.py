@@ -249,6 +249,20 @@ class Event:
         return "you" if self.cause == "user" else "the system"
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CutTruth:
+    """What a power cut did to the own files of one node."""
+
+    node: int
+    lost_bytes: int = 0
+    lost_names: int = 0
+    """Creations, renames and removals that it undid."""
+    is_unused: bool = False
+    """The node had stored nothing that a cut can reach."""
+    missed: tuple[str, ...] = ()
+    """Why unsynced changes may have survived."""
+
+
 @dataclass(frozen=True, slots=True)
 class FaultTruth:
     """A fault, numbered from 1 by the supervisor. With no `strikes` it has proved nothing."""
@@ -278,6 +292,8 @@ class FaultTruth:
     """Why a power cut may differ from a real one. A run with such a fault can neither pass nor fail."""
     is_repairable: bool = field(default=False, kw_only=True)
     """Whether it damaged the own files of a server or program, which may refuse them or start from them."""
+    own_files: tuple[CutTruth, ...] = field(default=(), kw_only=True)
+    """For a power cut of servers or programs: its effect on each node."""
 
     def cuts(self, kind: str, sender: int, receiver: int) -> bool:
         """Tell whether it cuts some types of messages on a link, and `kind` is one of them."""

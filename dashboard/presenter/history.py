@@ -42,7 +42,8 @@ def syncs_of(frame: ClusterFrame) -> tuple[Syncs, ...]:
     """Return the histograms of the nodes that have reported."""
     logs = ((part, part.snapshot.wal) for part in frame.nodes if part.snapshot)
     return tuple(
-        Syncs(x.node, x.process.starts, wal.sync_entries, wal.sync_latency_us) for x, wal in logs
+        Syncs(x.node, x.process.starts, wal.sync_entries, (x.disk or wal).sync_latency_us)
+        for x, wal in logs
     )
 
 

@@ -19,7 +19,7 @@ BY_TASK: dict[str, list[tuple[str, str]]] = {
         ("cluster.faults.typed_verbs", "NodeVerbs NetVerbs DiskVerbs ClockVerbs FileVerbs"),
         ("cluster.faults.typed_verbs", "ClientVerbs Selector Time ErrorName"),
         ("cluster.faults.result", "ActionResult"),
-        ("cluster.view.frames", "FaultTruth"),
+        ("cluster.view.frames", "FaultTruth CutTruth"),
     ],
     "testing": [
         ("cluster.chaos.deck", "Deck"),

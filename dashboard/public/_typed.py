@@ -103,6 +103,7 @@ from cluster.system.exits import UnsupportedFaultError
 from cluster.system.exits import UsageError
 from cluster.system.exits import WaitTimeoutError
 from cluster.view.frames import ClusterFrame
+from cluster.view.frames import CutTruth
 from cluster.view.frames import DiskRates
 from cluster.view.frames import Event
 from cluster.view.frames import FaultTruth
@@ -267,6 +268,7 @@ __all__ = [
     "Consumer",
     "ConsumerGroupSnapshot",
     "CorruptLogError",
+    "CutTruth",
     "DataLossError",
     "Deck",
     "DefiniteError",

@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Final
 
 from cluster.faults.actions import Action
+from cluster.faults.guests import effect_of, states_for
 from cluster.view.frames import ClusterFrame, NodeFrame
 from cluster.view.guests import lacks_wal
 from cluster.view.signs import has_roles, standings
@@ -24,7 +25,7 @@ def _refusal(action: Action, part: NodeFrame | None, frame: ClusterFrame | None)
     """Say why a verb does not apply to a node now; empty if it does, or if that is unknown."""
     if part is None or frame is None:
         return ""
-    if part.process.state not in action.applies_to:
+    if part.process.state not in states_for(action, frame.kind):
         return f"{frame.names(part.node)} is {part.process.state.value}"
     if action.group != "disk" or action.word == "heal" or part.disk is not None:
         return ""
@@ -46,7 +47,8 @@ def choices_for(
         other = next((c.name for c in found if c.key == key and not c.refused), None)
         if part is not None and other is not None and not refusal:
             refusal = f"{key} is {other}"
-        effect = (action.effect or action.help).removesuffix(f", {_lasts(action, None)}")
+        effect = effect_of(action, frame.kind if frame else None) or action.help
+        effect = effect.removesuffix(f", {_lasts(action, None)}")
         if action.name == "disk-full":
             effect = "its disk is full: every write fails with ENOSPC"
         elif not action.effect:

@@ -7,6 +7,7 @@ from functools import partial
 from typing import Final
 
 from cluster.faults.actions import Action
+from cluster.faults.guests import effect_of
 from dashboard.presenter.chrome.fault_menu import ChordView
 from dashboard.presenter.view import UndoStep
 from dashboard.screen.chord import absence, action_for, chord_view, options_for, selector_for
@@ -88,7 +89,7 @@ class Faults:
         if why := verb_refusal(action, self._deck.kind):
             self._deck.say(f"{action.name}: {why}")
         elif action.asks:
-            words = (action.effect or action.help).removesuffix(".")
+            words = (effect_of(action, self._deck.kind) or action.help).removesuffix(".")
             self._deck.dialog = Question(
                 f"{action.name} {selector}?",
                 f"{words[:1].upper()}{words[1:]}. It cannot be undone.",

@@ -9,6 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, get_args
 
 from cluster.faults.actions import Action, Group
+from cluster.faults.guests import effect_of
 from cluster.knobs.table import KNOBS
 from cluster.view.narrator import clock_ms
 from dashboard.screen.deck import Deck
@@ -174,7 +175,7 @@ def _verbs(deck: Controller, typed: str, actions: Sequence[Action]) -> list[Entr
     return [
         Entry(
             f"{action.name} {selector}",
-            action.effect or action.help,
+            effect_of(action, deck.kind) or action.help,
             partial(_act, deck, action, selector),
             action.name == named,
             acts=True,

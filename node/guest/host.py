@@ -112,6 +112,9 @@ class Host:
         except MistakeError as mistake:
             self._streams.flush()
             disk.faults.name_strikes()
+            if mistake.kind == "crash" and (excuse := disk.excuse()):
+                self._report(MistakeError("crash", f"{mistake}; {excuse}"))
+                return NodeExit.CALL_REFUSED
             self._report(mistake)
             return NodeExit.GUEST_FAILED
         self._admin.report_notes(last=True)

@@ -14,6 +14,8 @@ class DiskSnapshot:
     bytes_written: int = 0
     fsync_p50_ns: int = 0
     fsync_p99_ns: int = 0
+    sync_latency_us: tuple[int, ...] = ()
+    """The histogram of all syncs, as in `WalSnapshot`."""
     unsynced_bytes: int = 0
     """What a power cut would lose now."""
     unsynced_names: int = 0

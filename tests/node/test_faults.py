@@ -142,6 +142,9 @@ def test_a_flip_is_drawn_by_its_seed_within_what_is_durable(config: NodeConfig) 
         disk.apply({"kind": "flip", "segment": 9}, log)
     with pytest.raises(FaultError, match="ends before"):
         disk.apply({"kind": "flip", "offset": 1 << 30}, log)
+    (config.data_dir / "backup").hardlink_to(path)
+    with pytest.raises(FaultError, match="another hard link"):
+        disk.apply({"kind": "flip"}, log)
     log.abort()
 
 
@@ -219,5 +222,5 @@ def test_a_power_cut_of_a_buffered_log_does_not_wait_for_a_sync(cut):
 
 def test_a_power_cut_of_an_idle_node_does_not_wait_for_ever(cut: Callable[[str, int], str]) -> None:
     cut("powercut", 1)
-    with pytest.raises(KeyboardInterrupt, match="not mid-"):
+    with pytest.raises(KeyboardInterrupt, match="cut while idle"):
         started[-1].over()

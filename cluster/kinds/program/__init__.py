@@ -44,6 +44,7 @@ KIND: Final = NodeKind(
         profile="cluster.kinds.program.profile:PROFILE",
     ),
     words=Words(
+        storage="$RAFTDECK_NODE_DIR or the service wal",
         nodes="your own node (--bin)",
         no_log="a node reports its log in a status message",
         no_leader="no node has sent a status message, so raftdeck knows no leader (docs/reference/node-protocol.md)",

@@ -8,10 +8,11 @@ from collections.abc import Callable
 from typing import Final
 
 from cluster.spec import ClusterSpec
-from cluster.system.exits import OperationFailedError, WaitTimeoutError
+from cluster.system.exits import InconclusiveError, OperationFailedError, WaitTimeoutError
 from cluster.view.frames import ClusterFrame
 from cluster.view.servers import why_not_ready
 from node.console import shortened
+from node.exits import NodeExit
 from wal.common.system.clock import monotonic
 
 LINES_MAX: Final = 30
@@ -34,7 +35,9 @@ def await_servers(
         frame = look()
         ended = [part.node for part in frame.nodes if not part.process.state.alive]
         if len(ended) > spare:
-            raise start_error(spec, ended[0])
+            code = frame.node(ended[0]).process.exit_code
+            error = start_error(spec, ended[0])
+            raise InconclusiveError(str(error)) if code == NodeExit.CALL_REFUSED else error
         if (late := why_not_ready(frame)) is None:
             return frame
         if monotonic() > deadline:

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.supervisor.inject.faults import Faults, Running
-from cluster.supervisor.inject.own_files import aims_at_own_files, chosen, matching
+from cluster.supervisor.inject.own_files import aims_at_own_files, check_unshared, chosen, matching
 from cluster.supervisor.operations import Operation, Operations, together
 from cluster.system.exits import CommandError, OperationFailedError, UsageError
 from node.fault_fields import FILES, JOURNAL
@@ -110,7 +110,9 @@ def flip_own_files(fault: Running, node: int, root: Path) -> str:
     if "segment" in fault.given:
         raise UsageError("--segment is for raftdeck's own log; choose the file with --files")
     name, draws, texts = fault.names(node), Stream(fault.seed, "flip"), list[str]()
-    for file, size in chosen(root, fault.given, name).items():
+    sizes = chosen(root, fault.given, name)
+    check_unshared(root.parent, sizes, name)
+    for file, size in sizes.items():
         offset = int(fault.given.get("offset", draws.below(size)))
         bit = int(fault.given.get("bit", draws.below(8)))
         try:

@@ -119,6 +119,8 @@ class Faults:
         self.operations = operations
         self.members = members
         self.run_dir = run_dir
+        self.cutting: set[int] = set()
+        """The nodes whose own files are losing their power just now."""
         self._procedures = procedures
         self._running: dict[int, tuple[Running, Operation]] = {}
         self._ended: deque[FaultTruth] = deque(maxlen=ENDED_MAX)
@@ -326,6 +328,8 @@ class Faults:
     def revive(self, fault: Running, lives: Mapping[int, int]) -> Operation:
         """Start the nodes that are down, unless something else has taken them over meanwhile."""
         operations = self.operations
+        while any(node in self.cutting for node in lives):
+            yield
         down = [
             node
             for node, _ in lives.items() & self.lives(fault).items()

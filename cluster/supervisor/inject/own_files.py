@@ -5,35 +5,74 @@ from __future__ import annotations
 import contextlib
 import os
 import stat
+from collections import Counter
+from collections.abc import Iterable, Iterator
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Final
 
 from cluster.faults.options import Options
 from cluster.system.exits import OperationFailedError
+from cluster.view.frames import CutTruth
 from node.fault_fields import FILES, JOURNAL
+from node.host_disk import forget_unsynced
 from node.storage.guard import read_end
 
 _CHUNK: Final = 1 << 20
 _NAMES_SHOWN: Final = 5
+_CUTTING: Final = "cutting"
+"""This file is in the journal's directory while a cut changes the own files."""
+_INTERRUPTED: Final = "the last supervisor ended in the middle of a power cut, so the files may be in a state that no real cut leaves"
 
 
 class DoubtfulCutError(Exception):
     """A power cut may have left something that a real one cannot. The text says why."""
 
 
-def cut_own_files(node_dir: Path, seed: int | None) -> str:
+def cut_own_files(node: int, node_dir: Path, seed: int | None) -> tuple[CutTruth, str]:
     """Lose the unsynced changes of a node that has ended: all, or those that a seed draws. Say what was lost."""
-    from node.disk.panel import DoubtError
-    from node.disk.pending import cut, forget
+    from node.disk.panel import DoubtError, Panel
+    from node.disk.pending import cut
 
+    journal = node_dir / JOURNAL
     try:
-        return str(cut(node_dir / FILES, node_dir / JOURNAL, seed))
+        with contextlib.suppress(OSError):  # the power of a full disk can fail too
+            (journal / _CUTTING).touch()
+        lost, seen = cut(node_dir / FILES, journal, seed), Panel(journal).figures()
     except (DoubtError, OSError) as error:
         raise DoubtfulCutError(str(error)) from None
     finally:
         with contextlib.suppress(OSError):  # the next cut then has the doubt
-            forget(node_dir / JOURNAL)
+            _empty_journal(node_dir)
+    missed = seen.untested
+    is_used = seen.operations or any(lost) or missed or has_used_wal(node_dir)
+    truth = CutTruth(
+        node=node, lost_bytes=lost.size, lost_names=lost.names, is_unused=not is_used, missed=missed
+    )
+    return truth, "; ".join([str(lost), *missed])
+
+
+def has_used_wal(node_dir: Path) -> bool:
+    """Tell whether a program has asked for the service `wal`, whose log is made on demand."""
+    return (node_dir / "wal").exists()
+
+
+def _empty_journal(node_dir: Path) -> None:
+    """Let all own files count as synced. The directory stays, and tells a later cut that they were watched."""
+    forget_unsynced(node_dir)
+    (node_dir / JOURNAL).mkdir(mode=0o700)
+
+
+def forget_earlier_run(node_dir: Path) -> str:
+    """Let all own files count as synced, because the machine may have restarted. Return the doubt that stays."""
+    if not (node_dir / JOURNAL / _CUTTING).exists():
+        forget_unsynced(node_dir)
+        return ""
+    from node.disk.panel import Panel
+
+    _empty_journal(node_dir)
+    Panel(node_dir / JOURNAL).cast_doubt(_INTERRUPTED)
+    return _INTERRUPTED
 
 
 def has_unwatched_files(node_dir: Path) -> bool:
@@ -50,7 +89,10 @@ def aims_at_own_files(node_dir: Path, given: Options) -> bool:
 
 def regular_files(root: Path) -> dict[str, int]:
     """Return the sizes by relative path. Links are not followed, so nothing outside is ever damaged."""
-    found = {}
+    return dict(sorted((name, status.st_size) for name, status in _regular(root)))
+
+
+def _regular(root: Path) -> Iterator[tuple[str, os.stat_result]]:
     for directory, _, names in () if root.is_symlink() else os.walk(root):
         for path in (Path(directory, name) for name in names):
             try:
@@ -58,8 +100,7 @@ def regular_files(root: Path) -> dict[str, int]:
             except FileNotFoundError:  # the node runs
                 continue
             if stat.S_ISREG(status.st_mode):
-                found[str(path.relative_to(root))] = status.st_size
-    return dict(sorted(found.items()))
+                yield str(path.relative_to(root)), status
 
 
 def matching(root: Path, pattern: str, node_name: str) -> list[str]:
@@ -86,6 +127,18 @@ def chosen(root: Path, given: Options, node_name: str) -> dict[str, int]:
     if not used:
         raise OperationFailedError(f"these files of {node_name} are still empty; try again later")
     return used if "files" in given else dict([max(used.items(), key=lambda item: item[1])])
+
+
+def check_unshared(node_dir: Path, files: Iterable[str], node_name: str) -> None:
+    """Raise `OperationFailedError` if one of these own files has a hard link outside the node's directory."""
+    inside = Counter(status.st_ino for _, status in _regular(node_dir))
+    wanted = set(files)
+    for name, status in _regular(node_dir / FILES):
+        if name in wanted and status.st_nlink > max(1, inside[status.st_ino]):
+            raise OperationFailedError(
+                f"{name} of {node_name} has a hard link outside its directory, which would be damaged too;"
+                " remove that link, or use: raftdeck file flip"
+            )
 
 
 def used_bytes(path: Path) -> int:

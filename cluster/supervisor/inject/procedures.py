@@ -25,6 +25,7 @@ from cluster.supervisor.inject.own_files import (
     aims_at_own_files,
     cut_own_files,
     has_unwatched_files,
+    has_used_wal,
 )
 from cluster.supervisor.operations import Operation, Operations, together
 from cluster.system.exits import (
@@ -34,7 +35,7 @@ from cluster.system.exits import (
     UnsupportedFaultError,
     UsageError,
 )
-from cluster.view.frames import ProcessState
+from cluster.view.frames import CutTruth, ProcessState
 from node.disk.support import static_refusal
 from node.fault_fields import FIELDS, FILES, JOURNAL
 from node.faults import POWER_CUT
@@ -74,8 +75,10 @@ def _down(faults: Faults, fault: Running) -> Operation:
     lives = faults.lives(fault)
     if fault.verb.group == "disk":
         args = _disk_request(faults, fault)
-        fault.notes += yield from together([_cut(faults.operations, fault, n, args) for n in lives])
+        living = {n: life for n, life in lives.items() if faults.operations.processes[n].alive}
+        fault.notes += yield from together([_cut(faults, fault, n, args) for n in lives])
         fault.struck(len(lives))
+        lives = living or lives  # `all --for` must not end the kill of another fault
     else:
         yield from _once(faults, fault)
     fault.last_from(time.monotonic_ns())
@@ -267,35 +270,47 @@ def _disk(faults: Faults, fault: Running) -> Operation:
         yield from _revive_crashed(faults, fault, lives)
 
 
-def _cut(operations: Operations, fault: Running, node: int, args: Mapping[str, Any]) -> Operation:
+def _cut(faults: Faults, fault: Running, node: int, args: Mapping[str, Any]) -> Operation:
     """Cut the power of a node, and wait until it has ended. Return which data was lost."""
-    name, directory = fault.names(node), operations.spec.node_dir(node)
-    has_started = any(one.node == node for one in operations.observer.snapshots())
+    operations, name = faults.operations, fault.names(node)
+    is_alive = operations.processes[node].alive
+    has_started = not is_alive or any(x.node == node for x in operations.observer.snapshots())
     own_files = {node} if operations.spec.kind.has_own_files else set()
-    doubt = ""
     operations.damaged |= own_files  # no other fault may start it before its files are cut
+    faults.cutting |= own_files
+    effects = []
     try:
-        effects = [(yield from _end_at_work(operations, node, args))]
-        if (directory / JOURNAL).is_dir():
-            seed = Stream(args["seed"], "files", node).bits() if args["kind"] == "torn" else None
-            try:
-                effects.append(
-                    f"own files: {(yield from in_thread(cut_own_files, directory, seed))}"
-                )
-            except DoubtfulCutError as error:
-                doubt = str(error)
-        elif has_started and has_unwatched_files(directory):
-            doubt = _why_unwatched(operations.spec)
+        effects.append(
+            (yield from _end_at_work(operations, node, args)) if is_alive else "already down"
+        )
+        if own_files and (has_started or (operations.spec.node_dir(node) / JOURNAL).is_dir()):
+            effects += yield from _cut_files(operations.spec, fault, node, args)
+    except DoubtfulCutError as doubt:
+        fault.doubt = fault.doubt or f"{name}: {doubt}"
+        effects.append(f"own files: in doubt: {doubt}")
     finally:
         operations.damaged -= own_files
-    if doubt:
-        fault.doubt = fault.doubt or f"{name}: {doubt}"
-        effects.append("own files: in doubt")
+        faults.cutting -= own_files
     effect = "; ".join(effects)
     operations.events.add(
         "power cut", f"{name} lost its power", cause="user", node=node, effect=effect
     )
     return f"{name}: {effect} (--seed {args['seed']})"
+
+
+def _cut_files(spec: ClusterSpec, fault: Running, node: int, args: Mapping[str, Any]) -> Operation:
+    """Cut the own files of a node that has ended. Return texts for the proof. Raises `DoubtfulCutError`."""
+    directory = spec.node_dir(node)
+    if has_unwatched_files(directory):
+        raise DoubtfulCutError(_why_unwatched(spec))
+    if not (directory / JOURNAL).is_dir():
+        if not spec.on:  # the directory is on another host
+            fault.own_files.append(CutTruth(node=node, is_unused=not has_used_wal(directory)))
+        return []
+    seed = Stream(args["seed"], "files", node).bits() if args["kind"] == "torn" else None
+    truth, text = yield from in_thread(cut_own_files, node, directory, seed)
+    fault.own_files.append(truth)
+    return [f"own files: {text}"]
 
 
 def _end_at_work(operations: Operations, node: int, args: Mapping[str, Any]) -> Operation:

@@ -157,6 +157,9 @@ def up(
             raise
         if detach:  # from here on it is nobody's but its own: a closed stdout does not end it
             _announce(cluster, frame, time.monotonic() - began, as_json=as_json)
+            for event in frame.events:  # `_watch` shows all events
+                if event.kind == "doubt":
+                    note(f"warning: {event.text}")
 
 
 def chosen_spec(given: dict[str, Any]) -> ClusterSpec:

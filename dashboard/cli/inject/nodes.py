@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import queue
+import shlex
 import threading
 from collections.abc import Callable
 from random import Random
@@ -81,6 +82,11 @@ def _command(action: Action) -> Verb:
         print_result(result, found.spec.names, as_json=as_json)
         if action.group != "disk":  # disks tell their own
             _note_terms(action, {**action.implied(options), **options})
+        elif action.undone_by == "start" and "for_ms" not in options:
+            where = f" --cluster {shlex.quote(cluster)}" if cluster else ""
+            note(
+                f"to start again: raftdeck node start {found.spec.names.join(result.nodes)}{where}"
+            )
 
     act.__doc__ = explain(action)
     return verb(action.word, example=action.example)(act)

@@ -122,3 +122,14 @@ def test_a_toy_kind_is_judged_through_its_own_transport(toy, home, verb, verdict
     (home / "result").mkdir(exist_ok=True)
     result = run_scenario(toy_scenario(f"node {verb} all --for 300ms"), 1, home / "result")
     assert result.verdict is verdict, result
+
+
+def test_a_kind_whose_verbs_need_power_loss_mode_must_have_that_setting(tmp_path, monkeypatch):
+    (tmp_path / "raftdeck_kind_cut.py").write_text(
+        "from cluster.kinds.protocol import NodeKind\n"
+        "KIND = NodeKind(name='cut', title='a cut', verbs=frozenset({'disk-powercut'}))\n"
+    )
+    monkeypatch.syspath_prepend(tmp_path)
+    with pytest.raises(UsageError, match='disk-powercut; add "power_loss" to the settings'):
+        load_kind("cut")
+    del sys.modules["raftdeck_kind_cut"]

@@ -4,13 +4,16 @@ from dataclasses import replace
 
 import pytest
 
+from cluster.faults.actions import ACTIONS
 from cluster.view.figures import figure_lines
 from cluster.view.frames import DiskRates
 from cluster.view.rates import Seen, rates_of
 from cluster.view.servers import user_document
 from cluster.view.tables import status_table
+from dashboard.presenter.pages.overview.charts import latency_chart
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import Size
+from dashboard.screen.chord import choices_for
 from node.status.disk import DiskSnapshot
 from node.status.metrics import NodeSnapshot
 from node.status.server import ServerSnapshot
@@ -22,7 +25,7 @@ def seen(at_s, doubt=""):
     """Each second has 250 syncs of 4 KiB."""
     disk = DiskSnapshot(
         fsyncs=250 * at_s, bytes_written=250 * 4096 * at_s, fsync_p50_ns=3_300_000,
-        fsync_p99_ns=7_700_000, unsynced_bytes=5 << 20, doubt=doubt,
+        fsync_p99_ns=7_700_000, unsynced_bytes=5 << 20, doubt=doubt, sync_latency_us=(0,) * 12 + (250 * at_s,),
     )  # fmt: skip
     server = ServerSnapshot(ready=True)
     return Seen(at_s, NodeSnapshot(1, 1, 101, at_s * 10**9, server=server, disk=disk))
@@ -63,3 +66,18 @@ def test_json_has_the_watched_figures_and_null_for_those_of_a_log():
     (node,) = user_document(watched())["nodes"]
     assert node["snapshot"]["disk"]["unsynced_bytes"] == 5 << 20
     assert (node["rates"]["disk"]["fsyncs_per_s"], node["rates"]["fsyncs_per_s"]) == (250, None)
+
+
+def test_the_chart_of_latencies_shows_the_syncs_of_a_watched_server():
+    picture = picture_of([watched()])
+    rows = latency_chart(picture, view_of("healthy"), Size(50, 6))
+    assert "█" in "".join(span[0] for row in rows for span in row)
+
+
+def test_the_fault_menu_promises_nothing_about_the_log_or_exit_code_of_a_server():
+    frame = watched()
+    verbs = [verb for verb in ACTIONS if verb.key and verb.name in frame.kind.verbs]
+    effects = " ".join(choice.effect for choice in choices_for(verbs, frame.node(1), frame))
+    assert "EIO" in effects
+    assert "exit" not in effects
+    assert " log" not in effects

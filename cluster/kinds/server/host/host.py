@@ -59,6 +59,10 @@ LOOPBACK_CHECK_S_MAX: Final = 30.0
 """The pause between two checks doubles up to this, because a server opens its ports early."""
 
 
+class _CallRefusedError(ServerError):
+    """The server has ended after a system call that the watcher refuses."""
+
+
 class Reader(Protocol):
     """Asks a server for its status. The module for an API is named like it, and takes the config and the layout."""
 
@@ -120,6 +124,8 @@ class Host:
             gc.freeze()
             if ended := await self._first_to_end(running):
                 advice = "" if ended.returncode else "; a server must stay in the foreground"
+                if excuse := self._disk.excuse():
+                    raise _CallRefusedError(f"{describe_end(ended)}{advice}; {excuse}")
                 raise ServerError(describe_end(ended) + advice)
         programs.terminate()
         while programs.look():  # the proxy goes on, because a leader hands over before it ends
@@ -298,5 +304,7 @@ def main() -> int:
     except (ServerError, StartError, CommandError, OSError) as error:
         _write("\n")  # the server may have left a line unfinished
         say(f"raftdeck: {error}")
-        return NodeExit.GUEST_FAILED
+        return (
+            NodeExit.CALL_REFUSED if isinstance(error, _CallRefusedError) else NodeExit.GUEST_FAILED
+        )
     return NodeExit.CLEAN

@@ -36,7 +36,7 @@ def _recent_syncs(picture: Picture) -> tuple[dict[int, Syncs], str]:
                 _grown(old.latency_us, new.latency_us),
             )
             recent[old.node] = new._replace(entries=entries, latency_us=latency_us)
-    if first is None or not any(any(one.entries) for one in recent.values()):
+    if first is None or not any(any(one.entries) or any(one.latency_us) for one in recent.values()):
         return totals, "since start"
     return recent, f"last {max(1, round((picture.now_ms - first.unix_ms) / 1000))} s"
 

@@ -1,6 +1,7 @@
 """The faults of disks and files reach a server from a recipe, and the own files of a user's program."""
 
 import contextlib
+import re
 import sys
 import threading
 from pathlib import Path
@@ -11,7 +12,14 @@ import pytest
 from cluster.chaos.deck import Deck, VerdictError
 from cluster.check.verdict import Verdict
 from cluster.supervisor.children.processes import NodeProgram
-from cluster.system.exits import OperationFailedError, UnsupportedFaultError
+from cluster.supervisor.inject.own_files import cut_own_files
+from cluster.system.exits import (
+    CommandError,
+    InconclusiveError,
+    OperationFailedError,
+    UnsupportedFaultError,
+)
+from node.disk.calls import numbers
 from node.disk.panel import Panel
 from node.disk.support import refusal
 from node.fault_fields import FILES, JOURNAL
@@ -63,7 +71,7 @@ def test_a_cut_loses_exactly_what_was_not_synced_whatever_came_before(watched):
         watched.wait_for(lambda x: x.node(1).disk and x.node(1).disk.unsynced_bytes == 4, WAIT_S)
         before()
         (note,) = watched.disk.powercut(1).notes
-        assert ("own files: 4 bytes" in note, words(watched)) == (True, "kept,")
+        assert ("own files: lost 4 bytes" in note, words(watched)) == (True, "kept,")
         watched.node.start(1)
     say(watched, "write stays")
     watched.node.restart(1)
@@ -129,7 +137,7 @@ def test_after_a_cut_in_doubt_even_a_crash_is_unknown(home):
     def cut(cluster):
         say(cluster, "write stays")
         Panel(cluster.spec.node_dir(1) / JOURNAL).cast_doubt("it hides")
-        cluster.disk.powercut(1)
+        assert "in doubt: it hides" in cluster.disk.powercut(1).notes[0]
         assert words(cluster) == "stays"
         cluster.node.start(1)
 
@@ -174,6 +182,11 @@ def test_a_program_passes_a_cut_only_if_it_syncs_its_own_file(home, arguments, v
     with contextlib.suppress(VerdictError):
         deck.play(home / "cut.toml", bin=[sys.executable, JOURNAL_NODE, *arguments])
     assert deck.results[0].verdict is verdict, deck.results[0]
+    has_hint = re.search(
+        r"hint: The cut at .* unsynced bytes? from n0\. Does", str(deck.results[0])
+    )
+    assert bool(has_hint) is (verdict is Verdict.FAIL)
+    assert "warning: the power cuts" not in str(deck.results[0])
 
 
 def test_a_cut_that_misses_the_own_files_of_a_program_is_no_pass(home, monkeypatch):
@@ -209,3 +222,105 @@ def test_the_fixture_watches_a_server_if_the_test_names_a_disk_fault(raftdeck, h
 def test_the_fixture_does_not_watch_the_server_of_another_test(raftdeck, home):
     with raftdeck.cluster(1, server=toy_recipe(home)) as cluster:
         assert not is_traced(cluster)
+
+
+def node_after(home, prelude):
+    """Return the command of a node that syncs its journal, after some Python of its own."""
+    (home / "node.py").write_text(
+        f"{prelude}\nimport runpy\nrunpy.run_path({str(JOURNAL_NODE)!r})\n"
+    )
+    return [sys.executable, home / "node.py", "sync"]
+
+
+MAPS = """
+import mmap, os
+file = os.open(os.environ["RAFTDECK_NODE_DIR"] + "/mapped", os.O_RDWR | os.O_CREAT)
+os.ftruncate(file, 1)
+memory = mmap.mmap(file, 1)
+"""
+ELSEWHERE = "import os; os.environ['RAFTDECK_NODE_DIR'] = os.path.dirname(__file__)"
+
+
+@needs_watcher
+@pytest.mark.parametrize(
+    ("prelude", "warning"),
+    [(MAPS, "did not reach all data of n0: .*mapped"), (ELSEWHERE, r"to \$RAFTDECK_NODE_DIR or")],
+    ids=["mapped", "elsewhere"],
+)
+def test_a_pass_warns_of_data_that_the_cuts_could_not_reach(home, prelude, warning):
+    deck = Deck(home)
+    with deck.cluster(1, bin=node_after(home, prelude)) as cluster:
+        cluster.disk.powercut("all")
+    (result,) = deck.results
+    assert result.verdict is Verdict.PASS
+    assert re.search(f"warning: the power cuts .*{warning}", str(result))
+
+
+def needs_aio(condition="True"):
+    call = f"ctypes.CDLL(None).syscall({numbers()['io_setup']}, 8, ctypes.byref(ctypes.c_ulong()))"
+    return f"import ctypes, os, sys\nif {condition} and {call}: sys.exit(1)"
+
+
+@needs_watcher
+def test_a_program_that_cannot_start_without_aio_is_inconclusive(home):
+    (home / "cut.toml").write_text(CUT)
+    with pytest.raises(InconclusiveError, match="may need io_setup"):
+        Deck(home).play(home / "cut.toml", bin=node_after(home, needs_aio()))
+
+
+@needs_watcher
+def test_a_later_end_after_a_refused_call_is_unknown(home):
+    deck, command = Deck(home), node_after(home, needs_aio("os.path.exists(__file__ + '.aio')"))
+    with contextlib.suppress(VerdictError), deck.cluster(1, bin=command) as cluster:
+        cluster.disk.powercut("all")
+        (home / "node.py.aio").touch()
+        with pytest.raises(CommandError):
+            cluster.node.start("all")
+    assert deck.results[0].verdict is Verdict.UNKNOWN, deck.results[0]
+    assert "may need io_setup" in str(deck.results[0])
+
+
+@needs_watcher
+def test_a_killed_or_frozen_server_loses_its_power_too(watched):
+    say(watched, "write lost")
+    watched.node.kill(1)
+    for _ in range(2):
+        watched.disk.powercut("all")
+        assert words(watched) == "kept,"
+    watched.node.start(1)
+    watched.node.pause(1)
+    assert "killed from outside; own files:" in watched.disk.torn("all").notes[0]
+    assert not any(fault.doubt for fault in watched.faults())
+
+
+@needs_watcher
+def test_the_latencies_of_a_watched_server_are_counted(watched):
+    watched.wait_for(lambda x: x.node(1).disk and sum(x.node(1).disk.sync_latency_us), WAIT_S)
+
+
+@needs_watcher
+def test_the_doubt_of_an_interrupted_cut_outlives_the_supervisor(home, monkeypatch):
+    recipe = toy_recipe(home)
+    with servers(home, recipe, nodes=1, power_loss=True) as cluster:
+        directory = cluster.spec.node_dir(1)
+    (directory / JOURNAL).mkdir()
+    with monkeypatch.context() as patched:  # as SIGKILL: the cut ends, and nothing cleans up
+        patched.setattr("node.disk.pending.cut", lambda *_: sys.exit())
+        patched.setattr("cluster.supervisor.inject.own_files._empty_journal", lambda _: None)
+        with pytest.raises(SystemExit):
+            cut_own_files(1, directory, None)
+    with servers(home, recipe, nodes=1, power_loss=True) as cluster:
+        assert [event.node for event in cluster.events() if event.kind == "doubt"] == [1]
+        assert "in the middle of a power cut" in cluster.disk.powercut(1).notes[0]
+
+
+def test_disk_flip_refuses_a_file_with_a_hard_link_outside(home):
+    with servers(home, toy_recipe(home), nodes=1) as cluster:
+        say(cluster, "write xxxx")
+        files = cluster.spec.node_dir(1) / FILES
+        (files / "inside").hardlink_to(files / "words.log")
+        cluster.disk.flip(1, files="*.log", offset=0, bit=0)
+        (home / "backup").hardlink_to(files / "words.log")
+        with pytest.raises(OperationFailedError, match="hard link outside"):
+            cluster.disk.flip(1, files="*.log")
+        assert (home / "backup").read_text() == "yxxx"
