@@ -56,6 +56,14 @@ def shell(disk, script):
     assert disk.start(["/bin/sh", "-ec", script], cwd=disk.root).wait() == 0
 
 
+def mark(path):
+    """Give a file an extended attribute, or skip the test."""
+    try:
+        os.setxattr(path, "user.mark", b"1")
+    except OSError as error:
+        pytest.skip(f"no extended attributes here: {error}")
+
+
 def contents(top: Path) -> dict:
     """Return the bytes of each file, the target of each symbolic link, and None for each directory."""
     found = {}

@@ -8,17 +8,10 @@ import pytest
 
 from node.disk import tree
 from node.disk.outcomes import Outcome
-from tests.node.disk.rig import contents, run
+from tests.node.disk.rig import contents, mark, run
 from tests.support.suites import EXTENDED
 
 pytestmark = pytest.mark.process
-
-
-def mark(path):
-    try:
-        os.setxattr(path, "user.mark", b"1")
-    except OSError as error:
-        pytest.skip(f"no extended attributes here: {error}")
 
 
 def looks(path):

@@ -22,7 +22,7 @@ from cluster.chaos.deck import VerdictError
 from cluster.system.exits import UnsupportedFaultError, UsageError
 from node.disk.calls import numbers
 from node.disk.support import refusal
-from tests.node.disk.test_copies import mark
+from tests.node.disk.rig import mark
 from tests.support.commands import RAFTDECK, call_raftdeck
 from tests.support.waiting import wait_until
 
