@@ -38,7 +38,7 @@ class Handovers:
             raise RefusalError(Problem.NOT_SEQUENCER)
         # A redirect between two terms of this node would let later batches overtake this one.
         if not sequencer or sequencer.term != core.term or core.hands_over or self._drains[group]:
-            raise RefusalError(Problem.NOT_READY, "the term is changing")
+            raise RefusalError(Problem.NOT_READY, "the term changes")
         self._count(group, 1)
         try:
             reply = await sequencer.append(request)
