@@ -13,6 +13,7 @@ import click
 
 from cluster.system.exits import CommandError, Exit, is_interrupt
 from cluster.system.names import NUMBERED
+from cluster.system.set_aside import undo_interrupted_recovery
 from dashboard.cli.common import guests, servers
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
@@ -173,6 +174,7 @@ def chosen_spec(given: dict[str, Any]) -> ClusterSpec:
         data_dir = Path(given.pop("data")).expanduser().absolute()
     else:
         data_dir = default_data_dir(given.get("name", DEFAULT_NAME))
+    undo_interrupted_recovery(data_dir)
     found = load_spec(data_dir)
     base = found or ClusterSpec(name=given.get("name", DEFAULT_NAME), data_dir=data_dir)
     policy = {name: given.pop(name) for name in _POLICY if name in given}
