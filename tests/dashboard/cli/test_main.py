@@ -428,6 +428,7 @@ def missing(name):
 def test_every_exit_of_a_node_maps_to_one_of_a_verb():
     assert {code: exit_of_node(code) for code in NodeExit} == {
         NodeExit.GUEST_FAILED: Exit.FAILED,
+        NodeExit.CALL_REFUSED: Exit.UNKNOWN,
         NodeExit.CLEAN: Exit.HELD,
         NodeExit.USAGE: Exit.USAGE,
         NodeExit.CORRUPT_LOG: Exit.FAILED,
