@@ -59,6 +59,7 @@ def test_an_interrupted_recovery_can_be_repeated_and_leaves_nothing_else(moments
 
 def test_a_start_after_an_interrupted_recovery_finds_the_old_cluster(moments, caplog):
     old = load_spec(moments("first"))
+    assert chosen_spec({"data": moments("second")}) == old
 
     moments("second")
     with LocalCluster.launch(old):
