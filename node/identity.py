@@ -11,6 +11,7 @@ The file is written atomically: temporary file, fsync, rename, fsync of the dire
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 from dataclasses import dataclass
@@ -135,7 +136,8 @@ def make_directory(path: Path) -> None:
     missing = [each for each in (path, *path.parents) if not each.exists()]
     path.mkdir(parents=True, exist_ok=True, mode=0o700)
     for made in reversed(missing):
-        sync_path(made.parent)
+        with contextlib.suppress(PermissionError):  # a parent that cannot be read cannot be synced
+            sync_path(made.parent)
 
 
 def write_atomically(path: Path, text: str | bytes) -> None:

@@ -2,14 +2,13 @@
 
     DIR  →  DIR.before-recovery          DIR.recovered-ID  →  DIR
 
-After a kill or a power cut between them there is no DIR, and `up` would create an empty cluster in its place. ID
-is from the id of the old cluster, so the two directories identify that state. The next command undoes the first rename.
+After a kill or a power cut between them there is no DIR, and `up` would create an empty cluster in its place. So the
+new directory first gets a file with the name to which the old one goes, and the next command undoes the first rename.
 """
 
 from __future__ import annotations
 
 import glob
-import json
 import logging
 import os
 import shutil
@@ -17,11 +16,13 @@ from pathlib import Path
 from typing import Final
 
 from cluster.system.exits import UnfitEnvironmentError
-from cluster.system.paths import DATA_LOCK_FILE, SPEC_FILE, FileLock
+from cluster.system.paths import DATA_LOCK_FILE, FileLock
 from wal.common.system.sync import sync_path
 
 ASIDE: Final = "before-recovery"
 """The old directory of cluster `deck` becomes `deck.before-recovery`."""
+REPLACES_FILE: Final = "REPLACES"
+"""In the new directory, until it has taken the place of the old one."""
 
 
 def recovered_path(data_dir: Path, old_cluster_id: str) -> Path:
@@ -29,18 +30,21 @@ def recovered_path(data_dir: Path, old_cluster_id: str) -> Path:
     return data_dir.with_name(f"{data_dir.name}.recovered-{old_cluster_id[:8]}")
 
 
+def has_run(made: Path) -> bool:
+    """Tell whether somebody has started a directory that an interrupted `recover` left. It may have new writes."""
+    return (made / "supervisor.log").exists() or FileLock.is_held(made / DATA_LOCK_FILE)
+
+
 def undo_interrupted_recovery(data_dir: Path) -> None:
     """Put the old directory back if `recover` ended between its renames. Raises `UnfitEnvironmentError`."""
     if os.path.lexists(data_dir):
         return
-    for aside in data_dir.parent.glob(f"{glob.escape(data_dir.name)}.{ASIDE}*"):
+    for made in data_dir.parent.glob(f"{glob.escape(data_dir.name)}.recovered-*"):
         try:
-            made = recovered_path(
-                data_dir, json.loads((aside / SPEC_FILE).read_bytes())["cluster_id"]
-            )
-        except (OSError, ValueError, KeyError, TypeError, RecursionError):
-            continue  # `recover` has read this file, so it did not rename this directory
-        if not made.is_dir():
+            aside = data_dir.with_name((made / REPLACES_FILE).read_text("utf-8"))
+        except (OSError, ValueError):
+            continue  # it is not from `recover`, or that had not reached the renames
+        if not aside.name.startswith(f"{data_dir.name}.{ASIDE}") or not aside.is_dir():
             continue
         if FileLock.is_held(aside / DATA_LOCK_FILE):
             raise UnfitEnvironmentError(f"{data_dir} is being recovered, or {aside} is in use")
@@ -48,12 +52,16 @@ def undo_interrupted_recovery(data_dir: Path) -> None:
             aside.rename(data_dir)
             sync_path(data_dir.parent)
         except OSError as error:
+            if isinstance(error, FileNotFoundError) and data_dir.is_dir():
+                return  # another command was faster
             raise UnfitEnvironmentError(
                 f"raftdeck recover was interrupted, and {aside} cannot be put back"
                 f" ({error.strerror}); rename it to {data_dir}"
             ) from None
-        shutil.rmtree(made, ignore_errors=True)
-        logging.getLogger(__name__).warning(
-            "raftdeck recover was interrupted; %s has its old data again", data_dir
-        )
+        text = f"raftdeck recover was interrupted; {data_dir} has its old data again"
+        if has_run(made):
+            text += f", and {made} stays, because it has run since"
+        else:
+            shutil.rmtree(made, ignore_errors=True)
+        logging.getLogger(__name__).warning("%s", text)
         return

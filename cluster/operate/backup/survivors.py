@@ -45,12 +45,19 @@ from cluster.spec import load_spec, require_extra
 from cluster.system.closing import Closing
 from cluster.system.exits import OperationFailedError, UnfitEnvironmentError, UsageError
 from cluster.system.paths import DATA_LOCK_FILE, FileLock, Holder, holder_of_data, how_to_end
-from cluster.system.set_aside import ASIDE, recovered_path, undo_interrupted_recovery
+from cluster.system.set_aside import (
+    ASIDE,
+    REPLACES_FILE,
+    has_run,
+    recovered_path,
+    undo_interrupted_recovery,
+)
 from node.config import DISK_ENGINES
 from node.console import say
 from node.dlog.epochs import PartitionState
 from node.engines.directory import EngineDirectory
 from node.exits import StartError
+from node.identity import write_atomically
 from node.kv.chunks import SnapshotTotals
 from node.raft.quorum import is_quorum
 from node.raft.types import LogStart, Membership, NodeId
@@ -163,9 +170,14 @@ class LostCluster(Closing):
         place = self.spec.data_dir
         made = recovered_path(place, self.spec.cluster_id)
         aside = _free_name(place.with_name(f"{place.name}.{ASIDE}"))
+        if has_run(made):
+            raise UnfitEnvironmentError(
+                f"{made} is from an interrupted recovery, and has run since; rename or remove it first"
+            )
         try:
             shutil.rmtree(made, ignore_errors=True)  # an interrupted recovery has left it
             restore_cluster(self, new_cluster(self.spec, self.spec.name, made, nodes), show=show)
+            write_atomically(made / REPLACES_FILE, aside.name)
             place.rename(aside)
             made.rename(place)
         except BaseException as error:  # also Ctrl-C between the two
@@ -181,6 +193,7 @@ class LostCluster(Closing):
         self._lock.path = aside / DATA_LOCK_FILE
         try:
             self._fs.sync_dir(str(place.parent))
+            (place / REPLACES_FILE).unlink()  # only now can no cut undo the second rename
         except OSError as error:
             raise UnfitEnvironmentError(
                 f"{place.parent}: cannot be synced ({error.strerror}), so a power cut may undo the"

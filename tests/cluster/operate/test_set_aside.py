@@ -9,6 +9,7 @@ import pytest
 from cluster import LocalCluster
 from cluster.spec import load_spec
 from cluster.system.paths import default_data_dir
+from cluster.system.set_aside import undo_interrupted_recovery
 from dashboard.cli.everyday.up import chosen_spec
 from tests.cluster.operate.restored import started
 from tests.support.commands import call_raftdeck
@@ -65,3 +66,26 @@ def test_a_start_after_an_interrupted_recovery_finds_the_old_cluster(moments, ca
     with LocalCluster.launch(old):
         assert [x.name for x in old.data_dir.parent.iterdir()] == ["lost"]
     assert "recover was interrupted" in caplog.text
+
+
+def test_only_the_directory_that_was_set_aside_returns(moments):
+    data = moments("second")
+    aside = data.with_name("lost.before-recovery")
+    for suffix in ("-2", "-monday", ".bak", "_old"):
+        shutil.copytree(aside, aside.with_name(aside.name + suffix), symlinks=True)
+    (aside / "newest").touch()
+    undo_interrupted_recovery(data)
+    assert (data / "newest").exists()
+
+
+@pytest.mark.parametrize("moment", ["first", "second"])
+def test_a_leftover_that_somebody_has_started_is_kept(moments, moment):
+    data = moments(moment)
+    (made,) = data.parent.glob("lost.recovered-*")
+    with started(made) as (_, admin):
+        admin.map.put(b"key", b"newer")
+    code, _, error = call_raftdeck("recover", data, "-n", 1, "--yes")
+    assert (code, "has run since" in error) == (4, True), error
+    assert data.is_dir()
+    with started(made) as (_, admin):
+        assert admin.map.get(b"key").item.value == b"newer"
