@@ -33,7 +33,7 @@ from cluster.local import LocalCluster
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.arguments import check_integer, check_type
 from cluster.system.endpoints import APIS
-from cluster.system.exits import UnsupportedFaultError, UsageError
+from cluster.system.exits import InconclusiveError, UnsupportedFaultError, UsageError
 from cluster.system.text import printable
 from node.disk.outcomes import Model
 from node.disk.support import refusal as watcher_refusal
@@ -136,7 +136,17 @@ class Deck:
             )
             cluster.seeds = random.Random(self.seed)
             prelude_ms = 0 if isinstance(cluster, Borrowed) else PRELUDE_MS
-            run = Run(cluster, evidence, directory, prelude_ms=prelude_ms)
+            try:
+                run = Run(cluster, evidence, directory, prelude_ms=prelude_ms)
+            except InconclusiveError:  # the program needs a call that the watcher refuses
+                if bin is None or program is None or "power_loss" in settings:
+                    raise
+                running.close()
+                cluster = running.enter_context(
+                    LocalCluster.launch(spec, program.watching(files=False))
+                )
+                cluster.seeds = random.Random(self.seed)
+                run = Run(cluster, evidence, directory)
             try:
                 with run, _noting_failure(evidence):
                     if workload is not None:

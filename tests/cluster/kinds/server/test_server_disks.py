@@ -269,6 +269,14 @@ def test_a_program_that_cannot_start_without_aio_is_inconclusive(home):
 
 
 @needs_watcher
+def test_the_fixture_does_not_watch_a_program_that_cannot_start_without_aio(home):
+    deck = Deck(home)
+    with deck.cluster(1, bin=node_after(home, needs_aio())) as cluster:
+        assert cluster.frame().node(1).fresh
+    assert deck.results[0].verdict is Verdict.PASS
+
+
+@needs_watcher
 def test_a_later_end_after_a_refused_call_is_unknown(home):
     deck, command = Deck(home), node_after(home, needs_aio("os.path.exists(__file__ + '.aio')"))
     with contextlib.suppress(VerdictError), deck.cluster(1, bin=command) as cluster:
