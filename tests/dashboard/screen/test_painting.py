@@ -172,6 +172,9 @@ def test_signs_of_two_cells_or_none_move_nothing(make_rig):
 def test_a_full_terminal_is_painted_later_and_is_never_given_to_the_event_loop(rig, monkeypatch):
     async def story(app, pilot):
         await assert_exact(app, pilot, "before")
+        await until(
+            app, lambda: "q quit" in app.terminal.text
+        )  # Textual draws its footer by itself
         looks, room = [], []
         monkeypatch.setattr("dashboard.screen.app.writable", lambda *_: looks.append(1) or room)
         monkeypatch.setattr(asyncio.get_running_loop(), "add_writer", None)

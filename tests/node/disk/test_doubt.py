@@ -1,9 +1,11 @@
 """A sync is seen, or refused, or the cut is refused. So a correct program is never blamed."""
 
+import ctypes
 import errno
 import os
 import platform
 import struct
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -59,9 +61,16 @@ def test_a_program_that_uses_ptrace_refuses_the_cut(disk):
     assert_refused(disk, "uses ptrace")
 
 
-@pytest.mark.skipif(os.geteuid() == 0, reason="root can inspect every process")
 def test_a_process_that_cannot_be_inspected_refuses_the_cut(disk):
-    run(disk, WRITE + "libc.prctl(4, 0, 0, 0, 0); os.fsync(os.open('f', 0))")
+    def without_the_right_to_inspect():
+        if (
+            os.geteuid() == 0
+        ):  # PR_CAPBSET_DROP of CAP_SYS_PTRACE, for the children of this thread alone
+            assert not ctypes.CDLL(None).prctl(24, ctypes.c_ulong(19), 0, 0, 0)
+        run(disk, WRITE + "libc.prctl(4, 0, 0, 0, 0); os.fsync(os.open('f', 0))")
+
+    with ThreadPoolExecutor(1) as thread:
+        thread.submit(without_the_right_to_inspect).result()
     assert_refused(disk, "PR_SET_DUMPABLE")
 
 
