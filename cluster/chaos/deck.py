@@ -30,6 +30,7 @@ from cluster.kinds.built_in.pool import Borrowed, ClusterPool, can_share
 from cluster.kinds.server.fitting import KAFKA_PACE, adapted
 from cluster.kinds.server.settings import server_of, take_server
 from cluster.local import LocalCluster
+from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.arguments import check_integer, check_type
 from cluster.system.endpoints import APIS
@@ -118,13 +119,7 @@ class Deck:
         program = real_nodes or program_for(scenario, bin)
         directory = new_directory(Path(expand_home(self.out)), self.name, self.seed)
         evidence = Evidence(scenario, self.seed, command=command_of(bin))
-        defaults: dict[str, Any] = {"power_loss": not real_nodes, "server": scenario.cluster.server}
-        if real_nodes and self.watches_disks and not watcher_refusal():
-            defaults["power_loss"] = True
-        spec = replace(spec_of(scenario, self.seed, directory), **defaults | settings)
-        imitates = (spec.realistic or spec.failover_ms) and not real_nodes
-        for warning in spec.idle_settings() if imitates else ():
-            warnings.warn(f"raftdeck: {warning}", stacklevel=3)
+        spec = self._spec(scenario, directory, settings)
         pool = self.pool if shared and can_share(spec) and "data_dir" not in settings else None
         if pool is None and self.pool is not None:
             self.pool.close()  # its idle cluster may have the same name or ports
@@ -142,9 +137,8 @@ class Deck:
                 if bin is None or program is None or "power_loss" in settings:
                     raise
                 running.close()
-                cluster = running.enter_context(
-                    LocalCluster.launch(spec, program.watching(files=False))
-                )
+                program = program.watching(files=False)
+                cluster = running.enter_context(LocalCluster.launch(spec, program))
                 cluster.seeds = random.Random(self.seed)
                 run = Run(cluster, evidence, directory)
             try:
@@ -209,6 +203,19 @@ class Deck:
         __tracebackhide__ = True
         plan = plan_of(command, check, setup, model, time_limit_s)
         return self._demand(run_crash_test(plan, self.seed, Path(expand_home(self.out))))
+
+    def _spec(
+        self, scenario: Scenario, directory: Path, settings: Mapping[str, Any]
+    ) -> ClusterSpec:
+        """Return the cluster of `cluster`, and warn of settings that have no effect."""
+        server = scenario.cluster.server
+        power_loss = not server or (self.watches_disks and not watcher_refusal())
+        chosen: dict[str, Any] = {"power_loss": power_loss, "server": server, **settings}
+        spec = replace(spec_of(scenario, self.seed, directory), **chosen)
+        if (spec.realistic or spec.failover_ms) and not server:
+            for warning in spec.idle_settings():
+                warnings.warn(f"raftdeck: {warning}", stacklevel=4)
+        return spec
 
     def _server(
         self, apis: Sequence[str], real: bool | None, server: Program | None, bin: Program | None
