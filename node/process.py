@@ -42,7 +42,7 @@ from node.lanes.admin import AdminError, AdminLane
 from node.lanes.admission import CLIENTS_SHARE, PEERS_SHARE, Admission
 from node.lanes.codec import Sender
 from node.lanes.lives import life_number
-from node.lanes.peers import PEER_LANES, PeerTransport, bind_router
+from node.lanes.peers import PEER_LANES, PeerTransport
 from node.lanes.relay import RelayingLane
 from node.lanes.tcp import CurveLanes
 from node.limits import (
@@ -58,7 +58,7 @@ from node.raft.messages import Message
 from node.raft.types import GroupId, NodeId, Role
 from node.relief import Relief
 from node.runtime import GroupRuntime
-from node.sockets import Socket
+from node.sockets import Socket, bind_router
 from node.status.entries import NewestEntries
 from node.status.metrics import GroupSnapshot
 from node.status.status import StatusSource, group_row, row_key, snapshot

@@ -1,4 +1,4 @@
-"""Sends and receives the parts of a ZeroMQ message without blocking, and waits until that is possible.
+"""Binds a ROUTER, sends and receives the parts of a ZeroMQ message without blocking, and waits until that is possible.
 
 pyzmq's `send_multipart` and `recv_multipart` compute with enums for each part. That takes 2 to 6 µs, which
 is more than the part itself takes. These functions use plain numbers.
@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import zmq
 
+from node.limits import PEER_HIGH_WATER_MARK
 from node.system.waiting import readable
 from wal.common.system.clock import monotonic
 
@@ -75,3 +76,24 @@ def send_parts(socket: Socket, parts: Sequence[Any]) -> None:
         frame: Any = part.obj if type(part) is memoryview else None
         is_whole = type(frame) is zmq.Frame and len(frame) == len(part)
         socket.send(frame if is_whole else part, _NOW_AND_MORE if left else _NOW)
+
+
+def bind_router(context: zmq.Context[Any], endpoint: str, frame_bytes_max: int) -> Socket:
+    """Return a ROUTER bound to `endpoint`. Its parts are limited, and it has no linger.
+
+    A send to a peer that is gone or does not read raises an error (MANDATORY), so that it can be
+    counted. Raises ZMQError if the endpoint cannot be bound; then the socket is closed.
+    """
+    socket: Socket = context.socket(zmq.ROUTER)
+    socket.setsockopt(zmq.LINGER, 0)
+    socket.setsockopt(zmq.ROUTER_HANDOVER, 1)
+    socket.setsockopt(zmq.ROUTER_MANDATORY, 1)
+    socket.setsockopt(zmq.MAXMSGSIZE, frame_bytes_max)
+    socket.setsockopt(zmq.RCVHWM, PEER_HIGH_WATER_MARK)
+    socket.setsockopt(zmq.SNDHWM, PEER_HIGH_WATER_MARK)
+    try:
+        socket.bind(endpoint)
+    except zmq.ZMQError:
+        socket.close()
+        raise
+    return socket

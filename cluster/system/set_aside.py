@@ -9,9 +9,7 @@ new directory first gets a file with the name to which the old one goes, and the
 from __future__ import annotations
 
 import glob
-import logging
 import os
-import shutil
 from pathlib import Path
 from typing import Final
 
@@ -58,6 +56,9 @@ def undo_interrupted_recovery(data_dir: Path) -> None:
                 f"raftdeck recover was interrupted, and {aside} cannot be put back"
                 f" ({error.strerror}); rename it to {data_dir}"
             ) from None
+        import logging  # not at the top, because every `up` loads this module
+        import shutil
+
         text = f"raftdeck recover was interrupted; {data_dir} has its old data again"
         if has_run(made):
             text += f", and {made} stays, because it has run since"

@@ -40,8 +40,7 @@ from node.guest.streams import QUEUE_BYTES_MAX, Stream, Streams
 from node.guest.wire import RAFTDECK, WAL, Envelope, Head, MistakeError, decode_line, envelope_of
 from node.host_disk import HostDisk, wants_watching
 from node.lanes.admin import MESSAGE_BYTES_MAX, AdminError, AdminLane
-from node.lanes.peers import bind_router
-from node.sockets import Socket, has_message
+from node.sockets import Socket, bind_router, has_message
 from node.status.log import log_snapshot
 from node.status.metrics import NodeSnapshot, WalSnapshot, plain
 from node.storage.guard import read_end

@@ -88,27 +88,6 @@ class LaneCounters:
     """Received before."""
 
 
-def bind_router(context: zmq.Context[Any], endpoint: str, frame_bytes_max: int) -> Socket:
-    """Return a ROUTER bound to `endpoint`. Its parts are limited, and it has no linger.
-
-    A send to a peer that is gone or does not read raises an error (MANDATORY), so that it can be
-    counted. Raises ZMQError if the endpoint cannot be bound; then the socket is closed.
-    """
-    socket: Socket = context.socket(zmq.ROUTER)
-    socket.setsockopt(zmq.LINGER, 0)
-    socket.setsockopt(zmq.ROUTER_HANDOVER, 1)
-    socket.setsockopt(zmq.ROUTER_MANDATORY, 1)
-    socket.setsockopt(zmq.MAXMSGSIZE, frame_bytes_max)
-    socket.setsockopt(zmq.RCVHWM, PEER_HIGH_WATER_MARK)
-    socket.setsockopt(zmq.SNDHWM, PEER_HIGH_WATER_MARK)
-    try:
-        socket.bind(endpoint)
-    except zmq.ZMQError:
-        socket.close()
-        raise
-    return socket
-
-
 class _Lane:
     """One lane: where it receives, and its connections to the peers."""
 

@@ -12,8 +12,7 @@ import zmq
 
 from node.lanes.client_wire import encode_write_request
 from node.lanes.clients import ClientLane
-from node.lanes.peers import bind_router
-from node.sockets import has_message
+from node.sockets import bind_router, has_message
 from node.waiter import Waiter
 from tests.node.rig import CLUSTER, SESSION, Node, write_of
 

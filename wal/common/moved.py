@@ -802,6 +802,7 @@ MOVED: Final[dict[str, str]] = {
     "node.kv.model:Result": "node.kv.model:StoreResult",
     "node.lanes.admission:DESCRIPTORS_MAX": "wal.common.system.machine",
     "node.lanes.admission:raised_limit": "wal.common.system.machine:raise_descriptor_limit",
+    "node.lanes.peers:bind_router": "node.sockets",
     "node.lifeline": "wal.common.system.orphans",
     "node.limits:FORGET_JITTER_NS": "node.limits:FORGET_SPREAD_NS",
     "node.metrics": "node.status.metrics",

@@ -24,7 +24,6 @@ from node.lanes.client_wire import (
     encode_write_request,
 )
 from node.lanes.clients import ClientLane
-from node.lanes.peers import bind_router
 from node.limits import (
     DRAIN_FRAMES_MAX,
     PEER_FRAME_BYTES_MAX,
@@ -33,6 +32,7 @@ from node.limits import (
     REQUESTS_BYTES_PER_TURN_MAX,
 )
 from node.raft.types import GroupId
+from node.sockets import bind_router
 from tests.node.mutants import mutants
 from tests.node.rig import (
     CLUSTER,

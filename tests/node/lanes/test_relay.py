@@ -20,11 +20,10 @@ from node.lanes.client_wire import (
 )
 from node.lanes.codec import Sender, WireError, decode_peer_frame, encode_alone
 from node.lanes.faulty import FaultyLinks, with_flipped_bit
-from node.lanes.peers import bind_router
 from node.lanes.relay import RelayingLane
 from node.limits import PEER_FRAME_BYTES_MAX
 from node.raft.types import FOREVER
-from node.sockets import receive_parts
+from node.sockets import bind_router, receive_parts
 
 CLUSTER = bytes(range(16))
 

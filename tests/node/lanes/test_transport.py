@@ -14,7 +14,7 @@ from msgspec import structs
 
 from node.lanes.codec import Sender, decode_peer_frame, encode_bulk, encode_control
 from node.lanes.lives import SUPERSEDED_NS
-from node.lanes.peers import PEER_LANES, PeerTransport, bind_router
+from node.lanes.peers import PEER_LANES, PeerTransport
 from node.limits import (
     DRAIN_CONTROL_BYTES_MAX,
     DRAIN_FRAMES_MAX,
@@ -24,7 +24,7 @@ from node.limits import (
 )
 from node.raft.messages import Append, Heartbeat, Message
 from node.raft.types import Batch, Buffer, GroupId, Index, NodeId, Term
-from node.sockets import send_parts
+from node.sockets import bind_router, send_parts
 from tests.node.mutants import DEEP, SEAL_BYTES, peer_mutants
 from tests.node.rig import CLUSTER, batch_of
 

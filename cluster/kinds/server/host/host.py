@@ -40,8 +40,7 @@ from node.exits import NodeExit, StartError
 from node.host_disk import HostDisk, wants_watching
 from node.identity import write_atomically
 from node.lanes.admin import MESSAGE_BYTES_MAX, AdminLane
-from node.lanes.peers import bind_router
-from node.sockets import has_message
+from node.sockets import bind_router, has_message
 from node.status.metrics import NodeSnapshot, plain
 from node.status.server import ServerSnapshot
 from node.status.wire import PEER_FIELDS

@@ -21,7 +21,7 @@ from node.kv.commands import OutcomeCode
 from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome
 from node.lanes.admin import MESSAGE_BYTES_MAX, AdminLane, Verb, decode_reply, encode_request
-from node.lanes.peers import bind_router
+from node.sockets import bind_router
 from node.status.metrics import NodeSnapshot
 from node.system.orphans import die_with_parent
 
