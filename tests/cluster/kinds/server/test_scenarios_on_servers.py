@@ -135,12 +135,12 @@ SUITE = """
 import pytest
 
 @pytest.fixture
-def full(raftdeck):
+def skewed(raftdeck):
     with raftdeck.etcd(1, realistic=True, shared=True, failover_ms=500) as cluster:
         assert cluster.spec.server == "etcd"
-        yield cluster.disk.full("n1")
+        yield cluster.clock.jump("n1")
 
-def test_in_a_fixture(full): ...
+def test_in_a_fixture(skewed): ...
 
 def test_in_the_test(raftdeck):
     with raftdeck.etcd(1) as cluster:
@@ -173,7 +173,7 @@ def test_the_option_for_a_suite_skips_only_impossible_faults(pinned_etcd, home):
     said = subprocess.run(command, cwd=home, capture_output=True, text=True, check=False).stdout
     assert "= 1 failed, 1 passed, 3 skipped in" in said, said
     assert "FAILED test_suite.py::test_typo" in said
-    assert "test_suite.py:10: disk full does not work with --server" in said
+    assert "test_suite.py:10: clock jump does not work with --server" in said
     assert "test_suite.py:12: client fail does not work with --server" in said
 
 
