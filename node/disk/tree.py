@@ -100,7 +100,7 @@ def remove(top: Path) -> None:
 
 def metadata_of(path: Path, status: os.stat_result) -> Metadata:
     """Return what a name has besides its content. Raises OSError."""
-    attributes = {}
+    attributes: dict[str, bytes] = {}
     if sys.platform == "linux" and (names := _attribute_names(path)):
         with permitted(path, os.R_OK):
             attributes = {name: os.getxattr(path, name, follow_symlinks=False) for name in names}
@@ -110,11 +110,12 @@ def metadata_of(path: Path, status: os.stat_result) -> Metadata:
 
 def _attribute_names(path: Path) -> list[str]:
     try:
-        return os.listxattr(path, follow_symlinks=False) if sys.platform == "linux" else []
+        if sys.platform == "linux":
+            return os.listxattr(path, follow_symlinks=False)
     except OSError as error:
         if error.errno != errno.ENOTSUP:
             raise
-        return []
+    return []
 
 
 def set_metadata(path: Path, wanted: Metadata) -> None:
