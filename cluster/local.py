@@ -39,7 +39,6 @@ from cluster.faults.typed_verbs import (
     NetVerbs,
     NodeVerbs,
 )
-from cluster.kinds.names import load_code
 from cluster.knobs.pace import is_slowed
 from cluster.knobs.typed import KnobValues
 from cluster.spec import KEEPERS_S, ClusterSpec
@@ -58,6 +57,7 @@ from cluster.system.exits import (
     WaitTimeoutError,
     exit_of_node,
 )
+from cluster.system.kinds.names import load_code
 from cluster.system.known import how_to_begin
 from cluster.system.late import LateModule
 from cluster.system.names import NUMBERED, NodeNames

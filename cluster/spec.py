@@ -23,8 +23,6 @@ from pathlib import Path
 from random import SystemRandom
 from typing import Any, Final
 
-from cluster.kinds.names import DEFAULT_KIND, kind_of
-from cluster.kinds.protocol import FREE_SETTINGS, NodeKind
 from cluster.system.endpoints import APIS, HOST, SERVICE_PORTS, SERVICES, Api, Service
 from cluster.system.exits import (
     CommandError,
@@ -33,6 +31,8 @@ from cluster.system.exits import (
     UnsupportedFaultError,
     UsageError,
 )
+from cluster.system.kinds.names import DEFAULT_KIND, kind_of
+from cluster.system.kinds.protocol import FREE_SETTINGS, NodeKind
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.system.parts import Part, describe_sizes
 from cluster.system.paths import SPEC_FILE, check_name

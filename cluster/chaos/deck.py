@@ -21,9 +21,11 @@ from cluster.chaos.crash.run import run_crash_test
 from cluster.chaos.evidence import REPORT, Evidence, new_directory
 from cluster.chaos.inspector import PRELUDE_MS
 from cluster.chaos.judges import RunResult
+from cluster.chaos.plan import for_nodes, spec_of
 from cluster.chaos.programs import Program, command_of, program_for
 from cluster.chaos.report import conclude
-from cluster.chaos.run import Run, for_nodes, run_scenario, spec_of
+from cluster.chaos.run import Run
+from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario import Scenario, check, load
 from cluster.chaos.workloads.catalog import located
 from cluster.check.verdict import Finding, Verdict

@@ -13,12 +13,12 @@ from typing import Final
 
 import msgspec
 
-from cluster.kinds.names import load_code
 from cluster.load.guard import LoadGuard
 from cluster.load.live import LiveLoad, LogTarget, Target
 from cluster.local import ACT_TIMEOUT_S, LocalCluster
 from cluster.supervisor.control import Control
 from cluster.system.exits import CommandError
+from cluster.system.kinds.names import load_code
 from cluster.view.knobs import Knobs
 from wal.common.system.clock import monotonic
 

@@ -11,7 +11,7 @@ from typing import Final
 
 from cluster.chaos.kinds import OF_LINKS, NemesisKind
 from cluster.faults.options import DIRECTIONS
-from cluster.kinds.protocol import NodeKind
+from cluster.system.kinds.protocol import NodeKind
 from cluster.system.names import NUMBERED, NodeNames
 from node.faults import FOR_MS_MAX
 from wal.faults.draws import Stream

@@ -1,4 +1,4 @@
-"""How a test runs, judges and reports a kind of node. Each kind has a `Profile` (`cluster.kinds.protocol.Code`)."""
+"""How a test runs, judges and reports a kind of node. Each kind has a `Profile` (`cluster.system.kinds.protocol.Code`)."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from cluster.check.budget import Budget
 from cluster.check.history import History
 from cluster.check.judge import Judgement
 from cluster.check.verdict import Finding
-from cluster.kinds.names import load_code
-from cluster.kinds.protocol import NodeKind
 from cluster.local import LocalCluster
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import UnsupportedFaultError, UsageError
+from cluster.system.kinds.names import load_code
+from cluster.system.kinds.protocol import NodeKind
 from cluster.view.frames import FaultTruth
 
 

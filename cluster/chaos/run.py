@@ -1,155 +1,42 @@
-"""One test on real processes: start a cluster, watch it, heal it, and write the evidence.
+"""One test on real processes: watch a cluster, heal it, and write the evidence.
 
-`run_scenario` plays a scenario file. `Run` is the same for a program that causes its own faults.
+`play` plays the steps of a scenario in a `Run`. A user's test causes its own faults instead.
 """
 
 from __future__ import annotations
 
 import contextlib
 import os
-import secrets
 import shutil
 import threading
 import time
-from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import psutil
 
 from cluster.chaos.clients import Clients
 from cluster.chaos.evidence import HISTORY, Evidence
-from cluster.chaos.findings import ADVICE, KEPT_UP
 from cluster.chaos.inspector import PRELUDE_MS, TICK_S, Inspector
-from cluster.chaos.judges import RunResult
 from cluster.chaos.player import heal_all
 from cluster.chaos.profiles import profile_for, profile_of
-from cluster.chaos.programs import Program, command_of, program_for
-from cluster.chaos.report import conclude
-from cluster.chaos.scenario import Scenario, parse_command
-from cluster.chaos.traffic import unused_keys
-from cluster.chaos.tuned import tuned
 from cluster.check.verdict import Finding, Verdict
-from cluster.kinds.names import DEFAULT_KIND
 from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec
-from cluster.supervisor.children.processes import NodeProgram
 from cluster.supervisor.control import LateSupervisorError, MessageFeed
 from cluster.system.closing import Closing, close_before_exit
-from cluster.system.endpoints import APIS
-from cluster.system.exits import CommandError, UsageError
-from cluster.system.features import require
+from cluster.system.exits import CommandError
 from cluster.system.names import NUMBERED
 from cluster.system.own_client import CLIENT_LOGS
 from node.config import BADGER
 from node.system.family import children_of
-from node.system.features import lacking, refusal
-from wal import SyncPolicy
 from wal.common.system.clock import monotonic_ns, time_ns
 
 STRIKE_S: Final = 3.0
 """How long the end waits for a fault that has not struck yet."""
-_OF_ANY_CLUSTER: Final = ("nodes", "nodes_min", "groups", "server", "kind")
-"""The keys of `[cluster]` that are fitted to a running cluster."""
-_ONLY_OWN_CLIENTS: Final = (
-    "only raftdeck's own clients were judged; for a verdict on your program, use: raftdeck run"
-)
 
 
-def run_scenario(
-    scenario: Scenario,
-    seed: int,
-    directory: Path,
-    tell: Callable[[str], None] = lambda _: None,
-    *,
-    cluster: LocalCluster | None = None,
-    program: NodeProgram | None = None,
-    on: str = "",
-    bin: Program | None = None,
-    log: Collection[str] = (),
-) -> RunResult:
-    """Play a scenario, write its report into `directory`, and return the verdicts.
-
-    Without a `cluster` it starts one, whose nodes may be another `program`, or `on` Ray. With `bin`, they are a
-    user's program, and `tell` also gets what `log` names (see `Output`). Raises `CommandError`.
-    """
-    program = program_for(scenario, bin) or program
-    if cluster is not None and any(
-        profile_for(kind).needs_new_nodes for kind in (scenario.kind, cluster.spec.kind)
-    ):
-        raise UsageError(
-            "a test of your own node needs new nodes that have no state: leave out --cluster"
-        )
-    scenario = for_nodes(scenario, program, cluster)
-    evidence = Evidence(scenario, seed, command=command_of(bin))
-    evidence.notes += _omissions(scenario, cluster, on)
-    if cluster is not None and cluster.spec.apis:
-        evidence.notes.append(_ONLY_OWN_CLIENTS)
-    evidence.save_recipe(directory, ending=profile_of(scenario).options(program) if program else ())
-    if program is not None and scenario.needs_watching:
-        program = program.watching(files=True)
-    run: Run | None = None
-    try:
-        with contextlib.ExitStack() as stack:
-            if cluster is None:
-                spec = replace(spec_of(scenario, seed, directory), on=on, is_scratch=bool(on))
-                cluster = stack.enter_context(LocalCluster.launch(spec, program))
-            elif scenario.cluster.hold:
-                raise UsageError(
-                    f"{scenario.name} begins with empty logs, so it needs its own cluster"
-                )
-            inspector = profile_of(scenario).inspector(cluster, evidence, tell, log)
-            run = stack.enter_context(Run(cluster, evidence, directory, inspector=inspector))
-            with tuned(cluster, evidence):
-                _play(run, inspector)
-    except LateSupervisorError as error:
-        if run is None:
-            raise
-        reason = f"raftdeck could not keep up ({error}); {ADVICE}"
-        evidence.found.insert(0, Finding(KEPT_UP, Verdict.UNKNOWN, reason))
-        evidence.save(directory)
-    return conclude(directory)
-
-
-def _omissions(scenario: Scenario, cluster: LocalCluster | None, on: str) -> Iterator[str]:
-    """Name what a run on real processes leaves out. Raises as `check_features` does."""
-    yield from (f"left out: {text}" for text in check_features(scenario))
-    if unused := unused_keys(scenario):
-        yield f"the workload {scenario.workload.kind} ignores {', '.join(unused)}"
-    if cluster is not None and (own := scenario.chosen("cluster", without=_OF_ANY_CLUSTER)):
-        yield (
-            "the running cluster keeps its own settings, and ignores these:"
-            f" {', '.join(own.values())}"
-        )
-    if (on or (cluster and cluster.spec.on)) and scenario.invariants.descriptors_max is not None:
-        yield "invariants.descriptors_max is not checked for nodes on other hosts"
-
-
-def for_nodes(
-    scenario: Scenario, program: NodeProgram | None, cluster: LocalCluster | None = None
-) -> Scenario:
-    """Fit a scenario to the nodes of a program or a running cluster. Raises `UsageError`."""
-    if cluster is None:
-        own = scenario.kind if scenario.cluster.kind else DEFAULT_KIND
-        kind = own if program is None else program.kind
-    else:
-        kind = cluster.spec.kind
-        scenario = scenario.for_kind(cluster.spec.kind_name)
-    return profile_for(kind).fit(scenario, program, cluster)
-
-
-def check_features(scenario: Scenario) -> list[str]:
-    """Raise `CommandError` if this system lacks the fault of a step. Return why optional faults are left out."""
-    needed = {parse_command(x.do).verb.command for x in scenario.step if x.fault and not x.optional}
-    for command in sorted(needed.intersection(lacking())):
-        require(command, f"{scenario.name}: {command}")
-    used = {parse_command(line).verb.command for line in scenario.faults}
-    return [f"{scenario.name}: {refusal(command)}" for command in lacking() if command in used]
-
-
-def _play(run: Run, inspector: Inspector) -> None:
+def play(run: Run, inspector: Inspector) -> None:
     """Play the steps beside the workload, and finish the run."""
     cluster, evidence = inspector.cluster, inspector.evidence
     scenario = evidence.scenario
@@ -169,43 +56,6 @@ def _play(run: Run, inspector: Inspector) -> None:
         heal_all(cluster)
         run.start_workload().await_writes()
     run.finish()
-
-
-def spec_of(scenario: Scenario, seed: int, directory: Path) -> ClusterSpec:
-    """Return the cluster of a scenario. Its name is unique, so that many can run at once."""
-    shape = scenario.cluster
-    segment_bytes = shape.segment_kib << 10
-    wanted: dict[str, Any] = {
-        "latency_ms": shape.latency_ms,
-        "latency_dist": shape.latency_dist,
-        "groups": shape.groups,
-        "engine": shape.engine,
-        "history_bytes": shape.history_kib << 10,
-        "heartbeat_ms": min(50, shape.election_ms // 3),
-        "election_ms_min": shape.election_ms,
-        "election_ms_max": 2 * shape.election_ms,
-        "wal": SyncPolicy(
-            segment_bytes=segment_bytes, fill_step_bytes=min(segment_bytes, 256 << 10)
-        ),
-        "slow": shape.slow,
-        "realistic": shape.realistic,
-        "failover_ms": shape.failover_ms,
-        "hold": shape.hold,
-        "pre_vote": shape.pre_vote,
-        "append_batches": shape.append_batches,
-        "power_loss": scenario.needs_power_loss,
-    }
-    if (api := scenario.workload.api) in APIS:
-        wanted |= {api: True, f"{api}_port": 0}
-    settings = {name: value for name, value in wanted.items() if name in scenario.kind.settings}
-    return ClusterSpec(
-        name=f"test-{secrets.token_hex(4)}",
-        data_dir=directory / "data",
-        nodes=shape.nodes,
-        seed=seed % (1 << 64),
-        kind_name=shape.kind,
-        **{**settings, **profile_of(scenario).settings},
-    )
 
 
 class Run(Closing):

@@ -35,11 +35,11 @@ from cluster.chaos.workloads.catalog import located
 from cluster.faults.actions import ACTIONS_BY_COMMAND, Action
 from cluster.faults.guests import check_fits
 from cluster.faults.options import OPTIONS, SELECTING, Options
-from cluster.kinds.names import load_code, load_kind, shipped_kinds
-from cluster.kinds.protocol import OF_WATCHED_DISKS, NodeKind
 from cluster.knobs.steps import Tune, is_tune, parse_tune
 from cluster.system.documents import prepared
 from cluster.system.exits import CommandError, Exit
+from cluster.system.kinds.names import load_code, load_kind, shipped_kinds
+from cluster.system.kinds.protocol import OF_WATCHED_DISKS, NodeKind
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.system.suggestions import choices, did_you_mean
 from cluster.system.text import TextError, read_toml

@@ -6,9 +6,9 @@ from typing import Final
 
 from cluster.faults.actions import ACTIONS_BY_NAME, Action
 from cluster.faults.options import Options
-from cluster.kinds.names import load_kind
-from cluster.kinds.protocol import NodeKind
 from cluster.system.exits import UnsupportedFaultError, UsageError
+from cluster.system.kinds.names import load_kind
+from cluster.system.kinds.protocol import NodeKind
 from cluster.view.states import ProcessState
 
 _OF_OWN_FILES: Final = {

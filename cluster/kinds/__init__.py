@@ -1,1 +1,1 @@
-"""The kinds of node. `protocol` is their interface, `names` loads them, and each folder is one kind."""
+"""The kinds of node. Each folder is one kind, and `cluster.system.kinds` has their interface."""

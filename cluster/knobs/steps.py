@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from cluster.kinds.names import DEFAULT_KIND
-from cluster.kinds.protocol import NodeKind
 from cluster.knobs.table import KNOBS, Changes, read_changes
 from cluster.system.exits import UsageError
+from cluster.system.kinds.names import DEFAULT_KIND
+from cluster.system.kinds.protocol import NodeKind
 from cluster.system.suggestions import choices
 
 

@@ -10,10 +10,10 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from cluster.kinds.names import DEFAULT_KIND
-from cluster.kinds.protocol import NodeKind
 from cluster.knobs.table import KNOBS, Knob, Value, read_changes
 from cluster.system.exits import CommandError, OperationFailedError, UsageError
+from cluster.system.kinds.names import DEFAULT_KIND
+from cluster.system.kinds.protocol import NodeKind
 from cluster.system.suggestions import choices
 from cluster.view.sweeps import ROUNDS, Sweep
 

@@ -11,10 +11,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
-from cluster.kinds.names import DEFAULT_KIND
-from cluster.kinds.protocol import NodeKind
 from cluster.knobs.records import COPIES
 from cluster.system.exits import UnsupportedFaultError, UsageError
+from cluster.system.kinds.names import DEFAULT_KIND
+from cluster.system.kinds.protocol import NodeKind
 from cluster.system.suggestions import choices
 from cluster.view.knobs import Knobs
 from node.config import ENGINES, NODES_MAX

@@ -67,7 +67,7 @@ RATE: Final = 60
 def simulate_scenario(
     scenario: Scenario, seed: int, directory: Path, tell: Callable[[str], None] = lambda _: None
 ) -> RunResult:
-    """Do what `cluster.chaos.run.run_scenario` does, in the simulator. Raises OSError."""
+    """Do what `cluster.chaos.runner.run_scenario` does, in the simulator. Raises OSError."""
     Evidence(scenario, seed, SIMULATED).save_recipe(directory)
     as_run = msgspec.structs.replace(scenario, workload=Traffic("cas", RATE / 2))
     evidence = Evidence(as_run, seed, SIMULATED, model="cas")

@@ -11,7 +11,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from cluster.kinds.names import DEFAULT_KIND, load_code
 from cluster.spec import ClusterSpec, load_spec, require_extra
 from cluster.supervisor.children.child import cause_in
 from cluster.supervisor.children.environment import module_environment
@@ -22,6 +21,7 @@ from cluster.system.exits import (
     UnfitEnvironmentError,
     UsageError,
 )
+from cluster.system.kinds.names import DEFAULT_KIND, load_code
 from cluster.system.paths import (
     check_socket_paths,
     make_private,

@@ -43,7 +43,6 @@ from typing import Any, Final
 import msgspec
 import zmq
 
-from cluster.kinds.names import load_code
 from cluster.spec import ClusterSpec
 from cluster.supervisor.arguments import integer, options, step, text
 from cluster.supervisor.children.companions import companions_of
@@ -84,6 +83,7 @@ from cluster.system.exits import (
     UnsupportedFaultError,
     UsageError,
 )
+from cluster.system.kinds.names import load_code
 from cluster.system.paths import (
     DATA_LOCK_FILE,
     LOCK_FILE,

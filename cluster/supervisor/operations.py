@@ -22,7 +22,6 @@ from cluster.faults.actions import ACTIONS_BY_NAME, Action
 from cluster.faults.fault import with_peers
 from cluster.faults.guests import check_fits, states_for
 from cluster.faults.options import SELECTING, Options
-from cluster.kinds.names import load_code
 from cluster.spec import KEEPERS_S, ClusterSpec
 from cluster.supervisor.children.ports import Ports
 from cluster.supervisor.children.processes import NodeProcess
@@ -38,6 +37,7 @@ from cluster.system.exits import (
     UsageError,
 )
 from cluster.system.features import require
+from cluster.system.kinds.names import load_code
 from cluster.system.names import NUMBERED
 from cluster.system.paths import DATA_LOCK_FILE, FileLock
 from cluster.system.sizes import load_allowance_s

@@ -1,4 +1,4 @@
-"""What the supervisor does for one kind of node. A kind overrides what it needs (`cluster.kinds.protocol.Code`)."""
+"""What the supervisor does for one kind of node. A kind overrides what it needs (`cluster.system.kinds.protocol.Code`)."""
 
 from __future__ import annotations
 

@@ -20,8 +20,8 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-from cluster.kinds.names import kind_of
-from cluster.kinds.protocol import NodeKind
+from cluster.system.kinds.names import kind_of
+from cluster.system.kinds.protocol import NodeKind
 from cluster.system.names import NodeNames
 from cluster.system.parts import Part
 from cluster.view.brokers import BrokerSessions

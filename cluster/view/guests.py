@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import msgspec
 
-from cluster.kinds.protocol import NodeKind
+from cluster.system.kinds.protocol import NodeKind
 from cluster.view.frames import ClusterFrame, NodeFrame
 from node.guest.rules import Breach, Claim
 from node.guest.services import SERVICES

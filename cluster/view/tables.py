@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
-from cluster.kinds.protocol import NodeKind
+from cluster.system.kinds.protocol import NodeKind
 from cluster.view.dlog import partitions
 from cluster.view.frames import ClusterFrame, NodeFrame, Obstacle, ProcessState
 from cluster.view.guests import listed

@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Final
 
 from cluster.faults.actions import ACTIONS, Action
-from cluster.kinds.names import DEFAULT_KIND
-from cluster.kinds.protocol import NodeKind
+from cluster.system.kinds.names import DEFAULT_KIND
+from cluster.system.kinds.protocol import NodeKind
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.frames import ClusterFrame
 from cluster.view.guests import listed

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Literal, Protocol, TypeVar
 
-from cluster.kinds.protocol import NodeKind
+from cluster.system.kinds.protocol import NodeKind
 from cluster.system.names import NodeNames
 from cluster.view.frames import ClusterFrame
 from dashboard.presenter.screen import Beside

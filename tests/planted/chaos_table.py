@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from cluster.chaos.evidence import new_directory
 from cluster.chaos.judges import RunResult
-from cluster.chaos.run import run_scenario
+from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario import Scenario, load
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import CommandError

@@ -20,7 +20,7 @@ from cluster.bench.harness import Bench, Results, Row, Say, by_turns
 from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, judge, median
 from cluster.chaos.evidence import new_directory
-from cluster.chaos.run import run_scenario
+from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario import Scenario, ScenarioCluster, Traffic
 from cluster.check.verdict import Verdict
 from cluster.kinds.server.clients.program import with_client

@@ -26,8 +26,10 @@ from cluster.chaos.etcd_client import Gateway
 from cluster.chaos.evidence import REAL, Evidence, new_directory
 from cluster.chaos.inspector import TICK_S
 from cluster.chaos.judges import RunResult
+from cluster.chaos.plan import spec_of
 from cluster.chaos.report import conclude
-from cluster.chaos.run import Run, run_scenario, spec_of
+from cluster.chaos.run import Run
+from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario import Scenario, ScenarioCluster, Traffic, load
 from cluster.check.verdict import Verdict
 from cluster.kinds.server.inspector import ServerInspector

@@ -13,7 +13,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from cluster.chaos.client_apis import check_apis
-from cluster.chaos.run import spec_of
+from cluster.chaos.plan import spec_of
 from cluster.chaos.scenario import (
     SECONDS_MAX,
     Scenario,

@@ -3,7 +3,15 @@
 from dataclasses import fields
 from typing import Final, get_args
 
-from cluster.kinds.protocol import OF_LINKS, OF_PROCESSES, Code, Feature, NodeKind, Words, verbs_of
+from cluster.system.kinds.protocol import (
+    OF_LINKS,
+    OF_PROCESSES,
+    Code,
+    Feature,
+    NodeKind,
+    Words,
+    verbs_of,
+)
 from node.config import NODES_MAX, NodeSettings
 
 KIND: Final = NodeKind(

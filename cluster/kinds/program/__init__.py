@@ -3,7 +3,7 @@
 from dataclasses import fields
 from typing import Final
 
-from cluster.kinds.protocol import (
+from cluster.system.kinds.protocol import (
     FREE_SETTINGS,
     OF_LINKS,
     OF_OWN_FILES,

@@ -22,13 +22,13 @@ from typing import TYPE_CHECKING, Final, Literal
 
 import msgspec
 
-from cluster.kinds.names import DEFAULT_KIND, load_kind, shipped_kinds
-from cluster.kinds.protocol import NodeKind
 from cluster.supervisor.children.environment import module_environment as module_environment  # noqa: PLC0414
 from cluster.supervisor.children.guest_home import GuestHome
 from cluster.supervisor.children.home import Home, LocalHome
 from cluster.supervisor.children.starter import Starter
 from cluster.system.arguments import check_seconds
+from cluster.system.kinds.names import DEFAULT_KIND, load_kind, shipped_kinds
+from cluster.system.kinds.protocol import NodeKind
 from cluster.view.frames import Cause, ProcessState, ProcessTruth
 from node.config import EntryOption, NodeConfig
 from node.exits import NodeExit

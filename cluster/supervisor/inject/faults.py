@@ -22,10 +22,10 @@ from typing import TYPE_CHECKING, ClassVar, Final
 from cluster.faults.actions import ACTIONS_BY_NAME, Action
 from cluster.faults.client_rules import ClientRule, Tally
 from cluster.faults.fault import ActiveFault
-from cluster.kinds.names import load_code
 from cluster.supervisor.members import Members
 from cluster.supervisor.operations import ActionRequest, Operation, Operations, together
 from cluster.system.exits import CommandError, OperationFailedError, UnfitEnvironmentError
+from cluster.system.kinds.names import load_code
 from cluster.view.frames import HOLD, FaultTruth
 from node.config import lane_endpoint
 from node.fault_rules import COUNTED_MAX, Rule, write_rules

@@ -195,7 +195,7 @@ def scenario_of_flags(given: Mapping[str, Any]) -> Scenario:
 
 def scenario_of_client(given: Mapping[str, Any]) -> Scenario:
     """Return the scenario of `test --client` without a file."""
-    from cluster.chaos.run import for_nodes
+    from cluster.chaos.plan import for_nodes
     from cluster.chaos.scenario import Scenario, ScenarioCluster
     from cluster.kinds.server.clients.scenarios import traffic_for
 

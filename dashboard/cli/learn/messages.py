@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.kinds.names import DEFAULT_KIND
-from cluster.kinds.protocol import NodeKind
 from cluster.system.exits import NoClusterError, UsageError
+from cluster.system.kinds.names import DEFAULT_KIND
+from cluster.system.kinds.protocol import NodeKind
 from cluster.system.names import NUMBERED, NodeNames
 from dashboard.cli.common import completers, encoding
 from dashboard.cli.common.commands import verb

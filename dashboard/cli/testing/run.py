@@ -82,7 +82,7 @@ run.allow_interspersed_args = False  # the options after the command's name are 
 def _plan(command: tuple[str, ...], given: dict[str, Any]) -> Plan:
     """Check the options, and warn of those without an effect. Raises `CommandError`."""
     from cluster.chaos.command.plan import Plan, check_command, completed, scenario_for
-    from cluster.chaos.run import check_features
+    from cluster.chaos.plan import check_features
     from cluster.kinds.server.settings import take_server
 
     check_command(command)

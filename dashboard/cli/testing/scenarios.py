@@ -304,7 +304,7 @@ def _loaded(name: str, given: dict[str, Any]) -> list[Scenario]:
 
 def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> list[Scenario]:
     """Return the scenarios of one argument, with the options applied."""
-    from cluster.chaos.run import for_nodes
+    from cluster.chaos.plan import for_nodes
     from cluster.kinds.server.fitting import unsuited
     from cluster.kinds.server.settings import server_of
 
@@ -411,8 +411,9 @@ def _run_all(
 ) -> list[dict[str, Any]]:
     """Run every scenario with every seed. Return the documents of the runs. Raises OSError."""
     from cluster.chaos.evidence import new_directory
+    from cluster.chaos.plan import check_features
     from cluster.chaos.report import conclude, junit
-    from cluster.chaos.run import check_features, run_scenario
+    from cluster.chaos.runner import run_scenario
     from cluster.sim.scenario import simulate_scenario
 
     run: Callable[..., RunResult] = (

@@ -316,7 +316,7 @@ def real_command(story: str, directory: Path, profile: Profile, *, as_json: bool
 
     Their report goes to DIR.
     """
-    from cluster.chaos.run import run_scenario
+    from cluster.chaos.runner import run_scenario
     from cluster.sim.real import scenario_of
 
     plan = plan_of(story, profile)

@@ -8,7 +8,7 @@ from typing import get_args
 import pytest
 from msgspec.structs import replace
 
-from cluster.chaos import run
+from cluster.chaos import runner
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.scenario import (
     GuestKind,
@@ -49,7 +49,7 @@ def planned(monkeypatch, tmp_path):
             found.append((scenario, options))
             raise CommandError(Exit.UNFIT, "not run")
 
-        monkeypatch.setattr(run, "run_scenario", stop)
+        monkeypatch.setattr(runner, "run_scenario", stop)
         main(["test", "--out", str(tmp_path), "--bin", sys.executable, *line.split()])
         return found[0]
 

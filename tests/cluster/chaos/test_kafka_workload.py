@@ -8,7 +8,7 @@ import pytest
 
 from cluster.chaos.workloads.requests import ReadLog
 from cluster.client.types import DefiniteError
-from cluster.kinds.names import DEFAULT_KIND
+from cluster.system.kinds.names import DEFAULT_KIND
 
 kafka = pytest.importorskip("kafka", reason="not installed: kafka-python")
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from cluster import ClusterSpec, LocalCluster
-from cluster.chaos.run import run_scenario
+from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario import Scenario, ScenarioCluster, Step, Traffic, load, names
 from cluster.chaos.workloads import BUILT_IN_WORKLOADS
 from dashboard.cli.main import main

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from cluster.chaos.evidence import HISTORY
-from cluster.chaos.run import run_scenario
+from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario import Scenario, ScenarioCluster, Traffic
 from cluster.check.verdict import Verdict
 from cluster.client.types import LEASE, ClientError

@@ -9,8 +9,8 @@ import pytest
 
 from cluster import LocalCluster
 from cluster.chaos.evidence import Evidence
+from cluster.chaos.plan import spec_of
 from cluster.chaos.player import Player
-from cluster.chaos.run import spec_of
 from cluster.chaos.scenario import load
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.view.logs import log_text

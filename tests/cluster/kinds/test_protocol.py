@@ -7,17 +7,17 @@ from typing import get_args
 import pytest
 from msgspec.structs import replace as changed
 
-from cluster.chaos.run import run_scenario
+from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario import Scenario, ScenarioCluster, Step, Traffic, check
 from cluster.check.verdict import Verdict
 from cluster.faults.actions import ACTIONS, ACTIONS_BY_NAME
 from cluster.faults.guests import check_fits
-from cluster.kinds.names import load_code, load_kind, shipped_kinds
-from cluster.kinds.protocol import Code, Feature
 from cluster.knobs.table import KNOBS
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec, load_spec
 from cluster.system.exits import UnsupportedFaultError, UsageError
+from cluster.system.kinds.names import load_code, load_kind, shipped_kinds
+from cluster.system.kinds.protocol import Code, Feature
 from node.config import NodeSettings
 from tests.support.commands import call_raftdeck
 from tests.support.paths import ROOT
@@ -126,7 +126,7 @@ def test_a_toy_kind_is_judged_through_its_own_transport(toy, home, verb, verdict
 
 def test_a_kind_whose_verbs_need_power_loss_mode_must_have_that_setting(tmp_path, monkeypatch):
     (tmp_path / "raftdeck_kind_cut.py").write_text(
-        "from cluster.kinds.protocol import NodeKind\n"
+        "from cluster.system.kinds.protocol import NodeKind\n"
         "KIND = NodeKind(name='cut', title='a cut', verbs=frozenset({'disk-powercut'}))\n"
     )
     monkeypatch.syspath_prepend(tmp_path)

@@ -5,13 +5,13 @@ from dataclasses import fields
 import pytest
 
 from cluster.chaos.scenario import Scenario, ScenarioCluster, Step, check
-from cluster.kinds.names import load_kind
 from cluster.kinds.program import KIND as GUEST
 from cluster.knobs.nodes import changed, leavers, policy_of, with_policy
 from cluster.knobs.steps import parse_tune
 from cluster.knobs.table import KNOBS, read_changes, with_watching
 from cluster.sim.scenario import simulate_scenario
 from cluster.system.exits import CommandError, UsageError
+from cluster.system.kinds.names import load_kind
 from cluster.view.knobs import Knobs
 from scripts import _typed_knobs, reference
 from wal.policy import PRESETS, SyncPolicy, policy_of_text

@@ -6,7 +6,7 @@ import psutil
 import pytest
 
 from cluster.chaos.evidence import Evidence
-from cluster.chaos.run import run_scenario
+from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario import Scenario, ScenarioCluster, Step, Traffic
 from cluster.chaos.tuned import tuned
 from cluster.check.verdict import Verdict

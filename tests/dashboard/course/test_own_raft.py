@@ -11,10 +11,10 @@ from xml.etree import ElementTree
 
 import pytest
 
-from cluster.chaos import run, scenario
+from cluster.chaos import runner, scenario
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.judges import RunResult
-from cluster.chaos.run import run_scenario
+from cluster.chaos.runner import run_scenario
 from cluster.check.verdict import Finding, Verdict
 from cluster.kinds.program.directed import Keys
 from cluster.sim.campaigns import grading
@@ -108,7 +108,7 @@ def test_one_command_grades_the_stages_and_fixed_seeds(tmp_path, monkeypatch, ve
         return Finding("simulator", Verdict(verdict), "the reason")
 
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(run, "run_scenario", passes)
+    monkeypatch.setattr(runner, "run_scenario", passes)
     monkeypatch.setattr(grading, "grade", grade)
     code = main(["test", "own-raft", "--bin", sys.executable, "--junit", "all.xml"])
     cases = ElementTree.parse("all.xml").getroot()

@@ -7,7 +7,7 @@ import re
 import pytest
 
 from cluster.chaos import scenario
-from cluster.chaos.run import run_scenario
+from cluster.chaos.runner import run_scenario
 from cluster.chaos.scheduler import recorder_for
 from cluster.chaos.workloads.base import Pause, drive
 from cluster.chaos.workloads.guest.lin_kv import LinKv

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from cluster.chaos import scenario
-from cluster.chaos.run import run_scenario
+from cluster.chaos.runner import run_scenario
 from cluster.check.verdict import Verdict
 from dashboard.course import lesson, own_raft
 from tests.planted.own_raft_bugs import edited

@@ -10,7 +10,7 @@ from cluster.chaos.evidence import Evidence
 from cluster.chaos.judges import judge_evidence
 from cluster.chaos.player import Player
 from cluster.chaos.report import junit, page
-from cluster.chaos.run import run_scenario
+from cluster.chaos.runner import run_scenario
 from cluster.check.audit.rules import NO_RULE, Offence, Rule, first_cause
 from cluster.check.budget import Budget
 from cluster.check.verdict import Finding, Verdict

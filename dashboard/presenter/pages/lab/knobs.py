@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.kinds.protocol import NodeKind
 from cluster.knobs.table import KNOBS, Knob
+from cluster.system.kinds.protocol import NodeKind
 from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import Knobs
 from cluster.view.signs import UNKNOWN

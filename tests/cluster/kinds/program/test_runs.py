@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from cluster.chaos.deck import Deck, VerdictError
-from cluster.chaos.run import run_scenario
+from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario import load
 from cluster.kinds.program.client import GuestClient
 from cluster.local import LocalCluster

@@ -14,8 +14,8 @@ from cluster.chaos.inspector import Inspector
 from cluster.chaos.profiles import Profile
 from cluster.chaos.workloads.requests import Put
 from cluster.client.types import GetResult, IndefiniteError
-from cluster.kinds.protocol import OF_PROCESSES, Code, NodeKind, Words
 from cluster.local import LocalCluster
+from cluster.system.kinds.protocol import OF_PROCESSES, Code, NodeKind, Words
 from node.config import NodeConfig, lane_endpoint
 from node.kv.commands import OutcomeCode
 from node.kv.model import KeyValue

@@ -10,11 +10,11 @@ from functools import cache
 from importlib import import_module
 from typing import Any, Final, Protocol
 
-from cluster.kinds.protocol import NodeKind
 from cluster.system.exits import UsageError
+from cluster.system.kinds.protocol import NodeKind
 
 SHIPPED: Final = ("built_in", "program", "server")
-"""The folders beside this file."""
+"""The folders of `cluster.kinds`."""
 PLUGIN_PREFIX: Final = "raftdeck_kind_"
 """Any other kind is an installed module whose name begins with this."""
 
@@ -71,7 +71,7 @@ def shipped_kinds() -> list[NodeKind]:
 
 
 def load_code(name: str) -> Any:
-    """Import what a field of `cluster.kinds.protocol.Code` names."""
+    """Import what a field of `cluster.system.kinds.protocol.Code` names."""
     module, _, attribute = name.partition(":")
     return getattr(import_module(module), attribute)
 

@@ -63,7 +63,7 @@ class NodeKind:
     """The abilities of the nodes of one cluster."""
 
     name: str = ""
-    """The name of its module (`cluster.kinds.names`)."""
+    """The name of its module (`cluster.system.kinds.names`)."""
     title: str
     """Completes "the nodes run ..."."""
     flag: str = ""
