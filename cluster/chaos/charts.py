@@ -11,8 +11,8 @@ from statistics import fmean
 from typing import Final
 
 from cluster.chaos.evidence import CommandRecord
-from cluster.chaos.judges import RunResult
 from cluster.chaos.last_reads import is_change
+from cluster.chaos.result import RunResult
 from cluster.check.history import Status
 from cluster.check.report.explanations import Explanation
 from cluster.check.report.setting import FaultSpan, Setting

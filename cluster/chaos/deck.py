@@ -20,15 +20,15 @@ from cluster.chaos.crash.plan import TIME_LIMIT_S, Check, Setup, plan_of
 from cluster.chaos.crash.run import run_crash_test
 from cluster.chaos.evidence import REPORT, Evidence, new_directory
 from cluster.chaos.inspector import PRELUDE_MS
-from cluster.chaos.judges import RunResult
 from cluster.chaos.plan import for_nodes, spec_of
 from cluster.chaos.programs import Program, command_of, program_for
 from cluster.chaos.report import conclude
+from cluster.chaos.result import RunResult
 from cluster.chaos.run import Run
 from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario import Scenario, check, load
 from cluster.chaos.workloads.catalog import located
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.kinds.built_in.pool import Borrowed, ClusterPool, can_share
 from cluster.kinds.server.clients.program import ClientArgument, client_of, with_client
 from cluster.kinds.server.clients.scenarios import for_client, traffic_for
@@ -330,12 +330,12 @@ def note_skip(deck: Deck) -> None:
 
 def cluster_has_passed(result: RunResult) -> bool:
     """Tell whether all checks have held, apart from the user's test."""
-    return all(one.judge == _TEST for one in result.problems)
+    return all(one.topic is Topic.TEST for one in result.problems)
 
 
 def _failure(error: BaseException) -> Finding:
     text = _COLOUR.sub("", f"{type(error).__name__}: {error}")
-    return Finding(_TEST, Verdict.FAIL, printable(text, keep="\n\t"))
+    return Finding(_TEST, Verdict.FAIL, printable(text, keep="\n\t"), topic=Topic.TEST)
 
 
 @contextlib.contextmanager

@@ -24,6 +24,7 @@ from typing import Final
 
 import msgspec
 
+from cluster.chaos.compat import upgrade_findings
 from cluster.chaos.crash.record import CrashRecord
 from cluster.chaos.scenario import Scenario, as_toml
 from cluster.check.verdict import Finding
@@ -236,7 +237,9 @@ class Evidence:
 def read_evidence(directory: Path) -> Evidence:
     """Read what `Evidence.save` wrote. Raises `UsageError`."""
     try:
-        evidence = msgspec.json.decode((directory / EVIDENCE).read_bytes(), type=Evidence)
+        stored = (directory / EVIDENCE).read_bytes()
+        evidence = msgspec.json.decode(stored, type=Evidence)
+        upgrade_findings(evidence.found, stored)
         evidence.take(msgspec.json.decode((directory / FAULTS).read_bytes(), type=list[FaultTruth]))
     except (OSError, msgspec.DecodeError) as error:
         raise UsageError(f"{directory}: not a complete run: {error}") from None

@@ -11,7 +11,7 @@ from cluster.chaos.last_reads import CHANGES_MIN, check_kept, is_change
 from cluster.check.budget import Budget
 from cluster.check.history import History, Status
 from cluster.check.judge import Judgement, Rules, judge
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.verdict import Finding, Topic, Verdict
 
 KEPT_UP: Final = "raftdeck kept up"
 """The check that is unknown if the machine was too slow for a verdict."""
@@ -50,10 +50,15 @@ def one_leader(evidence: Evidence) -> Finding:
 
 
 def finding_of(
-    name: str, wrong: Sequence[str], otherwise: str, at_s: float | None = None
+    name: str,
+    wrong: Sequence[str],
+    otherwise: str,
+    at_s: float | None = None,
+    *,
+    topic: Topic = Topic.DATA,
 ) -> Finding:
     """Return a failure if anything is wrong. `at_s` is the time of the first thing that is wrong."""
     if wrong:
         facts = {} if at_s is None else {"at_s": at_s}
-        return Finding(name, Verdict.FAIL, wrong[0], list(wrong[1:_SHOWN_MAX]), facts)
-    return Finding(name, Verdict.PASS, otherwise)
+        return Finding(name, Verdict.FAIL, wrong[0], list(wrong[1:_SHOWN_MAX]), facts, topic=topic)
+    return Finding(name, Verdict.PASS, otherwise, topic=topic)

@@ -4,38 +4,29 @@ from __future__ import annotations
 
 import math
 from collections.abc import Container, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
 from itertools import pairwise
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-from cluster.chaos.crash.text import as_text
-from cluster.chaos.evidence import HISTORY, REPORT, Evidence, read_evidence
+from cluster.chaos.compat import keep_hint_facts
+from cluster.chaos.evidence import HISTORY, Evidence, read_evidence
 from cluster.chaos.findings import finding_of
 from cluster.chaos.last_reads import is_change
-from cluster.chaos.own_files import cut_warnings, hint_at_loss, may_end_program, without_accusations
-from cluster.chaos.profiles import Cause, Profile, profile_of
+from cluster.chaos.own_files import hint_at_loss, may_end_program, without_accusations
+from cluster.chaos.profiles import profile_of
+from cluster.chaos.result import RunResult
 from cluster.chaos.workloads.own.file import WorkloadFileError
-from cluster.chaos.workloads.verdicts import other_outcomes
-from cluster.check.anomalies import explanation
 from cluster.check.budget import Budget
 from cluster.check.formats.detect import read_history
-from cluster.check.history import History, HistoryError, Status
-from cluster.check.judge import Judgement
-from cluster.check.verdict import Finding, Verdict, worst
+from cluster.check.history import HistoryError, Status
+from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.faults.fault import BYPASSED
-from cluster.system.text import printable
 from cluster.view.frames import Event, FaultTruth, without_duration
 
-TEST_SCHEMA: Final = "raftdeck.test/1"
 GAP_S: Final = 0.2
 """The cluster counts as unavailable if no write succeeds for so long."""
-RATE_SHARE_MIN: Final = 0.95
-"""If the clients reach less of the rate, the result says so."""
-_HINT: Final = "\nhint: "
-_OF_PROGRAM: Final = ("protocol", "no crash")
-"""These checks fail by a program's own mistake, which need not be one of Raft."""
 _SHOWN_MAX: Final = 10
+_LIMITS: Final = {"elections_max": Topic.ELECTIONS, "gap_s_max": Topic.SERVICE}
 _ANY_EXIT: Final = range(-128, 256)
 _EXITS: Final[Mapping[str, tuple[Container[int | None], float]]] = {
     "file-": ((65, 73, 76, 78), 0),
@@ -47,203 +38,6 @@ _EXITS: Final[Mapping[str, tuple[Container[int | None], float]]] = {
     "memory": (_ANY_EXIT, 0),
 }
 """The faults that may end a node: with which exit code (-9: SIGKILL), and how many ms after their end."""
-
-
-@dataclass(slots=True)
-class RunResult:
-    """A judged run."""
-
-    directory: Path
-    evidence: Evidence
-    history: History = field(default_factory=History)
-    judgement: Judgement = field(default_factory=Judgement)
-    gaps: list[tuple[float, float]] = field(default_factory=list)
-    """Beginning and end of each time without availability, in seconds."""
-    _cause: Cause | None = field(default=None, init=False, repr=False)
-    """If a stage has failed, the result of `Profile.explain`."""
-
-    @property
-    def profile(self) -> Profile:
-        """How this kind of node is judged and reported."""
-        return profile_of(self.evidence.scenario)
-
-    @property
-    def verdict(self) -> Verdict:
-        """The worst verdict of all checks."""
-        return worst(self.judgement.findings)
-
-    @property
-    def problems(self) -> list[Finding]:
-        """The checks that did not pass; failures first."""
-        found = [one for one in self.judgement.findings if one.verdict is not Verdict.PASS]
-        return sorted(found, key=lambda one: one.verdict is not Verdict.FAIL)
-
-    @property
-    def longest_gap_s(self) -> float:
-        """0 if there was no gap."""
-        return max((end - begin for begin, end in self.gaps), default=0.0)
-
-    @property
-    def availability(self) -> float | None:
-        """The share of the time outside of gaps, 0 to 1; None without a workload."""
-        if not self.history.operations or not self.evidence.seconds:
-            return None
-        return 1 - sum(end - begin for begin, end in self.gaps) / self.evidence.seconds
-
-    @property
-    def measures(self) -> dict[str, Any]:
-        """Messages per operation and latencies; empty unless the nodes are a user's program."""
-        return self.profile.measures(self.evidence, self.judgement.findings)
-
-    @property
-    def rate_reached(self) -> float | None:
-        """Operations per second that the clients began; None without an open loop."""
-        evidence, rate = self.evidence, self.evidence.scenario.workload.rate
-        sent = len(self.history.operations) if evidence.sent is None else evidence.sent
-        return round(rate * sent / (sent + evidence.unsent), 2) if rate and sent else None
-
-    @property
-    def notes(self) -> list[str]:
-        """What the run, or its count of successful operations, leaves out."""
-        evidence, rate, notes = self.evidence, self.evidence.scenario.workload.rate, list[str]()
-        notes += filter(None, [evidence.scenario.changes, *evidence.notes])
-        if steps := list(dict.fromkeys(evidence.left_out)):
-            more = [f"and {len(steps) - _SHOWN_MAX} more"] if steps[_SHOWN_MAX:] else []
-            notes.append(f"optional steps left out: {'; '.join(steps[:_SHOWN_MAX] + more)}")
-        if self.profile.counts_requests and (others := other_outcomes(self.history)):
-            is_free = evidence.scenario.invariants.availability_min is None and not self.problems
-            notes.append(
-                f"other outcomes: {others}" + is_free * "; that is allowed, see --availability"
-            )
-        if (reached := self.rate_reached) is not None and reached < RATE_SHARE_MIN * rate:
-            notes.append(
-                f"rate: {reached:,.{int(reached < 10)}f} of {rate:,.10g} per second; {evidence.unsent:,}"
-                " operations were not sent, because all clients were waiting"
-                + ("" if evidence.faults or self.problems else " (see --concurrency)")
-            )
-        for one in self.judgement.findings:
-            notes += one.lines if (one.judge, one.verdict) == ("kafka", Verdict.PASS) else []
-        return (
-            notes
-            + list(cut_warnings(evidence))
-            + self.profile.notes(evidence, self.judgement.findings)
-        )
-
-    def __str__(self) -> str:
-        """Return the verdict in one line. If it is no pass, the reasons and the report follow."""
-        evidence = self.evidence
-        if evidence.crash:
-            return as_text(self.verdict, evidence, self.problems, self.directory / REPORT)
-        struck = sum(bool(fault.strikes) for fault in evidence.faults.values())
-        line = f"{self.verdict:<7} {evidence.scenario.name}, seed {evidence.seed}:"
-        if self.profile.names_system:
-            line += f" {evidence.system},"
-        has_faults = evidence.faults or not (self.profile.counts_requests or evidence.client)
-        line += f" {struck} of {len(evidence.faults)} faults struck" if has_faults else " no faults"
-        if self.profile.counts_requests and self.history.operations:
-            line += f", {self.history.count(Status.OK):,} of {len(self.history.operations):,} operations ok"
-        elif self.availability is not None:
-            line += (
-                f", {self.history.count(Status.OK):,} operations, {self.availability:.0%} available"
-            )
-        _, spared = self.profile.spared_faults(evidence)
-        lines = [line, *self.summary, *self.notes, *filter(None, [spared])]
-        lines += self.profile.warnings(evidence)
-        if measured := self.measures:
-            lines += [f"{label}: {text}" for label, text in self.profile.figures(measured).items()]
-        lines += self._details()
-        if self.problems:
-            lines.append(f"report: {self.directory / REPORT}")
-        return printable("\n        ".join(lines), keep="\n\t")
-
-    @property
-    def _first_failure(self) -> Finding | None:
-        """What a failed stage begins with: a program's own end or mistake, or else the failed step."""
-        failed = [one for one in self.problems if one.verdict is Verdict.FAIL]
-        failed.sort(key=lambda one: (one.judge not in _OF_PROGRAM, one.judge != "steps"))
-        return failed[0] if failed and self.evidence.scenario.stage else None
-
-    @property
-    def summary(self) -> list[str]:
-        """What went wrong in a stage, when and why, and then the rule; empty for other runs."""
-        if (first := self._first_failure) is None:
-            return []
-        what, *more = first.reason.partition(_HINT)[0].splitlines()
-        when, cause = "in the checks after the last step", self._cause
-        if number := first.facts.get("step"):
-            what, steps = what.removeprefix(f"step {number}: "), self.evidence.scenario.step
-            title = next((x.title for x in reversed(steps[:number]) if x.title), "")
-            when = f"in step {number}" + (f' ("{title}")' if title else "")
-        elif "at_s" in first.facts:
-            when = f"at {first.facts['at_s']:.1f} s"
-        lines = [f"what: {what.removeprefix(f'{when}: ')}", f"when: {when}"]
-        if cause and (cause.is_one_rule or first.judge not in _OF_PROGRAM):
-            lines += [f"why:  {cause.why}", f"rule: {cause.rule}", *(f"  {x}" for x in cause.proof)]
-        elif more and first.judge == "no crash":
-            lines.append(f"why:  its output ends with: {more[-1].strip()}")
-        return lines
-
-    @property
-    def hint(self) -> str:
-        """The scenario's hint, unless it is useless: after a pass, a named rule, or the crash of a stage's node."""
-        first = self._first_failure
-        is_explained = self._names_rule or (first is not None and first.judge in _OF_PROGRAM)
-        return "" if is_explained or not self.problems else self.evidence.scenario.hint
-
-    @property
-    def _names_rule(self) -> bool:
-        return self._cause is not None and self._cause.is_one_rule
-
-    def _details(self) -> list[str]:
-        """Return every problem, apart from what the summary has said. A named rule replaces general hints."""
-        lines, first = list[str](), self._first_failure
-        for one in sorted(self.problems, key=lambda one: one is not first):
-            reason, has_hint, hint = one.reason.partition(_HINT)
-            told = f"{one.judge}: {one.verdict}: {reason}".splitlines()
-            lines += told[1:] if one is first else told
-            needs_hint = not self._names_rule or (self._cause and self._cause.needs_hint)
-            is_wanted = needs_hint and (one is first or one.judge == "steps")
-            if has_hint and (is_wanted or first is None or one.judge in _OF_PROGRAM):
-                hint = hint.rpartition(_HINT)[2] if first else hint  # the last is the step's own
-                lines += f"hint: {hint}".splitlines()
-            lines += [f"  {text}" for text in culprits_of(one)]
-            lines += [f"hint: {one.facts['hint']}"] if "hint" in one.facts else []
-        # The hint of a step is more exact than that of its scenario.
-        if self.hint and any(_HINT not in x.reason for x in ([first] if first else self.problems)):
-            lines += f"hint: {self.hint}".splitlines()
-        return lines
-
-    def document(self) -> dict[str, Any]:
-        """Return the content of results.json."""
-        evidence, count, client = self.evidence, self.history.count, self.evidence.client
-        return {
-            "schema": TEST_SCHEMA,
-            "kind": "scenario",  # the demo's document has the same schema, and other fields
-            "scenario": evidence.scenario.name,
-            "seed": evidence.seed,
-            "system": evidence.system,
-            "verdict": self.verdict.value,
-            "nodes": 0 if evidence.crash else evidence.scenario.cluster.nodes,
-            "seconds": round(evidence.seconds, 2),
-            "operations": {
-                "ok": count(Status.OK),
-                "failed": count(Status.FAIL),
-                "unknown": count(Status.INFO),
-                "unsent": evidence.unsent,
-            },
-            "rate_reached": self.rate_reached,
-            "faults": evidence.crash.cuts if evidence.crash else len(evidence.faults),
-            "availability": self.availability and round(self.availability, 4),
-            "longest_gap_s": round(self.longest_gap_s, 3),
-            "gaps": [[round(begin, 3), round(end, 3)] for begin, end in self.gaps],
-            "checks": [finding.document() for finding in self.judgement.findings],
-            "report": str(self.directory / REPORT),
-            **self.measures,
-            **({"summary": summary} if (summary := self.summary) else {}),
-            **({"notes": notes} if (notes := self.notes) else {}),
-            **({"command": client.words, "exit_code": client.exit_code} if client else {}),
-            **(evidence.crash.document() if evidence.crash else {}),
-        }
 
 
 def judge_directory(directory: Path, budget: Budget) -> RunResult:
@@ -269,14 +63,10 @@ def judge_evidence(evidence: Evidence, directory: Path, budget: Budget) -> RunRe
     findings += [*evidence.found, *_limits(result)]
     findings[:] = [result.profile.excuse(evidence, one) for one in findings]
     findings[:] = list(without_accusations(evidence, findings, _unexplained(evidence)))
+    keep_hint_facts(findings)
     if evidence.scenario.stage and result.verdict is Verdict.FAIL:
-        result._cause = result.profile.explain(evidence, directory / "data")
+        result.cause = result.profile.explain(evidence, directory / "data")
     return result
-
-
-def culprits_of(finding: Finding) -> list[str]:
-    """Return the operations that a check of a user's nodes cannot explain, each with its time."""
-    return [line for line in explanation(finding) if not line.startswith("hint: ")]
 
 
 def _unless_attended(evidence: Evidence, findings: list[Finding]) -> list[Finding]:
@@ -293,7 +83,9 @@ def _judge_history(result: RunResult, budget: Budget) -> None:
             result.history = read_history(stream, budget=budget)
         result.judgement = result.profile.judge_history(evidence, result.history, budget)
     except (OSError, HistoryError) as error:
-        result.judgement.findings.append(Finding("history", Verdict.UNKNOWN, f"{HISTORY}: {error}"))
+        result.judgement.findings.append(
+            Finding("history", Verdict.UNKNOWN, f"{HISTORY}: {error}", topic=Topic.HISTORY)
+        )
         return
     except WorkloadFileError as error:
         result.judgement.findings.append(Finding("workload", Verdict.UNKNOWN, str(error)))
@@ -360,7 +152,8 @@ def _no_crash(evidence: Evidence) -> Finding:
     crashes = [(evidence.at(x.unix_ms), _crash_text(evidence, x)) for x in _unexplained(evidence)]
     wrong = [f"at {at_s:.1f} s: {text}" for at_s, text in crashes]
     otherwise = "no node ended unexpectedly"
-    return finding_of("no crash", wrong, otherwise, crashes[0][0] if crashes else None)
+    at_s = crashes[0][0] if crashes else None
+    return finding_of("no crash", wrong, otherwise, at_s, topic=Topic.CRASH)
 
 
 def _crash_text(evidence: Evidence, crash: Event) -> str:
@@ -416,6 +209,7 @@ def _limits(result: RunResult) -> Iterator[Finding]:
         if values and (limit := getattr(limits, name)) is not None:
             verdict = Verdict.PASS if max(values) <= limit else Verdict.FAIL
             finding = Finding(name, verdict, f"measured: {max(values):g}; the limit is {limit:g}")
+            finding.topic = _LIMITS.get(name, Topic.DATA)
             if name == "gap_s_max" and verdict is Verdict.FAIL and result.gaps:
                 finding.facts["at_s"] = round(max(result.gaps, key=lambda g: g[1] - g[0])[1], 3)
             yield finding

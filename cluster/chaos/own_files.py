@@ -13,7 +13,7 @@ from typing import Final
 
 from cluster.chaos.evidence import Evidence
 from cluster.check.anomalies import Failure
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.view.frames import Event, FaultTruth, without_duration
 from node.exits import PROGRAM_ENDS, NodeExit
 
@@ -60,7 +60,7 @@ def without_accusations(
             yield _unknown(one, "a power cut is in doubt")
         elif one.verdict is Verdict.FAIL and refused is not None:
             yield _unknown(one, "raftdeck refused a system call")
-        elif one.verdict is Verdict.FAIL and one.judge == "recovery" and broken is not None:
+        elif one.verdict is Verdict.FAIL and one.topic is Topic.RECOVERY and broken is not None:
             yield _unknown(
                 one, f"a node may refuse the files that `{without_duration(broken.text)}` left"
             )
@@ -127,9 +127,6 @@ def hint_at_loss(evidence: Evidence, finding: Finding) -> None:
         lost, synced = f"{size:,} unsynced byte{'' if size == 1 else 's'}", ""
     else:
         lost, synced = "an unsynced change of a file name", " the directory"
-    hint = f"The cut at {at_s:.1f} s took {lost} from {evidence.names(cut.node)}. Does the node sync{synced} before it answers?"
-    if other := finding.facts.get("hint"):
-        finding.lines.remove(f"hint: {other}")
-        hint += f" If it does: {other}"
-    finding.facts["hint"] = hint
-    finding.lines.append(f"hint: {hint}")
+    finding.cause = f"The cut at {at_s:.1f} s took {lost} from {evidence.names(cut.node)}."
+    other = f" If it does: {finding.advice}" if finding.advice else ""
+    finding.advice = f"Does the node sync{synced} before it answers?{other}"

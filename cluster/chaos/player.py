@@ -17,12 +17,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, Protocol, Unpack
+from typing import TYPE_CHECKING, Any, Final, Protocol, Self, Unpack
 
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.nemesis import aimed
 from cluster.chaos.scenario import LEADER_NOT, AimedStep, Command, Step, parse_command
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.faults.actions import Action, ActionResult
 from cluster.faults.options import SELECTING, Options
 from cluster.knobs.steps import is_tune, parse_tune
@@ -53,6 +53,19 @@ _LATE_S: Final = 0.2
 
 Problem = tuple[Verdict, str]
 """Why a step did not succeed."""
+
+
+class Advised(str):
+    """The text of a problem, with advice that is more exact than the hint of its step."""
+
+    __slots__ = ("advice",)
+    advice: str
+
+    def __new__(cls, text: str, advice: str = "") -> Self:
+        """Return the text."""
+        advised = super().__new__(cls, text)
+        advised.advice = advice
+        return advised
 
 
 class System(Protocol):
@@ -107,10 +120,13 @@ class Player:
                 continue
             problem = yield from self.play_step(step, number)
             if problem is not None:
-                hint = f"\nhint: {step.hint}" if step.hint and "\nhint: " not in problem[1] else ""
-                reason, facts = f"step {number}: {problem[1]}{hint}", self._facts()
+                (verdict, text), facts = problem, self._facts()
                 facts |= {"step": number} if scenario.stage else {}
-                self.evidence.found.append(Finding("steps", problem[0], reason, [], facts))
+                finding = Finding(
+                    "steps", verdict, f"step {number}: {text}", [], facts, topic=Topic.STEP
+                )
+                finding.advice = (text.advice if isinstance(text, Advised) else "") or step.hint
+                self.evidence.found.append(finding)
                 return
         yield from self._wait_until_due(scenario.seconds, len(steps) + 1)
         self._end(steps)
@@ -245,7 +261,7 @@ class Player:
     def _end(self, steps: list[Step]) -> None:
         """Record that no step has failed."""
         reason = f"{len(steps) - len(self.evidence.left_out)} of {len(steps)} steps were played as expected"
-        self.evidence.found.append(Finding("steps", Verdict.PASS, reason))
+        self.evidence.found.append(Finding("steps", Verdict.PASS, reason, topic=Topic.STEP))
 
     def _target(self, seed: int) -> int | None:
         """Return the node that an `AimedStep` strikes, if one is known."""

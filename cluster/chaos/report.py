@@ -7,24 +7,25 @@ import re
 import shlex
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, get_args
 from xml.etree import ElementTree
 
 from cluster.chaos.charts import Charts
-from cluster.chaos.command.judges import COMMAND
 from cluster.chaos.episodes import (
     Episode,
 )
 from cluster.chaos.evidence import EVIDENCE, REPORT, RESULTS, SIMULATED, Evidence
-from cluster.chaos.judges import RunResult, culprits_of, judge_directory
-from cluster.check.anomalies import Failure
+from cluster.chaos.judges import judge_directory
+from cluster.chaos.result import RunResult
+from cluster.check.anomalies import Failure, explanation
 from cluster.check.budget import Budget
 from cluster.check.history import Status
 from cluster.check.linearizable.picture import Window, window
 from cluster.check.report.explanations import explain
 from cluster.check.report.timeline import LEGEND, later_note
-from cluster.check.verdict import Verdict
+from cluster.check.verdict import Topic, Verdict
 from cluster.faults.actions import ACTIONS_BY_NAME, Group
 from cluster.system.text import printable
 from cluster.view.axis import Drawing
@@ -177,19 +178,19 @@ def _figures(result: RunResult) -> dict[str, str]:
 
 def _checks(result: RunResult) -> Iterator[dict[str, str]]:
     passed = [one for one in result.judgement.findings if one.verdict is Verdict.PASS]
-    passed.sort(key=lambda one: one.judge != COMMAND)
+    passed.sort(key=lambda one: one.topic is not Topic.COMMAND)
     for one in (*result.problems, *passed):
-        lines = culprits_of(one) or [line for line in one.lines if line not in one.reason][-4:]
+        lines = explanation(one) or [line for line in one.lines if line not in one.reason][-4:]
         if isinstance(one, Failure) and one.verdict is Verdict.FAIL:  # its explanation follows
-            lines = [line for line in one.lines if line.startswith("hint: ")]
-        text = "\n".join([one.reason, *(one.lines if result.evidence.crash else lines)])
-        yield {"verdict": one.verdict, "judge": one.judge, "text": text}
+            lines = []
+        reason, lines = replace(one, lines=one.lines if result.evidence.crash else lines).worded()
+        yield {"verdict": one.verdict, "judge": one.judge, "text": "\n".join([reason, *lines])}
 
 
 def _failure(result: RunResult, failing: Window | None) -> tuple[float | None, list[Episode]]:
     """Return the time of the first failure that has one, and the messages around it."""
     failed = [one for one in result.problems if one.verdict is Verdict.FAIL]
-    if all(one.judge == COMMAND for one in failed):  # Raft's messages would not explain it
+    if all(one.topic is Topic.COMMAND for one in failed):  # Raft's messages would not explain it
         return None, []
     times = [(one.facts["at_s"], one.reason) for one in failed if "at_s" in one.facts]
     if failing is not None and failing.at_s is not None:

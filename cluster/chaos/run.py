@@ -21,7 +21,7 @@ from cluster.chaos.evidence import HISTORY, Evidence
 from cluster.chaos.inspector import PRELUDE_MS, TICK_S, Inspector
 from cluster.chaos.player import heal_all
 from cluster.chaos.profiles import profile_for, profile_of
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.local import LocalCluster
 from cluster.supervisor.control import LateSupervisorError, MessageFeed
 from cluster.system.closing import Closing, close_before_exit
@@ -109,7 +109,9 @@ class Run(Closing):
         inspector.clients = self._open.enter_context(clients)
         if problem := clients.start(self._cluster.frame()):
             inspector.say(problem)
-            self._evidence.found.append(Finding("set-up", Verdict.FAIL, problem))
+            self._evidence.found.append(
+                Finding("set-up", Verdict.FAIL, problem, topic=Topic.SERVICE)
+            )
         return clients
 
     def finish(self) -> None:
@@ -173,7 +175,11 @@ class Run(Closing):
         evidence = self._evidence
         evidence.seconds = evidence.seconds or self._inspector.now()
         if not self._is_finished:
-            evidence.found.append(Finding("complete", Verdict.UNKNOWN, "the run was ended early"))
+            evidence.found.append(
+                Finding(
+                    "complete", Verdict.UNKNOWN, "the run was ended early", topic=Topic.EARLY_END
+                )
+            )
         evidence.save(directory)
         data_dir, logs = self._cluster.spec.data_dir, directory / "logs"
         logs.mkdir(exist_ok=True)
@@ -197,4 +203,6 @@ class Run(Closing):
             raise
         except CommandError as error:
             lines = self._inspector.explain(error)
-            return Finding("recovery", Verdict.FAIL, f"after the faults: {error}", lines)
+            return Finding(
+                "recovery", Verdict.FAIL, f"after the faults: {error}", lines, topic=Topic.RECOVERY
+            )

@@ -9,11 +9,11 @@ from pathlib import Path
 
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.findings import ADVICE, KEPT_UP
-from cluster.chaos.judges import RunResult
 from cluster.chaos.plan import ONLY_OWN_CLIENTS, for_nodes, omissions, spec_of
 from cluster.chaos.profiles import profile_for, profile_of
 from cluster.chaos.programs import Program, command_of, program_for
 from cluster.chaos.report import conclude
+from cluster.chaos.result import RunResult
 from cluster.chaos.run import Run, play
 from cluster.chaos.scenario import Scenario
 from cluster.chaos.tuned import tuned

@@ -19,7 +19,7 @@ from cluster.chaos.workloads.messages import MessageWorkload
 from cluster.chaos.workloads.options import Options
 from cluster.chaos.workloads.simple import Converging
 from cluster.check.recorder import HistoryRecorder
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.view.frames import ClusterFrame, ProcessState
 
 Phase = Callable[[Client], Exchange]
@@ -136,7 +136,9 @@ class Scheduler:
             if isinstance(self._workload, Converging) and self._workload.has_client:
                 yield from self._converge(self._workload, tell)
             yield self._read_finally
-            found += [Finding("set-up", Verdict.FAIL, problem)] if problem else []
+            found += (
+                [Finding("set-up", Verdict.FAIL, problem, topic=Topic.SERVICE)] if problem else []
+            )
             found += self._workload.judge_final()
 
     def _converge(self, workload: Converging, tell: Callable[[str], None]) -> Iterator[Phase]:

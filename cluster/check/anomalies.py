@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from cluster.check.history import FINAL as FINAL  # noqa: PLC0414
 from cluster.check.history import History, HistoryError, Operation, Status
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.system.text import printable
 
 _SHOWN_MAX: Final = 3
@@ -51,7 +51,9 @@ class Failure(Finding):
     anomalies: Sequence[Anomaly] = field(default=(), kw_only=True, repr=False)
 
 
-def failure(judge: str, anomalies: Sequence[Anomaly], facts: dict[str, Any]) -> Finding:
+def failure(
+    judge: str, anomalies: Sequence[Anomaly], facts: dict[str, Any], *, topic: Topic = Topic.DATA
+) -> Finding:
     """Return the finding for one or more anomalies. Its reason tells of the first."""
     counts: Counter[str] = Counter()
     shown = []
@@ -66,7 +68,9 @@ def failure(judge: str, anomalies: Sequence[Anomaly], facts: dict[str, Any]) -> 
     more = f" (and {len(anomalies) - 1:,} more)" if len(anomalies) > 1 else ""
     facts = facts | culprit_facts(op for anomaly in shown for op in anomaly.operations)
     facts["anomalies"] = dict(sorted(counts.items()))
-    return Failure(judge, Verdict.FAIL, lines[0] + more, lines, facts, anomalies=anomalies)
+    return Failure(
+        judge, Verdict.FAIL, lines[0] + more, lines, facts, anomalies=anomalies, topic=topic
+    )
 
 
 def listed(judge: str, anomalies: Sequence[Anomaly], facts: dict[str, Any]) -> Finding:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from enum import StrEnum
+from enum import StrEnum, auto
 from typing import Any, Protocol
 
 from cluster.system.exits import Exit
@@ -27,6 +27,41 @@ class Verdict(StrEnum):
         }[self]
 
 
+class Topic(StrEnum):
+    """What a finding is about. It decides what can excuse a failure, and which failure is told first."""
+
+    DATA = auto()
+    """What the system answered or stored, and whatever has no other topic."""
+    CONVERGENCE = auto()
+    """The final reads of replicas that may lag."""
+    SERVICE = auto()
+    """Whether requests were served, and in time."""
+    RECOVERY = auto()
+    """Whether the nodes work again after the last fault."""
+    ELECTIONS = auto()
+    PROTOCOL = auto()
+    """The form of a program's messages."""
+    CRASH = auto()
+    STEP = auto()
+    """What a step of the scenario expects."""
+    RULE = auto()
+    """A rule of Raft."""
+    CLIENT = auto()
+    """A mistake of the user's client."""
+    COMMAND = auto()
+    """The command of `raftdeck run`."""
+    TEST = auto()
+    """The user's test function."""
+    HISTORY = auto()
+    """The history cannot be read."""
+    EARLY_END = auto()
+
+    @property
+    def has_general_advice(self) -> bool:
+        """Whether advice belongs to the step or the rule, and does not come from the evidence of this run."""
+        return self in (Topic.STEP, Topic.RULE)
+
+
 @dataclass(slots=True)
 class Finding:
     """The result of one check. `judge` is the name of the check, `reason` says why in one sentence."""
@@ -39,16 +74,38 @@ class Finding:
     facts: dict[str, Any] = field(default_factory=dict)
     """The evidence as data; `document` copies it into the JSON output."""
     seconds: float = 0.0
+    topic: Topic = field(default=Topic.DATA, kw_only=True)
+    cause: str = field(default="", kw_only=True)
+    """What led to a failure, if the evidence shows it, such as the power cut that took the data."""
+    advice: str = field(default="", kw_only=True)
+    """What to check or to change."""
+    notes: list[str] = field(default_factory=list, kw_only=True)
+    """What the check leaves out. They are shown even with a pass."""
+
+    @property
+    def hint(self) -> str:
+        """The cause and the advice as one text; empty if both are."""
+        return f"{self.cause} {self.advice}".strip()
+
+    def worded(self) -> tuple[str, list[str]]:
+        """Return the reason and the lines, with the hint after the one that it belongs to."""
+        hints = [f"hint: {self.hint}"] if self.hint else []
+        if self.topic.has_general_advice:
+            return "\n".join([self.reason, *hints]), self.lines
+        return self.reason, self.lines + hints
 
     def document(self) -> dict[str, Any]:
         """Return the finding as a part of the JSON output."""
+        reason, lines = self.worded()
+        hints = {"hint": self.hint, "cause": self.cause, "advice": self.advice}
         return {
             "name": self.judge,
             "verdict": self.verdict.value,
-            "reason": self.reason,
-            "lines": self.lines,
+            "reason": reason,
+            "lines": lines,
             "seconds": round(self.seconds, 3),
             **self.facts,
+            **{name: text for name, text in hints.items() if text},
         }
 
 

@@ -17,9 +17,9 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from cluster.chaos.evidence import HISTORY, SAMPLE_S, SIMULATED, Evidence
-from cluster.chaos.judges import RunResult
 from cluster.chaos.player import STEP_TIMEOUT_S, Player
 from cluster.chaos.report import conclude
+from cluster.chaos.result import RunResult
 from cluster.chaos.scenario import Scenario, Traffic, parse_command
 from cluster.chaos.stepped import SteppedSystem
 from cluster.check.formats.exports import export_history

@@ -10,7 +10,7 @@ from cluster.bench.sweeps import sweep_svg
 from cluster.chaos.crash.call import crash_test
 from cluster.chaos.deck import Deck
 from cluster.chaos.deck import VerdictError
-from cluster.chaos.judges import RunResult
+from cluster.chaos.result import RunResult
 from cluster.chaos.stage import Stage
 from cluster.chaos.workloads.own.interface import WorkloadClient
 from cluster.chaos.workloads.own.interface import WorkloadOperation
@@ -18,6 +18,7 @@ from cluster.chaos.workloads.own.interface import WorkloadReply
 from cluster.check.judge import Judgement
 from cluster.check.recorder import HistoryRecorder
 from cluster.check.verdict import Finding
+from cluster.check.verdict import Topic
 from cluster.check.verdict import Verdict
 from cluster.client.api import AsyncClient
 from cluster.client.api import Client
@@ -450,6 +451,7 @@ __all__ = [
     "Time",
     "TimeToLive",
     "Timers",
+    "Topic",
     "TornTail",
     "TornTailError",
     "TrafficSnapshot",

@@ -70,8 +70,13 @@ class Breach(msgspec.Struct, frozen=True):
         """Tell whether it fails a run. Only lin-kv needs consensus; elsewhere the numbers may mean anything."""
         return workload == "lin-kv" or self.rule in (ONE_LEADER, VOTES_KEPT)
 
+    @property
+    def advice(self) -> str:
+        """How a program keeps the rule; empty if a breach has too many causes."""
+        return _HINTS.get(self.rule, "")
+
     def __str__(self) -> str:
-        return f"{self.text}\nhint: {_HINTS[self.rule]}" if self.rule in _HINTS else self.text
+        return f"{self.text}\nhint: {self.advice}" if self.advice else self.text
 
 
 @dataclass(slots=True)

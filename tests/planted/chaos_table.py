@@ -15,7 +15,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from cluster.chaos.evidence import new_directory
-from cluster.chaos.judges import RunResult
+from cluster.chaos.result import RunResult
 from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario import Scenario, load
 from cluster.supervisor.children.processes import NodeProgram

@@ -25,9 +25,9 @@ from cluster.bench.report import BenchReport, limit, required
 from cluster.chaos.etcd_client import Gateway
 from cluster.chaos.evidence import REAL, Evidence, new_directory
 from cluster.chaos.inspector import TICK_S
-from cluster.chaos.judges import RunResult
 from cluster.chaos.plan import spec_of
 from cluster.chaos.report import conclude
+from cluster.chaos.result import RunResult
 from cluster.chaos.run import Run
 from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario import Scenario, ScenarioCluster, Traffic, load

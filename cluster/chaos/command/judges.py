@@ -10,7 +10,7 @@ from typing import Final
 from cluster.chaos.command.orders import Ending
 from cluster.chaos.evidence import CommandRecord, Evidence
 from cluster.chaos.scenario import Step
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.faults.actions import ACTIONS_BY_NAME
 from cluster.view.frames import FaultTruth, without_duration
 
@@ -33,8 +33,9 @@ def judge_ending(ending: Ending, record: CommandRecord) -> Finding:
     """Fail unless the command has exited with 0 in time. A failure has the last lines of the output."""
     reason = f"it {describe(ending)}"
     if ending.code == 0 and not ending.problem:
-        return Finding(COMMAND, Verdict.PASS, reason)
-    return Finding(COMMAND, Verdict.FAIL, reason, [x for _, x in record.output[-_LAST_LINES:]])
+        return Finding(COMMAND, Verdict.PASS, reason, topic=Topic.COMMAND)
+    lines = [line for _, line in record.output[-_LAST_LINES:]]
+    return Finding(COMMAND, Verdict.FAIL, reason, lines, topic=Topic.COMMAND)
 
 
 def judge_connection(record: CommandRecord, variables: Sequence[str]) -> Finding:

@@ -18,11 +18,11 @@ from cluster.chaos.command.streams import STDOUT, Streams
 from cluster.chaos.command.transcript import OUTPUT, Transcript
 from cluster.chaos.evidence import EVIDENCE, REPORT, CommandRecord, Evidence
 from cluster.chaos.inspector import TICK_S
-from cluster.chaos.judges import RunResult
 from cluster.chaos.player import heal_all
 from cluster.chaos.report import conclude
+from cluster.chaos.result import RunResult
 from cluster.chaos.run import Run
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.local import LocalCluster
 from cluster.system.endpoints import FirstClient
 from cluster.system.exits import CommandError, UnfitEnvironmentError
@@ -155,7 +155,7 @@ class _Execution:
             record.connected_s = min(record.connected_s or record.ended_s, record.ended_s)
         evidence.found.append(judges.judge_connection(record, list(self._addresses)))
         # After a failed step, the command is not to blame for the steps that were left.
-        has_played = any(one.judge == "steps" for one in evidence.found)
+        has_played = any(one.topic is Topic.STEP for one in evidence.found)
         if has_come:
             missed = [] if has_played else self._player.missed()
             finding = judges.judge_faults(evidence, list(faults.values()), missed)

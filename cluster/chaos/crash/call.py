@@ -9,7 +9,7 @@ from pathlib import Path
 
 from cluster.chaos.crash.plan import TIME_LIMIT_S, Check, Setup
 from cluster.chaos.deck import Deck
-from cluster.chaos.judges import RunResult
+from cluster.chaos.result import RunResult
 from node.disk.outcomes import Model
 
 

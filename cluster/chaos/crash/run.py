@@ -29,8 +29,8 @@ from cluster.chaos.crash.recording import PRINTED_BYTES_MAX, Cut, Recorder, Reco
 from cluster.chaos.crash.scratch import Scratch, last_lines, last_lines_of
 from cluster.chaos.crash.search import Failure, Search, State
 from cluster.chaos.evidence import Evidence, new_directory
-from cluster.chaos.judges import RunResult
 from cluster.chaos.report import conclude
+from cluster.chaos.result import RunResult
 from cluster.chaos.scenario import Scenario
 from cluster.check.verdict import Finding, Verdict
 from cluster.system.exits import UnfitEnvironmentError, UnsupportedFaultError, UsageError

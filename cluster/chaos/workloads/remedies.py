@@ -11,6 +11,10 @@ from cluster.chaos.workloads.sessions import HINT
 from cluster.check.history import History, Operation, Status
 from cluster.check.verdict import Finding, Verdict
 
+WHOLE_TRANSACTION: Final = (
+    "Return all steps of the request in their order, and change only the value of each read."
+    " A key without a value reads as null."
+)
 _DEFAULTS: Final = (0, -1, "", ())
 """What programs return for a missing key. No workload writes these values."""
 
@@ -18,18 +22,13 @@ _DEFAULTS: Final = (0, -1, "", ())
 def remedy(
     finding: Finding, history: History, options: Options, *, culprit: Operation | None = None
 ) -> str:
-    """Return what to change in a program whose replies or history have failed; empty if nothing is known.
+    """Return what to change in a program whose history has failed; empty if nothing is known.
 
     `culprit` is the first operation that no order explains.
     """
     is_txn = options.workload.startswith("txn-")
     if finding.verdict is not Verdict.FAIL or not (is_txn or options.workload == "lin-kv"):
         return ""
-    if finding.judge == "replies":
-        return is_txn * (
-            "Return all steps of the request in their order, and change only the value of each read."
-            " A key without a value reads as null."
-        )
     if options.workload == "txn-list-append":
         return ""
     for value in _read_values(history):

@@ -20,7 +20,7 @@ from typing import Final
 
 from cluster.chaos.workloads.base import Client, Exchange, Pause, Routine
 from cluster.chaos.workloads.messages import MALFORMED, Request, outcome_of
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.verdict import Finding, Topic, Verdict
 from node.guest.services import Body, ErrorCode
 
 ONCE: Final = "retries"
@@ -125,7 +125,7 @@ class Sessions:
     def judge(self) -> Iterator[Finding]:
         """Yield the verdict on the answers. The judge of linearizability finds second effects."""
         if self.wrong:
-            yield Finding(ONCE, Verdict.FAIL, self.wrong)
+            yield Finding(ONCE, Verdict.FAIL, self.wrong, topic=Topic.RULE, advice=HINT)
         elif self._repeats:
             reason = f"{self._repeats:,} repeated requests got their first answer again"
             yield Finding(ONCE, Verdict.PASS, reason)
@@ -139,10 +139,7 @@ class Sessions:
         result = result_of(body["type"], (yield from self._call_again(client, session.latest)))
         self._repeats += result == session.result
         if result not in ("", session.result) and not self.wrong:
-            self.wrong = (
-                f"{session.asked} had {session.result} {described(body)}, but {node} {result} its retry"
-                f"\nhint: {HINT}"
-            )
+            self.wrong = f"{session.asked} had {session.result} {described(body)}, but {node} {result} its retry"
         return bool(result)
 
     def _call_again(self, client: Client, request: Request) -> Routine[Body | None]:

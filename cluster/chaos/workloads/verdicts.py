@@ -11,14 +11,14 @@ from cluster.chaos.workloads.catalog import is_file
 from cluster.chaos.workloads.messages import MALFORMED, TIMEOUT, error_name
 from cluster.chaos.workloads.options import Options
 from cluster.chaos.workloads.own.judging import judge_by_file
-from cluster.chaos.workloads.remedies import remedy
+from cluster.chaos.workloads.remedies import WHOLE_TRANSACTION, remedy
 from cluster.check.anomalies import Anomaly, culprit_facts, failure
 from cluster.check.budget import Budget, OutOfBudgetError
 from cluster.check.data_types.eventual import quantiles_ms
 from cluster.check.history import History, Operation, Status
 from cluster.check.judge import Judgement, Rules, judge, undecided
 from cluster.check.linearizable.methods import Counterexample
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.verdict import Finding, Topic, Verdict
 from node.guest.services import ErrorCode
 
 _NAME: Final = "availability"
@@ -39,6 +39,8 @@ def judge_workload(
     Raises `WorkloadFileError` for a mistake in a user's workload.
     """
     replies = _replies(history)
+    if replies.verdict is Verdict.FAIL and options.workload.startswith("txn-"):
+        replies.advice = WHOLE_TRANSACTION
     findings = [replies, _availability(history, options.availability, final_s)]
     try:
         if is_file(options.workload):
@@ -56,11 +58,9 @@ def judge_workload(
         judgement.findings = [Finding("linearizable", Verdict.UNKNOWN, "nothing was answered")]
     if options.workload.startswith("txn-") and judgement.verdict is Verdict.PASS:
         findings.insert(0, _writes_read(history))
-    for finding in (*judgement.findings, replies):
+    for finding in judgement.findings:
         blamed = culprit if "culprits" in finding.facts else None
-        if hint := remedy(finding, history, options, culprit=blamed):
-            finding.facts["hint"] = hint
-            finding.lines.append(f"hint: {hint}")
+        finding.advice = remedy(finding, history, options, culprit=blamed)
     judgement.findings += findings
     return judgement
 
@@ -146,7 +146,9 @@ def _availability(history: History, demanded: float | None, final_s: float | Non
     reason = f"{facts['served']:,} of {count:,} requests were served ({int(share * 1000) / 10:g}%)"
     if demanded is not None and share < demanded and unserved:
         text = f"{reason}, but --availability demands {demanded * 100:g}%; {_errors(unserved)}"
-        return failure(_NAME, [Anomaly("unavailable", text, unserved[:5])], facts)
+        return failure(
+            _NAME, [Anomaly("unavailable", text, unserved[:5])], facts, topic=Topic.SERVICE
+        )
     idle = {f: ops for f, ops in by_f.items() if all(op.status is not Status.OK for op in ops)}
     for f, ops in idle.items():
         if all((op.error or "").startswith(error_name(ErrorCode.NOT_SUPPORTED)) for op in ops):

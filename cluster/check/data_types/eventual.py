@@ -13,7 +13,7 @@ from typing import Any, Final
 from cluster.check.anomalies import Anomaly, failure, final_reads, require_functions, unconverged
 from cluster.check.history import History, HistoryError, Operation, Status
 from cluster.check.linearizable.models import CounterModel
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.verdict import Finding, Topic, Verdict
 from wal.common.quantiles import quantile
 
 _SET: Final = "eventual-set"
@@ -46,7 +46,7 @@ def check_eventual_set(history: History) -> Finding:
     anomalies = [*_invented(history, known), *_lost(known, finals, answered)]
     facts: dict[str, Any] = {"elements": len(known)}
     if anomalies:
-        return failure(_SET, anomalies, facts)
+        return failure(_SET, anomalies, facts, topic=Topic.CONVERGENCE)
     doubt = unconverged(finals, silent) or _unsettled_set(known, finals)
     if doubt:
         return Finding(_SET, Verdict.UNKNOWN, doubt, [], facts)
@@ -203,7 +203,7 @@ def check_eventual_counter(history: History) -> Finding:
             anomalies.append(Anomaly("wrong-sum", text, [read], between=fall))
     facts = {"acknowledged_sum": certain, "final_reads": [read.result for read in finals]}
     if anomalies:
-        return failure(_COUNTER, anomalies, facts)
+        return failure(_COUNTER, anomalies, facts, topic=Topic.CONVERGENCE)
     doubt = unconverged(finals, silent) or _unsettled_counter(adds, finals)
     if doubt:
         return Finding(_COUNTER, Verdict.UNKNOWN, doubt, [], facts)

@@ -40,7 +40,8 @@ def check_polled_log(history: History) -> Finding:
     if not logs.acknowledged:
         return Finding(NAME, Verdict.UNKNOWN, "no send was acknowledged", [], facts)
     reason = f"all {len(logs.acknowledged):,} acknowledged messages were polled, in order and without gaps"
-    return Finding(NAME, Verdict.PASS, reason, _unlisted_commits(history), facts)
+    warnings = _unlisted_commits(history)
+    return Finding(NAME, Verdict.PASS, reason, warnings, facts, notes=warnings)
 
 
 def _unlisted_commits(history: History) -> list[str]:

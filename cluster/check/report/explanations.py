@@ -82,7 +82,8 @@ def _of_finding(finding: Finding, setting: Setting) -> Explanation:
     at_s, summary = finding.facts.get("at_s"), []
     if at_s is not None:
         summary = [("when", setting.when(at_s, at_s)), ("faults", setting.near(at_s, at_s))]
-    example = Example(_text("\n".join(dict.fromkeys([finding.reason, *finding.lines]))))
+    reason, lines = finding.worded()
+    example = Example(_text("\n".join(dict.fromkeys([reason, *lines]))))
     known = [pair for pair in summary if pair[1]]
     return Explanation(finding.judge, "", "", 1, known, [example], at=at_s)
 

@@ -56,7 +56,8 @@ def count_lost(cluster: LocalCluster, since_unix_ms: int) -> Finding | None:
         reason += f"; not known for {undecided:,} more, whose partition is down or deleted"
     lines = [f"{name}: {records:,}" for name, records in lost.most_common(_SHOWN_MAX)]
     facts = {"lost_records": lost.total(), "undecided_records": undecided}
-    return Finding(ACKS, Verdict.PASS, reason, lines, facts)
+    notes = [f"{ACKS}: {reason}"] if lost or undecided else []
+    return Finding(ACKS, Verdict.PASS, reason, lines, facts, notes=notes)
 
 
 async def _missing(router: Router, counts: Counts, deadline: int) -> int | None:

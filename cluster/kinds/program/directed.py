@@ -17,7 +17,7 @@ from itertools import cycle
 from typing import Any, Final
 
 from cluster.chaos.last_reads import LAST_READS
-from cluster.chaos.player import STEP_TIMEOUT_S, Player, Problem
+from cluster.chaos.player import STEP_TIMEOUT_S, Advised, Player, Problem
 from cluster.chaos.scenario import DIRECTED, LEADER_NOT, Step, parse_send
 from cluster.chaos.workloads.sessions import described
 from cluster.check.verdict import Finding, Verdict
@@ -50,10 +50,10 @@ COMPACTION_WRITES: Final = 500
 _WRITES_AT_ONCE: Final = 10
 _READS_AT_ONCE: Final = 25
 """A slow node would not answer hundreds of reads within `RETRY_S`, and each retry would add to its backlog."""
-NO_STATUS: Final = (
-    "no node has sent a status, so raftdeck cannot know which one leads\n"
-    'hint: At the start and on every change, send a body such as {"type": "status", "role": "leader", "term": 3}'
-    ' to the dest "raftdeck". To test a Raft without that, name no scenario: -w lin-kv --nemesis partition'
+NO_STATUS: Final = Advised(
+    "no node has sent a status, so raftdeck cannot know which one leads",
+    'At the start and on every change, send a body such as {"type": "status", "role": "leader", "term": 3}'
+    ' to the dest "raftdeck". To test a Raft without that, name no scenario: -w lin-kv --nemesis partition',
 )
 
 
@@ -142,9 +142,9 @@ def new_leader(statuses: Sequence[StatusChange], first: int, names: NodeNames) -
             return f"{names(one.node)} leads in term {one.term}, although no majority can have voted for it"
         gives_up = (before.role, one.role, before.term) == ("candidate", "follower", one.term)
         if gives_up and one.leader and one.leader != before.leader:
-            return (
-                f"{names(one.node)} follows {names(one.leader)} in term {one.term}, which has no leader\n"
-                "hint: Refuse a request whose term is older than yours. Its sender has been deposed."
+            return Advised(
+                f"{names(one.node)} follows {names(one.leader)} in term {one.term}, which has no leader",
+                "Refuse a request whose term is older than yours. Its sender has been deposed.",
             )
     return ""
 
@@ -187,10 +187,10 @@ class DirectedPlayer(Player):
         """Return what the statuses show to be wrong. A crash counts if the step has a hint that may explain it."""
         for breach in self._seen.breaches:
             if breach.rule == ENTRIES_KEPT and step.hint:
-                return f"{breach}\nhint: {step.hint}"
+                return breach.text
             # These have many causes. The hint of a later read, or of the scenario, names the likely one.
             if breach.rule not in (ONE_LEADER, VOTES_KEPT, LEADER_COMPLETE):
-                return str(breach)
+                return Advised(breach.text, breach.advice)
         crashes = [one for one in self._seen.mistakes if one.kind == "crash"]
         if crashes and step.hint and not self.evidence.scenario.needs_power_loss:
             return f"{self.evidence.names(crashes[0].node)} has crashed"
@@ -244,8 +244,8 @@ class DirectedPlayer(Player):
             self._stop_workload()
             return ""
         if not (yield from self._until(lambda: bool(self._selected(selector)))):
-            why = "there is no such node" if self._has_status() else NO_STATUS
-            return f"`{line}` could not be sent: {why}"
+            why = Advised("there is no such node") if self._has_status() else NO_STATUS
+            return Advised(f"`{line}` could not be sent: {why}", why.advice)
         nodes = self._selected(selector)
         if kind == "write":
             requests = [self._keys.write(node) for node in nodes for _ in range(count)]
@@ -314,7 +314,7 @@ class DirectedPlayer(Player):
         breach = yield from catch_up(self._ask_report, self._selected("up"), names, self.now)
         if breach is None:
             return ""
-        return f"{breach}\nhint: {self._step.hint}" if self._step.hint else str(breach)
+        return Advised(breach.text, self._step.hint or breach.advice)
 
     def _expect_compaction(self) -> Generator[None, None, str]:
         """Write until each running node has dropped all that its service `wal` holds now."""

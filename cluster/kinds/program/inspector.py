@@ -17,6 +17,7 @@ from cluster.check.verdict import Finding, Verdict
 from cluster.kinds.program.catching_up import catch_up
 from cluster.kinds.program.client import GuestClient
 from cluster.kinds.program.directed import DirectedPlayer
+from cluster.kinds.program.judges import broken_rule
 from cluster.kinds.program.output import Output
 from cluster.kinds.program.overload import overload_at, watch_hosts
 from cluster.kinds.program.transport import GuestTransport
@@ -139,7 +140,7 @@ class GuestInspector(Inspector):
         ):
             rafts = [one.node for one in report().latest if one.vote is not None]
             if breach := (yield from catch_up(report, rafts, evidence.names, self.now)):
-                evidence.found.append(Finding(breach.rule, Verdict.FAIL, str(breach)))
+                evidence.found.append(broken_rule(breach, {}))
 
     def _take_report(self) -> None:
         try:

@@ -13,12 +13,12 @@ from cluster.check.anomalies import Anomaly, failure
 from cluster.check.budget import Budget
 from cluster.check.history import History, Status
 from cluster.check.judge import Judgement
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.kinds.program.overload import overload_at
 from cluster.view.frames import FaultTruth
 from cluster.view.guests import GuestReport, Mistake
 from cluster.view.signs import FAULTS
-from node.guest.rules import ONE_LEADER, Claim, Rules
+from node.guest.rules import ONE_LEADER, Breach, Claim, Rules
 
 _SHOWN_MAX: Final = 10
 
@@ -79,7 +79,14 @@ def check_protocol(evidence: Evidence, report: GuestReport) -> Finding:
         return Finding("protocol", Verdict.PASS, reason, warnings(evidence))
     lines = [one.text for one in mistakes[1:_SHOWN_MAX]]
     facts = {"at_s": evidence.at(mistakes[0].unix_ms)}
-    return Finding("protocol", Verdict.FAIL, str(mistakes[0]), lines, facts)
+    return Finding("protocol", Verdict.FAIL, str(mistakes[0]), lines, facts, topic=Topic.PROTOCOL)
+
+
+def broken_rule(breach: Breach, facts: dict[str, Any]) -> Finding:
+    """Return the failure for a rule that the statuses show to be broken."""
+    return Finding(
+        breach.rule, Verdict.FAIL, breach.text, [], facts, topic=Topic.RULE, advice=breach.advice
+    )
 
 
 def check_leaders(evidence: Evidence, report: GuestReport) -> Iterator[Finding]:
@@ -92,8 +99,7 @@ def check_leaders(evidence: Evidence, report: GuestReport) -> Iterator[Finding]:
     for breach in breaches.values():
         is_told = any(breach.text in finding.reason for finding in evidence.found)  # by a step
         if breach.applies_to(evidence.scenario.workload.kind) and not is_told:
-            facts = {"at_s": evidence.at(breach.at_ms)}
-            yield Finding(breach.rule, Verdict.FAIL, str(breach), [], facts)
+            yield broken_rule(breach, {"at_s": evidence.at(breach.at_ms)})
     if ONE_LEADER in breaches:
         return
     if report.statuses_lost:
@@ -111,7 +117,7 @@ def check_answered(evidence: Evidence, history: History) -> Iterator[Finding]:
         scenario.invariants.availability_min is not None
         or any(fault.strikes for fault in evidence.faults.values())
         or any(event.kind in FAULTS - {"fault"} for event in evidence.events)
-        or any(finding.judge == "complete" for finding in evidence.found)  # it was ended early
+        or any(finding.topic is Topic.EARLY_END for finding in evidence.found)
     )
     missing = [op for op in history.operations if op.status is not Status.OK]
     if scenario.workload.kind == "echo" and missing and not is_excused:
@@ -119,7 +125,9 @@ def check_answered(evidence: Evidence, history: History) -> Iterator[Finding]:
             f"no fault struck, but {len(missing):,} of {len(history.operations):,} echoes did not"
             f" come back; the first ended with {missing[0].error}"
         )
-        yield failure("answers", [Anomaly("unanswered", text, missing[:3])], {})
+        yield failure(
+            "answers", [Anomaly("unanswered", text, missing[:3])], {}, topic=Topic.SERVICE
+        )
 
 
 def without_traffic(evidence: Evidence) -> list[FaultTruth]:

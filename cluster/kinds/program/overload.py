@@ -15,7 +15,7 @@ from typing import Final
 
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.findings import ADVICE
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.verdict import Finding, Topic, Verdict
 from node.guest.counts import CLIENTS, SERVERS, map_counts, total, used_links
 from node.system.counters import busy_seconds
 
@@ -30,7 +30,7 @@ PER_REQUEST: Final = 4
 """Ordinary messages on each link for one request of a client: gossip and its reply, each repeated once."""
 PER_SECOND: Final = 20
 """Further ones from timers."""
-_OF_TIMING: Final = ("availability", "answers", "set-up", "recovery", "gap_s_max", "elections_max")
+_OF_TIMING: Final = (Topic.SERVICE, Topic.RECOVERY, Topic.ELECTIONS)
 
 
 @dataclass(slots=True)
@@ -87,9 +87,9 @@ def overload_at(evidence: Evidence, at_s: float | None) -> str:
 def excused(evidence: Evidence, finding: Finding) -> Finding:
     """Return a failure as unknown if late messages can explain it. A wrong answer stays a failure."""
     anomalies, why = set(finding.facts.get("anomalies", ())), ""
-    if finding.judge in _OF_TIMING and "not-supported" not in anomalies:
+    if finding.topic in _OF_TIMING:
         why = overload_at(evidence, None)
-    elif finding.judge.startswith("eventual-") and anomalies <= {"lost", "wrong-sum"}:
+    elif finding.topic is Topic.CONVERGENCE and anomalies <= {"lost", "wrong-sum"}:
         why = overload_at(evidence, evidence.final_s)
     if finding.verdict is not Verdict.FAIL or not why:
         return finding

@@ -296,7 +296,8 @@ def _judge(outcome: GuestOutcome, clients: Clients) -> None:
     judgement = judge_workload(history, clients.options, Budget(), final_s=evidence.final_s)
     findings = [*judgement.findings, *evidence.found]
     if failed := next((one for one in findings if one.verdict is Verdict.FAIL), None):
-        text = "\n".join([failed.reason, *failed.lines])
+        reason, lines = failed.worded()
+        text = "\n".join([reason, *lines])
         outcome.failure = GuestFailure(failed.judge, text, outcome.virtual_ns, failed)
     elif outcome.failure is None:
         unknown = (one.reason for one in findings if one.verdict is Verdict.UNKNOWN)

@@ -21,7 +21,7 @@ from dashboard.cli.testing import results
 
 if TYPE_CHECKING:
     from cluster.chaos.crash.run import Progress
-    from cluster.chaos.judges import RunResult
+    from cluster.chaos.result import RunResult
 
 _BAR_CELLS: Final = 20
 _SILENT_S: Final = 1.0

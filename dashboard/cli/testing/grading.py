@@ -23,7 +23,7 @@ def simulate(
 ) -> dict[str, Any]:
     """Run the seeds, and return their document. Raises OSError."""
     from cluster.chaos.evidence import new_directory
-    from cluster.chaos.judges import TEST_SCHEMA
+    from cluster.chaos.rendering import TEST_SCHEMA
     from cluster.sim.campaigns.grading import grade
 
     directory, seeds = new_directory(out, NAME, first), range(first, first + SEEDS)

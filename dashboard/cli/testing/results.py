@@ -13,7 +13,7 @@ from cluster.check.verdict import Verdict
 from dashboard.cli.common.output import file_errors, print_json
 
 if TYPE_CHECKING:
-    from cluster.chaos.judges import RunResult
+    from cluster.chaos.result import RunResult
 
 seed_option: Final = click.option("--seed", "first", type=click.IntRange(0, 1 << 62), metavar="N", help="Seed for every random choice. [random]")  # fmt: skip
 out_option: Final = click.option("--out", type=click.Path(path_type=Path), default="raftdeck-runs", metavar="DIR", help="Where each run gets its directory. [raftdeck-runs]")  # fmt: skip

@@ -18,7 +18,7 @@ from node.config import NODES_MAX
 
 if TYPE_CHECKING:
     from cluster.chaos.command.plan import Plan
-    from cluster.chaos.judges import RunResult
+    from cluster.chaos.result import RunResult
 
 _SETTINGS: Final = (
     "realistic", "failover_ms", "strict", "engine", "kafka_partitions", "kafka_dead_brokers",

@@ -48,7 +48,7 @@ from dashboard.cli.testing import grading
 from node.config import ENGINES, GUESTS_MAX
 
 if TYPE_CHECKING:
-    from cluster.chaos.judges import RunResult
+    from cluster.chaos.result import RunResult
     from cluster.local import LocalCluster
     from cluster.system.endpoints import Api
 

@@ -4,9 +4,9 @@ import html
 import re
 
 from cluster.chaos.evidence import Evidence, Sample
-from cluster.chaos.judges import RunResult
 from cluster.chaos.own_files import hint_at_loss
 from cluster.chaos.report import page
+from cluster.chaos.result import RunResult
 from cluster.chaos.scenario import Scenario
 from cluster.check.budget import Budget
 from cluster.check.history import History
@@ -85,5 +85,5 @@ def test_the_hint_for_a_lost_write_names_the_first_cut_after_it():
     )
     (lost,) = judge(history, "eventual-set", Rules(Budget())).findings
     hint_at_loss(Evidence(Scenario("t"), 1, faults=cuts), lost)
-    assert lost.facts["hint"].startswith("The cut at 1.2 s took 2 unsynced bytes")
+    assert lost.cause.startswith("The cut at 1.2 s took 2 unsynced bytes")
     assert "final read → [] (process" in lost.lines[2]

@@ -13,7 +13,7 @@ import pytest
 
 from cluster.chaos import runner, scenario
 from cluster.chaos.evidence import Evidence
-from cluster.chaos.judges import RunResult
+from cluster.chaos.result import RunResult
 from cluster.chaos.runner import run_scenario
 from cluster.check.verdict import Finding, Verdict
 from cluster.kinds.program.directed import Keys
@@ -208,5 +208,6 @@ def test_the_skeleton_starts_and_fails_the_first_stage_with_a_hint(tmp_path: Pat
     result = play("raft-election", own_raft.copy("skeleton", tmp_path), tmp_path)
     (problem,) = result.problems
     assert re.search(
-        "step 1: .*n1 is follower in term 0.*\nhint: .*election timeout", problem.reason
+        "step 1: .*n1 is follower in term 0.*\nhint: .*election timeout",
+        problem.document()["reason"],
     )

@@ -13,7 +13,7 @@ from cluster.chaos.report import junit, page
 from cluster.chaos.runner import run_scenario
 from cluster.check.audit.rules import NO_RULE, Offence, Rule, first_cause
 from cluster.check.budget import Budget
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.kinds.program.directed import NO_STATUS
 from cluster.system.exits import UsageError
 from cluster.view.guests import GuestReport
@@ -22,10 +22,14 @@ from node.guest.rules import ENTRIES_KEPT, ONE_VOTE, Breach
 from tests.planted.own_raft_bugs import MISTAKES, edited
 
 
+def failed_step(number, text, advice):
+    reason, facts = f"step {number}: {text}", {"step": number}
+    return Finding("steps", Verdict.FAIL, reason, [], facts, topic=Topic.STEP, advice=advice)
+
+
 def lines_after(breach, directory):
     evidence = Evidence(scenario.load("raft-election"), 1, guests=GuestReport(breaches=(breach,)))
-    reason = f"step 3: {breach}\nhint: The hint of the step."
-    evidence.found.append(Finding("steps", Verdict.FAIL, reason, [], {"step": 3}))
+    evidence.found.append(failed_step(3, breach.text, "The hint of the step."))
     return [x.strip() for x in str(judge_evidence(evidence, directory, Budget())).splitlines()[1:]]
 
 
@@ -83,22 +87,22 @@ def test_the_report_and_junit_begin_with_the_same_lines(tmp_path):
 
 
 def test_the_hint_of_a_finding_stays_and_that_of_a_step_goes_whole(tmp_path):
-    step = Finding("steps", Verdict.FAIL, "step 3: lost\nhint: One.\nTwo.", [], {"hint": "Sync!"})
-    text = str(failed(tmp_path, step))
+    lost = Finding("linearizable", Verdict.FAIL, "lost", advice="Sync!")
+    text = str(failed(tmp_path, failed_step(3, "lost", "One.\nTwo."), lost))
     assert "hint: Sync!" in text
     assert "One." not in text
     assert "Two." not in text
 
 
 def test_the_first_failure_keeps_the_operations_that_it_cannot_explain(tmp_path, monkeypatch):
-    monkeypatch.setattr("cluster.chaos.judges.culprits_of", lambda _: ["read 3 at 1.0 s"])
+    monkeypatch.setattr("cluster.chaos.rendering.explanation", lambda _: ["read 3 at 1.0 s"])
     result = failed(tmp_path, Finding("linearizable", Verdict.FAIL, "stale read"), breach=None)
     assert "read 3 at 1.0 s" in str(result)
 
 
 def test_a_crash_gets_its_last_output_and_no_advice_on_raft(tmp_path):
     reason = "at 8.4 s: n0 exited with code 1\nIts last lines on stderr:\n  IndexError: 7"
-    crash = Finding("no crash", Verdict.FAIL, reason, [], {"at_s": 8.4})
+    crash = Finding("no crash", Verdict.FAIL, reason, [], {"at_s": 8.4}, topic=Topic.CRASH)
     result = failed(tmp_path, crash, breach=Breach(ENTRIES_KEPT, "n1 cut its log", 0))
     assert result.summary == [
         "what: n0 exited with code 1",
@@ -109,7 +113,7 @@ def test_a_crash_gets_its_last_output_and_no_advice_on_raft(tmp_path):
 
 
 def test_a_node_without_a_status_is_told_nothing_of_rules(tmp_path):
-    step = Finding("steps", Verdict.FAIL, f"step 1: {NO_STATUS}", [], {"step": 1})
+    step = failed_step(1, NO_STATUS, NO_STATUS.advice)
     text = str(failed(tmp_path, step, breach=None))
     assert "what: no node has sent a status" in text
     assert "hint: At the start" in text

@@ -4,8 +4,8 @@ import pytest
 
 from cluster.chaos import scenario
 from cluster.chaos.evidence import Evidence
-from cluster.chaos.judges import RunResult
 from cluster.chaos.report import page
+from cluster.chaos.result import RunResult
 from cluster.view.selectors import select
 from cluster.view.signs import are_roles_inferred, has_roles, without_guesses
 from cluster.view.tables import headline

@@ -14,8 +14,9 @@ from msgspec.structs import replace
 
 from cluster.chaos import run
 from cluster.chaos.evidence import REPORT, Evidence
-from cluster.chaos.judges import RunResult, judge_evidence
+from cluster.chaos.judges import judge_evidence
 from cluster.chaos.report import conclude
+from cluster.chaos.result import RunResult
 from cluster.chaos.scenario import SECONDS_MAX, ScenarioCluster
 from cluster.check.budget import Budget
 from cluster.client.api import Client

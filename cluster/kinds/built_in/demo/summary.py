@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.chaos.judges import TEST_SCHEMA
+from cluster.chaos.rendering import TEST_SCHEMA
 from cluster.check.verdict import Finding, Verdict, worst
 from cluster.kinds.built_in.audit import StoreAudit
 from cluster.kinds.built_in.demo.inspector import NodeTotals

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cluster.chaos.clients import Transport
 from cluster.chaos.player import Player
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.kinds.server.clients.judges import THE_CLIENT
 from cluster.kinds.server.clients.program import client_of
 from cluster.kinds.server.clients.transport import ClientTransport
@@ -35,4 +35,6 @@ class ClientInspector(ServerInspector):
     def _report(self, transport: ClientTransport) -> None:
         self.evidence.notes += transport.notes()
         if transport.problem:
-            self.evidence.found.insert(0, Finding(THE_CLIENT, Verdict.UNKNOWN, transport.problem))
+            self.evidence.found.insert(
+                0, Finding(THE_CLIENT, Verdict.UNKNOWN, transport.problem, topic=Topic.CLIENT)
+            )

@@ -15,7 +15,7 @@ from cluster.check.anomalies import final_reads
 from cluster.check.budget import Budget
 from cluster.check.history import History, Operation, Status
 from cluster.check.judge import Judgement
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.kinds.server.clients.calls import CALLS
 
 THE_CLIENT: Final = "the client"
@@ -49,34 +49,29 @@ def judge_history(evidence: Evidence, history: History, budget: Budget) -> Judge
         reason = f"only {acked} writes were acknowledged; {CHANGES_MIN} are needed for a verdict"
         judgement.findings.append(Finding("enough writes", Verdict.UNKNOWN, reason))
     if options.workload in CALLS and _shares_nothing(answered):
-        return Judgement([Finding(THE_CLIENT, Verdict.UNKNOWN, _NOTHING_READ)])
-    for one in judgement.findings:
-        if one.verdict is Verdict.FAIL and _rests_on_failed_write(one, history):
-            _hint(one, _TOO_DEFINITE)
-        elif one.verdict is Verdict.FAIL and options.workload in CALLS and _are_separate(history):
-            _hint(one, _SEPARATE)
-        elif one.verdict is Verdict.FAIL and one.judge.startswith("eventual-") and _differ(history):
-            _hint(one, _MAY_LAG)
+        return Judgement([Finding(THE_CLIENT, Verdict.UNKNOWN, _NOTHING_READ, topic=Topic.CLIENT)])
+    for one in (x for x in judgement.findings if x.verdict is Verdict.FAIL):
+        if _rests_on_failed_write(one, history):
+            one.advice = _TOO_DEFINITE
+        elif options.workload in CALLS and _are_separate(history):
+            one.advice = _SEPARATE
+        elif one.topic is Topic.CONVERGENCE and _differ(history):
+            one.advice = _MAY_LAG
     return judgement
 
 
 def judge_nodes(evidence: Evidence, _: History, findings: list[Finding]) -> list[Finding]:
     """Return `findings`. After a mistake of the client, an empty history is not worth a word."""
-    return [one for one in findings if one.judge != "history" or not _has_mistake(evidence)]
+    return [one for one in findings if one.topic is not Topic.HISTORY or not _has_mistake(evidence)]
 
 
 def excused(evidence: Evidence, finding: Finding) -> Finding:
     """Return a failed expectation as unknown if a mistake of the client can explain it."""
-    is_of_traffic = finding.judge in ("steps", "gap_s_max", "set-up")
+    is_of_traffic = finding.topic in (Topic.STEP, Topic.SERVICE)
     if finding.verdict is Verdict.FAIL and is_of_traffic and _has_mistake(evidence):
         reason = f"not judged, because of the client: {finding.reason}"
         return replace(finding, verdict=Verdict.UNKNOWN, reason=reason)
     return finding
-
-
-def _hint(finding: Finding, text: str) -> None:
-    finding.lines = [x for x in finding.lines if not x.startswith("hint: ")] + [f"hint: {text}"]
-    finding.facts["hint"] = text
 
 
 def _differ(history: History) -> bool:
@@ -99,7 +94,7 @@ def _are_separate(history: History) -> bool:
 
 
 def _has_mistake(evidence: Evidence) -> bool:
-    return any(one.judge == THE_CLIENT for one in evidence.found)
+    return any(one.topic is Topic.CLIENT for one in evidence.found)
 
 
 def _shares_nothing(answered: Sequence[Operation]) -> bool:

@@ -243,7 +243,7 @@ def test_a_store_is_read_after_a_kill_that_lasts_to_the_end(
 def test_a_raft_without_a_status_is_told_so(tmp_path):
     (problem,) = play_store(tmp_path, 0, '{ expect = "no leader", hint = "Count." }').problems
     assert "no node has sent a status" in problem.reason
-    assert "Count." not in problem.reason
+    assert problem.advice.startswith("At the start")
 
 
 def test_a_late_supervisor_makes_the_verdict_unknown(tmp_path, monkeypatch):

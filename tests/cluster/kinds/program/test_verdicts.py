@@ -17,7 +17,7 @@ from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.chaos.workloads.base import drive
 from cluster.chaos.workloads.options import Options
 from cluster.check.budget import Budget
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.kinds.program.overload import Overloads
 from cluster.system.exits import CommandError
 from cluster.view.frames import Event, FaultTruth
@@ -129,7 +129,7 @@ def test_the_votes_that_elected_a_leader_must_be_kept(tmp_path, later, verdict):
         ({"faults": {1: fault()}, "fault_links": {1: CUT}}, "fail"),
         ({"faults": {1: fault("node-kill", 1)}}, "pass"),
         ({"events": [STOPPED]}, "pass"),
-        ({"found": [Finding("complete", Verdict.UNKNOWN, "")]}, "unknown"),
+        ({"found": [Finding("complete", Verdict.UNKNOWN, "", topic=Topic.EARLY_END)]}, "unknown"),
     ],
 )
 def test_only_a_fault_excuses_an_unanswered_echo(tmp_path, fields, verdict):
@@ -145,7 +145,9 @@ def test_only_a_fault_excuses_an_unanswered_echo(tmp_path, fields, verdict):
 def test_the_hint_of_a_failed_step_replaces_that_of_the_scenario(tmp_path):
     result = result_of(tmp_path, "unique-ids", unique)
     result.evidence.scenario = scenario(hint="general")
-    result.judgement.findings.append(Finding("steps", Verdict.FAIL, "step 1: no\nhint: special"))
+    result.judgement.findings.append(
+        Finding("steps", Verdict.FAIL, "step 1: no", topic=Topic.STEP, advice="special")
+    )
     assert "general" not in str(result)
     result.judgement.findings.append(Finding("no crash", Verdict.FAIL, ""))
     assert "general" in str(result)

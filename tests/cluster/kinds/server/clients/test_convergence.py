@@ -71,7 +71,7 @@ def test_nodes_that_agree_are_read_at_once():
 def test_a_replica_that_stands_still_fails_with_a_hint():
     judgement, _, _ = judged("g-set", lag_s=math.inf)
     assert judgement.verdict is Verdict.FAIL
-    assert "raise --settle" in judgement.findings[0].facts["hint"]
+    assert "raise --settle" in judgement.findings[0].advice
 
 
 def test_a_replica_that_serves_no_reads_is_left_out_and_named():

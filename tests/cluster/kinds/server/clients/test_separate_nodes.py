@@ -44,4 +44,4 @@ def test_the_hint_tells_separate_nodes_from_a_replica_that_lags(shared, hint):
     history = read_history(io.BytesIO(stream.getvalue().encode()))
     findings = judge_history(evidence, history, Budget()).findings
     [failed] = [one for one in findings if one.verdict == "fail"]
-    assert hint in failed.facts["hint"]
+    assert hint in failed.advice
