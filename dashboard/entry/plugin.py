@@ -23,7 +23,7 @@ import pytest
 from .names import REMEDY, hidden, shared
 
 if TYPE_CHECKING:
-    from cluster.chaos.deck import Deck
+    from cluster.deck import Deck
     from cluster.kinds.built_in.pool import ClusterPool
 
 _DECKS: Final[dict[object, Deck]] = {}
@@ -50,7 +50,7 @@ def pytest_runtest_makereport(
     outcome = yield
     if call.excinfo is None or item not in _DECKS or not _DECKS[item].real:
         return
-    from cluster.chaos.deck import note_skip
+    from cluster.deck import note_skip
     from cluster.system.exits import UnsupportedFaultError
 
     error = call.excinfo.value
@@ -69,7 +69,7 @@ def pytest_runtest_makereport(
 def pytest_exception_interact(node: object, call: pytest.CallInfo[object]) -> None:
     """Put the error of a test into the reports of its open clusters. pytest ends the fixtures after this."""
     if node in _DECKS and call.excinfo is not None:
-        from cluster.chaos.deck import note_failure
+        from cluster.deck import note_failure
 
         note_failure(_DECKS[node], call.excinfo.value)
 
@@ -105,8 +105,8 @@ def raftdeck(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deck]:
     if problems := hidden() or shared():
         text = f"the fixture `raftdeck` cannot work here: {'; '.join(problems)}; {REMEDY}"
         pytest.fail(text, pytrace=False)
-    from cluster.chaos.deck import Deck, cluster_has_passed
     from cluster.chaos.evidence import REPORT
+    from cluster.deck import Deck, cluster_has_passed
 
     seed, out = (request.config.getoption(f"--raftdeck-{name}") for name in ("seed", "out"))
     seed = random.SystemRandom().randrange(1_000_000) if seed is None else seed

@@ -7,9 +7,6 @@ Generated from `_exports` by `python -m scripts.reference`. Do not edit.
 # fmt: off
 from cluster.analytics.warehouse import Warehouse
 from cluster.bench.sweeps import sweep_svg
-from cluster.chaos.crash.call import crash_test
-from cluster.chaos.deck import Deck
-from cluster.chaos.deck import VerdictError
 from cluster.chaos.result import RunResult
 from cluster.chaos.stage import Stage
 from cluster.chaos.workloads.own.interface import WorkloadClient
@@ -50,6 +47,9 @@ from cluster.client.types import ReadMode
 from cluster.client.types import WaitInCallbackError
 from cluster.client.types import prefix_end
 from cluster.client.types import stale
+from cluster.deck import Deck
+from cluster.deck import VerdictError
+from cluster.deck import crash_test
 from cluster.dlog.admin import Admin
 from cluster.dlog.aio import AsyncAdmin
 from cluster.dlog.aio import AsyncConsumer

@@ -7,8 +7,8 @@ import pytest
 from freezegun import freeze_time
 
 from cluster import Admin, Consumer, GroupConsumer, Store, TransactionalProducer
-from cluster.chaos.deck import Deck
 from cluster.client.types import NoQuorumError
+from cluster.deck import Deck
 from cluster.system.exits import WaitTimeoutError
 from tests.support.paths import ROOT
 from wal.common.system import clock

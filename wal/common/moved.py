@@ -133,6 +133,7 @@ MOVED: Final[dict[str, str]] = {
     "cluster.chaos.clients:CHANGE_SHARE": "cluster.chaos.workloads.store",
     "cluster.chaos.clients:PROBE_S": "cluster.chaos.workloads.store",
     "cluster.chaos.compat:drive(exchange)": "cluster.chaos.compat:drive(routine)",
+    "cluster.chaos.deck": "cluster.deck",
     "cluster.chaos.demo": "cluster.kinds.built_in.demo",
     "cluster.chaos.demo.collect": "cluster.chaos.demo.report",
     "cluster.chaos.demo.command:BAR_WIDTH": "dashboard.cli.everyday.demo",

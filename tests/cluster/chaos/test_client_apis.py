@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.chaos.deck import Deck
+from cluster.deck import Deck
 from cluster.local import LocalCluster
 from cluster.system.exits import Exit, UsageError
 from dashboard.cli.main import main

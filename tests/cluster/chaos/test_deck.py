@@ -4,10 +4,10 @@ import os
 
 import pytest
 
-from cluster.chaos.deck import _noting_failure
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.scenario import load
 from cluster.check.verdict import Verdict
+from cluster.deck import _noting_failure
 
 
 @pytest.mark.parametrize(

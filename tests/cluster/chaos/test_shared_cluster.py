@@ -11,9 +11,9 @@ import sys
 import psutil
 import pytest
 
-from cluster.chaos.deck import Deck, VerdictError
 from cluster.client.store import Store
 from cluster.client.types import Range
+from cluster.deck import Deck, VerdictError
 from cluster.dlog.admin import Admin
 from cluster.kinds.built_in.pool import ClusterPool
 from cluster.system.exits import UsageError

@@ -15,7 +15,7 @@ from aetcd.rpc import rpc_pb2 as pb
 from aetcd.rpc import rpc_pb2_grpc as stubs
 
 from cluster import Admin, ClusterSpec, LocalCluster
-from cluster.chaos.deck import VerdictError
+from cluster.deck import VerdictError
 from cluster.system.exits import UsageError
 from tests.cluster.gateways.requests import WAIT_S, proof, put, version
 from tests.support.hand import PATIENT

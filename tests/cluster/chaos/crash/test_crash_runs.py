@@ -16,9 +16,8 @@ import psutil
 import pytest
 
 from cluster.chaos.crash import recording, run
-from cluster.chaos.crash.call import crash_test
 from cluster.chaos.crash.scratch import fingerprint
-from cluster.chaos.deck import VerdictError
+from cluster.deck import VerdictError, crash_test
 from cluster.system.exits import UnsupportedFaultError, UsageError
 from node.disk.calls import numbers
 from node.disk.support import refusal

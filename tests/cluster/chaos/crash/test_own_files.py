@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.chaos.crash.call import crash_test
+from cluster.deck import crash_test
 from cluster.operate.backup.raft_files import RaftFiles
 from cluster.operate.backup.survivors import LostCluster
 from cluster.spec import load_spec

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from random import Random
 
-from cluster.chaos.deck import Deck
+from cluster.deck import Deck
 
 MISSING = "(not observed)"
 

@@ -9,7 +9,7 @@ from kafka.protocol.producer import ProduceRequest
 from kafka.record.memory_records import MemoryRecords
 
 from cluster import Admin
-from cluster.chaos.deck import Deck
+from cluster.deck import Deck
 from cluster.system.early_acks import read_early_acks
 from tests.cluster.gateways.kafka.batches import plain
 from tests.cluster.gateways.kafka.raw import ask

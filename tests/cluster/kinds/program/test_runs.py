@@ -7,9 +7,9 @@ import sys
 
 import pytest
 
-from cluster.chaos.deck import Deck, VerdictError
 from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario import load
+from cluster.deck import Deck, VerdictError
 from cluster.kinds.program.client import GuestClient
 from cluster.local import LocalCluster
 from cluster.supervisor.control import Control

@@ -5,8 +5,8 @@ import time
 
 import pytest
 
-from cluster.chaos.deck import Deck, VerdictError
 from cluster.chaos.scenario import AimedStep, Nemesis, Scenario, ScenarioCluster, Step, check
+from cluster.deck import Deck, VerdictError
 from cluster.kinds.server.find import find_server, spec_for
 from cluster.kinds.server.layout import PortPair
 from cluster.kinds.server.placeholders import Filler

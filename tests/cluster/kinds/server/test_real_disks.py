@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.chaos.deck import Deck
+from cluster.deck import Deck
 from node.disk.support import refusal
 from tests.support.servers import servers
 

@@ -3,7 +3,7 @@
 import pytest
 from kafka import KafkaProducer
 
-from cluster.chaos.deck import Deck
+from cluster.deck import Deck
 from cluster.view import kafka
 
 pytestmark = [pytest.mark.process, pytest.mark.long("server-scenarios")]

@@ -6,7 +6,7 @@ import pytest
 from kafka import KafkaProducer
 from kafka.protocol.metadata import FindCoordinatorRequest, FindCoordinatorResponse
 
-from cluster.chaos.deck import Deck
+from cluster.deck import Deck
 from cluster.view import kafka
 from cluster.view.selectors import select
 from tests.support.waiting import wait_until

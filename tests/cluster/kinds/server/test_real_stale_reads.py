@@ -6,7 +6,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from cluster.chaos.deck import Deck
+from cluster.deck import Deck
 
 pytestmark = [pytest.mark.process, pytest.mark.long("servers")]
 

@@ -7,9 +7,9 @@ import sys
 import pytest
 from msgspec.structs import replace
 
-from cluster.chaos.deck import Deck, VerdictError
 from cluster.chaos.plan import for_nodes, spec_of
 from cluster.chaos.scenario import Nemesis, Scenario, as_toml, load, names
+from cluster.deck import Deck, VerdictError
 from cluster.kinds.server.fitting import adapted, fitted, unsuited
 from cluster.system.exits import UnsupportedFaultError, UsageError
 from node.disk.support import refusal

@@ -9,8 +9,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from cluster.chaos.deck import Deck, VerdictError
 from cluster.check.verdict import Verdict
+from cluster.deck import Deck, VerdictError
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.supervisor.inject.own_files import cut_own_files
 from cluster.system.exits import (
@@ -191,7 +191,7 @@ def test_a_program_passes_a_cut_only_if_it_syncs_its_own_file(home, arguments, v
 
 def test_a_cut_that_misses_the_own_files_of_a_program_is_no_pass(home, monkeypatch):
     unwatched = NodeProgram.of_guest([sys.executable, JOURNAL_NODE]).watching(files=False)
-    monkeypatch.setattr("cluster.chaos.deck.program_for", lambda *_: unwatched)  # as without ptrace
+    monkeypatch.setattr("cluster.deck.program_for", lambda *_: unwatched)  # as without ptrace
     cluster_of = Deck(home).cluster(1, bin=[sys.executable, JOURNAL_NODE])
     with (
         pytest.raises(VerdictError, match="own files are not watched") as raised,

@@ -11,10 +11,10 @@ from types import SimpleNamespace
 import psutil
 import pytest
 
-from cluster.chaos.deck import Deck, VerdictError
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.player import Player
 from cluster.chaos.scenario import Scenario, Step
+from cluster.deck import Deck, VerdictError
 from cluster.gateways.metrics.families import HEALTHY, own_points
 from cluster.kinds.server.host.probes import Reader
 from cluster.kinds.server.inspector import ServerInspector

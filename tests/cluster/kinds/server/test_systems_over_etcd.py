@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from cluster.chaos.deck import Deck, VerdictError
+from cluster.deck import Deck, VerdictError
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.process, pytest.mark.long("server-scenarios"), pytest.mark.timeout(900)]

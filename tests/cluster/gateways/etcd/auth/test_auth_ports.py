@@ -9,7 +9,7 @@ import aetcd
 import pytest
 
 from cluster import ClusterSpec, LocalCluster
-from cluster.chaos.deck import Deck
+from cluster.deck import Deck
 from cluster.kinds.built_in.pool import ClusterPool
 from cluster.operate.backup.archive import Backup
 from cluster.operate.backup.restore import new_cluster, restore_cluster

@@ -9,8 +9,8 @@ import pytest
 
 from cluster.bench.client.run import ClientBench
 from cluster.chaos import clients
-from cluster.chaos.deck import Deck, VerdictError
 from cluster.check.verdict import Verdict
+from cluster.deck import Deck, VerdictError
 from cluster.kinds.server.clients.program import ClientProgram
 from cluster.system.exits import UsageError
 from cluster.view.figures import figures_of

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.chaos.deck import Deck, VerdictError
+from cluster.deck import Deck, VerdictError
 from cluster.kinds.server.find import RECIPES
 from tests.support.paths import ROOT
 
