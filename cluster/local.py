@@ -279,10 +279,10 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         """Subscribe to ten frames a second. The caller closes the stream."""
         return FrameStream(self.run_dir)
 
-    def events(self, since: int = 0) -> tuple[view.frames.Event, ...]:
+    def events(self, since: int = 0) -> tuple[view.events.Event, ...]:
         """Return the events after a number, oldest first."""
         found = self._control.request("events", {"since": since})
-        return tuple(view.frames.Event(**event) for event in found)
+        return tuple(view.events.Event(**event) for event in found)
 
     def messages(self, *, watch_s: float = 0) -> list[view.messages.MessageRecord]:
         """Return the recorded messages up to this moment, oldest first.
@@ -294,10 +294,10 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
             raise UnsupportedFaultError(f"messages: {why}")
         return read_messages(self._control, 0, watch_s, fresh=True)[0]
 
-    def faults(self, since: int = 0) -> tuple[view.frames.FaultTruth, ...]:
+    def faults(self, since: int = 0) -> tuple[view.faults.FaultTruth, ...]:
         """Return the faults with their proofs, but not those that ended before `since` (Unix ms)."""
         found = self._control.request("faults", {"since": since})
-        return msgspec.convert(found, tuple[view.frames.FaultTruth, ...])
+        return msgspec.convert(found, tuple[view.faults.FaultTruth, ...])
 
     def guest_client(self) -> GuestClient:
         """Return a new client of a user's program. The caller closes it."""
@@ -396,7 +396,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
 
         self.wait_for(has_started, timeout_s, f"{name} has not started; see supervisor.log")
 
-    def _not_ready(self, ended: list[view.frames.NodeFrame], nodes: int) -> CommandError:
+    def _not_ready(self, ended: list[view.nodes.NodeFrame], nodes: int) -> CommandError:
         """Give the reason and, if only a minority is damaged, the way to go on without it."""
         if (code := ended[0].process.exit_code) in PROGRAM_ENDS:
             own = [one for one in self.guest_report().mistakes if one.node == ended[0].node]
@@ -530,10 +530,10 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         finally:
             self._step = before
 
-    def mark(self, text: str, effect: str = "") -> view.frames.Event:
+    def mark(self, text: str, effect: str = "") -> view.events.Event:
         """Add a note to the events. `effect` is a measured value."""
         args = {"text": text, "effect": effect, "step": self._step}
-        return view.frames.Event(**self._control.request("mark", args))
+        return view.events.Event(**self._control.request("mark", args))
 
     # --- clients ----------------------------------------------------------------------
 
@@ -647,7 +647,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
             return Client(endpoints, timeout_for(endpoints))
 
 
-def node_error(part: view.frames.NodeFrame, *, names: NodeNames = NUMBERED) -> CommandError:
+def node_error(part: view.nodes.NodeFrame, *, names: NodeNames = NUMBERED) -> CommandError:
     """Say why a node does not run: how it ended, and its last output."""
     process = part.process
     if process.state is ProcessState.CRASHED and process.exit_code is process.signal is None:

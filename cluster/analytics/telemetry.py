@@ -23,7 +23,8 @@ from cluster.dlog.admin import Admin
 from cluster.dlog.changes import LogExistsError
 from cluster.dlog.producer import Producer
 from cluster.local import LocalCluster
-from cluster.view.frames import ClusterFrame, NodeFrame
+from cluster.view.frames import ClusterFrame
+from cluster.view.nodes import NodeFrame
 from node.dlog.records import Record
 
 LOG: Final = "telemetry"

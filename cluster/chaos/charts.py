@@ -30,8 +30,8 @@ from cluster.view.axis import (
     round_step,
 )
 from cluster.view.axis import WIDTH as WIDTH  # noqa: PLC0414
+from cluster.view.faults import without_duration
 from cluster.view.figures import new_values
-from cluster.view.frames import without_duration
 from cluster.view.knobs import TUNED
 from cluster.view.page import Element, element
 from cluster.view.signs import INFERRED

@@ -17,7 +17,7 @@ from cluster.check.verdict import Finding
 from cluster.recording.reader import Recording
 from cluster.system.exits import CommandError
 from cluster.view.ballots import PRELUDE_US, began_us
-from cluster.view.frames import FaultTruth, without_duration
+from cluster.view.faults import FaultTruth, without_duration
 from cluster.view.guests import CLIENTS, StatusChange
 from cluster.view.messages import MessageRecord, filtered, named
 

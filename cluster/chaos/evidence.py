@@ -30,8 +30,10 @@ from cluster.chaos.scenario import Scenario, as_toml
 from cluster.check.verdict import Finding
 from cluster.system.exits import UnfitEnvironmentError, UsageError
 from cluster.system.names import NodeNames
+from cluster.view.events import Event
+from cluster.view.faults import FaultTruth
 from cluster.view.figures import figures_of
-from cluster.view.frames import ClusterFrame, Event, FaultTruth
+from cluster.view.frames import ClusterFrame
 from cluster.view.guests import GuestReport
 from cluster.view.messages import GAP, MessageRecord, merged
 from cluster.view.signs import are_roles_inferred, standings, without_guesses

@@ -21,7 +21,8 @@ from cluster.check.formats.detect import read_history
 from cluster.check.history import HistoryError, Status
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.faults.fault import BYPASSED
-from cluster.view.frames import Event, FaultTruth, without_duration
+from cluster.view.events import Event
+from cluster.view.faults import FaultTruth, without_duration
 
 GAP_S: Final = 0.2
 """The cluster counts as unavailable if no write succeeds for so long."""

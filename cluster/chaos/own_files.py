@@ -14,7 +14,8 @@ from typing import Final
 from cluster.chaos.evidence import Evidence
 from cluster.check.anomalies import Failure
 from cluster.check.verdict import Finding, Topic, Verdict
-from cluster.view.frames import Event, FaultTruth, without_duration
+from cluster.view.events import Event
+from cluster.view.faults import FaultTruth, without_duration
 from node.exits import PROGRAM_ENDS, NodeExit
 
 POWER_CUTS: Final = "power cuts"

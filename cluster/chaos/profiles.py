@@ -21,7 +21,7 @@ from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import UnsupportedFaultError, UsageError
 from cluster.system.kinds.names import load_code
 from cluster.system.kinds.protocol import NodeKind
-from cluster.view.frames import FaultTruth
+from cluster.view.faults import FaultTruth
 
 
 class Cause(NamedTuple):

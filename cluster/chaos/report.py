@@ -29,7 +29,7 @@ from cluster.check.verdict import Topic, Verdict
 from cluster.faults.actions import ACTIONS_BY_NAME, Group
 from cluster.system.text import printable
 from cluster.view.axis import Drawing
-from cluster.view.frames import without_duration
+from cluster.view.faults import without_duration
 from cluster.view.page import render
 
 _LEGEND: Final = {

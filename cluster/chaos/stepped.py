@@ -13,7 +13,8 @@ from typing import Any
 from cluster.faults.actions import ACTIONS_BY_NAME, ActionResult
 from cluster.faults.fault import ActiveFault, with_peers
 from cluster.system.exits import OperationFailedError, UsageError
-from cluster.view.frames import ClusterFrame, FaultTruth
+from cluster.view.faults import FaultTruth
+from cluster.view.frames import ClusterFrame
 from cluster.view.selectors import select
 from node.fault_rules import Rule
 from wal.common.quantities import MS

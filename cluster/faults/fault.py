@@ -15,7 +15,8 @@ from cluster.faults.actions import Action
 from cluster.faults.options import SELECTING, Options, message_kinds
 from cluster.system.exits import UsageError
 from cluster.system.names import NUMBERED, NodeNames
-from cluster.view.frames import ClusterFrame, CutTruth, FaultTruth
+from cluster.view.faults import CutTruth, FaultTruth
+from cluster.view.frames import ClusterFrame
 from cluster.view.selectors import select
 from node.fault_rules import Link, LinkEffect, Rule
 from node.raft.types import FOREVER

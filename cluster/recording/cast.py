@@ -15,7 +15,8 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
 from cluster.system.text import printable
-from cluster.view.frames import ClusterFrame, Event
+from cluster.view.events import Event
+from cluster.view.frames import ClusterFrame
 from cluster.view.narrator import words
 from cluster.view.tables import headline, status_table
 

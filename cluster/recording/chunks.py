@@ -31,7 +31,7 @@ from cluster.recording.schema import (
     open_temporary,
 )
 from cluster.system.exits import CommandError, Exit
-from cluster.view.frames import Event
+from cluster.view.events import Event
 
 MALFORMED: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError, zlib.error)
 """What a record raises that has a valid checksum, but not the expected content."""

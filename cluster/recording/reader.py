@@ -32,7 +32,8 @@ from cluster.recording.schema import (
 )
 from cluster.system.closing import Closing
 from cluster.system.exits import CommandError, InconclusiveError, UnfitEnvironmentError
-from cluster.view.frames import EVENTS_MAX, ClusterFrame, Event
+from cluster.view.events import EVENTS_MAX, Event
+from cluster.view.frames import ClusterFrame
 from cluster.view.messages import MessageRecord, gap_at, merged
 
 _EVENT_FIELDS: Final = tuple(spec.name for spec in fields(Event))

@@ -41,7 +41,7 @@ from cluster.recording.schema import (
     unreadable,
 )
 from cluster.system.exits import CommandError, UnfitEnvironmentError
-from cluster.view.frames import EVENTS_MAX, Event
+from cluster.view.events import EVENTS_MAX, Event
 from cluster.view.messages import MessageRecord, gap_at
 
 if TYPE_CHECKING:

@@ -24,15 +24,10 @@ from cluster.sim.world.plan import Plan
 from cluster.sim.world.schedule import ScheduledFault
 from cluster.view.ballots import EventFilter
 from cluster.view.elections import who_elected
-from cluster.view.frames import (
-    Cause,
-    ClusterFrame,
-    Event,
-    NodeFrame,
-    ProcessState,
-    ProcessTruth,
-)
+from cluster.view.events import Cause, Event
+from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.messages import MessageRecord, merged
+from cluster.view.nodes import NodeFrame, ProcessTruth
 from cluster.view.rates import HISTORY_MAX, Seen, rates_of, remember
 from node.raft.messages import Message
 from node.raft.types import GroupId, NodeId, Role

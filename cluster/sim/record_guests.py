@@ -26,9 +26,11 @@ from cluster.sim.record import recorder_in, write_frame
 from cluster.sim.world.node import CLUSTER_ID
 from cluster.system.names import NUMBERED
 from cluster.system.text import printable
-from cluster.view.frames import ClusterFrame, Event, NodeFrame, ProcessState, ProcessTruth
+from cluster.view.events import Event
+from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.guests import describe
 from cluster.view.messages import MessageRecord
+from cluster.view.nodes import NodeFrame, ProcessTruth
 from cluster.view.signs import INFERRED
 from node.guest.guess import Guess
 from node.guest.role import Role

@@ -42,7 +42,8 @@ from cluster.sim.world.schedule import FaultKind, ScheduledFault
 from cluster.sim.world.world import World
 from cluster.system.exits import CommandError, OperationFailedError, UsageError
 from cluster.view.ballots import EventFilter
-from cluster.view.frames import ClusterFrame, Event
+from cluster.view.events import Event
+from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import TUNED, Knobs
 from cluster.view.messages import MessageRecord
 from node.config import Tempo

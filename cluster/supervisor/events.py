@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from cluster.view.ballots import EventFilter, Notice
-from cluster.view.frames import Cause, Event
+from cluster.view.events import Cause, Event
 from cluster.view.messages import MessageRecord
 from cluster.view.signs import MARK
 from node.console import shortened

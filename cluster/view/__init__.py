@@ -7,13 +7,22 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from cluster.view import conditions, frames, guests, knobs, messages
+    from cluster.view import conditions, events, faults, frames, guests, knobs, messages, nodes
 
-    __all__ = ["conditions", "frames", "guests", "knobs", "messages"]
+    __all__ = ["conditions", "events", "faults", "frames", "guests", "knobs", "messages", "nodes"]
 else:
 
     def __getattr__(name: str) -> object:
         """Import a module that a connection to a cluster may need."""
-        if name not in ("conditions", "frames", "guests", "knobs", "messages"):
+        if name not in (
+            "conditions",
+            "events",
+            "faults",
+            "frames",
+            "guests",
+            "knobs",
+            "messages",
+            "nodes",
+        ):
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         return import_module(f"{__name__}.{name}")

@@ -11,8 +11,10 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from cluster.view.ballots import ballots
-from cluster.view.frames import ClusterFrame, NodeFrame, Obstacle
+from cluster.view.frames import ClusterFrame
 from cluster.view.messages import MessageRecord
+from cluster.view.nodes import NodeFrame
+from cluster.view.obstacles import Obstacle
 from cluster.view.signs import PROCESSES, ending
 from node.raft.quorum import quorum_size
 from node.status.metrics import GroupSnapshot

@@ -11,12 +11,9 @@ On the wire a frame is a map of plain values (msgpack, JSON alike) with `schema`
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from enum import Enum
-from math import inf
-from typing import Any, Final, Literal
+from typing import Any, Final
 
 import msgspec
 
@@ -25,298 +22,28 @@ from cluster.system.kinds.protocol import NodeKind
 from cluster.system.names import NodeNames
 from cluster.system.parts import Part
 from cluster.view.brokers import BrokerSessions
+from cluster.view.events import Event
+from cluster.view.faults import HOLD, FaultTruth
 from cluster.view.knobs import Knobs, LoadFigures
+from cluster.view.nodes import FRESH_MS, NodeFrame
+from cluster.view.obstacles import Obstacle, obstacle_of
 from cluster.view.spreads import MachineLoad
 from cluster.view.states import ProcessState as ProcessState  # noqa: PLC0414 - users import it from here
 from cluster.view.sweeps import Sweep
 from cluster.view.write_time import WriteTime
 from node.dlog.status import PartitionSnapshot
-from node.raft.progress import ProgressState
 from node.raft.quorum import quorum_size
-from node.status.disk import DiskSnapshot
-from node.status.metrics import GroupSnapshot, NodeSnapshot
-from node.status.server import ServerSnapshot
+from node.status.metrics import GroupSnapshot
 
 FRAME_SCHEMA: Final = "raftdeck.frame/1"
-FRESH_MS: Final = 2_000
-"""A status older than this proves nothing: twice the slowest interval, which is 1 s."""
-HOLD: Final = "net-hold"
-"""The verb that holds messages and timers."""
-SILENT_MS: Final = 1_000
-"""If a peer has not heard a running node for this time, the node is cut off from it."""
 LOST_MS: Final = 9_000
 """If no fault explains a node's silence, it has failed only after this time: the session of a Kafka broker."""
 MOMENT_MS: Final = 50
 """Statuses with a larger distance are from different times, and are not compared."""
-STALLED_NS: Final = 1_000_000_000
-"""If a write to the log takes longer than this, the disk counts as stalled."""
-EVENTS_MAX: Final = 64
-"""Events in a frame. Older ones can be requested by number."""
-LOG_LINES_MAX: Final = 20
-
-Cause = Literal["user", "system"]
-"""The cause of an event: a person (or script) through the supervisor, or anything else."""
 
 
 class FrameError(ValueError):
     """Bytes that are not a frame, or have a schema that this version does not read."""
-
-
-FAR_BEHIND_ENTRIES: Final = 20_000
-"""So many entries are not sent to a node yet. The window of 16 MiB that is under way holds 16,000 of 1 KiB."""
-
-
-class Obstacle(Enum):
-    """What keeps a running node from saving the quorum: it cannot vote or store new entries now."""
-
-    NO_VOTE = "does not vote"
-    NEEDS_SNAPSHOT = "waits for a snapshot"
-    FAR_BEHIND = "far behind"
-    DISK_FULL = "disk full"
-    DISK_STALLED = "disk stalled"
-    NO_PROGRESS = "replication makes no progress"
-    UNHEARD = "not heard by the leader"
-    NO_RECORDS = "cut off from a log's sequencer"
-    NOT_READY = "not ready"
-
-
-@dataclass(frozen=True, slots=True)
-class ProcessTruth:
-    """One node's process. After its end: how it ended, and its last lines of output if it crashed."""
-
-    state: ProcessState
-    cause: Cause
-    since_unix_ms: int
-    starts: int
-    pid: int | None = None
-    exit_code: int | None = None
-    signal: int | None = None
-    cpu_percent: float | None = None
-    rss_bytes: int | None = None
-    last_log: tuple[str, ...] = ()
-    host: str | None = None
-    """The address of its host, on which `pid` counts; None: the supervisor's machine."""
-
-
-@dataclass(frozen=True, slots=True)
-class DiskRates:
-    """Rates of all files of a watched server or program."""
-
-    fsyncs_per_s: float
-    """Syncs of files and of directories."""
-    bytes_per_s: float
-    """Bytes written."""
-    bytes_per_fsync: float | None
-    """None without a sync."""
-
-
-@dataclass(frozen=True, slots=True)
-class NodeRates:
-    """Rates over the last second or so, from two snapshots of the same process."""
-
-    fsyncs_per_s: float
-    entries_per_fsync: float | None
-    wal_bytes_per_s: float
-    applied_per_s: float
-    acks_per_s: float
-    received_bytes_per_s: float = 0.0
-    sent_bytes_per_s: float = 0.0
-    writes_per_s: float | None = field(default=None, kw_only=True)
-    user_bytes_per_s: float | None = field(default=None, kw_only=True)
-    file_bytes_per_s: float | None = field(default=None, kw_only=True)
-    dlog_bytes_per_s: float = field(default=0.0, kw_only=True)
-    disk: DiskRates | None = field(default=None, kw_only=True)
-
-    @property
-    def shown_fsyncs_per_s(self) -> float:
-        """The syncs of all files if they are watched, or else those of the log."""
-        return self.disk.fsyncs_per_s if self.disk else self.fsyncs_per_s
-
-    @property
-    def shown_bytes_per_s(self) -> float:
-        """The bytes written to all files if they are watched, or else to the log."""
-        return self.disk.bytes_per_s if self.disk else self.wal_bytes_per_s
-
-
-@dataclass(frozen=True, slots=True)
-class NodeFrame:
-    """One node: its process, and its newest status."""
-
-    node: int
-    process: ProcessTruth
-    snapshot: NodeSnapshot | None = None
-    snapshot_age_ms: int | None = None
-    rates: NodeRates | None = None
-    stuck: tuple[int, ...] = field(default=(), kw_only=True)
-    """The groups whose leader waits for this follower in vain (`cluster.view.progress`)."""
-    last_groups: tuple[GroupSnapshot, ...] = field(default=(), kw_only=True)
-    """While there is no `snapshot`: the groups as an earlier process of the node last reported them."""
-    last_known: tuple[str, ...] | None = field(default=None, kw_only=True)
-    """With a real server: the `ServerSnapshot.known` of `last_groups`."""
-    last_snapshot: NodeSnapshot | None = field(default=None, kw_only=True)
-    """The rest of that report. It tells what a dead node has on its disk."""
-
-    @property
-    def reported(self) -> NodeSnapshot | None:
-        """The newest status, also if the node is dead or starting. For groups, use `last_group`."""
-        return self.snapshot or self.last_snapshot
-
-    @property
-    def fresh(self) -> bool:
-        """Whether the node runs and has answered lately."""
-        return (
-            self.process.state is ProcessState.RUNNING
-            and self.snapshot_age_ms is not None
-            and self.snapshot_age_ms <= FRESH_MS
-        )
-
-    @property
-    def server(self) -> ServerSnapshot | None:
-        """What the host of a real server has last reported."""
-        return None if self.snapshot is None else self.snapshot.server
-
-    @property
-    def disk(self) -> DiskSnapshot | None:
-        """What the watcher of its files has last reported."""
-        return None if self.snapshot is None else self.snapshot.disk
-
-    def knows(self, figure: str) -> bool:
-        """Tell whether a figure of its status is true. A real server reports only some (`ServerSnapshot.known`)."""
-        if figure == "applied" and self.reported and self.reported.is_inferred:
-            return False  # no message between nodes tells it
-        known = self.server.known if self.server else self.last_known
-        return known is None or figure in known
-
-    def figure(self, name: str, group: int = 0) -> int | None:
-        """Return a number of `last_group`, such as "term"; None if the node has not reported it."""
-        state = self.last_group(group)
-        return getattr(state, name) if state is not None and self.knows(name) else None
-
-    def group(self, group: int = 0) -> GroupSnapshot | None:
-        """Return the newest known state of a group on this node, whatever its age."""
-        return None if self.snapshot is None else self.snapshot.group(group)
-
-    def last_group(self, group: int = 0) -> GroupSnapshot | None:
-        """Return the newest known state of a group, also if the node is dead or starting.
-
-        A dead node's disk may differ: it can have later entries, and lack those after `durable`.
-        """
-        earlier = (state for state in self.last_groups if state.group == group)
-        return self.group(group) or next(earlier, None)
-
-    def silence_ms(self, peer: int) -> float | None:
-        """Return for how long this node had not heard a peer; infinity: never. None if unknown."""
-        for link in self.snapshot.links if self.snapshot else ():
-            if link.node == peer:
-                return inf if link.heard_ago_ns < 0 else link.heard_ago_ns / 1e6
-        return None
-
-    def timer_share(self, group: int = 0) -> float | None:
-        """Return what is left of the longest election timeout, from 0 to 1; None if no such timer runs."""
-        state, snapshot = self.group(group), self.snapshot
-        if state is None or snapshot is None or not self.fresh or state.role == "leader":
-            return None
-        if state.quiescent or state.timer_ns < 0 or snapshot.election_timeout_ns <= 0:
-            return None
-        return min(1.0, state.timer_ns / (2 * snapshot.election_timeout_ns))
-
-    def misses(self, peer: int) -> bool:
-        """Tell whether this node has not heard a peer for `SILENT_MS`, or a longer election timeout."""
-        timeout_ms = self.snapshot.election_timeout_ns / 1e6 if self.snapshot else 0
-        return (self.silence_ms(peer) or 0) > max(SILENT_MS, timeout_ms)
-
-
-@dataclass(frozen=True, slots=True)
-class Event:
-    """An event, numbered from 1 by the supervisor.
-
-    Its cause is a person (or script) with a verb (`cause` "user"), the `step` of a scenario if that is
-    not empty, or the system. `effect` is a measured value; empty if nothing was measured.
-    """
-
-    sequence: int
-    unix_ms: int
-    cause: Cause
-    kind: str
-    node: int | None
-    text: str
-    effect: str = ""
-    step: str = ""
-    group: int | None = None
-
-    @property
-    def exit_number(self) -> int | None:
-        """For the end of a process: its exit code, or its signal below zero. Recordings store it in `effect`."""
-        found = re.match(r"exit (-?\d+)\b", self.effect)
-        return int(found[1]) if found else None
-
-    @property
-    def by(self) -> str:
-        """The cause as readable text."""
-        if self.step:
-            return f"step {self.step}"
-        return "you" if self.cause == "user" else "the system"
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CutTruth:
-    """What a power cut did to the own files of one node."""
-
-    node: int
-    lost_bytes: int = 0
-    lost_names: int = 0
-    """Creations, renames and removals that it undid."""
-    is_unused: bool = False
-    """The node had stored nothing that a cut can reach."""
-    missed: tuple[str, ...] = ()
-    """Why unsynced changes may have survived."""
-
-
-@dataclass(frozen=True, slots=True)
-class FaultTruth:
-    """A fault, numbered from 1 by the supervisor. With no `strikes` it has proved nothing."""
-
-    number: int
-    action: str
-    nodes: tuple[int, ...]
-    text: str
-    """The command for it: "net delay n2 --by 50ms"."""
-    began_unix_ms: int
-    ended_unix_ms: int | None
-    left_ms: int | None
-    """None if it has ended, or has no set end."""
-    strikes: int
-    proof: str
-    unnoticed: bool = False
-    """Whether a node started from the files that it damaged."""
-    links: tuple[tuple[int, int], ...] = ()
-    """Sender and receiver of the links that it affects now."""
-    sign: str = ""
-    """What it does to them, in four characters."""
-    cut_messages: tuple[str, ...] = field(default=(), kw_only=True)
-    """The types of messages of which it lets none arrive, if it lets the others pass."""
-    operation: str = field(default="", kw_only=True)
-    """The disk operation that was given with `--on`, such as "write"."""
-    doubt: str = field(default="", kw_only=True)
-    """Why a power cut may differ from a real one. A run with such a fault can neither pass nor fail."""
-    is_repairable: bool = field(default=False, kw_only=True)
-    """Whether it damaged the own files of a server or program, which may refuse them or start from them."""
-    own_files: tuple[CutTruth, ...] = field(default=(), kw_only=True)
-    """For a power cut of servers or programs: its effect on each node."""
-
-    def cuts(self, kind: str, sender: int, receiver: int) -> bool:
-        """Tell whether it cuts some types of messages on a link, and `kind` is one of them."""
-        return kind in self.cut_messages and (sender, receiver) in self.links
-
-    def cuts_appends(self, sender: int, receiver: int) -> bool:
-        """Tell whether it cuts the Appends of a leader to a follower, or their replies."""
-        return self.cuts("Append", sender, receiver) or self.cuts("AppendReply", receiver, sender)
-
-    def __str__(self) -> str:
-        """Return one line with the proof."""
-        state = "stands" if self.ended_unix_ms is None else "over"
-        left = state if self.left_ms is None else f"{self.left_ms / 1000:.1f} s left"
-        return f"{self.text} ({left}): {self.proof}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -607,30 +334,7 @@ class ClusterFrame:
 
     def obstacle(self, node: int, group: int = 0) -> Obstacle | None:
         """Return what keeps a running node from voting or storing entries; None if nothing is known."""
-        if self.parts[1:]:
-            return self.around(node).obstacle(node, group)
-        part = self.node(node)
-        if not part.fresh or part.snapshot is None:
-            return None
-        if part.server and part.server.is_failing:
-            return Obstacle.NOT_READY
-        if node not in self.voters(group):
-            return Obstacle.NO_VOTE
-        if part.snapshot.wal.disk_full:
-            return Obstacle.DISK_FULL
-        if part.snapshot.wal.stalled_ns > STALLED_NS:
-            return Obstacle.DISK_STALLED
-        state = part.group(group)
-        if state is not None and state.applied < state.start:
-            return Obstacle.NEEDS_SNAPSHOT  # it is being loaded
-        late = self._late_peers(group).get(node)  # after the disk, which may be the cause of it
-        if late is not None:
-            return late
-        if not part.stuck:
-            return Obstacle.NO_RECORDS if self._misses_records(node) else None
-        leader = self.leader(part.stuck[0])
-        is_unheard = leader is not None and self.node(leader).misses(node)
-        return Obstacle.UNHEARD if is_unheard else Obstacle.NO_PROGRESS
+        return obstacle_of(self.around(node), node, group)
 
     def cut_stores(self, row: PartitionSnapshot) -> set[int]:
         """Return the storage nodes of an active partition to which a fault lets no record travel, or no answer."""
@@ -641,24 +345,6 @@ class ClusterFrame:
             if fault.cuts("Parcel", row.sequencer, node)
             or fault.cuts("Parcel", node, row.sequencer)
         }
-
-    def _misses_records(self, node: int) -> bool:
-        if not any("Parcel" in fault.cut_messages for fault in self.faults):
-            return False
-        logs = (x.snapshot.dlog for x in self.nodes if x.fresh and x.snapshot and x.snapshot.dlog)
-        return any(node in self.cut_stores(row) for log in logs for row in log.partitions)
-
-    def _late_peers(self, group: int) -> dict[int, Obstacle]:
-        """Return the nodes that lack many entries of the leader's log."""
-        leader = self.leader(group)
-        leading = None if leader is None else self.node(leader).group(group)
-        late: dict[int, Obstacle] = {}
-        for peer in () if leading is None else leading.peers:
-            if peer.state == ProgressState.COMPACTED.value:
-                late[peer.node] = Obstacle.NEEDS_SNAPSHOT
-            elif leading is not None and leading.last - peer.next >= FAR_BEHIND_ENTRIES:
-                late[peer.node] = Obstacle.FAR_BEHIND
-        return late
 
     def caught_up(self, group: int = 0) -> tuple[int, ...]:
         """Return the healthy nodes that have applied everything that the leader has committed.
@@ -744,11 +430,6 @@ class ClusterFrame:
         # Before the engine was a knob, only the nodes named it.
         named = (x.reported.map.engine for x in frame.nodes if x.reported and x.reported.map.engine)
         return replace(frame, knobs=replace(frame.knobs, engine=next(named, frame.knobs.engine)))
-
-
-def without_duration(text: str) -> str:
-    """Remove a fault's `--for` from a text. It is only an upper bound; show the actual times instead."""
-    return re.sub(r" --for [^\s,]+", "", text)
 
 
 def _linked(

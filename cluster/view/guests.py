@@ -10,7 +10,8 @@ from typing import Any, Final
 import msgspec
 
 from cluster.system.kinds.protocol import NodeKind
-from cluster.view.frames import ClusterFrame, NodeFrame
+from cluster.view.frames import ClusterFrame
+from cluster.view.nodes import NodeFrame
 from node.guest.rules import Breach, Claim
 from node.guest.services import SERVICES
 from node.guest.wire import RAFTDECK, WAL, is_client

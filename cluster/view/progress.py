@@ -13,7 +13,8 @@ from collections import defaultdict
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from cluster.view.frames import ClusterFrame, NodeFrame
+from cluster.view.frames import ClusterFrame
+from cluster.view.nodes import NodeFrame
 from node.raft.quorum import quorum_size
 from node.status.metrics import GroupSnapshot
 
@@ -21,7 +22,18 @@ STUCK_MS: Final = 1_000
 """A follower is stuck after this time without progress, and after two election timeouts of its leader.
 These are longer on a busy machine."""
 
-_Members = list[tuple[NodeFrame, GroupSnapshot]]
+
+class _Member(NamedTuple):
+    part: NodeFrame
+    state: GroupSnapshot
+
+    @property
+    def leads(self) -> bool:
+        return self.state.role == "leader"
+
+    @property
+    def age_ms(self) -> int:
+        return self.part.snapshot_age_ms or 0
 
 
 class _Wait(NamedTuple):
@@ -45,55 +57,89 @@ class ProgressWatch:
 
     def marked(self, frame: ClusterFrame, now_ms: int) -> ClusterFrame:
         """Return the frame with `NodeFrame.stuck`. `now_ms` is the frame's time on a monotonic clock."""
-        groups: defaultdict[int, _Members] = defaultdict(list)
-        held, crossing = frame.held(), crossing_appends(frame)
-        step_ms, self._marked_ms = now_ms - self._marked_ms, now_ms
-        for part in frame.nodes:
-            for state in part.snapshot.groups if part.fresh and part.snapshot else ():
-                if not (state.quiescent and state.group):  # group 0 shows who is not heard
-                    groups[state.group].append((part, state))
-        before, silent = self._waits, {part.node for part in frame.nodes if not part.fresh}
-        self._waits = {key: x for key, x in before.items() if x.is_stuck and key[1] in silent}
+        look = _Look(
+            frame,
+            now_ms,
+            now_ms - self._marked_ms,
+            self._waits,
+            frame.held(),
+            crossing_appends(frame),
+        )
+        silent = {part.node for part in frame.nodes if not part.fresh}
+        waits = {key: x for key, x in self._waits.items() if x.is_stuck and key[1] in silent}
         stuck: defaultdict[int, list[int]] = defaultdict(list)
-        for group, members in groups.items():
-            claims = [member for member in members if member[1].role == "leader"]
-            if not claims and len(members) < quorum_size(len(members[0][1].voters or frame.nodes)):
-                self._waits |= {
-                    key: x for key, x in before.items() if x.is_stuck and key[0] == group
+        for group, members in _members(frame).items():
+            claims = [member for member in members if member.leads]
+            if not claims and len(members) < quorum_size(
+                len(members[0].state.voters or frame.nodes)
+            ):
+                waits |= {
+                    key: x for key, x in self._waits.items() if x.is_stuck and key[0] == group
                 }
                 continue
-            lead, leading = max(claims or members, key=lambda x: (x[1].term, x[1].last))
-            for part, state in members:
-                is_cut = any(x.cuts_appends(lead.node, part.node) for x in frame.faults)
-                match = _awaited_match(part, lead, leading, is_cut=is_cut)
-                if match is None or part.node in held or lead.node in held:
-                    continue
-                ages = part.snapshot_age_ms or 0, lead.snapshot_age_ms or 0
-                now = _Wait(now_ms - min(ages), part.process.starts, state.term, match, state.last)
-                wait = before.get((group, part.node))
-                if wait is None or _has_moved(wait, now, state.commit):
-                    if part is lead or (not claims and state.last >= leading.last):
-                        continue  # it lacks nothing, so it only keeps a wait of an earlier term
-                    wait = now
-                if (lead.node, part.node, group) in crossing:
-                    wait = wait._replace(since_ms=min(now_ms, wait.since_ms + step_ms))
-                follows = part is not lead and (state.leader, state.term) == (
-                    lead.node,
-                    leading.term,
-                )
-                if claims and follows and not wait.is_stuck:
-                    if _is_writing(part, state) and not lead.misses(part.node):
-                        continue  # a slow disk has its own obstacle
-                    # Only the time counts in which both nodes ran, as their statuses prove.
-                    is_late = now_ms - max(ages) - wait.since_ms >= _limit_ms(lead)
-                    wait = wait._replace(is_stuck=is_late or is_cut)
-                self._waits[group, part.node] = wait._replace(match=match) if claims else wait
-                if wait.is_stuck and claims:
-                    stuck[part.node].append(group)
+            lead = max(claims or members, key=lambda x: (x.state.term, x.state.last))
+            for member in members:
+                if wait := look.wait_of(member, lead):
+                    waits[group, member.part.node] = wait
+                    if wait.is_stuck and claims:
+                        stuck[member.part.node].append(group)
+        self._waits, self._marked_ms = waits, now_ms
         if not stuck:
             return frame
         nodes = tuple(replace(part, stuck=tuple(stuck[part.node])) for part in frame.nodes)
         return replace(frame, nodes=nodes)
+
+
+def _members(frame: ClusterFrame) -> dict[int, list[_Member]]:
+    """Return the nodes that answer, by group. Of the quiescent groups, only group 0 shows who is not heard."""
+    groups = defaultdict(list)
+    for part in frame.nodes:
+        for state in part.snapshot.groups if part.fresh and part.snapshot else ():
+            if not (state.quiescent and state.group):
+                groups[state.group].append(_Member(part, state))
+    return groups
+
+
+class _Look(NamedTuple):
+    """One frame, with the waits of the frame `step_ms` before it."""
+
+    frame: ClusterFrame
+    now_ms: int
+    step_ms: int
+    before: dict[tuple[int, int], _Wait]
+    held: set[int]
+    crossing: set[tuple[int, int, int]]
+
+    def wait_of(self, member: _Member, leader: _Member) -> _Wait | None:
+        """Return the wait for a node; None if there is none. In an election, `leader` has the newest log."""
+        (part, state), (lead, leading) = member, leader
+        is_cut = any(x.cuts_appends(lead.node, part.node) for x in self.frame.faults)
+        match = _awaited_match(part, lead, leading, is_cut=is_cut)
+        if match is None or not self.held.isdisjoint((part.node, lead.node)):
+            return None
+        if (wait := self._continued(member, leader, match)) is None or not leader.leads:
+            return wait
+        follows = part is not lead and (state.leader, state.term) == (lead.node, leading.term)
+        if follows and not wait.is_stuck:
+            if _is_writing(part, state) and not lead.misses(part.node):
+                return None  # a slow disk has its own obstacle
+            # Only the time counts in which both nodes ran, as their statuses prove.
+            waited_ms = self.now_ms - max(member.age_ms, leader.age_ms) - wait.since_ms
+            wait = wait._replace(is_stuck=is_cut or waited_ms >= _limit_ms(lead))
+        return wait._replace(match=match)
+
+    def _continued(self, member: _Member, leader: _Member, match: int) -> _Wait | None:
+        """Return the earlier wait, or after progress a new one."""
+        (part, state), since_ms = member, self.now_ms - min(member.age_ms, leader.age_ms)
+        now = _Wait(since_ms, part.process.starts, state.term, match, state.last)
+        wait = self.before.get((state.group, part.node))
+        if wait is None or _has_moved(wait, now, state.commit):
+            if member is leader or (not leader.leads and state.last >= leader.state.last):
+                return None  # it lacks nothing, so it only keeps a wait of an earlier term
+            wait = now
+        if (leader.part.node, part.node, state.group) in self.crossing:
+            return wait._replace(since_ms=min(self.now_ms, wait.since_ms + self.step_ms))
+        return wait
 
 
 def crossing_appends(frame: ClusterFrame) -> set[tuple[int, int, int]]:

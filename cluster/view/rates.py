@@ -8,7 +8,7 @@ from dataclasses import replace
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from cluster.view.frames import DiskRates, NodeRates
+from cluster.view.nodes import DiskRates, NodeRates
 from node.status.disk import DiskSnapshot
 from node.status.metrics import LaneSnapshot, NodeSnapshot, WritesSnapshot
 

@@ -6,7 +6,8 @@ from collections.abc import Collection
 from typing import Any, Final
 
 from cluster.compat import with_old_fields
-from cluster.view.frames import ClusterFrame, NodeFrame
+from cluster.view.frames import ClusterFrame
+from cluster.view.nodes import NodeFrame
 from cluster.view.parts import claims, leadership, missing_leaders, part_of, rivals
 from node.status.server import WAL_FIELDS
 

@@ -12,8 +12,10 @@ from dataclasses import replace
 from signal import Signals
 from typing import Final, NamedTuple
 
-from cluster.view.frames import ClusterFrame, NodeFrame, Obstacle, ProcessState, ProcessTruth
+from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.knobs import AUDITED, TUNED
+from cluster.view.nodes import NodeFrame, ProcessTruth
+from cluster.view.obstacles import Obstacle
 from node.status.metrics import GroupSnapshot
 from node.status.server import ServerSnapshot
 

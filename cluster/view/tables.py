@@ -7,9 +7,11 @@ from typing import Any, Final
 
 from cluster.system.kinds.protocol import NodeKind
 from cluster.view.dlog import partitions
-from cluster.view.frames import ClusterFrame, NodeFrame, Obstacle, ProcessState
+from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.guests import listed
 from cluster.view.knobs import Knobs, LoadFigures
+from cluster.view.nodes import NodeFrame
+from cluster.view.obstacles import Obstacle
 from cluster.view.parts import has_parts, is_plain, part_of, summary
 from cluster.view.signs import (
     INFERRED,

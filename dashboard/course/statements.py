@@ -10,7 +10,8 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
-from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState
+from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.nodes import NodeFrame
 
 _MARKED: Final = re.compile(r"\[\[(n(?:\d|obody)[^\[\]]*)\]\]")
 

@@ -22,7 +22,7 @@ BY_TASK: dict[str, list[tuple[str, str]]] = {
         ("cluster.faults.typed_verbs", "NodeVerbs NetVerbs DiskVerbs ClockVerbs FileVerbs"),
         ("cluster.faults.typed_verbs", "ClientVerbs Selector Time ErrorName"),
         ("cluster.faults.result", "ActionResult"),
-        ("cluster.view.frames", "FaultTruth CutTruth"),
+        ("cluster.view.faults", "FaultTruth CutTruth"),
     ],
     "testing": [
         ("cluster.deck", "Deck"),
@@ -38,8 +38,10 @@ BY_TASK: dict[str, list[tuple[str, str]]] = {
         ("node.guest.rules", "Breach Claim"),
     ],
     "status": [
-        ("cluster.view.frames", "ClusterFrame NodeFrame Event ProcessTruth NodeRates Obstacle"),
-        ("cluster.view.frames", "DiskRates"),
+        ("cluster.view.frames", "ClusterFrame"),
+        ("cluster.view.nodes", "NodeFrame ProcessTruth NodeRates DiskRates"),
+        ("cluster.view.events", "Event"),
+        ("cluster.view.obstacles", "Obstacle"),
         ("cluster.view.states", "ProcessState"),
         ("cluster.supervisor.control", "FrameStream"),
         ("cluster.view.messages", "MessageRecord"),

@@ -9,7 +9,7 @@ from typing import Final
 from cluster.faults.actions import ACTIONS_BY_NAME, Action
 from cluster.faults.guests import refusal
 from cluster.system.kinds.protocol import Feature, NodeKind
-from cluster.view.frames import HOLD
+from cluster.view.faults import HOLD
 from dashboard.screen.keys import Key
 
 _FEATURES: Final[Mapping[str, Feature]] = {

@@ -22,7 +22,7 @@ from cluster.knobs.table import KNOBS, Changes
 from cluster.local import LocalCluster
 from cluster.supervisor.control import RESTARTED, supervisor_of
 from cluster.system.exits import NoClusterError
-from cluster.view.frames import Event
+from cluster.view.events import Event
 from cluster.view.knobs import Knobs
 from dashboard.screen.writer import LiveWriter
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from cluster.view.frames import Event
+from cluster.view.events import Event
 from cluster.view.signs import FAULTS, MARK
 from dashboard.screen.deck import Deck
 from dashboard.screen.faults import Faults

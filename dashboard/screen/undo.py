@@ -17,7 +17,8 @@ from cluster.knobs.table import Changes
 from cluster.local import LocalCluster
 from cluster.system.exits import CommandError
 from cluster.system.names import NUMBERED, NodeNames
-from cluster.view.frames import ClusterFrame, Event
+from cluster.view.events import Event
+from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import Knobs
 from dashboard.presenter.text import clip
 from dashboard.presenter.view import UndoStep

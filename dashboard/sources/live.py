@@ -18,7 +18,8 @@ from cluster.recording.reader import Recording
 from cluster.supervisor.control import FrameStream
 from cluster.system.exits import CommandError
 from cluster.system.paths import FileLock
-from cluster.view.frames import ClusterFrame, Event
+from cluster.view.events import Event
+from cluster.view.frames import ClusterFrame
 from cluster.view.messages import MessageRecord, merged
 from dashboard.presenter.history import Sample
 from dashboard.sources.messages import LiveMessages, RecordedMessages

@@ -11,7 +11,8 @@ from typing import Final
 from cluster.recording.reader import Recording
 from cluster.system.exits import CommandError, Exit
 from cluster.system.paths import FileLock
-from cluster.view.frames import ClusterFrame, Event
+from cluster.view.events import Event
+from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import TUNED
 from cluster.view.signs import FAULTS
 from dashboard.presenter.history import Sample, sample_of

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from cluster.recording.reader import Recording
-from cluster.view.frames import ClusterFrame, Event
+from cluster.view.events import Event
+from cluster.view.frames import ClusterFrame
 from cluster.view.messages import MessageRecord
 from dashboard.presenter.history import Sample
 from dashboard.sources.messages import RecordedMessages

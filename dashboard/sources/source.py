@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Literal, Protocol
 
-from cluster.view.frames import ClusterFrame, Event
+from cluster.view.events import Event
+from cluster.view.frames import ClusterFrame
 from cluster.view.messages import MessageRecord
 from dashboard.presenter.history import Sample
 

@@ -11,7 +11,8 @@ from collections.abc import Sequence
 from heapq import merge
 from typing import Final
 
-from cluster.view.frames import ClusterFrame, Event
+from cluster.view.events import Event
+from cluster.view.frames import ClusterFrame
 from cluster.view.signs import MARK
 from dashboard.presenter.history import History
 from dashboard.sources.past import last_before_changes

@@ -15,7 +15,8 @@ from cluster.bench.report import BenchReport, judge
 from cluster.chaos.evidence import HISTORY, REPORT, Evidence, Sample
 from cluster.chaos.report import conclude
 from cluster.chaos.scenario import Scenario
-from cluster.view.frames import Event, FaultTruth
+from cluster.view.events import Event
+from cluster.view.faults import FaultTruth
 from cluster.view.messages import MessageRecord
 from dashboard.cli.main import main
 

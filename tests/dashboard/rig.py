@@ -6,7 +6,7 @@ from concurrent.futures import Future
 
 from cluster.faults.actions import ACTIONS, ActionResult
 from cluster.system.exits import CommandError, Exit
-from cluster.view.frames import Event
+from cluster.view.events import Event
 from dashboard.screen.controller import Controller
 from tests.dashboard.fake_source import FakeSource
 from tests.dashboard.keyboard import press

@@ -5,14 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import cache
 
-from cluster.view.frames import (
-    ClusterFrame,
-    Event,
-    NodeFrame,
-    NodeRates,
-    ProcessState,
-    ProcessTruth,
-)
+from cluster.view.events import Event
+from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.nodes import NodeFrame, NodeRates, ProcessTruth
 from dashboard.presenter.history import History
 from dashboard.presenter.view import Mode, Picture, View
 from node.status.metrics import (

@@ -2,13 +2,8 @@
 
 from typing import Any
 
-from cluster.view.frames import (
-    ClusterFrame,
-    NodeFrame,
-    NodeRates,
-    ProcessState,
-    ProcessTruth,
-)
+from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.nodes import NodeFrame, NodeRates, ProcessTruth
 from node.status.metrics import GroupSnapshot, NodeSnapshot, WalSnapshot
 
 

@@ -12,7 +12,7 @@ from cluster.chaos.evidence import CommandRecord, Evidence
 from cluster.chaos.scenario import Step
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.faults.actions import ACTIONS_BY_NAME
-from cluster.view.frames import FaultTruth, without_duration
+from cluster.view.faults import FaultTruth, without_duration
 
 COMMAND: Final = "the command"
 CONNECTED: Final = "connected"

@@ -29,7 +29,8 @@ from cluster.spec import ClusterSpec, load_spec
 from cluster.system.closing import Closing
 from cluster.system.exits import CommandError
 from cluster.view.dlog import reports
-from cluster.view.frames import Event, FaultTruth
+from cluster.view.events import Event
+from cluster.view.faults import FaultTruth
 from cluster.view.knobs import TUNED
 from cluster.view.messages import MessageRecord
 from node.kv.model import (

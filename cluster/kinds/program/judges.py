@@ -15,7 +15,7 @@ from cluster.check.history import History, Status
 from cluster.check.judge import Judgement
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.kinds.program.overload import overload_at
-from cluster.view.frames import FaultTruth
+from cluster.view.faults import FaultTruth
 from cluster.view.guests import GuestReport, Mistake
 from cluster.view.signs import FAULTS
 from node.guest.rules import ONE_LEADER, Breach, Claim, Rules

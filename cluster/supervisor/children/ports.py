@@ -33,7 +33,8 @@ from cluster.supervisor.children.processes import NodeProcess
 from cluster.supervisor.children.starter import Starter
 from cluster.supervisor.events import EventLog
 from cluster.system.endpoints import HOST, Api, Published
-from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState
+from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.nodes import NodeFrame
 from node.system.processes import is_frozen, set_soft_limit
 from node.system.sockets import CAN_RESERVE_PORTS
 

@@ -29,7 +29,9 @@ from cluster.supervisor.children.starter import Starter
 from cluster.system.arguments import check_seconds
 from cluster.system.kinds.names import DEFAULT_KIND, load_kind, shipped_kinds
 from cluster.system.kinds.protocol import NodeKind
-from cluster.view.frames import Cause, ProcessState, ProcessTruth
+from cluster.view.events import Cause
+from cluster.view.frames import ProcessState
+from cluster.view.nodes import ProcessTruth
 from node.config import EntryOption, NodeConfig
 from node.exits import NodeExit
 from node.fault_fields import WATCH

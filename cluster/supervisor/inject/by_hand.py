@@ -13,7 +13,8 @@ from cluster.supervisor.inject.faults import Faults, Running
 from cluster.supervisor.operations import Operation, together
 from cluster.system.exits import OperationFailedError, UsageError
 from cluster.system.names import NodeNames
-from cluster.view.frames import HOLD, ProcessState
+from cluster.view.faults import HOLD
+from cluster.view.frames import ProcessState
 from node.lanes.held import Label
 
 MATCH_S: Final = 2.0

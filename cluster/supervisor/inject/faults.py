@@ -26,7 +26,7 @@ from cluster.supervisor.members import Members
 from cluster.supervisor.operations import ActionRequest, Operation, Operations, together
 from cluster.system.exits import CommandError, OperationFailedError, UnfitEnvironmentError
 from cluster.system.kinds.names import load_code
-from cluster.view.frames import HOLD, FaultTruth
+from cluster.view.faults import HOLD, FaultTruth
 from node.config import lane_endpoint
 from node.fault_rules import COUNTED_MAX, Rule, write_rules
 from node.raft.types import FOREVER, NodeId

@@ -13,7 +13,7 @@ from typing import Final
 
 from cluster.faults.options import Options
 from cluster.system.exits import OperationFailedError
-from cluster.view.frames import CutTruth
+from cluster.view.faults import CutTruth
 from node.fault_fields import FILES, JOURNAL
 from node.host_disk import forget_unsynced
 from node.storage.guard import read_end

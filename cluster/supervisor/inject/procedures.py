@@ -35,7 +35,8 @@ from cluster.system.exits import (
     UnsupportedFaultError,
     UsageError,
 )
-from cluster.view.frames import CutTruth, ProcessState
+from cluster.view.faults import CutTruth
+from cluster.view.frames import ProcessState
 from node.disk.support import static_refusal
 from node.fault_fields import FIELDS, FILES, JOURNAL
 from node.faults import POWER_CUT

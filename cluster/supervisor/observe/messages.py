@@ -16,7 +16,8 @@ from cluster.supervisor.arguments import integer
 from cluster.supervisor.children.processes import NodeProcess
 from cluster.system.exits import UsageError
 from cluster.system.names import NUMBERED, NodeNames
-from cluster.view.frames import FaultTruth, ProcessState
+from cluster.view.faults import FaultTruth
+from cluster.view.frames import ProcessState
 from cluster.view.message_log import REPORT_TIMEOUT_US, Describe, MessageLog
 from cluster.view.raft_messages import describe as describe_raft
 from node.lanes.ring import Report

@@ -24,14 +24,11 @@ from cluster.supervisor.events import EventLog
 from cluster.supervisor.observe.controller import HEARTBEAT_MS, Controller
 from cluster.supervisor.observe.status_view import StatusView
 from cluster.supervisor.observe.vacancies import PartVacancies
-from cluster.view.frames import (
-    EVENTS_MAX,
-    ClusterFrame,
-    FaultTruth,
-    NodeFrame,
-    Obstacle,
-    ProcessState,
-)
+from cluster.view.events import EVENTS_MAX
+from cluster.view.faults import FaultTruth
+from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.nodes import NodeFrame
+from cluster.view.obstacles import Obstacle
 from cluster.view.progress import ProgressWatch
 from cluster.view.rates import HISTORY_MAX, Seen, rates_of, remember
 from cluster.view.signs import INFERRED, in_term

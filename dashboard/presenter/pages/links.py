@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.view.frames import SILENT_MS, ClusterFrame, NodeFrame
+from cluster.view.frames import ClusterFrame
 from cluster.view.guests import listed
+from cluster.view.nodes import SILENT_MS, NodeFrame
 from cluster.view.signs import PROCESSES, has_roles, standings
 from dashboard.presenter.parts.bars import side_by_side
 from dashboard.presenter.parts.panels import advice, labelled, paragraph

@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from cluster.system.text import printable
-from cluster.view.frames import ClusterFrame, NodeFrame
+from cluster.view.frames import ClusterFrame
+from cluster.view.nodes import NodeFrame
 from cluster.view.signs import UNKNOWN, standings
 from dashboard.presenter.parts.cells import amplification
 from dashboard.presenter.parts.panels import Column, advice, byte_size, paragraph, table

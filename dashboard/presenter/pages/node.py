@@ -8,8 +8,9 @@ from itertools import zip_longest
 from typing import Final
 
 from cluster.system.names import NodeNames
-from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState
+from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.guests import lacks_wal
+from cluster.view.nodes import NodeFrame
 from cluster.view.signs import UNKNOWN, are_roles_inferred, ending, standings
 from dashboard.presenter.parts import cells
 from dashboard.presenter.parts.panels import Column, byte_size, labelled, table

@@ -10,7 +10,8 @@ import math
 from typing import Final, NamedTuple
 
 from cluster.view.figures import megabytes, short_number
-from cluster.view.frames import ClusterFrame, NodeFrame, NodeRates
+from cluster.view.frames import ClusterFrame
+from cluster.view.nodes import NodeFrame, NodeRates
 from cluster.view.signs import PROCESSES, UNKNOWN, Standing, ending, standings
 from dashboard.presenter.history import Lag
 from dashboard.presenter.parts.panels import byte_size

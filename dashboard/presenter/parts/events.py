@@ -6,7 +6,7 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from cluster.view.frames import Event
+from cluster.view.events import Event
 from cluster.view.narrator import clock_text
 from cluster.view.signs import FAULTS, event_sign
 from dashboard.presenter.text import (

@@ -10,7 +10,8 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import Final, NamedTuple
 
-from cluster.view.frames import ClusterFrame, NodeFrame
+from cluster.view.frames import ClusterFrame
+from cluster.view.nodes import NodeFrame
 from cluster.view.signs import has_roles, standings
 from dashboard.presenter.parts.bars import merged
 from dashboard.presenter.parts.cells import commit_index

@@ -9,8 +9,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from cluster.view.frames import ClusterFrame, FaultTruth, NodeFrame, without_duration
+from cluster.view.faults import FaultTruth, without_duration
+from cluster.view.frames import ClusterFrame
 from cluster.view.guests import listed
+from cluster.view.nodes import NodeFrame
 from cluster.view.parts import part_of
 from cluster.view.signs import has_roles
 from dashboard.presenter.history import Sample

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from cluster.view.frames import Event
+from cluster.view.events import Event
 from cluster.view.guests import listed
 from cluster.view.signs import event_sign
 from dashboard.presenter.parts.bars import column, median_ceiling, merged

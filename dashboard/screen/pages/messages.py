@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec import structs
 
-from cluster.view.frames import HOLD
+from cluster.view.faults import HOLD
 from cluster.view.messages import MessageRecord, as_of, merged, named
 from dashboard.presenter.pages.messages.followed_write import Write, carriers, progress, with_write
 from dashboard.presenter.pages.messages.page import (

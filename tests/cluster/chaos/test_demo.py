@@ -45,7 +45,8 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.control import LateSupervisorError
 from cluster.system.exits import OperationFailedError, UsageError
-from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState, ProcessTruth
+from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.nodes import NodeFrame, ProcessTruth
 from tests.cluster.fake_client import FakeClient
 from tests.support.waiting import until
 

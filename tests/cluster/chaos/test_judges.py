@@ -17,7 +17,8 @@ from cluster.chaos.workloads import BUILT_IN_WORKLOADS, WORKLOADS
 from cluster.chaos.workloads.base import drive
 from cluster.check.recorder import HistoryRecorder
 from cluster.kinds.built_in.transport import call_store
-from cluster.view.frames import Event, FaultTruth
+from cluster.view.events import Event
+from cluster.view.faults import FaultTruth
 from tests.cluster.chaos.memory import Memory
 
 FAULT = FaultTruth(1, "disk-fail", (2,), "disk fail n2", 1_000, 2_000, None, 1, "<b>once</b>")

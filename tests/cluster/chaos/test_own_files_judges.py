@@ -3,7 +3,8 @@
 import pytest
 
 from cluster.chaos.own_files import may_end_program
-from cluster.view.frames import Event, FaultTruth
+from cluster.view.events import Event
+from cluster.view.faults import FaultTruth
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from cluster.chaos.scenario import Scenario
 from cluster.check.verdict import Finding, Verdict
 from cluster.recording.schema import RunHeader
 from cluster.recording.writer import Recorder
-from cluster.view.frames import FaultTruth
+from cluster.view.faults import FaultTruth
 from cluster.view.guests import describe
 from cluster.view.messages import MessageRecord, merged
 from tests.dashboard.scenes import START_MS, frame_of, parts_of

@@ -12,7 +12,7 @@ from cluster.check.budget import Budget
 from cluster.check.history import History
 from cluster.check.judge import Judgement, Rules, judge
 from cluster.check.verdict import Finding, Verdict
-from cluster.view.frames import CutTruth, FaultTruth
+from cluster.view.faults import CutTruth, FaultTruth
 from tests.support.histories import history_of, op
 
 KILL = FaultTruth(1, "kill", (2,), "node kill n2", 1_000, 2_000, None, 1, "it is gone")

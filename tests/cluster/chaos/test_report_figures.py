@@ -5,7 +5,7 @@ import re
 from cluster.chaos.evidence import HISTORY, REPORT, Evidence
 from cluster.chaos.report import conclude
 from cluster.chaos.scenario import Scenario
-from cluster.view.frames import Event
+from cluster.view.events import Event
 from cluster.view.knobs import TUNED
 from tests.dashboard.scenes import START_MS, frames_of
 

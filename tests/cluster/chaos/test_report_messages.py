@@ -12,7 +12,8 @@ from cluster.chaos.report import conclude
 from cluster.chaos.scenario import Scenario, load
 from cluster.chaos.sequence import COLUMNS_MAX, ROWS_MAX, diagram
 from cluster.sim.scenario import simulate_scenario
-from cluster.view.frames import Event, FaultTruth
+from cluster.view.events import Event
+from cluster.view.faults import FaultTruth
 from cluster.view.messages import MessageRecord
 from tests.cluster.chaos.diagrams import NUMBERS, titles
 

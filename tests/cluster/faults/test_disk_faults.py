@@ -23,7 +23,8 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import CommandError, Exit
-from cluster.view.frames import ClusterFrame, Obstacle, ProcessState
+from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.obstacles import Obstacle
 from tests.cluster.faults.lines import endless_lines
 from tests.support.paths import PLANTED
 from tests.support.suites import EXTENDED

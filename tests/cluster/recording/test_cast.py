@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from cluster.recording.cast import Film, cast, plain_picture
-from cluster.view.frames import Event
+from cluster.view.events import Event
 from cluster.view.narrator import marks
 from dashboard.presenter.view import Size
 from dashboard.screen.film import Film as Screen

@@ -26,7 +26,7 @@ from cluster.recording.schema import (
 )
 from cluster.recording.writer import Recorder, delete_runs
 from cluster.system.exits import CommandError, Exit
-from cluster.view.frames import EVENTS_MAX, Event
+from cluster.view.events import EVENTS_MAX, Event
 from cluster.view.messages import MessageRecord
 from tests.support.children import child_process
 from tests.support.waiting import wait_until

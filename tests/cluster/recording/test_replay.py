@@ -12,7 +12,7 @@ from cluster.recording.schema import RunHeader
 from cluster.recording.writer import Recorder
 from cluster.spec import ClusterSpec
 from cluster.system.paths import SPEC_FILE, FileLock, Holder, default_data_dir
-from cluster.view.frames import Event
+from cluster.view.events import Event
 from cluster.view.narrator import clock_ms, clock_text, marks, narrate, words
 from dashboard.cli.common.running import State
 from dashboard.cli.main import raftdeck

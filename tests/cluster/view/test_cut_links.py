@@ -5,7 +5,7 @@ from itertools import permutations, product
 
 import pytest
 
-from cluster.view.frames import FaultTruth
+from cluster.view.faults import FaultTruth
 from cluster.view.tables import headline
 from node.status.metrics import LinkSnapshot
 

@@ -12,7 +12,8 @@ import pytest
 import dashboard.cli.inject.leader
 from cluster.supervisor.observe.vacancies import Vacancies
 from cluster.view.elections import REASONS, explain, why_elected
-from cluster.view.frames import ClusterFrame, FaultTruth
+from cluster.view.faults import FaultTruth
+from cluster.view.frames import ClusterFrame
 from cluster.view.messages import MessageRecord
 from node.raft.cause import Reason
 from node.status.metrics import GroupSnapshot, NodeSnapshot

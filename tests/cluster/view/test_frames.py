@@ -6,7 +6,9 @@ import pytest
 
 from cluster.system.exits import CommandError, Exit
 from cluster.view.conditions import parse_conditions
-from cluster.view.frames import FRESH_MS, STALLED_NS, ClusterFrame, FrameError, Obstacle
+from cluster.view.frames import ClusterFrame, FrameError
+from cluster.view.nodes import FRESH_MS
+from cluster.view.obstacles import STALLED_NS, Obstacle
 from cluster.view.signs import standings
 from cluster.view.tables import headline, lost_quorum, status_table
 from node.config import GROUPS_MAX, NODES_MAX

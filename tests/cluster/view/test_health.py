@@ -11,7 +11,8 @@ from cluster.faults.fault import ActiveFault
 from cluster.gateways.metrics.families import OBSTACLE, STOPPED, own_points
 from cluster.view.conditions import parse_conditions
 from cluster.view.dlog import troubles, without_sequencer
-from cluster.view.frames import ClusterFrame, Obstacle
+from cluster.view.frames import ClusterFrame
+from cluster.view.obstacles import Obstacle
 from cluster.view.progress import ProgressWatch
 from cluster.view.signs import standings
 from cluster.view.tables import headline, status_table

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from cluster import ClusterSpec, LocalCluster
-from cluster.view.frames import Obstacle
+from cluster.view.obstacles import Obstacle
 from dashboard.cli.main import main
 from tests.support.hand import PATIENT
 

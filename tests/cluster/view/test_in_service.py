@@ -6,7 +6,8 @@ import pytest
 
 from cluster.gateways.etcd.peers import Peers
 from cluster.supervisor.observe.controller import Controller
-from cluster.view.frames import LOST_MS, FaultTruth
+from cluster.view.faults import FaultTruth
+from cluster.view.frames import LOST_MS
 from cluster.view.selectors import select
 from node.status.metrics import LinkSnapshot
 from tests.support.frames import frame_of, node_frame

@@ -7,7 +7,7 @@ from itertools import count
 
 import pytest
 
-from cluster.view.frames import Event
+from cluster.view.events import Event
 from cluster.view.knobs import TUNED
 from dashboard.course.lesson import find, find_all, load, tracks, uses
 from dashboard.presenter.pages.lab.effects import ALL_FIGURES

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.view.frames import Event
+from cluster.view.events import Event
 from cluster.view.knobs import TUNED, Knobs, LoadFigures
 from cluster.view.write_time import WriteTime
 from dashboard.course import experiments

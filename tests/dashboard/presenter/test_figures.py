@@ -5,7 +5,9 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.view.frames import ClusterFrame, Event, FaultTruth
+from cluster.view.events import Event
+from cluster.view.faults import FaultTruth
+from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import TUNED, Knobs, LoadFigures
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import Size, View

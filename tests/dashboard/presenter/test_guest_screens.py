@@ -7,7 +7,7 @@ import pytest
 
 from cluster.faults.actions import ACTIONS
 from cluster.faults.guests import refusal
-from cluster.view.frames import FaultTruth
+from cluster.view.faults import FaultTruth
 from cluster.view.guests import describe
 from cluster.view.messages import MessageRecord, filtered, fold
 from cluster.view.tables import headline

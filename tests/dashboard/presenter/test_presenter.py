@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.view.frames import FaultTruth
+from cluster.view.faults import FaultTruth
 from cluster.view.signs import ASCII, UNKNOWN
 from dashboard.presenter.history import History
 from dashboard.presenter.pages.cluster.page import cluster_rows

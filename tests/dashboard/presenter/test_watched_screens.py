@@ -6,7 +6,7 @@ import pytest
 
 from cluster.faults.actions import ACTIONS
 from cluster.view.figures import figure_lines
-from cluster.view.frames import DiskRates
+from cluster.view.nodes import DiskRates
 from cluster.view.rates import Seen, rates_of
 from cluster.view.servers import user_document
 from cluster.view.tables import status_table

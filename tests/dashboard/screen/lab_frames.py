@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from cluster.view.frames import Event
+from cluster.view.events import Event
 from cluster.view.knobs import Knobs, LoadFigures
 from dashboard.presenter.pages.lab.knobs import CONTROLS
 from dashboard.presenter.screen import compose, screen_text

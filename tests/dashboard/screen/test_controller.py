@@ -8,7 +8,8 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.faults.actions import ACTIONS, Action
-from cluster.view.frames import Event, ProcessState
+from cluster.view.events import Event
+from cluster.view.frames import ProcessState
 from dashboard.presenter.chrome.keys import help_page
 from dashboard.presenter.pages.wal import microscope_page
 from dashboard.presenter.screen import compose

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from cluster.faults.actions import ACTIONS, ActionResult
-from cluster.view.frames import FaultTruth
+from cluster.view.faults import FaultTruth
 from dashboard.presenter.chrome.fault_menu import menu_rows
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import Size, View

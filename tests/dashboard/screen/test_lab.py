@@ -10,8 +10,8 @@ import pytest
 from cluster.faults.actions import ActionResult
 from cluster.knobs.table import KNOBS
 from cluster.system.exits import UsageError
+from cluster.view.events import Event
 from cluster.view.figures import Figures, amplification
-from cluster.view.frames import Event
 from cluster.view.knobs import TUNED
 from dashboard.presenter.pages.lab.effects import changes_of
 from dashboard.presenter.pages.lab.knobs import CONTROLS, controls

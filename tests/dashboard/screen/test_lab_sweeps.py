@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.view.frames import Event
+from cluster.view.events import Event
 from cluster.view.knobs import TUNED, Knobs
 from cluster.view.spreads import MachineLoad
 from cluster.view.sweeps import SWEEP_STEP, Sweep, SweepTurn

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.view.frames import HOLD, FaultTruth
+from cluster.view.faults import HOLD, FaultTruth
 from cluster.view.knobs import Knobs
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
-from cluster.view.frames import FaultTruth
+from cluster.view.faults import FaultTruth
 from cluster.view.knobs import Knobs
 from dashboard.cli.common.screens import live_controller
 from tests.dashboard.keyboard import press

@@ -15,7 +15,7 @@ import zmq
 from cluster.recording.schema import RECORDING_DIRECTORY, RECORDING_FILE, RunHeader
 from cluster.recording.writer import Recorder
 from cluster.system.paths import FileLock, Holder, frames_path
-from cluster.view.frames import Event
+from cluster.view.events import Event
 from cluster.view.knobs import TUNED
 from cluster.view.signs import FAULTS
 from dashboard.presenter.history import History, sample_of

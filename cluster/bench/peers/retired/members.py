@@ -24,7 +24,8 @@ from cluster.chaos.stepped import SteppedSystem
 from cluster.faults.fault import ActiveFault
 from cluster.supervisor.children.processes import module_environment
 from cluster.system.endpoints import HOST
-from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState, ProcessTruth
+from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.nodes import NodeFrame, ProcessTruth
 from node.fault_rules import Rule
 from node.status.metrics import GroupSnapshot, NodeSnapshot
 from node.system.sockets import CAN_RESERVE_PORTS

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple
 
-from cluster.view.frames import ClusterFrame, Obstacle, ProcessState
+from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.obstacles import Obstacle
 from cluster.view.parts import part_of
 from cluster.view.signs import OBSTACLES, PROCESSES, ROLES, ending, has_roles
 from dashboard.presenter.parts import cells

@@ -15,8 +15,9 @@ from typing import Final, NamedTuple
 
 from cluster.knobs.records import LOG_STEP
 from cluster.knobs.table import KNOBS
+from cluster.view.events import Event
 from cluster.view.figures import amplification
-from cluster.view.frames import ClusterFrame, Event
+from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import TUNED
 from cluster.view.signs import FAULTS, UNKNOWN
 from cluster.view.spreads import SAME as SAME  # noqa: PLC0414 - a release had it here

@@ -9,7 +9,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from cluster.view.frames import ClusterFrame, NodeFrame
+from cluster.view.frames import ClusterFrame
+from cluster.view.nodes import NodeFrame
 from cluster.view.signs import UNKNOWN
 from dashboard.presenter.pages.ring.logs import BOX_ROWS_MAX, Log, box_rows, grid_for, index_row
 from dashboard.presenter.pages.ring.ring import standing_of, timer_level

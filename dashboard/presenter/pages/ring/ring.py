@@ -11,7 +11,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import combinations
 from typing import Final
 
-from cluster.view.frames import HOLD, ClusterFrame
+from cluster.view.faults import HOLD
+from cluster.view.frames import ClusterFrame
 from cluster.view.guests import listed
 from cluster.view.signs import RUNNING, Standing
 from dashboard.presenter.pages.messages import followed_write

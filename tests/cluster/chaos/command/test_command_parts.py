@@ -12,7 +12,7 @@ from cluster.chaos.command.transcript import Transcript
 from cluster.chaos.evidence import CommandRecord, Evidence
 from cluster.chaos.nemesis import draw_turns
 from cluster.chaos.scenario import Nemesis, Scenario, Step, parse_command
-from cluster.view.frames import FaultTruth
+from cluster.view.faults import FaultTruth
 from tests.support.commands import call_raftdeck
 
 

@@ -20,7 +20,8 @@ from cluster.check.budget import Budget
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.kinds.program.overload import Overloads
 from cluster.system.exits import CommandError
-from cluster.view.frames import Event, FaultTruth
+from cluster.view.events import Event
+from cluster.view.faults import FaultTruth
 from cluster.view.guests import GuestReport, Mistake, StatusChange
 from dashboard.cli.testing.check import check as check_command
 from tests.cluster.kinds.program.in_memory import answered_by, judged

@@ -5,7 +5,9 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.view.frames import Event, FaultTruth, NodeRates
+from cluster.view.events import Event
+from cluster.view.faults import FaultTruth
+from cluster.view.nodes import NodeRates
 from dashboard.presenter.chrome.fault_menu import Choice, ChordView, menu_rows
 from dashboard.presenter.pages.cluster.page import cluster_rows
 from dashboard.presenter.pages.overview.page import overview_rows

@@ -11,7 +11,7 @@ from rich.color import ColorSystem
 
 from cluster.load.run import LoadReport
 from cluster.view.elections import REASONS
-from cluster.view.frames import Event
+from cluster.view.events import Event
 from dashboard.cli.testing.load import _print
 from dashboard.presenter.parts.cells import per_fsync, seen_by_node
 from dashboard.presenter.parts.events import newest_event_rows

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.view.frames import FaultTruth
+from cluster.view.faults import FaultTruth
 from cluster.view.messages import GAP, MessageRecord
 from cluster.view.raft_messages import describe
 from dashboard.presenter.pages.messages.followed_write import Write, progress

@@ -1,0 +1,44 @@
+"""What happens to a cluster, as its supervisor reports it."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from typing import Final, Literal
+
+EVENTS_MAX: Final = 64
+"""Events in a frame. Older ones can be requested by number."""
+Cause = Literal["user", "system"]
+"""The cause of an event: a person (or script) through the supervisor, or anything else."""
+
+
+@dataclass(frozen=True, slots=True)
+class Event:
+    """An event, numbered from 1 by the supervisor.
+
+    Its cause is a person (or script) with a verb (`cause` "user"), the `step` of a scenario if that is
+    not empty, or the system. `effect` is a measured value; empty if nothing was measured.
+    """
+
+    sequence: int
+    unix_ms: int
+    cause: Cause
+    kind: str
+    node: int | None
+    text: str
+    effect: str = ""
+    step: str = ""
+    group: int | None = None
+
+    @property
+    def exit_number(self) -> int | None:
+        """For the end of a process: its exit code, or its signal below zero. Recordings store it in `effect`."""
+        found = re.match(r"exit (-?\d+)\b", self.effect)
+        return int(found[1]) if found else None
+
+    @property
+    def by(self) -> str:
+        """The cause as readable text."""
+        if self.step:
+            return f"step {self.step}"
+        return "you" if self.cause == "user" else "the system"

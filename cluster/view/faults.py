@@ -1,0 +1,76 @@
+"""What a supervisor reports of its faults: where they stand, and the proof of their effect."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+from typing import Final
+
+HOLD: Final = "net-hold"
+"""The verb that holds messages and timers."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CutTruth:
+    """What a power cut did to the own files of one node."""
+
+    node: int
+    lost_bytes: int = 0
+    lost_names: int = 0
+    """Creations, renames and removals that it undid."""
+    is_unused: bool = False
+    """The node had stored nothing that a cut can reach."""
+    missed: tuple[str, ...] = ()
+    """Why unsynced changes may have survived."""
+
+
+@dataclass(frozen=True, slots=True)
+class FaultTruth:
+    """A fault, numbered from 1 by the supervisor. With no `strikes` it has proved nothing."""
+
+    number: int
+    action: str
+    nodes: tuple[int, ...]
+    text: str
+    """The command for it: "net delay n2 --by 50ms"."""
+    began_unix_ms: int
+    ended_unix_ms: int | None
+    left_ms: int | None
+    """None if it has ended, or has no set end."""
+    strikes: int
+    proof: str
+    unnoticed: bool = False
+    """Whether a node started from the files that it damaged."""
+    links: tuple[tuple[int, int], ...] = ()
+    """Sender and receiver of the links that it affects now."""
+    sign: str = ""
+    """What it does to them, in four characters."""
+    cut_messages: tuple[str, ...] = field(default=(), kw_only=True)
+    """The types of messages of which it lets none arrive, if it lets the others pass."""
+    operation: str = field(default="", kw_only=True)
+    """The disk operation that was given with `--on`, such as "write"."""
+    doubt: str = field(default="", kw_only=True)
+    """Why a power cut may differ from a real one. A run with such a fault can neither pass nor fail."""
+    is_repairable: bool = field(default=False, kw_only=True)
+    """Whether it damaged the own files of a server or program, which may refuse them or start from them."""
+    own_files: tuple[CutTruth, ...] = field(default=(), kw_only=True)
+    """For a power cut of servers or programs: its effect on each node."""
+
+    def cuts(self, kind: str, sender: int, receiver: int) -> bool:
+        """Tell whether it cuts some types of messages on a link, and `kind` is one of them."""
+        return kind in self.cut_messages and (sender, receiver) in self.links
+
+    def cuts_appends(self, sender: int, receiver: int) -> bool:
+        """Tell whether it cuts the Appends of a leader to a follower, or their replies."""
+        return self.cuts("Append", sender, receiver) or self.cuts("AppendReply", receiver, sender)
+
+    def __str__(self) -> str:
+        """Return one line with the proof."""
+        state = "stands" if self.ended_unix_ms is None else "over"
+        left = state if self.left_ms is None else f"{self.left_ms / 1000:.1f} s left"
+        return f"{self.text} ({left}): {self.proof}"
+
+
+def without_duration(text: str) -> str:
+    """Remove a fault's `--for` from a text. It is only an upper bound; show the actual times instead."""
+    return re.sub(r" --for [^\s,]+", "", text)
