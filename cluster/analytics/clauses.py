@@ -15,28 +15,17 @@ from datetime import UTC, datetime
 from itertools import islice
 from typing import Any, Final, Literal, NamedTuple
 
-from sqlglot import Dialect, Token, TokenError, TokenType
-from sqlglot.dialects.postgres import Postgres
+from sqlglot import Token, TokenError, TokenType
 
+from cluster.analytics.depth import check_depth
+from cluster.analytics.syntax import NAMES, tokens_of, without_odd_comments
 from cluster.dlog.errors import LogError, QueryError, UnknownTableError
 
-_NUMBERS: Final = (TokenType.NUMBER, TokenType.HEX_STRING, TokenType.BIT_STRING)
-_NAMES: Final = (TokenType.VAR, TokenType.IDENTIFIER, *_NUMBERS)
 _NOT_ALIASES: Final = (
     "WHERE", "GROUP", "ORDER", "LIMIT", "OFFSET", "HAVING", "QUALIFY", "WINDOW", "UNION", "EXCEPT",
     "INTERSECT", "JOIN", "INNER", "LEFT", "RIGHT", "FULL", "CROSS", "NATURAL", "ON", "USING",
 )  # fmt: skip
 _OFFSET_DIGITS_MAX: Final = 18
-
-
-class _DataFusion(Dialect):
-    """PostgreSQL's strings and comments, plus backticks. It has no keywords: any word may name a log."""
-
-    IDENTIFIERS_CAN_START_WITH_DIGIT = True
-
-    class Tokenizer(Postgres.Tokenizer):
-        IDENTIFIERS = ['"', "`"]  # noqa: RUF012 - sqlglot declares them as class variables
-        KEYWORDS = {}  # noqa: RUF012
 
 
 class Use(NamedTuple):
@@ -58,14 +47,14 @@ class Word(NamedTuple):
 def words_in(query: str) -> list[Word]:
     """Return the tokens of a query, without its comments. Raises `QueryError`."""
     try:
-        tokens = _DataFusion().tokenize(query)
+        tokens = tokens_of(query)
     except TokenError:
         raise QueryError("the query has a quote or a comment that does not end") from None
     words = []
     for token in tokens:
         if token.token_type is TokenType.IDENTIFIER:
             words.append(Word(token.text, "quoted"))
-        elif token.token_type in _NAMES:
+        elif token.token_type in NAMES:
             words.append(Word(query[token.start : token.end + 1].lower(), "word"))
         else:
             is_string = token.token_type.name.endswith("STRING")
@@ -74,16 +63,21 @@ def words_in(query: str) -> list[Word]:
 
 
 def uses_in(query: str, logs: Collection[str]) -> tuple[str, dict[str, Use]]:
-    """Return the query without our clauses, and the tables that it may need. Raises `LogError`."""
+    """Return the query without our clauses, and the tables that it may need.
+
+    Raises `LogError`, also for a query that is too deep for the engine.
+    """
+    check_depth(query)
     try:
-        tokens = deque(_DataFusion().tokenize(query))
+        query = without_odd_comments(query)
     except TokenError:
         return query, {}  # the engine reports the open quote or comment, with its line and column
+    tokens = deque(tokens_of(query))
     tables: dict[str, Use] = {}
     rewritten, copied = "", 0
     while tokens:
         token = tokens.popleft()
-        if token.token_type not in _NAMES:
+        if token.token_type not in NAMES:
             continue
         is_quoted = token.token_type is TokenType.IDENTIFIER
         name = token.text if is_quoted else query[token.start : token.end + 1].lower()
@@ -96,7 +90,7 @@ def uses_in(query: str, logs: Collection[str]) -> tuple[str, dict[str, Use]]:
             table = f"{name}@{len(tables)}"
             tables[table] = Use(name, **clauses)
             has_alias = (
-                tokens and tokens[0].token_type in _NAMES and _word(tokens[0]) not in _NOT_ALIASES
+                tokens and tokens[0].token_type in NAMES and _word(tokens[0]) not in _NOT_ALIASES
             )
             rewritten += query[copied : token.start] + f'"{table}"'
             rewritten += "" if has_alias else f' AS "{name}"'
@@ -110,10 +104,10 @@ def uses_in(query: str, logs: Collection[str]) -> tuple[str, dict[str, Use]]:
 def strings_in(query: str) -> set[str]:
     """Return the texts that a query has only in single quotes. As tables, they are files and never logs."""
     try:
-        tokens = _DataFusion().tokenize(query)
+        tokens = tokens_of(query)
     except TokenError:
         return set()
-    names = {x.text.lower() for x in tokens if x.token_type in _NAMES}
+    names = {x.text.lower() for x in tokens if x.token_type in NAMES}
     return {
         x.text for x in tokens if x.token_type is TokenType.STRING and x.text.lower() not in names
     }
