@@ -7,24 +7,32 @@ import secrets
 import threading
 import time
 from abc import abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
 from dataclasses import replace
 from functools import partial
-from typing import Any, TextIO
+from typing import Any, Final, TextIO
 
+from cluster.chaos.attempts import Attempt, AttemptRecorder
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.last_reads import CHANGES_MIN
+from cluster.chaos.last_writes import LastWrites
 from cluster.chaos.player import STEP_TIMEOUT_S
+from cluster.chaos.readers import Readers
 from cluster.chaos.scheduler import Phase, Scheduler, recorder_for
 from cluster.chaos.traffic import options_of
 from cluster.chaos.workloads import WORKLOADS
-from cluster.chaos.workloads.base import POLL_S, Client, Pause, Workload, drive
+from cluster.chaos.workloads.base import POLL_S, Client, Delivery, Exchange, Pause, Workload, drive
+from cluster.chaos.workloads.messages import MessageWorkload
+from cluster.check.recorder import HistoryRecorder
 from cluster.load.workload import WorkloadError
 from cluster.system.closing import Closing
 from cluster.system.exits import UsageError
 from cluster.view.frames import ClusterFrame
 from wal.common.system.clock import monotonic_ns
+
+FINAL_S: Final = 30.0
+"""The final requests get this long, plus twice the time of the run, plus three times the time to settle."""
 
 
 class Transport(Closing):
@@ -32,12 +40,16 @@ class Transport(Closing):
 
     nodes: tuple[str, ...] = ()
     """The nodes that serve clients, if not all do."""
+    delivery: Delivery = Delivery()
     problem: str = ""
     """Why it can carry no further request. That ends the run, and its inspector reports it."""
 
     @abstractmethod
     def call(self, workload: Workload, client: Client, request: Any) -> Any:
         """Send a request, and wait for its reply."""
+
+    def prepare(self, client: Client) -> None:
+        """Connect a client before its first request, if that takes long or may be impossible during a fault."""
 
     def cancel(self) -> None:
         """End the open calls early, if that is possible. `close` follows when they have returned."""
@@ -49,23 +61,36 @@ class Clients(Closing):
     def __init__(
         self, evidence: Evidence, transport: Transport, stream: TextIO, began_ns: int
     ) -> None:
-        """Times count from `began_ns` (monotonic). Raises `UsageError`."""
+        """Times count from `began_ns` (monotonic). Raises `UsageError`.
+
+        Without `evidence.scope` it is a load that nobody judges, which has no readers and keeps no attempts.
+        """
+        self._evidence = evidence
         self._transport = transport
         self._began_ns = began_ns
         self.prefix = f"test-{secrets.token_hex(4)}/".encode()
         options = replace(options_of(evidence.scenario, evidence.seed), prefix=self.prefix)
         options = replace(options, nodes=transport.nodes or options.nodes)
-        recorder = recorder_for(options, stream, lambda: monotonic_ns() - began_ns)
+        shape = AttemptRecorder if evidence.scope else HistoryRecorder
+        recorder = recorder_for(options, stream, lambda: monotonic_ns() - began_ns, shape)
+        self._attempts = recorder.attempts if isinstance(recorder, AttemptRecorder) else []
         try:
-            self._workload = WORKLOADS[options.workload](options, recorder)
+            self._workload = workload = WORKLOADS[options.workload](options, recorder)
         except WorkloadError as error:
             raise UsageError(str(error)) from None
-        self.scheduler = Scheduler(evidence, self._workload, self.now)
+        workload.delivery = transport.delivery
+        self.scheduler = Scheduler(evidence, workload, self.now)
+        self._readers: Readers | None = None
+        if (scope := evidence.scope) is not None and self.scheduler.clients:
+            scope.nodes = list(options.nodes) if workload.asks_each_node else []
+            scope.kinds, scope.reads = list(workload.kinds), sorted(workload.reads)
+            if isinstance(workload, MessageWorkload):
+                self._readers = Readers(evidence, workload, self.scheduler, self._attempts)
         self._lock = threading.Lock()
         """Only one thread at a time runs the code of the workload."""
         self._is_closed = self._has_raised = False
         self._threads: list[Future[None]] = []
-        self._pool = ThreadPoolExecutor(len(self._workload.clients), "workload")
+        self._pool = ThreadPoolExecutor(len(workload.clients) + len(options.nodes), "workload")
 
     def now(self) -> float:
         """Return the seconds since the run began."""
@@ -76,18 +101,28 @@ class Clients(Closing):
         """The acknowledged changes."""
         return self._workload.writes
 
+    def attempts(self) -> Sequence[Attempt]:
+        """Return the operations that have begun."""
+        return self._attempts[:]
+
     @property
     def is_broken(self) -> bool:
         """Whether the transport has a `problem`, or a thread has raised what `finish` will raise."""
         return self._has_raised or bool(self._transport.problem)
 
-    def start(self, frame: ClusterFrame) -> str:
+    def start(self, frame: ClusterFrame, *, expects_faults: bool = True) -> str:
         """Set up every node, and begin. Return why a node could not be set up; empty if all were."""
         self.scheduler.see(frame)
         self._begin(self.scheduler.set_up)
         self._join()
         problem = self.scheduler.problem
         self._begin(self.scheduler.work)
+        if (readers := self._readers) is not None:
+            prepares = expects_faults and readers.are_steady
+            self._threads += [
+                self._pool.submit(self._drive, readers.work, x, prepares=prepares)
+                for x in readers.clients
+            ]
         return problem
 
     def await_writes(self) -> bool:
@@ -107,9 +142,28 @@ class Clients(Closing):
         self._join()
         if self.is_broken:
             self.scheduler.abandon()
-        for phase in self.scheduler.ending(tell):
+        evidence = self._evidence
+        if evidence.scope and evidence.scope.healed_s is not None and self.scheduler.clients:
+            self._write_again()
+        limit_s = FINAL_S + 2 * evidence.seconds + 3 * evidence.scenario.workload.settle_s
+        for phase in self.scheduler.ending(tell, limit_s):
             self._begin(phase)
             self._join()
+
+    def _write_again(self) -> None:
+        scheduler, workload = self.scheduler, self._workload
+        last = LastWrites(self._evidence, workload, self._attempts, self.now)
+
+        def phase(client: Client) -> Exchange:
+            while client in workload.last_writers and last.is_needed and not scheduler.has_given_up:
+                yield from scheduler.set_up(client)
+                yield from last.operate(client)
+
+        workload.spare_written()
+        self._begin(phase)
+        self._join()
+        if not scheduler.has_given_up:
+            self._evidence.found += last.judge()
 
     def close(self) -> None:
         """End the threads."""
@@ -121,8 +175,10 @@ class Clients(Closing):
     def _begin(self, phase: Phase) -> None:
         self._threads = [self._pool.submit(self._drive, phase, x) for x in self.scheduler.clients]
 
-    def _drive(self, phase: Phase, client: Client) -> None:
+    def _drive(self, phase: Phase, client: Client, *, prepares: bool = False) -> None:
         try:
+            if prepares:
+                self._transport.prepare(client)
             drive(phase(client), partial(self._call, client), self._lock)
         except Exception:
             self._has_raised = True

@@ -24,6 +24,7 @@ from typing import Final
 
 import msgspec
 
+from cluster.chaos.attempts import Attempt
 from cluster.chaos.compat import upgrade_findings
 from cluster.chaos.crash.record import CrashRecord
 from cluster.chaos.scenario import Scenario, as_toml
@@ -107,6 +108,28 @@ class CommandRecord:
 
 
 @dataclass(slots=True)
+class Scope:
+    """What the judge of a run's coverage needs besides its history and its faults."""
+
+    nodes: list[str] = field(default_factory=list)
+    """Those that the history names as the receivers of requests. Empty if the clients choose the node."""
+    kinds: list[str] = field(default_factory=list)
+    """The kinds of operation that the workload is meant to send."""
+    reads: list[str] = field(default_factory=list)
+    """The kinds that change no data, besides `last_reads.READS`."""
+    late: list[int] = field(default_factory=list)
+    """The faults that had not struck when the user's command ended."""
+    healed_s: float | None = None
+    """When the nodes had recovered from the last fault; None if they never did."""
+    is_read_in_part: bool = False
+    """The final requests ran out of time before they could have covered the data."""
+
+    def is_write(self, attempt: Attempt) -> bool:
+        """Tell whether an operation may change something."""
+        return attempt.is_change and attempt.kind not in self.reads
+
+
+@dataclass(slots=True)
 class Evidence:
     """Everything that the judges and the report need, apart from the history."""
 
@@ -150,6 +173,8 @@ class Evidence:
     """A person may cause any fault beside the steps, also with `kill`, as in the demo."""
     crash: CrashRecord | None = field(default=None, kw_only=True)
     """Only a crash test has it. Such a run has no cluster, and `found` has all its verdicts."""
+    scope: Scope | None = field(default=None, kw_only=True)
+    """None in the run of an earlier release."""
 
     @property
     def names(self) -> NodeNames:
@@ -166,6 +191,11 @@ class Evidence:
         """Term and number of every node that was seen to lead group 0, in order."""
         told = {(one.term, one.node) for one in self.reported.statuses if one.role == "leader"}
         return sorted(told.union(*(sample.leaders for sample in self.samples)))
+
+    @property
+    def paced_s(self) -> float | None:
+        """Until when the requests had the workload's pace. Later ones are repeated until they succeed."""
+        return (self.scope.healed_s if self.scope else None) or self.final_s
 
     def at(self, unix_ms: int) -> float:
         """Return a time as seconds since the run began."""

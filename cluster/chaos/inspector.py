@@ -85,6 +85,9 @@ class Inspector(ABC):
     def listen(self, feed: MessageFeed) -> None:  # noqa: B027 - optional
         """Take the messages that the nodes have sent."""
 
+    def refresh(self) -> None:  # noqa: B027 - optional
+        """Bring those parts of the evidence up to date that are otherwise taken at the end."""
+
     def recover(self) -> str:
         """End all faults, and wait for the nodes. Return what they have reached. Raises `CommandError`."""
         heal_all(self.cluster)

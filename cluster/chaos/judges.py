@@ -8,7 +8,9 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
+from cluster.chaos.attempts import attempts_of
 from cluster.chaos.compat import keep_hint_facts
+from cluster.chaos.coverage import coverage_of, with_coverage
 from cluster.chaos.evidence import HISTORY, Evidence, read_evidence
 from cluster.chaos.findings import finding_of
 from cluster.chaos.last_reads import is_change
@@ -65,6 +67,8 @@ def judge_evidence(evidence: Evidence, directory: Path, budget: Budget) -> RunRe
     findings[:] = [result.profile.excuse(evidence, one) for one in findings]
     findings[:] = list(without_accusations(evidence, findings, _unexplained(evidence)))
     keep_hint_facts(findings)
+    result.coverage = coverage_of(evidence, attempts_of(result.history))
+    findings[:] = with_coverage(evidence, result.coverage, findings)
     if evidence.scenario.stage and result.verdict is Verdict.FAIL:
         result.cause = result.profile.explain(evidence, directory / "data")
     return result
@@ -112,7 +116,8 @@ def _least_gap_s(evidence: Evidence) -> float:
 def _faults_struck(evidence: Evidence) -> Finding:
     """Every fault must have struck. Optional ones may hide each other, so half of them are enough.
 
-    A fault on links that a user's nodes never use cannot strike, and need not.
+    A fault on links that a user's nodes never use cannot strike, and need not. The faults of a nemesis are
+    judged by their kinds (`coverage`).
     """
     bypasses = [event.text for event in evidence.events if event.kind == "bypass"]
     links = [one for one in evidence.faults.values() if one.action.startswith("net-")]
@@ -133,7 +138,11 @@ def _faults_struck(evidence: Evidence) -> Finding:
     ]
     lines += [f"left out: {line}" for line in evidence.left_out[:_SHOWN_MAX]]
     optional = set(evidence.optional) - {fault.number for fault in spared}
-    if needed or len(idle) + len(evidence.left_out) > len(optional) - len(idle):
+    scenario = evidence.scenario
+    has_own = scenario.mix or any(step.optional for step in scenario.step)
+    is_by_kind = evidence.scope is not None and scenario.nemesis.faults and not has_own
+    are_few = len(idle) + len(evidence.left_out) > len(optional) - len(idle)
+    if needed or (are_few and not is_by_kind):
         if any(one.action.startswith("net-") for one in idle):
             lines[0] += profile_of(evidence.scenario).idle_links_note
         return Finding("faults struck", Verdict.UNKNOWN, f"{reason}; {lines[0]}", lines[1:])

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.chaos import rendering
+from cluster.chaos.coverage import Coverage
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.own_files import cut_warnings
 from cluster.chaos.profiles import Cause, Profile, profile_of
@@ -32,6 +33,8 @@ class RunResult:
     """Beginning and end of each time without availability, in seconds."""
     cause: Cause | None = field(default=None, init=False, repr=False)
     """If a stage has failed, the result of `Profile.explain`."""
+    coverage: Coverage | None = field(default=None, init=False, repr=False)
+    """What the run has exercised. None for a crash test."""
 
     @property
     def profile(self) -> Profile:

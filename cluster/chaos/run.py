@@ -10,15 +10,19 @@ import os
 import shutil
 import threading
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 import psutil
 
 from cluster.chaos.clients import Clients
-from cluster.chaos.evidence import HISTORY, Evidence
-from cluster.chaos.inspector import PRELUDE_MS, TICK_S, Inspector
+from cluster.chaos.evidence import HISTORY, Evidence, Scope
+from cluster.chaos.exposure import Exposure, has_sides
+from cluster.chaos.inspector import PRELUDE_MS, RECOVERY_S, TICK_S, Inspector
+from cluster.chaos.overtime import Overtime
 from cluster.chaos.player import heal_all
 from cluster.chaos.profiles import profile_for, profile_of
 from cluster.check.verdict import Finding, Topic, Verdict
@@ -28,6 +32,7 @@ from cluster.system.closing import Closing, close_before_exit
 from cluster.system.exits import CommandError
 from cluster.system.names import NUMBERED
 from cluster.system.own_client import CLIENT_LOGS
+from cluster.view.frames import ClusterFrame
 from node.config import BADGER
 from node.system.family import children_of
 from wal.common.system.clock import monotonic_ns, time_ns
@@ -40,9 +45,10 @@ def play(run: Run, inspector: Inspector) -> None:
     """Play the steps beside the workload, and finish the run."""
     cluster, evidence = inspector.cluster, inspector.evidence
     scenario = evidence.scenario
-    clients = None if scenario.cluster.hold else run.start_workload()
+    has_faults = bool(scenario.faults or scenario.nemesis.faults)
+    clients = None if scenario.cluster.hold else run.start_workload(expects_faults=has_faults)
     with cluster.as_step(scenario.name[:60]):
-        for _ in inspector.player().play():
+        for _ in _all_steps(run, inspector):
             if clients is not None and clients.is_broken:
                 break
             time.sleep(TICK_S)
@@ -56,6 +62,15 @@ def play(run: Run, inspector: Inspector) -> None:
         heal_all(cluster)
         run.start_workload().await_writes()
     run.finish()
+
+
+def _all_steps(run: Run, inspector: Inspector) -> Iterator[None]:
+    player = inspector.player()
+    yield from player.play()
+    if inspector.clients is not None and inspector.evidence.scenario.nemesis.faults:
+        inspector.refresh()
+        faults = partial(inspector.cluster.faults, inspector.evidence.began_unix_ms)
+        yield from Overtime(player, inspector.clients.attempts, faults, run.calm).play()
 
 
 class Run(Closing):
@@ -77,6 +92,7 @@ class Run(Closing):
         self._inspector = inspector
         self._cluster = cluster
         self._evidence = evidence
+        self._scope = evidence.scope = Scope()
         self._history = directory / HISTORY if directory else Path(os.devnull)
         frame = inspector.first_frame()
         self._is_finished = False
@@ -100,25 +116,40 @@ class Run(Closing):
         """Return the seconds since the run began."""
         return self._inspector.now()
 
-    def start_workload(self) -> Clients:
+    def start_workload(self, *, expects_faults: bool = True) -> Clients:
         """Run the workload of the scenario until `finish`. Raises `CommandError`."""
         inspector = self._inspector
         stream = self._open.enter_context(self._history.open("w", 1, encoding="utf-8"))
         transport = self._open.enter_context(inspector.connect())
         clients = Clients(self._evidence, transport, stream, inspector.began_ns)
         inspector.clients = self._open.enter_context(clients)
-        if problem := clients.start(self._cluster.frame()):
+        if problem := clients.start(self._cluster.frame(), expects_faults=expects_faults):
             inspector.say(problem)
             self._evidence.found.append(
                 Finding("set-up", Verdict.FAIL, problem, topic=Topic.SERVICE)
             )
         return clients
 
+    def calm(self) -> bool:
+        """End all faults while the workload goes on. Tell whether the nodes have recovered."""
+        self._await_strikes()
+        try:
+            heal_all(self._cluster)
+            self._cluster.wait_ready(RECOVERY_S)
+        except LateSupervisorError:
+            raise
+        except CommandError:
+            return False  # `finish` meets the same problem, and reports it
+        return True
+
     def finish(self) -> None:
         """End all faults and the workload, and make the checks that need the cluster."""
         self._await_strikes()
         recovery = self._recover()
         self._evidence.found.append(recovery)
+        if recovery.verdict is Verdict.PASS:
+            self._evidence.take(self._cluster.faults(self._evidence.began_unix_ms))
+            self._scope.healed_s = self.now()
         if (clients := self._inspector.clients) is not None:
             clients.scheduler.see(self._cluster.frame())
             clients.finish(self._inspector.say)
@@ -193,8 +224,20 @@ class Run(Closing):
     # --- the end ------------------------------------------------------------------------
 
     def _await_strikes(self) -> None:
+        """Give the standing faults a little time to strike, and to meet requests."""
+        clients = self._inspector.clients
+
+        def have_struck(frame: ClusterFrame) -> bool:
+            if not all(one.strikes for one in frame.faults):
+                return False
+            splits = [x for x in frame.faults if has_sides(x) and x.ended_unix_ms is None]
+            if not splits or clients is None or clients.scheduler.is_stopped:
+                return True
+            exposure = Exposure(self._evidence, clients.attempts())
+            return not self._evidence.model or all(map(exposure.is_asked, splits))
+
         with contextlib.suppress(CommandError):  # the judges name a fault without effect
-            self._cluster.wait_for(lambda frame: all(one.strikes for one in frame.faults), STRIKE_S)
+            self._cluster.wait_for(have_struck, STRIKE_S)
 
     def _recover(self) -> Finding:
         try:

@@ -12,10 +12,18 @@ from random import Random
 from typing import Final, TextIO
 
 from cluster.chaos.evidence import Evidence
+from cluster.chaos.last_reads import LAST_READS
 from cluster.chaos.player import STEP_TIMEOUT_S
 from cluster.chaos.workloads import WORKLOADS
-from cluster.chaos.workloads.base import POLL_S, Client, Exchange, Pause, SetUpError, Workload
-from cluster.chaos.workloads.messages import MessageWorkload
+from cluster.chaos.workloads.base import (
+    POLL_S,
+    Client,
+    EndlessError,
+    Exchange,
+    Pause,
+    SetUpError,
+    Workload,
+)
 from cluster.chaos.workloads.options import Options
 from cluster.chaos.workloads.simple import Converging
 from cluster.check.recorder import HistoryRecorder
@@ -29,10 +37,15 @@ PROBES_MAX: Final = 300
 """Rounds of reads, about one a second, in which a server may catch up."""
 
 
-def recorder_for(options: Options, stream: TextIO, clock: Callable[[], int]) -> HistoryRecorder:
+def recorder_for(
+    options: Options,
+    stream: TextIO,
+    clock: Callable[[], int],
+    shape: type[HistoryRecorder] = HistoryRecorder,
+) -> HistoryRecorder:
     """Return a recorder whose first line tells `raftdeck check` how to judge the history."""
     level = options.consistency.value if WORKLOADS[options.workload].levels else None
-    return HistoryRecorder(stream, clock, options.model, consistency=level)
+    return shape(stream, clock, options.model, consistency=level)
 
 
 class Scheduler:
@@ -53,10 +66,12 @@ class Scheduler:
         """By node, how often it has started."""
         self._is_stopped = False
         self._has_given_up = False
-        has_client = evidence.scenario.has_client
-        if isinstance(workload, MessageWorkload):
-            workload.has_client = has_client
-        has_requests = self._traffic.rate or workload.pace.has_closed_loop or has_client
+        self._final_end_s = math.inf
+        self._final_requests = 0
+        self._cut_short = ""
+        """Which bound has ended the final requests."""
+        has_closed_loop = workload.pace.has_closed_loop or workload.delivery.has_closed_loop
+        has_requests = self._traffic.rate or has_closed_loop
         self.clients = workload.clients if has_requests else []
         evidence.model = workload.data_type if self.clients else ""
 
@@ -64,6 +79,16 @@ class Scheduler:
     def problem(self) -> str:
         """Why a node could not be set up; empty if all were."""
         return next((client.problem for client in self.clients if client.problem), "")
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether `work` is over."""
+        return self._is_stopped
+
+    @property
+    def has_given_up(self) -> bool:
+        """Whether the requests after `work` are left out."""
+        return self._has_given_up
 
     def see(self, frame: ClusterFrame) -> None:
         """Learn the members, and which of them have restarted and need a new set-up."""
@@ -116,8 +141,11 @@ class Scheduler:
         """
         self._has_given_up |= not self._evidence.faults
 
-    def ending(self, tell: Callable[[str], None]) -> Iterator[Phase]:
-        """Yield the phases that follow `work` and the end of all faults. Add their findings to the evidence."""
+    def ending(self, tell: Callable[[str], None], limit_s: float = math.inf) -> Iterator[Phase]:
+        """Yield the phases that follow `work` and the end of all faults. Add their findings to the evidence.
+
+        No final request begins more than `limit_s` after the first.
+        """
         found = self._evidence.found
         expected = {step.send or step.expect for step in self._evidence.scenario.step}
         if not self.clients and expected <= {"", "strike"}:
@@ -133,13 +161,44 @@ class Scheduler:
             yield lambda _: self._wait(self._traffic.settle_s)
         if not self._has_given_up:
             self._evidence.final_s = self._now()
-            if isinstance(self._workload, Converging) and self._workload.has_client:
+            if isinstance(self._workload, Converging) and self._workload.delivery.may_lag:
                 yield from self._converge(self._workload, tell)
-            yield self._read_finally
+            self._final_end_s = self._now() + limit_s
+            yield lambda client: self._bounded(self._read_finally(client), limit_s)
             found += (
                 [Finding("set-up", Verdict.FAIL, problem, topic=Topic.SERVICE)] if problem else []
             )
-            found += self._workload.judge_final()
+            found += [self._unfinished()] if self._cut_short else self._workload.judge_final()
+
+    def _bounded(self, routine: Exchange, limit_s: float) -> Exchange:
+        """Pass the requests of a routine on, until a bound is reached. Its last operation then stays open."""
+        try:
+            request = next(routine)
+            while not self._cut_short:
+                if self._now() > self._final_end_s:
+                    raise EndlessError(f"after {limit_s:.0f} s")
+                self._final_requests += not isinstance(request, Pause)
+                try:
+                    reply = yield request
+                except Exception as error:  # the routine records it, or raises it again
+                    request = routine.throw(error)
+                else:
+                    request = routine.send(reply)
+        except StopIteration:
+            pass
+        except EndlessError as error:
+            self._cut_short = self._cut_short or str(error)
+
+    def _unfinished(self) -> Finding:
+        """More final requests than all earlier ones were enough for the data, so a judge may rely on them."""
+        if (scope := self._evidence.scope) is not None:
+            scope.is_read_in_part = self._final_requests <= (self._evidence.sent or 0)
+        return Finding(
+            LAST_READS,
+            Verdict.UNKNOWN,
+            f"the final requests had not ended {self._cut_short}",
+            advice="If the nodes are only slow, raise --settle. Otherwise see the end of history.jsonl.",
+        )
 
     def _converge(self, workload: Converging, tell: Callable[[str], None]) -> Iterator[Phase]:
         """Read until the nodes agree, or until no answer has changed for twice the time to settle.

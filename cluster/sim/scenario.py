@@ -16,7 +16,9 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from cluster.chaos.evidence import HISTORY, SAMPLE_S, SIMULATED, Evidence
+from cluster.chaos.attempts import Attempt, attempts_of
+from cluster.chaos.evidence import HISTORY, SAMPLE_S, SIMULATED, Evidence, Scope
+from cluster.chaos.overtime import Overtime
 from cluster.chaos.player import STEP_TIMEOUT_S, Player
 from cluster.chaos.report import conclude
 from cluster.chaos.result import RunResult
@@ -71,7 +73,7 @@ def simulate_scenario(
     """Do what `cluster.chaos.runner.run_scenario` does, in the simulator. Raises OSError."""
     Evidence(scenario, seed, SIMULATED).save_recipe(directory)
     as_run = msgspec.structs.replace(scenario, workload=Traffic("cas", RATE / 2))
-    evidence = Evidence(as_run, seed, SIMULATED, model="cas")
+    evidence = Evidence(as_run, seed, SIMULATED, model="cas", scope=Scope())
     replaced = {"kind": f'workload.kind = "{scenario.workload.kind}"'} | scenario.chosen("workload")
     evidence.notes.append(f"the simulator's own clients replace {', '.join(replaced.values())}")
     found = differences(scenario)
@@ -246,11 +248,22 @@ class _ScenarioWorld(NotingWorld):
             self._tick()
         for _ in player.play():
             self._tick()
-        system.act("heal", "all")
-        deadline = heap.now + self.plan.liveness_ns
-        while system.standing() and heap.now < deadline:
+        for _ in Overtime(player, self._attempts, system.faults, self._calm).play():
             self._tick()
+        is_calm = self._calm()
         evidence.seconds = heap.now / SECOND
+        if is_calm and evidence.scope is not None:
+            evidence.scope.healed_s = evidence.seconds
+
+    def _attempts(self) -> list[Attempt]:
+        return attempts_of(history_of(op for client in self.clients for op in client.history))
+
+    def _calm(self) -> bool:
+        self.system.act("heal", "all")
+        deadline = self.heap.now + self.plan.liveness_ns
+        while self.system.standing() and self.heap.now < deadline:
+            self._tick()
+        return not self.system.standing()
 
     def _tick(self) -> None:
         if self.heap.now >= len(self._evidence.samples) * SAMPLE_S * SECOND:

@@ -151,6 +151,8 @@ class _Execution:
         has_come = self._first_client.has_come()
         self._cluster.frame()  # the nodes report their strikes
         faults = evidence.faults | {fault.number: fault for fault in self._cluster.faults()}
+        if evidence.scope is not None:
+            evidence.scope.late = [number for number, one in faults.items() if not one.strikes]
         if has_come:
             record.connected_s = min(record.connected_s or record.ended_s, record.ended_s)
         evidence.found.append(judges.judge_connection(record, list(self._addresses)))

@@ -33,6 +33,10 @@ class SetUpError(Exception):
     """A node did not accept what it must be told before the first operation."""
 
 
+class EndlessError(Exception):
+    """The final requests have reached a bound. The text says which: "after 30 s"."""
+
+
 class Pause(NamedTuple):
     """Asks the driver to continue the routine later."""
 
@@ -50,6 +54,19 @@ class Pace(NamedTuple):
     """The longest pause before the final requests are repeated."""
     has_closed_loop: bool
     """At rate 0, the clients send as fast as they can. Otherwise they send nothing."""
+
+
+class Delivery(NamedTuple):
+    """What a workload must know of the nodes behind its transport."""
+
+    has_closed_loop: bool = False
+    """At rate 0, every workload sends as fast as it can."""
+    may_lag: bool = False
+    """A node may call itself ready while it cannot serve reads yet, so the final reads wait for it."""
+    writes_min: int = 1
+    """The acknowledged changes that a verdict needs."""
+    restart_note: str = ""
+    """Advice if data is missing after a restart."""
 
 
 @dataclass(slots=True)
@@ -89,6 +106,10 @@ class Workload(ABC):
     """It changes two keys at once and reads all, so there must be 2 to 100."""
     has_final_phase: ClassVar[bool] = False
     """If true, the nodes get time to converge before `final`."""
+    writes_finally: ClassVar[bool] = False
+    """`final` itself shows that the nodes accept a write again."""
+    asks_each_node: ClassVar[bool] = True
+    """Each node has a client of its own, and the history names the node of its requests."""
 
     def __init__(self, options: Options, recorder: HistoryRecorder) -> None:
         self.options = options
@@ -96,6 +117,9 @@ class Workload(ABC):
         self.has_restarts = False
         self.has_crashed = False
         """The scheduler keeps these three up to date. A node that has restarted has lost its memory."""
+        self.delivery = Delivery()
+        self.unsupported: set[str] = set()
+        """The kinds of operation that the nodes have said they do not implement."""
         self._recorder = recorder
         self.clients = [
             Client(n, f"c{n + 1}", node, Random(f"{options.seed}/{n}"))
@@ -113,6 +137,30 @@ class Workload(ABC):
     def writes(self) -> int:
         """The acknowledged changes of all clients."""
         return sum(client.writes for client in self.clients)
+
+    @property
+    def writes_min(self) -> int:
+        """The acknowledged changes that a verdict needs."""
+        return self.delivery.writes_min
+
+    @property
+    def kinds(self) -> Sequence[str]:
+        """The kinds of operation that a run must not miss by chance."""
+        return ()
+
+    @property
+    def reads(self) -> Collection[str]:
+        """The kinds of operation that change no data, besides `last_reads.READS`."""
+        return ()
+
+    @property
+    def last_writers(self) -> list[Client]:
+        """The clients that go on after the last fault. Any node may be the only one that takes writes."""
+        return self.clients
+
+    def spare_written(self) -> None:
+        """Turn to new keys, so that further writes cannot hide a lost one from the final reads."""
+        return
 
     @abstractmethod
     def _nodes_of_clients(self, concurrency: int) -> list[str]:

@@ -31,6 +31,11 @@ class Keys:
             self.used += 1
             self._writes.pop(key, None)
 
+    def retire_all(self) -> None:
+        """Replace every active key."""
+        for key in list(self.active):
+            self.retire(key)
+
     def recent(self, rng: Random) -> int:
         """Return a key to read: mostly an active one, and sometimes one that gets no more writes."""
         if rng.random() < 0.9:

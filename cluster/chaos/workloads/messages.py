@@ -14,7 +14,7 @@ from itertools import count
 from typing import Any, ClassVar, Final
 
 from cluster.chaos.last_reads import LAST_READS, READS
-from cluster.chaos.workloads.base import POLL_S, Client, Pace, Pause, Routine, Workload
+from cluster.chaos.workloads.base import POLL_S, Client, Exchange, Pace, Pause, Routine, Workload
 from cluster.chaos.workloads.options import Options
 from cluster.check.formats.values import DEPTH_MAX, freeze
 from cluster.check.recorder import HistoryRecorder
@@ -138,8 +138,6 @@ class MessageWorkload(Workload):
     def __init__(self, options: Options, recorder: HistoryRecorder) -> None:
         super().__init__(options, recorder)
         self._numbers = count()
-        self.has_client = False
-        """A user's client carries the requests to real servers. The scheduler sets this."""
 
     @property
     def data_type(self) -> str:
@@ -151,9 +149,18 @@ class MessageWorkload(Workload):
         """How long a client waits for a reply."""
         return self.options.timeout_s or 5.0
 
+    @property
+    def forbids_stale_reads(self) -> bool:
+        """Whether a single read can convict a node, so that it pays to read all the time."""
+        return False
+
+    def look(self, reader: Client) -> Exchange:
+        """Perform one operation that no lack of a quorum should block, and record it."""
+        yield from ()
+
     def repeats_final(self, client: Client) -> bool:
         """See `Workload`. It is useless if the run cannot pass, or if the nodes had time to converge."""
-        had_time = self.has_final_phase and not self.has_client
+        had_time = self.has_final_phase and not self.delivery.may_lag
         return bool(self.writes) and not (self.has_crashed or had_time)
 
     def judge_final(self) -> Iterator[Finding]:
@@ -162,8 +169,8 @@ class MessageWorkload(Workload):
             reason = f"at the end, with no fault left, {missing}"
             if not self.has_crashed:
                 reason += "; if the nodes are only slow, raise --settle"
-            if self.has_restarts and self._has_state and not self.has_client:
-                reason += "\nA kill erases a node's memory; files in $RAFTDECK_NODE_DIR survive it."
+            if self.has_restarts and self._has_state and self.delivery.restart_note:
+                reason += f"\n{self.delivery.restart_note}"
             yield Finding(LAST_READS, Verdict.UNKNOWN, reason)
         elif not self.writes:
             yield Finding(LAST_READS, Verdict.UNKNOWN, "no change was acknowledged")
@@ -185,6 +192,8 @@ class MessageWorkload(Workload):
             else:
                 if reply and reply.get("type") == f"{body['type']}_ok" and self._is_write(body):
                     client.writes += 1
+                elif reply and reply.get("code") == ErrorCode.NOT_SUPPORTED:
+                    self.unsupported.add(body["type"])
                 return reply
         yield Pause(POLL_S)
         return error_body(ErrorCode.NODE_NOT_FOUND, problem)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Sequence
 from typing import Any, ClassVar
 
 from cluster.chaos.workloads.base import Client, Exchange
@@ -32,6 +32,10 @@ class Answering(MessageWorkload):
     def operate(self, client: Client) -> Exchange:
         """See `Workload.operate`."""
         yield from self._ask(client, self._request(client))
+
+    def look(self, reader: Client) -> Exchange:
+        """See `MessageWorkload.look`. There is only one kind of request."""
+        return self.operate(reader)
 
     def final(self, client: Client) -> Exchange:
         """See `Workload.final`."""
@@ -74,6 +78,15 @@ class Converging(MessageWorkload):
             outcome = yield from self._ask(client, Request({"type": kind, name: value}, value))
             if not outcome.is_definite:
                 (self._uncertain if outcome.error else self._acknowledged).append(value)
+
+    @property
+    def kinds(self) -> Sequence[str]:
+        """See `Workload.kinds`."""
+        return self._change[0], "read"
+
+    def look(self, reader: Client) -> Exchange:
+        """See `MessageWorkload.look`."""
+        yield from self._ask(reader, self._read_request(None))
 
     def probe(self, client: Client) -> Exchange:
         """Make an ordinary read, to learn whether the time for the final reads has come."""

@@ -15,7 +15,7 @@ from itertools import accumulate, count
 from random import Random
 from typing import ClassVar, Final
 
-from cluster.chaos.last_reads import LAST_READS
+from cluster.chaos.last_reads import CHANGES_MIN, LAST_READS
 from cluster.chaos.workloads.base import Client, Exchange, Pace, Pause, Routine, Workload
 from cluster.chaos.workloads.options import Options
 from cluster.chaos.workloads.requests import Batch, Put
@@ -40,6 +40,7 @@ class StoreWorkload(Workload):
     """One data type. Its objects (registers, sets, …) have numbers."""
 
     pace = Pace(jitter=0, backlog_s=0.5, retry_s_max=PROBE_S, has_closed_loop=True)
+    writes_finally = True
     _overwrites: ClassVar[bool] = False
     """The last change would hide a lost write, so everything is read before it too."""
 
@@ -66,9 +67,19 @@ class StoreWorkload(Workload):
         """Choose an object to read."""
         return self._skewed(rng)
 
-    def read(self, which: int) -> Routine[bool]:
-        """Read one object. Tell whether the store has answered."""
-        process = self._begin_read(which)
+    @property
+    def writes_min(self) -> int:
+        """See `Workload`."""
+        return CHANGES_MIN
+
+    @property
+    def last_writers(self) -> list[Client]:
+        """See `Workload`. The others only read."""
+        return [client for client in self.clients if not client.node]
+
+    def read(self, which: int, name: str | None = None) -> Routine[bool]:
+        """Read one object. Tell whether the store has answered. The history shows `name` as the process."""
+        process = self._begin_read(which, name)
         try:
             self._recorder.ok(process, *(yield from self._look(which)))
         except ClientError as error:
@@ -95,7 +106,8 @@ class StoreWorkload(Workload):
         readers = len(self.options.nodes)
         for node in self.members[client.number % readers :: readers]:
             client.node = node
-            yield from self.read(self.pick(client.rng))
+            name = f"{client.name}@{node}" if self.asks_each_node else None
+            yield from self.read(self.pick(client.rng), name)
 
     def final(self, client: Client) -> Exchange:
         """Let the first client make a last change and read everything, until a request fails."""
@@ -153,8 +165,8 @@ class StoreWorkload(Workload):
         except ClientError:  # the read before the change has failed, so nothing was sent
             return False
 
-    def _begin_read(self, which: int) -> int:
-        return self._recorder.invoke("read", which)
+    def _begin_read(self, which: int, name: str | None) -> int:
+        return self._recorder.invoke("read", which, name=name)
 
     def _write(self, f: str, which: int, value: Hashable, send: Routine[Outcome]) -> Routine[bool]:
         self._used.add(which)

@@ -7,6 +7,7 @@ from collections.abc import Hashable
 from dataclasses import replace
 from typing import Any, Final
 
+from cluster.chaos.attempts import is_reader
 from cluster.chaos.workloads.catalog import is_file
 from cluster.chaos.workloads.messages import MALFORMED, TIMEOUT, error_name
 from cluster.chaos.workloads.options import Options
@@ -35,7 +36,8 @@ def judge_workload(
 ) -> Judgement:
     """Return all findings on a history. If the budget runs out, the data type's finding is unknown.
 
-    The final requests begin at `final_s`. They are repeated until they succeed, so availability leaves them out.
+    The final requests begin at `final_s`. They are repeated until they succeed, so availability leaves them out,
+    as it does the clients that only read.
     Raises `WorkloadFileError` for a mistake in a user's workload.
     """
     replies = _replies(history)
@@ -126,12 +128,13 @@ def _availability(history: History, demanded: float | None, final_s: float | Non
     by_f: dict[str, list[Operation]] = {}
     for op in history.operations:
         by_f.setdefault(op.f, []).append(op)
-    paced = [op for op in history.operations if not final_s or (op.call_ns or 0) < final_s * 1e9]
+    ordinary = [op for op in history.operations if not is_reader(op.process)]
+    paced = [op for op in ordinary if not final_s or (op.call_ns or 0) < final_s * 1e9]
     unserved = [op for op in paced if not _is_served(op)]
     count = len(paced)
     share = (count - len(unserved)) / max(1, count)
     latencies = quantiles_ms(
-        [op.ret_ns - op.call_ns for op in history.operations
+        [op.ret_ns - op.call_ns for op in ordinary
          if _is_served(op) and op.ret_ns is not None and op.call_ns is not None]
     )  # fmt: skip
     facts: dict[str, Any] = {

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import threading
 import time
 from collections.abc import Iterator
@@ -84,6 +85,11 @@ class GuestInspector(Inspector):
                 stop_workload=self._stop_workload,
             )
         return self._directed or super().player()
+
+    def refresh(self) -> None:
+        """See `Inspector`."""
+        with contextlib.suppress(CommandError):  # the end asks again, and reports the error
+            self.evidence.guests = self.cluster.guest_report()
 
     def recover(self) -> str:
         """See `Inspector`. The workload stops first, because --availability counts every request."""

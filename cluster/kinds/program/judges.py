@@ -26,7 +26,7 @@ _SHOWN_MAX: Final = 10
 def judge_history(evidence: Evidence, history: History, budget: Budget) -> Judgement:
     """Judge the replies, the availability and the data type."""
     options = options_of(evidence.scenario, evidence.seed)
-    return judge_workload(history, options, budget, final_s=evidence.final_s)
+    return judge_workload(history, options, budget, final_s=evidence.paced_s)
 
 
 def judge_nodes(evidence: Evidence, history: History, findings: list[Finding]) -> list[Finding]:

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from cluster.chaos.clients import Transport
-from cluster.chaos.workloads.base import Client, Workload
+from cluster.chaos.workloads.base import Client, Delivery, Workload
 from cluster.chaos.workloads.messages import MessageWorkload
 from cluster.kinds.program.client import GuestClient
 from node.guest.wire import guest_numbers
@@ -14,6 +14,10 @@ from node.guest.wire import guest_numbers
 
 class GuestTransport(Transport):
     """See `workloads.messages` for its replies."""
+
+    delivery = Delivery(
+        restart_note="A kill erases a node's memory; files in $RAFTDECK_NODE_DIR survive it."
+    )
 
     def __init__(self, run_dir: Path, nodes: int) -> None:
         self._numbers = guest_numbers(nodes)

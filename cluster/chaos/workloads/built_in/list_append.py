@@ -38,9 +38,9 @@ class ListAppend(StoreWorkload):
         steps = (_list_read(which, seen, stored), ("append", f"{which}.{grown}", number))
         return (yield from self._write("txn", which, steps, ask(Batch(commit))))
 
-    def _begin_read(self, which: int) -> int:
+    def _begin_read(self, which: int, name: str | None) -> int:
         steps = tuple(("r", f"{which}.{one}", None) for one in range(self.options.keys))
-        return self._recorder.invoke("txn", which, steps)
+        return self._recorder.invoke("txn", which, steps, name=name)
 
     def _look(self, which: int) -> Routine[Seen]:
         stored = yield from self._parts(which)

@@ -17,6 +17,7 @@ class Records(StoreWorkload):
     requests = "appends to a distributed log, and a consumer"
     promise = "No record is lost, duplicated or reordered."
     apis = ("raftdeck", "kafka")
+    asks_each_node = False
     _is_reading = False
 
     def _open(self) -> Exchange:
@@ -38,12 +39,12 @@ class Records(StoreWorkload):
         """Choose the consumer."""
         return 1
 
-    def read(self, which: int) -> Routine[bool]:
+    def read(self, which: int, name: str | None = None) -> Routine[bool]:
         """Read, unless another client is using the consumer. The history needs its records in order."""
         if self._is_reading:
             return False
         self._is_reading = True
-        is_answered = yield from super().read(which)
+        is_answered = yield from super().read(which, name)
         self._is_reading = False
         return is_answered
 

@@ -20,6 +20,7 @@ class PercolatorBank(Bank):
     requests = "transfers across groups"
     promise = "Each transaction reads a snapshot, and none is partly applied."
     needs_one_group = False
+    asks_each_node = False
 
     def _open(self) -> Exchange:
         yield OpenPercolator()

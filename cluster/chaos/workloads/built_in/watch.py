@@ -54,11 +54,11 @@ class Watched(Register):
         ]
         return (yield from self._write("write", 0, changes, ask(model.Txn(then=steps))))
 
-    def read(self, which: int) -> Routine[bool]:
+    def read(self, which: int, name: str | None = None) -> Routine[bool]:
         """Let a watcher get its next events."""
         first = max(1, self._following[which])
         start = self._key(which) if which else self.options.prefix
-        process = self._recorder.invoke("read", which, (first, which or None))
+        process = self._recorder.invoke("read", which, (first, which or None), name=name)
         try:
             result: model.StoreResult = yield model.ReadEvents(start, prefix_end(start), first)
         except (ClientError, model.RefusedError) as error:

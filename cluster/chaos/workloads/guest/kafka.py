@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Sequence
 from typing import Any, Final
 
 from cluster.chaos.workloads.base import Client, Exchange, Routine
@@ -66,6 +67,20 @@ class Kafka(MessageWorkload):
             yield from self._send(client)
         elif last := (yield from self._poll(client, client.offsets)):
             yield from self._ask(client, Request({"type": "commit_offsets", "offsets": last}, last))
+
+    @property
+    def kinds(self) -> Sequence[str]:
+        """See `Workload.kinds`."""
+        return "send", "poll", "commit_offsets", "list_committed_offsets"
+
+    @property
+    def reads(self) -> Collection[str]:
+        """See `Workload.reads`. A commit changes no log."""
+        return ("commit_offsets",)
+
+    def look(self, reader: Client) -> Exchange:
+        """Poll one key from its beginning."""
+        yield from self._poll(reader, {str(self._keys.recent(reader.rng)): 0})
 
     def _send(self, client: Client) -> Exchange:
         number = client.rng.choice(self._keys.active)

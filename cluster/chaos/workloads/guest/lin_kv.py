@@ -7,7 +7,7 @@ answer like any other, so a node that has forgotten a key is caught.
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from cluster.chaos.workloads.base import Client, Exchange, Routine
@@ -81,6 +81,26 @@ class LinKv(MessageWorkload):
             self._unknown[key] += 1
             if self._unknown[key] >= _UNKNOWN_MAX:
                 self._keys.retire(key)
+
+    @property
+    def kinds(self) -> Sequence[str]:
+        """See `Workload.kinds`."""
+        return "read", "write", "cas"
+
+    @property
+    def forbids_stale_reads(self) -> bool:
+        """See `MessageWorkload.forbids_stale_reads`."""
+        return True
+
+    def look(self, reader: Client) -> Exchange:
+        """Read the key that changed last, which a node that is cut off cannot know. Sometimes read another."""
+        is_newest = self._changed is not None and reader.rng.randrange(4)
+        key = (self._changed or 0) if is_newest else self._keys.recent(reader.rng)
+        yield from self._ask(reader, _read(key))
+
+    def spare_written(self) -> None:
+        """See `Workload.spare_written`."""
+        self._keys.retire_all()
 
     def final(self, client: Client) -> Exchange:
         """Read every key that has had a value, until a read fails."""

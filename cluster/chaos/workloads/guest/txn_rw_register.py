@@ -33,6 +33,8 @@ class RwRegister(MessageWorkload):
         super().__init__(options, recorder)
         self._keys = Keys(options.key_count or _KEYS, options.max_writes_per_key)
         self._read_back = ReadBack()
+        self._changed = 0
+        """The key of the last acknowledged write."""
         self._latest: dict[tuple[str, int], frozenset[int]] = {}
         """By node and key, the acknowledged values that no later write through that node has replaced."""
         self._replaced: set[tuple[int, int]] = set()
@@ -54,9 +56,24 @@ class RwRegister(MessageWorkload):
         is_judged = self.options.consistency is Consistency.STRICT
         for f, key, value in steps:
             if f != "r":
+                self._changed = key
                 self._read_back.wrote(key, *(() if is_judged else self._shown([value])))
             if f == "w" and not is_judged:
                 self._replace(client.node, key, older[key], value)
+
+    @property
+    def forbids_stale_reads(self) -> bool:
+        """See `MessageWorkload.forbids_stale_reads`."""
+        return self.options.consistency is Consistency.STRICT
+
+    def look(self, reader: Client) -> Exchange:
+        """Read the key that changed last."""
+        request = self._request([["r", self._changed, None]])
+        yield from self._ask(reader, replace(request, is_read=True))
+
+    def spare_written(self) -> None:
+        """See `Workload.spare_written`."""
+        self._keys.retire_all()
 
     def _replace(self, node: str, key: int, older: frozenset[int], value: int) -> None:
         self._replaced.update((key, old) for old in older)

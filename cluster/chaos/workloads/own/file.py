@@ -6,7 +6,7 @@ import inspect
 import json
 import sys
 import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import lru_cache, partial
@@ -25,6 +25,7 @@ FILE_BYTES_MAX: Final = 1 << 20
 _MODULE: Final = "raftdeck_workload"
 _FUNCTIONS: Final = {"requests": "client", "final": "client", "judge": "operations"}
 """The functions that a file may define, each with its parameter."""
+_PARTS: Final = ("requests", "final", "judge", "Model", "independent", "read_only_types")
 
 
 class WorkloadFileError(UsageError):
@@ -78,7 +79,7 @@ class WorkloadFile:
         with self.running("the file"):
             exec(self.code, names)  # noqa: S102 - the user has named this file to be run
         self._check(names)
-        return Parts(*map(names.get, ("requests", "final", "judge", "Model", "independent")))  # type: ignore[arg-type]  # checked above
+        return Parts(*map(names.get, _PARTS))  # type: ignore[arg-type]  # checked above
 
     def _check(self, names: dict[str, Any]) -> None:
         own = [name for name, x in names.items() if getattr(x, "__module__", "") == _MODULE]
@@ -96,6 +97,9 @@ class WorkloadFile:
             raise self.mistake(self.line_of(names["Model"]), f"Model must be a class; {MANUAL}")
         if "independent" in names and not isinstance(names["independent"], str):
             raise self.mistake(None, 'independent must be the name of a field, such as "key"')
+        types = names.get("read_only_types", ())
+        if not isinstance(types, list | tuple | set) or not all(type(x) is str for x in types):
+            raise self.mistake(None, 'read_only_types must be a list of types, such as ["peek"]')
 
     def _check_function(self, name: str, function: Any) -> None:
         line, head = self.line_of(function), f"def {name}({_FUNCTIONS[name]})"
@@ -121,6 +125,8 @@ class Parts:
     model: type | None
     independent: str | None
     """The field of a request that names its object. Each object has a `Model` of its own."""
+    read_only_types: Collection[str] | None
+    """The types of request that change nothing."""
 
 
 def read_workload(path: str) -> WorkloadFile:

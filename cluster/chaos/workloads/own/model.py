@@ -48,6 +48,21 @@ def check_model(
         raise file.mistake(line, f"Model has no method for this {kind}; it needs: {head}")
 
 
+def unchanging_types(model: type, requests: Sequence[Mapping[str, Any]]) -> set[str]:
+    """Return the types of some requests that never change a model, if others do. The judge reports its mistakes."""
+    changing = set()
+    try:
+        instance = model()
+        for request in requests:
+            before, fields = _comparable(_attributes(instance)), copy.deepcopy(dict(request))
+            getattr(instance, fields.pop("type").replace("-", "_"))(**fields)
+            if _comparable(_attributes(instance)) != before:
+                changing.add(request["type"])
+    except (Exception, SystemExit):  # the user's code may raise anything
+        return set()
+    return {request["type"] for request in requests} - changing if changing else set()
+
+
 @lru_cache(maxsize=256)
 def _takes(model: type, name: str, fields: tuple[str, ...]) -> bool:
     own = [None] if inspect.isfunction(inspect.getattr_static(model, name, None)) else []

@@ -7,19 +7,19 @@ of `final` has "final" instead, or ["final", fields].
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Generator, Hashable, Iterator
+from collections.abc import Callable, Collection, Generator, Hashable, Iterator
 from functools import lru_cache
 from itertools import count
 from random import Random
 from typing import Any, ClassVar, Final
 
 from cluster.chaos.last_reads import LAST_READS, READS
-from cluster.chaos.workloads.base import Client, Exchange, Routine
+from cluster.chaos.workloads.base import Client, EndlessError, Exchange, Routine
 from cluster.chaos.workloads.messages import FINAL_TRIES, MessageWorkload, Outcome, Request
 from cluster.chaos.workloads.options import Options
 from cluster.chaos.workloads.own.file import Parts, WorkloadFile, read_workload
 from cluster.chaos.workloads.own.interface import WorkloadClient, WorkloadReply
-from cluster.chaos.workloads.own.model import check_model
+from cluster.chaos.workloads.own.model import check_model, unchanging_types
 from cluster.check.anomalies import FINAL
 from cluster.check.formats.values import freeze
 from cluster.check.recorder import HistoryRecorder
@@ -29,10 +29,13 @@ from node.guest.services import Body
 VALUE: Final = "value"
 """The field of a reply that holds the answer."""
 FINAL_REQUESTS_MAX: Final = 100_000
-"""Of one client. A `final` that yields more is taken to be endless."""
+"""Of all clients. A `final` that yields more is taken to be endless."""
 _LAST_REQUESTS: Final = 10
 """Without `final`, each client sends so many further requests after the last fault."""
 _TRIAL_REQUESTS: Final = 50
+_SKIPPED_MAX: Final = 20
+"""Writes that a reader leaves out in search of one read."""
+_NOT_SENT: Final = WorkloadReply("failed", None, "not sent, because this client only reads")
 _TYPE: Final = re.compile(r"(?!(init|error)$)[A-Za-z][A-Za-z0-9_-]*")
 _IDS: Final = ("msg_id", "in_reply_to")
 
@@ -103,20 +106,51 @@ class OwnWorkload(MessageWorkload):
     """Each turn of a client sends the next request of its generator. `workload_of` makes a subclass per file."""
 
     file: ClassVar[WorkloadFile]
+    read_types: ClassVar[frozenset[str]]
 
     def __init__(self, options: Options, recorder: HistoryRecorder) -> None:
         """Raises `WorkloadFileError`, as the routines do."""
         super().__init__(options, recorder)
-        self._parts = parts = self.file.parts()
-        unique = count(1).__next__
-        self._users = [WorkloadClient(one.number, one.rng, unique) for one in self.clients]
-        self._scripts = [Script(self.file, parts, parts.requests, one) for one in self._users]
+        self._parts = self.file.parts()
+        self._unique = count(1).__next__
+        self._scripts: dict[int, Script] = {}
+        self._has_read = False
+        self._final_requests = 0
         self._answered: set[str] = set()
         """The nodes that have answered the final requests."""
 
     def operate(self, client: Client) -> Exchange:
         """See `Workload.operate`."""
         yield from self._take_turn(client)
+
+    @property
+    def reads(self) -> Collection[str]:
+        """See `Workload.reads`."""
+        return self.read_types
+
+    @property
+    def last_writers(self) -> list[Client]:
+        """See `Workload.last_writers`. A judge may rely on the number of clients that write."""
+        return self.clients[: self.options.concurrency]
+
+    @property
+    def forbids_stale_reads(self) -> bool:
+        """See `MessageWorkload`. Only the file knows, so this assumes it."""
+        return True
+
+    def look(self, reader: Client) -> Exchange:
+        """Follow `requests` to its next read. The writes on the way fail without being sent.
+
+        The judge of a single client may rely on requests that never overlap.
+        """
+        if not self._has_read or (self.options.concurrency == 1 and self._parts.judge):
+            return
+        script = self._script(reader)
+        for _ in range(_SKIPPED_MAX):
+            if (body := script.endless()) is not None and body["type"] in self.read_types:
+                script.reply = yield from self._send(reader, body)
+                return
+            script.reply = _NOT_SENT
 
     def final(self, client: Client) -> Exchange:
         """Go through `final`, with a few tries for each request. Without it, send further requests."""
@@ -125,8 +159,11 @@ class OwnWorkload(MessageWorkload):
                 if (yield from self._take_turn(client)):
                     self._answered.add(client.node)
             return
-        script = Script(self.file, self._parts, self._parts.final, self._users[client.number])
-        for sent in range(FINAL_REQUESTS_MAX):
+        script = Script(self.file, self._parts, self._parts.final, self._user(client))
+        for sent in count():
+            self._final_requests += 1
+            if self._final_requests > FINAL_REQUESTS_MAX:
+                raise EndlessError(f"after {FINAL_REQUESTS_MAX:,} requests")
             if (body := script.following()) is None:
                 self._answered |= {client.node} if sent else set()
                 return
@@ -136,8 +173,6 @@ class OwnWorkload(MessageWorkload):
                     break
             else:
                 return
-        text = f"final has yielded {FINAL_REQUESTS_MAX:,} requests for one client, and does not end"
-        raise self.file.mistake(script.line, text)
 
     def unconfirmed(self) -> str:
         """See `Workload.unconfirmed`. One node is enough, since it may be the leader of the others."""
@@ -154,10 +189,20 @@ class OwnWorkload(MessageWorkload):
             LAST_READS, Verdict.PASS, reason + (f"; {','.join(silent)} did not" if silent else "")
         )
 
+    def _user(self, client: Client) -> WorkloadClient:
+        return WorkloadClient(client.number, client.rng, self._unique)
+
+    def _script(self, client: Client) -> Script:
+        if client.number not in self._scripts:
+            parts, user = self._parts, self._user(client)
+            self._scripts[client.number] = Script(self.file, parts, parts.requests, user)
+        return self._scripts[client.number]
+
     def _take_turn(self, client: Client) -> Routine[bool]:
-        script = self._scripts[client.number]
+        script = self._script(client)
         if (body := script.endless()) is None:
             return False
+        self._has_read |= body["type"] in self.read_types
         script.reply = reply = yield from self._send(client, body)
         return reply.ok
 
@@ -200,8 +245,20 @@ def _workload(read: WorkloadFile) -> type[OwnWorkload]:
     class OfFile(OwnWorkload):
         file, model = read, read.path
         has_final_phase = read.parts().final is not None
+        read_types = _read_types(read)
 
     return OfFile
+
+
+def _read_types(file: WorkloadFile) -> frozenset[str]:
+    """Return the types that the file declares, or else those that its `Model` shows, or else the usual names."""
+    parts, requests = file.parts(), [body for _, body in _trial(file) if body]
+    if parts.read_only_types is not None:
+        return frozenset(parts.read_only_types)
+    if parts.model is not None and (found := unchanging_types(parts.model, requests)):
+        return frozenset(found)
+    named = frozenset((*READS, "get"))
+    return named if any(body["type"] not in named for body in requests) else frozenset(READS)
 
 
 def _trial(file: WorkloadFile) -> list[tuple[int | None, Body | None]]:

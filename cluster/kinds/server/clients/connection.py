@@ -86,7 +86,7 @@ class Connection:
 
         Raises ConnectionError if the request was not sent, and `ClientMistakeError`.
         """
-        process, kind = self._open(timeout_s), request.body["type"]
+        process, kind = self.open(timeout_s), request.body["type"]
         body = request.body
         if self._client.python:
             arguments = {name: value for name, value in body.items() if name != "type"}
@@ -127,7 +127,8 @@ class Connection:
         if process is not None:
             process.close(wait_s)
 
-    def _open(self, timeout_s: float) -> ClientProcess:
+    def open(self, timeout_s: float) -> ClientProcess:
+        """Start the process and send it `init`, unless that is done. Raises as `call` does."""
         if self._process is not None and self._is_open:
             return self._process
         if self._errors >= ERRORS_MAX:

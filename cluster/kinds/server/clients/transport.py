@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
 from collections import Counter
 from typing import Any, Final
 
 from cluster.chaos.clients import Transport
+from cluster.chaos.last_reads import CHANGES_MIN
 from cluster.chaos.player import STEP_TIMEOUT_S
 from cluster.chaos.scenario import Traffic
-from cluster.chaos.workloads.base import POLL_S, Client, Workload
+from cluster.chaos.workloads.base import POLL_S, Client, Delivery, Workload
 from cluster.chaos.workloads.messages import Raised, Sent
 from cluster.kinds.server.clients.calls import CALLS
 from cluster.kinds.server.clients.connection import (
@@ -32,6 +34,8 @@ _SHOWN_MAX: Final = 3
 
 class ClientTransport(Transport):
     """Each client of the workload gets a process. See `workloads.messages` for the replies."""
+
+    delivery = Delivery(has_closed_loop=True, may_lag=True, writes_min=CHANGES_MIN)
 
     def __init__(self, cluster: LocalCluster, client: FoundClient, traffic: Traffic) -> None:
         self._client, self._workload = client, traffic.kind
@@ -60,6 +64,12 @@ class ClientTransport(Transport):
         if problem:
             self._give_up(problem)
         connection.aim(self._inits[self.nodes[0]])
+
+    def prepare(self, client: Client) -> None:
+        """See `Transport`. The client's first request meets any error again, and reports it."""
+        if not (self.problem or self._is_cancelled):
+            with contextlib.suppress(ConnectionError, ClientMistakeError):
+                self._connection(client.name, client.node).open(self._timeout_s)
 
     def call(self, workload: Workload, client: Client, request: Any) -> Any:
         """See `Transport`."""

@@ -17,6 +17,7 @@ from cluster.check.formats.detect import read_history
 from cluster.check.recorder import HistoryRecorder
 from cluster.check.verdict import Verdict
 from cluster.kinds.server.clients.judges import judge_history
+from cluster.kinds.server.clients.transport import ClientTransport
 
 SETTLE_S = 10
 
@@ -30,6 +31,7 @@ def judged(kind, lag_s=0.0, serves=lambda node, now_s: True):
     evidence = Evidence(Scenario("", cluster=shape, workload=traffic), 1)
     options, stream, now, writes = options_of(evidence.scenario, 1), io.StringIO(), [0.0], []
     workload = WORKLOADS[kind](options, recorder_for(options, stream, lambda: int(now[0] * 1e9)))
+    workload.delivery = ClientTransport.delivery
     scheduler = Scheduler(evidence, workload, lambda: now[0])
 
     def answer(node, request):

@@ -13,6 +13,7 @@ from cluster.chaos.workloads.base import Pause, drive
 from cluster.check.budget import Budget
 from cluster.check.formats.detect import read_history
 from cluster.kinds.server.clients.judges import judge_history
+from cluster.kinds.server.clients.transport import ClientTransport
 
 
 @pytest.mark.parametrize(("shared", "hint"), [(0, "with -n 1"), (5, "raise --settle")])
@@ -39,6 +40,7 @@ def test_the_hint_tells_separate_nodes_from_a_replica_that_lags(shared, hint):
 
     for _ in range(30):
         run(workload.operate)
+    workload.delivery = ClientTransport.delivery
     for phase in Scheduler(evidence, workload, lambda: now[0]).ending(lambda _: None):
         run(phase)
     history = read_history(io.BytesIO(stream.getvalue().encode()))

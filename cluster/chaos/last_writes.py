@@ -1,0 +1,104 @@
+"""After the last fault, the workload goes on until it has shown what a pass needs (`coverage`), within bounds."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final
+
+from cluster.chaos.attempts import Attempt
+from cluster.chaos.coverage import idle_kinds
+from cluster.chaos.evidence import Evidence, Scope
+from cluster.chaos.workloads.base import POLL_S, Client, Exchange, Pause, Workload
+from cluster.check.verdict import Finding, Topic, Verdict
+
+WRITES_RESUME: Final = "writes resume"
+RESUME_S: Final = 30.0
+"""Nodes that run again get at least this long to accept a write."""
+PROGRESS_S: Final = 10.0
+"""The wait for other evidence ends if none has come for this long."""
+_PAUSE_S_MAX: Final = 0.4
+_TRIES_MIN: Final = 3
+_USUAL_SHARE: Final = 0.05
+"""A rarer kind of write, such as the creation of a table, need not be sent again."""
+
+
+class LastWrites:
+    """One phase of a run. `attempts` grows while it goes on."""
+
+    def __init__(
+        self,
+        evidence: Evidence,
+        workload: Workload,
+        attempts: Sequence[Attempt],
+        now: Callable[[], float],
+    ) -> None:
+        self._scope = scope = evidence.scope or Scope()
+        self._workload, self._attempts, self._now = workload, attempts, now
+        self._began_s = self._progress_s = now()
+        self._first = self._taken = len(attempts)
+        self._idle = set(idle_kinds(scope, attempts))
+        acked = Counter(one.kind for one in attempts if one.is_ok and scope.is_write(one))
+        self._writes, self._had_writes = acked.total(), bool(acked)
+        self._must_resume = bool(evidence.faults) and not workload.writes_finally
+        self._has_resumed = False
+        usual = {kind for kind, count in acked.items() if count >= _USUAL_SHARE * self._writes}
+        self._again = usual if self._must_resume else set()
+        """The kinds of write that have not succeeded in this phase."""
+        self._open: list[Attempt] = []
+        traffic = evidence.scenario.workload
+        self._patience_s = max(RESUME_S, 3 * traffic.settle_s, 3 * (traffic.timeout_s or 0))
+
+    @property
+    def is_needed(self) -> bool:
+        """Whether anything is missing that may still come."""
+        self._take()
+        workload, now_s = self._workload, self._now()
+        if workload.has_crashed:
+            return False
+        if self._is_stalled:
+            return now_s < self._began_s + self._patience_s
+        is_missing = (
+            self._idle - workload.unsupported or self._again or self._writes < workload.writes_min
+        )
+        return bool(is_missing) and now_s < self._progress_s + PROGRESS_S
+
+    @property
+    def _is_stalled(self) -> bool:
+        return self._must_resume and self._had_writes and not self._has_resumed
+
+    def operate(self, client: Client) -> Exchange:
+        """Perform one operation, and pause. The pauses grow, since most of a long wait is in vain."""
+        yield from self._workload.operate(client)
+        if self.is_needed:
+            yield Pause(min(_PAUSE_S_MAX, max(POLL_S, (self._now() - self._progress_s) / 20)))
+
+    def judge(self) -> Iterator[Finding]:
+        """Fail nodes that took writes before the faults, and refuse them now."""
+        self._take()
+        tries = sum(map(self._scope.is_write, self._attempts[self._first :]))
+        if self._is_stalled and tries >= _TRIES_MIN and not self._workload.has_crashed:
+            yield Finding(
+                WRITES_RESUME,
+                Verdict.FAIL,
+                f"all faults had ended and all nodes ran, but none of {tries:,} writes was"
+                f" acknowledged in {self._now() - self._began_s:.0f} s",
+                facts={"at_s": round(self._began_s, 3)},
+                topic=Topic.RECOVERY,
+                advice="The nodes' logs may say why. If they need longer to recover, raise --settle.",
+            )
+
+    def _take(self) -> None:
+        """Count the attempts that have succeeded since the last call."""
+        self._open += self._attempts[self._taken :]
+        self._taken = len(self._attempts)
+        for one in (x for x in self._open if x.is_ok):
+            is_write = self._scope.is_write(one)
+            is_wanted = is_write and (self._is_stalled or self._writes < self._workload.writes_min)
+            if is_wanted or one.kind in self._idle | self._again:
+                self._progress_s = self._now()
+            self._idle.discard(one.kind)
+            if is_write:
+                self._again.discard(one.kind)
+                self._writes, self._has_resumed = self._writes + 1, True
+        self._open = [one for one in self._open if one.ended_s > self._now()]
