@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import copy
 import hashlib
 import secrets
 import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace as with_fields
 from functools import partial
-from typing import Any, Final, SupportsIndex, TypeVar
+from typing import Any, Final, Self, SupportsIndex, TypeVar
 
 from msgspec.structs import replace
 
@@ -18,6 +19,7 @@ from cluster.client.types import IndefiniteError, check_part
 from cluster.dlog import changes
 from cluster.dlog.errors import FINAL, LogError, error_of
 from cluster.dlog.groups import Groups
+from cluster.dlog.reserved import Guard
 from cluster.dlog.session import Session
 from cluster.dlog.transactions import Transactions
 from cluster.system.arguments import (
@@ -103,11 +105,21 @@ class Admin(Closing):
         self.transactions = Transactions(self.session.router, shared, int(timeout * SECOND))
         self.groups = Groups(shared)
         """The methods of these two are coroutines for `session`."""
+        self._guard: Guard | None = Guard(self.map)
 
     def close(self) -> None:
         """Close the connections."""
         self.session.close()
         self.map.close()
+
+    def allowing_reserved(self) -> Self:
+        """Return a copy of this admin that may trim, change and remove the logs of views. Closing one closes both.
+
+        Otherwise such a change raises `LogError`, because it can destroy the view.
+        """
+        allowing = copy.copy(self)
+        allowing._guard = None
+        return allowing
 
     def deadline(self) -> int:
         """Return when work that begins now must end (monotonic ns)."""
@@ -212,6 +224,8 @@ class Admin(Closing):
 
         def without(catalog: Catalog) -> Catalog:
             found.append(changes.find(catalog, name))
+            if self._guard:
+                self._guard.check_removal(found[-1], catalog)
             return changes.without_log(catalog, name)
 
         self._change(without)
@@ -292,8 +306,14 @@ class Admin(Closing):
     def update(self, name: str, change: Callable[[LogSpec], LogSpec]) -> LogSpec:
         """Replace a log's settings atomically. `change` is called again if another client comes between."""
         check_function("change", change)
-        changed = self._change(lambda old: changes.with_log(old, change(changes.find(old, name))))
-        return changes.find(changed, name)
+
+        def changed(catalog: Catalog) -> Catalog:
+            new = change(old := changes.find(catalog, name))
+            if self._guard:
+                self._guard.check_change(old, new)
+            return changes.with_log(catalog, new)
+
+        return changes.find(self._change(changed), name)
 
     # ---- the sequencers -------------------------------------------------------------------
 
@@ -330,6 +350,8 @@ class Admin(Closing):
         check_type("log", log, str | LogSpec, "a name or a LogSpec")
         check_part("offset", offset, SupportsIndex, "an integer")
         spec = self.log(log) if isinstance(log, str) else log
+        if self._guard:
+            self._guard.check_trim(spec)
 
         def ask() -> int:
             return self._ask(spec, [partition], lambda x: Trim(x, offset), Done)[partition].offset

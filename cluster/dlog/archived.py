@@ -7,6 +7,7 @@ from typing import Final
 
 from cluster.dlog.admin import Admin
 from cluster.dlog.map import decoded
+from cluster.dlog.reserved import archive_root
 from node.dlog.catalog import LogSpec
 
 TRIMS: Final = b"trims/"
@@ -14,7 +15,7 @@ TRIMS: Final = b"trims/"
 
 def archive_prefix(admin: Admin) -> bytes:
     """Return the prefix of the archive's keys."""
-    return f"/archive/{admin.endpoints.cluster_id.hex()}/".encode()
+    return archive_root(admin.endpoints.cluster_id)
 
 
 def finish_trims(admin: Admin, log: LogSpec, numbers: Container[int] | None = None) -> None:

@@ -28,6 +28,10 @@ class DivergedError(BehindEndError):
     """Records that a consumer has read are no longer in the log, and their offsets may be used again."""
 
 
+class ReservedLogError(LogError):
+    """The change would damage a view or an archive."""
+
+
 class QueryError(LogError):
     """The SQL engine cannot answer the query."""
 

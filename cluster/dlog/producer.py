@@ -19,8 +19,9 @@ from typing import Any, Final, NamedTuple
 from cluster.client.connections import Endpoints
 from cluster.client.types import ClientError, DefiniteError, IndefiniteError
 from cluster.dlog.admin import TIMEOUT_S, Admin
-from cluster.dlog.changes import partition_of
+from cluster.dlog.changes import find, partition_of
 from cluster.dlog.errors import LogError
+from cluster.dlog.reserved import Guard
 from cluster.dlog.writer import BATCH_BYTES, RECORD_OVERHEAD_BYTES, Chunk, LogWriter, Position
 from cluster.system.arguments import check_integer, check_number
 from cluster.system.closing import EXITING, Closing
@@ -97,14 +98,21 @@ class Producer(Closing):
         timeout: float = TIMEOUT_S,
         buffer_bytes: int = BUFFER_BYTES,
         idempotent: bool = True,
+        allows_reserved: bool = False,
     ) -> None:
-        """Without `idempotent`, retries may repeat and reorder records. Raises as `Admin.log` does."""
+        """Without `idempotent`, retries may repeat and reorder records. Raises as `Admin.log` does.
+
+        It refuses the logs of a view with `LogError`, unless it `allows_reserved` ones.
+        """
         check_number("buffer_bytes", buffer_bytes)
         self.acknowledged = 0
         """How many records."""
         self._admin = Admin(endpoints, timeout)
         try:
-            spec = self._admin.log(log)
+            catalog = self._admin.catalog()
+            spec = find(catalog, log)
+            if not allows_reserved:
+                Guard(self._admin.map).check_write(spec, {x.name for x in catalog.logs})
         except BaseException:
             self._admin.close()
             raise

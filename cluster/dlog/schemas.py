@@ -343,3 +343,8 @@ def _name_in(key: bytes, prefix: bytes) -> str:
 
 def _prefix(subject: str) -> bytes:
     return _PREFIX + subject.encode() + b"/"
+
+
+def parse_schema(text: str) -> Any:
+    """Return a schema of the `avro` package. Raises `InvalidSchemaError`."""
+    return _parsed(text)[0]

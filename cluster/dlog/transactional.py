@@ -39,12 +39,22 @@ class TransactionalProducer(Closing):
     """
 
     def __init__(
-        self, endpoints: Endpoints, name: str, *, expire_s: float = 10.0, timeout: float = TIMEOUT_S
+        self,
+        endpoints: Endpoints,
+        name: str,
+        *,
+        expire_s: float = 10.0,
+        timeout: float = TIMEOUT_S,
+        allows_reserved: bool = False,
     ) -> None:
-        """A transaction is aborted after `expire_s`. If the producer dies, consumers wait so long."""
+        """A transaction is aborted after `expire_s`. If the producer dies, consumers wait so long.
+
+        `allows_reserved` is as in `Producer`.
+        """
         check_type("name", name, str, "a str")
         check_seconds("expire_s", expire_s)
         self._name, self._expire_ms = name, round(1000 * expire_s)
+        self._allows_reserved = allows_reserved
         self._admin = Admin(endpoints, timeout)
         self._run = self._admin.session.run
         self._transactions = self._admin.transactions.owned_by(secrets.token_hex(8))
@@ -115,7 +125,10 @@ class TransactionalProducer(Closing):
         name = log if isinstance(log, str) else log.name
         if name not in self._producers:
             self._producers[name] = Producer(
-                self._admin.endpoints, log, timeout=self._admin.timeout
+                self._admin.endpoints,
+                log,
+                timeout=self._admin.timeout,
+                allows_reserved=self._allows_reserved,
             )
         producer, records = self._producers[name], list(records)
         if isinstance(log, LogSpec):

@@ -16,8 +16,9 @@ from cluster.client.types import ClientError, KeyValue, NoQuorumDefiniteError
 from cluster.dlog import changes
 from cluster.dlog.admin import Admin, new_id_for
 from cluster.dlog.changes import LogExistsError, NoSuchLogError
-from cluster.dlog.errors import LogError
+from cluster.dlog.errors import LogError, ReservedLogError
 from cluster.dlog.map import decoded
+from cluster.dlog.reserved import Guard, may_be_reserved
 from cluster.gateways.kafka import configs
 from cluster.gateways.kafka.brokers import Brokers
 from cluster.gateways.kafka.configs import CONFIGS, CONFIGS_OF_4, Config, Kind
@@ -52,6 +53,9 @@ class Topics:
         self.by_name: dict[str, LogSpec] = {}
         """It is replaced, and never changed."""
         self._admin, self._map = admin, admin.session.map_of(admin.map)
+        self._guard = Guard(admin.map)
+        self._writable: set[int] = set()
+        """The ids of users' logs that are named like those of a view."""
         self._item: KeyValue | None = None
         self._revision = 0
         """Of the catalog. It is set after `by_name`, so no thread finds it newer than that."""
@@ -110,6 +114,15 @@ class Topics:
         which = f" with a partition {partition}" if partition else ""
         raise NoSuchLogError(f"there is no topic {name[:300]!r}{which}")
 
+    def check_writable(self, log: LogSpec) -> None:
+        """Raise `CodeError` for a log of a view, as Kafka does for its internal topics; or another `ClientError`."""
+        if may_be_reserved(log.name, self.by_name) and log.partitions[0].id not in self._writable:
+            try:
+                self._guard.check_write(log, self.by_name)
+            except ReservedLogError as error:
+                raise CodeError(errors.InvalidTopicError, str(error)) from None
+            self._writable.add(log.partitions[0].id)
+
     def id_of(self, name: str, partition: int) -> int:
         """Return the id of a partition. Raises as `log` does."""
         return self.log(name, partition).partitions[partition].id
@@ -133,8 +146,11 @@ class Topics:
     def update(self, name: str, change: Callable[[LogSpec], LogSpec], *, is_trial: bool) -> None:
         """Change a topic, or only try whether that would work. Raises `ClientError`."""
         self.refresh()
-        changes.with_log(Catalog(self.logs), change(self.log(name)))
-        if not is_trial:
+        new = change(old := self.log(name))
+        changes.with_log(Catalog(self.logs), new)
+        if is_trial:
+            self._guard.check_change(old, new)
+        else:
             self._admin.update(name, change)
             self.refresh()
 

@@ -9,7 +9,13 @@ from kafka import errors
 
 from cluster.client.types import ClientError, DefiniteError
 from cluster.dlog.changes import NoSuchLogError
-from cluster.dlog.errors import AbortedError, FencedError, LogError, RebalancedError
+from cluster.dlog.errors import (
+    AbortedError,
+    FencedError,
+    LogError,
+    RebalancedError,
+    ReservedLogError,
+)
 from cluster.dlog.transactions import SPARE_BITS, Holder
 
 Fields = dict[str, Any]
@@ -31,6 +37,7 @@ def code_of(error: ClientError, *, wrong: Any, later: Any) -> int:
         (NoSuchLogError, errors.UnknownTopicOrPartitionError),
         (RebalancedError, errors.IllegalGenerationError),
         (AbortedError | FencedError, errors.InvalidProducerEpochError),
+        (ReservedLogError, errors.PolicyViolationError),
         (LogError, wrong),
     )
     if isinstance(error, CodeError):

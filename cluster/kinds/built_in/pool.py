@@ -191,7 +191,7 @@ def _empty(cluster: LocalCluster) -> str:
             cluster.wait_ready(RECOVERY_S)
         if logs := admin.logs():
             for log in logs:
-                admin.remove(log.name)
+                admin.allowing_reserved().remove(log.name)
             await_all(cluster)  # a node must read the removals before the catalog is deleted
             cluster.wait_for(lambda x: not any(y.total for y in reports(x).values()), RECOVERY_S)
         _empty_map(store, client.allowing_reserved())

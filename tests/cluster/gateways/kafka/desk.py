@@ -101,6 +101,9 @@ class Desk:
             raise IndefiniteError("no quorum")
         return self.known.log
 
+    def check_writable(self, _log):
+        pass
+
     def submit(self, work):
         future = Future()
 

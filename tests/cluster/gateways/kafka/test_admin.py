@@ -301,3 +301,35 @@ def test_a_producer_goes_on_after_its_topic_is_created_again_among_groups_of_dif
                 producer.produce("log", b"value", partition=number)
             assert producer.flush(WAIT_S) == 0
             assert all(admin.offsets("log").values())
+
+
+@pytest.mark.long("kafka")
+def test_kafkas_clients_cannot_damage_a_view(shared, admin, client, name):
+    from cluster.analytics.views import create_sql_view  # Arrow is slow to import
+
+    def produce(topic):
+        errors, producer = (
+            [],
+            confluent.Producer({"bootstrap.servers": shared[0].kafka_bootstrap()}),
+        )
+        producer.produce(topic, b"mine", on_delivery=lambda error, _: errors.append(error))
+        producer.flush(WAIT_S)
+        return errors[0] and errors[0].name()
+
+    view, state = f"{name}-view", f"{name}-view.state"
+    for topic in (name, f"{name}.state"):
+        create(client, topic, 1)
+    create_sql_view(admin, view, f'SELECT count(*) FROM "{name}"')
+    refusals = [
+        edit(client, state, "SET", "retention.ms", "1000"),
+        edit(client, state, "SET", "cleanup.policy", "compact", validate_only=True),
+        edit(client, view, "SET", "cleanup.policy", "delete"),
+        edit(client, name, "SET", "cleanup.policy", "compact"),
+        result(client.delete_records([confluent.TopicPartition(state, 0, 0)])),
+        result(client.create_partitions([ca.NewPartitions(state, 2)])),
+        *(result(client.delete_topics([topic])) for topic in (view, state)),
+    ]
+    assert refusals == ["POLICY_VIOLATION"] * 8
+    assert [produce(x) for x in (view, state)] == ["TOPIC_EXCEPTION"] * 2
+    assert [produce(x) for x in (name, f"{name}.state")] == [None] * 2
+    assert edit(client, f"{name}.state", "SET", "retention.ms", "1000") is None
