@@ -19,7 +19,8 @@ from typing import Final
 import pyarrow as pa
 from msgspec.structs import replace
 
-from cluster.analytics.catalog import Catalog, Gap, Segment, Table, id_of
+from cluster.analytics.avro_values import AvroValues, evolved
+from cluster.analytics.catalog import Catalog, Columns, Gap, Segment, Table, id_of
 from cluster.analytics.gaps import archived_to, gaps_of, joined
 from cluster.analytics.rows import columns_in, schema_of, with_columns
 from cluster.analytics.segments import (
@@ -29,7 +30,7 @@ from cluster.analytics.segments import (
     remove_segments,
     write_segment,
 )
-from cluster.analytics.source import first_columns, read_log
+from cluster.analytics.source import first_columns, read_log, with_fixed
 from cluster.dlog.admin import Admin
 from cluster.dlog.errors import LogError, TrimmedError
 from node.dlog.catalog import LogSpec
@@ -55,7 +56,7 @@ class Archiver:
 
     def __init__(self, admin: Admin, directory: Path) -> None:
         self._admin, self._directory = admin, directory
-        self._catalog = Catalog(admin)
+        self._catalog, self._avro = Catalog(admin), AvroValues(admin.map)
         self._waiting_since: dict[int, float] = {}
         """By the id of a partition: when it was first seen with records that are not archived."""
         self._is_owner = False
@@ -102,13 +103,16 @@ class Archiver:
                 self._trim(log, table, number, range(place.start, end))
             if self._is_due(log, table, number, place.stable - max(end, place.start)):
                 has_worked |= self._archive(log, table, number, end)
-                if has_worked and table.columns is None:
-                    break  # the next step has the columns
+                if has_worked and self._catalog.tables().get(id_of(log)) != table:
+                    break  # the next step has the new columns
             if chosen := _to_rewrite(own, table) or self._outdated(
                 log.partitions[number].id, own, table
             ):
                 rows = pa.concat_tables(
-                    with_columns(read_segment(self._directory / each.file), table.columns or {})
+                    with_columns(
+                        self._avro.decoded(read_segment(self._directory / each.file)),
+                        table.columns or {},
+                    )
                     for each in chosen
                 )
                 self._publish(
@@ -188,7 +192,7 @@ class Archiver:
                 rows, end = read_log(self._admin, log, number, range(end, span.stop), lost)
             except TrimmedError:
                 break  # keep what is read: it is the only copy now
-            parts.append(rows)
+            parts.append(self._avro.decoded(rows))
         return parts, end
 
     def _archive(self, log: LogSpec, table: Table, number: int, start: int) -> bool:
@@ -198,13 +202,10 @@ class Archiver:
         parts, end = self._read(log, number, span, gaps)
         if not parts:
             return bool(span)
-        if table.columns is None:
-            if not any(map(len, parts)):
-                return False
-            old, table = (
-                table,
-                replace(table, columns=first_columns(self._admin, log) or columns_in(parts)),
-            )
+        if table.columns is None and not any(map(len, parts)):
+            return False
+        if (columns := self._columns(log, table, parts)) != table.columns:
+            old, table = table, replace(table, columns=columns)
             if not self._catalog.put_table(id_of(log), old, table):
                 return True
         rows = pa.concat_tables(with_columns(part, table.columns or {}) for part in parts)
@@ -212,6 +213,15 @@ class Archiver:
         if end == span.stop:
             del self._waiting_since[log.partitions[number].id]
         return True
+
+    def _columns(self, log: LogSpec, table: Table, parts: list[pa.Table]) -> Columns:
+        """Return the columns of a table that gets these rows."""
+        columns, declared = table.columns, self._avro.columns(parts)
+        if columns is None:
+            columns = first_columns(self._admin, log) or columns_in(parts) | declared
+        if (wider := evolved(columns, declared)) == columns:
+            return columns
+        return with_fixed(wider, self._catalog.view_columns(id_of(log)))
 
     def _publish(
         self,

@@ -12,6 +12,7 @@ A file counts only while it is listed. Each segment of a partition begins where 
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
 from collections import defaultdict
 from collections.abc import Sequence
@@ -20,12 +21,14 @@ from pathlib import Path
 from typing import Final, Literal, TypeVar, get_args
 
 import msgspec
+import psutil
 
-from cluster.client.types import DefiniteError, prefix_end
+from cluster.client.types import DefiniteError, KeyValue, prefix_end
 from cluster.dlog.admin import Admin
 from cluster.dlog.archived import TRIMS, archive_prefix
 from cluster.dlog.errors import LogError
 from cluster.dlog.map import decoded
+from cluster.dlog.reserved import STATE_SUFFIX
 from node.dlog.catalog import LogSpec
 from node.formats import encode_versioned
 from node.kv.model import Compare, Delete, Put, Step
@@ -39,12 +42,16 @@ Gap = tuple[int, int]
 DIRECTORY: Final = "archive"
 """In the data directory of the cluster."""
 LOCK: Final = ".lock"
-"""In `DIRECTORY`. The archiver holds it while it runs."""
+"""In `DIRECTORY`. The archiver holds it while it runs, and writes its process id into it."""
+PROBLEMS: Final = ".problems"
+"""In `DIRECTORY`. The archiver writes there what holds up each table or view."""
+ARCHIVER: Final = "the archiver"
+"""The name of a problem that holds up everything."""
 FORMAT: Final = 2
 """In every JSON value. That of a segment also covers its Parquet file and its index."""
 FIXED: Final = ("partition", "offset", "time", "appended", "key", "value")
 HIDDEN: Final = ("_key", "_value", "_headers", "_schema", "_epoch")
-"""With these, a segment has all that its records had. The first two have the bytes that are not UTF-8."""
+"""With these, a segment has all that its records had. The first two have the bytes that are Avro or not UTF-8."""
 COLUMNS_MAX: Final = 64
 
 
@@ -124,7 +131,7 @@ class View(_ViewKeywords, frozen=True):
     @property
     def state_log(self) -> str:
         """The log that has its position, and its open windows."""
-        return f"{self.name}.state"
+        return self.name + STATE_SUFFIX
 
 
 def is_archiver_running(directory: Path) -> bool:
@@ -137,6 +144,29 @@ def is_archiver_running(directory: Path) -> bool:
     except BlockingIOError:
         return True
     return False
+
+
+def is_archiver_frozen(directory: Path) -> bool:
+    """Tell whether a signal has stopped the archiver that runs."""
+    with contextlib.suppress(OSError, ValueError, psutil.Error):  # an earlier release writes no id
+        return psutil.Process(int((directory / LOCK).read_text())).status() == psutil.STATUS_STOPPED
+    return False
+
+
+def problems_in(directory: Path) -> dict[str, str] | None:
+    """Return what holds up each table or view; None if no archiver runs."""
+    if not is_archiver_running(directory):
+        return None
+    with contextlib.suppress(OSError, msgspec.DecodeError):  # it is being written
+        return msgspec.json.decode((directory / PROBLEMS).read_bytes(), type=dict[str, str])
+    return {}
+
+
+def _view_in(item: KeyValue) -> View | LogError:
+    try:
+        return decoded(item, View, newest=FORMAT)
+    except LogError as error:
+        return error
 
 
 def id_of(log: LogSpec) -> int:
@@ -225,13 +255,23 @@ class Catalog:
         if not self._change(steps):
             raise ReplacedError("another archiver has taken over")
 
+    def listed_views(self) -> dict[str, View | LogError]:
+        """Return each view by its name, or why its key cannot be read."""
+        items = self._run(self._map.below, self._views).items()
+        return {name.decode(errors="replace"): _view_in(item) for name, item in items}
+
+    def view(self, name: str) -> View | LogError | None:
+        """Return one of `listed_views`, if there is a view of this name."""
+        item = self._run(self._map.get, self._views + name.encode())
+        return _view_in(item) if item else None
+
     def views(self) -> list[View]:
-        """Return all views."""
-        return list(self._below(self._views, View).values())
+        """Return all views whose keys can be read."""
+        return [x for x in self.listed_views().values() if isinstance(x, View)]
 
     def sql_views(self) -> list[View]:
         """Return the views that have a query. Without a state log, it does not read the views' keys."""
-        if not any(log.name.endswith(".state") for log in self._logs()):
+        if not any(log.name.endswith(STATE_SUFFIX) for log in self._logs()):
             return []
         return [view for view in self.views() if view.kind == "sql"]
 

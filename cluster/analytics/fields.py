@@ -6,6 +6,7 @@ import contextlib
 import json
 import math
 import re
+import sys
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from typing import Any, Final
@@ -70,7 +71,7 @@ def kinds_in(objects: Iterable[dict[str, Any]]) -> Columns:
         for name, value in fields.items():
             if kind := _KINDS.get(type(value)):
                 seen[name]["float" if kind == "int" else kind] += 1
-                if kind == "int" and EXACT_MAX < abs(value) < 1 << 63:
+                if kind == "int" and abs(value) > EXACT_MAX and -(1 << 63) <= value < 1 << 63:
                     long.add(name)
     columns: Columns = {}
     for name, counts in seen.items():
@@ -102,7 +103,7 @@ def typed(kind: Kind, value: Any) -> tuple[Any, str]:
 
 
 def _number(kind: Kind, value: float) -> tuple[float | None, str]:
-    if kind == "float" and abs(value) < 1e308:
+    if kind == "float" and abs(value) <= sys.float_info.max:
         return float(value), "" if float(
             value
         ) == value else "is too long for a float, and is rounded"

@@ -53,3 +53,10 @@ def gap_warnings(log: str, gaps: Mapping[int, Sequence[Gap]]) -> list[str]:
         f" (offsets: {sum(map(count_of, gaps.values())):,}, first: partition {number}, {first})"
     )
     return [text]
+
+
+def removal_warnings(log: str, starts: Mapping[int, int]) -> list[str]:
+    """Return one line if a table or a view begins behind offset 0 in any partition."""
+    if not (count := sum(starts.values())):
+        return []
+    return [f"{log}: its oldest records were removed by retention or a trim (offsets: {count:,})"]

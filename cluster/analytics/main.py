@@ -21,14 +21,14 @@ from typing import Final
 import msgspec
 
 from cluster.analytics.archiver import Archiver
-from cluster.analytics.catalog import DIRECTORY, LOCK, Catalog, View, is_archiver_running
+from cluster.analytics.catalog import ARCHIVER, DIRECTORY, LOCK, PROBLEMS, Catalog, View
 from cluster.analytics.segments import sync_directory
 from cluster.analytics.telemetry import observe
 from cluster.analytics.views import Runner
 from cluster.analytics.warehouse import remove_stale_pins
 from cluster.client.types import ClientError
 from cluster.dlog.admin import Admin
-from cluster.dlog.errors import TrimmedError
+from cluster.dlog.errors import LogError, TrimmedError
 from cluster.local import LocalCluster
 from cluster.supervisor.control import report_start
 from cluster.system.exits import OperationFailedError
@@ -37,19 +37,8 @@ from node.system.orphans import die_with_parent
 
 IDLE_S: Final = 0.25
 RETRY_S: Final = 2.0
-_ITSELF: Final = "the archiver"
 NICE: Final = 5
 """Appends come first."""
-_PROBLEMS: Final = ".problems"
-
-
-def status(directory: Path) -> dict[str, str] | None:
-    """Return what holds up each table or view; None if no archiver runs."""
-    if not is_archiver_running(directory):
-        return None
-    with contextlib.suppress(OSError, msgspec.DecodeError):  # it is being written
-        return msgspec.json.decode((directory / _PROBLEMS).read_bytes(), type=dict[str, str])
-    return {}
 
 
 class Work:
@@ -71,25 +60,28 @@ class Work:
     def turn(self) -> bool:
         """Take one step everywhere. Tell whether more work is waiting."""
         steps: dict[str, Callable[[], bool]] = {}
-        self._try(_ITSELF, partial(self._plan, steps))
+        self._try(ARCHIVER, partial(self._plan, steps))
         is_busy = [self._try(name, step) for name, step in steps.items()]
-        self._problems = {x: y for x, y in self._problems.items() if x in (_ITSELF, *steps)}
+        self._problems = {x: y for x, y in self._problems.items() if x in (ARCHIVER, *steps)}
         if self._problems != self._published:
             self._published = dict(self._problems)
             with contextlib.suppress(OSError):  # the disk may be full
-                (self._directory / _PROBLEMS).write_bytes(msgspec.json.encode(self._problems))
+                (self._directory / PROBLEMS).write_bytes(msgspec.json.encode(self._problems))
         return any(is_busy)
 
     def _plan(self, steps: dict[str, Callable[[], bool]]) -> bool:
-        remove_stale_pins(self._directory)
-        tables, views = self._archiver.tables(), self._catalog.views()
-        for view in self._runners.keys() - set(views):
+        views = self._catalog.listed_views()
+        for view in self._runners.keys() - set(views.values()):
             self._runners.pop(view).close()
-        steps |= {f"log {log.name}": partial(self._archiver.step, log, x) for log, x in tables}
-        steps |= {f"view {view.name}": partial(self._step, view) for view in views}
+        remove_stale_pins(self._directory)
+        for log, table in self._archiver.tables():
+            steps[f"log {log.name}"] = partial(self._archiver.step, log, table)
+        steps |= {f"view {name}": partial(self._step, view) for name, view in views.items()}
         return False
 
-    def _step(self, view: View) -> bool:
+    def _step(self, view: View | LogError) -> bool:
+        if isinstance(view, LogError):
+            raise view
         runner = self._runners.pop(view, None) or Runner(self._admin, self._directory, view)
         try:
             is_behind = runner.step()
@@ -133,6 +125,8 @@ def run(cluster: LocalCluster, tell: Callable[[str], object] = say) -> None:
             time.sleep(0.01 * attempt)
         else:
             raise OperationFailedError("this cluster already has an archiver")
+        with contextlib.suppress(OSError):  # the disk may be full
+            (directory / LOCK).write_text(str(os.getpid()))
         work = Work(admin, directory, tell)
         while True:
             if not work.turn():

@@ -76,6 +76,11 @@ def base_rows(batches: Iterable[Batch], partition: int, start: int = 0) -> pa.Ta
     return pa.table(list(arrays), schema=_BASE)
 
 
+def base_of(rows: pa.Table) -> pa.Table:
+    """Return rows without the columns of their fields."""
+    return rows.select(_BASE.names)
+
+
 def _text(column: pa.Array) -> tuple[pa.Array, pa.Array]:
     """Return the values that are UTF-8, and the others."""
     try:
@@ -98,11 +103,23 @@ def _is_utf8(value: bytes) -> bool:
 
 
 def values_in(table: pa.Table) -> list[str | bytes | None]:
-    """Return the value of each row, as bytes if it is not UTF-8."""
+    """Return the value of each row, as bytes if it is not UTF-8, and as JSON if it is Avro."""
     values: list[str | bytes | None] = table["value"].to_pylist()
     if "_value" in table.column_names and table["_value"].null_count < len(table):
-        return [odd or x for x, odd in zip(values, table["_value"].to_pylist(), strict=True)]
+        return [x or odd or x for x, odd in zip(values, table["_value"].to_pylist(), strict=True)]
     return values
+
+
+def is_decoded(rows: pa.Table) -> pa.ChunkedArray:
+    """Tell for each row whether `avro_values` has decoded it."""
+    return pc.and_(rows["value"].is_valid(), rows["_value"].is_valid())
+
+
+def why_no_fields(value: str | bytes | None) -> str:
+    """Describe a value that is not a JSON object."""
+    if value and value[0] in ("\0", 0):
+        return "the value is not Avro with a schema of the registry, so its fields are NULL"
+    return "the value is not a JSON object, so its fields are NULL"
 
 
 def fields_of(value: str | bytes | None) -> dict[str, Any]:
@@ -136,7 +153,7 @@ def with_columns(table: pa.Table, columns: Columns) -> pa.Table:
     """Add the columns of the fields to `base_rows`, in place of earlier ones."""
     if table.schema == schema_of(columns):
         return table
-    table = table.select(_BASE.names)
+    table = base_of(table)
     schema = pa.schema({field_of(name): _TYPES[kind] for name, kind in columns.items()})
     if not columns and not _may_hide_fields(table):
         added = [pa.nulls(len(table), pa.string())]
@@ -157,14 +174,17 @@ def _parsed_one_by_one(table: pa.Table, columns: Columns) -> list[list[Any]]:
     unread: list[str | None] = []
     cells = {name: list[Any]() for name in columns}
     wanted = [(name, field_of(name), kind, cells[name]) for name, kind in columns.items()]
-    for value in values_in(table):
+    for value, is_avro in zip(values_in(table), is_decoded(table).to_pylist(), strict=True):
         fields, problems = {} if value is None else object_of(value), []
         if fields is None:
             fields = {}
             if columns or text_of(value or "").lstrip().startswith("{"):
-                problems.append("the value is not a JSON object, so its fields are NULL")
+                problems.append(why_no_fields(value))
         for name, field, kind, own in wanted:
-            cell, problem = typed(kind, fields.get(field))
+            found = fields.get(field)
+            if is_avro and kind == "text" and not isinstance(found, str | None):
+                found = json.dumps(found, ensure_ascii=False)
+            cell, problem = typed(kind, found)
             own.append(cell)
             if problem:
                 problems.append(f'the field "{name}" {problem}')
@@ -175,26 +195,39 @@ def _parsed_one_by_one(table: pa.Table, columns: Columns) -> list[list[Any]]:
 class Unread:
     """Counts what could not be read in the rows of one log."""
 
-    COLUMNS: Final = ("partition", "offset", "_key", "_value", UNREAD)
+    COLUMNS: Final = ("partition", "offset", "time", "_key", "_value", UNREAD)
 
     def __init__(self) -> None:
         self._found: dict[str, tuple[int, tuple[int, int]]] = {}
         """For each problem: the number of records, and partition and offset of the first one."""
 
     def add(self, rows: pa.Table) -> None:
-        """Count rows that have at least `COLUMNS`."""
-        for column in ("_key", "_value", UNREAD):
-            if rows[column].null_count == len(rows):
-                continue
-            keys = ["partition", UNREAD] if column == UNREAD else ["partition"]
-            odd = rows.select([*keys, "offset"]).filter(rows[column].is_valid())
-            groups = odd.group_by(keys).aggregate([("offset", "count"), ("offset", "min")])
-            binary = f'the column "{column[1:]}" is NULL, because the {column[1:]} is not UTF-8'
-            for group in groups.to_pylist():
-                for problem in json.loads(group[UNREAD]) if column == UNREAD else [binary]:
-                    self._count(
-                        problem, group["offset_count"], (group["partition"], group["offset_min"])
-                    )
+        """Count rows that have at least `COLUMNS`, and `value` if any has a `_value`."""
+        binary = 'the column "{0}" is NULL, because the {0} is not UTF-8'.format
+        is_far = pc.equal(rows["time"].cast(pa.int64()), _TIME_MS_MAX)
+        self._add(rows, is_far, "the time is after the year 2255, and is read as that year")
+        self._add(rows, rows["_key"].is_valid(), binary("key"))
+        if rows["_value"].null_count < len(rows):
+            self._add(
+                rows, pc.and_not(rows["_value"].is_valid(), is_decoded(rows)), binary("value")
+            )
+        self._add(rows, rows[UNREAD].is_valid(), None)
+
+    def _add(self, rows: pa.Table, chosen: pa.ChunkedArray, problem: str | None) -> None:
+        """Without a `problem`, each row has a list of its own."""
+        if not pc.any(chosen).as_py():
+            return
+        keys = ["partition"] if problem else ["partition", UNREAD]
+        odd = rows.select([*keys, "offset"]).filter(chosen)
+        for group in (
+            odd.group_by(keys).aggregate([("offset", "count"), ("offset", "min")]).to_pylist()
+        ):
+            for each in [problem] if problem else json.loads(group[UNREAD]):
+                self._count(each, group["offset_count"], (group["partition"], group["offset_min"]))
+
+    def counts(self) -> dict[str, int]:
+        """Return the number of records for each problem."""
+        return {problem: count for problem, (count, _) in self._found.items()}
 
     def merge(self, other: Unread) -> None:
         """Add the counts of other rows."""

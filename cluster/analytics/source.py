@@ -7,7 +7,7 @@ has to look at the list again. It then has each record exactly once.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -15,12 +15,22 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from msgspec.structs import replace
 
-from cluster.analytics.catalog import COLUMNS_MAX, Catalog, Columns, Gap, Segment, id_of
-from cluster.analytics.gaps import count_of, gap_warnings, gaps_of, joined
-from cluster.analytics.rows import SAMPLE, base_rows, columns_in, schema_of, with_columns
+from cluster.analytics.avro_values import AvroValues, evolved
+from cluster.analytics.catalog import (
+    COLUMNS_MAX,
+    Catalog,
+    Columns,
+    Gap,
+    Segment,
+    Table,
+    View,
+    id_of,
+)
+from cluster.analytics.gaps import count_of, gap_warnings, gaps_of, joined, removal_warnings
+from cluster.analytics.rows import SAMPLE, base_rows, column_of, columns_in, schema_of, with_columns
 from cluster.analytics.segments import read_segment
 from cluster.dlog.admin import Admin
-from cluster.dlog.errors import DataLossError, LogError, TrimmedError, error_of
+from cluster.dlog.errors import DataLossError, GapError, LogError, TrimmedError, error_of
 from cluster.dlog.reader import Reader
 from node.dlog.catalog import LogSpec
 from node.dlog.messages import Failed, Place
@@ -30,15 +40,23 @@ from node.limits import MIB
 STEP_BYTES: Final = 8 * MIB
 TAIL_BYTES_MAX: Final = 2_048 * MIB
 """A query holds the tail of a log in memory."""
+_LAST: Final = 100
+"""So many of the newest records of a partition tell which schemas are in use now."""
 
 
 def read_log(
-    admin: Admin, log: LogSpec, number: int, span: range, lost: list[Gap] | None = None
+    admin: Admin,
+    log: LogSpec,
+    number: int,
+    span: range,
+    lost: list[Gap] | None = None,
+    *,
+    compacted: set[int] | None = None,
 ) -> tuple[pa.Table, int]:
     """Read the first committed records of a span from the nodes. Also return the offset after them.
 
     Raises `ClientError`. The span must end at a last stable offset. With `lost`, it skips lost records, and
-    adds their offsets to that list.
+    adds their offsets to that list. It adds those that compaction has removed to `compacted`.
     """
     reader = Reader(admin.session.router, log, number, span.start, admin.transactions)
 
@@ -62,16 +80,62 @@ def read_log(
         return batches, min(reader.offset, span.stop)
 
     batches, end = admin.session.run(read)
-    return base_rows(batches, number, span.start), end
+    rows = base_rows(batches, number, span.start)
+    spans = [range(max(x.head.offset, span.start), x.head.end) for x in batches]
+    if compacted is not None and sum(map(len, spans)) > len(rows):
+        compacted |= set().union(*spans) - set(rows["offset"].to_pylist())
+    return rows, end
+
+
+def transaction_warnings(admin: Admin, log: LogSpec, places: Mapping[int, Place]) -> list[str]:
+    """Return one line if readers cannot see acknowledged records, because an open transaction is before them."""
+    return [
+        f"{log.name}: newer records may be missing, because they wait for an open transaction"
+        f" (first: partition {number}, behind offset {place.stable})"
+        for number, place in places.items()
+        if place.stable < place.released and _hides_records(admin, log, number, place)
+    ][:1]
+
+
+def _hides_records(admin: Admin, log: LogSpec, number: int, place: Place) -> bool:
+    """Look behind the last stable offset for a plain record, or for one of another producer."""
+    reader = Reader(admin.session.router, log, number, place.stable)
+
+    async def look() -> bool:
+        while reader.offset < place.released:
+            try:
+                heads = [x.head for x in await reader.read(admin.deadline())]
+            except GapError:
+                return True
+            for head in (x for x in heads if x.offset < place.released):
+                is_own = place.oldest and head.origin.producer == place.oldest.producer
+                # A reader gets no markers, so any other producer's transaction may be committed.
+                if not (is_own and head.origin.transaction):
+                    return True
+        return False
+
+    return admin.session.run(look)
 
 
 def first_columns(admin: Admin, log: LogSpec) -> Columns | None:
-    """Choose columns by the first records that the nodes have. None if there is none."""
-    spans = {number: range(x.start, x.stable) for number, x in admin.settled(log).items()}
-    first = [read_log(admin, log, n, span[:SAMPLE], [])[0] for n, span in spans.items() if span]
-    if not any(map(len, first)):
+    """Choose columns by the first records that the nodes have, and by Avro's schemas. None if there is none."""
+    avro = AvroValues(admin.map)
+    if not any(map(len, first := _sample(admin, log, avro, slice(SAMPLE)))):
         return None
-    return with_fixed(columns_in(first), Catalog(admin).view_columns(id_of(log)))
+    columns = evolved(columns_in(first) | avro.columns(first), newest_columns(admin, log))
+    return with_fixed(columns, Catalog(admin).view_columns(id_of(log)))
+
+
+def newest_columns(admin: Admin, log: LogSpec) -> Columns:
+    """Return the columns of the schemas that the newest records have."""
+    avro = AvroValues(admin.map)
+    return avro.columns(_sample(admin, log, avro, slice(-_LAST, None)))
+
+
+def _sample(admin: Admin, log: LogSpec, avro: AvroValues, part: slice) -> list[pa.Table]:
+    spans = {number: range(x.start, x.stable) for number, x in admin.settled(log).items()}
+    found = (read_log(admin, log, n, span[part], [])[0] for n, span in spans.items() if span)
+    return [*map(avro.decoded, found)]
 
 
 def with_fixed(guessed: Columns, fixed: Columns) -> Columns:
@@ -92,6 +156,9 @@ class Source:
         self.warnings: list[str] = []
         """Both are those of the last `tail`."""
         self._admin, self._catalog, self._directory = admin, Catalog(admin), directory
+        self.avro = AvroValues(admin.map)
+        self._compacted = defaultdict[int, set[int]](set)
+        """By partition: the offsets that compaction had removed when they were read."""
         self._tails = defaultdict[int, list[pa.Table]](list)
         self._read_to: dict[int, int] = {}
         self._epochs: dict[int, tuple[int, tuple[int, int] | None]] = {}
@@ -124,6 +191,10 @@ class Source:
             ]
         return count_of((max(start, span.start), min(end, span.stop)) for start, end in gaps)
 
+    def compacted(self, number: int, span: range) -> int:
+        """Count the offsets of a span that `read` has skipped, because compaction had removed them."""
+        return sum(offset in span for offset in self._compacted.pop(number, ()))
+
     def first_offset(self, number: int) -> int:
         """Return where the archive of a partition begins, or else where the nodes begin."""
         own = self.segments[number]
@@ -140,25 +211,54 @@ class Source:
             except TrimmedError:
                 continue
         table = self._catalog.tables().get(id_of(self.log))
-        gaps = {
-            n: [*self._lost[n], *(gaps_of(table, n, self.segments[n], x.start) if table else ())]
-            for n, x in self.places.items()
-        }
-        self.warnings = gap_warnings(self.log.name, gaps)
-        columns = table.columns if table else None
-        if columns is None:
-            if self._guessed is None:
-                own = (parts for parts in self._tails.values() if parts)
-                self._guessed = columns_in(
-                    pa.concat_tables(x.select(["value", "_value"]) for x in parts) for parts in own
-                )
-            columns = with_fixed(self._guessed, self._catalog.view_columns(id_of(self.log)))
-        self.columns = columns
+        self.warnings = self._warnings(table)
+        self.columns = columns = self._columns(table)
         everything = [schema_of(columns).empty_table()]
         for parts in self._tails.values():
             parts[:] = [with_columns(part, columns) for part in parts]
             everything += parts
         return pa.concat_tables(everything)
+
+    def _warnings(self, table: Table | None) -> list[str]:
+        name, gaps, starts = self.log.name, {}, {}
+        for n, place in self.places.items():
+            own = gaps_of(table, n, self.segments[n], place.start) if table else []
+            gaps[n] = [*self._lost[n], *own]
+            starts[n] = min([self.first_offset(n), *(start for start, _ in own)])
+        found = [
+            *gap_warnings(name, gaps),
+            *transaction_warnings(self._admin, self.log, self.places),
+            *removal_warnings(name, starts),
+        ]
+        if any(self._compacted.values()) or (self.log.compact and table):
+            found.append(f"{name}: compaction has removed records whose keys have newer ones")
+        return found
+
+    def _columns(self, table: Table | None) -> Columns:
+        declared = self.avro.columns(part for parts in self._tails.values() for part in parts)
+        if table and table.columns is not None:
+            if (columns := evolved(table.columns, declared)) == table.columns:
+                return columns
+        else:
+            if self._guessed is None:
+                own = (parts for parts in self._tails.values() if parts)
+                self._guessed = columns_in(
+                    pa.concat_tables(x.select(["value", "_value"]) for x in parts) for parts in own
+                )
+            columns = self._result_columns() | self._guessed | declared
+        return with_fixed(columns, self._catalog.view_columns(id_of(self.log)))
+
+    def _result_columns(self) -> Columns:
+        """Return the columns that the log of a view of windows has even before its first result."""
+        view = self._catalog.view(self.log.name)
+        if not isinstance(view, View) or view.kind == "sql" or view.ids[0] != id_of(self.log):
+            return {}
+        keys: Columns = {column_of(x): "text" for x in view.keys if x != "key"}
+        if view.kind == "join":
+            return keys
+        numbers = ["count", *(column_of(f"{x}_{y}") for x, y in view.aggregates)]
+        bounds: Columns = {"start_ms": "float", "end_ms": "float"}
+        return bounds | keys | dict.fromkeys(numbers, "float")
 
     def _epoch_at(self, number: int, offset: int) -> tuple[int, int] | None:
         session, partition = self._admin.session, self.log.partitions[number].id
@@ -174,6 +274,7 @@ class Source:
             last, self._read_to[number], self._lost[number] = -1, 0, []
             self._epochs.pop(number, None)
             self._tails.pop(number, None)
+            self._compacted.pop(number, None)
         if span and last != span[-1]:
             self._epochs[number] = span[-1], self._epoch_at(number, span[-1])
 
@@ -184,12 +285,18 @@ class Source:
         lost = self._lost[number] = joined((max(x, start), y) for x, y in self._lost[number])
         parts = self._tails[number] = [*_from(self._tails[number], start)]
         while (offset := max(start, self._read_to.get(number, 0))) < place.stable:
-            rows, self._read_to[number] = read_log(
-                self._admin, self.log, number, range(offset, place.stable), lost
+            rows, end = read_log(
+                self._admin,
+                self.log,
+                number,
+                range(offset, place.stable),
+                lost,
+                compacted=self._compacted[number],
             )
             if len(rows):
                 self._guessed = self._guessed if sum(map(len, parts)) >= SAMPLE else None
-                parts.append(rows)
+                parts.append(self.avro.decoded(rows))
+            self._read_to[number] = end
             if sum(part.nbytes for own in self._tails.values() for part in own) > TAIL_BYTES_MAX:
                 name = self.log.name
                 raise LogError(
@@ -208,7 +315,12 @@ class Source:
                 return read_segment(self._directory / segment.file, span), span.stop
         start, stop = max(offset, self.places[number].start), self.places[number].stable
         rows, end = read_log(
-            self._admin, self.log, number, range(start, max(start, stop)), self._lost[number]
+            self._admin,
+            self.log,
+            number,
+            range(start, max(start, stop)),
+            self._lost[number],
+            compacted=self._compacted[number],
         )
         return (
             (rows, end)

@@ -1,22 +1,25 @@
 """The stored forms of an SQL view: its rows as JSON records, and its groups in Arrow's stream format.
 
-Times, dates and decimals are JSON strings, and so are NaN and the infinities. A duration is an integer.
+Times, dates and decimals are JSON strings, and so are NaN and the infinities. A duration is an integer, and so
+is a time or a date that no text can hold, such as one after the year 9999.
 """
 
 from __future__ import annotations
 
+import contextlib
 import math
 from typing import Any
 
 import msgspec
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from cluster.dlog.errors import QueryError
 from node.dlog.records import Record
 
 
 def _json_type(kind: pa.DataType) -> pa.DataType | None:
-    if pa.types.is_timestamp(kind) or pa.types.is_date(kind) or pa.types.is_decimal(kind):
+    if _is_moment(kind) or pa.types.is_decimal(kind):
         return pa.string()
     if pa.types.is_duration(kind):
         return pa.int64()
@@ -30,7 +33,38 @@ def has_json_form(kind: pa.DataType) -> bool:
     return _json_type(kind) is not None
 
 
+def _is_moment(kind: pa.DataType) -> bool:
+    return bool(pa.types.is_timestamp(kind) or pa.types.is_date(kind))
+
+
+def _integer_type(kind: pa.DataType) -> pa.DataType:
+    return pa.int32() if kind == pa.date32() else pa.int64()
+
+
+def _moment_cells(column: pa.ChunkedArray) -> list[Any]:
+    with contextlib.suppress(pa.ArrowInvalid):
+        if (texts := column.cast(pa.string())).cast(column.type).equals(column):
+            return list(texts.to_pylist())
+    if len(column) == 1:
+        return list(column.cast(_integer_type(column.type)).to_pylist())
+    half = len(column) // 2
+    return _moment_cells(column[:half]) + _moment_cells(column[half:])
+
+
+def _column(cells: list[Any], kind: pa.DataType) -> pa.Array:
+    """Reverse `_cells`."""
+    if pa.types.is_floating(kind):
+        cells = [None if x is None else float(x) for x in cells]
+    if not _is_moment(kind):
+        return pa.array(cells, _json_type(kind)).cast(kind)
+    numbers = pa.array([x if isinstance(x, int) else None for x in cells], _integer_type(kind))
+    texts = pa.array([None if isinstance(x, int) else x for x in cells], pa.string())
+    return pc.coalesce(texts.cast(kind), numbers.cast(kind))
+
+
 def _cells(column: pa.ChunkedArray) -> list[Any]:
+    if _is_moment(column.type):
+        return _moment_cells(column)
     cells: list[Any] = column.cast(_json_type(column.type)).to_pylist()
     if pa.types.is_floating(column.type):
         return [x if x is None or math.isfinite(x) else str(x) for x in cells]
@@ -60,12 +94,8 @@ def changes(old: dict[bytes, bytes], new: dict[bytes, bytes]) -> list[Record]:
 def typed_rows(view: str, values: pa.Array, schema: pa.Schema) -> pa.Table:
     """Reverse `json_rows`. Raises `QueryError` for a record that the view has not written."""
     try:
-        rows, columns = [msgspec.json.decode(x) for x in values.to_pylist()], []
-        for field in schema:
-            cells = [row[field.name] for row in rows]
-            if pa.types.is_floating(field.type):
-                cells = [None if x is None else float(x) for x in cells]
-            columns.append(pa.array(cells, _json_type(field.type)).cast(field.type))
+        rows = [msgspec.json.decode(x) for x in values.to_pylist()]
+        columns = [_column([row[field.name] for row in rows], field.type) for field in schema]
     except (ValueError, TypeError, KeyError, OverflowError, msgspec.DecodeError):
         raise QueryError(
             f"the log {view} has a record that its view has not written; create the view again"

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import copy
-import json
 import math
 from pathlib import Path
 from typing import Final
@@ -17,13 +16,22 @@ import msgspec
 import pyarrow as pa
 from msgspec.structs import replace
 
+from cluster.analytics.avro_values import evolved
 from cluster.analytics.catalog import Catalog, Columns, View, id_of
 from cluster.analytics.clauses import words_in
 from cluster.analytics.fields import is_storable, is_unicode, object_of
 from cluster.analytics.gaps import start_of
 from cluster.analytics.incremental import Incremental, source_of
-from cluster.analytics.rows import UNREAD, column_of, field_of, is_free, values_in, with_columns
-from cluster.analytics.source import Source, first_columns
+from cluster.analytics.rows import (
+    Unread,
+    column_of,
+    field_of,
+    is_free,
+    values_in,
+    why_no_fields,
+    with_columns,
+)
+from cluster.analytics.source import Source, first_columns, newest_columns, with_fixed
 from cluster.analytics.view_rows import by_group, changes, json_rows, packed, unpacked
 from cluster.analytics.windows import FUNCTIONS, Fields, Operator, Result, Stamp, State
 from cluster.client.types import ClientError
@@ -93,7 +101,8 @@ def create_sql_view(admin: Admin, name: str, query: str, columns: Columns | None
     used = {x: kind for x, kind in known.items() if x in named}
     plan = Incremental(query, log.name, used)
     if plan.is_grouped:
-        plan.results(plan.merged(plan.merged(None)))  # a mistake in a constant shows only now
+        # A mistake in a constant shows only now. No group is tried, because a ratio fails on an empty one.
+        plan.results(plan.merged(plan.merged(None))[:0])
     else:
         plan.selected(plan.no_rows)
     view = View(name, "sql", (log.name,), 0, sql=query, columns=tuple(used.items()))
@@ -105,7 +114,9 @@ def _columns_of(admin: Admin, log: LogSpec, declared: Columns) -> Columns:
     catalog = Catalog(admin)
     table = catalog.tables().get(id_of(log))
     archived = table.columns if table else None
-    fixed = catalog.view_columns(id_of(log)) if archived is None else archived
+    fixed = catalog.view_columns(id_of(log))
+    if archived is not None:
+        fixed = archived = with_fixed(evolved(archived, newest_columns(admin, log)), fixed)
     for name, kind in declared.items():
         if not is_free(name):
             raise LogError(
@@ -154,9 +165,15 @@ def _first_offsets(admin: Admin, log: LogSpec) -> tuple[int, ...]:
 def drop_view(admin: Admin, name: str) -> None:
     """Remove a view with its logs. Raises `ClientError`."""
     catalog = Catalog(admin)
-    view = next((each for each in catalog.views() if each.name == name), None)
+    view = catalog.view(name)
     if view is None:
         raise NoSuchLogError(f"there is no view {name!r}; see: raftdeck view ls")
+    if isinstance(view, LogError):  # only its key knew which logs are its own
+        catalog.drop_view(name)
+        raise LogError(
+            f"the view {name} is removed. Its key was damaged, so remove its logs {name} and"
+            f" {name}.state yourself: raftdeck dlog rm"
+        )
     catalog.drop_view(view)
     for log in admin.logs():
         if id_of(log) in view.ids[:2]:
@@ -197,7 +214,7 @@ class Runner(Closing):
     """Keeps one view up to date. After any error, make a new one: it continues at the committed state."""
 
     def __init__(self, admin: Admin, directory: Path, view: View) -> None:
-        self._admin, self._view = admin, view
+        self._admin, self._view = admin.allowing_reserved(), view
         self._log, self._state_log, *sources = logs = [
             *map(admin.log, (view.name, view.state_log, *view.logs))
         ]
@@ -205,11 +222,15 @@ class Runner(Closing):
             raise LogError("one of its logs was removed and created again; create the view again")
         self._query = query_of(view) if view.kind == "sql" else None
         self._written: dict[bytes, bytes] | None = None
-        """The rows that the log of a grouped query has now. None: they follow from the state."""
+        """The rows that the log of a grouped query has now. None: they must be read from it."""
         self._sources = [Source(admin, directory, log) for log in sources]
         # This first: it aborts the transaction of an earlier runner, so that the state is the last word.
         self._producer = TransactionalProducer(
-            admin.endpoints, f"view {view.name[:200]}", expire_s=60, timeout=admin.timeout
+            admin.endpoints,
+            f"view {view.name[:200]}",
+            expire_s=60,
+            timeout=admin.timeout,
+            allows_reserved=True,
         )
         try:
             self._state = state_of(admin, view)
@@ -251,9 +272,9 @@ class Runner(Closing):
         """If the query fails, store only the error, so that readers of the view learn of it."""
         committed, columns = copy.deepcopy(self._state), dict(self._view.columns)
         rows = pa.concat_tables(with_columns(self._read(*x, rows_max), columns) for x in chosen)
-        for problems in rows[UNREAD].drop_null().to_pylist():
-            for problem in json.loads(problems):
-                self._state.count_unread(problem)
+        (unread := Unread()).add(rows)
+        for problem, count in unread.counts().items():
+            self._state.count_unread(problem, count)
         try:
             records = self._run_query(query, rows)
         except QueryError as error:
@@ -268,14 +289,30 @@ class Runner(Closing):
     def _run_query(self, query: Incremental, rows: pa.Table) -> list[Record]:
         if not query.is_grouped:
             return [Record(x) for x in json_rows(query.selected(rows))]
-        groups, old = unpacked(self._state.groups), self._written
-        if old is None:
-            old = {} if groups is None else by_group(*query.results(groups))
+        state, groups = self._state, unpacked(self._state.groups)
+        if self._written is None:
+            self._written = self._logged_rows()
         groups = query.merged(groups, rows)
-        self._state.groups, self._written = packed(groups), by_group(*query.results(groups))
-        if len(self._state.groups) > _GROUPS_BYTES_MAX:
+        state.groups, state.unwritten = packed(groups), ""
+        if len(state.groups) > _GROUPS_BYTES_MAX:
             raise QueryError(f"its groups take over {_GROUPS_BYTES_MAX // MIB} MiB; group by less")
+        try:
+            old, self._written = self._written, by_group(*query.results(groups))
+        except (
+            QueryError
+        ) as error:  # later records may mend it, as they do a division by a sum of 0
+            state.unwritten = str(error)
+            return []
         return changes(old, self._written)
+
+    def _logged_rows(self) -> dict[bytes, bytes]:
+        """Return the current row of each group in the view's log."""
+        admin, rows = self._admin, dict[bytes, bytes | None]()
+        with Consumer(admin.endpoints, self._log.name, follow=False, timeout=admin.timeout) as log:
+            while not log.has_ended:
+                with contextlib.suppress(TrimmedError):  # the view writes those groups again
+                    rows |= {entry.key or b"": entry.value for entry in log.poll()}
+        return {key: row for key, row in rows.items() if row is not None}
 
     def _run_operator(self, chosen: list[tuple[int, int]], rows_max: int) -> list[Result]:
         state, results = self._state, list[Result]()
@@ -311,8 +348,12 @@ class Runner(Closing):
         starts = self._view.starts[side] if self._view.starts else None
         start = offsets.get(number, start_of(starts, number, source.first_offset(number)))
         rows, offsets[number] = source.read(number, start, rows_max)
-        self._state.missed += source.missing(number, range(start, offsets[number]))
-        return rows
+        span = range(start, offsets[number])
+        self._state.missed += source.missing(number, span)
+        self._state.count_unread(
+            "compaction removed the record before the view read it", source.compacted(number, span)
+        )
+        return source.avro.decoded(rows)
 
     def _take(self, side: int, number: int, rows: pa.Table, results: list[Result]) -> None:
         state, newest = self._state, self._state.newest[side].get(number, 0)
@@ -367,7 +408,7 @@ def _fields(view: View, state: State, key: str | None, value: str | bytes | None
     if found is None:
         found = {}
         if used:
-            state.count_unread("the value is not a JSON object, so its fields are NULL")
+            state.count_unread(why_no_fields(value))
     fields = {x: y for x, y in found.items() if is_unicode(x)} if view.kind == "join" else {}
     fields |= {x: found[field_of(x)] for x in used if field_of(x) in found}
     for name, own in fields.items():

@@ -28,14 +28,13 @@ from cluster.analytics.catalog import (
     DIRECTORY,
     HIDDEN,
     Catalog,
-    Columns,
     Segment,
     View,
     id_of,
-    is_archiver_running,
 )
 from cluster.analytics.clauses import Use, strings_in, uses_in
 from cluster.analytics.files import Files, quoted, remove_stale
+from cluster.analytics.freshness import read_view
 from cluster.analytics.listing import beside_parquet, parquet_files, skipped_warnings, text_files
 from cluster.analytics.parquet_files import widened_table
 from cluster.analytics.rows import UNREAD, Unread, schema_of, with_columns
@@ -50,10 +49,10 @@ from cluster.analytics.segments import (
 )
 from cluster.analytics.source import Source
 from cluster.analytics.view_rows import typed_rows, unpacked
-from cluster.analytics.views import query_of, state_of
+from cluster.analytics.views import query_of
 from cluster.analytics.windows import State
 from cluster.dlog.admin import TIMEOUT_S, Admin
-from cluster.dlog.errors import LogError, QueryError, UnknownTableError
+from cluster.dlog.errors import QueryError, UnknownTableError
 from cluster.local import LocalCluster
 from cluster.system.arguments import check_has, check_type
 from cluster.system.closing import Closing
@@ -258,19 +257,17 @@ class Warehouse(Closing):
                 raise QueryError("the query has no columns; begin it with SELECT")
             yield schema, parts
 
-    def _sql_view(self, log: LogSpec) -> View | None:
-        return next((x for x in Catalog(self._admin).sql_views() if x.ids[0] == id_of(log)), None)
-
     def _open(
         self, context: datafusion.SessionContext, log: LogSpec, stack: contextlib.ExitStack
     ) -> Callable[[Use], datafusion.DataFrame]:
         """Fix the rows of a log or a view for one query, which may use them several times."""
-        view = self._sql_view(log)
-        if view is None:
+        view, state = self._judge_view(log)
+        if view is None or view.kind != "sql":
             return partial(self._table, context, self._pin(log, stack))
-        query, state = query_of(view), state_of(self._admin, view)
-        self._warn_of(view, state)
+        query = query_of(view)
         if query.is_grouped:
+            if state is None:
+                raise QueryError(f"the view {view.name} has lost its groups; create it again")
             rows, _ = query.results(unpacked(state.groups) or query.merged(None))
             return partial(_current_rows, context, rows)
         pinned = self._link(log, stack)
@@ -283,38 +280,11 @@ class Warehouse(Closing):
 
         return added_rows
 
-    def _warn_of(self, view: View, state: State) -> None:
-        self.warnings += state.warnings(view.name)
-        if why := self._why_out_of_date(view, state, view):
-            self.warnings.append(f"{view.name}: it is out of date, because {why}")
-
-    def _why_out_of_date(self, view: View, state: State, queried: View) -> str:
-        """Return "" unless a view, or a view that it reads, will not catch up by itself."""
-        logs = {id_of(log): log for log in self._admin.logs()}
-        for name, its_id in zip(view.logs, view.ids[2:], strict=True):
-            if its_id in logs:
-                continue
-            if view is queried:
-                return f"its log {name} was removed; create the view again"
-            return f"the log {name} of the view {view.name} was removed; create both views again"
-        if not is_archiver_running(self._directory) and any(
-            span and span.stop > offsets.get(n, 0)
-            for its_id, offsets in zip(view.ids[2:], state.offsets, strict=True)
-            for n, span in self._admin.offsets(logs[its_id]).items()
-        ):
-            return (
-                "no archiver runs. Start one: raftdeck archive run;"
-                " or start the cluster with --archive"
-            )
-        for source in Catalog(self._admin).views():
-            if source.ids[0] in view.ids[2:]:
-                try:
-                    why = self._why_out_of_date(source, state_of(self._admin, source), queried)
-                except LogError as error:
-                    return f"it reads the view {source.name}: {error}"
-                if why:
-                    return why
-        return ""
+    def _judge_view(self, log: LogSpec) -> tuple[View | None, State | None]:
+        """Call it before the rows are read. The warnings of a view come first."""
+        view, state, warnings = read_view(self._admin, self._directory, log)
+        self.warnings += warnings
+        return view, state
 
     def _reads_only_files(self, query: str) -> bool:
         """Such a query asks no node, so it also works without a quorum."""
@@ -333,8 +303,11 @@ class Warehouse(Closing):
         import polars
 
         self.warnings = []
-        if self._sql_view(spec := self._admin.log(log)):
+        spec = self._admin.log(log)
+        view = Catalog(self._admin).view(log)
+        if isinstance(view, View) and view.kind == "sql" and view.ids[0] == id_of(spec):
             return polars.DataFrame(self.sql(f"SELECT * FROM {quoted(log)}")).lazy()  # noqa: S608 - the name is quoted
+        self._judge_view(spec)
         pinned = self._pin(spec, self._frames)
         files = [pinned.directory / segment.file for segment in pinned.segments]
         parts = [polars.scan_parquet(files, glob=False)] if files else []
@@ -348,13 +321,6 @@ class Warehouse(Closing):
                 self._unread[key] = _unread_in(pinned.directory / segment.file)
             unread.merge(self._unread[key])
         self.warnings += [*self._sources[log.name].warnings, *unread.warnings(log.name)]
-        if any(x.name == f"{log.name}.state" for x in self._admin.logs()):
-            for view in Catalog(self._admin).views():
-                if view.name == log.name:
-                    try:
-                        self._warn_of(view, state_of(self._admin, view))
-                    except LogError as error:  # its results are still readable
-                        self.warnings.append(f"{view.name}: {error}")
         return pinned
 
     def _link(self, log: LogSpec, stack: contextlib.ExitStack) -> _Pinned:
@@ -383,7 +349,7 @@ class Warehouse(Closing):
                 missing = error.filename
             else:
                 self._check(pins, segments)
-                return _Pinned(pins, segments, tail, _reread(pins, segments, source.columns))
+                return _Pinned(pins, segments, tail, _reread(pins, segments, source))
 
     def _check(self, pins: Path, segments: list[Segment]) -> None:
         for segment in segments:
@@ -437,11 +403,12 @@ class Warehouse(Closing):
         return build_index(read_segment(pinned.directory / segment.file))
 
 
-def _reread(pins: Path, segments: list[Segment], columns: Columns) -> frozenset[str]:
+def _reread(pins: Path, segments: list[Segment], source: Source) -> frozenset[str]:
     """Replace the links to outdated segments with copies that have the present columns."""
+    columns = source.columns
     outdated = frozenset(x.file for x in segments if is_outdated(pins / x.file, schema_of(columns)))
     for name in outdated:
-        rows = with_columns(read_segment(pins / name), columns)
+        rows = with_columns(source.avro.decoded(read_segment(pins / name)), columns)
         (pins / name).unlink()  # first, or the write would change the segment itself
         pq.write_table(rows, pins / name)
     return outdated
@@ -450,7 +417,9 @@ def _reread(pins: Path, segments: list[Segment], columns: Columns) -> frozenset[
 def _unread_in(segment: Path) -> Unread:
     unread = Unread()
     with pq.ParquetFile(segment) as file:
-        unread.add(file.read(Unread.COLUMNS))
+        rows = file.read(Unread.COLUMNS)
+        has_bytes = rows["_value"].null_count < len(rows)
+        unread.add(file.read([*Unread.COLUMNS, "value"]) if has_bytes else rows)
     return unread
 
 

@@ -49,6 +49,8 @@ class _StateKeywords(msgspec.Struct, kw_only=True):
     """Of an SQL view: the partial aggregates, from `view_rows.packed`."""
     failure: str = ""
     """Of an SQL view: the error that its query raises on the next records."""
+    unwritten: str = ""
+    """Of an SQL view: the error that its query raises on the present groups, whose rows the log therefore lacks."""
 
 
 class State(_StateKeywords):
@@ -69,9 +71,10 @@ class State(_StateKeywords):
     unread: dict[str, int] = {}
     """For each problem: the number of records that had it."""
 
-    def count_unread(self, problem: str) -> None:
-        """Count a record of which the view could not read something."""
-        self.unread[problem] = self.unread.get(problem, 0) + 1
+    def count_unread(self, problem: str, records: int = 1) -> None:
+        """Count records of which the view could not read something."""
+        if records:
+            self.unread[problem] = self.unread.get(problem, 0) + records
 
     def count_late(self, time_ms: int) -> None:
         """Count a record below the watermark."""
@@ -97,8 +100,9 @@ class State(_StateKeywords):
             self._why_late(): self.late,
             "the record was trimmed or lost before the view read it, or its result is too large": self.missed,
         }
-        stopped = f"{view}: it is out of date, because its query fails on newer records: "
-        return ([stopped + self.failure] if self.failure else []) + [
+        failures = {"newer records": self.failure, "its present groups": self.unwritten}
+        stopped = f"{view}: it is out of date, because its query fails on"
+        return [f"{stopped} {what}: {error}" for what, error in failures.items() if error] + [
             f"{view}: {x} (records of its source: {n:,})" for x, n in sorted(problems.items()) if n
         ]
 

@@ -19,6 +19,7 @@ from typing import Final
 MOVED: Final[dict[str, str]] = {
     "cluster.actions": "cluster.faults.actions",
     "cluster.analytics.files:text_files": "cluster.analytics.listing",
+    "cluster.analytics.main:status": "cluster.analytics.catalog:problems_in",
     "cluster.api": "cluster.actions",
     "cluster.backup": "cluster.operate.backup",
     "cluster.bench.analytics.run:Settings": "cluster.bench.analytics.run:AnalyticsBench",

@@ -112,7 +112,7 @@ def _step_at(source: Source, number: int, offset: int) -> int:
 
 def _as_records(rows: pa.Table) -> pa.Table:
     """Undo what `cluster.analytics.rows` does for SQL: it keeps bytes that are not UTF-8 in hidden columns."""
-    key, value = (pc.coalesce(rows[x].cast(pa.binary()), rows[f"_{x}"]) for x in ("key", "value"))
+    key, value = (pc.coalesce(rows[f"_{x}"], rows[x].cast(pa.binary())) for x in ("key", "value"))
     packed = rows["_headers"].to_pylist()
     headers = [[*map(tuple, msgspec.msgpack.decode(each))] if each else [] for each in packed]
     columns = [*rows.select(RECORDS.names[:4]).columns, key, value, pa.array(headers, _HEADERS)]

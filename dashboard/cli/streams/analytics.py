@@ -15,11 +15,21 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.analytics.catalog import DIRECTORY, KINDS, Catalog, Table, View, id_of
+from cluster.analytics.catalog import (
+    ARCHIVER,
+    DIRECTORY,
+    KINDS,
+    Catalog,
+    Table,
+    View,
+    id_of,
+    is_archiver_frozen,
+    problems_in,
+)
 from cluster.analytics.gaps import count_of, gap_warnings, gaps_of
 from cluster.client.types import ClientError
 from cluster.dlog.admin import Admin
-from cluster.dlog.errors import UnknownTableError
+from cluster.dlog.errors import LogError, UnknownTableError
 from cluster.spec import require_extra
 from cluster.system.exits import CommandError, Exit
 from cluster.system.text import Decoder, printable
@@ -246,14 +256,14 @@ def _command(warehouse: Warehouse, text: str, form: str) -> None:
 
 def _warn(options: Options) -> Mapping[str, str]:
     """Say if no archiver runs, or what holds it up."""
-    from cluster.analytics.main import status
-
     cluster = attach(options["cluster"])
-    problems = status(cluster.spec.data_dir / DIRECTORY)
+    problems = problems_in(cluster.spec.data_dir / DIRECTORY)
     if problems is None and not cluster.spec.has_archiver:
         note(
             "no archiver runs. Start one: raftdeck archive run; or start the cluster with --archive"
         )
+    if problems is not None and is_archiver_frozen(cluster.spec.data_dir / DIRECTORY):
+        problems[ARCHIVER] = "its process is stopped by a signal"
     for name, text in (problems or {}).items():
         note(f"{name}: {text}")
     return problems or {}
@@ -567,56 +577,59 @@ def list_views(**options: Any) -> int:
     """List the views.
 
     BEHIND counts the offsets that a view has yet to read, and LATE the records that it has dropped. MISSED
-    counts the offsets that were trimmed or lost before it came, and results of over 4 MiB.
+    counts the offsets that were trimmed or lost before it came, and results of over 4 MiB. It exits with 1 if
+    a view is broken, or the archiver has a problem.
     """
-    rows = []
     with _admin(options) as admin:
-        from cluster.analytics.views import SKEW_MS_MAX, state_of
-
-        names = {log.name for log in admin.logs()}
-        views = Catalog(admin).views()
-        queries = {view.name: view.sql for view in views if view.sql}
-        for view in views:
-            row: dict[str, Any] = {
-                "view": view.name,
-                "kind": view.kind,
-                "from": ",".join(view.logs),
-            }
-            if not names.issuperset({view.name, view.state_log, *view.logs}):
-                rows.append(row | dict.fromkeys(("behind", "late", "missed", "watermark"), "–"))
-                continue
-            state = state_of(admin, view)
-            for text in state.warnings(view.name):
-                note(f"warning: {printable(text)}")
-            is_ahead = state.watermark > 1000 * time.time() + SKEW_MS_MAX
-            if is_ahead and state.late and view.ahead_ms is None:
-                note(f"warning: {view.name}: its watermark is in the future; create the view again")
-            spans = zip(state.offsets, map(admin.offsets, view.logs), strict=True)
-            behind = sum(
-                max(0, x.stop - offsets.get(n, 0)) for offsets, own in spans for n, x in own.items()
-            )
-            watermark = (
-                time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(state.watermark // 1000))
-                if state.watermark
-                else "–"
-            )
-            rows.append(
-                row
-                | {
-                    "behind": behind,
-                    "late": state.late,
-                    "missed": state.missed,
-                    "watermark": watermark,
-                }
-            )
-    problems = _warn(options)
-    listed = [
-        row | {"sql": queries[row["view"]]} if row["view"] in queries else row for row in rows
-    ]
-    show(options, _listing(rows), views=listed, problems=problems)
+        directory = attach(options["cluster"]).spec.data_dir / DIRECTORY
+        views = Catalog(admin).listed_views()
+        found = [_view_row(admin, directory, name, view) for name, view in views.items()]
+    for text in (x for _, more in found for x in more["warnings"]):
+        note(f"warning: {printable(text)}")
+    rows = [row for row, _ in found]
+    broken = {f"view {row['view']}": more["problem"] for row, more in found if "problem" in more}
+    problems = broken | dict(_warn(options))
+    show(options, _listing(rows), views=[row | more for row, more in found], problems=problems)
     if not rows:
         note("there is no view; see: raftdeck view create --help")
     return Exit.FAILED if problems else Exit.HELD
+
+
+def _view_row(
+    admin: Admin, directory: Path, name: str, view: View | LogError
+) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return the cells of a view, and the fields that only JSON has. A broken view gets a row too."""
+    from cluster.analytics.freshness import read_view
+    from cluster.analytics.views import SKEW_MS_MAX
+
+    row: dict[str, Any] = {"view": name}
+    row |= dict.fromkeys(("kind", "from", "behind", "late", "missed", "watermark"), "–")
+    more: dict[str, Any] = {}
+    try:
+        if isinstance(view, LogError):
+            raise view
+        row |= {"kind": view.kind, "from": ",".join(view.logs)}
+        more |= {"sql": view.sql} if view.sql else {}
+        own, state, warnings = read_view(admin, directory, admin.log(name), wait_s=0)
+        if own is None:
+            raise LogError(f"its log {name} was removed; create the view again")
+    except ClientError as error:
+        return row, more | {"warnings": [f"{name}: {error}"], "problem": str(error)}
+    more["warnings"] = warnings
+    if state is None:
+        return row, more | {"problem": warnings[0].removeprefix(f"{name}: ")}
+    logs = {id_of(log): log for log in admin.logs()}
+    if not logs.keys() >= set(view.ids):
+        return row, more
+    is_ahead = state.watermark > 1000 * time.time() + SKEW_MS_MAX
+    if is_ahead and state.late and view.ahead_ms is None:
+        warnings.append(f"{name}: its watermark is in the future; create the view again")
+    spans = zip(state.offsets, (admin.offsets(logs[x]) for x in view.ids[2:]), strict=True)
+    behind = sum(max(0, x.stop - at.get(n, 0)) for at, own in spans for n, x in own.items())
+    row |= {"behind": behind, "late": state.late, "missed": state.missed}
+    if state.watermark:
+        row["watermark"] = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(state.watermark // 1000))
+    return row, more
 
 
 @verb("rm", example="raftdeck view rm sales")

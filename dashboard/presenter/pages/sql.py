@@ -100,6 +100,8 @@ def sql_page(view: View, size: Size, answer: Answer | None) -> tuple[Row, ...]:
     else:
         for text in answer.warnings[:_WARNINGS_MAX]:
             rows += paragraph(cell(f"warning: {text}"), inner, "warn")
+        if (unshown := len(answer.warnings) - _WARNINGS_MAX) > 0:
+            rows += paragraph(f"further warnings: {unshown}; raftdeck sql shows all", inner, "warn")
         room = max(1, size.height - len(rows) - 3)
         hidden = len(answer.rows) - room
         first = max(0, min(view.scroll, hidden))

@@ -16,7 +16,7 @@ import pyarrow as pa
 import pytest
 
 from cluster import Consumer, Producer, Record, TransactionalProducer, Warehouse
-from cluster.analytics import views
+from cluster.analytics import freshness, views
 from cluster.analytics.catalog import DIRECTORY, Catalog, View
 from cluster.analytics.incremental import Incremental, source_of
 from cluster.analytics.main import Work
@@ -221,13 +221,15 @@ def test_the_log_of_a_view_has_each_change_and_a_tombstone_for_a_group_that_leav
     assert "combined with --by" in said(f"view create v --sql '{query}' --by n", 2)
     said(f"view create v --sql '{query}' --column dish:text --column n:int")
     assert len(warehouse.sql("SELECT total FROM v")) == 0
+    newest = []
     for dishes in (["soup", "pizza"], ["soup"], ["soup"]):
         write_values(admin, *({"dish": x, "n": 2} for x in dishes))
         drain(work)
-    assert [x for x in records_of(admin, "v") if x[0] == b'["soup"]'] == [
-        (b'["soup"]', {"dish": "soup", "orders": 1, "total": 2}),
-        (b'["soup"]', {"dish": "soup", "orders": 2, "total": 4}),
-        (b'["soup"]', None),
+        newest.append(dict(records_of(admin, "v"))[b'["soup"]'])  # compaction takes older ones
+    assert newest == [
+        {"dish": "soup", "orders": 1, "total": 2},
+        {"dish": "soup", "orders": 2, "total": 4},
+        None,
     ]
     assert warehouse.frame("v").collect().rows() == [("pizza", 1, 2)]
     (listed,) = json.JSONDecoder().raw_decode(said("view ls --json"))[0]["views"]
@@ -273,8 +275,10 @@ def test_a_query_that_fails_on_a_record_stops_its_view_and_warns_readers(cluster
 
 @pytest.mark.long("extended")
 def test_a_query_warns_of_a_view_that_is_behind_while_no_archiver_runs(
-    cluster, admin, work, warehouse
+    cluster, admin, work, warehouse, monkeypatch
 ):
+    monkeypatch.setattr(freshness, "CATCH_UP_S", 0)
+
     def warnings():
         warehouse.sql("SELECT * FROM v")
         return warehouse.warnings
@@ -285,7 +289,7 @@ def test_a_query_warns_of_a_view_that_is_behind_while_no_archiver_runs(
     assert warning.startswith("v: it is out of date, because no archiver runs")
     with (cluster.spec.data_dir / DIRECTORY / ".lock").open("a") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)  # as an archiver does
-        assert warnings() == []
+        assert "has not caught up yet" in warnings()[0]
     assert warnings() == [warning]
     drain(work)
     assert warnings() == []
@@ -311,15 +315,15 @@ def test_windows_joins_and_views_of_them_warn_when_they_are_out_of_date(
     create_sql_view(admin, "total", "SELECT count(*) FROM v")
     assert not warnings("v")
     write(admin, orders(0, 1))
-    for name in ("v", "total"):
-        assert warnings(name).startswith(f"{name}: it is out of date, because no archiver runs")
+    assert warnings("v").startswith("v: it is out of date, because no archiver runs")
+    assert warnings("total").startswith("total: it reads the view v: it is out of date, because no")
     warehouse.frame("v")
     assert "no archiver runs" in warehouse.warnings[0]
     drain(work)
     assert not warnings("v") + warnings("total")
     admin.remove("log")
     assert "its log log was removed" in warnings("v")
-    assert "the log log of the view v was removed" in warnings("total")
+    assert "the view v: it is out of date, because its log log was removed" in warnings("total")
 
 
 @pytest.mark.long("extended")
@@ -405,3 +409,20 @@ def test_each_record_counts_once_while_nodes_are_killed(home):
 
         cluster.wait_for(have_read_all, 4 * WAIT_S)
         assert_exactly_once(admin, own, 1_200)
+
+
+@pytest.mark.parametrize(
+    "kind",
+    [
+        *(pa.timestamp(x) for x in ("s", "ms", "ns")),
+        pa.timestamp("us", "Europe/Berlin"),
+        pa.date32(),
+    ],
+    ids=str,
+)
+def test_times_at_the_ends_of_their_range_survive_the_log_of_a_view(kind):
+    most = (1 << kind.bit_width - 1) - 1
+    numbers = [0, None, most, -most - 1, most >> 8, -most >> 8, 1]
+    rows = pa.table({"at": pa.array(numbers, f"int{kind.bit_width}").cast(kind)})
+    assert typed_rows("v", pa.array(records := json_rows(rows)), rows.schema).equals(rows)
+    assert records[0].startswith(b'{"at":"1970-01-01')
