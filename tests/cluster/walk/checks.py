@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from raftdeck import FOLLOWER, Consumer, GroupConsumer, Range, TrimmedError
 
-from tests.cluster.walk import ports
+from tests.cluster.walk import ports, sql_checks
 from tests.cluster.walk.desk import TIMEOUT_S
 from wal import OsFilesystem
 from wal.policy import policy_of_text
@@ -30,6 +30,8 @@ def check_all(desk):
         check_records(desk, log)
         if log.archived:
             check_archive(desk, log)
+    if "sql" in desk.plan.features:
+        sql_checks.check_sql(desk)
 
 
 def check_knobs(desk):
@@ -70,7 +72,8 @@ def check_catalog(desk):
         return {x.name: (x.retain_s, x.retain_bytes, x.compact) for x in logs}
 
     with desk.admin() as admin:
-        found, expected = settings(admin.logs()), settings(desk.model.logs.values())
+        found = settings(admin.logs())
+    expected = settings([*desk.model.logs.values(), *desk.model.view_logs()])
     assert found == expected, f"the logs and their settings are {found}, not {expected}"
 
 
@@ -86,7 +89,8 @@ def check_archive(desk, log):
 
     with Warehouse(desk.cluster, threads=1, timeout=TIMEOUT_S) as warehouse:
         rows = warehouse.sql(f'SELECT partition, "offset", value FROM {log.name}').to_pylist()
-    log.compare("query", [((x["partition"], x["offset"]), x["value"].encode()) for x in rows])
+    texts = [((x["partition"], x["offset"]), x["value"]) for x in rows]
+    log.compare("query", [(place, log.stored_value(place, text)) for place, text in texts])
 
 
 def stop_and_check_files(desk):

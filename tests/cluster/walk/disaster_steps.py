@@ -33,7 +33,8 @@ def save_backup(desk, rng):
     losses = [x["text"] for x in summary["not_kept"] if x["kind"] != "transaction"]
     assert not losses, f"the backup has not kept: {losses}"
     counts = {x["name"]: x["records"] + x["archived_rows"] for x in summary["logs"]}
-    assert counts.keys() == desk.model.logs.keys(), f"the backup has the logs {list(counts)}"
+    expected = {*desk.model.logs, *(x.name for x in desk.model.view_logs())}
+    assert counts.keys() == expected, f"the backup has the logs {list(counts)}"
     for log in log_steps.all_logs(desk):
         count, served = counts[log.name], len(log.required("query"))
         assert count >= served, f"the backup has {count} of the {served} records of {log.name}"

@@ -62,7 +62,14 @@ def create(desk, log, copysets="partition"):
     desk.model.logs[log.name] = log
 
 
+def remove_view(desk, log, name):
+    desk.call("view", "rm", name, "--yes", "--timeout", TIMEOUT_S)
+    del log.views[name]
+
+
 def remove(desk, log):
+    for name in list(log.views):
+        remove_view(desk, log, name)
     desk.call("dlog", "rm", log.name, "--yes", "--timeout", TIMEOUT_S)
     del desk.model.logs[log.name]
 

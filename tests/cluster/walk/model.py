@@ -5,9 +5,10 @@ compaction and the archiver may or may not have removed a record yet.
 
 While syncs are off, a power cut may take changes of keys and leases, and plain records that nobody has
 read. The `adopt_*` methods judge what has survived of those, and make the model exact again. Everything
-else is always durable: the catalog, settings, trims, transactions and group offsets.
+else is always durable: the catalog, settings, trims, transactions, group offsets, views and schemas.
 """
 
+import json
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 
@@ -27,6 +28,8 @@ class Stored:
     is_durable: bool
     may_be_deleted: bool = False
     may_be_archived: bool = False
+    fields: dict | None = None
+    """Those of an Avro value."""
 
 
 @dataclass
@@ -42,10 +45,26 @@ class Log:
     records: dict[Place, Stored] = field(default_factory=dict, repr=False)
     group_offsets: dict[int, int] = field(default_factory=dict)
     """For each partition, the offset after the last record that the log's group has committed."""
+    trimmed: dict[Place, Stored] = field(default_factory=dict, repr=False)
+    """A view may have counted them."""
+    views: dict[str, str] = field(default_factory=dict)
+    """The kind of each view that reads the log, by its name."""
 
     @property
     def expires(self):
         return bool(self.retain_s or self.retain_bytes)
+
+    @property
+    def is_whole(self):
+        """Whether a query must have every record that was ever acknowledged."""
+        self.apply_settings()
+        return not self.trimmed and not any(x.may_be_deleted for x in self.records.values())
+
+    def stored_value(self, place, text):
+        """Return the value that a query shows as `text`. It shows Avro as JSON."""
+        record = self.records.get(place)
+        is_same = record and record.fields and record.fields.items() <= json.loads(text).items()
+        return record.value if is_same else text.encode()
 
     def append(self, place, key, value, *, is_durable=True):
         last = max((x for x in self.records if x[0] == place[0]), default=(place[0], -1))
@@ -60,7 +79,7 @@ class Log:
 
     def trim(self, partition, before):
         for place in [x for x in self.records if x[0] == partition and x[1] < before]:
-            del self.records[place]
+            self.trimmed[place] = self.records.pop(place)
 
     def commit(self, places):
         for partition, offset in sorted(places):
@@ -128,12 +147,20 @@ class Model:
     leases: dict[str, bytes] = field(default_factory=dict)
     """The key of each lease."""
     logs: dict[str, Log] = field(default_factory=dict)
+    schemas: list[tuple[int, dict]] = field(default_factory=list)
+    """The id and the schema of each version in the registry."""
     has_open_transaction: bool = False
     partition_ids: set[int] = field(default_factory=set)
     """Those of removed and lost logs too."""
     durable: "Model | None" = None
     """The keys and leases when syncs went off. None: everything is durable."""
     unsynced_writes: list[tuple[bytes, bytes | None]] = field(default_factory=list)
+
+    def view_logs(self):
+        """Return the logs that belong to views. Only one that has groups is compacted."""
+        views = [pair for log in self.logs.values() for pair in log.views.items()]
+        results = [Log(name, compact=kind != "copies") for name, kind in views]
+        return results + [Log(f"{name}.state") for name, _ in views]
 
     def write(self, pairs):
         """Put keys, or delete those whose value is None."""

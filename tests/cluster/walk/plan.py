@@ -16,6 +16,7 @@ from tests.cluster.walk import (
     log_steps,
     node_steps,
     power_steps,
+    sql_steps,
     trouble_steps,
 )
 from tests.cluster.walk import disaster_steps as disasters
@@ -28,6 +29,7 @@ SERVICES = {
     "etcd": ("--etcd", "--etcd-port", 0),
     "kafka": ("--kafka", "--kafka-port", 0),
     "archive": ("--archive",),
+    "sql": ("--archive", "--flight", "--flight-port", 0, "--registry", "--registry-port", 0),
 }
 
 
@@ -60,6 +62,10 @@ def has_lasting_logs(desk):
     return any(not x.expires and not x.archiver_trims for x in all_logs(desk))
 
 
+def needs_view(desk):
+    return sql_steps.viewable_logs(desk) and not sql_steps.viewed_logs(desk)
+
+
 def is_unsynced(desk):
     return bool(desk.model.durable)
 
@@ -69,6 +75,9 @@ POWER = "power"
 
 ENGINE_CHANGES = "engines"
 """Every fourth seed has it."""
+
+SQL = "sql"
+"""Views, Flight and the schema registry. Every fifth seed has it."""
 
 STEPS = (
     Step(compare_with_model, 1),
@@ -92,6 +101,12 @@ STEPS = (
     Step(log_steps.abandon_transaction, 2, "transactions", all_logs),
     Step(log_steps.consume_in_group, 3, "groups", all_logs),
     Step(log_steps.archive_log, 2, "archive", archivable_logs),
+    Step(sql_steps.create_view, 2, SQL, sql_steps.viewable_logs),
+    Step(sql_steps.create_view, 20, SQL, needs_view),
+    Step(sql_steps.remove_view, 0.5, SQL, sql_steps.viewed_logs),
+    Step(sql_steps.produce_avro, 2, SQL, all_logs),
+    Step(sql_steps.disturb_archiver, 2, SQL, sql_steps.viewed_logs),
+    Step(sql_steps.touch_own_logs, 1, SQL, sql_steps.viewed_logs),
     Step(node_steps.take_node_away, 2, "outages", has_three_nodes),
     Step(node_steps.resize, 3, "members"),
     Step(node_steps.replace_nodes, 2, "members"),
@@ -117,7 +132,7 @@ STEPS = (
     Step(power_steps.cut_some_or_all, 2, POWER),
 )
 FEATURES = tuple(
-    dict.fromkeys(x.feature for x in STEPS if x.feature not in (None, POWER, ENGINE_CHANGES))
+    dict.fromkeys(x.feature for x in STEPS if x.feature not in (None, POWER, ENGINE_CHANGES, SQL))
 )
 
 METADATA_STEPS = (log_steps.toggle_retention, log_steps.archive_log, node_steps.resize)
@@ -125,6 +140,7 @@ METADATA_STEPS = (log_steps.toggle_retention, log_steps.archive_log, node_steps.
 EXPOSED_STEPS = (
     *(node_steps.resize, node_steps.replace_nodes, knob_steps.switch_syncs_on),
     engine_steps.change_engine,
+    *(sql_steps.create_view, sql_steps.produce_avro),
     *(log_steps.consume_in_group, log_steps.commit_transaction, log_steps.archive_log),
     *(log_steps.trim_log, log_steps.compact_log, log_steps.seal_log, log_steps.remove_log),
 )
@@ -141,6 +157,8 @@ class Plan:
             self.features = [*(x for x in self.features if x != "full-disk"), POWER]
         if seed % 4 == 3:
             self.features.append(ENGINE_CHANGES)
+        if seed % 5 == 3:
+            self.features.append(SQL)
         self.engine = rng.choice(ENGINES)
         if seed in BADGER_SEEDS:
             self.engine = "badger"

@@ -1,4 +1,4 @@
-"""Requests through etcd's and Kafka's ports. A port may refuse one during an election, so all retry."""
+"""Requests through the ports of etcd, Kafka, Flight and the registry. One may fail during an election, so most retry."""
 
 import base64
 import http.client
@@ -31,6 +31,29 @@ def etcd_keys(desk):
     items = etcd_on_all_keys(desk, "range").get("kvs", [])
     found = {base64.b64decode(x["key"]): base64.b64decode(x.get("value", "")) for x in items}
     return {key: value for key, value in found.items() if not key.startswith(LOAD_PREFIX)}
+
+
+def registry(desk, method, path, body=None):
+    def ask():
+        address = desk.cluster.registry_url().removeprefix("http://")
+        with closing(http.client.HTTPConnection(address, timeout=TIMEOUT_S)) as link:
+            headers = {"Content-Type": "application/json"}
+            link.request(method, path, body and json.dumps(body), headers)
+            reply = link.getresponse()
+            if reply.status >= http.HTTPStatus.INTERNAL_SERVER_ERROR:
+                raise http.client.HTTPException(reply.read())
+            assert reply.status == http.HTTPStatus.OK, f"{method} {path}: {reply.read()}"
+            return json.loads(reply.read())
+
+    return desk.retry(f"the registry's {path}", ask, (OSError, http.client.HTTPException))
+
+
+def flight_table(desk, ticket):
+    from pyarrow import flight  # slow to import, and most walks have no SQL
+
+    options = flight.FlightCallOptions(timeout=TIMEOUT_S)
+    with flight.connect(desk.cluster.flight_url()) as client:
+        return client.do_get(flight.Ticket(json.dumps(ticket)), options).read_all()
 
 
 def set_kafka_retention(desk, log):

@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 
 from tests.cluster.walk import disk
-from tests.cluster.walk.plan import FEATURES, POWER, Plan
+from tests.cluster.walk.plan import FEATURES, POWER, SQL, Plan
 from tests.support.paths import ROOT
 
 STEPS = 30
@@ -47,7 +47,7 @@ def main():
         "--feature",
         action="append",
         default=[],
-        choices=(*FEATURES, POWER),
+        choices=(*FEATURES, POWER, SQL),
         help="skip the seeds that lack this feature; can be repeated",
     )
     options = parser.parse_args()
