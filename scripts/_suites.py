@@ -1,7 +1,7 @@
 """The long suites: what each one tests, and which of them guard a promise and so run in CI."""
 
 GUARDS = {
-    "extended": "the slower tests of every part, and the core of guests, manual and packaging",
+    "extended": "the slower tests of every part, and the core of guests, lessons and packaging",
     "crashes": "kills of all nodes, power cuts, restarts, damaged and full disks, backups",
     "faults": "every fault on real processes, frozen leaders, changes of members",
     "etcd": "etcd's API under faults, and the comparison with a real etcd",
@@ -9,6 +9,7 @@ GUARDS = {
     "dlog": "the distributed log and its transactions",
     "walk": "an operator's actions in a seeded random order, compared with a model",
     "servers": "the real etcd and the real Kafka as nodes; scripts/servers provides them",
+    "pages": "the commands of the README and of every page that needs no large download, and mypy on the examples",
 }
 
 OTHERS = {

@@ -1,6 +1,6 @@
 """The README and the pages in docs/, followed word for word, each in a copy of the checkout.
 
-They are the long suite `manual`. CI follows the README and the pages in `CORE`.
+They are the long suite `manual`. CI runs them as the suite `pages`, without those in `LARGE_DOWNLOADS`.
 tests/repo/pages.py says what counts as a step, and when an output matches.
 """
 
@@ -21,11 +21,10 @@ from tests.support.reader import (
     exit_code_of,
     pattern_of,
 )
-from tests.support.suites import core_in_ci
 
 pytestmark = pytest.mark.process
 
-CORE = [ROOT / "docs" / x for x in ("tutorial.md", "how-to/checking.md", "how-to/wal-tools.md")]
+LARGE_DOWNLOADS = {"engines.md": "Badger's Go modules", "kubernetes.md": "kube-apiserver"}
 RUN = ROOT / "docs/how-to/run.md"
 """Its examples need Go, Java and Node.js, so test_run_page.py follows them one by one."""
 SERVERS = {
@@ -51,13 +50,13 @@ def has_work(page: Path) -> bool:
     return any(isinstance(step, Block) or step.is_run for step in steps)
 
 
-@pytest.mark.long("manual", "extended")
+@pytest.mark.long("manual", "pages")
 def test_every_command_does_what_the_readme_says(person: Person) -> None:
     assert has_work(PAGES[0])
     person.follows(PAGES[0].read_text(encoding="utf-8"))
 
 
-@pytest.mark.long("manual", "extended")
+@pytest.mark.long("manual", "pages")
 def test_the_example_that_launches_a_cluster_works_twice(person: Person) -> None:
     page = (ROOT / "docs" / "how-to" / "operate.md").read_text(encoding="utf-8")
     (example,) = [step for step in steps_of(page) if isinstance(step, Block)]
@@ -65,7 +64,7 @@ def test_the_example_that_launches_a_cluster_works_twice(person: Person) -> None
     person.uses(example)
 
 
-@pytest.mark.long("manual", "extended")
+@pytest.mark.long("manual", "pages")
 def test_the_examples_of_the_log_work_twice_in_one_directory(person: Person) -> None:
     for name in ("how-to/write-ahead-log.md", "explanation/wal.md"):
         for step in steps_of((ROOT / "docs" / name).read_text(encoding="utf-8")):
@@ -79,7 +78,11 @@ def test_the_examples_of_the_log_work_twice_in_one_directory(person: Person) -> 
 @pytest.mark.long("manual")
 @pytest.mark.parametrize(
     "page",
-    core_in_ci([page for page in PAGES[1:] if has_work(page) and page != RUN], CORE),
+    [
+        pytest.param(page, marks=[] if page.name in LARGE_DOWNLOADS else pytest.mark.long("pages"))
+        for page in PAGES[1:]
+        if has_work(page) and page != RUN
+    ],
     ids=name_of,
 )
 def test_every_command_does_what_the_page_says(page: Path, request: pytest.FixtureRequest) -> None:
@@ -88,7 +91,7 @@ def test_every_command_does_what_the_page_says(page: Path, request: pytest.Fixtu
     request.getfixturevalue("person").follows(page.read_text(encoding="utf-8"))
 
 
-@pytest.mark.long("manual")
+@pytest.mark.long("manual", "pages")
 @pytest.mark.parametrize(
     "page",
     [

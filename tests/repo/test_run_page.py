@@ -21,6 +21,7 @@ def section(title):
     return found
 
 
+@pytest.mark.long("pages")
 def test_the_example_for_node_passes_alone_and_in_the_job_for_ci(person):
     if not shutil.which("node"):
         pytest.skip("not installed: node")
