@@ -24,6 +24,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 import tantivy
 
+from cluster.analytics import overflow
 from cluster.analytics.catalog import (
     DIRECTORY,
     HIDDEN,
@@ -33,10 +34,12 @@ from cluster.analytics.catalog import (
     id_of,
 )
 from cluster.analytics.clauses import Use, strings_in, uses_in
+from cluster.analytics.depth import check_depth
 from cluster.analytics.files import Files, quoted, remove_stale
 from cluster.analytics.freshness import read_view
 from cluster.analytics.listing import beside_parquet, parquet_files, skipped_warnings, text_files
 from cluster.analytics.parquet_files import widened_table
+from cluster.analytics.results import coerced_schema
 from cluster.analytics.rows import UNREAD, Unread, schema_of, with_columns
 from cluster.analytics.s3 import explained, is_address, s3_table
 from cluster.analytics.segments import (
@@ -111,16 +114,10 @@ def plan(
     only: Container[str] | None = None,
 ) -> datafusion.DataFrame:
     """Plan a query that only reads. An unknown table may be a file; `only` limits that to some names."""
-    reading = (
-        datafusion.SQLOptions()
-        .with_allow_ddl(False)
-        .with_allow_dml(False)
-        .with_allow_statements(False)
-    )
     tried: set[str] = set()
     while True:
         try:
-            return context.sql_with_options(query, reading)
+            return context.sql_with_options(query, overflow.READING)
         except Exception as error:  # DataFusion raises plain exceptions
             missing = _NOT_FOUND.search(str(error))
             if (
@@ -232,7 +229,7 @@ class Warehouse(Closing):
             def batches() -> Iterator[pa.RecordBatch]:
                 with _as_query_error(()):
                     for part in parts:
-                        yield part.to_pyarrow().cast(schema)
+                        yield part.to_pyarrow().rename_columns(schema.names).cast(schema)
 
             yield pa.RecordBatchReader.from_batches(schema, batches())
 
@@ -240,6 +237,7 @@ class Warehouse(Closing):
     def execute(self, query: str) -> Iterator[tuple[pa.Schema, datafusion.RecordBatchStream]]:
         """Yield the engine's own stream. The Flight port awaits it, so that it can cancel a query."""
         check_type("query", query, str, "a str")
+        check_depth(query)
         logs = self._logs() if self._connection and not self._reads_only_files(query) else {}
         query, uses = uses_in(query, logs)
         context, self.warnings = _plain_engine(self._threads, spills=not self._only_logs), []
@@ -252,7 +250,10 @@ class Warehouse(Closing):
             with _as_query_error(logs):
                 only = () if self._only_logs else None
                 frame = plan(query, context, self._files, self.warnings, only=only)
-                schema, parts = frame.schema(), frame.execute_stream()
+                declared = frame.schema()
+                if (text := overflow.checked(query, context, self.warnings)) != query:
+                    frame = context.sql_with_options(text, overflow.READING)
+                schema, parts = coerced_schema(context, frame, declared), frame.execute_stream()
             if not schema.names:
                 raise QueryError("the query has no columns; begin it with SELECT")
             yield schema, parts
@@ -449,7 +450,7 @@ def _as_query_error(logs: Sequence[str] | dict[str, LogSpec]) -> Iterator[None]:
         raise
     except Exception as error:  # DataFusion raises plain exceptions
         text = str(error).removeprefix("DataFusion error: ").replace("datafusion.public.", "")
-        text = explained(text)
+        text = overflow.explained(explained(text))
         if "table" in text and "not found" in text:
             names = ", ".join(x if x.islower() and x.isidentifier() else f'"{x}"' for x in logs)
             advice = f"No log and no file has this name; the logs are: {names or 'none'}"

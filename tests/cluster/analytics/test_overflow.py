@@ -1,0 +1,117 @@
+"""Arithmetic gives the exact result or an error, with the names and types that the engine gives it."""
+
+from __future__ import annotations
+
+from datetime import date, timedelta
+from decimal import Decimal
+
+import datafusion
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from cluster.analytics.warehouse import Warehouse
+from cluster.dlog.errors import QueryError
+
+MAX, MIN = 2**63 - 1, -(2**63)
+ROWS = {
+    "id": [1, 2],
+    "big": [MAX, MAX - 1],
+    "low": [MIN, MIN],
+    "limit": [MAX, 0],
+    "i8": pa.array([127, -128], pa.int8()),
+    "u64": pa.array([2**64 - 1, 1], pa.uint64()),
+    "f": [0.25, 1.5],
+    "huge": pa.array([Decimal(10**38 - 1)] * 2, pa.decimal128(38, 0)),
+    "narrow": pa.array([Decimal(10**9 - 1)] * 2, pa.decimal32(9, 0)),
+    "span": pa.array([MAX, MAX], pa.duration("ns")),
+    "day": [date(2026, 1, 1), date(2026, 1, 3)],
+}
+
+
+@pytest.fixture(scope="module")
+def path(tmp_path_factory):
+    pq.write_table(pa.table(ROWS), path := tmp_path_factory.mktemp("ends") / "t.parquet")
+    return path
+
+
+def answer(path, query):
+    with Warehouse(threads=1) as warehouse:
+        return warehouse.sql(query.replace("@", f"'{path}'")), warehouse.warnings
+
+
+@pytest.mark.parametrize(
+    "expression",
+    [
+        "big + 1", "low - 1", "big * 2", "-low", "-i8", "i8 * i8", "u64 + u64", "u64 - u64 - u64",
+        "9223372036854775807 + 1", "limit + 1", "big::BIGINT+1", "abs(low)", "low / -1",
+        "sum(big)", "sum(u64)", "sum(DISTINCT big)", "sum(big) FILTER (WHERE id > 0)",
+        "sum(big ORDER BY id)", "sum(big) OVER (ORDER BY id ROWS 1 PRECEDING)", "sum(huge)",
+        "sum(span)", "day + big", "(day - DATE '2000-01-01') * big", "[big][1] + 1",
+        "(SELECT max(big) FROM @) + 1", "CASE WHEN id > 0 THEN big END + 1", "big" + " + id" * 60,
+    ],
+)  # fmt: skip
+def test_a_result_beyond_its_type_is_an_error(path, expression):
+    with pytest.raises(QueryError, match=r"(?i)overflow|too large"):
+        answer(path, f"SELECT {expression} FROM @")
+
+
+@pytest.mark.parametrize(
+    ("query", "values"),
+    [
+        ("SELECT big - 1 + 1 FROM @", [MAX, MAX - 1]),
+        ("SELECT sum(CAST(big AS DECIMAL(38, 0))) FROM @", [2 * MAX - 1]),
+        ("SELECT sum(x) FROM (SELECT big x FROM @ UNION ALL SELECT low FROM @)", [-3]),
+        ("SELECT sum(narrow) FROM @, range(3)", [6 * (10**9 - 1)]),
+        ("SELECT avg(span) = max(span) FROM @", [True]),
+        ("SELECT sum(CASE WHEN id = 1 THEN 0 ELSE f END) FROM @", [1.5]),
+        ("SELECT CASE WHEN id = 1 THEN 0 ELSE f END FROM @", [0, 1.5]),
+        ("SELECT x + 1 FROM (SELECT 1 x UNION ALL SELECT 2.5) ORDER BY 1", [2, 3.5]),
+        ("SELECT sum(day::TIMESTAMP - TIMESTAMP '2026-01-01') FROM @", [timedelta(2)]),
+    ],
+)
+def test_a_result_within_its_type_is_exact(path, query, values):
+    table, warnings = answer(path, query)
+    assert (table[0].to_pylist(), warnings) == (values, [])
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "SELECT id+1, -id*2, id - -1 x, 2*(id+f), .5*id, 1e+1-id, id%2+id/2 FROM @",
+        "SELECT (t.id + 1) * 2 k, sum(i8) FROM @ t GROUP BY id + 1 HAVING sum(i8) * 2 < 999 ORDER BY 1",
+        "SELECT DISTINCT id + 1 k FROM @ ORDER BY k LIMIT 1 + 1",
+        "SELECT f * 2 AS id FROM @ WHERE id + 1 > 0 ORDER BY id + 1",
+        'SELECT "sum(t.id)" > 0 FROM (SELECT sum(id) AS "sum(t.id)" FROM @ t)',
+        "SELECT t.*, count(*) OVER w * 2 FROM (SELECT id FROM @) t WINDOW w AS (ORDER BY id + 1)",
+        "SELECT day + 1, day + INTERVAL '1' DAY - day a, extract(year FROM day) - 1 b FROM @",
+        "SELECT id::DOUBLE PRECISION * id, 'a' || (id * 2) a, id & 1 + 2 b FROM (SELECT 1 id) WHERE false",
+        "SELECT id FROM @ a WHERE EXISTS (SELECT 1 FROM @ b WHERE b.id = a.id + 1)",
+        "WITH RECURSIVE r AS (SELECT 1 n UNION ALL SELECT n + 1 FROM r WHERE n < 3) SELECT sum(n) FROM r",
+        "SELECT value * 2 FROM range(1, (1 + 1) * 2)",
+        "SELECT unnest([1, 2]) + 1, {'a': id}['a'] * 2 FROM @",
+        "SELECT avg(CAST(id AS DECIMAL(38, 2))), sum(CAST(f AS DECIMAL(30, 2))) FROM @",
+    ],
+)  # fmt: skip
+def test_the_check_changes_no_name_type_or_value(path, query):
+    context = datafusion.SessionContext(datafusion.SessionConfig().with_target_partitions(1))
+    context.register_parquet(f'"{path}"', path)
+    wanted = context.sql(query.replace("@", f"'{path}'")).to_arrow_table()
+    table, warnings = answer(path, query)
+    assert (table.to_pydict(), table.schema.types, warnings) == (
+        wanted.to_pydict(),
+        wanted.schema.types,
+        [],
+    )
+
+
+@pytest.mark.parametrize(
+    ("query", "warning"),
+    [
+        ("SELECT sum(INTERVAL '1 hour')", "not checked for overflow"),
+        ("SELECT 18446744073709551617", "18446744073709551617 is rounded"),
+        (f"VALUES {'(1), ' * 6}(abs({MAX}) + 1)", "cannot be checked for overflow"),
+    ],
+)
+def test_what_cannot_be_checked_gets_a_warning(path, query, warning):
+    assert warning in answer(path, query)[1][0]
