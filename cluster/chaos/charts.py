@@ -13,6 +13,7 @@ from typing import Final
 from cluster.chaos.evidence import CommandRecord
 from cluster.chaos.last_reads import is_change
 from cluster.chaos.result import RunResult
+from cluster.chaos.workloads.messages import without_code
 from cluster.check.history import Status
 from cluster.check.report.explanations import Explanation
 from cluster.check.report.setting import FaultSpan, Setting
@@ -297,4 +298,9 @@ def setting_of_run(result: RunResult) -> Setting:
         states = evidence.samples[place - 1].states if place else {}
         return evidence.names.join(node for node, state in states.items() if state == "leader")
 
-    return Setting(Axis(seconds), faults, leaders_at=leaders_at)
+    return Setting(
+        Axis(seconds),
+        faults,
+        leaders_at=leaders_at,
+        error_text=str if result.profile.names_error_codes else without_code,
+    )

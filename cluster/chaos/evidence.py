@@ -175,6 +175,8 @@ class Evidence:
     """Only a crash test has it. Such a run has no cluster, and `found` has all its verdicts."""
     scope: Scope | None = field(default=None, kw_only=True)
     """None in the run of an earlier release."""
+    arguments: list[str] = field(default_factory=list, kw_only=True)
+    """The options that change a real server or its client, as a report shows them (`Profile.arguments`)."""
 
     @property
     def names(self) -> NodeNames:

@@ -9,12 +9,13 @@ from pathlib import Path
 from typing import Final
 
 from cluster.chaos.attempts import attempts_of
+from cluster.chaos.blame import blame
 from cluster.chaos.compat import keep_hint_facts
 from cluster.chaos.coverage import coverage_of, with_coverage
 from cluster.chaos.evidence import HISTORY, Evidence, read_evidence
 from cluster.chaos.findings import finding_of
 from cluster.chaos.last_reads import is_change
-from cluster.chaos.own_files import hint_at_loss, may_end_program, without_accusations
+from cluster.chaos.own_files import may_end_program, without_accusations
 from cluster.chaos.profiles import profile_of
 from cluster.chaos.result import RunResult
 from cluster.chaos.workloads.own.file import WorkloadFileError
@@ -58,7 +59,7 @@ def judge_evidence(evidence: Evidence, directory: Path, budget: Budget) -> RunRe
         _judge_history(result, budget)
     findings = result.judgement.findings
     for one in findings:
-        hint_at_loss(evidence, one)
+        blame(evidence, one)
     if evidence.faults or evidence.left_out:
         findings += _unless_attended(evidence, [_faults_struck(evidence)])
     findings[:] = result.profile.judge_nodes(evidence, result.history, findings)

@@ -6,13 +6,11 @@ power cut that is in doubt, nothing that it did is held against it.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
 from cluster.chaos.evidence import Evidence
-from cluster.check.anomalies import Failure
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.view.events import Event
 from cluster.view.faults import FaultTruth, without_duration
@@ -94,40 +92,3 @@ def cut_warnings(evidence: Evidence) -> Iterator[str]:
     for reason in list(dict.fromkeys(x for cut in cuts for x in cut.missed))[:_REASONS_MAX]:
         nodes = evidence.names.join(sorted({cut.node for cut in cuts if reason in cut.missed}))
         yield f"warning: the power cuts did not reach all data of {nodes}: {reason}"
-
-
-def _last_kept_s(finding: Finding) -> float:
-    """Return when the first lost write of a finding was last known to exist; infinity without one."""
-    first = finding.anomalies[0] if isinstance(finding, Failure) and finding.anomalies else None
-    if first is None or not (first.between or (first.name == "lost" and first.operations[1:])):
-        return math.inf
-    call_ns = (first.between or first.operations)[0].call_ns
-    return math.inf if call_ns is None else call_ns / 1e9
-
-
-def hint_at_loss(evidence: Evidence, finding: Finding) -> None:
-    """Begin the hint of a failed check of the history with the last cut before it that lost data.
-
-    For a lost write it is the first cut after that write, because the read that misses it can be much later.
-    """
-    culprits = finding.facts.get("culprits", ())
-    failed_s = max((one.get("call_ns") or 0 for one in culprits), default=0) / 1e9 or math.inf
-    losses = [
-        (at_s, cut.lost_bytes, cut)
-        for fault in evidence.faults.values()
-        for cut in fault.own_files
-        if (cut.lost_bytes or cut.lost_names)
-        and (at_s := evidence.at(fault.began_unix_ms)) < failed_s
-    ]
-    if finding.verdict is not Verdict.FAIL or not losses:
-        return
-    kept_s = _last_kept_s(finding)
-    first_s = min((at_s for at_s, _, _ in losses if at_s >= kept_s), default=math.inf)
-    at_s, size, cut = max((x for x in losses if x[0] <= first_s), key=lambda loss: loss[:2])
-    if size:
-        lost, synced = f"{size:,} unsynced byte{'' if size == 1 else 's'}", ""
-    else:
-        lost, synced = "an unsynced change of a file name", " the directory"
-    finding.cause = f"The cut at {at_s:.1f} s took {lost} from {evidence.names(cut.node)}."
-    other = f" If it does: {finding.advice}" if finding.advice else ""
-    finding.advice = f"Does the node sync{synced} before it answers?{other}"

@@ -72,6 +72,8 @@ class Profile:
     """Returns the faults that could not strike and need not, and a sentence that says why."""
 
     # The report.
+    arguments: Callable[[NodeProgram], list[str]] = lambda _: []
+    """Returns the options that change this program, without secrets."""
     notes: Callable[[Evidence, Sequence[Finding]], list[str]] = lambda *_: []
     """Returns what the verdict leaves out. These lines are also in results.json."""
     explain: Callable[[Evidence, Path], Cause | None] = lambda *_: None
@@ -92,6 +94,8 @@ class Profile:
     """Gets the data directory, the failures, and the time and the reason of the first."""
     names_system: bool = False
     """The line of the verdict says which system ran."""
+    names_error_codes: bool = False
+    """The user knows the error codes of Maelstrom, so the report may speak of them."""
     counts_requests: bool = False
     """Availability is the share of requests that were served, and not the share of the time with writes."""
     lists_culprits: bool = False

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.chaos.crash import text as crash_text
@@ -39,7 +40,7 @@ def as_text(result: RunResult) -> str:
             f", {result.history.count(Status.OK):,} operations, {result.availability:.0%} available"
         )
     _, spared = result.profile.spared_faults(evidence)
-    lines = [line, *result.summary, *result.notes, *filter(None, [spared])]
+    lines = [line, *result.summary, *statement(result), *result.notes, *filter(None, [spared])]
     lines += result.profile.warnings(evidence)
     if measured := result.measures:
         lines += [f"{label}: {text}" for label, text in result.profile.figures(measured).items()]
@@ -47,6 +48,23 @@ def as_text(result: RunResult) -> str:
     if result.problems:
         lines.append(f"report: {result.directory / REPORT}")
     return printable("\n        ".join(lines), keep="\n\t")
+
+
+def statement(result: RunResult) -> list[str]:
+    """Return what the run has exercised, and with which arguments of its server."""
+    lines = result.coverage.lines() if result.coverage else []
+    arguments = shlex.join(result.evidence.arguments)
+    return [*lines, f"with: {arguments}"] if arguments else lines
+
+
+def in_brief(result: RunResult) -> str:
+    """Return the verdict with only its statement."""
+    crash = result.evidence.crash
+    lines = [
+        f"{result.verdict}, seed {result.evidence.seed}",
+        *([f"tested: {crash.headline()}"] if crash else statement(result)),
+    ]
+    return printable("\n  ".join(lines), keep="\n")
 
 
 def _first_failure(result: RunResult) -> Finding | None:
@@ -131,6 +149,9 @@ def as_document(result: RunResult) -> dict[str, Any]:
         "checks": [finding.document() for finding in result.judgement.findings],
         "report": str(result.directory / REPORT),
         **result.measures,
+        **({"arguments": evidence.arguments} if evidence.arguments else {}),
+        **({"coverage": result.coverage.document()} if result.coverage else {}),
+        **({"statement": told} if (told := statement(result)) else {}),
         **({"summary": summary} if (summary := result.summary) else {}),
         **({"notes": notes} if (notes := result.notes) else {}),
         **({"command": client.words, "exit_code": client.exit_code} if client else {}),

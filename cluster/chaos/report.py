@@ -18,6 +18,7 @@ from cluster.chaos.episodes import (
 )
 from cluster.chaos.evidence import EVIDENCE, REPORT, RESULTS, SIMULATED, Evidence
 from cluster.chaos.judges import judge_directory
+from cluster.chaos.rendering import statement
 from cluster.chaos.result import RunResult
 from cluster.check.anomalies import Failure, explanation
 from cluster.check.budget import Budget
@@ -85,6 +86,7 @@ def page(result: RunResult) -> str:
         facts=facts,
         figures=_figures(result),
         summary=printable("\n".join(result.summary), keep="\n"),
+        statement=printable("\n".join(statement(result)), keep="\n"),
         hint=result.hint,
         notes=result.notes,
         checks=list(_checks(result)),
@@ -138,7 +140,7 @@ def junit(
             tag = "failure" if run["verdict"] == "fail" else "error"
             lines = [*run.get("summary", ()), *wrong]
             ElementTree.SubElement(case, tag, message=wrong[0]).text = "\n".join(lines)
-        told = [f"report: {run['report']}", *run.get("notes", ())]
+        told = [f"report: {run['report']}", *run.get("statement", ()), *run.get("notes", ())]
         ElementTree.SubElement(case, "system-out").text = "\n".join(told)
     for name, reason in left_out.items():
         case = ElementTree.SubElement(suite, "testcase", classname="raftdeck", name=name, time="0")

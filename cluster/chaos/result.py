@@ -84,7 +84,9 @@ class RunResult:
         if steps := list(dict.fromkeys(evidence.left_out)):
             more = [f"and {len(steps) - _SHOWN_MAX} more"] if steps[_SHOWN_MAX:] else []
             notes.append(f"optional steps left out: {'; '.join(steps[:_SHOWN_MAX] + more)}")
-        if self.profile.counts_requests and (others := other_outcomes(self.history)):
+        if self.profile.counts_requests and (
+            others := other_outcomes(self.history, has_codes=self.profile.names_error_codes)
+        ):
             is_free = evidence.scenario.invariants.availability_min is None and not self.problems
             notes.append(
                 f"other outcomes: {others}" + is_free * "; that is allowed, see --availability"

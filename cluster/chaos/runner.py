@@ -53,6 +53,7 @@ def run_scenario(
     evidence.notes += omissions(scenario, cluster, on)
     if cluster is not None and cluster.spec.apis:
         evidence.notes.append(ONLY_OWN_CLIENTS)
+    evidence.arguments = profile_of(scenario).arguments(program) if program else []
     evidence.save_recipe(directory, ending=profile_of(scenario).options(program) if program else ())
     if program is not None and scenario.needs_watching:
         program = program.watching(files=True)

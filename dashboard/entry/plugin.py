@@ -28,6 +28,9 @@ if TYPE_CHECKING:
 
 _DECKS: Final[dict[object, Deck]] = {}
 """The deck of each running test."""
+_PROPERTY: Final = "raftdeck"
+"""A test has it for each of its runs. Properties reach the main process of xdist, and JUnit XML."""
+_RUNS_SHOWN: Final = 20
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -74,6 +77,23 @@ def pytest_exception_interact(node: object, call: pytest.CallInfo[object]) -> No
         note_failure(_DECKS[node], call.excinfo.value)
 
 
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    """Say what each run has exercised, because a dot does not show whether a test could have failed."""
+    runs = [
+        f"{report.nodeid}: {text}"
+        for reports in terminalreporter.stats.values()
+        for report in reports
+        if isinstance(report, pytest.TestReport) and report.when == "teardown"
+        for name, text in report.user_properties
+        if name == _PROPERTY
+    ]
+    if runs[_RUNS_SHOWN + 1 :] and terminalreporter.config.getoption("verbose") <= 0:
+        runs[_RUNS_SHOWN:] = [f"and {len(runs) - _RUNS_SHOWN:,} more runs; -v shows all"]
+    if runs:
+        terminalreporter.section("raftdeck")
+        terminalreporter.write_line("\n".join(runs))
+
+
 @pytest.fixture(scope="session")
 def _raftdeck_pool(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterPool]:
     """Keep the shared cluster until pytest ends. Each worker of xdist has its own."""
@@ -106,6 +126,7 @@ def raftdeck(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deck]:
         text = f"the fixture `raftdeck` cannot work here: {'; '.join(problems)}; {REMEDY}"
         pytest.fail(text, pytrace=False)
     from cluster.chaos.evidence import REPORT
+    from cluster.chaos.rendering import in_brief
     from cluster.deck import Deck, cluster_has_passed
 
     seed, out = (request.config.getoption(f"--raftdeck-{name}") for name in ("seed", "out"))
@@ -118,6 +139,7 @@ def raftdeck(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deck]:
     deck.watches_disks = _names_disk(getattr(test, "__code__", None))
     yield deck
     del _DECKS[request.node]
+    request.node.user_properties += [(_PROPERTY, in_brief(result)) for result in deck.results]
     if request.session.testsfailed > failures:
         pool.close()
         for result in deck.results:

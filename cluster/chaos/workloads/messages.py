@@ -7,6 +7,7 @@ gets the body of the reply, None after a timeout, or ConnectionError if nothing 
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -86,6 +87,12 @@ def error_name(code: int) -> str:
     with suppress(ValueError):  # a code of the user's own has no name
         return f"error {code} ({ErrorCode(code).name.lower().replace('_', '-')})"
     return f"error {code} (user-defined)"
+
+
+def without_code(error: str) -> str:
+    """Return the error of an operation for users of a client, who need not know Maelstrom's codes."""
+    coded = re.fullmatch(r"error -?\d+ \(([a-z-]+)\)(?:: (.*))?", error, re.DOTALL)
+    return error if coded is None else coded[2] or coded[1].replace("-", " ")
 
 
 @dataclass(frozen=True, slots=True)

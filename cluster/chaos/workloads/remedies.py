@@ -20,11 +20,16 @@ _DEFAULTS: Final = (0, -1, "", ())
 
 
 def remedy(
-    finding: Finding, history: History, options: Options, *, culprit: Operation | None = None
+    finding: Finding,
+    history: History,
+    options: Options,
+    *,
+    culprit: Operation | None = None,
+    has_codes: bool = True,
 ) -> str:
     """Return what to change in a program whose history has failed; empty if nothing is known.
 
-    `culprit` is the first operation that no order explains.
+    `culprit` is the first operation that no order explains. Without `has_codes`, the advice is for a client.
     """
     is_txn = options.workload.startswith("txn-")
     if finding.verdict is not Verdict.FAIL or not (is_txn or options.workload == "lin-kv"):
@@ -33,20 +38,23 @@ def remedy(
         return ""
     for value in _read_values(history):
         if value in _DEFAULTS:
+            fix = f"answer {'null' if is_txn else 'with error 20'}. Maelstrom can overlook this"
             return (
                 f"A read returned {json.dumps(value)}, which no client writes. For a key without a value,"
-                f" answer {'null' if is_txn else 'with error 20'}. Maelstrom can overlook this."
+                f" {fix if has_codes else 'the client must return None, or null in JSON'}."
             )
     if not is_txn and culprit and culprit.f == "read" and culprit.result is None:
+        wrong = "with error 20 instead of 11. raftdeck judges error 20 like any read; Maelstrom ignores it"
         return (
             "Either a write was lost, as in a change of leader or a kill, or a node that had not seen it"
-            " answered with error 20 instead of 11. raftdeck judges error 20 like any read; Maelstrom ignores it."
+            f" answered {wrong if has_codes else 'the read'}."
         )
     if options.retries:
         return f"If the program passes without --retries, a request has taken effect twice. {HINT}"
     if "no-order" in finding.facts.get("anomalies", ()):
+        unlike = ", which Maelstrom does not. If your program" if has_codes else ". If your server"
         return (
-            "raftdeck searches for a serial order, which Maelstrom does not. If your program promises"
+            f"raftdeck searches for a serial order{unlike} promises"
             " less, name its level, as in: --consistency-models read-committed"
         )
     return ""

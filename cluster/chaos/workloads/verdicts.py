@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from dataclasses import replace
 from typing import Any, Final
 
 from cluster.chaos.attempts import is_reader
 from cluster.chaos.workloads.catalog import is_file
-from cluster.chaos.workloads.messages import MALFORMED, TIMEOUT, error_name
+from cluster.chaos.workloads.messages import MALFORMED, TIMEOUT, error_name, without_code
 from cluster.chaos.workloads.options import Options
 from cluster.chaos.workloads.own.judging import judge_by_file
 from cluster.chaos.workloads.remedies import WHOLE_TRANSACTION, remedy
@@ -32,18 +32,26 @@ _REFUSED: Final = (
 
 
 def judge_workload(
-    history: History, options: Options, budget: Budget, *, final_s: float | None = None
+    history: History,
+    options: Options,
+    budget: Budget,
+    *,
+    final_s: float | None = None,
+    has_codes: bool = True,
 ) -> Judgement:
     """Return all findings on a history. If the budget runs out, the data type's finding is unknown.
 
     The final requests begin at `final_s`. They are repeated until they succeed, so availability leaves them out,
     as it does the clients that only read.
-    Raises `WorkloadFileError` for a mistake in a user's workload.
+    Only with `has_codes` do the findings speak of Maelstrom. Raises `WorkloadFileError` for a mistake in a user's workload.
     """
     replies = _replies(history)
     if replies.verdict is Verdict.FAIL and options.workload.startswith("txn-"):
         replies.advice = WHOLE_TRANSACTION
-    findings = [replies, _availability(history, options.availability, final_s)]
+    findings = [
+        replies,
+        _availability(history, options.availability, final_s, str if has_codes else without_code),
+    ]
     try:
         if is_file(options.workload):
             judgement = judge_by_file(history, options.workload, budget)
@@ -62,7 +70,7 @@ def judge_workload(
         findings.insert(0, _writes_read(history))
     for finding in judgement.findings:
         blamed = culprit if "culprits" in finding.facts else None
-        finding.advice = remedy(finding, history, options, culprit=blamed)
+        finding.advice = remedy(finding, history, options, culprit=blamed, has_codes=has_codes)
     judgement.findings += findings
     return judgement
 
@@ -123,7 +131,9 @@ def _is_served(op: Operation) -> bool:
     return op.status is Status.OK or (op.f == "cas" and (op.error or "").startswith(_REFUSED))
 
 
-def _availability(history: History, demanded: float | None, final_s: float | None) -> Finding:
+def _availability(
+    history: History, demanded: float | None, final_s: float | None, worded: Callable[[str], str]
+) -> Finding:
     """Check the share of served operations, and that each kind of operation was seen to work."""
     by_f: dict[str, list[Operation]] = {}
     for op in history.operations:
@@ -148,7 +158,9 @@ def _availability(history: History, demanded: float | None, final_s: float | Non
     }
     reason = f"{facts['served']:,} of {count:,} requests were served ({int(share * 1000) / 10:g}%)"
     if demanded is not None and share < demanded and unserved:
-        text = f"{reason}, but --availability demands {demanded * 100:g}%; {_errors(unserved)}"
+        text = (
+            f"{reason}, but --availability demands {demanded * 100:g}%; {_errors(unserved, worded)}"
+        )
         return failure(
             _NAME, [Anomaly("unavailable", text, unserved[:5])], facts, topic=Topic.SERVICE
         )
@@ -158,7 +170,7 @@ def _availability(history: History, demanded: float | None, final_s: float | Non
             text = f"the node does not implement `{f}`"
             return failure(_NAME, [Anomaly("not-supported", text, ops[:1])], facts)
     if idle or not count:
-        lines = [f"no `{f}` succeeded: {_errors(ops)}" for f, ops in idle.items()]
+        lines = [f"no `{f}` succeeded: {_errors(ops, worded)}" for f, ops in idle.items()]
         return Finding(
             _NAME, Verdict.UNKNOWN, (lines or ["no request was sent"])[0], lines[1:], facts
         )
@@ -167,24 +179,32 @@ def _availability(history: History, demanded: float | None, final_s: float | Non
     return Finding(_NAME, Verdict.PASS, reason, [], facts)
 
 
-def other_outcomes(history: History) -> str:
+def other_outcomes(history: History, *, has_codes: bool = True) -> str:
     """Say what became of the operations that are not ok, the most frequent outcome first."""
-    counts = Counter(_outcome(op) for op in history.operations if op.status is not Status.OK)
+    counts = Counter(
+        _outcome(op, has_codes=has_codes) for op in history.operations if op.status is not Status.OK
+    )
     shown = counts.most_common(_OUTCOMES_MAX)
     if rest := counts.total() - sum(count for _, count in shown):
         shown.append(("with other errors", rest))
     return ", ".join(f"{count:,} {outcome}" for outcome, count in shown)
 
 
-def _outcome(op: Operation) -> str:
+def _outcome(op: Operation, *, has_codes: bool) -> str:
     error = (op.error or TIMEOUT).partition(":")[0]
     if _is_served(op):
-        return "cas refused with error 20 or 22"
+        return (
+            "cas refused with error 20 or 22"
+            if has_codes
+            else "cas that did not find the old value"
+        )
     if error == error_name(ErrorCode.NODE_NOT_FOUND):
         return "for a node that was down"
-    return {TIMEOUT: "timed out", MALFORMED: "with a malformed reply"}.get(error, f"got {error}")
+    return {TIMEOUT: "timed out", MALFORMED: "with a malformed reply"}.get(
+        error, f"got {error if has_codes else without_code(error)}"
+    )
 
 
-def _errors(operations: list[Operation]) -> str:
+def _errors(operations: list[Operation], worded: Callable[[str], str]) -> str:
     error, count = Counter(op.error or "no reply" for op in operations).most_common(1)[0]
-    return f"{count:,} of {len(operations):,} ended with {error}"
+    return f"{count:,} of {len(operations):,} ended with {worded(error)}"

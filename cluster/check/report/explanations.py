@@ -73,7 +73,7 @@ def explain(findings: Iterable[Finding], setting: Setting) -> list[Explanation]:
         for anomaly in finding.anomalies if isinstance(finding, Failure) else ():
             is_listed = anomaly.name in kinds or len(kinds) < KINDS_MAX
             kinds.setdefault(anomaly.name if is_listed else "others", []).append(anomaly)
-        found += [_of_kind(finding.judge, *kind, setting) for kind in kinds.items()]
+        found += [_of_kind(finding, *kind, setting) for kind in kinds.items()]
         found += [] if kinds else [_of_finding(finding, setting)]
     return found
 
@@ -88,15 +88,22 @@ def _of_finding(finding: Finding, setting: Setting) -> Explanation:
     return Explanation(finding.judge, "", "", 1, known, [example], at=at_s)
 
 
-def _of_kind(judge: str, name: str, anomalies: Sequence[Anomaly], setting: Setting) -> Explanation:
+def _of_kind(
+    finding: Finding, name: str, anomalies: Sequence[Anomaly], setting: Setting
+) -> Explanation:
     # The first, one from the middle and the last say more than three neighbours.
     last = len(anomalies) - 1
     places = sorted({last * n // (EXAMPLES_MAX - 1) for n in range(EXAMPLES_MAX)})
     examples = [_example(anomalies[place], setting) for place in places]
     firsts = [one.operations[0] for one in anomalies if one.operations]
-    facts = [*(_summary(firsts, setting) if last and firsts else ()), _damage(anomalies, setting)]
-    summary = [pair for pair in facts if pair[1]]
-    return Explanation(judge, name, meaning_of(name), len(anomalies), summary, examples, anomalies)
+    facts = [("cause", finding.cause)]
+    if last and firsts:
+        when, via, nearest = _summary(firsts, setting)
+        facts += [when, via] if finding.cause else [when, via, nearest]
+    summary = [pair for pair in (*facts, _damage(anomalies, setting)) if pair[1]]
+    return Explanation(
+        finding.judge, name, meaning_of(name), len(anomalies), summary, examples, anomalies
+    )
 
 
 def _summary(operations: Sequence[Operation], setting: Setting) -> Iterator[tuple[str, str]]:
@@ -162,7 +169,7 @@ def _example(anomaly: Anomaly, setting: Setting) -> Example:
 
 def _row(op: Operation, setting: Setting, note: str) -> Row:
     span = setting.began(op), setting.ended(op)
-    text = note + described(op) + (f": {op.error:.200}" if op.error else "")
+    text = note + described(op) + (f": {setting.error_text(op.error):.200}" if op.error else "")
     cells = node_of(op), setting.leaders_at(span[0]), text, setting.near(*span)
     return Row(setting.when(*span), *map(_text, cells))
 

@@ -39,6 +39,8 @@ class Setting:
     origin_ns: int = 0
     leaders_at: Callable[[float], str] = lambda _: ""
     """Returns the nodes that led at a time; empty if that is unknown."""
+    error_text: Callable[[str], str] = str
+    """Returns the error of an operation as it is shown."""
 
     def began(self, op: Operation) -> float:
         """Return when an operation began."""

@@ -46,6 +46,7 @@ PROFILE: Final = Profile(
     draw_failure=lambda evidence, data, failed, at_s, _reason: around_operations(
         evidence, data, failed, at_s
     ),
+    names_error_codes=True,
     counts_requests=True,
     idle_links_note=" (no node sent a message over the affected links in that time)",
     diagram_notes=("The messages of clients are left out.",),

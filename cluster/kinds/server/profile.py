@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
+from itertools import pairwise
 from typing import Final
 
 from cluster.chaos.profiles import Profile
@@ -17,6 +19,9 @@ from cluster.kinds.server.settings import options_for, server_of, sized
 from cluster.local import LocalCluster
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import UsageError
+
+_SECRET: Final = re.compile(r"(?i)(passw|pass$|secret|token$|credential|jaas)")
+"""In the name of an option. Reports travel further than command lines, as into the logs of CI."""
 
 
 def _fit(scenario: Scenario, program: NodeProgram | None, cluster: LocalCluster | None) -> Scenario:
@@ -39,11 +44,31 @@ def _options(program: NodeProgram) -> list[str]:
     return [*(client.flags if client else ()), *(options_for(server) if server else ())]
 
 
+def _arguments(program: NodeProgram) -> list[str]:
+    words = _options(program)
+    end = words.index("--") if "--" in words else len(words)
+    words = [x for x in words[:end] if x.startswith(("--client-option=", "--property="))] + words[
+        end:
+    ]
+    return [_masked(before, word) for before, word in pairwise(["", *words])]
+
+
+def _masked(before: str, word: str) -> str:
+    if before.startswith("-") and "=" not in before and _SECRET.search(before) and word[:2] != "--":
+        return "***"
+    parts = word.split("=")
+    for at, name in enumerate(parts[:-1], 1):
+        if _SECRET.search(name):
+            return "=".join([*parts[:at], "***"])
+    return re.sub(r"(://[^/:@]*:)[^/]+@", r"\1***@", word)
+
+
 _OWN_CLIENTS: Final = Profile(
     inspector=ServerInspector,
     fit=_fit,
     settings={"etcd_port": 0, "kafka_port": 0},
     options=_options,
+    arguments=_arguments,
     measures_processes=False,  # they are the hosts
     judge_nodes=lambda _evidence, _history, findings: (
         findings

@@ -88,7 +88,7 @@ class GuestProfile:
         """Return a run as a campaign counts it."""
         if (failure := run.failure) is not None:
             option = f" {self.options(*self.flags)}"
-            return SeedFailure(seed, failure.kind, failure.text, failure.at_ns, option)
+            return SeedFailure(seed, failure.kind, str(failure), failure.at_ns, option)
         return WorldResult(
             run.operations, run.acked, run.indefinite, len(run.struck), run.steps, run.steps,
             run.elections, virtual_ns=run.virtual_ns,
@@ -163,8 +163,8 @@ def confirmed(profile: GuestProfile, plan: GuestPlan, run: GuestOutcome) -> Gues
     parted = parting(plan, second, third)
     if not parted and run.resets:
         return replace(second, warnings=[*second.warnings, _LEAK])
-    text = f"{run.failure.text}\nThis cannot be repeated, because {parted or _ONE_OF_THREE}"
-    return replace(run, failure=replace(run.failure, kind=NOT_DETERMINISTIC, text=text))
+    text = f"{run.failure}\nThis cannot be repeated, because {parted or _ONE_OF_THREE}"
+    return replace(run, failure=replace(run.failure, kind=NOT_DETERMINISTIC, text=text, advice=""))
 
 
 def parting(plan: GuestPlan, first: GuestOutcome, second: GuestOutcome) -> str:

@@ -17,7 +17,7 @@ from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.chaos.workloads.base import Client, Exchange, Pause
 from cluster.chaos.workloads.guest.lin_kv import LinKv
 from cluster.chaos.workloads.messages import MessageWorkload
-from cluster.chaos.workloads.sessions import ONCE
+from cluster.chaos.workloads.sessions import HINT, ONCE
 from cluster.sim.guests.context import Run
 from cluster.sim.guests.outcome import Sent
 from cluster.sim.guests.post import Post
@@ -120,7 +120,7 @@ class Clients:
         if (waiting := self._open.pop(key, None)) is not None:
             self._resume(*waiting, reply)
             if self._sessions is not None and self._sessions.wrong:
-                self._run.fail(ONCE, self._sessions.wrong)
+                self._run.fail(ONCE, self._sessions.wrong, advice=HINT)
 
     def _resume(self, client: Client, routine: Exchange, reply: Body | Exception | None) -> None:
         try:

@@ -61,9 +61,9 @@ class Run:
             self.guesses.sent(sent, dest)
         return sent
 
-    def fail(self, kind: str, text: str) -> NoReturn:
+    def fail(self, kind: str, text: str, *, advice: str = "") -> NoReturn:
         """End the run with a failure."""
-        self.outcome.failure = GuestFailure(kind, text, self.heap.now)
+        self.outcome.failure = GuestFailure(kind, text, self.heap.now, advice=advice)
         raise RunEndedError
 
     def blame(self, mistake: Mistake) -> NoReturn:

@@ -31,6 +31,8 @@ LATE_NS: Final = 50 * MS
 _DYING_NS: Final = 5 * MS
 _TYPES_MAX: Final = 4
 _OF_ONE_STEP: Final = ("no crash", "hang", "protocol")
+_OF_ITS_OWN: Final = ("vote", "cut", "undo", "commit")
+"""An odd change of these is told as one of "its" vote, log or commit index."""
 _FAULTS: Final = {
     FaultKind.CRASH: "{who} {are} killed",
     FaultKind.POWER: "The power of {who} fails",
@@ -71,6 +73,10 @@ class Sentence:
     term: int = 0
     repeats: list[Sentence] = field(default_factory=list)
     """Later sentences that a short story folds into this one."""
+    candidate: str = field(default="", kw_only=True)
+    """For a vote: who gets it."""
+    has_pronoun: bool = field(default=False, kw_only=True)
+    """It says "it" or "its", so it cannot be about several nodes."""
 
     def __str__(self) -> str:
         verb, _, rest = self.text.partition(" ")
@@ -195,8 +201,7 @@ class Narrator:
     def _step(self, step: Step) -> None:
         node, cause = self._nodes[step.node], step.cause
         if node.latest and node.latest.life != step.life:
-            self._say(step, Weight.ROUTINE, "start", "starts again")
-            node.start = self.sentences[-1]
+            node.start = self._say(step, Weight.ROUTINE, "start", "starts again")
         node.latest = step
         synced: list[Step] = []
         if cause and cause.sender:
@@ -266,7 +271,7 @@ class Narrator:
             if topic == "win" and new.term > old.term and origin and not cause and node.heard_ns:
                 self._say(
                     step, Weight.ODD, topic, f"{text} on a tick, without having been its candidate"
-                )
+                ).has_pronoun = True
                 continue
             if new.role == "leader" and topic in ("win", "commit"):
                 reasons, node.heard = self._counted(node, topic, cause), []
@@ -281,7 +286,8 @@ class Narrator:
                     for at, each in enumerate(reasons)
                 )
                 causes = [each.cause for each in reasons if each.cause]
-                self._say(step, Weight.ODD if is_odd else weight, topic, text + got, *causes)
+                said = self._say(step, Weight.ODD if is_odd else weight, topic, text + got, *causes)
+                said.has_pronoun = weight is Weight.ODD and topic in _OF_ITS_OWN
             else:
                 self._say(step, weight, topic, text)
         if (old.role, old.term) != (new.role, new.term):
@@ -321,11 +327,12 @@ class Narrator:
             words += f" (sent at {clock(sent.at_ns)})"
         return words
 
-    def _say(self, step: Step, weight: Weight, topic: str, text: str, *shown: Sent) -> None:
-        who, term = [self._names(step.node)], self._nodes[step.node].status.term
-        self.sentences.append(
-            Sentence(step.at_ns, weight, topic, who, text, step, list(shown), term)
-        )
+    def _say(self, step: Step, weight: Weight, topic: str, text: str, *shown: Sent) -> Sentence:
+        who, status = [self._names(step.node)], self._nodes[step.node].status
+        said = Sentence(step.at_ns, weight, topic, who, text, step, list(shown), status.term)
+        said.candidate = (status.vote or "") if topic == "vote" else ""
+        self.sentences.append(said)
+        return said
 
 
 def _of_role(old: _Status, new: _Status) -> Iterator[tuple[Weight, str, str]]:

@@ -67,6 +67,10 @@ class GuestFailure:
     text: str
     at_ns: int
     finding: Finding | None = None
+    advice: str = field(default="", kw_only=True)
+
+    def __str__(self) -> str:
+        return f"{self.text}\nhint: {self.advice}" if self.advice else self.text
 
 
 @dataclass(slots=True)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator
+from dataclasses import replace
 from typing import Any, Final
 
 from cluster.chaos.workloads.catalog import short_name
@@ -46,12 +47,12 @@ def short_story(plan: GuestPlan, run: GuestOutcome) -> list[str]:
     told += sorted({delay for each in kept for delay in _delays(each, NodeNames(plan.nodes))})
     told += [(stall.began_ns, "\n".join(stall.lines()))] if stall else []
     rows = [_row(*each) for each in sorted(told, key=lambda each: each[0])]
-    verdict, *evidence = ending(run).splitlines()
-    if any(each.topic == "answer" and each.weight is Weight.ODD for each in kept):
-        evidence = [line for line in evidence if line.startswith("hint:")]  # the rest is told
-    if causes.offences:  # a hint lists the rules that may be broken
-        evidence = [line for line in evidence if not line.startswith("hint:")]
-    lines = [f"{_title(inquiry)}; the main events:", *rows, verdict, *evidence, *causes.lines()]
+    if failure := run.failure:
+        is_told = any(each.topic == "answer" and each.weight is Weight.ODD for each in kept)
+        text = failure.text.partition("\n")[0] if is_told else failure.text
+        advice = "" if causes.offences else failure.advice  # it lists the rules that may be broken
+        run = replace(run, failure=replace(failure, text=text, advice=advice))
+    lines = [f"{_title(inquiry)}; the main events:", *rows, ending(run), *causes.lines()]
     return printable("\n".join(lines), keep="\n").splitlines()
 
 
@@ -70,10 +71,19 @@ def _sentences(inquiry: Inquiry, causes: Causes) -> list[Sentence]:
     sentences = Narrator(inquiry.plan, inquiry.run).sentences
     for node, topic, text, letter in inquiry.audit.found.deeds if _is_inferred(inquiry) else ():
         weight, step = Weight.NOTABLE if topic == "win" else Weight.ROUTINE, inquiry.step_of(letter)
-        sentences.append(Sentence(letter.at_ns, weight, topic, [node], text, step, [], letter.term))
+        sentence = Sentence(letter.at_ns, weight, topic, [node], text, step, [], letter.term)
+        sentence.candidate, sentence.has_pronoun = (
+            letter.dest if topic == "vote" else "",
+            topic == "append",
+        )
+        sentences.append(sentence)
     for at_ns, node, deed, _, letter in causes.offences:
         text = f"breaks a rule: it {deed}".replace("\n", ".\n").replace(":.\n", ":\n")
-        sentences.append(Sentence(at_ns, Weight.ODD, "rule", [node], text, inquiry.step_of(letter)))
+        sentences.append(
+            Sentence(
+                at_ns, Weight.ODD, "rule", [node], text, inquiry.step_of(letter), has_pronoun=True
+            )
+        )
     return sorted(sentences, key=lambda each: each.at_ns)
 
 
@@ -89,7 +99,7 @@ def _folded(sentences: list[Sentence]) -> list[Sentence]:
         elif each.topic == "loss":
             key = each.who[0], each.quoted[0].kind, each.quoted[0].dest, each.quoted[0].dropped
         elif each.topic in ("campaign", "vote") and each.weight < Weight.ODD:
-            key = () if each.term in won else (each.who[0], each.text.partition(" in term")[0])
+            key = () if each.term in won else (each.who[0], each.topic, each.candidate)
         if key and (first := firsts.setdefault(key, each)) is not each:
             first.repeats.append(each)
         else:
@@ -158,7 +168,7 @@ def whole_story(plan: GuestPlan, run: GuestOutcome, logs: Collection[str] = ()) 
 def ending(run: GuestOutcome) -> str:
     """Return the verdict of a run, with its reason."""
     if run.failure:
-        return printable(f"FAILED ({run.failure.kind}): {run.failure.text}", keep="\n")
+        return printable(f"FAILED ({run.failure.kind}): {run.failure}", keep="\n")
     return f"unknown: {run.unknown}" if run.unknown else "every check held"
 
 
@@ -236,11 +246,7 @@ def _merged(sentences: list[Sentence]) -> list[Sentence]:
             continue
         is_alike = merged and each.who and merged[-1].text == each.text
         is_alike = is_alike and not (each.repeats or merged[-1].repeats)
-        if (
-            is_alike
-            and each.at_ns - merged[-1].at_ns < LATE_NS
-            and not re.search(r" its? ", each.text)
-        ):
+        if is_alike and each.at_ns - merged[-1].at_ns < LATE_NS and not each.has_pronoun:
             merged[-1].who = list({*merged[-1].who, *each.who})
         else:
             merged.append(each)

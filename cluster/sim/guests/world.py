@@ -48,11 +48,14 @@ _TWO_LEADERS: Final = (
     " this fails a run only if the program reports it in its status"
 )
 _MAJORITY_HINT: Final = (
-    "hint: Any majority must elect a leader and commit without the other nodes,"
+    "Any majority must elect a leader and commit without the other nodes,"
     " also if its members have different terms and logs."
 )
+_BUSY_HINT: Final = (
+    "The nodes were busy all the time. Look for messages that cause each other without end."
+)
 _EMPTIED_HINT: Final = (
-    "hint: A crash can come between any two requests to wal."
+    "A crash can come between any two requests to wal."
     " Append the new records first, and then drop the old ones."
 )
 
@@ -147,14 +150,14 @@ class GuestWorld:
             present = ", ".join(
                 name for name, node in run.numbers.items() if node not in run.absent
             )
-            text = self._stall(began_ns, f"in which a majority ({present}) had no faults")
-            run.fail("majority", f"{text}\n{_MAJORITY_HINT}")
+            when = f"in which a majority ({present}) had no faults"
+            self._fail_stalled("majority", began_ns, when, _MAJORITY_HINT)
         return False
 
     def _demand_progress(self) -> None:
         healed_ns = self.heap.now
         if not self._writes_within(LIVENESS_S):
-            self._run.fail("progress", self._stall(healed_ns, "after the last fault"))
+            self._fail_stalled("progress", healed_ns, "after the last fault")
         # The judges want to see each kind of request succeed.
         self.clients.scheduler.writes_min = sys.maxsize
         self._reaches(lambda: self.clients.answers >= {"read_ok", "write_ok", "cas_ok"}, 10)
@@ -170,7 +173,7 @@ class GuestWorld:
 
         return self._reaches(has_written, seconds)
 
-    def _stall(self, since_ns: int, when: str) -> str:
+    def _fail_stalled(self, kind: str, since_ns: int, when: str, advice: str = "") -> None:
         states = "".join(
             f"; {self._name(one.node)} is {one.role} in term {one.term}"
             for one in self.rules.latest.values()
@@ -179,8 +182,8 @@ class GuestWorld:
         waited_s = (self.heap.now - since_ns) / SECOND
         text = f"no write was acknowledged in the {waited_s:.3g} s {when}{states}"
         if waited_s < LIVENESS_S:
-            text += "\nhint: The nodes were busy all the time. Look for messages that cause each other without end."
-        return text
+            advice = f"{_BUSY_HINT} {advice}".strip()
+        self._run.fail(kind, text, advice=advice)
 
     def _demand_quiet_repair(self) -> None:
         """New entries can free a follower that is stuck, but a leader in Raft must repair it without any.
@@ -200,7 +203,7 @@ class GuestWorld:
 
         self._reaches(lambda: breach() is None)
         if (found := breach()) is not None:
-            self._run.fail(found.rule, str(found))
+            self._run.fail(found.rule, found.text, advice=found.advice)
 
     def _see_lives(self) -> None:
         """The clients set a restarted node up again, and leave a dead leader."""
@@ -222,7 +225,7 @@ class GuestWorld:
         is_erased = node.wal.was_emptied and not (claim.term or run.processes.has_files(node.node))
         if is_erased and before.vote is not None and before.commit:
             text = f"{node.name} had committed entry {before.commit}, and restarted in term 0 with an empty wal"
-            run.fail(ENTRIES_KEPT, f"{text}\n{_EMPTIED_HINT}")
+            run.fail(ENTRIES_KEPT, text, advice=_EMPTIED_HINT)
 
     def _see(self, claim: Claim) -> None:
         """Check a status."""
@@ -232,7 +235,7 @@ class GuestWorld:
         self.rules.take(claim)
         for breach in self.rules.breaches.values():
             if breach.applies_to(self.plan.traffic.kind):
-                self._run.fail(breach.rule, str(breach))
+                self._run.fail(breach.rule, breach.text, advice=breach.advice)
         if self._is_store and before and self._run.outcome.exercised.interrupted:
             self._check_recovery(before, claim)
         if claim.role == "candidate" and (before is None or before.term != claim.term):
@@ -296,9 +299,10 @@ def _judge(outcome: GuestOutcome, clients: Clients) -> None:
     judgement = judge_workload(history, clients.options, Budget(), final_s=evidence.final_s)
     findings = [*judgement.findings, *evidence.found]
     if failed := next((one for one in findings if one.verdict is Verdict.FAIL), None):
-        reason, lines = failed.worded()
-        text = "\n".join([reason, *lines])
-        outcome.failure = GuestFailure(failed.judge, text, outcome.virtual_ns, failed)
+        text = "\n".join([failed.reason, *failed.lines])
+        outcome.failure = GuestFailure(
+            failed.judge, text, outcome.virtual_ns, failed, advice=failed.hint
+        )
     elif outcome.failure is None:
         unknown = (one.reason for one in findings if one.verdict is Verdict.UNKNOWN)
         outcome.unknown = next(unknown, "")

@@ -4,7 +4,6 @@ import html
 import re
 
 from cluster.chaos.evidence import Evidence, Sample
-from cluster.chaos.own_files import hint_at_loss
 from cluster.chaos.report import page
 from cluster.chaos.result import RunResult
 from cluster.chaos.scenario import Scenario
@@ -12,7 +11,7 @@ from cluster.check.budget import Budget
 from cluster.check.history import History
 from cluster.check.judge import Judgement, Rules, judge
 from cluster.check.verdict import Finding, Verdict
-from cluster.view.faults import CutTruth, FaultTruth
+from cluster.view.faults import FaultTruth
 from tests.support.histories import history_of, op
 
 KILL = FaultTruth(1, "kill", (2,), "node kill n2", 1_000, 2_000, None, 1, "it is gone")
@@ -72,18 +71,3 @@ def test_leaders_without_terms_are_drawn_in_their_order_and_without_a_term(tmp_p
     text = report(tmp_path, samples)
     assert re.findall(r"<title>leader: (\w+)", text) == ["n3", "n1", "n3"]
     assert "term 0" not in text
-
-
-def test_the_hint_for_a_lost_write_names_the_first_cut_after_it():
-    def cut(number, at_ms):
-        lost = (CutTruth(node=1, lost_bytes=number),)
-        return FaultTruth(number, "powercut", (1,), "", at_ms, at_ms, None, 1, "", own_files=lost)
-
-    cuts = {n: cut(n, at_ms) for n, at_ms in enumerate((100, 1_200, 9_000), 1)}
-    history = history_of(
-        op("add", 7, span=(500, 501)), op("read", "final", [], span=(9_900, 9_901))
-    )
-    (lost,) = judge(history, "eventual-set", Rules(Budget())).findings
-    hint_at_loss(Evidence(Scenario("t"), 1, faults=cuts), lost)
-    assert lost.cause.startswith("The cut at 1.2 s took 2 unsynced bytes")
-    assert "final read → [] (process" in lost.lines[2]

@@ -72,6 +72,7 @@ def test_the_plugin_finds_the_bug_of_the_example_and_names_the_report(tmp_path):
     said = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False).stdout
     assert "1 failed, 1 passed" in said
     assert re.search(r"FAILED .*\[fast\]", said)
+    assert re.search(r"= raftdeck =(?s:.*)\]: pass, seed \d+\n  tested: net isolate \(1\)", said)
     assert "<title>fail" in Path(re.findall(r"report: (/.+html)", said)[0]).read_text()
 
 

@@ -43,7 +43,7 @@ def judge_history(evidence: Evidence, history: History, budget: Budget) -> Judge
     if _has_mistake(evidence):
         return Judgement()
     options = options_of(evidence.scenario, evidence.seed)
-    judgement = judge_workload(history, options, budget, final_s=evidence.paced_s)
+    judgement = judge_workload(history, options, budget, final_s=evidence.paced_s, has_codes=False)
     answered = [op for op in history.operations if op.status is Status.OK]
     if (acked := sum(map(is_change, answered))) < CHANGES_MIN:
         reason = f"only {acked} writes were acknowledged; {CHANGES_MIN} are needed for a verdict"

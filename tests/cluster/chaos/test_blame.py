@@ -1,0 +1,107 @@
+"""A failure is blamed on the fault that lost the data, and not on the nearest or the first one."""
+
+import html
+
+import pytest
+
+from cluster.chaos.blame import blame
+from cluster.chaos.evidence import Evidence
+from cluster.chaos.report import page
+from cluster.chaos.result import RunResult
+from cluster.chaos.scenario import Scenario
+from cluster.check.budget import Budget
+from cluster.check.judge import Judgement, Rules, judge
+from cluster.view.faults import CutTruth, FaultTruth
+from tests.support.histories import history_of, op
+
+
+def fault(action, at_ms, node=1, lost=None):
+    cuts = () if lost is None else (CutTruth(node=node, lost_bytes=lost),)
+    text = f"{action} n{node}"
+    return FaultTruth(at_ms, action, (node,), text, at_ms, at_ms + 300, None, 1, "", own_files=cuts)
+
+
+def cut(at_ms, lost=9, node=1):
+    return fault("disk-powercut", at_ms, node, lost)
+
+
+def add(element, at_ms):
+    return op("add", element, span=(at_ms, at_ms + 1))
+
+
+def read(elements, at_ms, argument=None):
+    return op("read", argument, elements, span=(at_ms, at_ms + 1))
+
+
+def blamed(faults, *operations, final=()):
+    history = history_of(*operations, read(list(final), 9_900, "final"))
+    for one in history.operations:
+        one.process = "c1@n1"
+    (finding,) = judge(history, "eventual-set", Rules(Budget())).findings
+    evidence = Evidence(Scenario("t"), 1, seconds=10, faults={x.number: x for x in faults})
+    blame(evidence, finding)
+    return finding, evidence, history
+
+
+def cause(*given, **named):
+    return blamed(*given, **named)[0].cause
+
+
+def test_a_lost_write_is_blamed_on_the_first_cut_after_it():
+    finding, *_ = blamed([cut(100, 1), cut(1_200, 2), cut(9_000, 3)], add(7, 500))
+    assert finding.cause.startswith("The cut at 1.2 s took 2 unsynced bytes from n1.")
+    assert finding.advice == "Does the node sync before it answers?"
+
+
+def test_among_several_kinds_only_the_cut_is_named():
+    faults = [fault("kill", 1_000), fault("net-partition", 2_000), cut(4_000), fault("kill", 6_000)]
+    operations = add(1, 500), add(2, 3_000), read([1, 2], 3_500), read([], 5_000)
+    assert cause(faults, *operations) == "The cut at 4.0 s took 9 unsynced bytes from n1."
+
+
+def test_a_kill_is_cleared_by_a_write_that_was_lost_after_it():
+    found = cause([fault("kill", 1_000), cut(4_000)], add(1, 500), add(2, 3_000))
+    assert found == "The cut at 4.0 s took 9 unsynced bytes from n1."
+
+
+def test_a_kill_that_nothing_clears_is_named_beside_the_cut():
+    found = cause([fault("kill", 1_000), cut(4_000)], add(1, 500))
+    assert found.endswith("from n1. The times also fit `kill n1` at 1.0 s.")
+
+
+@pytest.mark.parametrize("action", ["kill", "net-partition"])
+def test_a_cut_that_the_data_survived_is_not_blamed(action):
+    operations = add(1, 500), read([1], 3_000), read([], 5_000)
+    finding, *_ = blamed([cut(1_000), fault(action, 4_000), cut(7_000)], *operations)
+    assert finding.hint == f"The time of the damage points to `{action} n1` at 4.0 s."
+
+
+def test_a_cut_before_the_write_is_not_blamed():
+    assert cause([cut(100)], add(1, 500)) == ""
+
+
+def test_a_cut_is_not_cleared_by_the_read_of_another_replica():
+    operations = add(1, 500), read([1], 3_000), read([], 5_000)
+    assert cause([cut(1_000, node=2), fault("pause", 4_000)], *operations).startswith(
+        "The cut at 1"
+    )
+
+
+def test_the_cut_that_lost_most_is_named_with_its_share():
+    first = add(1, 500), read([1], 600), read([], 2_000)
+    second = add(2, 3_000), add(3, 3_100), read([2, 3], 3_500), read([], 5_000)
+    assert cause([cut(1_000, 4), cut(4_000, 8)], *first, *second) == (
+        "The cut at 4.0 s took 8 unsynced bytes from n1. That explains 2 of 3 anomalies."
+    )
+
+
+def test_no_cut_is_blamed_for_an_element_that_nobody_added():
+    assert cause([cut(1_000)], add(1, 500), final=[1, 2]) == ""
+
+
+def test_the_report_names_the_cause_in_place_of_the_nearest_faults(tmp_path):
+    faults = [fault("kill", 600), cut(4_000)]
+    finding, evidence, history = blamed(faults, add(1, 500), add(2, 1_000))
+    text = html.unescape(page(RunResult(tmp_path, evidence, history, Judgement([finding]))))
+    assert "<th>cause</th><td>The cut at 4.0 s" in text
+    assert "<th>faults</th>" not in text
