@@ -21,7 +21,7 @@ from cluster.chaos.exposure import ENDING, Exposure, has_sides, nemesis_of
 from cluster.chaos.kinds import OF_LINKS
 from cluster.check.verdict import Finding, Verdict
 from cluster.faults.actions import ACTIONS_BY_NAME
-from cluster.view.frames import FaultTruth, without_duration
+from cluster.view.faults import FaultTruth, without_duration
 
 COVERAGE: Final = "coverage"
 BRIEF_S: Final = 1.0

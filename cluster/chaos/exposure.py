@@ -17,7 +17,7 @@ from typing import Final
 from cluster.chaos.attempts import Attempt
 from cluster.chaos.evidence import SAMPLE_S, Evidence, Scope
 from cluster.system.names import NodeNames
-from cluster.view.frames import FaultTruth
+from cluster.view.faults import FaultTruth
 
 ENDING: Final = ("kill", "powercut")
 """The kinds of nemesis that end nodes."""

@@ -24,7 +24,7 @@ from cluster.chaos.player import STEP_TIMEOUT_S, Player
 from cluster.chaos.scenario import Step
 from cluster.check.verdict import Verdict
 from cluster.faults.fault import BYPASSED
-from cluster.view.frames import FaultTruth
+from cluster.view.faults import FaultTruth
 
 TRIES: Final = 3
 """Further faults for a kind that has tested nothing."""
