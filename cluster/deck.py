@@ -9,49 +9,40 @@ import re
 import sys
 import warnings
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-import msgspec
-
-from cluster.chaos.client_apis import check_apis
 from cluster.chaos.crash.plan import TIME_LIMIT_S, Check, Setup, plan_of
 from cluster.chaos.crash.run import run_crash_test
 from cluster.chaos.evidence import REPORT, Evidence, new_directory
 from cluster.chaos.inspector import PRELUDE_MS
-from cluster.chaos.plan import for_nodes, spec_of
-from cluster.chaos.programs import Program, command_of, program_for
+from cluster.chaos.plan import plan_test
+from cluster.chaos.programs import Program, command_of
 from cluster.chaos.report import conclude
+from cluster.chaos.request import Overrides, TestRequest
 from cluster.chaos.result import RunResult
 from cluster.chaos.run import Run
-from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario import Scenario, check, load
+from cluster.chaos.runner import run_plan
+from cluster.chaos.scenario import load
 from cluster.chaos.workloads.catalog import located
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.kinds.built_in.pool import Borrowed, ClusterPool, can_share
-from cluster.kinds.server.clients.program import ClientArgument, client_of, with_client
-from cluster.kinds.server.clients.scenarios import for_client, traffic_for
-from cluster.kinds.server.fitting import KAFKA_PACE, adapted
-from cluster.kinds.server.settings import server_of, sized, take_server
+from cluster.kinds.server.clients.program import ClientArgument, with_client
+from cluster.kinds.server.settings import take_server
 from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.arguments import check_integer, check_type
-from cluster.system.endpoints import APIS, SERVICES
+from cluster.system.endpoints import APIS
 from cluster.system.exits import InconclusiveError, UnsupportedFaultError, UsageError
 from cluster.system.text import printable
 from node.disk.outcomes import Model
-from node.disk.support import refusal as watcher_refusal
 from wal import SyncPolicy
 from wal.arguments import expand_home
 
 _TEST: Final = "the test"
 _COLOUR: Final = re.compile(r"\x1b\[[0-9;]*m")
 """On a terminal, pytest puts these into the message of a failed assertion."""
-_TITLE: Final = (
-    "The verdict covers the time in which the test had this cluster, and not the rest of the test."
-)
 
 
 class VerdictError(AssertionError):
@@ -120,11 +111,18 @@ class Deck:
         apis = [api for api in APIS if settings.get(api)]
         server = self._server(apis, real, server, bin)
         real_nodes = _real_nodes(server, properties, settings, client, workload)
-        scenario = self._scenario({**settings, "nodes": nodes}, workload, bin, real_nodes)
-        program = real_nodes or program_for(scenario, bin)
+        given = Overrides(nodes=nodes, kind=located(workload) if workload else None)
+        request = TestRequest(
+            overrides=given, bin=command_of(bin), program=real_nodes, settings=settings,
+            watches_disks=self.watches_disks, block=self.name,
+        )  # fmt: skip
+        plan = plan_test(request)
         directory = new_directory(Path(expand_home(self.out)), self.name, self.seed)
-        evidence = Evidence(scenario, self.seed, command=command_of(bin))
-        spec = self._spec(scenario, directory, settings)
+        evidence = Evidence(plan.scenario, self.seed, command=command_of(bin))
+        spec, program = plan.spec(self.seed, directory), plan.program
+        if (spec.realistic or spec.failover_ms) and not spec.server:
+            for warning in spec.idle_settings():
+                warnings.warn(f"raftdeck: {warning}", stacklevel=3)
         pool = self.pool if shared and can_share(spec) and "data_dir" not in settings else None
         if pool is None and self.pool is not None:
             self.pool.close()  # its idle cluster may have the same name or ports
@@ -196,13 +194,12 @@ class Deck:
         found = load(scenario, server="" if client is None else "a server")
         server = self._server([api for api in APIS if api == found.workload.api], real, server, bin)
         program = _real_nodes(server, None, {}, client, workload)
-        if program is not None and client is not None:
-            found = for_nodes(for_client(found, program, workload and located(workload)), program)
-        elif real_server := server_of(program):
-            found = for_nodes(adapted(found, real_server[1]), program)
-        check_apis(found)
+        given = Overrides(kind=located(workload) if workload else None)
+        plan = plan_test(
+            TestRequest(scenario=scenario, overrides=given, bin=command_of(bin), program=program)
+        )
         directory = new_directory(Path(expand_home(self.out)), found.name, self.seed)
-        return self._demand(run_scenario(found, self.seed, directory, program=program, bin=bin))
+        return self._demand(run_plan(plan, self.seed, directory))
 
     def crash_test(
         self,
@@ -217,20 +214,6 @@ class Deck:
         __tracebackhide__ = True
         plan = plan_of(command, check, setup, model, time_limit_s)
         return self._demand(run_crash_test(plan, self.seed, Path(expand_home(self.out))))
-
-    def _spec(
-        self, scenario: Scenario, directory: Path, settings: Mapping[str, Any]
-    ) -> ClusterSpec:
-        """Return the cluster of `cluster`, and warn of settings that have no effect."""
-        server = scenario.cluster.server
-        power_loss = not server or (self.watches_disks and not watcher_refusal())
-        chosen: dict[str, Any] = {"power_loss": power_loss, "server": server}
-        chosen |= {f"{name}_port": 0 for name in SERVICES if settings.get(name)} | {**settings}
-        spec = replace(spec_of(scenario, self.seed, directory), **chosen)
-        if (spec.realistic or spec.failover_ms) and not server:
-            for warning in spec.idle_settings():
-                warnings.warn(f"raftdeck: {warning}", stacklevel=4)
-        return spec
 
     def _server(
         self, apis: Sequence[str], real: bool | None, server: Program | None, bin: Program | None
@@ -247,38 +230,6 @@ class Deck:
         if not apis:
             raise UsageError('real=True needs an API: use .etcd() or .kafka(), or server="etcd"')
         return apis[0]
-
-    def _scenario(
-        self,
-        settings: Mapping[str, Any],
-        workload: str | None,
-        bin: Program | None,
-        program: NodeProgram | None,
-    ) -> Scenario:
-        """Return a scenario without steps, for the judges and the report."""
-        workload = workload and located(workload)
-        shape = {"nodes": settings["nodes"], "groups": settings.get("groups", 1)}
-        traffic: dict[str, Any] = {"kind": workload or "register"}
-        if bin is not None:
-            shape["latency_ms"] = settings.get("latency_ms", 0)
-            traffic = {"kind": workload or "lin-kv", "concurrency": settings["nodes"]}
-        if server := server_of(program):
-            shape["server"] = server[0]
-            traffic |= KAFKA_PACE if server[1] == "kafka" else {}
-        if program is not None and client_of(program) and workload:
-            traffic = msgspec.to_builtins(traffic_for(program, workload, 1))
-            traffic["concurrency"] = 2 * settings["nodes"]
-        tables = {"cluster": shape, "workload": traffic}
-        try:
-            scenario = msgspec.convert({"title": _TITLE, "name": self.name, **tables}, Scenario)
-        except msgspec.ValidationError as error:
-            problem, _, path = str(error).partition(" - at `$.")
-            argument = path.removeprefix("cluster.").rstrip("`").removesuffix(".kind")
-            raise UsageError(f"{argument}: {problem}" if argument else problem) from None
-        check(scenario)
-        if workload:
-            return for_nodes(scenario, program)
-        return sized(scenario, program) if server else scenario
 
     @contextlib.contextmanager
     def _opened(self, directory: Path, evidence: Evidence) -> Iterator[None]:

@@ -22,7 +22,7 @@ def check_apis(scenario: Scenario) -> None:
     lines += [(f"nemesis {x}", sample_command(x, scenario.kind)) for x in scenario.nemesis.faults]
     for place, line in lines:
         verb, _, options = parse_command(line)
-        if verb.group != "client" or not verb.counts or scenario.has_client or scenario.has_guests:
+        if verb.group != "client" or not verb.counts or "api" not in scenario.kind.scenario_keys:
             continue
         if scenario.workload.api not in (apis := apis_for(options, verb.api)):
             wanted = " or ".join(f'"{api}"' for api in apis)

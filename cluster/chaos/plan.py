@@ -1,43 +1,280 @@
-"""Plans a test: fits a scenario to its nodes, and derives their cluster."""
+"""Plans a test. Every way to start one builds a `TestRequest`, and `plan_test` turns it into a `Plan`.
+
+The steps always have this order:
+
+1. Load the scenario, or make one without steps.
+2. The kind of node adapts a scenario that was written for other nodes (`Planner.adapt`).
+3. The options replace its keys, and it loses what cannot be played in its place.
+4. The kind fits it to the nodes, or refuses it (`Profile.fit`).
+5. It is stretched and checked, and whatever the run leaves out becomes a note of the verdict.
+"""
 
 from __future__ import annotations
 
 import secrets
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
+import msgspec
+from msgspec.structs import replace
+
+from cluster.chaos.client_apis import check_apis
+from cluster.chaos.command import plan as commands
+from cluster.chaos.overrides import overridden, resized
+from cluster.chaos.planner import Planner
 from cluster.chaos.profiles import profile_for, profile_of
-from cluster.chaos.scenario import Scenario, parse_command
+from cluster.chaos.programs import program_for, server_of
+from cluster.chaos.request import TestRequest
+from cluster.chaos.scenario import Scenario, ScenarioCluster, check, load, parse_command, warnings
 from cluster.chaos.traffic import unused_keys
+from cluster.chaos.workloads import GUEST_WORKLOADS
+from cluster.knobs.steps import is_tune
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
-from cluster.system.endpoints import APIS
+from cluster.system.endpoints import APIS, SERVICES, Api
+from cluster.system.exits import CommandError, UnsupportedFaultError, UsageError
 from cluster.system.features import require
-from cluster.system.kinds.names import DEFAULT_KIND
+from cluster.system.kinds.names import DEFAULT_KIND, load_kind
+from cluster.system.own_client import CLIENT
+from node.disk.support import refusal as watcher_refusal
 from node.system.features import lacking, refusal
 from wal import SyncPolicy
 
 _OF_ANY_CLUSTER: Final = ("nodes", "nodes_min", "groups", "server", "kind")
 """The keys of `[cluster]` that are fitted to a running cluster."""
-ONLY_OWN_CLIENTS: Final = (
+_ONLY_OWN_CLIENTS: Final = (
     "only raftdeck's own clients were judged; for a verdict on your program, use: raftdeck run"
+)
+_OF_A_BLOCK: Final = (
+    "The verdict covers the time in which the test had this cluster, and not the rest of the test."
 )
 
 
-def omissions(scenario: Scenario, cluster: LocalCluster | None, on: str) -> Iterator[str]:
-    """Name what a run on real processes leaves out. Raises as `check_features` does."""
-    yield from (f"left out: {text}" for text in check_features(scenario))
-    if unused := unused_keys(scenario):
-        yield f"the workload {scenario.workload.kind} ignores {', '.join(unused)}"
-    if cluster is not None and (own := scenario.chosen("cluster", without=_OF_ANY_CLUSTER)):
-        yield (
-            "the running cluster keeps its own settings, and ignores these:"
-            f" {', '.join(own.values())}"
+class LeftOutError(UsageError):
+    """An optional scenario does not fit its request. The message says why."""
+
+    def __init__(self, scenario: Scenario, reason: str) -> None:
+        super().__init__(reason)
+        self.name = scenario.name
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Plan:
+    """Everything about a run except its seed. The fields after `notes` are those of `TestRequest`."""
+
+    scenario: Scenario
+    program: NodeProgram | None = None
+    """What runs as a node; None: raftdeck's own, or those of a running `cluster`."""
+    notes: Sequence[str] = ()
+    """What the run leaves out, for its verdict."""
+    bin: Sequence[str] = ()
+    cluster: LocalCluster | None = None
+    on: str = ""
+    settings: Mapping[str, Any] = field(default_factory=dict)
+    watches_disks: bool = False
+    command: Sequence[str] = ()
+    limit_s: float = 0
+    is_block: bool = False
+
+    @property
+    def apis(self) -> list[Api]:
+        """The APIs that a command can use. The recipe of a server may have none."""
+        return commands.apis_of(self.scenario, self.program, self.settings)
+
+    @property
+    def is_slow(self) -> bool:
+        """Whether a failover takes as long as in the real system."""
+        return commands.is_slow(self.scenario, self.program, self.settings)
+
+    @property
+    def failover_s(self) -> float:
+        """About how long the cluster needs to serve again after it has lost a leader."""
+        return commands.failover_s(self.scenario, self.program, self.settings)
+
+    @property
+    def power_loss(self) -> bool:
+        """Whether the nodes start in power-loss mode, unless the settings say it.
+
+        A command or a block may cut the power without notice. But a watched server is slower, so that is a choice.
+        """
+        if not (self.command or self.is_block):
+            return self.scenario.needs_power_loss and "power_loss" in self.scenario.kind.settings
+        is_free = not self.scenario.cluster.server or (self.watches_disks and not watcher_refusal())
+        return is_free or self.scenario.needs_power_loss
+
+    def spec(self, seed: int, directory: Path) -> ClusterSpec:
+        """Return the cluster. Its name is unique, so that many can run at once. Raises `UsageError`."""
+        shape = self.scenario.cluster
+        chosen = _settings_of(self.scenario) | {
+            "name": f"{'run' if self.command else 'test'}-{secrets.token_hex(4)}",
+            "data_dir": directory / "data",
+            "nodes": shape.nodes,
+            "seed": seed % (1 << 64),
+            "kind_name": shape.kind,
+            "on": self.on,
+            "is_scratch": bool(self.on),
+            "power_loss": self.power_loss,
+            **profile_of(self.scenario).settings,
+        }
+        if self.command or self.is_block:
+            chosen["server"] = shape.server
+            chosen |= {f"{name}_port": 0 for name in SERVICES if self.settings.get(name)}
+        if self.command:  # the defaults of `Deck.etcd` and `Deck.kafka`
+            chosen |= {api: api in self.apis for api in APIS} | {"etcd_port": 0, "kafka_port": 0}
+            if shape.segment_kib == ScenarioCluster().segment_kib:
+                chosen["wal"] = SyncPolicy()
+        return ClusterSpec(**{**chosen, **self.settings})
+
+
+def plan_test(request: TestRequest, tell: Callable[[str], None] = lambda _: None) -> Plan:
+    """Plan a test without starting anything. `tell` gets warnings, and what is left out.
+
+    Raises `CommandError`, and `LeftOutError` only for an optional scenario.
+    """
+    cluster, scenario = request.cluster, request.scenario
+    if cluster is not None and (request.bin or profile_for(cluster.spec.kind).needs_new_nodes):
+        raise UsageError(
+            "a test of your own node needs new nodes without state: use --bin, not --cluster"
         )
-    if (on or (cluster and cluster.spec.on)) and scenario.invariants.descriptors_max is not None:
-        yield "invariants.descriptors_max is not checked for nodes on other hosts"
+    if isinstance(scenario, Scenario):
+        scenario = for_nodes(scenario, request.program, cluster)
+    else:
+        scenario = prepared(_written(request, scenario), request, tell)
+    program, notes = request.program, []
+    if not request.is_simulated:
+        program = program_for(scenario, request.bin or None) or program
+        notes = [f"left out: {text}" for text in check_features(scenario)]
+        for text in notes:
+            tell(text)
+        notes += _omissions(scenario, request)
+    elif not request.bin:
+        program_for(scenario, None)
+    if program is not None and scenario.needs_watching:
+        program = program.watching(files=True)
+    if cluster is not None and scenario.cluster.hold:
+        raise UsageError(f"{scenario.name} begins with empty logs, so it needs its own cluster")
+    return Plan(
+        scenario=scenario, program=program, notes=notes, bin=request.bin, cluster=cluster, on=request.on,
+        settings=request.settings, watches_disks=request.watches_disks, command=request.command,
+        limit_s=request.limit_s, is_block=request.block is not None,
+    )  # fmt: skip
+
+
+def _written(request: TestRequest, where: str | Path | None) -> Scenario:
+    """Load the scenario of a request, or make one without steps. Raises `UsageError`."""
+    if request.command:
+        return commands.scenario_for(request.command, where)
+    if where is not None:
+        return load(where, server="a server" if _client_in(request.program) else "")
+    planner = _planner_of(request)
+    return planner.blank(request) if request.block is None else _of_block(request, planner)
+
+
+def prepared(
+    scenario: Scenario, request: TestRequest, tell: Callable[[str], None] = lambda _: None
+) -> Scenario:
+    """Return a written scenario as the request needs it. Raises as `plan_test` does."""
+    planner, given = _planner_of(request), request.overrides
+    if request.command:
+        scenario = commands.adapted(scenario, request, planner)
+    elif request.scenario is not None:
+        scenario = planner.adapt(scenario, request)
+    scenario = _placed(scenario, request)
+    try:
+        scenario = overridden(scenario, given, tell)
+        if request.command or (request.block is not None and given.kind is None):
+            scenario = planner.fit_cluster(scenario, request)
+        else:
+            scenario = for_nodes(scenario, request.program, request.cluster)
+    except CommandError as error:
+        is_guest = (
+            given.kind or scenario.workload.kind
+        ) in GUEST_WORKLOADS and not scenario.cluster.server
+        if request.is_optional and (is_guest or isinstance(error, UnsupportedFaultError)):
+            raise LeftOutError(scenario, f"{scenario.name}: {error}") from None
+        raise
+    if request.is_optional and (why := planner.unsuited(scenario, request)):
+        raise LeftOutError(scenario, f"{scenario.name}: {why}; name the scenario to run it")
+    scenario = scenario.lasting(given.seconds or scenario.seconds)
+    check(scenario)
+    apis = commands.apis_of(scenario, request.program, request.settings)
+    if not (request.cluster or request.is_simulated or (request.command and len(apis) != 1)):
+        check_apis(scenario)
+    for text in warnings(scenario):
+        tell(f"warning: {text}")
+    return scenario
+
+
+def _planner_of(request: TestRequest) -> Planner:
+    if request.cluster is not None:
+        kind = request.cluster.spec.kind
+    elif request.program is not None:
+        kind = (
+            _client_in(request.program) and request.program.kind.with_client
+        ) or request.program.kind
+    else:
+        kind = load_kind("program") if request.bin else DEFAULT_KIND
+    return profile_for(kind).planner
+
+
+def _client_in(program: NodeProgram | None) -> bool:
+    return program is not None and CLIENT in program.options
+
+
+def _of_block(request: TestRequest, planner: Planner) -> Scenario:
+    """Return a scenario without steps, for the judges and the report. Raises `UsageError`."""
+    keys = ("groups", "latency_ms") if request.bin else ("groups",)
+    given = {key: request.settings[key] for key in keys if key in request.settings}
+    server, _ = server_of(request.program) or ("", None)
+    try:
+        shape = msgspec.convert(
+            {"nodes": request.overrides.nodes, "server": server, **given}, ScenarioCluster
+        )
+    except msgspec.ValidationError as error:
+        problem, _, argument = str(error).partition(" - at `$.")
+        raise UsageError(f"{argument.rstrip('`')}: {problem}") from None
+    traffic = planner.traffic(request, shape.nodes)
+    return Scenario(_OF_A_BLOCK, request.block or "", cluster=shape, workload=traffic)
+
+
+def _placed(written: Scenario, request: TestRequest) -> Scenario:
+    """Return a scenario with its size, and without what cannot be played where its nodes run."""
+    cluster, name = request.cluster, written.name
+    scenario = resized(written, request.overrides, cluster)
+    shape = scenario.cluster
+
+    def refusal(reason: str, remedy: str = "") -> UsageError:
+        return (
+            LeftOutError(scenario, reason) if request.is_optional else UsageError(reason + remedy)
+        )
+
+    if request.is_optional and shape.nodes < shape.nodes_min:
+        raise refusal(f"{name} needs at least {shape.nodes_min} nodes")
+    if shape.hold and (cluster or request.is_simulated or shape.nodes != written.cluster.nodes):
+        raise refusal(
+            f"{name} delivers messages by hand, on {written.cluster.nodes} new real nodes",
+            ": leave out --cluster, --simulated and --nodes",
+        )
+    if not _is_remote(request):
+        return scenario
+    if any(_needs_files(step.do) for step in scenario.step):
+        raise refusal(
+            f"{name} damages the files of stopped nodes, which works only on this machine"
+        )
+    if local := [line for line in scenario.mix if _needs_files(line)]:
+        scenario = scenario.noting(f"left out, as they need this machine: {', '.join(local)}")
+    return replace(scenario, mix={x: n for x, n in scenario.mix.items() if x not in local})
+
+
+def _is_remote(request: TestRequest) -> bool:
+    return bool(request.on or (request.cluster and request.cluster.spec.on))
+
+
+def _needs_files(line: str) -> bool:
+    return bool(line) and not is_tune(line) and parse_command(line).verb.group == "file"
 
 
 def for_nodes(
@@ -62,8 +299,24 @@ def check_features(scenario: Scenario) -> list[str]:
     return [f"{scenario.name}: {refusal(command)}" for command in lacking() if command in used]
 
 
-def spec_of(scenario: Scenario, seed: int, directory: Path) -> ClusterSpec:
-    """Return the cluster of a scenario. Its name is unique, so that many can run at once."""
+def _omissions(scenario: Scenario, request: TestRequest) -> Iterator[str]:
+    """Name the keys that a run on real processes ignores."""
+    cluster = request.cluster
+    if unused := unused_keys(scenario):
+        yield f"the workload {scenario.workload.kind} ignores {', '.join(unused)}"
+    if cluster is not None and (own := scenario.chosen("cluster", without=_OF_ANY_CLUSTER)):
+        yield (
+            "the running cluster keeps its own settings, and ignores these:"
+            f" {', '.join(own.values())}"
+        )
+    if _is_remote(request) and scenario.invariants.descriptors_max is not None:
+        yield "invariants.descriptors_max is not checked for nodes on other hosts"
+    if cluster is not None and cluster.spec.apis:
+        yield _ONLY_OWN_CLIENTS
+
+
+def _settings_of(scenario: Scenario) -> dict[str, Any]:
+    """Return the fields of `ClusterSpec` that a scenario chooses, as far as its kind of node has them."""
     shape = scenario.cluster
     segment_bytes = shape.segment_kib << 10
     wanted: dict[str, Any] = {
@@ -84,16 +337,7 @@ def spec_of(scenario: Scenario, seed: int, directory: Path) -> ClusterSpec:
         "hold": shape.hold,
         "pre_vote": shape.pre_vote,
         "append_batches": shape.append_batches,
-        "power_loss": scenario.needs_power_loss,
     }
     if (api := scenario.workload.api) in APIS:
         wanted |= {api: True, f"{api}_port": 0}
-    settings = {name: value for name, value in wanted.items() if name in scenario.kind.settings}
-    return ClusterSpec(
-        name=f"test-{secrets.token_hex(4)}",
-        data_dir=directory / "data",
-        nodes=shape.nodes,
-        seed=seed % (1 << 64),
-        kind_name=shape.kind,
-        **{**settings, **profile_of(scenario).settings},
-    )
+    return {name: value for name, value in wanted.items() if name in scenario.kind.settings}

@@ -11,6 +11,7 @@ from cluster.chaos import findings
 from cluster.chaos.episodes import Episode
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.inspector import Inspector
+from cluster.chaos.planner import Planner
 from cluster.chaos.scenario import Scenario
 from cluster.check.budget import Budget
 from cluster.check.history import History
@@ -49,6 +50,7 @@ class Profile:
     inspector: type[Inspector]
 
     # Before the run.
+    planner: Planner = field(default_factory=Planner)
     fit: Callable[[Scenario, NodeProgram | None, LocalCluster | None], Scenario] = _as_written
     """Returns the scenario for a program or a running cluster of this kind. Raises `UsageError`."""
     settings: Mapping[str, Any] = field(default_factory=dict)
@@ -59,9 +61,6 @@ class Profile:
     """A test cannot use a running cluster, because its nodes have state."""
     measures_processes: bool = True
     """The memory and the descriptors of a node's process say something about the node."""
-
-    with_client: Profile | None = None
-    """Replaces this profile if a user's client carries the workload."""
 
     # The verdict.
     judge_history: Callable[[Evidence, History, Budget], Judgement] = findings.judge_history
@@ -115,5 +114,4 @@ def profile_for(kind: NodeKind) -> Profile:
 
 def profile_of(scenario: Scenario) -> Profile:
     """Return the profile for the nodes of a scenario."""
-    profile = profile_for(scenario.kind)
-    return profile.with_client if scenario.has_client and profile.with_client else profile
+    return profile_for(scenario.kind)

@@ -1,4 +1,4 @@
-"""Turns a scenario and `--bin` into what the supervisor takes."""
+"""Turns a scenario and `--bin` into what the supervisor takes, and says what a program is."""
 
 from __future__ import annotations
 
@@ -8,7 +8,9 @@ from pathlib import Path
 
 from cluster.chaos.scenario import Scenario
 from cluster.chaos.traffic import options_of
+from cluster.local import LocalCluster
 from cluster.supervisor.children.processes import NodeProgram
+from cluster.system.endpoints import Api
 from cluster.system.exits import UsageError
 
 Program = str | Path | Sequence[str | Path]
@@ -36,3 +38,13 @@ def program_for(scenario: Scenario, program: Program | None) -> NodeProgram | No
         )
     options_of(scenario, 0)
     return NodeProgram.of_guest(command_of(program))
+
+
+def server_of(
+    program: NodeProgram | None, cluster: LocalCluster | None = None
+) -> tuple[str, Api | None] | None:
+    """Return the name and the API of a real server; None for other nodes."""
+    if cluster is not None and cluster.spec.server:
+        return cluster.spec.server, next(iter(cluster.spec.apis), None)
+    server = program.server if program else None
+    return (server.name, server.recipe.api) if server else None

@@ -85,10 +85,6 @@ _KEYS_OF_KINDS: Final = {
     "invariants": ("availability_min",),
 }  # fmt: skip
 """By table, the keys that work only where a kind of node declares them."""
-_KEYS_OF_CLIENTS: Final = frozenset({
-    "timeout_s", "settle_s", "topology", "consistency_models", "key_count", "max_txn_length", "max_writes_per_key",
-    "availability_min",
-})  # fmt: skip
 
 
 class _Table(Struct, frozen=True, forbid_unknown_fields=True):
@@ -244,24 +240,15 @@ class Scenario(_Table, frozen=True):
     def kind(self) -> NodeKind:
         """The kind of node that its workload is for. Every other difference follows from this choice."""
         usual = "program" if self.has_guests else "server" if self.cluster.server else "built_in"
-        return load_kind(self.cluster.kind or usual)
+        kind = load_kind(self.cluster.kind or usual)
+        return (
+            kind.with_client if kind.with_client and self.workload.kind in GUEST_WORKLOADS else kind
+        )
 
     @property
     def has_guests(self) -> bool:
         """Whether its workload is for a user's own nodes."""
         return self.workload.kind in GUEST_WORKLOADS and not self.cluster.server
-
-    @property
-    def has_client(self) -> bool:
-        """Whether a user's client carries its workload to a real server."""
-        return self.workload.kind in GUEST_WORKLOADS and bool(self.cluster.server)
-
-    @property
-    def usable_keys(self) -> frozenset[str]:
-        """The keys that work with its nodes and its workload, among those that depend on them."""
-        if not self.has_client:
-            return self.kind.scenario_keys
-        return self.kind.scenario_keys - set(_KEYS_OF_KINDS["workload"]) | _KEYS_OF_CLIENTS
 
     @property
     def commands(self) -> list[str]:
@@ -461,6 +448,11 @@ def load(where: str | Path, *, server: str = "") -> Scenario:
     return scenario
 
 
+def is_shipped(scenario: Scenario) -> bool:
+    """Tell whether a scenario comes with raftdeck, and is unchanged."""
+    return scenario.name in names() and scenario == load(scenario.name)
+
+
 def as_toml(scenario: Scenario) -> str:
     """Return a file for a scenario, with every setting. A value in JSON is also one in TOML."""
     lines = []
@@ -470,7 +462,7 @@ def as_toml(scenario: Scenario) -> str:
         for name in ("cluster", "workload", "invariants", "mix")
     ]
     tables += [("[nemesis]", scenario.nemesis)] if scenario.nemesis.faults else []
-    foreign = {"step"}.union(*_KEYS_OF_KINDS.values()) - scenario.usable_keys
+    foreign = {"step"}.union(*_KEYS_OF_KINDS.values()) - scenario.kind.scenario_keys
     foreign |= set() if scenario.stage else {"stage"}
     for head, table in (*tables, *(("[[step]]", step) for step in scenario.step)):
         lines += ["", head]
@@ -516,7 +508,7 @@ def check(scenario: Scenario) -> None:
             if (
                 step.is_directed
                 and not is_in_frames
-                and (workload.kind != "lin-kv" or scenario.has_client)
+                and not (workload.kind == "lin-kv" and scenario.has_guests)
             ):
                 raise _wrong(f"{step.send or step.expect!r} needs the workload lin-kv, with --bin")
             check_step(step, known)
@@ -550,15 +542,14 @@ def _check_workload(traffic: Traffic, groups: int) -> None:
 def _check_kind_of_nodes(scenario: Scenario) -> None:
     """Refuse the settings and faults that the scenario's nodes would ignore."""
     kind, workload = scenario.kind, scenario.workload.kind
-    if scenario.stage and (workload != "lin-kv" or scenario.has_client):
+    if scenario.stage and not (workload == "lin-kv" and scenario.has_guests):
         raise _wrong("stage = true needs the workload lin-kv, with --bin")
     for table, keys in _KEYS_OF_KINDS.items():
         chosen = scenario.chosen(table)
-        if key := next((x for x in keys if x in chosen and x not in scenario.usable_keys), None):
+        if key := next((x for x in keys if x in chosen and x not in kind.scenario_keys), None):
             needs = next(x.words.nodes for x in shipped_kinds() if key in x.scenario_keys)
-            nodes = "your own client" if scenario.has_client else kind.words.nodes
             raise _wrong(
-                f"{table}.{key} is for {needs}, but the workload {workload} is for {nodes}"
+                f"{table}.{key} is for {needs}, but the workload {workload} is for {kind.words.nodes}"
             )
     if scenario.cluster.nodes > kind.nodes_max:
         largest = max(shipped_kinds(), key=lambda x: x.nodes_max).words.nodes

@@ -25,7 +25,7 @@ from cluster.bench.report import BenchReport, limit, required
 from cluster.chaos.etcd_client import Gateway
 from cluster.chaos.evidence import REAL, Evidence, new_directory
 from cluster.chaos.inspector import TICK_S
-from cluster.chaos.plan import spec_of
+from cluster.chaos.plan import Plan
 from cluster.chaos.report import conclude
 from cluster.chaos.result import RunResult
 from cluster.chaos.run import Run
@@ -103,7 +103,7 @@ def run_on(
 ) -> RunResult:
     """Do what `run_scenario` does. That would refuse PySyncObj, which has only a part of etcd's API."""
     scenario = replace(scenario, cluster=replace(scenario.cluster, server=product.recipe.stem))
-    evidence, spec = Evidence(scenario, seed), spec_of(scenario, seed, directory)
+    evidence, spec = Evidence(scenario, seed), Plan(scenario=scenario).spec(seed, directory)
     with LocalCluster.launch(spec, product.behind_proxies(directory)) as cluster:
         inspector = ServerInspector(cluster, evidence)
         with Run(cluster, evidence, directory, inspector=inspector) as run:

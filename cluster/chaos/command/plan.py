@@ -1,8 +1,7 @@
-"""What a command runs against: the cluster, and a scenario without its workload."""
+"""What differs in the plan of a user's command: its APIs, and a scenario without its workload."""
 
 from __future__ import annotations
 
-import dataclasses
 import os
 import shlex
 import shutil
@@ -12,24 +11,20 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from cluster.chaos.client_apis import check_apis
-from cluster.chaos.plan import spec_of
+from cluster.chaos.planner import STRETCH, Planner
+from cluster.chaos.programs import server_of
+from cluster.chaos.request import TestRequest
 from cluster.chaos.scenario import (
     SECONDS_MAX,
     Scenario,
     ScenarioCluster,
     Traffic,
-    check,
+    is_shipped,
     load,
-    names,
 )
-from cluster.kinds.server.fitting import STRETCH, adapted, fitted
-from cluster.kinds.server.settings import server_of, sized
-from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.endpoints import APIS, Api
 from cluster.system.exits import UsageError
-from wal import SyncPolicy
 
 _INTERVAL_S_MIN: Final = 2
 _TITLE: Final = "The verdict covers the command and the cluster."
@@ -37,58 +32,38 @@ _FAILOVER_S: Final = {"etcd": 3, "kafka": 12}
 """With the real timeouts: etcd elects a leader after 1 to 2 s, and Kafka fences a broker after 9 s."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
-class Plan:
-    """Everything about a run except its seed."""
-
-    command: Sequence[str]
-    limit_s: float
-    scenario: Scenario
-    settings: Mapping[str, Any]
-    """Fields of `ClusterSpec`."""
-    server: NodeProgram | None = None
-
-    @property
-    def apis(self) -> list[Api]:
-        """The APIs that the command can use. The recipe of a server may have none."""
-        if server := server_of(self.server):
-            return [server[1]] if server[1] else []
-        chosen = [api for api in APIS if self.settings.get(api)]
-        return chosen or [api for api in APIS if api == self.scenario.workload.api]
-
-    @property
-    def is_slow(self) -> bool:
-        """Whether a failover takes as long as in the real system."""
-        return bool(
-            self.server or (self._setting("realistic") and not self._setting("failover_ms"))
-        )
-
-    @property
-    def failover_s(self) -> float:
-        """About how long the cluster needs to serve again after it has lost a leader."""
-        if self.is_slow:
-            return _FAILOVER_S["kafka" if "kafka" in self.apis else "etcd"]
-        return 1 + 2 * self._setting("failover_ms") / 1000
-
-    def spec(self, seed: int, directory: Path) -> ClusterSpec:
-        """Return the cluster, with the defaults of `Deck.etcd` and `Deck.kafka`. Raises `UsageError`."""
-        spec, shape = spec_of(self.scenario, seed, directory), self.scenario.cluster
-        defaults: dict[str, Any] = {api: api in self.apis for api in APIS}
-        defaults |= {"etcd_port": 0, "kafka_port": 0, "server": shape.server}
-        defaults |= {"registry_port": 0} if self.settings.get("registry") else {}
-        defaults |= {
-            "name": spec.name.replace("test", "run"),
-            "power_loss": spec.power_loss or not self.server,
-        }
-        if shape.segment_kib == ScenarioCluster().segment_kib:
-            defaults["wal"] = SyncPolicy()
-        return dataclasses.replace(spec, **{**defaults, **self.settings})
-
-    def _setting(self, name: str) -> int:
-        return int(self.settings.get(name, getattr(self.scenario.cluster, name)))
+def apis_of(
+    scenario: Scenario, program: NodeProgram | None, settings: Mapping[str, Any]
+) -> list[Api]:
+    """Return the APIs that the command can use. The recipe of a server may have none."""
+    if server := server_of(program):
+        return [server[1]] if server[1] else []
+    chosen = [api for api in APIS if settings.get(api)]
+    return chosen or [api for api in APIS if api == scenario.workload.api]
 
 
-def scenario_for(command: Sequence[str], where: str | None) -> Scenario:
+def is_slow(scenario: Scenario, program: NodeProgram | None, settings: Mapping[str, Any]) -> bool:
+    """Tell whether a failover takes as long as in the real system."""
+    is_realistic = settings.get("realistic", scenario.cluster.realistic)
+    is_faster = settings.get("failover_ms", scenario.cluster.failover_ms)
+    return bool(program or (is_realistic and not is_faster))
+
+
+def failover_s(
+    scenario: Scenario, program: NodeProgram | None, settings: Mapping[str, Any]
+) -> float:
+    """Return about how long the cluster needs to serve again after it has lost a leader."""
+    if is_slow(scenario, program, settings):
+        return _FAILOVER_S["kafka" if "kafka" in apis_of(scenario, program, settings) else "etcd"]
+    return 1 + 2 * int(settings.get("failover_ms", scenario.cluster.failover_ms)) / 1000
+
+
+def stand_in(apis: Sequence[Api | None]) -> Traffic:
+    """Return a workload that never runs. It only tells the checks of a scenario which API the clients use."""
+    return Traffic("log", api="kafka") if "kafka" in apis else Traffic("register", api="etcd")
+
+
+def scenario_for(command: Sequence[str], where: str | Path | None) -> Scenario:
     """Load a scenario. Without one, return an empty scenario that outlasts the command. Raises `UsageError`."""
     if where is None:
         return Scenario(
@@ -118,43 +93,31 @@ def check_command(command: Sequence[str]) -> None:
     raise UsageError(f"{word}: command not found; install it, or give its path")
 
 
-def completed(plan: Plan, nodes: int | None, nemesis: Mapping[str, Any]) -> Plan:
-    """Fit the scenario to the cluster, and apply the options that replace its keys. Raises `UsageError`."""
-    _check_cluster(plan)
-    api: Api = "kafka" if "kafka" in plan.apis else "etcd"
-    # The workload never runs. It only tells the checks of a scenario which API the clients use.
-    traffic = Traffic(kind="log" if api == "kafka" else "register", api=api)
-    scenario = plan.scenario
-    if plan.server:
-        scenario = adapted(scenario, api, traffic=traffic)
-    elif plan.is_slow and scenario.name in names() and scenario == load(scenario.name):
-        scenario = scenario.lasting(STRETCH[api] * scenario.seconds)
-    if unused := plan.scenario.chosen("workload", without=("api",)):
+def adapted(written: Scenario, request: TestRequest, planner: Planner) -> Scenario:
+    """Return a scenario in which the command replaces the workload. Raises `UsageError`."""
+    nodes = written, request.program, request.settings
+    _check_cluster(*nodes)
+    traffic, scenario = stand_in(apis_of(*nodes)), planner.adapt(written, request)
+    if not request.program and is_slow(*nodes) and is_shipped(scenario):
+        scenario = scenario.lasting(STRETCH[traffic.api] * scenario.seconds)
+    if unused := written.chosen("workload", without=("api",)):
         scenario = scenario.noting(f"the command replaces {', '.join(unused.values())}")
-    if not scenario.nemesis.faults:  # a shorter fault would rarely cause a failover
-        nemesis = {"interval_s": max(_INTERVAL_S_MIN, plan.failover_s), **nemesis}
-    scenario = replace(
-        _without_checks_of_writes(scenario),
-        workload=traffic,
-        cluster=replace(scenario.cluster, nodes=nodes or scenario.cluster.nodes),
-        nemesis=replace(scenario.nemesis, **nemesis),
-    )
-    if server := server_of(plan.server):
-        scenario = fitted(sized(scenario, plan.server), server[0], api)
-    check(scenario)
-    if len(plan.apis) == 1:
-        check_apis(scenario)
-    return dataclasses.replace(plan, scenario=scenario)
+    nemesis = scenario.nemesis
+    if not nemesis.faults:  # a shorter fault would rarely cause a failover
+        nemesis = replace(nemesis, interval_s=max(_INTERVAL_S_MIN, failover_s(*nodes)))
+    return replace(_without_checks_of_writes(scenario), workload=traffic, nemesis=nemesis)
 
 
-def _check_cluster(plan: Plan) -> None:
-    if server := server_of(plan.server):
+def _check_cluster(
+    scenario: Scenario, program: NodeProgram | None, settings: Mapping[str, Any]
+) -> None:
+    if server := server_of(program):
         for api in APIS:
-            if plan.settings.get(api) and api != server[1]:
+            if settings.get(api) and api != server[1]:
                 raise UsageError(f"the server {server[0]} lacks {api}'s API; leave out --{api}")
-    elif plan.scenario.cluster.server:
-        raise UsageError(f"{plan.scenario.name} is for a real server; name it with --server")
-    elif not plan.apis:
+    elif scenario.cluster.server:
+        raise UsageError(f"{scenario.name} is for a real server; name it with --server")
+    elif not apis_of(scenario, program, settings):
         raise UsageError("choose what the command connects to: --etcd, --kafka or --server")
 
 

@@ -11,13 +11,13 @@ from pathlib import Path
 from typing import Final
 
 from cluster.chaos.command import judges
-from cluster.chaos.command.plan import Plan
 from cluster.chaos.command.player import CommandPlayer
 from cluster.chaos.command.process import CommandProcess
 from cluster.chaos.command.streams import STDOUT, Streams
 from cluster.chaos.command.transcript import OUTPUT, Transcript
 from cluster.chaos.evidence import EVIDENCE, REPORT, CommandRecord, Evidence
 from cluster.chaos.inspector import TICK_S
+from cluster.chaos.plan import Plan
 from cluster.chaos.player import heal_all
 from cluster.chaos.report import conclude
 from cluster.chaos.result import RunResult
@@ -40,6 +40,7 @@ def run_command(
     """
     spec = plan.spec(seed, directory)
     evidence = Evidence(plan.scenario, seed)
+    evidence.notes += plan.notes
     with (
         (directory / OUTPUT).open("wb", 0) as file,
         Streams(Transcript(file), stdout) as streams,
@@ -47,7 +48,7 @@ def run_command(
     ):
         try:
             with (
-                LocalCluster.launch(spec, plan.server) as cluster,
+                LocalCluster.launch(spec, plan.program) as cluster,
                 Run(cluster, evidence, directory) as run,
             ):
                 tell(f"seed {seed}; to watch the cluster: raftdeck dash {spec.name}")

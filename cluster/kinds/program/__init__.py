@@ -38,6 +38,7 @@ KIND: Final = NodeKind(
     code=Code(
         module="node.guest",
         preload="node.guest.host",
+        find="cluster.kinds.program.find:host_options",
         fit_spec="cluster.kinds.program.find:fit_spec",
         supervision="cluster.kinds.program.services:Guests",
         check_scenario="cluster.kinds.program.scenarios:check_scenario",

@@ -13,6 +13,7 @@ from cluster.kinds.program import judges
 from cluster.kinds.program.causes import explain
 from cluster.kinds.program.inspector import GuestInspector
 from cluster.kinds.program.overload import excused, overload_at
+from cluster.kinds.program.scenarios import ProgramPlanner
 
 
 def _overload(evidence: Evidence, findings: Sequence[Finding]) -> list[str]:
@@ -28,6 +29,7 @@ def _measures(evidence: Evidence, findings: Sequence[Finding]) -> dict[str, Any]
 
 PROFILE: Final = Profile(
     inspector=GuestInspector,
+    planner=ProgramPlanner(),
     settings={"guests": True},
     needs_new_nodes=True,
     judge_history=judges.judge_history,

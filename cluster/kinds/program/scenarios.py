@@ -1,9 +1,36 @@
-"""Checks that a scenario can say something about a user's program."""
+"""The default scenario of a user's program, and the check that a scenario can say something about one."""
 
 from __future__ import annotations
 
-from cluster.chaos.scenario import Scenario, check_commands, parse_send
+from typing import get_args
+
+from msgspec.structs import replace
+
+from cluster.chaos.kinds import GuestKind
+from cluster.chaos.planner import Planner, without_steps
+from cluster.chaos.request import TestRequest
+from cluster.chaos.scenario import Scenario, ScenarioCluster, Traffic, check_commands, parse_send
+from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.system.exits import UsageError
+from cluster.system.suggestions import choices
+
+
+class ProgramPlanner(Planner):
+    """The defaults are Maelstrom's."""
+
+    def traffic(self, request: TestRequest, nodes: int, /) -> Traffic:
+        """See `Planner`."""
+        return Traffic(kind=request.overrides.kind or "lin-kv", concurrency=nodes)
+
+    def blank(self, request: TestRequest, /) -> Scenario:
+        """See `Planner`."""
+        shape = ScenarioCluster(request.overrides.nodes or 5)
+        traffic = replace(self.traffic(request, shape.nodes), rate=5)
+        if (kind := traffic.kind) not in GUEST_WORKLOADS:
+            raise UsageError(
+                f"the workload {kind} needs raftdeck's own nodes{choices(kind, get_args(GuestKind))}"
+            )
+        return without_steps(request.bin[0], shape, traffic)
 
 
 def check_scenario(scenario: Scenario) -> None:

@@ -1,6 +1,6 @@
 """A real server as a node (`--server`): its recipe, ports and judges. `host` runs it behind a proxy."""
 
-from dataclasses import fields
+from dataclasses import fields, replace
 from typing import Final
 
 from cluster.system.kinds.protocol import (
@@ -28,7 +28,7 @@ _SETTINGS: Final = frozenset({
     "latency_dist", "power_loss",
 })  # fmt: skip
 
-KIND: Final = NodeKind(
+_ALONE: Final = NodeKind(
     name="server",
     title=_TITLE,
     flag="--server",
@@ -37,6 +37,8 @@ KIND: Final = NodeKind(
     code=Code(
         module="cluster.kinds.server.host",
         preload="cluster.kinds.server.host.host",
+        find="cluster.kinds.server.launch:host_options",
+        describe="cluster.kinds.server.launch:server_in",
         fit_spec="cluster.kinds.server.launch:fit_spec",
         await_ready="cluster.kinds.server.starting:await_servers",
         supervision="cluster.kinds.server.supervision:ServerSupervision",
@@ -108,3 +110,13 @@ KIND: Final = NodeKind(
     has_own_files=True,
     runs_server=True,
 )  # fmt: skip
+WITH_CLIENT: Final = replace(
+    _ALONE,
+    code=replace(_ALONE.code, profile="cluster.kinds.server.profile:OF_CLIENT"),
+    words=replace(_ALONE.words, nodes="your own client"),
+    scenario_keys=_ALONE.scenario_keys - {"keys", "skew", "value_bytes", "input", "api"} | {
+        "timeout_s", "settle_s", "topology", "consistency_models", "key_count", "max_txn_length",
+        "max_writes_per_key", "availability_min",
+    },
+)  # fmt: skip
+KIND: Final = replace(_ALONE, with_client=WITH_CLIENT)

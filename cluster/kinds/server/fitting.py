@@ -14,14 +14,14 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.chaos.nemesis import sample_command
+from cluster.chaos.planner import STRETCH as STRETCH  # noqa: PLC0414
 from cluster.chaos.scenario import (
     Scenario,
     ScenarioCluster,
     Step,
     Traffic,
     check,
-    load,
-    names,
+    is_shipped,
     parse_command,
 )
 from cluster.chaos.workloads import WORKLOADS
@@ -31,8 +31,6 @@ from cluster.knobs.steps import is_tune, parse_tune
 from cluster.system.endpoints import Api
 from cluster.system.exits import UnsupportedFaultError, UsageError
 
-STRETCH: Final = {"etcd": 2, "kafka": 5}
-"""etcd elects a leader after 1 to 2 s, and Kafka fences a broker after 9 s."""
 KAFKA_PACE: Final = {"rate": 20, "concurrency": 4}
 """Each record has a transaction of its own."""
 _KEPT: Final = "nodes", "nodes_min", "realistic"
@@ -40,7 +38,7 @@ _KEPT: Final = "nodes", "nodes_min", "realistic"
 
 def adapted(scenario: Scenario, api: Api | None, *, traffic: Traffic | None = None) -> Scenario:
     """Adapt a scenario that comes with raftdeck, perhaps for another workload. Any other stays as it is."""
-    if api is None or scenario.name not in names() or scenario != load(scenario.name):
+    if api is None or not is_shipped(scenario):
         return scenario
     changes = [f"left out: {x.do}" for x in scenario.step if x.do.startswith("clock ")]
     scenario = replace(scenario, step=tuple(_without_frozen_proofs(_without_clocks(scenario.step))))
@@ -82,14 +80,9 @@ def _why_unsuited(line: str, api: Api | None) -> str:
 def fitted(scenario: Scenario, server: str, api: Api | None, *, may_watch: bool = True) -> Scenario:
     """Return the scenario for a server. Raises `UnsupportedFaultError` or `UsageError`.
 
-    `may_watch` is false for a cluster that already runs without power-loss mode.
+    Without an `api`, the workload is a user's. `may_watch` is false for a cluster that already runs without power-loss mode.
     """
     refusal = partial(_refusal, may_watch=may_watch)
-    if api is None and not scenario.has_client:
-        raise UsageError(
-            f"no workload speaks the protocol of {server}; test it with your own client: add --client FILE"
-            " (docs/how-to/test-with-a-client.md)"
-        )
     if problem := next(_obstacles(scenario, api, refusal), ""):
         raise UnsupportedFaultError(problem)
     given, limits = scenario.cluster, scenario.invariants
@@ -105,7 +98,7 @@ def fitted(scenario: Scenario, server: str, api: Api | None, *, may_watch: bool 
     scenario = replace(
         scenario,
         cluster=shape,
-        workload=scenario.workload if scenario.has_client else replace(scenario.workload, api=api),
+        workload=replace(scenario.workload, api=api) if api else scenario.workload,
         invariants=replace(limits, **unmeasured),
         mix=mix,
     )
@@ -122,7 +115,7 @@ def _obstacles(scenario: Scenario, api: Api | None, refusal: Callable[[str], str
         yield from refusals
     if scenario.cluster.hold or any(step.expect.startswith("logs ") for step in scenario.step):
         yield "raftdeck cannot hold the messages of a real server, or read its log"
-    if scenario.has_client:
+    if api is None:
         return
     traffic = scenario.workload
     if traffic.api not in ("raftdeck", api):

@@ -15,7 +15,6 @@ from cluster.kinds.server.find import DEFAULT_NODES
 from cluster.kinds.server.placeholders import Server
 from cluster.local import LocalCluster
 from cluster.supervisor.children.processes import NodeProgram
-from cluster.system.endpoints import Api
 from cluster.system.exits import UnsupportedFaultError, UsageError
 from cluster.system.parts import describe_sizes, part_named
 from cluster.view.conditions import parse_conditions
@@ -80,13 +79,3 @@ def options_for(server: Server) -> list[str]:
     """Return the end of a command line that chooses this server."""
     properties = [f"--property={key}={value}" for key, value in server.properties.items()]
     return ["--server", server.origin, *properties, *(["--", *server.args] if server.args else [])]
-
-
-def server_of(
-    program: NodeProgram | None, cluster: LocalCluster | None = None
-) -> tuple[str, Api | None] | None:
-    """Return the name and the API of a real server; None for other nodes."""
-    if cluster is not None and cluster.spec.server:
-        return cluster.spec.server, next(iter(cluster.spec.apis), None)
-    server = program.server if program else None
-    return (server.name, server.recipe.api) if server else None

@@ -18,16 +18,14 @@ import signal
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Final, Literal
-
-import msgspec
+from typing import Any, Final, Literal
 
 from cluster.supervisor.children.environment import module_environment as module_environment  # noqa: PLC0414
 from cluster.supervisor.children.guest_home import GuestHome
 from cluster.supervisor.children.home import Home, LocalHome
 from cluster.supervisor.children.starter import Starter
 from cluster.system.arguments import check_seconds
-from cluster.system.kinds.names import DEFAULT_KIND, load_kind, shipped_kinds
+from cluster.system.kinds.names import DEFAULT_KIND, load_code, load_kind, shipped_kinds
 from cluster.system.kinds.protocol import NodeKind
 from cluster.view.events import Cause
 from cluster.view.frames import ProcessState
@@ -36,9 +34,6 @@ from node.config import EntryOption, NodeConfig
 from node.exits import NodeExit
 from node.fault_fields import WATCH
 from wal.common.redirect import REDIRECTS
-
-if TYPE_CHECKING:
-    from cluster.kinds.server.placeholders import Server
 
 CRASH_LINES: Final = 8
 INIT_TIMEOUT_S: Final = 10.0
@@ -89,9 +84,8 @@ class NodeProgram:
     ) -> NodeProgram:
         """Return a user's program with its arguments, to run in the current directory. Raises `UsageError`."""
         check_seconds("init_timeout_s", init_timeout_s)
-        from cluster.kinds.program.find import host_options
-
-        return cls(load_kind("program").code.module, options=host_options(command, init_timeout_s))
+        code = load_kind("program").code
+        return cls(code.module, options=load_code(code.find)(command, init_timeout_s))
 
     @classmethod
     def of_server(
@@ -105,10 +99,8 @@ class NodeProgram:
 
         `args` are further flags, as a list or in one string, and `properties` further lines of its configuration.
         """
-        from cluster.kinds.server.find import find_server
-
-        found = msgspec.to_builtins(find_server(server, args, properties))
-        return cls(load_kind("server").code.module, options={"server": json.dumps(found)})
+        code = load_kind("server").code
+        return cls(code.module, options=load_code(code.find)(server, args, properties))
 
     @property
     def kind(self) -> NodeKind:
@@ -119,13 +111,10 @@ class NodeProgram:
         return next((x for x in shipped_kinds() if x.code.module == module), DEFAULT_KIND)
 
     @property
-    def server(self) -> Server | None:
-        """The real server, if this is one."""
-        if self.kind.name != "server":
-            return None
-        from cluster.kinds.server.placeholders import Server
-
-        return msgspec.convert(json.loads(str(self.options["server"])), Server)
+    def server(self) -> Any:
+        """The real server, if this is one; otherwise None."""
+        describe = self.kind.code.describe
+        return load_code(describe)(self) if describe else None
 
     @property
     def is_guest(self) -> bool:

@@ -26,6 +26,10 @@ class Code:
     """The process of a node, for `python -m`. It takes the arguments of `node.main`, and answers the admin lane."""
     preload: str = ""
     """The module that the forker loads for these processes. Empty: each starts a new Python."""
+    find: str = ""
+    """Gets the arguments of `NodeProgram.of_guest` or `of_server`, and returns the options of the program."""
+    describe: str = ""
+    """Gets a `NodeProgram`, and returns its `server`."""
     fit_spec: str = ""
     """Gets the `ClusterSpec` and the `NodeProgram` of a launch, and returns the spec that is stored."""
     await_ready: str = ""
@@ -73,6 +77,8 @@ class NodeKind:
     nodes_max: int = 15
     code: Code = Code()
     words: Words = Words()
+    with_client: NodeKind | None = None
+    """Replaces this kind in a test whose workload a user's client carries."""
 
     verbs: frozenset[str] = frozenset()
     """The names of the verbs that work (`cluster.faults.actions`). Every kind has those that only heal."""

@@ -7,14 +7,13 @@ import os
 import re
 import shlex
 from collections.abc import Mapping, Sequence
+from dataclasses import fields
 from typing import TYPE_CHECKING, Any, Final, get_args
 
 import click
-from msgspec.structs import replace
 
-from cluster.chaos.kinds import OF_LINKS, SECONDS_MAX, GuestKind, LatencyDist, NemesisKind
-from cluster.chaos.workloads import GUEST_WORKLOADS
-from cluster.chaos.workloads.catalog import short_name
+from cluster.chaos.kinds import SECONDS_MAX, GuestKind, LatencyDist, NemesisKind
+from cluster.chaos.request import Overrides
 from cluster.system.exits import UsageError
 from cluster.system.suggestions import choices
 from dashboard.cli.common.options import all_of
@@ -23,27 +22,20 @@ from dashboard.cli.common.spellings import NODE_ARGUMENTS
 from node.config import GUESTS_MAX
 
 if TYPE_CHECKING:
-    from cluster.chaos.scenario import Scenario
     from cluster.supervisor.children.processes import NodeProgram
 
 
-CLIENTS_MAX: Final = 256
 _NAME: Final = r"[A-Za-z][\w.-]*"
 _LOGS: Final = ("stderr", "net-send", "net-recv")
-_KEYS: Final = {
-    "cluster": ("latency_ms", "latency_dist"),
-    "workload": ("topology", "consistency_models", "key_count", "max_txn_length", "max_writes_per_key", "retries", "settle_s", "timeout_s"),
-    "invariants": ("availability_min",),
-    "nemesis": ("faults", "interval_s", "nemesis_on", "nemesis_peer"),
-}  # fmt: skip
-"""By table of a scenario, the keys that an option of the same name replaces."""
-_NEED_BIN: Final = (
-    *_KEYS["cluster"], *_KEYS["workload"], *_KEYS["invariants"], "workload",
-    "log_stderr", "log_net_send", "log_net_recv",
+_OPTIONS: Final = {"nodes": "size", "seconds": "length", "on": "nemesis_on", "peer": "nemesis_peer"}
+"""The fields of `Overrides` whose options have another name."""
+_NEED_BIN_OR_CLIENT: Final = (
+    "topology", "consistency_models", "key_count", "max_txn_length", "max_writes_per_key", "settle_s", "timeout_s",
+    "availability_min", "workload",
 )  # fmt: skip
-
-
-_NEED_BIN_OR_CLIENT: Final = {*_KEYS["workload"], *_KEYS["invariants"], "workload"} - {"retries"}
+_NEED_BIN: Final = (
+    *_NEED_BIN_OR_CLIENT, "latency_ms", "latency_dist", "retries", "log_stderr", "log_net_send", "log_net_recv",
+)  # fmt: skip
 
 
 def read_concurrency(_: click.Context, __: click.Parameter, text: str | None) -> str | None:
@@ -127,7 +119,7 @@ test_options: Final = all_of(
 )  # fmt: skip
 
 
-def command_of(given: Mapping[str, Any], *, has_client: bool = False) -> list[str] | None:
+def command_of(given: Mapping[str, Any]) -> list[str] | None:
     """Return the program of `--bin` with its arguments; None without `--bin`. Raises `UsageError`."""
     context = click.get_current_context()
     if given["program"] is not None:
@@ -137,7 +129,7 @@ def command_of(given: Mapping[str, Any], *, has_client: bool = False) -> list[st
         if option.name in _NEED_BIN and value is not None and value is not False:
             if option.name not in _NEED_BIN_OR_CLIENT:
                 raise UsageError(f"{option.opts[0]} is for your own node; name it with --bin")
-            if not has_client:
+            if given.get("client") is None:
                 raise UsageError(
                     f"{option.opts[0]} is for your own node; name it with --bin."
                     " For a real server, name your client with --client"
@@ -172,88 +164,8 @@ def take_program(settings: dict[str, Any]) -> NodeProgram | None:
     return NodeProgram.of_guest(command)
 
 
-def scenario_of_flags(given: Mapping[str, Any]) -> Scenario:
-    """Return the scenario of `test --bin` without a file. The defaults are Maelstrom's."""
-    from cluster.chaos.scenario import Scenario, Traffic
-
-    kind: Any = given["kind"] or "lin-kv"
-    nodes = given["size"] or 5
-    if kind not in GUEST_WORKLOADS:
-        raise UsageError(
-            f"the workload {kind} needs raftdeck's own nodes{choices(kind, get_args(GuestKind))}"
-        )
-    rate = 5 if given["rate"] is None else given["rate"]
-    scenario = Scenario(
-        title=f"{given['program']} on {nodes} node{'s' * (nodes > 1)}",
-        name=short_name(kind),
-        seconds=given["length"] or 60,
-        workload=Traffic(kind=kind, rate=rate, concurrency=nodes),
-    )
-    shape = replace(scenario.cluster, nodes=nodes, engine=given["engine"] or "memory")
-    return with_flags(replace(scenario, cluster=shape), given)
-
-
-def scenario_of_client(given: Mapping[str, Any]) -> Scenario:
-    """Return the scenario of `test --client` without a file."""
-    from cluster.chaos.plan import for_nodes
-    from cluster.chaos.scenario import Scenario, ScenarioCluster
-    from cluster.kinds.server.clients.scenarios import traffic_for
-
-    server = given["real_nodes"].server
-    nodes = given["size"] or server.size or 3
-    traffic = traffic_for(given["real_nodes"], given["kind"], nodes)
-    scenario = Scenario(
-        title=f"{server.name} on {nodes} node{'s' * (nodes > 1)}, with your client",
-        name=short_name(traffic.kind),
-        seconds=given["length"] or 60,
-        cluster=ScenarioCluster(nodes=nodes, server=server.name),
-        workload=traffic if given["rate"] is None else replace(traffic, rate=given["rate"]),
-    )
-    return for_nodes(with_flags(scenario, given), given["real_nodes"])
-
-
-def with_flags(scenario: Scenario, given: Mapping[str, Any]) -> Scenario:
-    """Return a scenario with the options of this module and `--concurrency`. Raises `CommandError`."""
-    from cluster.chaos.scenario import check, parse_command
-    from cluster.faults.guests import refusal
-
-    changes = {
-        table: {key.removeprefix("nemesis_"): given[key] for key in keys if given[key] is not None}
-        for table, keys in _KEYS.items()
-    }
-    nodes, omissions = scenario.cluster.nodes, []
-    of_links = [one for one in given["faults"] or () if one in OF_LINKS]
-    if scenario.has_guests and nodes == 1 and of_links:
-        omissions.append(
-            f"left out: the nemesis {','.join(of_links)}, because a single node has no link to cut"
-        )
-        changes["nemesis"]["faults"] = tuple(one for one in given["faults"] if one not in OF_LINKS)
-    if text := given["concurrency"]:
-        clients = int(text[:-1]) * nodes if text.endswith("n") else int(text)
-        if clients > CLIENTS_MAX:
-            raise UsageError(f"--concurrency {text}: at most {CLIENTS_MAX} clients are possible")
-        changes["workload"]["concurrency"] = clients
-    elif scenario.has_guests and given["size"]:
-        changes["workload"]["concurrency"] = max(nodes, scenario.workload.concurrency)
-    tables = {name: replace(getattr(scenario, name), **keys) for name, keys in changes.items()}
-    mix = dict(scenario.mix)
-    if scenario.has_guests:
-        refused = [line for line in mix if refusal(parse_command(line).verb, scenario.kind)]
-        mix = {line: weight for line, weight in mix.items() if line not in refused}
-        if refused:
-            omissions.append(
-                f"left out of the mix, as they need raftdeck's own nodes: {', '.join(refused)}"
-            )
-    for text in omissions:
-        note(text)
-    scenario = replace(scenario, mix=mix, **tables).noting(*omissions)
-    check(scenario)
-    return scenario
-
-
-def check_program(scenarios: Sequence[Scenario], command: Sequence[str] | None) -> None:
-    """Raise `UsageError` unless the program can play every scenario, before any run begins."""
-    from cluster.chaos.programs import program_for
-
-    for scenario in scenarios:
-        program_for(scenario, command)
+def overrides_of(given: Mapping[str, Any]) -> Overrides:
+    """Return those options of a verb that replace keys of a scenario."""
+    names = (one.name for one in fields(Overrides))
+    values: dict[str, Any] = {name: given.get(_OPTIONS.get(name, name)) for name in names}
+    return Overrides(**values)

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from cluster.chaos.kinds import SECONDS_MAX
+from cluster.chaos.request import TestRequest
 from cluster.system.exits import UsageError
 from dashboard.cli.common import completers, guests, servers
 from dashboard.cli.common.commands import verb
@@ -17,7 +19,7 @@ from dashboard.cli.testing import results
 from node.config import NODES_MAX
 
 if TYPE_CHECKING:
-    from cluster.chaos.command.plan import Plan
+    from cluster.chaos.plan import Plan
     from cluster.chaos.result import RunResult
 
 _SETTINGS: Final = (
@@ -79,39 +81,34 @@ def run(command: tuple[str, ...], *, as_json: bool, **given: Any) -> int:
 run.allow_interspersed_args = False  # the options after the command's name are its own
 
 
-def _plan(command: tuple[str, ...], given: dict[str, Any]) -> Plan:
+def _plan(command: tuple[str, ...], given: Mapping[str, Any]) -> Plan:
     """Check the options, and warn of those without an effect. Raises `CommandError`."""
-    from cluster.chaos.command.plan import Plan, check_command, completed, scenario_for
-    from cluster.chaos.plan import check_features
+    from cluster.chaos.command.plan import check_command
+    from cluster.chaos.plan import plan_test
     from cluster.kinds.server.settings import take_server
 
     check_command(command)
+    overrides = replace(guests.overrides_of(given), engine=None)  # here it is a setting
+    if overrides.seconds and given["scenario"] is None:
+        raise UsageError("--seconds stretches a --scenario; for the command, use --time-limit")
     settings = {name: given[name] for name in _SETTINGS if given[name] is not None}
     settings |= {api: True for api in ("etcd", "kafka", "registry") if given[api]}
     properties, server = servers.properties_of(given["server"], given["properties"]), None
     if given["server"] is not None:
         server = take_server([given["server"], *given["arguments"]], properties, settings)
-        servers.check_nodes(server, given["size"])
+        servers.check_nodes(server, overrides.nodes)
     elif given["arguments"]:
         raise UsageError("--server-arg is for a real server; name it with --server")
-    scenario = scenario_for(command, given["scenario"])
-    plan = Plan(
-        command=command, limit_s=given["limit_s"], scenario=scenario, settings=settings, server=server
+    request = TestRequest(
+        scenario=given["scenario"], overrides=overrides, program=server, settings=settings, command=command,
+        limit_s=given["limit_s"],
     )  # fmt: skip
-    nemesis = {key: given[key] for key in ("faults", "interval_s") if given[key] is not None}
-    nemesis |= {key: text for key in ("on", "peer") if (text := given[f"nemesis_{key}"])}
-    plan = completed(plan, given["size"], nemesis)
-    if given["interval_s"] and not plan.scenario.nemesis.faults:
+    plan = plan_test(request, note)
+    if overrides.interval_s and not plan.scenario.nemesis.faults:
         raise UsageError("--nemesis-interval needs kinds of faults; name them with --nemesis")
-    if given["length"]:
-        if given["scenario"] is None:
-            raise UsageError("--seconds stretches a --scenario; for the command, use --time-limit")
-        plan = replace(plan, scenario=plan.scenario.lasting(given["length"]))
     spec = plan.spec(0, given["out"])
     for text in () if server else spec.idle_settings():
         note(f"warning: {text}")
-    for text in check_features(plan.scenario):
-        note(f"left out: {text}")
     return plan
 
 

@@ -6,35 +6,28 @@ import contextlib
 import os
 import random
 import shlex
-from collections.abc import Callable, Sequence
-from functools import partial
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
 from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, get_args
 
 import click
-from msgspec.structs import replace
 
-from cluster.chaos.client_apis import check_apis
+from cluster.chaos.request import TestRequest
 from cluster.chaos.scenario import (
     SECONDS_MAX,
     GuestKind,
-    Scenario,
     WorkloadKind,
-    check,
     load,
     names,
-    parse_command,
     stages,
-    warnings,
 )
-from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.check.verdict import Verdict
-from cluster.knobs.steps import is_tune
 from cluster.system.exits import (
     CommandError,
     Exit,
-    UnsupportedFaultError,
+    UsageError,
     is_interrupt,
     is_of_output,
 )
@@ -48,9 +41,19 @@ from dashboard.cli.testing import grading
 from node.config import ENGINES, GUESTS_MAX
 
 if TYPE_CHECKING:
-    from cluster.chaos.result import RunResult
-    from cluster.local import LocalCluster
-    from cluster.system.endpoints import Api
+    from cluster.chaos.plan import Plan
+
+
+@dataclass(frozen=True, slots=True)
+class _Series:
+    """How often the plans run, and where their results go."""
+
+    seeds: range
+    out: Path
+    junit: Path | None
+    log: Sequence[str]
+    is_graded: bool
+    """The simulator's seeds follow the stages."""
 
 
 @verb(
@@ -170,40 +173,25 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
     """
     if listing:
         return _list(as_json=as_json)
-    given["has_client"] = given["client"] is not None
-    given["real_nodes"] = own_client.take_client(given, servers.take_server(given))
-    given["command"] = guests.command_of(given, has_client=given["has_client"])
-    given["is_graded"] = any(map(_is_track, wanted))
-    if given["is_graded"] and given["first"] is None:
-        given["first"] = grading.FIRST_SEED
+    request, series = _request_of(given), _series_of(given, is_graded=any(map(_is_track, wanted)))
+    if series.is_graded and not request.bin:
+        raise UsageError(f"{grading.TRACK} needs your own node; name it with --bin")
     wanted = tuple(
         x for name in wanted for x in (_stages_in_order() if _is_track(name) else [name])
     )
-    _check_options(wanted, given)
-    cluster = attach(given["running"]) if given["running"] else None
-    if cluster is not None and cluster.spec.guests:
-        text = "a test of your own node needs new nodes without state: use --bin, not --cluster"
-        raise CommandError(Exit.USAGE, text)
-    left_out = given["left_out"] = dict[str, str]()
-    scenarios = [one for name in wanted for one in _chosen(name, given, cluster)]
-    if not wanted:
-        of_flags = guests.scenario_of_client if given["has_client"] else guests.scenario_of_flags
-        scenarios = [of_flags(given)]
-    if not scenarios:
-        raise CommandError(Exit.USAGE, "no scenario fits these options")
-    guests.check_program(scenarios, given["command"])
-    if given["simulated"]:
+    plans, left_out = _plans(wanted, request)
+    if request.is_simulated:
         from cluster.sim.scenario import differences
 
-        for text in dict.fromkeys(text for one in scenarios for text in differences(one)):
+        for text in dict.fromkeys(text for one in plans for text in differences(one.scenario)):
             note(f"warning: in the simulator: {text}")
     try:
-        runs = _run_all(scenarios, given, cluster, note if as_json else click.echo)
+        runs = _run_all(plans, request, series, left_out, note if as_json else click.echo)
     except OSError as error:
         if is_of_output(error):
             raise
         raise CommandError(
-            Exit.UNFIT, f"{error.filename or given['out']}: {error.strerror}"
+            Exit.UNFIT, f"{error.filename or series.out}: {error.strerror}"
         ) from None
     verdicts = [run["verdict"] for run in runs]
     verdict = next(one for one in (Verdict.FAIL, Verdict.UNKNOWN, Verdict.PASS) if one in verdicts)
@@ -213,50 +201,56 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
     elif len(runs) > 1 or left_out:
         counts = ", ".join(f"{verdicts.count(one)} {one}" for one in Verdict)
         counts += f"; left out: {', '.join(left_out)}" if left_out else ""
-        click.echo(f"{counts}; reports: {given['out']}")
+        click.echo(f"{counts}; reports: {series.out}")
     elif verdict is Verdict.PASS:
         click.echo(f"        report: {runs[0]['report']}")
-    if verdict is Verdict.PASS and given["command"] and wanted and not given["is_graded"]:
-        _name_next_stage(wanted[-1], given["command"])
+    if verdict is Verdict.PASS and request.bin and wanted and not series.is_graded:
+        _name_next_stage(wanted[-1], request.bin)
     return int(verdict.exit_code)
 
 
-def _check_options(wanted: Sequence[str], given: dict[str, Any]) -> None:
-    """Raise `CommandError` if the options do not fit together."""
-    if given["command"] and (given["simulated"] or given["running"] or given["on"]):
-        text = (
+def _request_of(given: Mapping[str, Any]) -> TestRequest:
+    """Read the options, find the nodes, and attach to a running cluster. Raises `CommandError`."""
+    rest, running = dict(given), given["running"]
+    request = TestRequest(
+        program=own_client.take_client(rest, servers.take_server(rest)),
+        bin=guests.command_of(given) or (),
+        overrides=guests.overrides_of(given),
+        on=given["on"],
+        is_simulated=given["simulated"],
+    )
+    _check_options(request, running)
+    return replace(request, cluster=attach(running)) if running else request
+
+
+def _series_of(given: Mapping[str, Any], *, is_graded: bool) -> _Series:
+    if (first := given["first"]) is None:
+        first = grading.FIRST_SEED if is_graded else random.SystemRandom().randrange(1_000_000)
+    seeds = range(first, first + given["repeat"])
+    return _Series(seeds, given["out"], given["junit"], guests.logged(given), is_graded)
+
+
+def _check_options(request: TestRequest, running: str | None) -> None:
+    """Raise `UsageError` if the options do not fit together."""
+    given, is_elsewhere = request.overrides, request.is_simulated or running or request.on
+    if request.bin and is_elsewhere:
+        raise UsageError(
             "--bin starts new processes on this machine: leave out --simulated, --cluster and --on"
         )
-        raise CommandError(Exit.USAGE, text)
-    if given["real_nodes"] and any(given[x] for x in ("simulated", "running", "on", "engine")):
-        text = (
+    if request.program and (is_elsewhere or given.engine):
+        raise UsageError(
             "--server starts real servers on this machine: leave out --simulated, --cluster, --on"
             " and --engine"
         )
-        raise CommandError(Exit.USAGE, text)
-    if not wanted and not given["command"] and not given["has_client"]:
-        text = "name a scenario, a file, or all; see: raftdeck test --list"
-        if given["kind"] in GUEST_WORKLOADS:
-            text = f"the workload {given['kind']} needs your own node; name it with --bin"
-        if given["real_nodes"] and (
-            given["kind"] in GUEST_WORKLOADS or not given["real_nodes"].server.recipe.api
-        ):
-            text = (
-                "name your client of this server with --client (docs/how-to/test-with-a-client.md)"
-            )
-        raise CommandError(Exit.USAGE, text)
-    if given["is_graded"] and not given["command"]:
-        raise CommandError(Exit.USAGE, f"{grading.TRACK} needs your own node; name it with --bin")
-    real_only = ("running", "kind", "rate", "concurrency", "engine")
-    if given["simulated"] and any(given[name] is not None for name in real_only):
-        text = "--simulated has its own nodes and clients: leave out --cluster, --workload, --rate, --concurrency, --engine"
-        raise CommandError(Exit.USAGE, text)
-    if given["running"] and given["engine"]:
-        raise CommandError(Exit.USAGE, "a running cluster keeps its engine: leave out --engine")
-    if given["on"] and (given["simulated"] or given["running"]):
-        raise CommandError(
-            Exit.USAGE, "--on starts real nodes: leave out --simulated and --cluster"
+    real_only = (running, given.kind, given.rate, given.concurrency, given.engine)
+    if request.is_simulated and any(value is not None for value in real_only):
+        raise UsageError(
+            "--simulated has its own nodes and clients: leave out --cluster, --workload, --rate, --concurrency, --engine"
         )
+    if running and given.engine:
+        raise UsageError("a running cluster keeps its engine: leave out --engine")
+    if request.on and (request.is_simulated or running):
+        raise UsageError("--on starts real nodes: leave out --simulated and --cluster")
 
 
 def _is_track(name: str) -> bool:
@@ -290,182 +284,83 @@ def _list(*, as_json: bool) -> int:
     return int(Exit.HELD)
 
 
-def _loaded(name: str, given: dict[str, Any]) -> list[Scenario]:
-    """Return the scenarios of one argument. With `--bin`, it may have been meant for the program."""
-    server = given["real_nodes"].server.name if given["has_client"] else ""
-    try:
-        return [load(one, server=server) for one in (names() if name == "all" else [name])]
-    except CommandError as error:
-        if not given["command"] or name.endswith(".toml") or not os.path.isfile(name):
-            raise
-        text = f"{error}\n{guests.misplaced(given['program'], name, 'a scenario')}"
-        raise CommandError(Exit.USAGE, text) from None
+def _plans(wanted: Sequence[str], request: TestRequest) -> tuple[list[Plan], dict[str, str]]:
+    """Plan every test. Also return why scenarios of `all` are left out, by name. Raises `CommandError`."""
+    from cluster.chaos.plan import LeftOutError, plan_test
 
-
-def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> list[Scenario]:
-    """Return the scenarios of one argument, with the options applied."""
-    from cluster.chaos.plan import for_nodes
-    from cluster.kinds.server.fitting import unsuited
-    from cluster.kinds.server.settings import server_of
-
-    def leave_out(scenario: Scenario, reason: str) -> None:
-        note(f"left out: {reason}")
-        given["left_out"][scenario.name] = reason
-
-    chosen, server = [], server_of(given["real_nodes"], cluster)
-    traffic = {key: given[key] for key in ("kind", "rate") if given[key] is not None}
-    for loaded in _loaded(name, given):
-        found = _for_server(loaded, given, server[1]) if server else loaded
-        shape = replace(
-            found.cluster,
-            nodes=given["size"] or found.cluster.nodes,
-            engine=given["engine"] or found.cluster.engine,
-        )
-        if cluster is not None:
-            found = _for_running(replace(found, cluster=shape), cluster)
-            shape = found.cluster
-        if name == "all" and shape.nodes < shape.nodes_min:
-            leave_out(found, f"{found.name} needs at least {shape.nodes_min} nodes")
-            continue
-        if shape.hold and (cluster or given["simulated"] or shape.nodes != found.cluster.nodes):
-            text = (
-                f"{found.name} delivers messages by hand, on {loaded.cluster.nodes} new real nodes"
-            )
-            if name != "all":
-                raise CommandError(
-                    Exit.USAGE, f"{text}: leave out --cluster, --simulated and --nodes"
+    plans, left_out = [] if wanted else [plan_test(request, note)], {}
+    for word in wanted:
+        if request.bin and os.path.isfile(word) and not word.endswith(".toml"):
+            _check_is_scenario(word, request.bin[0])
+        for name in names() if word == "all" else [word]:
+            try:
+                plans.append(
+                    plan_test(replace(request, scenario=name, is_optional=word == "all"), note)
                 )
-            leave_out(found, text)
-            continue
-        mix = found.mix
-        if given["on"] or (cluster is not None and cluster.spec.on):
-            mix = {line: weight for line, weight in mix.items() if not _needs_files(line)}
-            if any(_needs_files(step.do) for step in found.step):
-                text = f"{found.name} damages the files of stopped nodes, which works only on this machine"
-                if name != "all":
-                    raise CommandError(Exit.USAGE, text)
-                leave_out(found, text)
-                continue
-            if local := [line for line in found.mix if line not in mix]:
-                found = found.noting(f"left out, as they need this machine: {', '.join(local)}")
-        scenario = replace(
-            found, mix=mix, cluster=shape, workload=replace(found.workload, **traffic)
-        )
-        try:
-            scenario = for_nodes(guests.with_flags(scenario, given), given["real_nodes"], cluster)
-        except CommandError as error:
-            if name != "all" or not (
-                scenario.has_guests or isinstance(error, UnsupportedFaultError)
-            ):
-                raise
-            leave_out(found, f"{found.name}: {error}")
-            continue
-        if name == "all" and server and (why := unsuited(scenario, server[1])):
-            leave_out(found, f"{found.name}: {why}; name the scenario to run it")
-            continue
-        chosen.append(scenario.lasting(given["length"] or scenario.seconds))
-        check(chosen[-1])
-        if cluster is None and not given["simulated"]:
-            check_apis(scenario)
-        for text in warnings(chosen[-1]):
-            note(f"warning: {text}")
-    return chosen
+            except LeftOutError as error:
+                note(f"left out: {error}")
+                left_out[error.name] = str(error)
+    if not plans:
+        raise UsageError("no scenario fits these options")
+    return plans, left_out
 
 
-def _for_server(scenario: Scenario, given: dict[str, Any], api: Api | None) -> Scenario:
-    """Return the scenario for a real server, with the workload of its API or of the user's client."""
-    from cluster.kinds.server.clients.scenarios import for_client
-    from cluster.kinds.server.fitting import adapted
-
-    if given["has_client"]:
-        return for_client(scenario, given["real_nodes"], given["kind"])
-    return adapted(scenario, api)
-
-
-def _for_running(scenario: Scenario, cluster: LocalCluster) -> Scenario:
-    """Return the scenario with the size of a running cluster. Raises `CommandError`."""
-    if any(parse_command(step.do).verb.name == "remove" for step in scenario.step if step.fault):
-        text = f"{scenario.name} removes nodes permanently, so it needs a cluster of its own"
-        raise CommandError(Exit.USAGE, text)
-    if any("nodes" in tune.changes for tune in scenario.tunes):
-        text = f"{scenario.name} changes the number of nodes, so it needs a cluster of its own"
-        raise CommandError(Exit.USAGE, text)
-    sizes = {"nodes": len(cluster.frame().nodes), "groups": cluster.spec.groups}
-    changes = [
-        f"{key}: the running cluster has {size}, not {wanted}"
-        for key, size in sizes.items()
-        if size != (wanted := getattr(scenario.cluster, key))
-    ]
-    return replace(scenario, cluster=replace(scenario.cluster, **sizes)).noting(*changes)
-
-
-def _needs_files(line: str) -> bool:
-    return bool(line) and not is_tune(line) and parse_command(line).verb.group == "file"
+def _check_is_scenario(word: str, program: str) -> None:
+    """Raise `UsageError` for a file that was probably meant for the program."""
+    try:
+        load(word)
+    except CommandError as error:
+        raise UsageError(f"{error}\n{guests.misplaced(program, word, 'a scenario')}") from None
 
 
 def _run_all(
-    scenarios: Sequence[Scenario],
-    given: dict[str, Any],
-    cluster: LocalCluster | None,
+    plans: Sequence[Plan],
+    request: TestRequest,
+    series: _Series,
+    left_out: dict[str, str],
     show: Callable[[str], None],
 ) -> list[dict[str, Any]]:
-    """Run every scenario with every seed. Return the documents of the runs. Raises OSError."""
+    """Run every plan with every seed. Return the documents of the runs. Raises OSError."""
     from cluster.chaos.evidence import new_directory
-    from cluster.chaos.plan import check_features
     from cluster.chaos.report import conclude, junit
-    from cluster.chaos.runner import run_scenario
+    from cluster.chaos.runner import run_plan
     from cluster.sim.scenario import simulate_scenario
 
-    run: Callable[..., RunResult] = (
-        simulate_scenario
-        if given["simulated"]
-        else partial(
-            run_scenario,
-            cluster=cluster,
-            program=given["real_nodes"],
-            on=given["on"],
-            bin=given["command"],
-            log=guests.logged(given),
-        )
-    )
-    first = random.SystemRandom().randrange(1_000_000) if given["first"] is None else given["first"]
-    total = len(scenarios) * given["repeat"] + given["is_graded"]
-    is_told = total == 1 or guests.logged(given)
+    total = len(plans) * len(series.seeds) + series.is_graded
+    tell: Callable[[str], None] = note if total == 1 or series.log else lambda _: None
     runs: list[dict[str, Any]] = []
 
     def write_junit() -> None:
         """The file is never green before all runs have ended."""
-        if given["junit"]:
-            given["junit"].write_bytes(
-                junit(runs, missing=total - len(runs), left_out=given["left_out"])
-            )
+        if series.junit:
+            series.junit.write_bytes(junit(runs, missing=total - len(runs), left_out=left_out))
 
     write_junit()
-    for scenario in () if given["simulated"] else scenarios:
-        for text in check_features(scenario):
-            note(f"left out: {text}")
-    for seed in range(first, first + given["repeat"]):
-        for scenario in scenarios:
-            if total == 1 or not given["simulated"]:
-                note(f"[{len(runs) + 1}/{total}] {scenario.name}, seed {seed}: {scenario.title}")
-            directory = new_directory(given["out"], scenario.name, seed)
-            try:
-                result = run(scenario, seed, directory, note if is_told else lambda _: None)
-            except BaseException as error:
-                if not is_interrupt(error) and not isinstance(error, CommandError):
-                    raise
-                note(f"ended early; what was recorded is in {directory}")
-                if cluster is not None:
-                    with contextlib.suppress(CommandError):  # its faults end by themselves too
-                        cluster.act("heal", "all")
-                with contextlib.suppress(CommandError):  # it may have ended before it began
-                    conclude(directory)
+    for seed, plan in ((seed, plan) for seed in series.seeds for plan in plans):
+        scenario = plan.scenario
+        if total == 1 or not request.is_simulated:
+            note(f"[{len(runs) + 1}/{total}] {scenario.name}, seed {seed}: {scenario.title}")
+        directory = new_directory(series.out, scenario.name, seed)
+        try:
+            if request.is_simulated:
+                result = simulate_scenario(scenario, seed, directory, tell)
+            else:
+                result = run_plan(plan, seed, directory, tell, log=series.log)
+        except BaseException as error:
+            if not is_interrupt(error) and not isinstance(error, CommandError):
                 raise
-            show(str(result))
-            runs.append(result.document())
-            write_junit()
-    if given["is_graded"]:
+            note(f"ended early; what was recorded is in {directory}")
+            if plan.cluster is not None:
+                with contextlib.suppress(CommandError):  # its faults end by themselves too
+                    plan.cluster.act("heal", "all")
+            with contextlib.suppress(CommandError):  # it may have ended before it began
+                conclude(directory)
+            raise
+        show(str(result))
+        runs.append(result.document())
+        write_junit()
+    if series.is_graded:
         note(f"[{total}/{total}] {grading.NAME}: {grading.SEEDS} seeds on virtual time")
-        runs.append(grading.simulate(given["command"], first, given["out"], show))
+        runs.append(grading.simulate(request.bin, series.seeds[0], series.out, show))
         write_junit()
     return runs

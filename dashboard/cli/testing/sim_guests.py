@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, get_args
@@ -11,9 +11,9 @@ import click
 from click.core import ParameterSource
 
 from cluster.chaos.kinds import GuestKind
+from cluster.chaos.request import CLIENTS_MAX, Overrides, TestRequest
 from cluster.check.verdict import Verdict
 from cluster.system.exits import UsageError
-from dashboard.cli.common.guests import CLIENTS_MAX
 from dashboard.cli.common.options import all_of
 from dashboard.cli.common.output import file_errors, note, print_json
 from dashboard.cli.common.spellings import NODE_ARGUMENTS
@@ -115,7 +115,7 @@ def profile_of(options: Mapping[str, Any]) -> GuestProfile | None:
         command_for(words),
         words,
         options["workload"] or "lin-kv",
-        _traffic(options),
+        _traffic(options, words),
         options["nodes"],
         None if nemesis is None else _nemesis(nemesis),
         tuple(flags),
@@ -137,22 +137,22 @@ def _nemesis(text: str) -> tuple[str, ...]:
     return names
 
 
-def _traffic(options: Mapping[str, Any]) -> dict[str, Any]:
-    from cluster.chaos.scenario import Scenario, Traffic, check
+def _traffic(options: Mapping[str, Any], command: Sequence[str]) -> dict[str, Any]:
+    """Return the keys of `[workload]` that the options give. Each seed draws the others, and its faults."""
+    from cluster.chaos.plan import plan_test
 
-    traffic = {name: options[name] for name in _TRAFFIC if options[name] is not None}
-    if "consistency_models" in traffic:
-        traffic["consistency_models"] = _words(traffic["consistency_models"])
-    if (text := traffic.get("concurrency")) is not None:
-        count, each = text.removesuffix("n"), (options["nodes"] or 0) if text.endswith("n") else 1
+    given = {name: options[name] for name in _TRAFFIC if options[name] is not None}
+    if "consistency_models" in given:
+        given["consistency_models"] = _words(given["consistency_models"])
+    overrides = Overrides(kind=options["workload"], nodes=options["nodes"], **given)
+    if (text := overrides.concurrency) is not None:
+        count, each = text.removesuffix("n"), (overrides.nodes or 0) if text.endswith("n") else 1
         if not (count.isdecimal() and 1 <= int(count[:9]) * each <= CLIENTS_MAX):
             raise UsageError(
                 f"--concurrency {text}: give 1 to {CLIENTS_MAX} clients; a number per node, as 2n, needs --nodes"
             )
-        traffic["concurrency"] = int(count) * each
-    workload = Traffic(kind=options["workload"] or "lin-kv", **traffic)
-    check(Scenario(title="sim", seconds=1, workload=workload))
-    return traffic
+    plan = plan_test(TestRequest(overrides=overrides, bin=command, is_simulated=True))
+    return {name: getattr(plan.scenario.workload, name) for name in given}
 
 
 def headline(failure: SeedFailure, *, has_story: bool = True) -> str:

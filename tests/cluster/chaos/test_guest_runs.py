@@ -45,11 +45,11 @@ def planned(monkeypatch, tmp_path):
     def plan(line):
         found = []
 
-        def stop(scenario, *_, **options):
-            found.append((scenario, options))
+        def stop(plan, *_, **options):
+            found.append((plan.scenario, {"bin": plan.bin, **options}))
             raise CommandError(Exit.UNFIT, "not run")
 
-        monkeypatch.setattr(runner, "run_scenario", stop)
+        monkeypatch.setattr(runner, "run_plan", stop)
         main(["test", "--out", str(tmp_path), "--bin", sys.executable, *line.split()])
         return found[0]
 

@@ -8,7 +8,7 @@ from tests.support.commands import call_raftdeck
 @pytest.fixture(autouse=True)
 def without_prlimit(monkeypatch, tmp_path):
     monkeypatch.delattr("resource.prlimit", raising=False)
-    monkeypatch.setattr("cluster.chaos.runner.run_scenario", interrupt)
+    monkeypatch.setattr("cluster.chaos.runner.run_plan", interrupt)
     monkeypatch.chdir(tmp_path)
 
 

@@ -8,8 +8,9 @@ from xml.etree import ElementTree
 import pytest
 from msgspec.structs import replace
 
-from cluster.chaos.command.plan import Plan, completed
-from cluster.chaos.scenario import Invariants, Scenario, ScenarioCluster, Traffic, load
+from cluster.chaos.plan import plan_test
+from cluster.chaos.request import TestRequest
+from cluster.chaos.scenario import Invariants, Scenario, ScenarioCluster, Traffic
 from cluster.chaos.traffic import unused_keys
 from cluster.local import LocalCluster
 from cluster.sim.real import scenario_of
@@ -106,10 +107,8 @@ def test_a_key_that_the_workload_has_no_use_for_is_named(traffic, unused):
 
 
 def test_a_command_names_the_workload_that_it_replaces():
-    plan = Plan(command=["true"], limit_s=1, scenario=load("mine.toml"), settings={"etcd": True})
-    assert (
-        'the command replaces workload.kind = "bank"' in completed(plan, None, {}).scenario.changes
-    )
+    plan = plan_test(TestRequest(scenario="mine.toml", command=["true"], settings={"etcd": True}))
+    assert 'the command replaces workload.kind = "bank"' in plan.scenario.changes
 
 
 def test_a_seed_on_real_processes_names_what_only_the_simulator_has():

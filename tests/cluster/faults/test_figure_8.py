@@ -9,7 +9,7 @@ import pytest
 
 from cluster import LocalCluster
 from cluster.chaos.evidence import Evidence
-from cluster.chaos.plan import spec_of
+from cluster.chaos.plan import Plan
 from cluster.chaos.player import Player
 from cluster.chaos.scenario import load
 from cluster.supervisor.children.processes import NodeProgram
@@ -51,7 +51,7 @@ def test_the_logs_are_those_of_the_figure_and_the_page_shows_what_was_sent(name,
     scenario, tap = load(name), tmp_path / "tap.jsonl"
     program = NodeProgram("tests.planted.tapped_node", (str(ROOT),), {"tap": str(tap)})
     logs, stage, seen = {}, "", []
-    with LocalCluster.launch(spec_of(scenario, 1, tmp_path), program) as cluster:
+    with LocalCluster.launch(Plan(scenario=scenario).spec(1, tmp_path), program) as cluster:
         cluster.wait_ready(60)
         player = Player(cluster, Evidence(scenario, 1), time.monotonic)
         for number, step in enumerate(scenario.step, 1):

@@ -96,8 +96,8 @@ def test_a_copy_can_be_run_and_never_replaces_a_file(tmp_path: Path, monkeypatch
     ("verdict", "tag"), [("pass", "system-out"), ("fail", "failure"), ("unknown", "error")]
 )
 def test_one_command_grades_the_stages_and_fixed_seeds(tmp_path, monkeypatch, verdict, tag) -> None:
-    def passes(stage, seed, directory, *_, **__):
-        result = RunResult(directory, Evidence(stage, seed))
+    def passes(plan, seed, directory, *_, **__):
+        result = RunResult(directory, Evidence(plan.scenario, seed))
         result.judgement.findings.append(Finding("steps", Verdict.PASS, ""))
         return result
 
@@ -108,7 +108,7 @@ def test_one_command_grades_the_stages_and_fixed_seeds(tmp_path, monkeypatch, ve
         return Finding("simulator", Verdict(verdict), "the reason")
 
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(runner, "run_scenario", passes)
+    monkeypatch.setattr(runner, "run_plan", passes)
     monkeypatch.setattr(grading, "grade", grade)
     code = main(["test", "own-raft", "--bin", sys.executable, "--junit", "all.xml"])
     cases = ElementTree.parse("all.xml").getroot()

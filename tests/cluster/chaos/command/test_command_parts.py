@@ -7,10 +7,11 @@ import pytest
 
 from cluster.chaos.command import transcript
 from cluster.chaos.command.judges import judge_faults
-from cluster.chaos.command.plan import Plan, completed, scenario_for
 from cluster.chaos.command.transcript import Transcript
 from cluster.chaos.evidence import CommandRecord, Evidence
 from cluster.chaos.nemesis import draw_turns
+from cluster.chaos.plan import plan_test
+from cluster.chaos.request import TestRequest
 from cluster.chaos.scenario import Nemesis, Scenario, Step, parse_command
 from cluster.view.faults import FaultTruth
 from tests.support.commands import call_raftdeck
@@ -50,9 +51,8 @@ def test_a_wrong_line_is_refused_before_anything_is_made(home, monkeypatch, line
     ],
 )
 def test_a_built_in_scenario_is_stretched_for_slow_failovers(settings, seconds):
-    scenario = scenario_for(["true"], "one-way-leader")
-    plan = Plan(command=["true"], limit_s=1, scenario=scenario, settings=settings)
-    assert completed(plan, None, {}).scenario.seconds == seconds
+    request = TestRequest(scenario="one-way-leader", command=["true"], settings=settings)
+    assert plan_test(request).scenario.seconds == seconds
 
 
 @pytest.mark.parametrize("seed", range(3))

@@ -7,7 +7,7 @@ import sys
 import pytest
 from msgspec.structs import replace
 
-from cluster.chaos.plan import for_nodes, spec_of
+from cluster.chaos.plan import Plan, for_nodes
 from cluster.chaos.scenario import Nemesis, Scenario, as_toml, load, names
 from cluster.deck import Deck, VerdictError
 from cluster.kinds.server.fitting import adapted, fitted, unsuited
@@ -50,7 +50,9 @@ def test_every_scenario_fits_or_is_refused_and_a_fitted_one_can_be_run_again(tmp
 
 @needs_watcher
 def test_only_a_scenario_with_a_disk_fault_watches_the_server(tmp_path):
-    watched = [x for x in (*ON_ETCD, *OF_DISKS) if spec_of(fit(load(x)), 1, tmp_path).power_loss]
+    watched = [
+        x for x in (*ON_ETCD, *OF_DISKS) if Plan(scenario=fit(load(x))).spec(1, tmp_path).power_loss
+    ]
     assert watched == ["random", *OF_DISKS]
     assert not fit(load("random"), "kafka").needs_power_loss
     assert fit(Scenario("mine", mix={"disk slow n1": 1})).needs_power_loss

@@ -1,0 +1,85 @@
+"""Replaces the keys of a scenario by the options of a request, and by what a running cluster already has."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from cluster.chaos.kinds import OF_LINKS
+from cluster.chaos.request import CLIENTS_MAX, Overrides
+from cluster.chaos.scenario import Scenario, check, parse_command
+from cluster.faults.guests import refusal
+from cluster.local import LocalCluster
+from cluster.system.exits import UsageError
+
+
+def resized(scenario: Scenario, given: Overrides, cluster: LocalCluster | None = None) -> Scenario:
+    """Return a scenario with the `[cluster]` of the options or of a running cluster. Raises `UsageError`."""
+    keys = ("nodes", "engine", "latency_ms", "latency_dist")
+    shape = replace(scenario.cluster, **given.of_table(keys))
+    if cluster is None:
+        return replace(scenario, cluster=shape)
+    own = "so it needs a cluster of its own"
+    if any(parse_command(step.do).verb.name == "remove" for step in scenario.step if step.fault):
+        raise UsageError(f"{scenario.name} removes nodes permanently, {own}")
+    if any("nodes" in tune.changes for tune in scenario.tunes):
+        raise UsageError(f"{scenario.name} changes the number of nodes, {own}")
+    sizes = {"nodes": len(cluster.frame().nodes), "groups": cluster.spec.groups}
+    changes = [
+        f"{key}: the running cluster has {size}, not {wanted}"
+        for key, size in sizes.items()
+        if size != (wanted := getattr(shape, key))
+    ]
+    return replace(scenario, cluster=replace(shape, **sizes)).noting(*changes)
+
+
+def overridden(scenario: Scenario, given: Overrides, tell: Callable[[str], None]) -> Scenario:
+    """Return a checked scenario with the other tables of the options. `tell` gets what that leaves out.
+
+    Raises `UsageError`.
+    """
+    workload = given.of_table(scenario.workload.__struct_fields__)
+    workload.pop("concurrency", None)
+    scenario = replace(
+        scenario,
+        workload=replace(scenario.workload, **workload),
+        invariants=replace(scenario.invariants, **given.of_table(("availability_min",))),
+        nemesis=replace(scenario.nemesis, **given.of_table(scenario.nemesis.__struct_fields__)),
+    )
+    traffic = replace(scenario.workload, concurrency=_clients(scenario, given))
+    scenario = replace(scenario, workload=traffic)
+    if scenario.has_guests:
+        scenario = _without_impossible_faults(scenario, given, tell)
+    check(scenario)
+    return scenario
+
+
+def _clients(scenario: Scenario, given: Overrides) -> int:
+    nodes, own = scenario.cluster.nodes, scenario.workload.concurrency
+    if not (text := given.concurrency):
+        return max(nodes, own) if scenario.has_guests and given.nodes else own
+    clients = int(text[:-1]) * nodes if text.endswith("n") else int(text)
+    if clients > CLIENTS_MAX:
+        raise UsageError(f"--concurrency {text}: at most {CLIENTS_MAX} clients are possible")
+    return clients
+
+
+def _without_impossible_faults(
+    scenario: Scenario, given: Overrides, tell: Callable[[str], None]
+) -> Scenario:
+    left_out, nemesis = [], scenario.nemesis
+    of_links = [one for one in given.faults or () if one in OF_LINKS]
+    if scenario.cluster.nodes == 1 and of_links:
+        left_out.append(
+            f"left out: the nemesis {','.join(of_links)}, because a single node has no link to cut"
+        )
+        nemesis = replace(nemesis, faults=tuple(x for x in nemesis.faults if x not in OF_LINKS))
+    if refused := [x for x in scenario.mix if refusal(parse_command(x).verb, scenario.kind)]:
+        left_out.append(
+            f"left out of the mix, as they need raftdeck's own nodes: {', '.join(refused)}"
+        )
+    for text in left_out:
+        tell(text)
+    mix = {line: weight for line, weight in scenario.mix.items() if line not in refused}
+    return replace(scenario, mix=mix, nemesis=nemesis).noting(*left_out)
