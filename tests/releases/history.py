@@ -2,7 +2,7 @@
 
     python -m tests.releases.history COMMIT      writes samples/COMMIT.tar.xz
 
-Add a sample with each release.
+Add a sample with each release. It needs Go, for the files of BadgerDB.
 Never write an existing one again: it stands for data that people have.
 """
 
@@ -18,7 +18,7 @@ import pytest
 
 HERE = Path(__file__).parent
 ROOT = HERE.parent.parent
-RELEASES = ("b343ef3", "a8dceb0", "01cf2b8", "b5828a6", "c2ccc13")
+RELEASES = ("b343ef3", "a8dceb0", "01cf2b8", "b5828a6", "c2ccc13", "3b16d36")
 SNAPSHOT_FORMATS = {"b343ef3": 1, "b871365": 2, "a35100a": 3, "7d40999": 4} | dict.fromkeys(
     RELEASES[1:], 4
 )
@@ -27,7 +27,7 @@ KEYS = {b"key/%02d" % number: b"value %d" % number for number in range(2, 20)} |
     b"key/last": b"\xff after the snapshot",
 }
 """What `store.py` leaves below `key/`."""
-_LEFT_OUT = ("LOG", "LOCK", "node.log", "supervisor.log", "NODES.json")
+_LEFT_OUT = ("LOG", "LOCK", "node.log", "supervisor.log", "NODES.json", "repro.sh")
 """They name the machine's paths or processes, and hold no data."""
 
 
@@ -42,20 +42,33 @@ def skip_without(commit):
         pytest.skip(f"no git history with the release {commit} in this checkout")
 
 
-def store_with(commit, directory):
-    """Run `store.py` on the code of a commit, in an empty directory."""
+def check_out(commit, directory):
+    """Write the packages of a commit into a new directory."""
     skip_without(commit)
+    directory.mkdir()
+    packages = git("archive", commit, "wal", "node", "cluster", "dashboard")
+    subprocess.run(["tar", "-x", "-C", directory], input=packages, check=True)
+
+
+def raftdeck_of(commit, directory, *words):
+    """Run a command of a commit, whose code stays in a new directory."""
+    check_out(commit, directory)
+    main = "import sys, dashboard.cli.main as m; sys.exit(m.main())"
+    own = os.environ | {"PYTHONPATH": str(directory)}
+    subprocess.run([sys.executable, "-P", "-c", main, *words], env=own, check=True)
+
+
+def store_with(commit, directory, *words):
+    """Run `store.py` with these arguments on the code of a commit, in an empty directory."""
     with tempfile.TemporaryDirectory(prefix="rd-") as name:
         code = Path(name) / "code"
-        code.mkdir()
-        packages = git("archive", commit, "wal", "node", "cluster", "dashboard")
-        subprocess.run(["tar", "-x", "-C", code], input=packages, check=True)
+        check_out(commit, code)
         own = {"PYTHONPATH": str(code), "XDG_RUNTIME_DIR": name, "XDG_STATE_HOME": name}
         command = [
             sys.executable,
             "-P",
             HERE / "store.py",
-            *(() if commit in RELEASES else ["keys"]),
+            *(words if commit in RELEASES else ["keys"]),
         ]
         subprocess.run(command, cwd=directory, env=os.environ | own, check=True)
 
@@ -75,7 +88,7 @@ def _anonymous(member):
 
 def write_sample(commit):
     with tempfile.TemporaryDirectory(prefix="rd-") as directory:
-        store_with(commit, directory)
+        store_with(commit, directory, "sample")
         with tarfile.open(HERE / "samples" / f"{commit}.tar.xz", "x:xz") as archive:
             for path in sorted(Path(directory).iterdir()):
                 archive.add(path, path.name, filter=_anonymous)

@@ -1,8 +1,9 @@
 """Stores data with an earlier release. It runs on that release's code, so it uses only what that has.
 
-    cd EMPTY && PYTHONPATH=CHECKOUT python -P store.py [keys]
+    cd EMPTY && PYTHONPATH=CHECKOUT python -P store.py [keys|sample]
 
 `keys` stores only the keys, for the commits that introduced snapshot formats 2 and 3 and `CLUSTER.json` 2.
+`sample` adds what takes long or needs Go: views, the directories of runs, and BadgerDB.
 """
 
 import json
@@ -22,9 +23,27 @@ MAIN = "dashboard.cli" if find_spec("dashboard.entry") is None else "dashboard.c
 SMALL = SyncPolicy(segment_bytes=64 << 10, fill_step_bytes=16 << 10)
 
 
-def raftdeck(*words):
+TOTALS = "SELECT dish, count(*) AS n, sum(price) AS total, avg(price) AS mean, max(price) AS top FROM orders GROUP BY dish"
+ORDER = '{"type": "record", "name": "Order", "fields": [{"name": "dish", "type": "string"}]}'
+SCENARIO = """\
+title = "Kill the leader."
+seconds = 4
+cluster = { nodes = 3 }
+workload = { kind = "register", rate = 40 }
+step = [{ at = 1, do = "node kill leader", name = "old" }, { at = 2, do = "node start old" }]
+"""
+GET = "import os, http.client as h; c = h.HTTPConnection(os.environ['RAFTDECK_ENDPOINTS']); c.request('GET', '/'); c.getresponse()"
+RECIPE = """\
+ports = ["client"]
+run = [{ command = ["python3", "-m", "http.server", "--bind", "127.0.0.1", "{listen.client}"] }]
+"""
+
+
+def raftdeck(*words, code=0):
     command = [sys.executable, "-P", "-c", f"import sys, {MAIN} as m; sys.exit(m.main())", *words]
-    return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
+    done = subprocess.run(command, check=False, stdout=subprocess.PIPE, text=True)
+    assert done.returncode == code, done
+    return done.stdout
 
 
 @contextmanager
@@ -146,6 +165,39 @@ def store_program_schedule():
     Path("program-schedule.json").write_text(encode_plan(plan, f"digest {digest}"))
 
 
+def store_views():
+    """Views of SQL and of windows, whose archiver has read three orders; and a schema."""
+
+    def run(*words):
+        return raftdeck(*words, "--cluster", "views")
+
+    with cluster_with_keys("views", nodes=1, archive=True):
+        orders = [("pizza", 8), ("soup", 5), ("pizza", 9)]
+        run("dlog", "produce", "orders", *(json.dumps({"dish": x, "price": y}) for x, y in orders))
+        run("view", "create", "totals", "--sql", TOTALS)
+        run("view", "create", "dear", "--sql", "SELECT dish, price FROM orders WHERE price > 6")
+        run("view", "create", "sales", "--from", "orders", "--window", "1s", "--lateness", "0s",
+            "--by", "dish", "--aggregate", "sum(price)")  # fmt: skip
+        for view in ("totals", "dear"):
+            run("dlog", "consume", view, "--follow", "--count", "2")
+        Path("order.avsc").write_text(ORDER)
+        run("dlog", "schema", "dishes-value", "order.avsc")
+
+
+def store_runs():
+    """A run of each kind, each alone in a directory below `runs/`."""
+    Path("kill.toml").write_text(SCENARIO)
+    Path("web.toml").write_text(RECIPE)
+    Path("raft.py").chmod(0o755)
+    raftdeck("test", "kill.toml", "--seed", "1", "--out", "runs/own")
+    raftdeck("test", "kill.toml", "--seed", "1", "--simulated", "--out", "runs/simulated")
+    raftdeck("test", "kill.toml", "--seed", "1", "--bin", "./raft.py", "-w", "lin-kv", "--seconds", "8",
+             "--rate", "20", "--out", "runs/program")  # fmt: skip
+    raftdeck("run", "--server", "web.toml", "-n", "1", "--out", "runs/server", "--", "python3", "-c", GET)  # fmt: skip
+    raftdeck("crash-test", "--setup", "echo old > f", "--check", "test -s f", "--out", "runs/crash",
+             "--", "sh", "-c", "echo new > f", code=1)  # fmt: skip
+
+
 def main():
     if sys.argv[1:] == ["keys"]:
         with cluster_with_keys("memory", nodes=1):
@@ -173,6 +225,11 @@ def main():
         store_replaced_members()
         store_queue()
         store_program_schedule()
+    if sys.argv[1:] == ["sample"] and find_spec("node.engines.go_program"):  # 0.6.0 brought it
+        store_views()
+        store_runs()
+        with cluster_with_keys("badger", nodes=1, engine="badger"):
+            return
 
 
 main()

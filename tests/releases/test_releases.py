@@ -1,4 +1,4 @@
-"""Each release, taken from git history, stores data. The present code opens it and continues with it."""
+"""The present code opens what each release has stored, and continues with it."""
 
 import json
 import signal
@@ -70,9 +70,12 @@ def test_what_the_first_release_stored_opens(tmp_path):
 @pytest.mark.timeout(600)  # it starts many clusters, one after the other
 @pytest.mark.parametrize("release", RELEASES[1:])
 def test_what_a_later_release_stored_opens(release, tmp_path):
-    store_with(release, tmp_path)
+    if release == RELEASES[-1]:  # this also keeps `store.py` working
+        store_with(release, tmp_path)
+    else:
+        unpack(release, tmp_path)
     check_first_formats(tmp_path)
-    for engine in (name for name in DISK_ENGINES if name != BADGER):  # no release has it
+    for engine in (name for name in DISK_ENGINES if name != BADGER):  # it has its own test
         with with_all_keys(tmp_path / engine):
             if engine == "ledger":
                 check_logs(lambda *words: raftdeck(*words, "--cluster", "ledger"))
@@ -90,6 +93,28 @@ def test_users_compressed_records_and_offsets_of_a_release_are_served(release, t
         servers = cluster.kafka_bootstrap()
         with KafkaConsumer("orders", bootstrap_servers=servers, group_id="kitchen") as consumer:
             assert next(consumer).value == b"soup" * 100
+
+
+@pytest.mark.parametrize("engine", [BADGER])
+def test_the_files_of_badger_open_without_a_rebuild(engine, tmp_path):
+    with with_all_keys(unpack("3b16d36", tmp_path) / engine) as cluster:
+        assert cluster.spec.engine == engine
+
+
+def test_views_continue_from_their_state_and_a_schema_stays(tmp_path):
+    def rows(query):
+        return raftdeck("sql", query, "--format", "csv").split()[1:]
+
+    with with_all_keys(unpack("3b16d36", tmp_path) / "views"):
+        raftdeck("dlog", "produce", "orders", '{"dish": "pizza", "price": 13}')
+        raftdeck("dlog", "consume", "totals", "--follow", "--count", 3)
+        raftdeck("dlog", "consume", "dear", "--follow", "--count", 3)
+        raftdeck("dlog", "consume", "sales", "--follow", "--count", 2)
+        totals = rows("SELECT dish, n, total, CAST(mean AS INT), top FROM totals ORDER BY dish")
+        assert totals == ["pizza,3,30,10,13", "soup,1,5,5,5"]
+        assert rows("SELECT price FROM dear ORDER BY price") == ["8", "9", "13"]
+        assert rows("SELECT sum(sum_price) FROM sales") == ["22"]
+        assert "Order" in raftdeck("dlog", "schema", "dishes-value")
 
 
 def test_a_backup_with_records_is_restored_whole(tmp_path):

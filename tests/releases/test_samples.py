@@ -1,6 +1,7 @@
 """What the releases stored still opens, and what a later one stores is refused. No process is started."""
 
 import json
+import shutil
 from contextlib import closing
 
 import pytest
@@ -31,7 +32,7 @@ from node.storage.guard import LogGuard, read_end
 from node.storage.snapshots import open_snapshot
 from node.storage.store import stored_groups
 from tests.releases.history import KEYS, RELEASES, SNAPSHOT_FORMATS, unpack
-from wal import Log, LogIdentity, OsFilesystem
+from wal import CorruptLogError, Log, LogIdentity, OsFilesystem
 from wal.frame import RecordHeader
 from wal.plain import open_wal
 
@@ -141,6 +142,35 @@ def test_a_queue_has_its_live_records_and_continues_their_indexes(tmp_path):
     with open_wal(unpack("c2ccc13", tmp_path) / "queue") as log:
         assert list(log.replay()) == [(7, b"job 7"), (8, b"job 8"), (9, b"job 9")]
         assert log.append(b"next") == 10
+
+
+def test_a_queue_with_a_bookmark_opens_and_still_notices_a_lost_end(tmp_path):
+    queue = unpack("3b16d36", tmp_path) / "queue"
+    assert (queue / "BOOKMARK").read_bytes().startswith(b"RDMARK01")
+    short = shutil.copytree(queue, tmp_path / "short")
+    (short / "SEALED").unlink(missing_ok=True)
+    segment = max(x for x in short.glob("*.wal") if b"job 9" in x.read_bytes())
+    content = segment.read_bytes()
+    segment.write_bytes(content[: content.index(b"job 9")].ljust(len(content), b"\0"))
+    with pytest.raises(CorruptLogError):
+        open_wal(short)
+    with open_wal(queue) as log:
+        assert list(log.replay()) == [(7, b"job 7"), (8, b"job 8"), (9, b"job 9")]
+        assert log.append(b"next") == 10
+
+
+@pytest.mark.parametrize(
+    ("kind", "verdict"),
+    [("own", "pass"), ("simulated", "pass"), ("program", "pass"), ("server", "pass"), ("crash", "fail")],
+)  # fmt: skip
+def test_the_directory_of_a_run_gets_its_verdict_again(kind, verdict, tmp_path, capsys):
+    (run,) = (unpack("3b16d36", tmp_path) / "runs" / kind).iterdir()
+    before = json.loads((run / "results.json").read_text())
+    main(["check", str(run), "--json", "--html", str(tmp_path / "report.html")])
+    after = json.loads(capsys.readouterr().out)
+    assert before["verdict"] == after["verdict"] == verdict
+    assert before.keys() <= after.keys()
+    assert {x["name"] for x in before["checks"]} <= {x["name"] for x in after["checks"]}
 
 
 def test_the_archive_has_its_rows(second):
