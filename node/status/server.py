@@ -54,6 +54,8 @@ class ServerSnapshot:
     """Whether it was ready, and has failed its checks since. A node that has just thawed is neither."""
     is_only_knocked: bool = False
     """Whether its check is a mere connection, which a server that hangs may pass."""
+    has_held_once: bool = False
+    """Whether its `[ready]` has not held twice in a row since the start, and so is no test of health."""
     version: str = ""
     known: tuple[str, ...] = ()
     """The fields of its `GroupSnapshot` that it has reported, and "wal" for the counters of its log."""

@@ -70,6 +70,11 @@ class ServerInspector(Inspector):
         text = f"all {state} {self.now() - began:.1f} s after the faults"
         if any(part.server and part.server.is_only_knocked for part in frame.nodes):
             text += "; without a question in [ready], that means only an open port"
+        if once := [x.node for x in frame.nodes if x.server and x.server.has_held_once]:
+            self.evidence.notes.append(
+                f"[ready] held only once after the start of {frame.names.join(once)}, so it is no test"
+                " of health; ask there for what a working server always says, and use [[init]] for the rest"
+            )
         return text
 
     def explain(self, error: CommandError) -> list[str]:

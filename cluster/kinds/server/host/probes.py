@@ -48,12 +48,20 @@ def fetch(connection: http.client.HTTPConnection, path: str, body: bytes | None 
     return text
 
 
+class _OtherAnswerError(ValueError):
+    """The server has answered, but not as the probe expects."""
+
+
 class Reader:
-    """See `host.Reader`."""
+    """See `host.Reader`.
+
+    A `[ready]` may hold only once after a start, for example because it creates a table. So it is a test of health
+    only when it has held twice in a row. Until then, any answer after the first right one shows a ready server.
+    """
 
     def __init__(self, filler: Filler, output: Callable[[Words], str]) -> None:
         self._filler, self._recipe, self._output = filler, filler.server.recipe, output
-        self._was_ready = False
+        self._was_ready = self._has_held = self._held_last = self._repeats = False
         self._checked = "", 0
         """The problem that the last check of `[ready]` has found, and when that check began."""
         self._checking: threading.Thread | None = None
@@ -67,14 +75,20 @@ class Reader:
         ready, role, problem, ready_ns = self._recipe.ready, self._recipe.role, "", 0
         if not (role and self._was_ready):
             self._checked = "", time.monotonic_ns()
-            self._ask("ready", ready or Probe())
+            self._ask_ready(ready or Probe())
+            if not self._was_ready:
+                self._ask_ready(ready or Probe())
         elif ready:
             problem, ready_ns = self._readiness(ready)
         self._was_ready = True
         if self._only_knocks:
             self.interval_s = _KNOCK_S
         server = ServerSnapshot(
-            ready=not problem, problem=problem, ready_ns=ready_ns, is_only_knocked=self._only_knocks
+            ready=not problem,
+            problem=problem,
+            ready_ns=ready_ns,
+            is_only_knocked=self._only_knocks,
+            has_held_once=not self._repeats,
         )
         return self._with_role(base, role, server) if role else replace(base, server=server)
 
@@ -99,10 +113,22 @@ class Reader:
     def _check(self, ready: Probe) -> None:
         began_ns = time.monotonic_ns()
         try:
-            self._ask("ready", ready)
+            self._ask_ready(ready)
             self._checked = "", began_ns
         except ValueError as error:
             self._checked = str(error), began_ns
+
+    def _ask_ready(self, ready: Probe) -> None:
+        """Raise ValueError if the server is not ready."""
+        held_before, self._held_last = self._held_last, False
+        try:
+            self._ask("ready", ready)
+        except _OtherAnswerError:
+            if self._repeats or not self._has_held:
+                raise
+        else:
+            self._has_held = self._held_last = True
+            self._repeats |= held_before
 
     def _with_role(
         self, base: NodeSnapshot, role: RoleProbe, server: ServerSnapshot
@@ -122,10 +148,12 @@ class Reader:
     def _ask(self, key: str, probe: Probe) -> str:
         try:
             answer = self._answer(probe)
-        except (OSError, ValueError) as error:
+        except OSError as error:
             raise ValueError(f"{key}: {error}") from None
+        except ValueError as error:
+            raise _OtherAnswerError(f"{key}: {error}") from None
         if not self._filler.pattern(probe.expect).search(answer):
-            raise ValueError(f"{key}.expect does not match the answer {answer!r:.200}")
+            raise _OtherAnswerError(f"{key}.expect does not match the answer {answer!r:.200}")
         return answer
 
     def _answer(self, probe: Probe) -> str:

@@ -63,14 +63,14 @@ class Programs:
         return child
 
     def output(self, command: Words) -> str:
-        """Run a probe, and return its output. Raises ValueError if it fails."""
+        """Run a probe, and return its output. Raises ValueError if it fails, and TimeoutError."""
         with self._probing, self._spawn(command, {}, subprocess.PIPE) as child:
             try:
                 text = child.communicate(timeout=PROBE_TIMEOUT_S)[0].decode(errors="replace")
             except subprocess.TimeoutExpired:
                 with contextlib.suppress(ProcessLookupError):
                     os.killpg(os.getpgid(child.pid), signal.SIGKILL)
-                raise ValueError(f"the command took more than {PROBE_TIMEOUT_S:g} s") from None
+                raise TimeoutError(f"the command took more than {PROBE_TIMEOUT_S:g} s") from None
         if child.returncode:
             raise ValueError(f"{describe_end(child)}: {text.strip()[-200:]!r}")
         return text

@@ -5,6 +5,7 @@ import re
 import signal
 import threading
 import time
+from contextlib import suppress
 from itertools import count, islice
 from types import SimpleNamespace
 
@@ -119,7 +120,7 @@ def test_a_server_whose_check_of_readiness_hangs_is_still_asked_for_its_role(hom
     calls, released = count(), threading.Event()
 
     def output(command):
-        assert command == "role" or next(calls) == 0 or released.wait(60)
+        assert command == "role" or next(calls) < 2 or released.wait(60)
         return "boss"
 
     monkeypatch.setattr("cluster.kinds.server.host.probes._WAIT_S", 0.01)
@@ -132,3 +133,59 @@ def test_a_server_whose_check_of_readiness_hangs_is_still_asked_for_its_role(hom
     assert all(0 < x.server.ready_ns < hangs_ns for x in readings), "no new proof of health"
     released.set()
     assert any(reader.read(blank).server.ready for _ in range(6000))
+
+
+def reader_of(home, probes, answers):
+    """Return a function for the next reading of a server whose `[ready]` gets these answers."""
+    recipe, answers = read_recipe(toy_recipe(home, ROLE, probes)), iter(answers)
+    filler = SimpleNamespace(server=SimpleNamespace(recipe=recipe), pattern=re.compile)
+
+    def output(command):
+        if isinstance(answer := "boss" if command == "role" else next(answers), Exception):
+            raise answer
+        return answer
+
+    def read():
+        try:
+            server = reader.read(NodeSnapshot(1, 1, 1, 0)).server
+        except ValueError:
+            return "no"
+        return "no" if not server.ready else "once" if server.has_held_once else "yes"
+
+    reader = Reader(filler, output)
+    return read
+
+
+@pytest.mark.parametrize(
+    "role", ["", '[role]\ncommand = "role"\nleader = "boss"'], ids=["ready", "both"]
+)
+@pytest.mark.parametrize(
+    ("answers", "readings"),
+    [
+        (["busy", "ok", "exists", "exists", ValueError("exit code 1")], "no once once once"),
+        (["ok", "exists", TimeoutError(), "exists", "ok", "exists"], "once no once once once"),
+        (["ok", "ok", "sick", "ok"], "yes no yes"),
+        (["ok", "sick", "ok", "ok", "sick"], "once once yes no"),
+    ],
+)
+def test_ready_is_a_test_of_health_once_it_has_held_twice_in_a_row(
+    home, role, answers, readings, monkeypatch
+):
+    monkeypatch.setattr("cluster.kinds.server.host.probes._WAIT_S", 60)
+    read = reader_of(home, f'[ready]\ncommand = "ready"\nexpect = "ok"\n{role}', answers)
+    assert [read() for _ in readings.split()] == readings.split()
+
+
+@extended
+def test_a_run_whose_ready_holds_only_once_passes_and_says_so(home):
+    deck, recipe = Deck(home / "runs"), toy_recipe(home, ROLE, '[ready]\ncommand = "mkdir tables"')
+    with deck.cluster(1, server=recipe) as cluster:
+        cluster.wait_for(lambda _: _listens(cluster), 60)
+    (result,) = deck.results
+    assert result.verdict == "pass"
+    assert "start of n1, so it is no test of health" in " ".join(result.notes)
+
+
+def _listens(cluster):
+    with suppress(OSError):
+        return ask(cluster.server_endpoints()[1], "role") == "boss"
