@@ -90,6 +90,13 @@ def marked_encoding(begin: bytes) -> str | None:
     return next((encoding for mark, encoding in _MARKS if begin.startswith(mark)), None)
 
 
+def encoding_of(begin: bytes) -> str:
+    """Return the encoding of a text by its first four bytes."""
+    zeros = tuple(byte == 0 for byte in begin[:4])
+    by_zeros = (name for pattern, name in _ZEROS.items() if pattern == zeros)
+    return marked_encoding(begin) or next(by_zeros, "utf-8")
+
+
 class Decoder:
     """Decodes a text block by block. Lines end with a newline, and byte order marks are removed."""
 
@@ -109,9 +116,7 @@ class Decoder:
             if len(block) < 4 and not final:
                 return ""
             self._begin = block[:8]
-            zeros = tuple(byte == 0 for byte in block[:4])
-            by_zeros = (name for pattern, name in _ZEROS.items() if pattern == zeros)
-            self._encoding = marked_encoding(block) or next(by_zeros, "utf-8")
+            self._encoding = encoding_of(block)
             self._decoder = codecs.getincrementaldecoder(self._encoding)()
         self._offset += len(block)
         try:

@@ -199,7 +199,7 @@ def _why_not_started(path: str, error: OSError) -> str:
     if error.errno == errno.ENOEXEC:
         advice = "a script needs a first line such as #!/usr/bin/env python3"
     elif error.errno == errno.ENOENT and os.path.exists(path) and error.filename == path:
-        advice = "the interpreter in its #! line is missing, or that line has a Windows line ending"
+        advice = "the interpreter in its #! line is missing"
     else:
         advice = "check that it exists and is executable"
     return f"cannot be started: {error.filename}: {error.strerror}; {advice}"

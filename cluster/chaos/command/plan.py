@@ -25,6 +25,7 @@ from cluster.chaos.scenario import (
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.endpoints import APIS, Api
 from cluster.system.exits import UsageError
+from cluster.system.scripts import check_scripts
 
 _INTERVAL_S_MIN: Final = 2
 _TITLE: Final = "The verdict covers the command and the cluster."
@@ -83,6 +84,7 @@ def check_command(command: Sequence[str]) -> None:
     if not command:
         raise UsageError("name a command after --, as in: raftdeck run --etcd -- npm test")
     if shutil.which(word := command[0]):
+        check_scripts(command)
         return
     if os.path.isfile(word):
         remedy = f"write ./{word}" if os.access(word, os.X_OK) else "make it executable"

@@ -49,10 +49,16 @@ def set_up(setup: Setup | None, scratch: Scratch, limit_s: float) -> None:
     if isinstance(setup, str):
         ending, lines = scratch.run(scratch.scripts.in_line(setup), b"", limit_s)
         if ending.code or ending.problem:
-            advice = f"{_SHELL_ADVICE.get(ending.code, '')}\n{ELSEWHERE}".lstrip()
+            advice = f"{_advice(ending.code, scratch)}\n{ELSEWHERE}".lstrip()
             raise UsageError(explained(f"the setup {describe(ending)}", lines, advice))
     elif setup is not None:
         setup(scratch.directory)
+
+
+def _advice(code: int | None, scratch: Scratch) -> str:
+    """Return what to do if a line has failed. A flaw of a script explains more than the shell's exit code."""
+    flaws = [flaw.text for flaw in scratch.scripts.flaws.values()]
+    return "\n".join(flaws) or _SHELL_ADVICE.get(code, "")
 
 
 def explained(problem: str, output: list[str], advice: str) -> str:
@@ -77,7 +83,7 @@ class Checker:
             answer, text = answers.get(ending.code, Answer.LOST), describe(ending)
             if ending.problem:
                 answer, text = Answer.HANGS, f"did not end within {limit_s:.3g} s"
-            advice = _SHELL_ADVICE.get(ending.code, "")
+            advice = _advice(ending.code, self._scratch)
             return Checked(answer, text, lines, time.monotonic() - began, advice)
         answer, text, lines = Answer.PASSED, "returned", []
         try:

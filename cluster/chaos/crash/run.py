@@ -125,6 +125,7 @@ class _CrashTest:
         if os.sep not in program or not os.access(scratch.directory / program, os.X_OK):
             check_command(plan.command)
         checker = Checker(plan.check, scratch)
+        scratch.scripts.check(plan.command)
         try:
             with closing(Disk(scratch.directory, scratch.base / "side", mode="fast")) as disk:
                 start = State(

@@ -18,10 +18,10 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from cluster.chaos.command.orders import Ending, Start
-from cluster.chaos.crash.scripts import Scripts
 from cluster.supervisor.children.environment import module_environment
 from cluster.system.closing import Closing
 from cluster.system.exits import UnfitEnvironmentError
+from cluster.system.scripts import Scripts
 from cluster.system.text import printable
 from node.disk import tree
 

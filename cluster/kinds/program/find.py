@@ -15,6 +15,7 @@ import msgspec
 from cluster.kinds.program.wasm import is_wasm, wasm_command
 from cluster.spec import ClusterSpec
 from cluster.system.exits import UsageError
+from cluster.system.scripts import check_scripts
 from node.config import EntryOption
 from node.guest.program import Command
 from wal.arguments import expand_home
@@ -40,6 +41,7 @@ def guest_command(command: Sequence[str | os.PathLike[str]], init_timeout_s: flo
             raise UsageError(f"--bin {name}: is source code; give --bin node.wasm after: {build}")
         raise UsageError(f"--bin {name}: is not executable; run: chmod +x {shlex.quote(name)}")
     whole = (str(Path(path).absolute()), *arguments)
+    check_scripts(whole)
     return Command(whole, os.getcwd(), os.environ.get("PYTHONPATH"), init_timeout_s)
 
 

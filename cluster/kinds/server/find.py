@@ -33,9 +33,12 @@ from cluster.spec import ClusterSpec
 from cluster.system.endpoints import APIS
 from cluster.system.exits import UnfitEnvironmentError, UsageError
 from cluster.system.parts import Part, describe_sizes
+from cluster.system.scripts import check_scripts
 from cluster.system.suggestions import choices, did_you_mean
 
 RECIPES: Final = Path(__file__).with_name("recipes")
+_NO_FILES: Final = Path(os.devnull)
+"""In place of a node's directory, which does not exist yet."""
 DEFAULT_NODES: Final = 3
 """What commands and the fixture ask for if the user gives no number."""
 STOP_S_MAX: Final = 80
@@ -338,6 +341,10 @@ def _programs(recipe: Recipe, values: Mapping[str, str], directory: Path) -> dic
             advice = "a program is on PATH or beside the recipe, and never in the data directory"
             raise ValueError(f"{key}: {{{late[0]}}} cannot name the program; {advice}")
         found[first] = _program([fill(first, values)], directory, recipe)
+        known = [
+            fill(x, values) if values.keys() >= {*names_in(x)} else x for x in words_of(command)
+        ]
+        check_scripts([found[first], *known[1:]], _NO_FILES)
     return found
 
 

@@ -21,6 +21,7 @@ import click
 from cluster.client.store import Store, with_prefix
 from cluster.client.types import NoQuorumError
 from cluster.system.exits import CommandError, Exit
+from cluster.system.scripts import check_scripts
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb, verb_group
 from dashboard.cli.common.options import all_of, cluster_option, json_option
@@ -302,6 +303,7 @@ def lock(name: str, command: Sequence[str], ttl: int, wait: float | None, **opti
     Exits as COMMAND does, or with 1 if the lease has ended. Then COMMAND gets SIGTERM.
     """
     lost = threading.Event()
+    check_scripts(command)
     with (
         store_of(attach(options["cluster"]), options["timeout"]) as store,
         store.lease(ttl, lost.set) as own,

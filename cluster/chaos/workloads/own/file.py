@@ -18,7 +18,7 @@ from cluster.check.budget import OutOfBudgetError
 from cluster.check.formats.values import freeze
 from cluster.system.exits import UsageError
 from cluster.system.suggestions import did_you_mean
-from cluster.system.text import printable
+from cluster.system.text import decode_text, encoding_of, printable
 
 MANUAL: Final = "see docs/how-to/own-workload.md"
 FILE_BYTES_MAX: Final = 1 << 20
@@ -141,6 +141,8 @@ def read_workload(path: str) -> WorkloadFile:
         raise _mistake(path, None, f"cannot be read: {error.strerror}") from None
     if len(source) > FILE_BYTES_MAX:
         raise _mistake(path, None, f"a workload has at most {FILE_BYTES_MAX:,} bytes")
+    if encoding_of(source) != "utf-8":  # Python reads the others itself
+        source = decode_text(source, path).encode()
     return _compiled(path, source)
 
 

@@ -22,6 +22,7 @@ from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.arguments import check_has, check_type
 from cluster.system.exits import UsageError
 from cluster.system.own_client import CLIENT, client_in
+from cluster.system.scripts import check_scripts, flaw_of
 from wal.arguments import expand_home
 
 START_S: Final = 60.0
@@ -142,6 +143,9 @@ def find_client(client: ClientArgument) -> FoundClient:
     except (TypeError, ValueError) as error:
         raise UsageError(f"the options of the client must be values of JSON: {error}") from None
     python = _python(given.python) if is_python else ""
+    if is_python and (flaw := flaw_of(Path(path), "python")):
+        raise UsageError(f"--client {flaw.text}")
+    check_scripts([python or os.path.abspath(path)])
     found = FoundClient(
         os.path.abspath(path), python, options, os.getcwd(), os.environ.get("PYTHONPATH")
     )

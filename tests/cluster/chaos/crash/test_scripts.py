@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.chaos.crash.scripts import Scripts
+from cluster.system.scripts import Scripts
 
 
 @pytest.fixture
