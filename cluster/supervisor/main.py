@@ -90,6 +90,7 @@ from cluster.system.paths import (
     control_path,
     frames_path,
 )
+from cluster.system.release import VERSION
 from cluster.view.frames import ProcessState
 from node.assertions import NO_ASSERTIONS
 from node.config import lane_endpoint
@@ -502,6 +503,7 @@ class Supervisor:
     def _hello(self) -> dict[str, Any]:
         return {
             "pid": os.getpid(),
+            "version": VERSION,
             "name": self._spec.name,
             "cluster_id": self._spec.cluster_id,
             "nodes": self._spec.nodes,
