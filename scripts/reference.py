@@ -72,6 +72,7 @@ def commands() -> Iterator[str]:
     yield (
         "Times, sizes and counts take units, also in settings and scenarios: `500ms`, `1m30s`, `10MB` (powers of"
         " 1,000), `10MiB` (of 1,024), `10k`, `2M`. A bare number has the unit that its option names; that of a fault's time is seconds."
+        " A point is always a decimal point; `1.000` is read as 1, with a note. Choices, as in `--engine LMDB`, ignore case."
     )
     yield (
         "These spellings mean the same wherever a verb has one of them: "

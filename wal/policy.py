@@ -247,8 +247,8 @@ def policy_of_text(text: str, base: SyncPolicy | None = None) -> SyncPolicy:
         name, is_field, value = (part.strip() for part in word.partition("="))
         if is_field:
             changes[name] = _value_of(base, name, value)
-        elif name in PRESETS:
-            changes |= PRESETS[name]
+        elif name.lower() in PRESETS:
+            changes |= PRESETS[name.lower()]
         else:
             raise ValueError(
                 f"unknown log policy {name!r}; use one of {', '.join(PRESETS)}, or FIELD=VALUE"
@@ -271,7 +271,7 @@ def _value_of(base: SyncPolicy, name: str, text: str) -> int | str:
     if name not in known:
         raise ValueError(f"a log policy has no field {name!r}; it has {', '.join(known)}")
     if isinstance(known[name], str):
-        return text
+        return text.lower()
     try:
         return read_whole(text, unit_in_name(name))
     except ValueError as error:

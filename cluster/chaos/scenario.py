@@ -38,10 +38,11 @@ from cluster.faults.options import OPTIONS, SELECTING, Options
 from cluster.knobs.steps import Tune, is_tune, parse_tune
 from cluster.system.documents import prepared
 from cluster.system.exits import CommandError, Exit
+from cluster.system.free_names import is_free_for_step, own_document
 from cluster.system.kinds.names import load_code, load_kind, shipped_kinds
 from cluster.system.kinds.protocol import OF_WATCHED_DISKS, NodeKind
 from cluster.system.names import NUMBERED, NodeNames
-from cluster.system.suggestions import choices, did_you_mean
+from cluster.system.suggestions import as_choice, choices, did_you_mean
 from cluster.system.text import TextError, read_toml
 from cluster.view.conditions import parse_conditions
 from cluster.view.logs import parse_logs
@@ -424,14 +425,16 @@ def load(where: str | Path, *, server: str = "") -> Scenario:
     """
     path = SCENARIOS / f"{where}.toml" if where in names() else Path(expand_home(where))
     path = STAGES / f"{where}.toml" if where in (*stages(), *OPTIONAL_STAGES) else path
+    path = own_document(where) or path
     if not path.is_file():
         hint = did_you_mean(str(where), [*names(), *stages(), *OPTIONAL_STAGES])
         raise _wrong(f"{where}: no such scenario or file{hint}; see: raftdeck test --list")
     try:
         document = {"name": path.stem} | read_toml(path, limit=FILE_BYTES_MAX)
         scenario = msgspec.convert(prepared(document, Scenario), Scenario)
-        traffic = replace(scenario.workload, kind=located(scenario.workload.kind, path.parent))
-        scenario = replace(scenario, workload=traffic)
+        kind = located(as_choice(scenario.workload.kind, WORKLOADS), path.parent)
+        shape = replace(scenario.cluster, engine=as_choice(scenario.cluster.engine, ENGINES))
+        scenario = replace(scenario, cluster=shape, workload=replace(scenario.workload, kind=kind))
         if server and scenario.has_guests:
             scenario = replace(scenario, cluster=replace(scenario.cluster, server=server))
         if scenario.has_guests and "concurrency" not in document["workload"]:
@@ -621,7 +624,7 @@ def _check_name(step: Step) -> None:
         problem = "tune selects no nodes to name; for a heading, use title"
     elif not step.do:
         problem = "only a step with `do` has nodes to name; for a heading, use title"
-    elif step.name.islower() and is_selector(step.name):
+    elif not is_free_for_step(step.name):
         problem = (
             f"this name is already a selector; choose another word, such as 'the_{step.name}'."
             f" The selectors are: {', '.join(SELECTORS)}"

@@ -204,18 +204,19 @@ def _seconds(text: str) -> float:
 
 def read_mode(text: str) -> ReadMode:
     """Return the mode with this name: linearizable, lease, follower, local, or stale:SECONDS."""
-    if text.startswith("stale:"):
+    name, has_age, age = text.partition(":")
+    if has_age and name.lower() == "stale":
         try:
-            seconds = _seconds(text.removeprefix("stale:"))
+            seconds = _seconds(age)
         except ValueError:
             raise ValueError(
                 f"{text!r}: expected a number of seconds, as in stale:0.5 or stale:500ms"
             ) from None
         return stale(seconds)
     modes = {"linearizable": LINEARIZABLE, "lease": LEASE, "follower": FOLLOWER, "local": LOCAL}
-    if text not in modes:
+    if text.lower() not in modes:
         raise ValueError(f"{text!r} is not one of: {', '.join(modes)}, stale:SECONDS")
-    return modes[text]
+    return modes[text.lower()]
 
 
 class Get(msgspec.Struct, frozen=True):

@@ -15,6 +15,7 @@ from cluster.faults.options import OPTIONS, Options
 from cluster.faults.result import ACTION_SCHEMA as ACTION_SCHEMA  # noqa: PLC0414 - users import it from here
 from cluster.faults.result import ActionResult as ActionResult  # noqa: PLC0414 - users import it from here
 from cluster.system.exits import UsageError
+from cluster.system.suggestions import as_choice
 from cluster.view.states import ProcessState
 from node.fault_fields import DELAY_MS, FIELDS, FOR_MS
 
@@ -112,7 +113,8 @@ class Action:
             api_of(requests)
             check_subjects(requests, given)
             if "error" in given:
-                check_error(requests, given["error"], is_applied=self.word == "fail-after")
+                error = as_choice(str(given["error"]), OPTIONS["error"].words)
+                check_error(requests, error, is_applied=self.word == "fail-after")
         return {name: OPTIONS[name].read(value) for name, value in given.items()}
 
     def implied(self, given: Options) -> Options:

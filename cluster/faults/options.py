@@ -13,7 +13,7 @@ from typing import Final, Literal
 
 from cluster.faults.apis import ERRORS, REQUESTS
 from cluster.system.exits import CommandError, Exit
-from cluster.system.suggestions import did_you_mean
+from cluster.system.suggestions import as_choice, did_you_mean
 from node.fault_fields import NUMBERS, WORDS
 from node.raft.messages import MESSAGE_TYPES
 from wal.common.quantities import Unit, read_quantity, read_whole
@@ -51,11 +51,12 @@ class Option:
             )
         if isinstance(value, str):
             given = value.split(",") if self.kind == "WORDS" else [value]
+            given = [as_choice(word, self.words) for word in given]
             wrong = [word for word in given if word not in self.words]
             if self.words is _MESSAGES:
                 wrong = [word for word in wrong if not _GUEST_TYPE.fullmatch(word)]
             if self.kind == "SELECTOR" or not wrong:
-                return value
+                return ",".join(given)
             value = wrong[0]
         valid = ", ".join(self.words) or "selectors"
         raise self._refusal(

@@ -9,7 +9,7 @@ from typing import Any
 
 from msgspec import inspect
 
-from cluster.system.suggestions import choices
+from cluster.system.suggestions import as_choice, choices
 from wal.common.quantities import read_quantity, read_whole, unit_in_name
 
 _Table = inspect.StructType | inspect.DataclassType
@@ -21,6 +21,11 @@ def prepared(table: object, struct: type, place: str = "") -> Any:
 
 
 def _value(value: Any, kind: inspect.Type, key: str, place: str) -> Any:
+    if isinstance(value, str):
+        kinds = kind.types if isinstance(kind, inspect.UnionType) else [kind]
+        value = as_choice(
+            value, (x for one in kinds for x in _choices_of(one) if isinstance(x, str))
+        )
     if isinstance(kind, inspect.UnionType):
         is_word = any(value in _choices_of(one) for one in kind.types)
         return value if is_word else _value(value, kind.types[0], key, place)

@@ -1,8 +1,14 @@
-"""The words with which an error offers the valid choices, and the nearest one."""
+"""Finds the choice that a word names, and has the words with which an error offers the valid choices, and the nearest one."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+
+
+def as_choice(word: str, valid: Iterable[str]) -> str:
+    """Return the choice that a word names in any case; the word itself if there is none."""
+    same = [choice for choice in valid if choice.lower() == word.lower()]
+    return same[0] if same and word not in same else word
 
 
 def nearest(word: str, valid: Iterable[str]) -> str | None:

@@ -21,6 +21,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from cluster.system.exits import CommandError, Exit
+from cluster.system.free_names import own_document
 from cluster.system.text import printable, read_toml
 from dashboard.course.experiments import check_call
 from dashboard.course.lab import LessonCluster
@@ -162,7 +163,7 @@ def find(where: str) -> Path:
     """Return the file for a name, a number in the course, or a path. Raises `CommandError` (usage)."""
     known = course()
     numbered = {str(number): known[name] for name, number in numbers().items()}
-    path = known.get(where) or numbered.get(where) or Path(where)
+    path = own_document(where) or known.get(where) or numbered.get(where) or Path(where)
     if not path.is_file() and where in tracks():
         why = f"{where} is a track, not one lesson; see: raftdeck lesson {where} --list"
         raise CommandError(Exit.USAGE, why)

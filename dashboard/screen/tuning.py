@@ -25,6 +25,7 @@ from dashboard.screen.faults import Faults
 from dashboard.screen.keys import Key
 from dashboard.screen.time_travel import TimeTravel
 from dashboard.screen.undo import Runner
+from wal.common.quantities import refuse_thousands
 
 _POWER_CUT: Final = next(action for action in ACTIONS if action.name == "disk-powercut")
 _LEDGER_ENDS: Final = "The ledger ends for good; a later one does not continue it."
@@ -100,8 +101,9 @@ class Tuning:
         if self._in_force() is None:
             return
         try:
+            refuse_thousands(typed)
             rate = KNOBS["rate"].read(typed)
-        except UsageError as error:
+        except (UsageError, ValueError) as error:
             self._deck.say(f"no load: {error}")
             return
         self.change({"load": True, "rate": rate})
@@ -145,8 +147,10 @@ class Tuning:
         if (knobs := self._in_force()) is None:
             return
         try:
+            for typed in (x for x in given.values() if isinstance(x, str)):
+                refuse_thousands(typed)
             changes = with_watching(read_changes(given, self._deck.kind), knobs, self._deck.kind)
-        except UsageError as error:
+        except (UsageError, ValueError) as error:
             self._deck.say(str(error))
             return
         new = [(KNOBS[name], x) for name, x in changes.items() if x != self._value(KNOBS[name])]

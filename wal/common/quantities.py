@@ -12,6 +12,7 @@ import re
 import reprlib
 from collections.abc import Mapping
 from fractions import Fraction
+from functools import lru_cache
 from typing import Final, Literal, NamedTuple
 
 Unit = Literal[
@@ -93,7 +94,7 @@ def read_quantity(text: str, unit: Unit) -> Fraction:
     kind = _KINDS[base]
     rest = text.strip() if base == unit else text.strip().removesuffix("/s")
     if base != unit and rest[-1:].isdigit():
-        refuse_thousands(text)
+        note_thousands(text)
     parts = _PART.findall(rest) if len(rest) <= TEXT_LENGTH_MAX else []
     if parts and not _PART.sub("", rest):
         if len(parts) == 1 and not parts[0][1]:
@@ -114,12 +115,26 @@ def read_whole(text: str, unit: Unit) -> int:
         of = "" if unit.startswith("count") else f" number of {unit.replace('%', 'percent')}"
         raise ValueError(f"{text!r} is not an integer{of.replace('of s', 'of seconds')}")
     if re.search(r"\.000", text):  # other digits with a unit are a fraction of it, as in 1.024kB
-        refuse_thousands(text)
+        note_thousands(text)
     return int(value)
 
 
+@lru_cache(maxsize=64)
+def note_thousands(text: str) -> None:
+    """Warn once if a point may separate thousands. It is a decimal point, because scripts print numbers so."""
+    if found := _THOUSANDS.fullmatch(text):
+        import logging
+
+        whole, digits, unit = found.groups()
+        small = f"{whole}.{digits}".rstrip("0").rstrip(".")
+        logging.getLogger(__name__).warning(
+            "note: %r is read as %s; if you mean %s, leave out the point",
+            *(text, small + unit, whole + digits + unit),
+        )
+
+
 def refuse_thousands(text: str) -> None:
-    """Raise ValueError if the point in a number may separate thousands."""
+    """Raise ValueError if a point may separate thousands. This is for a person who can type the number again."""
     if found := _THOUSANDS.fullmatch(text):
         whole, digits, unit = found.groups()
         small = (

@@ -8,14 +8,12 @@ from typing import Annotated, Any, Final, NamedTuple
 
 import msgspec
 
-from cluster.kinds.server.recipe import FIRST, Recipe, Words, converted, names_in, recipe_of
+from cluster.kinds.server.recipe import Recipe, Words, converted, names_in, recipe_of
+from cluster.system.free_names import is_free_for_part
 from cluster.system.suggestions import choices
-from cluster.view.selectors import is_selector
 from node.config import NODES_MAX
 
 _NAME: Final = re.compile(r"[a-z][a-z0-9_]{0,15}")
-_RESERVED: Final = (FIRST, "others", "coordinator")
-"""With the selectors, these words mean something else where the name of a part can stand."""
 
 
 class PartKeys(msgspec.Struct, frozen=True):
@@ -63,7 +61,7 @@ def _table(name: str, table: Mapping[str, Any]) -> PartTable:
         raise ValueError(
             "a name has up to 16 small letters, digits and _, and begins with a letter"
         )
-    if name in _RESERVED or is_selector(name):
+    if not is_free_for_part(name):
         raise ValueError(
             "this word has another meaning in selectors or recipes; choose another name"
         )

@@ -184,6 +184,7 @@ class Verb(_Documented):
     """
 
     def __init__(self, *args: Any, **extra: Any) -> None:
+        from dashboard.cli.common.choices import ignore_case
         from dashboard.cli.common.numbers import allow_units
         from dashboard.cli.common.spellings import add_aliases
 
@@ -191,6 +192,7 @@ class Verb(_Documented):
         add_aliases(self)
         for parameter in self.params:
             allow_units(parameter)
+            ignore_case(parameter)
 
     def make_context(
         self,

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import click
 
-from wal.common.quantities import Unit, read_quantity, read_whole, refuse_thousands, unit_in_name
+from wal.common.quantities import Unit, note_thousands, read_quantity, read_whole, unit_in_name
 
 _UNITS_BY_METAVAR: Final[Mapping[str, Unit]] = {
     "S": "s", "MS": "ms", "B": "bytes", "BYTES": "bytes", "MIB": "MiB", "%": "%",
@@ -29,7 +29,7 @@ def _number(kind: type[int | float], value: Any, parameter: click.Parameter | No
     unit = unit_of(parameter)
     try:
         if unit.endswith("/s"):
-            refuse_thousands(value)
+            note_thousands(value)
         with contextlib.suppress(ValueError):  # it may have a unit
             return kind(value)
         return read_whole(value, unit) if kind is int else float(read_quantity(value, unit))

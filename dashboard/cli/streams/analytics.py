@@ -278,7 +278,9 @@ def _names(text: str | None) -> tuple[str, ...] | None:
 
 
 def _typed(columns: Sequence[str]) -> dict[str, Any]:
-    typed: dict[str, Any] = dict(column.rpartition(":")[::2] for column in columns)
+    typed: dict[str, Any] = {
+        name: kind.lower() for name, _, kind in (column.rpartition(":") for column in columns)
+    }
     if not set(typed.values()) <= set(KINDS):
         raise click.UsageError(f"--column takes NAME:TYPE, and TYPE is one of {', '.join(KINDS)}")
     return typed

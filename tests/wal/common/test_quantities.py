@@ -2,7 +2,7 @@
 
 import pytest
 
-from wal.common.quantities import read_quantity, read_whole, unit_in_name
+from wal.common.quantities import note_thousands, read_quantity, read_whole, unit_in_name
 from wal.policy import policy_of_text
 
 
@@ -52,17 +52,24 @@ def test_a_log_policy_takes_units():
 
 
 @pytest.mark.parametrize(
-    ("text", "unit", "advice"),
+    ("read", "text", "unit", "value", "note"),
     [
-        ("1.000", "count", "1000 or 1"), ("16.000 B", "bytes", "16000 B or 16 B"), ("1.000", "ms", "1000 or 1"),
-        ("2.500/s", "count/s", "2500/s or 2.5/s"), ("1.125", "count/s", "1125 or 1.1250"),
+        (read_whole, "1.000", "count", 1, "1; if you mean 1000,"),
+        (read_whole, "16.000 B", "bytes", 16, "16 B; if you mean 16000 B,"),
+        (read_whole, "10.000", "ms", 10, "10; if you mean 10000,"),
+        (read_quantity, "2.500/s", "count/s", 2.5, "2.5/s; if you mean 2500/s,"),
+        (read_quantity, "1.125", "count/s", 1.125, "1.125; if you mean 1125,"),
     ],
-)  # fmt: skip
-def test_a_point_that_may_separate_thousands_is_refused(text, unit, advice):
-    with pytest.raises(ValueError, match=f"ambiguous; write {advice}$"):
-        read_whole(text, unit)
+)
+def test_a_point_that_may_separate_thousands_is_read_with_one_note(
+    read, text, unit, value, note, caplog
+):
+    note_thousands.cache_clear()
+    assert read(text, unit) == read(text, unit) == value
+    assert caplog.text.count(f"{text!r} is read as {note}") == 1
 
 
-def test_a_point_that_cannot_separate_thousands_is_a_decimal_point():
+def test_a_point_that_cannot_separate_thousands_gets_no_note(caplog):
     assert [read_whole(text, "bytes") for text in ("1.0", "1.0000", "1.024kB")] == [1, 1, 1024]
     assert (read_quantity("0.125", "count/s"), read_quantity("1.250", "s")) == (0.125, 1.25)
+    assert not caplog.text

@@ -36,11 +36,14 @@ def check_scenario(scenario: Scenario, program: NodeProgram, client: FoundClient
     assert server is not None
     if any(one.recipe.role or one.recipe.api for one in (server, *server.members)):
         return
-    for step in (one for one in scenario.step if one.fault and not one.optional):
-        if not _ROLES.isdisjoint(re.split("[,:]-?", parse_command(step.do).selector)):
+    roles = set(_ROLES)
+    for step in scenario.step:
+        selector = parse_command(step.do).selector if step.fault and not step.optional else ""
+        if not roles.isdisjoint(re.split("[,:]-?", selector)):
             raise UnsupportedFaultError(
                 f"`{step.do}` needs the roles of the nodes, but the recipe has no [role]"
             )
+        roles.discard(step.name)
 
 
 def for_client(scenario: Scenario, program: NodeProgram, workload: str | None = None) -> Scenario:
