@@ -184,6 +184,10 @@ def workloads() -> Iterator[str]:
     """Yield the paragraphs of workloads.md."""
     yield "# Workloads"
     yield "`raftdeck test --workload NAME` chooses one. Its [model](histories.md#models) judges the history."
+    yield (
+        "For a `pass`, each kind of request must succeed at some time, and a write must succeed after the last fault."
+        " In a run with faults, each node also has [a client that only reads](chaos-tests.md#what-a-pass-has-tested)."
+    )
     for title, requests, catalog in (
         ("For raftdeck's own nodes", "requests", BUILT_IN_WORKLOADS),
         ("For your own node", "requests, and fields of the reply", GUEST_WORKLOADS),

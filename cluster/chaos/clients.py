@@ -22,7 +22,7 @@ from cluster.chaos.readers import Readers
 from cluster.chaos.scheduler import Phase, Scheduler, recorder_for
 from cluster.chaos.traffic import options_of
 from cluster.chaos.workloads import WORKLOADS
-from cluster.chaos.workloads.base import POLL_S, Client, Delivery, Exchange, Pause, Workload, drive
+from cluster.chaos.workloads.base import POLL_S, Client, Delivery, Pause, Workload, drive
 from cluster.chaos.workloads.messages import MessageWorkload
 from cluster.check.recorder import HistoryRecorder
 from cluster.load.workload import WorkloadError
@@ -144,26 +144,17 @@ class Clients(Closing):
             self.scheduler.abandon()
         evidence = self._evidence
         if evidence.scope and evidence.scope.healed_s is not None and self.scheduler.clients:
-            self._write_again()
+            last = LastWrites(
+                self.scheduler, self._workload, self._attempts, self.now,
+                follows_faults=bool(evidence.faults),
+            )  # fmt: skip
+            self._begin(last.work)
+            self._join()
+            evidence.found += last.judge()
         limit_s = FINAL_S + 2 * evidence.seconds + 3 * evidence.scenario.workload.settle_s
         for phase in self.scheduler.ending(tell, limit_s):
             self._begin(phase)
             self._join()
-
-    def _write_again(self) -> None:
-        scheduler, workload = self.scheduler, self._workload
-        last = LastWrites(self._evidence, workload, self._attempts, self.now)
-
-        def phase(client: Client) -> Exchange:
-            while client in workload.last_writers and last.is_needed and not scheduler.has_given_up:
-                yield from scheduler.set_up(client)
-                yield from last.operate(client)
-
-        workload.spare_written()
-        self._begin(phase)
-        self._join()
-        if not scheduler.has_given_up:
-            self._evidence.found += last.judge()
 
     def close(self) -> None:
         """End the threads."""

@@ -210,7 +210,7 @@ def _unseen_steps(evidence: Evidence, exposure: Exposure) -> Iterator[Omission]:
 _NO_WRITE: Final = Omission(
     "a write after the last fault",
     "no write was acknowledged after the last fault",
-    "the workload must keep writing; if the nodes are only slow, raise --settle",
+    "the workload must keep writing, through every node (--concurrency); if they are only slow, raise --settle",
 )
 
 

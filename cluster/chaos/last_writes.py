@@ -8,7 +8,8 @@ from typing import Final
 
 from cluster.chaos.attempts import Attempt
 from cluster.chaos.coverage import idle_kinds
-from cluster.chaos.evidence import Evidence, Scope
+from cluster.chaos.evidence import Scope
+from cluster.chaos.scheduler import Scheduler
 from cluster.chaos.workloads.base import POLL_S, Client, Exchange, Pause, Workload
 from cluster.check.verdict import Finding, Topic, Verdict
 
@@ -28,25 +29,28 @@ class LastWrites:
 
     def __init__(
         self,
-        evidence: Evidence,
+        scheduler: Scheduler,
         workload: Workload,
         attempts: Sequence[Attempt],
         now: Callable[[], float],
+        *,
+        follows_faults: bool,
     ) -> None:
-        self._scope = scope = evidence.scope or Scope()
+        self._scope = scope = Scope(kinds=list(workload.kinds), reads=list(workload.reads))
         self._workload, self._attempts, self._now = workload, attempts, now
         self._began_s = self._progress_s = now()
         self._first = self._taken = len(attempts)
         self._idle = set(idle_kinds(scope, attempts))
         acked = Counter(one.kind for one in attempts if one.is_ok and scope.is_write(one))
         self._writes, self._had_writes = acked.total(), bool(acked)
-        self._must_resume = bool(evidence.faults) and not workload.writes_finally
+        self._must_resume = follows_faults and not workload.writes_finally
         self._has_resumed = False
         usual = {kind for kind, count in acked.items() if count >= _USUAL_SHARE * self._writes}
         self._again = usual if self._must_resume else set()
         """The kinds of write that have not succeeded in this phase."""
         self._open: list[Attempt] = []
-        traffic = evidence.scenario.workload
+        self._scheduler, traffic = scheduler, scheduler.traffic
+        workload.spare_written()
         self._patience_s = max(RESUME_S, 3 * traffic.settle_s, 3 * (traffic.timeout_s or 0))
 
     @property
@@ -54,7 +58,7 @@ class LastWrites:
         """Whether anything is missing that may still come."""
         self._take()
         workload, now_s = self._workload, self._now()
-        if workload.has_crashed:
+        if workload.has_crashed or self._scheduler.has_given_up:
             return False
         if self._is_stalled:
             return now_s < self._began_s + self._patience_s
@@ -67,17 +71,24 @@ class LastWrites:
     def _is_stalled(self) -> bool:
         return self._must_resume and self._had_writes and not self._has_resumed
 
-    def operate(self, client: Client) -> Exchange:
-        """Perform one operation, and pause. The pauses grow, since most of a long wait is in vain."""
-        yield from self._workload.operate(client)
-        if self.is_needed:
-            yield Pause(min(_PAUSE_S_MAX, max(POLL_S, (self._now() - self._progress_s) / 20)))
+    def work(self, client: Client) -> Exchange:
+        """Perform operations while they are needed. The pauses grow, since most of a long wait is in vain."""
+        while client in self._workload.last_writers and self.is_needed:
+            yield from self._scheduler.set_up(client)
+            yield from self._workload.operate(client)
+            if self.is_needed:
+                yield Pause(min(_PAUSE_S_MAX, max(POLL_S, (self._now() - self._progress_s) / 20)))
 
     def judge(self) -> Iterator[Finding]:
-        """Fail nodes that took writes before the faults, and refuse them now."""
+        """Fail nodes that took writes before the faults, and refuse them now. An unasked node may be the leader."""
         self._take()
-        tries = sum(map(self._scope.is_write, self._attempts[self._first :]))
-        if self._is_stalled and tries >= _TRIES_MIN and not self._workload.has_crashed:
+        workload, tries = (
+            self._workload,
+            sum(map(self._scope.is_write, self._attempts[self._first :])),
+        )
+        is_fair = {one.node for one in workload.last_writers}.issuperset(workload.options.nodes)
+        has_ended = workload.has_crashed or self._scheduler.has_given_up
+        if self._is_stalled and tries >= _TRIES_MIN and is_fair and not has_ended:
             yield Finding(
                 WRITES_RESUME,
                 Verdict.FAIL,

@@ -57,7 +57,7 @@ class Scheduler:
         self.writes_min = 0
         """Until so many changes are acknowledged, the clients do not wait for a distant turn."""
         self._evidence = evidence
-        self._traffic = evidence.scenario.workload
+        self.traffic = evidence.scenario.workload
         self._workload = workload
         self._now = now
         self._gaps = Random(f"{evidence.seed}/gaps")
@@ -71,7 +71,7 @@ class Scheduler:
         self._cut_short = ""
         """Which bound has ended the final requests."""
         has_closed_loop = workload.pace.has_closed_loop or workload.delivery.has_closed_loop
-        has_requests = self._traffic.rate or has_closed_loop
+        has_requests = self.traffic.rate or has_closed_loop
         self.clients = workload.clients if has_requests else []
         evidence.model = workload.data_type if self.clients else ""
 
@@ -117,7 +117,7 @@ class Scheduler:
 
     def work(self, client: Client) -> Exchange:
         """Perform operations until `stop`."""
-        if client.number < self._traffic.concurrency:
+        if client.number < self.traffic.concurrency:
             yield from self._take_turns(client)
         while not self._is_stopped:
             yield from self.set_up(client)
@@ -157,8 +157,8 @@ class Scheduler:
         yield self.set_up
         problem = self.problem
         if self._workload.has_final_phase:
-            tell(f"The nodes get {self._traffic.settle_s:g} s to converge before the final reads.")
-            yield lambda _: self._wait(self._traffic.settle_s)
+            tell(f"The nodes get {self.traffic.settle_s:g} s to converge before the final reads.")
+            yield lambda _: self._wait(self.traffic.settle_s)
         if not self._has_given_up:
             self._evidence.final_s = self._now()
             if isinstance(self._workload, Converging) and self._workload.delivery.may_lag:
@@ -212,7 +212,7 @@ class Scheduler:
             answers = {(name, hash(x)) for name, x in workload.probes.items() if x is not None}
             changed_s = changed_s if seen.issuperset(answers) else self._now()
             seen |= answers
-            patience_s = max(2 * self._traffic.settle_s, LAG_S_MIN if answers else STEP_TIMEOUT_S)
+            patience_s = max(2 * self.traffic.settle_s, LAG_S_MIN if answers else STEP_TIMEOUT_S)
             if (
                 workload.has_converged
                 or self._has_given_up
@@ -248,7 +248,7 @@ class Scheduler:
 
     def _next_turn(self, now: float) -> float:
         """Return when the next operation is due."""
-        rate, pace = self._traffic.rate, self._workload.pace
+        rate, pace = self.traffic.rate, self._workload.pace
         if not rate:
             return now
         due = now if self._due is None else self._due
@@ -267,7 +267,7 @@ class Scheduler:
             if not missing or not workload.repeats_final(client):
                 return
             if missing != before:
-                deadline = self._now() + max(STEP_TIMEOUT_S, self._traffic.settle_s)
+                deadline = self._now() + max(STEP_TIMEOUT_S, self.traffic.settle_s)
                 pause_s = POLL_S
             pause_s = min(2 * pause_s, workload.pace.retry_s_max)
             yield from self._wait(pause_s)

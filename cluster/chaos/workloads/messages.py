@@ -226,4 +226,4 @@ class MessageWorkload(Workload):
     def _is_write(self, request: Body) -> bool:
         if request["type"] == "txn":
             return any(step[0] != "r" for step in request["txn"])
-        return request["type"] not in (*READS, "topology")
+        return request["type"] not in (*READS, *self.reads, "topology")

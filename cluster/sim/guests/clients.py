@@ -9,7 +9,9 @@ from typing import Final
 
 import msgspec
 
+from cluster.chaos.attempts import AttemptRecorder
 from cluster.chaos.evidence import Evidence
+from cluster.chaos.last_writes import LastWrites
 from cluster.chaos.scenario import Scenario, ScenarioCluster
 from cluster.chaos.scheduler import Phase, Scheduler, recorder_for
 from cluster.chaos.traffic import options_of
@@ -41,7 +43,9 @@ class Clients:
         self.evidence = Evidence(scenario, plan.seed)
         self.options = options_of(scenario, plan.seed)
         self.history = io.StringIO()
-        recorder = recorder_for(self.options, self.history, lambda: heap.now)
+        recorder = recorder_for(self.options, self.history, lambda: heap.now, AttemptRecorder)
+        assert isinstance(recorder, AttemptRecorder)
+        self._attempts = recorder.attempts
         workload = GUEST_WORKLOADS[plan.traffic.kind](self.options, recorder)
         assert isinstance(workload, MessageWorkload)
         self.scheduler = Scheduler(self.evidence, workload, lambda: heap.now / SECOND)
@@ -69,6 +73,13 @@ class Clients:
         for client in self.scheduler.clients:
             self.running += 1
             self._heap.after(0, self._resume, client, phase(client), None)
+
+    def last_writes(self) -> LastWrites:
+        """Return the phase that asks for a write after the last fault."""
+        return LastWrites(
+            self.scheduler, self._workload, self._attempts, lambda: self._heap.now / SECOND,
+            follows_faults=True,
+        )  # fmt: skip
 
     def prefer(self, leaders: list[str]) -> None:
         """Send most requests to these nodes. Otherwise followers refuse nearly all, and the logs stay short."""

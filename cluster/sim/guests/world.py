@@ -3,7 +3,8 @@
 Faults and requests come until `safety_ns`, and each status is checked as it arrives. Then the faults end, in many
 plans at first only for a bare majority. A store of lin-kv must acknowledge a change with that majority, and again
 with all nodes, and its followers must catch up. The workload's final requests follow, and the judges of
-`raftdeck test` get the history. Without a status, faults and clients follow the roles that the messages show.
+`raftdeck test` get the history. If it passes, the other workloads must acknowledge a write too.
+Without a status, faults and clients follow the roles that the messages show.
 """
 
 from __future__ import annotations
@@ -104,6 +105,19 @@ class GuestWorld:
         for phase in scheduler.ending(lambda _: None):
             clients.begin(phase)
             self._finish_phase()
+
+    def demand_last_writes(self) -> None:
+        """Do for the other workloads what `_demand_progress` does for a store. Raises `RunEndedError`.
+
+        It follows a verdict of pass, so that a stored schedule still fails in the same way.
+        """
+        if self._can_demand_writes or not self._run.outcome.struck or not self.plan.traffic.rate:
+            return
+        last = self.clients.last_writes()
+        self.clients.begin(last.work)
+        if self._reaches(lambda: not self.clients.running):
+            for finding in last.judge():
+                self._run.fail(finding.judge, f"{finding.reason}\nhint: {finding.advice}")
 
     def _reaches(self, goal: Callable[[], bool], seconds: int = LIVENESS_S) -> bool:
         end = self.heap.now + seconds * SECOND
@@ -270,17 +284,28 @@ def run_guest(plan: GuestPlan, processes: Processes, *, journal: bool = False) -
     try:
         with contextlib.suppress(RunEndedError):
             world.run()
+        if not processes.has_missed_files:
+            _conclude(run.outcome, world)
     finally:
         for node in world.nodes:
             processes.end_run(node)
     if processes.has_missed_files:
         return run_guest(plan, processes, journal=journal)
     outcome = run.outcome
-    outcome.virtual_ns, outcome.resets = world.heap.now, processes.resets - resets
-    _judge(outcome, world.clients)
+    outcome.resets = processes.resets - resets
     if not (outcome.failure or outcome.unknown):
         outcome.unknown = next((node.doubt for node in world.nodes.values() if node.doubt), "")
     return outcome
+
+
+def _conclude(outcome: GuestOutcome, world: GuestWorld) -> None:
+    outcome.virtual_ns = world.heap.now
+    _judge(outcome, world.clients)
+    if not (outcome.failure or outcome.unknown):
+        try:
+            world.demand_last_writes()
+        except RunEndedError:
+            outcome.history, outcome.virtual_ns = world.clients.history.getvalue(), world.heap.now
 
 
 def _judge(outcome: GuestOutcome, clients: Clients) -> None:

@@ -320,3 +320,14 @@ def test_a_fault_does_not_wait_for_a_change_that_the_statuses_never_show(change)
     cut = GuestFault(0, 3 * SECOND, FaultKind.CUT, "one", MS, after=change)
     plan = replace(short("echo", cut), safety_ns=4 * SECOND)
     assert run(plan, python(VIRTUAL, "echo", status)).struck
+
+
+def test_a_set_that_refuses_every_write_after_its_restart_fails():
+    refuse = "node.on_add = lambda _: {'type': 'error', 'code': 11}"
+    flags = "g-set", "files", f"do=if now > 1500: {refuse}"
+    plan = short("g-set", replace(POWER_CUT, kind=FaultKind.CRASH), nodes=1)
+    assert run(plan, python(VIRTUAL, *flags[:2])).failure is None
+    outcome = run(plan, python(VIRTUAL, *flags), journal=True)
+    assert outcome.failure.kind == "writes resume"
+    assert "none of" in outcome.failure.text
+    assert whole_story(plan, outcome)

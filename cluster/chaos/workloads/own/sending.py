@@ -224,7 +224,7 @@ class OwnWorkload(MessageWorkload):
         return super()._outcome(request, reply)
 
     def _is_write(self, request: Body) -> bool:
-        return request["type"] not in READS
+        return request["type"] not in READS and request["type"] not in self.read_types
 
 
 def workload_of(path: str) -> type[OwnWorkload]:

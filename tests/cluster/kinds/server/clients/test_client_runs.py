@@ -157,3 +157,11 @@ def test_a_test_that_cannot_work_is_refused_before_a_server_starts(tmp_path, wor
 def test_the_bench_counts_operations(tmp_path):
     results = ClientBench(tmp_path, clients=2, seconds=1, rounds=1).measure(print)
     assert results.rows[0]["operations_per_s"] > 0
+
+
+def test_a_cut_off_node_that_has_no_other_client_is_read_and_found_stale(play):
+    cut = '[[step]]\ndo = "net isolate n3"\nexpect = "writes"\n[[step]]\nexpect = "writes"'
+    result = play("stale", kind="lin-kv", steps=cut, nodes=3)
+    assert result.verdict is Verdict.FAIL, result
+    assert (result.coverage.splits_asked, result.coverage.splits) == (1, 1)
+    assert any(op.process == "c1003@n3" for op in result.history.operations)

@@ -1,0 +1,176 @@
+"""A pass needs evidence of each thing that was to be tested, and nothing else makes up for it."""
+
+import io
+import itertools
+from dataclasses import replace
+
+import pytest
+
+from cluster.chaos.attempts import Attempt, AttemptRecorder, attempts_of
+from cluster.chaos.coverage import coverage_of, with_coverage
+from cluster.chaos.evidence import CommandRecord, Evidence, Sample, Scope
+from cluster.chaos.exposure import nemesis_of
+from cluster.chaos.kinds import NemesisKind
+from cluster.chaos.nemesis import draw_faults
+from cluster.chaos.report import conclude
+from cluster.chaos.scenario import Nemesis, Scenario, ScenarioCluster, parse_command
+from cluster.check.formats.detect import read_history
+from cluster.check.verdict import Finding, Verdict
+from cluster.view.faults import FaultTruth
+from cluster.view.guests import GuestReport
+
+NODES = ["n1", "n2", "n3"]
+HELD = [Finding("linearizable", Verdict.PASS, "")]
+
+
+def fault(line, begin_s=2, end_s=5, strikes=1):
+    verb, selector, _ = parse_command(line)
+    nodes = tuple(int(name[1:]) for name in selector.split(",") if name != "all") or (1, 2, 3)
+    begin_ms, end_ms = round(1000 * begin_s), round(1000 * end_s)
+    return FaultTruth(0, verb.name, nodes, line, begin_ms, end_ms, None, strikes, "")
+
+
+def run(*faults, nemesis=(), **fields):
+    scenario = Scenario("", cluster=ScenarioCluster(3), nemesis=Nemesis(nemesis))
+    numbered = {n: replace(one, number=n) for n, one in enumerate(faults, 1)}
+    scope = Scope(NODES, ["read", "write"], healed_s=9)
+    fields = {"model": "cas", "scope": scope, "optional": [*numbered] if nemesis else []} | fields
+    return Evidence(scenario, 1, faults=numbered, **fields)
+
+
+def traffic(keeps=lambda one: True):
+    """Each node is read and written twice per second, for 10 s."""
+    attempts = (
+        Attempt(kind, node, kind == "write", tick / 2, tick / 2 + 0.01, is_ok=True)
+        for tick in range(20)
+        for node in NODES
+        for kind in ("read", "write")
+    )
+    return [one for one in attempts if keeps(one)]
+
+
+def missing(evidence, attempts):
+    return [one.reason for one in coverage_of(evidence, attempts).missing]
+
+
+def test_a_complete_run_states_its_faults_operations_and_last_write():
+    faults = fault("net partition n1"), fault("node kill n2", 6, 8)
+    coverage = coverage_of(evidence := run(*faults, nemesis=("partition", "kill")), traffic())
+    (line,) = coverage.lines()
+    assert line == (
+        "tested: net partition (1), node kill (1), with requests on each side in 1 of 1;"
+        " read (60), write (60); a write 1.0 s after the last fault"
+    )
+    assert with_coverage(evidence, coverage, HELD) == HELD
+
+
+def test_many_kills_do_not_make_up_for_a_partition_without_effect():
+    faults = [fault("node kill n2")] * 9 + [fault("net partition n1", strikes=0)]
+    coverage = coverage_of(evidence := run(*faults, nemesis=("kill", "partition")), traffic())
+    assert coverage.lines()[1] == "not tested: --nemesis partition"
+    finding = with_coverage(evidence, coverage, HELD)[-1]
+    assert (finding.judge, finding.verdict) == ("coverage", Verdict.UNKNOWN)
+    assert "partition had an effect, of 1" in finding.reason
+    assert "--nemesis-interval" in finding.advice
+
+
+@pytest.mark.parametrize("kind", NemesisKind.__args__)
+def test_each_drawn_fault_counts_for_its_own_kind(kind):
+    lines = [line for _, line in draw_faults(kind, 5, 1, interval_s=1, seconds=60)]
+    assert {nemesis_of(fault(line)) for line in lines} == {kind}
+
+
+@pytest.mark.parametrize("silent", [["n1"], ["n2", "n3"]])
+def test_a_partition_needs_requests_on_each_side(silent):
+    attempts = traffic(lambda one: not (one.node in silent and 1.5 < one.began_s < 5.5))
+    assert missing(run(fault("net partition n1"), nemesis=("partition",)), attempts) == [
+        "no fault of the kind partition met requests on each of its sides"
+    ]
+    assert missing(run(fault("net isolate n1")), attempts) == [
+        f"no request reached {','.join(silent)} during `net isolate n1`"
+    ]
+
+
+def test_a_request_that_waits_through_a_fault_has_reached_its_side():
+    attempts = traffic(lambda one: not (one.node == "n1" and 1.5 < one.began_s < 5.5))
+    next(one for one in attempts if (one.node, one.began_s) == ("n1", 1.5)).ended_s = 5.2
+    assert not missing(run(fault("net isolate n1")), attempts)
+
+
+def test_a_drawn_partition_of_a_dead_node_tests_nothing_but_a_step_may_want_it():
+    samples = [Sample(3, {1: "down", 2: "leader", 3: "follower"}, [])]
+    assert missing(
+        run(fault("net partition n1"), nemesis=("partition",), samples=samples), traffic()
+    )
+    assert not missing(run(fault("net partition n1"), samples=samples), traffic())
+
+
+def test_a_brief_step_needs_only_some_request():
+    assert not missing(run(fault("net isolate n1", 1.9, 2.1)), traffic(lambda x: x.node == "n2"))
+    assert missing(run(fault("net isolate n1", 2.1, 2.2)), traffic())
+
+
+def test_a_kill_before_the_first_write_had_nothing_to_lose():
+    attempts = traffic(lambda one: one.began_s > 2)
+    assert missing(run(fault("node kill all"), nemesis=("kill",)), attempts) == [
+        "no fault of the kind kill came after an acknowledged write"
+    ]
+
+
+@pytest.mark.parametrize(("used_links", "is_missing"), [((), False), (((2, 3),), True)])
+def test_only_nodes_that_never_talk_need_no_fault_of_links(used_links, is_missing):
+    guests = GuestReport(used_links=used_links)
+    evidence = run(fault("net mute n1", strikes=0), nemesis=("one-way",), guests=guests)
+    assert bool(missing(evidence, traffic())) == is_missing
+
+
+def test_each_kind_must_strike_before_a_command_ends():
+    faults = fault("node kill n1"), fault("net partition n1")
+    fields = {"model": "", "scope": Scope(late=[2]), "client": CommandRecord(["true"])}
+    coverage = coverage_of(run(*faults, nemesis=("kill", "partition"), **fields), [])
+    assert coverage.text == "node kill (1); no workload of raftdeck's"
+    assert [one.reason for one in coverage.missing] == [
+        "no fault of the kind partition struck while the command ran"
+    ]
+
+
+def test_each_kind_of_operation_must_be_sent_and_succeed():
+    assert missing(run(), traffic(lambda one: one.kind != "read")) == ["no `read` was sent"]
+    attempts = [replace(one, is_ok=one.kind != "read") for one in traffic()]
+    assert missing(run(), attempts) == ["no `read` succeeded in 60 tries"]
+
+
+def test_reads_after_the_last_fault_do_not_make_up_for_a_write():
+    evidence = run(fault("node kill n1"))
+    attempts = traffic(lambda one: one.kind == "read" or one.began_s < 9)
+    assert missing(evidence, attempts) == ["no write was acknowledged after the last fault"]
+    attempts += [Attempt("balance", "n1", True, 9.5, 9.6, is_ok=True)]
+    attempts += [Attempt("write", "n1", True, 9.7, 9.8)] * 10
+    assert missing(evidence, attempts) == ["after the last fault, no `write` succeeded in 10 tries"]
+
+
+def test_a_judge_cannot_accuse_of_what_the_final_requests_had_no_time_to_read():
+    evidence = run(scope=Scope(is_read_in_part=True))
+    failed = [Finding(name, Verdict.FAIL, "lost") for name in ("judge", "linearizable")]
+    found = with_coverage(evidence, coverage_of(evidence, traffic()), failed)
+    assert [one.verdict for one in found] == ["unknown", "fail"]
+
+
+@pytest.mark.parametrize(("scope", "verdict"), [(None, "pass"), (Scope(), "unknown")])
+def test_a_run_of_an_earlier_release_is_judged_as_before(scope, verdict, tmp_path):
+    run(fault("node kill n1"), nemesis=("kill", "pause"), model="", scope=scope).save(tmp_path)
+    result = conclude(tmp_path)
+    assert result.verdict == verdict
+    assert ("earlier release" in result.coverage.text) == (scope is None)
+
+
+def test_a_run_and_its_judge_see_the_same_attempts():
+    stream = io.StringIO()
+    recorder = AttemptRecorder(stream, itertools.count(0, 10**6).__next__, "cas")
+    first, second = recorder.invoke("write", 1, 1, name="c1@n2"), recorder.invoke("read", 1)
+    recorder.info(first, "timeout")
+    recorder.ok(second, 1)
+    recorder.fail(recorder.invoke("txn", 1, (("r", 1, None),), name="c1@n2"), "no")
+    recorder.invoke("txn", 1, (("w", 1, 2),))
+    assert attempts_of(read_history(stream.getvalue().encode())) == recorder.attempts
+    assert [one.is_change for one in recorder.attempts] == [True, False, False, True]

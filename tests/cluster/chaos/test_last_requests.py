@@ -1,0 +1,226 @@
+"""The readers, the writes after the last fault and the bounds of the final requests, in virtual time."""
+
+import heapq
+import io
+import json
+
+import pytest
+
+from cluster.chaos.attempts import AttemptRecorder
+from cluster.chaos.evidence import Evidence, Scope
+from cluster.chaos.last_writes import LastWrites
+from cluster.chaos.readers import Readers
+from cluster.chaos.scenario import Nemesis, Scenario, ScenarioCluster, Traffic
+from cluster.chaos.scheduler import Scheduler, recorder_for
+from cluster.chaos.traffic import options_of
+from cluster.chaos.workloads import WORKLOADS
+from cluster.chaos.workloads.base import Pause
+from cluster.chaos.workloads.own import sending
+from cluster.chaos.workloads.own.file import WorkloadFileError
+from cluster.chaos.workloads.verdicts import judge_workload
+from cluster.check.budget import Budget
+from cluster.check.formats.detect import read_history
+from cluster.view.faults import FaultTruth
+
+BUSY = {"type": "error", "code": 11}
+REGISTER = """
+def requests(client):
+    yield {"type": "put", "value": client.unique()}
+    yield {"type": "peek"}
+"""
+MODEL = """
+class Model:
+    def __init__(self): self.value = None
+    def put(self, value): self.value = value
+    def peek(self): return self.value
+"""
+JUDGE = "def judge(operations): return []\n"
+DRAIN = """
+def final(client):
+    while True:
+        yield {"type": "peek"}
+"""
+
+
+class World:
+    """Two nodes with one client each. A request takes 10 ms, or 5 s if `answer` returns None."""
+
+    def __init__(self, kind, answer, *, nemesis=("partition",), concurrency=2):
+        traffic = Traffic(kind, rate=20, concurrency=concurrency, settle_s=0)
+        scenario = Scenario(
+            "", cluster=ScenarioCluster(2), workload=traffic, nemesis=Nemesis(nemesis)
+        )
+        self.now, self.answer, self.stream = 0.0, answer, io.StringIO()
+        self.evidence = Evidence(scenario, 1, scope=Scope())
+        self.options = options_of(scenario, 1)
+        recorder = recorder_for(self.options, self.stream, self.now_ns, AttemptRecorder)
+        self.workload, self.attempts = WORKLOADS[kind](self.options, recorder), recorder.attempts
+        self.scheduler = Scheduler(self.evidence, self.workload, lambda: self.now)
+        self.readers = Readers(self.evidence, self.workload, self.scheduler, self.attempts)
+
+    def now_ns(self):
+        return round(self.now * 1e9)
+
+    def work(self, seconds):
+        routines = [(one, self.scheduler.work(one)) for one in self.scheduler.clients]
+        self.drive(routines + [(x, self.readers.work(x)) for x in self.readers.clients], seconds)
+        return self
+
+    def play(self, phase):
+        self.drive([(one, phase(one)) for one in self.scheduler.clients], 0)
+
+    def drive(self, routines, stop_s):
+        due = [(self.now, one.number, one, routine, None) for one, routine in routines]
+        while due:
+            self.now, number, client, routine, reply = heapq.heappop(due)
+            assert self.now < 200, "it does not end"
+            if self.now >= stop_s:
+                self.scheduler.stop()
+            try:
+                request = routine.send(reply)
+            except StopIteration:
+                continue
+            reply = None if isinstance(request, Pause) else self.answer(self, client.node, request)
+            seconds = request.seconds if isinstance(request, Pause) else 0.01 if reply else 5
+            heapq.heappush(due, (self.now + seconds, number, client, routine, reply))
+
+    def write_again(self):
+        now = lambda: self.now  # noqa: E731
+        last = LastWrites(self.scheduler, self.workload, self.attempts, now, follows_faults=True)
+        self.play(last.work)
+        return [(one.judge, one.verdict) for one in last.judge()]
+
+    def judged(self):
+        history = read_history(self.stream.getvalue().encode())
+        return {x.judge: x for x in judge_workload(history, self.options, Budget()).findings}
+
+    def of_readers(self):
+        lines = map(json.loads, self.stream.getvalue().splitlines()[1:])
+        return [x for x in lines if x["type"] == "invoke" and x["process"].startswith("c100")]
+
+
+def store(refuses=lambda world, request: False, is_cut=lambda world: False):
+    """Registers. While n1 is cut off, its writes hang, and its reads return old values."""
+    values, copy = {}, {}
+
+    def answer(world, node, request):
+        kind, key = request["type"], request.get("key")
+        if refuses(world, request):
+            return BUSY
+        if not is_cut(world):
+            copy.update(values)
+        elif node == "n1":
+            return (
+                {"type": f"{kind}_ok", "value": copy.get(key)} if kind in ("read", "peek") else None
+            )
+        if kind in ("read", "peek"):
+            return {"type": f"{kind}_ok", "value": values.get(key)}
+        if kind == "cas" and values.get(key) != request["from"]:
+            return {"type": "error", "code": 22}
+        values[key] = request.get("to", request.get("value"))
+        return {"type": f"{kind}_ok"}
+
+    return answer
+
+
+def file(directory, *parts):
+    (path := directory / "own.py").write_text("".join(parts))
+    return str(path)
+
+
+@pytest.mark.parametrize("is_own", [False, True])
+def test_a_reader_finds_the_stale_node_whose_clients_wait_for_a_write(is_own, tmp_path):
+    kind = file(tmp_path, REGISTER, MODEL) if is_own else "lin-kv"
+    world = World(kind, store(is_cut=lambda world: 1 < world.now < 4)).work(4)
+    assert world.judged()["linearizable"].verdict == "fail"
+    late = [one for one in world.attempts if one.node == "n1" and 2 < one.began_s < 4]
+    assert len(late) > 15
+    assert {one["f"] for one in world.of_readers()} == {"peek" if is_own else "read"}
+
+
+def test_readers_send_nothing_without_faults_and_never_count_for_availability():
+    calm, tested = (World("lin-kv", store(), nemesis=x).work(2) for x in ((), ("kill",)))
+    assert not calm.of_readers()
+    assert len(tested.of_readers()) > 30
+    requests = [world.judged()["availability"].facts["requests"] for world in (calm, tested)]
+    assert requests[0] == requests[1]
+
+
+def test_where_reads_may_be_stale_a_fault_gets_one_read_at_a_node_without_clients():
+    def answer(_world, _node, request):
+        return {"type": "read_ok", "value": []} if request["type"] == "read" else {"type": "add_ok"}
+
+    world = World("g-set", answer, concurrency=1)
+    world.evidence.faults[1] = FaultTruth(1, "net-isolate", (1,), "", -1, None, None, 1, "")
+    assert [one["process"] for one in world.work(2).of_readers()].count("c1002@n1") == 1
+
+
+@pytest.mark.parametrize(
+    ("parts", "reads"),
+    [
+        ((MODEL,), {"peek"}),
+        ((JUDGE, 'read_only_types = ["peek"]'), {"peek"}),
+        ((JUDGE,), {"read", "poll", "get", "list_committed_offsets"}),
+    ],
+)
+def test_the_reads_of_a_file_are_declared_or_shown_by_its_model_or_named(parts, reads, tmp_path):
+    assert WORKLOADS[file(tmp_path, REGISTER, *parts)].read_types == reads
+
+
+def test_read_only_types_must_be_a_list(tmp_path):
+    with pytest.raises(WorkloadFileError, match="must be a list of types"):
+        WORKLOADS[file(tmp_path, REGISTER, JUDGE, 'read_only_types = "peek"')]
+
+
+@pytest.mark.parametrize("is_own", [False, True])
+@pytest.mark.parametrize(("until_s", "found"), [(27, []), (99, [("writes resume", "fail")])])
+def test_a_store_must_accept_a_write_again_but_may_take_its_time(until_s, found, is_own, tmp_path):
+    def refuses(world, request):
+        return 2 < world.now < until_s and request["type"] not in ("read", "peek")
+
+    world = World(file(tmp_path, REGISTER, MODEL) if is_own else "lin-kv", store(refuses)).work(2)
+    assert world.write_again() == found
+    assert min(until_s, 32) < world.now < 34
+
+
+def test_a_node_that_no_client_may_ask_could_be_the_leader(tmp_path):
+    answer = store(lambda world, _: world.now > 2)
+    assert World(file(tmp_path, REGISTER, MODEL), answer, concurrency=1).work(2).write_again() == []
+
+
+def test_the_last_writes_spare_the_keys_that_may_have_been_lost():
+    world = World("lin-kv", store()).work(2)
+    before = world.stream.getvalue()
+    world.write_again()
+
+    def written(text):
+        return {x["key"] for x in map(json.loads, text.splitlines()[1:]) if x["f"] == "write"}
+
+    last = written(world.stream.getvalue().removeprefix(before))
+    assert last
+    assert last.isdisjoint(written(before))
+
+
+@pytest.mark.parametrize("until_s", [8, 99])
+def test_a_run_goes_on_for_a_kind_of_operation_that_has_not_succeeded(until_s):
+    answer = store(lambda world, request: request["type"] == "cas" and world.now < until_s)
+    world = World("lin-kv", answer).work(2)
+    assert world.write_again() == []
+    assert any(one.is_ok for one in world.attempts if one.kind == "cas") == (until_s == 8)
+    assert world.now < 14
+
+
+@pytest.mark.parametrize(
+    ("limit_s", "bound", "is_read_in_part"),
+    [(0.1, "0 s", True), (2, "2 s", False), (100, "1,000 requests", False)],
+)
+def test_endless_final_requests_are_cut_off(limit_s, bound, is_read_in_part, tmp_path, monkeypatch):
+    monkeypatch.setattr(sending, "FINAL_REQUESTS_MAX", 1_000)
+    world = World(file(tmp_path, REGISTER, JUDGE, DRAIN), store()).work(2)
+    for phase in world.scheduler.ending(lambda _: None, limit_s):
+        world.play(phase)
+    assert [(one.verdict, one.reason) for one in world.evidence.found] == [
+        ("unknown", f"the final requests had not ended after {bound}")
+    ]
+    assert world.evidence.scope.is_read_in_part == is_read_in_part
+    assert world.judged()["judge"].verdict == "pass"
