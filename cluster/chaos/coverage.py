@@ -19,7 +19,7 @@ from cluster.chaos.attempts import Attempt
 from cluster.chaos.evidence import Evidence, Scope
 from cluster.chaos.exposure import ENDING, Exposure, has_sides, nemesis_of
 from cluster.chaos.kinds import OF_LINKS
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.faults.actions import ACTIONS_BY_NAME
 from cluster.view.faults import FaultTruth, without_duration
 
@@ -129,7 +129,7 @@ def with_coverage(evidence: Evidence, coverage: Coverage, findings: list[Finding
 
 def _doubted(finding: Finding) -> Finding:
     """A user's judge expects all of `final`, so it takes what was not read for lost."""
-    if (finding.judge, finding.verdict) != ("judge", Verdict.FAIL):
+    if finding.topic is not Topic.OWN_JUDGE or finding.verdict is not Verdict.FAIL:
         return finding
     reason = f"not certain, because the final requests were cut short: {finding.reason}"
     return replace(finding, verdict=Verdict.UNKNOWN, reason=reason)

@@ -34,6 +34,8 @@ class Topic(StrEnum):
     """What the system answered or stored, and whatever has no other topic."""
     CONVERGENCE = auto()
     """The final reads of replicas that may lag."""
+    OWN_JUDGE = auto()
+    """What the function `judge` of a user's workload has found."""
     SERVICE = auto()
     """Whether requests were served, and in time."""
     RECOVERY = auto()

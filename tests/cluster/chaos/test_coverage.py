@@ -15,7 +15,7 @@ from cluster.chaos.nemesis import draw_faults
 from cluster.chaos.report import conclude
 from cluster.chaos.scenario import Nemesis, Scenario, ScenarioCluster, parse_command
 from cluster.check.formats.detect import read_history
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.view.faults import FaultTruth
 from cluster.view.guests import GuestReport
 
@@ -151,7 +151,7 @@ def test_reads_after_the_last_fault_do_not_make_up_for_a_write():
 
 def test_a_judge_cannot_accuse_of_what_the_final_requests_had_no_time_to_read():
     evidence = run(scope=Scope(is_read_in_part=True))
-    failed = [Finding(name, Verdict.FAIL, "lost") for name in ("judge", "linearizable")]
+    failed = [Finding("", Verdict.FAIL, "lost", topic=x) for x in (Topic.OWN_JUDGE, Topic.DATA)]
     found = with_coverage(evidence, coverage_of(evidence, traffic()), failed)
     assert [one.verdict for one in found] == ["unknown", "fail"]
 

@@ -18,7 +18,7 @@ from cluster.check.formats.values import thaw
 from cluster.check.history import History, Operation, Status, shown
 from cluster.check.judge import Judgement
 from cluster.check.linearizable.methods import Counterexample, Method, check_linearizable
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.verdict import Finding, Topic, Verdict
 
 NAME: Final = "judge"
 PROBLEMS_MAX: Final = 100_000
@@ -69,7 +69,7 @@ def _judged(file: WorkloadFile, judge: Callable[[Any], Any], history: History) -
         for line, problem in islice(_problems(file, judge, list(originals)), PROBLEMS_MAX)
     ]
     if anomalies:
-        return failure(NAME, anomalies, {})
+        return failure(NAME, anomalies, {}, topic=Topic.OWN_JUDGE)
     return Finding(NAME, Verdict.PASS, f"it found no problem in {len(originals):,} operations")
 
 
