@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Collection
 from datetime import UTC, datetime
-from itertools import islice
+from itertools import islice, pairwise
 from typing import Any, Final, Literal, NamedTuple
 
 from sqlglot import Token, TokenError, TokenType
@@ -111,6 +111,14 @@ def strings_in(query: str) -> set[str]:
     return {
         x.text for x in tokens if x.token_type is TokenType.STRING and x.text.lower() not in names
     }
+
+
+def file_names_in(query: str) -> list[str]:
+    """Return the names that follow FROM, JOIN or a comma, which may be those of files. Raises `QueryError`."""
+    pairs = pairwise(words_in(query))
+    return [
+        x.text for before, x in pairs if before.text in ("from", "join", ",") and x.kind != "sign"
+    ]
 
 
 def _take_clauses(log: str, tokens: deque[Token]) -> tuple[dict[str, Any], int]:

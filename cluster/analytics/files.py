@@ -15,6 +15,8 @@ import psutil
 from cluster.analytics.csv_files import convert_csv
 from cluster.analytics.json_files import convert_json
 from cluster.analytics.listing import CSV, Listing
+from cluster.analytics.partitions import with_typed_keys
+from cluster.analytics.syntax import quoted
 from cluster.analytics.unpack import format_suffix
 from cluster.dlog.errors import QueryError
 from cluster.system.closing import Closing
@@ -58,11 +60,13 @@ class Files(Closing):
             raise QueryError(f"{error.filename or name}: {error.strerror or error}") from None
         warnings += copy.warnings
         if copy.path.suffix == ".parquet":
-            return context.read_parquet(str(copy.path))
-        frame = context.read_json(str(copy.path), schema_infer_max_records=1 << 62)
-        keys = {key for own in paths.values() for key in own}
-        keys_last = sorted(frame.schema().names, key=lambda x: x in keys)
-        return frame.select(*(datafusion.col(quoted(x)) for x in keys_last)) if keys else frame
+            frame = context.read_parquet(copy.path.as_uri())
+        else:
+            frame = context.read_json(copy.path.as_uri(), schema_infer_max_records=1 << 62)
+            if keys := {key for own in paths.values() for key in own}:
+                keys_last = sorted(frame.schema().names, key=lambda x: x in keys)
+                frame = frame.select(*(datafusion.col(quoted(x)) for x in keys_last))
+        return with_typed_keys(frame, name, paths.values(), warnings)
 
     def _copy(self, name: str, paths: Listing) -> _Copy:
         statuses, old = {path: path.stat() for path in paths}, self._copies.get(name)
@@ -83,11 +87,6 @@ class Files(Closing):
                 part.unlink()
             raise
         return self._copies[name]
-
-
-def quoted(name: str) -> str:
-    """Return a name as an SQL identifier."""
-    return '"' + name.replace('"', '""') + '"'
 
 
 def remove_stale(directory: Path, prefix: str) -> None:

@@ -4,30 +4,95 @@ from __future__ import annotations
 
 import contextlib
 from collections import defaultdict
+from collections.abc import Iterator
 from pathlib import Path
+from typing import Final
 
 import datafusion
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from cluster.analytics.listing import Listing, check_keys
+from cluster.analytics.listing import Listing, check_keys, whole_directory
+from cluster.analytics.partitions import with_typed_keys
 from cluster.dlog.errors import QueryError
+
+_STATISTIC_BYTES: Final = 16
+"""Writers may cut longer texts in their statistics."""
 
 
 def widened_table(
     context: datafusion.SessionContext, name: str, paths: Listing, warnings: list[str]
 ) -> datafusion.DataFrame:
     """Return the rows of `parquet_files`, and add to `warnings`. Raises `QueryError`, `TextError`."""
-    columns = defaultdict[str, dict[pa.DataType, Path]](dict)
+    schemas, in_files = {}, _keys_in_files(name, paths, warnings)
     for path in paths:
-        try:
-            fields = pq.read_schema(path)
-        except (pa.ArrowException, OSError) as error:
-            raise QueryError(f"{path}: {error}") from None
+        with _opened(path) as file:
+            schemas[path] = file.schema_arrow
+    paths = {x: {k: v for k, v in own.items() if k not in in_files} for x, own in paths.items()}
+    schema = _schema(name, schemas, warnings)
+    check_keys(paths, schema.names)
+    # The engine keeps the exact types of equal files, such as dictionaries.
+    given = None if len({x.remove_metadata() for x in schemas.values()}) == 1 else schema
+    keys = list(dict.fromkeys(key for own in paths.values() for key in own))
+    is_regular = len(paths) > 1 and not (keys and in_files)
+    if is_regular and (root := whole_directory(name, paths)) and _are_nested(root, paths, keys):
+        frame = context.read_parquet(
+            f"{root.absolute().as_uri()}/", [(x, pa.string()) for x in keys], schema=given
+        )
+    else:
+        frame = _union([_part(context, x, given, keys, own) for x, own in paths.items()])
+    return with_typed_keys(frame, name, paths.values(), warnings)
+
+
+@contextlib.contextmanager
+def _opened(path: Path) -> Iterator[pq.ParquetFile]:
+    try:
+        with pq.ParquetFile(path) as file:
+            yield file
+    except (pa.ArrowException, OSError) as error:
+        raise QueryError(f"{path}: {error}") from None
+
+
+def _keys_in_files(name: str, paths: Listing, warnings: list[str]) -> set[str]:
+    """Return the keys that all their files also have as columns, as Polars writes them."""
+    kept, lacking, differing = set[str](), set[str](), dict[str, Path]()
+    for path, keys in paths.items():
+        if not keys:
+            continue
+        with _opened(path) as file:
+            for key, value in keys.items():
+                (kept if key in file.schema_arrow.names else lacking).add(key)
+                if _has_other_values(file.metadata, key, value):
+                    differing.setdefault(key, path)
+    warnings += [
+        f'{name}: "{key}" is read from the files, and differs from the directory in {path}'
+        for key, path in differing.items()
+    ]
+    return kept - lacking
+
+
+def _has_other_values(metadata: pq.FileMetaData, key: str, value: str) -> bool:
+    """Judge by the statistics. Writers spell only integers and short texts all alike."""
+    columns = [n for n, x in enumerate(metadata.schema) if x.path == key]
+    for group in map(metadata.row_group, range(metadata.num_row_groups)):
+        for found in (group.column(n).statistics for n in columns):
+            if found is None or not found.has_min_max or len(value.encode()) > _STATISTIC_BYTES:
+                continue
+            spelled = int(value) if type(found.min) is int and value.isdecimal() else value
+            if found.min != found.max or (
+                type(found.min) is type(spelled) and found.min != spelled
+            ):
+                return True
+    return False
+
+
+def _schema(name: str, schemas: dict[Path, pa.Schema], warnings: list[str]) -> pa.Schema:
+    columns = defaultdict[str, dict[pa.DataType, Path]](dict)
+    for path, fields in schemas.items():
         for field in fields:
             kind = field.type.value_type if pa.types.is_dictionary(field.type) else field.type
             columns[field.name].setdefault(pa.string() if kind == pa.string_view() else kind, path)
-    schema = {}
+    schema, names = {}, {path: set(x.names) for path, x in schemas.items()}
     for column, found in columns.items():
         types = [x for x in found if x != pa.null()] or [pa.null()]
         places = " and ".join(f"{x} in {found[x]}" for x in types)
@@ -35,15 +100,34 @@ def widened_table(
             raise QueryError(f'the column "{column}" is {places}; query these files separately')
         if len(types) > 1:
             warnings.append(f'{name}: the column "{column}" is read as {common}; it is {places}')
+        if lacking := [path for path, own in names.items() if column not in own]:
+            warnings.append(
+                f'{lacking[0]}: the column "{column}" is missing, and is read as NULL'
+                f" (files: {len(lacking):,})"
+            )
         schema[column] = common
-    check_keys(paths, schema)
-    keys, frames = dict.fromkeys(key for own in paths.values() for key in own), []
-    for path, own in paths.items():
-        frame = context.read_parquet(path.absolute().as_uri(), schema=pa.schema(schema))
-        for key in keys:
-            frame = frame.with_column(key, datafusion.lit(pa.scalar(own.get(key), pa.string())))
-        frames.append(frame)
-    return _union(frames)
+    return pa.schema(schema)
+
+
+def _are_nested(root: Path, paths: Listing, keys: list[str]) -> bool:
+    """Tell whether each file is below all keys, in their order. The engine would skip the others."""
+    return not keys or all(
+        list(own) == keys and len(path.relative_to(root).parts) == len(keys) + 1
+        for path, own in paths.items()
+    )
+
+
+def _part(
+    context: datafusion.SessionContext,
+    path: Path,
+    schema: pa.Schema | None,
+    keys: list[str],
+    values: dict[str, str],
+) -> datafusion.DataFrame:
+    frame = context.read_parquet(path.absolute().as_uri(), schema=schema)
+    for key in keys:
+        frame = frame.with_column(key, datafusion.lit(pa.scalar(values.get(key), pa.string())))
+    return frame
 
 
 def _union(frames: list[datafusion.DataFrame]) -> datafusion.DataFrame:

@@ -22,6 +22,8 @@ import datafusion
 import pyarrow as pa
 from datafusion.object_store import AmazonS3
 
+from cluster.analytics.partitions import with_typed_keys
+from cluster.analytics.syntax import quoted
 from cluster.dlog.errors import QueryError
 
 ANSWER_S: Final = 5.0
@@ -165,7 +167,7 @@ def s3_table(
     store, url = _store(bucket), f"s3://{bucket}/{quote(path)}"
     context.register_object_store("s3://", store, bucket)
     try:
-        frame = _read(context, url, path)
+        frame = _read(context, name, url, path, warnings)
         skipped = _count_skipped(store, bucket, url)
     except Exception as error:  # DataFusion raises plain exceptions
         text = str(error).removeprefix("DataFusion error: ")
@@ -202,20 +204,25 @@ def _count_skipped(store: AmazonS3, bucket: str, url: str) -> int:
     return max(0, counts[0] - counts[1])  # a file may have been added between the two
 
 
-def _read(context: datafusion.SessionContext, url: str, path: str) -> datafusion.DataFrame:
+def _read(
+    context: datafusion.SessionContext, name: str, url: str, path: str, warnings: list[str]
+) -> datafusion.DataFrame:
     """As in a local directory, KEY=VALUE subdirectories become columns."""
     frame = context.read_parquet(url)
     first = frame.select(frame.parse_sql_expr("input_file_name()")).limit(1).to_arrow_table()
     directories = (x for own in first[0].to_pylist() for x in own.split("/")[path.count("/") : -1])
     if not (keys := [x.partition("=")[0] for x in directories if "=" in x]):
         return frame
-    if taken := set(keys) & set(frame.schema().names):
+    if (taken := set(keys) & set(frame.schema().names)) == set(keys):
+        return frame  # Polars keeps the keys in its files
+    if taken:
         raise QueryError(f'"{min(taken)}" names a column and a directory; rename one')
     divided = context.read_parquet(url, table_partition_cols=[(x, pa.string()) for x in keys])
     if divided.count() != frame.count():  # the engine skips a file that lacks a key
         layout = "/".join(f"{x}=…" for x in keys)
         raise QueryError(f"only some of its files are in {layout}/; name a subdirectory")
-    return divided
+    values = divided.select(*(datafusion.col(quoted(x)) for x in keys)).distinct().to_pylist()
+    return with_typed_keys(divided, name, values, warnings)
 
 
 def explained(error: str) -> str:

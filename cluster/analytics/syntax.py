@@ -40,6 +40,11 @@ class Item(NamedTuple):
     items: tuple[Item, ...] = ()
 
 
+def quoted(name: str) -> str:
+    """Return a name as an SQL identifier."""
+    return '"' + name.replace('"', '""') + '"'
+
+
 def tokens_of(query: str) -> list[Token]:
     """Return the tokens of a query. Raises `TokenError` for a quote or a comment that does not end."""
     return _DataFusion().tokenize(query)

@@ -7,7 +7,6 @@ with Warehouse(cluster) as warehouse:
 from __future__ import annotations
 
 import contextlib
-import glob
 import os
 import re
 import tempfile
@@ -37,7 +36,14 @@ from cluster.analytics.clauses import Use, strings_in, uses_in
 from cluster.analytics.depth import check_depth
 from cluster.analytics.files import Files, quoted, remove_stale
 from cluster.analytics.freshness import read_view
-from cluster.analytics.listing import beside_parquet, parquet_files, skipped_warnings, text_files
+from cluster.analytics.listing import (
+    beside_parquet,
+    directory_warnings,
+    is_directory,
+    parquet_files,
+    skipped_warnings,
+    text_files,
+)
 from cluster.analytics.parquet_files import widened_table
 from cluster.analytics.results import coerced_schema
 from cluster.analytics.rows import UNREAD, Unread, schema_of, with_columns
@@ -135,31 +141,26 @@ def _file_table(
 ) -> datafusion.DataFrame:
     if is_address(name):
         return s3_table(name, context, warnings)
-    if paths := text_files(name, warnings):
-        return files.table(context, name, paths, warnings)
-    paths, others = parquet_files(name), beside_parquet(name)
-    is_directory = Path(name.removeprefix("file://")).expanduser().is_dir()
-    has_other_files = any(x.is_file() for x in others)
-    if is_directory and "/" in name and others and not (paths or has_other_files):
+    try:
+        warnings += directory_warnings(name)
+        if paths := text_files(name, warnings):
+            return files.table(context, name, paths, warnings)
+        paths, others = parquet_files(name), beside_parquet(name)
+        if paths:
+            warnings += skipped_warnings(name, others)
+            return widened_table(context, name, paths, warnings)
+    except OSError as error:
+        raise QueryError(f"{error.filename or name}: {error.strerror or error}") from None
+    filled = [x for x in others if x.is_file() and x.stat().st_size and x.name[0] not in "._"]
+    if not filled and (empty := [x for x in others if x.is_file() and x.suffix == ".parquet"]):
+        raise QueryError(f"{name} has no rows and no columns: {empty[-1]} is empty")
+    if not filled and is_directory(name) and "/" in name and any(map(Path.is_dir, others)):
         raise QueryError(
             f"{name}: of its subdirectories, only KEY=VALUE ones are read; for all of them, use a"
             f" pattern such as '{name.rstrip('/')}/**/*.parquet'"
         )
-    # The engine does not expand ~, and its patterns skip subdirectories without a warning.
-    # It also takes the format of all files from any one of them.
-    needs_listing = name.startswith("~/") or "**" in name or glob.has_magic(str(Path(name).parent))
-    if not (paths and (needs_listing or has_other_files)):
-        try:
-            frame = engine(1).sql(f"SELECT * FROM {quoted(name)}")  # noqa: S608 - the name is quoted
-        except Exception as error:  # DataFusion raises plain exceptions
-            if "Fail to merge" not in str(error) or not paths:
-                raise
-        else:
-            if paths and is_directory:  # the engine reads a directory that a pattern matches
-                warnings += skipped_warnings(name, others)
-            return frame
-    warnings += skipped_warnings(name, others)
-    return widened_table(context, name, paths, warnings)
+    # The engine has more formats, such as Arrow. It also reports a name that stands for nothing.
+    return engine(1).sql(f"SELECT * FROM {quoted(name)}")  # noqa: S608 - the name is quoted
 
 
 class Warehouse(Closing):

@@ -166,6 +166,10 @@ def _go_on_in_new_session() -> None:
 
 def _answer_to_file(warehouse: Warehouse, query: str, form: str, path: Path) -> None:
     """A query that fails leaves an older file as it was."""
+    from cluster.analytics.clauses import file_names_in
+    from cluster.analytics.listing import joined_table, result_marks
+
+    tables = file_names_in(query)
     new = (
         path
         if path.is_char_device() or path.is_fifo()
@@ -173,8 +177,14 @@ def _answer_to_file(warehouse: Warehouse, query: str, form: str, path: Path) -> 
     )
     try:
         with new.open("wb") as file:
-            _answer(warehouse, query, form, file)
+            _answer(warehouse, query, form, file, result_marks(tables, path))
         new.replace(path)
+        if table := joined_table(tables, path):
+            note(
+                printable(
+                    f"warning: {path} is now a part of the table '{table}', and adds its rows to it"
+                )
+            )
     except OSError as error:
         raise CommandError(Exit.UNFIT, f"{path}: {error.strerror or error}") from None
     finally:
@@ -182,7 +192,9 @@ def _answer_to_file(warehouse: Warehouse, query: str, form: str, path: Path) -> 
             new.unlink(missing_ok=True)
 
 
-def _answer(warehouse: Warehouse, query: str, form: str, file: Any) -> None:
+def _answer(
+    warehouse: Warehouse, query: str, form: str, file: Any, marks: dict[bytes, bytes] | None = None
+) -> None:
     from cluster.analytics.warehouse import step_back
 
     ended, limit = threading.Event(), time.process_time() + _SHORT_S
@@ -194,7 +206,7 @@ def _answer(warehouse: Warehouse, query: str, form: str, file: Any) -> None:
 
     threading.Thread(target=watch, daemon=True).start()
     try:
-        write_result(warehouse, query, form, file)
+        write_result(warehouse, query, form, file, marks=marks)
     finally:
         ended.set()
 

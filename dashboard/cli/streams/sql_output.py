@@ -23,15 +23,22 @@ _FORMULA: Final = r"^(?:\s*[=+@-]|[\t\r])"
 _HARMLESS: Final = r"^(?:[+-][\d.,]+(?:[eE][+-]?\d+)?|-)$"
 
 
-def write_result(warehouse: Warehouse, query: str, form: str, file: Any) -> None:
-    """Write the result to a binary file, and its warnings to stderr."""
+def write_result(
+    warehouse: Warehouse,
+    query: str,
+    form: str,
+    file: Any,
+    *,
+    marks: dict[bytes, bytes] | None = None,
+) -> None:
+    """Write the result to a binary file, and its warnings to stderr. Parquet gets `marks` as metadata."""
     warehouse.warnings = []
     try:
         if form in ("table", "chart"):
             _write_table(warehouse, query, form, file)
         else:
             with warehouse.stream(query) as batches:
-                _write_batches(batches, form, _Terminal(file) if file.isatty() else file)
+                _write_batches(batches, form, _Terminal(file) if file.isatty() else file, marks)
         file.flush()
     finally:  # a warning may explain an error, such as the sum of a text column
         for text in warehouse.warnings:
@@ -65,7 +72,7 @@ class _Terminal:
         self._file.write(printable(bytes(content), keep="\n\t").encode())
 
 
-def _write_batches(batches: Any, form: str, file: Any) -> None:
+def _write_batches(batches: Any, form: str, file: Any, marks: dict[bytes, bytes] | None) -> None:
     import pyarrow as pa
     import pyarrow.csv
     import pyarrow.parquet
@@ -79,7 +86,7 @@ def _write_batches(batches: Any, form: str, file: Any) -> None:
             )
         return
     kind = pyarrow.parquet.ParquetWriter if form == "parquet" else pyarrow.csv.CSVWriter
-    guard, schema = _Guard(), batches.schema
+    guard, schema = _Guard(), batches.schema.with_metadata(marks) if marks else batches.schema
     try:
         if form == "csv":
             names = guard.column(pa.array(schema.names)).to_pylist()

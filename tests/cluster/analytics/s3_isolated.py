@@ -30,8 +30,10 @@ NOT_TESTED = "  # not tested: needs an S3 server"
 ODD = "We ird#?%41[1]é"
 FILES = (
     ODD, "spark/part-0", "spark/part-1", "years/year=2025/a", "years/year=2026/a",
-    "uneven/year=2025/a", "uneven/day=1/a", "taken/dish=1/a", "bad/1",
+    "uneven/year=2025/a", "uneven/day=1/a", "taken/dish=1/day=1/a", "bad/1",
     "nested/a", "nested/old/a", "nested/old/older/a", "deep/year=2025/a", "deep/year=2025/old/a",
+    "months/month=9/a", "months/month=10/a", "months/month=__HIVE_DEFAULT_PARTITION__/a",
+    "polars/dish=soup/a",
     "set.parquet/a", "set.parquet/old/a",
 )  # fmt: skip
 pytestmark = [
@@ -48,7 +50,12 @@ def server(tmp_path_factory):
             pq.write_table(MENU, f"shop/{name}.parquet", filesystem=files)
         dishes = pa.table({"dish": ["pizza", "soup"], "cost": [3, 2]})
         pq.write_table(pa.concat_tables([MENU, dishes]), "shop/menu.parquet", filesystem=files)
-        for name in ("spark/_SUCCESS", "bad/2.parquet"):
+        for name in (
+            "spark/_SUCCESS",
+            "months/_SUCCESS",
+            "months/month=9/.a.parquet.crc",
+            "bad/2.parquet",
+        ):
             with files.open_output_stream(f"shop/{name}") as file:
                 file.write(b"this is not Parquet")
         yield
@@ -76,8 +83,14 @@ def test_files_and_directories_are_tables():
     assert rows(f"SELECT * FROM 's3://shop/{ODD}.parquet'") == MENU.to_pydict()
     assert rows("SELECT sum(cost) AS n FROM 's3://shop/spark/'") == {"n": [12]}
     query = "SELECT year, sum(cost) AS n FROM 's3://shop/years/' GROUP BY year ORDER BY year"
-    assert rows(query) == {"year": ["2025", "2026"], "n": [6, 6]}
+    assert rows(query) == {"year": [2025, 2026], "n": [6, 6]}
     assert rows("SELECT * FROM 's3://shop/years/year=2025/'") == MENU.to_pydict()
+
+
+def test_keys_get_their_types_beside_markers_and_may_be_in_the_files():
+    query = "SELECT max(month) AS last, count(month) AS n FROM 's3://shop/months/'"
+    assert rows(query) == {"last": [10], "n": [2 * len(MENU)]}
+    assert rows("SELECT * FROM 's3://shop/polars/'") == MENU.to_pydict()
 
 
 @pytest.mark.parametrize(

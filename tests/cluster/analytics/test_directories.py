@@ -1,0 +1,180 @@
+"""Directories as tables, as other programs and people leave them."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from datetime import date, datetime
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from cluster.analytics.listing import joined_table, result_marks
+from cluster.analytics.warehouse import Warehouse
+from cluster.dlog.errors import QueryError
+from tests.cluster.analytics.against_duckdb import differences
+from tests.support.commands import RAFTDECK
+
+NULL = "__HIVE_DEFAULT_PARTITION__"
+
+
+@pytest.fixture(autouse=True)
+def _in_tmp_path(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def write(name, content=None, **columns):
+    """Write one row, in the format of the name."""
+    os.makedirs(os.path.dirname(name), exist_ok=True)
+    columns = columns or {"n": 1}
+    if content is None and name.endswith(".parquet"):
+        pq.write_table(pa.Table.from_pylist([columns]), name)
+        return
+    text = f'{{"n": {columns["n"]}}}' if name.endswith(".json") else f"n\n{columns['n']}\n"
+    with open(name, "wb") as file:
+        file.write(text.encode() if content is None else content)
+
+
+def read(table, select="*"):
+    with Warehouse(threads=1) as warehouse:
+        rows = warehouse.sql(f"SELECT {select} FROM '{table}' ORDER BY 1")
+        return rows.to_pydict(), "\n".join(warehouse.warnings)
+
+
+@pytest.mark.parametrize(
+    ("names", "values", "warning"),
+    [
+        (["10", "9", "-1", NULL, "NULL"], [-1, 9, 10, None, None], ""),
+        (["2026-10-01", NULL], [date(2026, 10, 1), None], ""),
+        (["2026-10-01T12%3A00%3A00+02%3A00"], [datetime.fromisoformat("2026-10-01 10:00")], ""),
+        (["NULL", "a%2Fb", "50%2541", NULL], ["50%41", "NULL", "a/b", None], ""),
+        (["01", "12"], ["01", "12"], ""),
+        (["01067", "9"], ["01067", "9"], "sort as text"),
+        (["10.5", "9"], ["10.5", "9"], "sort as text"),
+        ([str(2**63), "9"], ["9", str(2**63)], "sort as text"),
+        (["2026-02-30"], ["2026-02-30"], ""),
+    ],
+)
+@pytest.mark.parametrize("suffix", ["parquet", "csv", "json"])
+def test_a_key_gets_the_type_that_all_its_values_have(suffix, names, values, warning):
+    for name in names:
+        write(f"t/Key={name}/a.{suffix}")
+    write("t/_SUCCESS", b"")
+    table, warnings = read("t", '"Key"')
+    assert table == {"Key": values}
+    assert warning in warnings if warning else not warnings
+
+
+def test_a_file_outside_a_key_is_read_with_null():
+    for name in ("a.parquet", "x=1/a.parquet", "y=2/x=3/a.parquet"):
+        write(f"t/{name}")
+    assert read("t", "x, y") == ({"x": [1, 3, None], "y": [None, 2, None]}, "")
+
+
+@pytest.mark.parametrize(("value", "warning"), [(7, ""), (8, "differs from the directory")])
+def test_a_key_that_is_also_in_the_files_is_read_from_them(value, warning):
+    write("t/k=7/a.parquet", k=value)
+    table, warnings = read("t")
+    assert table == {"k": [value]}
+    assert warning in warnings if warning else not warnings
+
+
+@pytest.mark.parametrize("table", ["sales [2026]", "sales [2026]/*.parquet", "a=b"])
+def test_odd_names_and_the_files_of_macos_change_nothing(table):
+    directory = table.partition("/")[0]
+    write(f"{directory}/a.parquet")
+    write(f"{directory}/._a.parquet", b"\0\5\x16\7")
+    assert read(table) == ({"n": [1]}, "")
+
+
+@pytest.mark.parametrize("suffix", ["parquet", "csv", "json"])
+@pytest.mark.parametrize("table", ["t", "t/*", "t/**/*"])
+def test_an_empty_part_is_named(table, suffix):
+    write(f"t/failed.{suffix}", b"")
+    with pytest.raises(QueryError, match=f"failed.{suffix}.* is empty"):
+        read(table)
+    write(f"t/good.{suffix}")
+    found, warnings = read(table)
+    assert found == {"n": [1]}
+    assert f"skipped: 1, first t/failed.{suffix}" in warnings
+
+
+@pytest.mark.parametrize("suffix", ["parquet", "csv"])
+@pytest.mark.parametrize("table", ["t", "t/**/*"])
+def test_a_broken_link_is_named(tmp_path, table, suffix):
+    write(f"t/a.{suffix}")
+    (tmp_path / f"t/b.{suffix}").symlink_to("gone")
+    assert f"t/b.{suffix}" in read(table)[1]
+
+
+@pytest.mark.skipif(os.geteuid() == 0, reason="root may read every directory")
+def test_a_directory_that_may_not_be_read_is_named(tmp_path):
+    write("t/k=1/a.parquet")
+    (closed := tmp_path / "t/k=2").mkdir(0)
+    try:
+        with pytest.raises(QueryError, match="t/k=2: Permission denied"):
+            read("t")
+        assert "first t/k=2" in read("t/**/*.parquet")[1]
+    finally:
+        closed.rmdir()
+
+
+def test_a_missing_column_and_the_log_of_delta_lake_are_named():
+    write("t/a.parquet", n=1, x=2)
+    write("t/b.parquet", n=2)
+    write("t/_delta_log/0.json")
+    table, warnings = read("t")
+    assert table == {"n": [1, 2], "x": [2, None]}
+    assert 'b.parquet: the column "x" is missing' in warnings
+    assert "_delta_log of Delta Lake is not read" in warnings
+
+
+@pytest.mark.parametrize(("suffix", "value"), [("parquet", "1"), ("csv", "01067")])
+def test_a_pattern_reads_the_directories_that_it_matches(suffix, value):
+    write(f"t/a.{suffix}/part-0.{suffix}", n=value)
+    assert read(f"t/*.{suffix}")[0] == {"n": [value]}
+
+
+@pytest.mark.parametrize(
+    ("texts", "wanted"),
+    [
+        ({"a.csv": b"n\n1\n", "b.csv": b"n\n2\n"}, [1, 2]),
+        ({"a.csv": b"n\n1\n"}, [9]),
+        ({"a.csv": b"n\n1\n", "b.csv": b"notes\nx\n"}, [9]),
+    ],
+)
+def test_beside_parquet_only_a_series_of_csv_files_is_the_table(texts, wanted):
+    for name, content in texts.items():
+        write(f"t/{name}", content)
+    write("t/total.parquet", n=9)
+    table, warnings = read("t")
+    assert (table, "are skipped" in warnings) == ({"n": wanted}, True)
+
+
+def test_only_a_result_of_a_whole_directory_is_marked(tmp_path):
+    write("t/a.csv")
+    result = tmp_path / "t/total.parquet"
+    assert not result_marks(["t/a.csv", "orders"], result)
+    assert not result_marks(["t"], tmp_path / "total.parquet")
+    pq.write_table(pa.table({"n": [9]}, metadata=result_marks(["t"], result)), result)
+    assert read("t")[0] == {"n": [1]}
+    assert joined_table(["t"], result) is None
+
+
+@pytest.mark.process
+@pytest.mark.long("extended")
+@pytest.mark.parametrize(("suffix", "rows"), [("csv", 1), ("parquet", 2)])
+def test_a_result_that_is_saved_beside_its_input_stays_out_or_says_so(home, suffix, rows):
+    write(f"t/a.{suffix}")
+    command = [*RAFTDECK, "sql", "SELECT sum(n) + 8 AS n FROM 't'", "-o", "t/total.parquet"]
+    done = subprocess.run(command, capture_output=True, text=True, check=True)
+    assert read("t")[0] == {"n": [1, 9][:rows]}
+    assert ("now a part of the table 't'" in done.stderr) == (rows == 2)
+
+
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(n, marks=pytest.mark.long("extended")) for n in range(1, 25))]
+)
+def test_generated_queries_of_generated_directories_equal_duckdb(seed):
+    assert not list(differences(seed, starts_processes=False))
