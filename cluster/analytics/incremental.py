@@ -20,8 +20,8 @@ from datafusion import Expr, functions
 
 from cluster.analytics.catalog import FIXED, Columns
 from cluster.analytics.clauses import Word, uses_in, words_in
-from cluster.analytics.files import quoted
 from cluster.analytics.rows import schema_of
+from cluster.analytics.syntax import quoted
 from cluster.analytics.view_rows import has_json_form
 from cluster.dlog.errors import QueryError
 

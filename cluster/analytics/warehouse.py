@@ -34,7 +34,7 @@ from cluster.analytics.catalog import (
 )
 from cluster.analytics.clauses import Use, strings_in, uses_in
 from cluster.analytics.depth import check_depth
-from cluster.analytics.files import Files, quoted, remove_stale
+from cluster.analytics.files import Files, remove_stale
 from cluster.analytics.freshness import read_view
 from cluster.analytics.listing import (
     beside_parquet,
@@ -57,6 +57,7 @@ from cluster.analytics.segments import (
     search,
 )
 from cluster.analytics.source import Source
+from cluster.analytics.syntax import quoted
 from cluster.analytics.view_rows import typed_rows, unpacked
 from cluster.analytics.views import query_of
 from cluster.analytics.windows import State
