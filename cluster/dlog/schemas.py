@@ -1,4 +1,4 @@
-r"""A registry of Avro schemas in group 0. The rules of compatibility are those of Apache's `avro` package.
+r"""A registry of Avro schemas in group 0. It judges them as Java's Avro does (`avro_types`, `avro_resolution`).
 
     /dlog/schemas/SUBJECT/00000001    the text of a version; the revision that created the key is its id
     \0raftdeck/schemas/SUBJECT        `_Note`: what else is known of the subject, if anything
@@ -13,10 +13,12 @@ version stays until its whole subject is removed.
 
 from __future__ import annotations
 
+import contextlib
 import json
+import threading
 import warnings
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import Any, Final, Literal, NamedTuple, get_args
 
 import msgspec
@@ -25,6 +27,8 @@ from msgspec.structs import replace
 from cluster.client.api import Client
 from cluster.client.store import Store, with_prefix
 from cluster.client.types import Range, prefix_end
+from cluster.dlog import avro_types
+from cluster.dlog.avro_resolution import TooComplexError, why_unreadable
 from cluster.dlog.errors import LogError
 from cluster.spec import require_extra
 from node.kv.model import Compare, Delete, KeyValue, Put, Txn
@@ -35,6 +39,9 @@ Compatibility = Literal["backward", "forward", "full", "none"]
 COMPATIBILITIES: Final[tuple[Compatibility, ...]] = get_args(Compatibility)
 SUBJECT_BYTES_MAX: Final = 4_000
 """With its prefix and a version, it fits into a key."""
+LARGE_CHARACTERS: Final = 32_000
+"""Larger schemas are judged one after the other, or their threads would leave no time for the small ones."""
+_LARGE: Final = threading.Lock()
 _PREFIX: Final = b"/dlog/schemas/"
 _NOTES: Final = PREFIX + b"schemas/"
 
@@ -206,7 +213,12 @@ def add_version(
 ) -> Schema:
     """Do what `register` does, with a rule that depends on the registry."""
     check_subject(subject)
-    text = normalized(text)
+    try:
+        text = normalized(text)
+    except InvalidSchemaError:
+        if same := look_up(Registry(client).versions(subject), text):
+            return same
+        raise
     while True:
         registry = Registry(client)
         known = registry.versions(subject)
@@ -217,19 +229,33 @@ def add_version(
         registry.commit(registry.adding(subject, text))
 
 
-def normalized(text: str) -> str:
-    """Return a schema as the registry stores it. Raises `InvalidSchemaError`."""
-    schema, types = _parsed(text)
-    try:
-        printed = str(schema)
-    except RecursionError:
-        raise InvalidSchemaError("the schema is nested too deeply") from None
-    # The package defines a named decimal again at each of its uses, and omits an empty namespace.
-    try:
-        is_faithful = list(_parsed(printed)[1]) == list(types)
-    except InvalidSchemaError:
-        is_faithful = False
-    return printed if is_faithful else json.dumps(json.loads(text))
+def normalized(text: str, *, stored: bool = False) -> str:
+    """Return a schema as the registry stores it. Raises `InvalidSchemaError`.
+
+    With `stored`, it also takes the names that earlier releases did.
+    """
+    require_extra("schemas", "avro")
+    with _judging(len(text)):
+        root = avro_types.parse(text, stored=stored)
+        own, shape = avro_types.printed(root), avro_types.printed(root, only_shape=True)
+        # Earlier releases stored what the package prints, and the same schema must get the same text and id.
+        for candidate in (text, own):
+            with contextlib.suppress(InvalidSchemaError, ValueError):
+                # The package defines a named decimal again at each of its uses, and omits an empty namespace.
+                schema, types = _parsed(candidate)
+                with contextlib.suppress(InvalidSchemaError):
+                    if (
+                        list(_parsed(printed := str(schema))[1]) == list(types)
+                        and _shape(printed) == shape
+                    ):
+                        return printed
+                return json.dumps(json.loads(candidate))
+        return own
+
+
+def look_up(known: Iterable[Schema], text: str) -> Schema | None:
+    """Like `find`, for a schema as its user wrote it, even one that only an earlier release has accepted."""
+    return find(known, normalized(text, stored=True))
 
 
 def find(known: Iterable[Schema], text: str) -> Schema | None:
@@ -240,25 +266,16 @@ def find(known: Iterable[Schema], text: str) -> Schema | None:
 
 def conflicts(text: str, known: Sequence[Schema], rule: Rule) -> list[str]:
     """Say why a schema cannot follow these versions; nothing if it can. Raises `InvalidSchemaError`."""
-    new, problems = _comparable(text), []
-    from avro.compatibility import ReaderWriterCompatibilityChecker
-
-    checker: Any = ReaderWriterCompatibilityChecker
-    for each in known if rule.transitive else known[-1:]:
-        old = _comparable(each.text)
-        for direction, pair in (("backward", (new, old)), ("forward", (old, new))):
-            if rule.direction not in (direction, "full"):
-                continue
-            try:
-                found = checker().get_compatibility(*pair)
-            except RecursionError:
-                raise InvalidSchemaError("the schema is nested too deeply to compare it") from None
-            if found.incompatibilities:
-                why = found.incompatibilities[0].value.replace("_", " ")
-                where = ", ".join(sorted(found.messages))
-                problems.append(
-                    f"not {direction} compatible with version {each.version}: {why} ({where})"
-                )
+    earlier = [] if rule.direction == "none" else known if rule.transitive else known[-1:]
+    problems = []
+    for each in earlier:
+        with _judging(len(text) + len(each.text)):
+            new, old = (avro_types.parse(x, stored=True) for x in (text, each.text))
+            for direction, pair in (("backward", (new, old)), ("forward", (old, new))):
+                if rule.direction in (direction, "full") and (why := why_unreadable(*pair)):
+                    problems.append(
+                        f"not {direction} compatible with version {each.version}: {why}"
+                    )
     return problems
 
 
@@ -277,7 +294,7 @@ class _BareName(str):
 
 
 def _parsed(text: str) -> tuple[Any, dict[str, Any]]:
-    """Return a schema, and its named types by their full names."""
+    """Return a schema of the package `avro`, and its named types by their full names."""
     require_extra("schemas", "avro")
     from avro.errors import AvroException, IgnoredLogicalType
     from avro.name import Names
@@ -315,15 +332,26 @@ def _parsed(text: str) -> tuple[Any, dict[str, Any]]:
         raise InvalidSchemaError(f"not an Avro schema: {error}") from None
 
 
-def _comparable(text: str) -> Any:
-    """Return a schema whose types have full names as aliases, because the package compares only those."""
-    schema, types = _parsed(text)
-    for each in types.values():
-        given, space = each.props.get("aliases"), each.namespace or ""
-        aliases = [x for x in given if isinstance(x, str)] if isinstance(given, list) else []
-        full = (x if "." in x else f"{space}.{x}" for x in aliases)
-        each.set_prop("aliases", [x.removeprefix(".") for x in full])
-    return schema
+@contextlib.contextmanager
+def _judging(characters: int) -> Iterator[None]:
+    """Let large schemas take turns, and turn the errors of parsing and comparing into `InvalidSchemaError`."""
+    try:
+        with _LARGE if characters > LARGE_CHARACTERS else contextlib.nullcontext():
+            yield
+    except json.JSONDecodeError as error:
+        raise InvalidSchemaError(f"not an Avro schema: Error parsing JSON: {error}") from None
+    except ValueError as error:
+        raise InvalidSchemaError(f"not an Avro schema: {error}") from None
+    except RecursionError:
+        raise InvalidSchemaError("the schema is nested too deeply") from None
+    except TooComplexError:
+        raise InvalidSchemaError(
+            "the schema has too many branches of unions to compare it"
+        ) from None
+
+
+def _shape(text: str) -> str:
+    return avro_types.printed(avro_types.parse(text, stored=True), only_shape=True)
 
 
 def _sorted(text: str) -> str:

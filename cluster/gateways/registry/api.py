@@ -77,6 +77,10 @@ class _Request:
             raise RestError(Code.MALFORMED, f"{name}: expected true or false, got {text!r:.40}")
         return text == "true"
 
+    def subject_prefix(self) -> str:
+        """`:*:` stands for all contexts, and `:.:` for the default one, which is the only one here."""
+        return re.sub(r"^:[*.]:", "", self.query.get("subjectPrefix", ""))
+
     def page(self, items: Sequence[T]) -> Sequence[T]:
         offset, limit = self.query.get("offset", "0"), self.query.get("limit", "-1")
         if not (_NUMBER.fullmatch(offset) and _NUMBER.fullmatch(limit)) or int(offset) < 0:
@@ -94,7 +98,7 @@ class _Request:
         return {name: value for name, value in found.items() if value}
 
     def schema(self) -> str:
-        """Return the normalized schema of the body."""
+        """Return the schema of the body, as it was written."""
         fields = self.fields()
         if (kind := fields.get("schemaType", "AVRO")) != "AVRO":
             text = f"schemaType {kind!s:.40} is not supported; raftdeck's registry has only AVRO"
@@ -107,7 +111,7 @@ class _Request:
             raise RestError(Code.NOT_PERMITTED, text)
         if not isinstance(schema := fields.get("schema"), str):
             raise RestError(Code.INVALID_SCHEMA, 'expected the schema as a string in "schema"')
-        return schemas.normalized(schema)
+        return schema
 
 
 def _level(rule: Rule) -> dict[str, str]:
@@ -169,14 +173,14 @@ def _list_uses(request: _Request, text: str) -> object:
 def _list_schemas(request: _Request) -> object:
     entries = Registry(request.client).entries(deleted=request.flag("deleted"))
     chosen = dict(entries).items() if request.flag("latestOnly") else entries
-    prefix = request.query.get("subjectPrefix", "")
+    prefix = request.subject_prefix()
     return request.page([_described(*each) for each in chosen if each[0].startswith(prefix)])
 
 
 def _list_subjects(request: _Request) -> object:
     registry, only = Registry(request.client), request.flag("deletedOnly")
     names = registry.subjects(deleted=only or request.flag("deleted"))
-    names = [name for name in names if name.startswith(request.query.get("subjectPrefix", ""))]
+    names = [name for name in names if name.startswith(request.subject_prefix())]
     return request.page([name for name in names if not (only and registry.versions(name))])
 
 
@@ -202,7 +206,7 @@ def _register(request: _Request, subject: str) -> object:
 def _look_up(request: _Request, subject: str) -> object:
     text = request.schema()
     known = _versions_of(Registry(request.client), subject, deleted=request.flag("deleted"))
-    if (found := schemas.find(reversed(known), text)) is None:
+    if (found := schemas.look_up(reversed(known), text)) is None:
         raise RestError(Code.NO_SCHEMA, "Schema not found")
     return _described(subject, found)
 
@@ -251,7 +255,7 @@ def _delete_version(request: _Request, subject: str, version: str) -> object:
 def _test(request: _Request, subject: str, version: str | None = None) -> object:
     """Test a schema against one version, or against those that a registration would check."""
     number = -1 if version is None else _version_number(version)
-    text, registry = request.schema(), Registry(request.client)
+    text, registry = schemas.normalized(request.schema()), Registry(request.client)
     known = registry.versions(subject)
     if version is not None and (known or number != -1):
         known = [_version_in(known, number)]

@@ -8,18 +8,22 @@ from __future__ import annotations
 import contextlib
 import json
 import re
+import socket
 import sys
 import threading
+import time
+import traceback
+from collections.abc import Iterator
 from dataclasses import replace
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from socketserver import ThreadingTCPServer
-from typing import Final
+from typing import Any, Final
 
 from cluster.client.api import Client, timeout_for
 from cluster.gateways.hosts import WRONG_HOST, is_own_host
-from cluster.gateways.registry.api import RestError, answer
+from cluster.gateways.registry.api import Code, RestError, answer
 from cluster.gateways.services import open_port
 from cluster.local import LocalCluster
 from cluster.system.endpoints import HOST
@@ -33,7 +37,10 @@ DRAINED_BYTES_MAX: Final = 16 * MIB
 IDLE_S: Final = 30.0
 """A client that sends or reads nothing for this time loses its connection and its thread."""
 CONNECTIONS_MAX: Final = 256
-"""Each has a thread. Every producer and consumer of a test suite may keep one."""
+"""Each has a thread. Every producer and consumer of a test suite may keep one.
+
+A further connection replaces the one that has waited longest for its client.
+"""
 _JSON: Final = "application/vnd.schemaregistry.v1+json"
 _BODY_TYPES: Final = (
     _JSON, "application/vnd.schemaregistry+json", "application/json", "application/octet-stream",
@@ -50,6 +57,9 @@ class _Server(ThreadingTCPServer):
     def __init__(self, client: Client) -> None:
         super().__init__((HOST, 0), _Request, bind_and_activate=False)
         self.client = client
+        self._lock = threading.Lock()
+        self._waiting_since: dict[socket.socket, float | None] = {}
+        """By connection: since when it waits for its client. None while a request is being answered."""
 
     def listen(self, port: int) -> int:
         self.server_address = HOST, port
@@ -57,8 +67,37 @@ class _Server(ThreadingTCPServer):
         self.server_activate()
         return int(self.socket.getsockname()[1])
 
-    def verify_request(self, request: object, client_address: object) -> bool:
-        return threading.active_count() < CONNECTIONS_MAX
+    def verify_request(self, request: Any, client_address: object) -> bool:
+        with self._lock:
+            if len(self._waiting_since) >= CONNECTIONS_MAX:
+                waiting = {
+                    x: since for x, since in self._waiting_since.items() if since is not None
+                }
+                if not waiting:
+                    return False
+                del self._waiting_since[oldest := min(waiting, key=waiting.__getitem__)]
+                with contextlib.suppress(OSError):  # its client has just closed it
+                    oldest.shutdown(socket.SHUT_RDWR)
+            self._waiting_since[request] = time.monotonic()
+        return True
+
+    def shutdown_request(self, request: Any) -> None:
+        with self._lock:
+            self._waiting_since.pop(request, None)
+        super().shutdown_request(request)
+
+    @contextlib.contextmanager
+    def answering(self, connection: socket.socket) -> Iterator[None]:
+        """Keep a connection from being replaced. Raises ConnectionError if it has been."""
+        with self._lock:
+            if connection not in self._waiting_since:
+                raise ConnectionAbortedError
+            self._waiting_since[connection] = None
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._waiting_since[connection] = time.monotonic()
 
 
 class _Request(BaseHTTPRequestHandler):
@@ -78,12 +117,23 @@ class _Request(BaseHTTPRequestHandler):
                 raise RestError(HTTPStatus.FORBIDDEN, WRONG_HOST)
             if body and self.headers.get_content_type() not in _BODY_TYPES:
                 raise RestError(HTTPStatus.UNSUPPORTED_MEDIA_TYPE, f"send Content-Type: {_JSON}")
-            self._send(HTTPStatus.OK, answer(self.server.client, self.command, self.path, body))
+            with self.server.answering(self.connection):
+                content = self._answer(body)
+            self._send(HTTPStatus.OK, content)
         except RestError as error:
             document = {"error_code": error.code, "message": str(error)}
             self._send(error.status, json.dumps(document).encode())
 
     do_POST = do_PUT = do_DELETE = do_GET
+
+    def _answer(self, body: bytes) -> bytes:
+        try:
+            return answer(self.server.client, self.command, self.path, body)
+        except RestError:
+            raise
+        except Exception as error:  # a bug, which the client shall not see as a closed connection
+            traceback.print_exc()
+            raise RestError(Code.STORE_FAILED, f"{error!r:.200}; see supervisor.log") from None
 
     def _read_body(self) -> bytes:
         length = self.headers.get("Content-Length", "0").strip()
