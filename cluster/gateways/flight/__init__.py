@@ -1,1 +1,5 @@
-"""Arrow Flight for logs and queries (docs/how-to/flight.md). `server` sends the `reads` in the format of `wire`."""
+"""Arrow Flight for logs and queries (docs/how-to/flight.md).
+
+`server` sends the `reads` of logs and the results of `queries` in the format of `wire`. `seats` shares it among its
+clients. Each query has a process of its own, which `forker` starts and which runs `worker`.
+"""

@@ -2,22 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Generator
+from pathlib import Path
 from typing import Annotated, Final
 
 import msgspec
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from cluster.analytics.catalog import Catalog, id_of
+from cluster.analytics.gaps import archived_to
 from cluster.analytics.source import Source
+from cluster.dlog.admin import Admin
 from cluster.dlog.changes import partition_of
-from cluster.dlog.errors import LogError, TrimmedError
+from cluster.dlog.errors import LogError, TrimmedError, error_of
+from cluster.gateways.flight.failures import MissingRecordsError
+from node.dlog.messages import Failed
 from node.limits import MIB
 
 SEGMENT_STEP_BYTES: Final = 32 * MIB
 """About so much of a segment is sent after one read, which decodes whole row groups."""
 _ROWS_MAX: Final = 1 << 30
 """For a read from the nodes, which `Source` limits by its bytes."""
+_CAUGHT_UP_OFFSETS: Final = 10_000
+"""The stream of a compacted log follows its writers until it is this near to the end."""
 _TIME: Final = pa.timestamp("ms", "UTC")
 _HEADERS: Final = pa.list_(pa.struct({"key": pa.string(), "value": pa.binary()}))
 RECORDS: Final = pa.schema(
@@ -28,10 +36,6 @@ RECORDS: Final = pa.schema(
 )  # fmt: skip
 """The columns of every log."""
 _Natural = Annotated[int, msgspec.Meta(ge=0)]
-
-
-class MissingRecordsError(LogError):
-    """Records within the stream were trimmed or are lost."""
 
 
 class Read(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -64,42 +68,109 @@ def read_of(ticket: bytes) -> Read:
     return read
 
 
-def records(source: Source, read: Read) -> Iterator[pa.RecordBatch]:
-    """Return the committed records that a log has now, archived ones too. Both steps raise `ClientError` or OSError."""
-    source.look()
-    ends = {number: place.stable for number, place in sorted(source.places.items())}
-    if read.partition is not None:
-        partition_of(source.log, read.partition)
-        ends = {read.partition: ends[read.partition]}
-    for number, end in ends.items():
-        if read.start is not None and read.start > source.places[number].released:
-            raise LogError(f"partition {number} ends at offset {end}, before {read.start}")
-    return (x for number, end in ends.items() for x in _partition(source, number, end, read))
+class LogStream:
+    """The committed records that a log has now, archived ones too. For one thread; raises `ClientError` or OSError."""
+
+    def __init__(self, admin: Admin, directory: Path, read: Read) -> None:
+        log = admin.log(read.log)
+        self.warnings: list[str] = []
+        """Why the records may be fewer than those that were acknowledged."""
+        self._admin, self._read, self._source = admin, read, Source(admin, directory, log)
+        self._source.look()
+        if read.partition is not None:
+            partition_of(self._source.log, read.partition)
+        self._places = {
+            number: place
+            for number, place in sorted(self._source.places.items())
+            if read.partition in (None, number)
+        }
+        for number, place in self._places.items():
+            if read.start is not None and read.start > place.released:
+                raise LogError(
+                    f"partition {number} ends at offset {place.stable}, before {read.start}"
+                )
+        self._starts = self._first_offsets()
+        self._has_rows = False
+
+    def batches(self) -> Generator[pa.RecordBatch]:
+        """Yield the records, one partition after the other."""
+        for number, place in self._places.items():
+            span = range(self._starts[number], place.stable)
+            count = yield from self._span(number, span)
+            # Compaction may have removed a record in favour of one that was appended after the stream began.
+            while self._source.log.compact and count < len(span):
+                self._source.look()
+                span = range(span.stop, self._source.places[number].stable)
+                count = yield from self._span(number, span)
+                if len(span) <= _CAUGHT_UP_OFFSETS:
+                    break
+        self._check_history()
+
+    def _first_offsets(self) -> dict[int, int]:
+        """Fix where each partition begins, so that what is trimmed later counts as missing."""
+        source = self._source
+        if self._read.start is not None:
+            return dict.fromkeys(self._places, self._read.start)
+        starts = {number: source.first_offset(number) for number in self._places}
+        if table := Catalog(self._admin).tables().get(id_of(source.log)):
+            return {n: min(x, archived_to(table, n, (), x)) for n, x in starts.items()}
+        return starts
+
+    def _span(self, number: int, whole: range) -> Generator[pa.RecordBatch, None, int]:
+        """Yield the records of some offsets, and return their number."""
+        source, offset, absent, count = self._source, whole.start, "", 0
+        while offset < whole.stop:
+            try:
+                rows, position = source.read(number, offset, _step_at(source, number, offset))
+            except TrimmedError:  # the archiver or the retention has been faster
+                source.look()
+                if not self._has_rows:  # so the stream can still begin later
+                    self._starts = self._first_offsets()
+                    offset = max(offset, self._starts[number])
+                continue
+            except FileNotFoundError as error:  # a merge may have replaced the segment
+                if str(error) == absent:
+                    raise LogError(f"the segment {error} is missing; restore it") from None
+                absent = str(error)
+                source.look()
+                continue
+            if position <= offset:
+                raise _taken_back(number)
+            span = range(offset, min(position, whole.stop))
+            if (missing := source.missing(number, span)) and not self._read.skip_gaps:
+                raise MissingRecordsError(
+                    f"partition {number}: {missing} of the offsets {span.start} to {span.stop - 1} were"
+                    ' trimmed or are lost; to read the rest, add "skip_gaps": true to the ticket'
+                )
+            if position > whole.stop:
+                rows = rows.filter(pc.field("offset") < whole.stop)
+            offset, count, self._has_rows = position, count + len(rows), True
+            yield from _as_records(rows).to_batches() if len(rows) else ()
+        return count
+
+    def _check_history(self) -> None:
+        """Raise if an accepted loss has given offsets of the stream to other records, in a later epoch."""
+        log, session = self._source.log, self._admin.session
+        for number, now in self._admin.settled(log, self._places).items():
+            then = self._places[number]
+            if not (then.epoch and now.epoch) or now.epoch.identity == then.epoch.identity:
+                continue
+            if then.stable > max(now.start, self._starts[number]):
+                partition, deadline = log.partitions[number].id, self._admin.deadline()
+                last = session.run(session.router.locate, partition, then.stable - 1, deadline)
+                if isinstance(last, Failed):
+                    raise error_of(last, number)
+                if then.stable > last.released or (
+                    last.epoch and last.epoch.number > then.epoch.number
+                ):
+                    raise _taken_back(number)
 
 
-def _partition(source: Source, number: int, end: int, read: Read) -> Iterator[pa.RecordBatch]:
-    position, absent = read.start, ""
-    while (offset := source.first_offset(number) if position is None else position) < end:
-        try:
-            rows, position = source.read(number, offset, _step_at(source, number, offset))
-        except TrimmedError:  # the archiver or the retention has been faster
-            source.look()
-            continue
-        except FileNotFoundError as error:  # a merge may have replaced the segment
-            if str(error) == absent:
-                raise LogError(f"the segment {error} is missing; restore it") from None
-            absent = str(error)
-            source.look()
-            continue
-        span = range(offset, min(position, end))
-        if (count := source.missing(number, span)) and not read.skip_gaps:
-            raise MissingRecordsError(
-                f"partition {number}: {count} of the offsets {span.start} to {span.stop - 1} were"
-                ' trimmed or are lost; to read the rest, add "skip_gaps": true to the ticket'
-            )
-        if position > end:
-            rows = rows.filter(pc.field("offset") < end)
-        yield from _as_records(rows).to_batches() if len(rows) else ()
+def _taken_back(number: int) -> MissingRecordsError:
+    return MissingRecordsError(
+        f"partition {number} no longer has records that it had when the stream began,"
+        " because a loss was accepted; read the log again"
+    )
 
 
 def _step_at(source: Source, number: int, offset: int) -> int:

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+import time
+from collections.abc import Awaitable, Callable, Generator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -22,78 +22,83 @@ import pyarrow as pa
 from pyarrow import flight
 
 from cluster.analytics.catalog import DIRECTORY
-from cluster.analytics.source import Source
-from cluster.analytics.warehouse import Warehouse
-from cluster.client.types import ClientError, DefiniteError
 from cluster.dlog.admin import Admin
-from cluster.dlog.changes import NoSuchLogError
-from cluster.dlog.errors import LogError, QueryError, UnknownTableError
+from cluster.dlog.errors import LogError
 from cluster.gateways.flight import wire
-from cluster.gateways.flight.reads import RECORDS, MissingRecordsError, Read, read_of, records
-from cluster.gateways.services import open_port
+from cluster.gateways.flight.failures import CallError, failure_of
+from cluster.gateways.flight.forker import Job
+from cluster.gateways.flight.limits import QUERIES, READS, REQUEST_BYTES_MAX
+from cluster.gateways.flight.queries import Queries, Query
+from cluster.gateways.flight.reads import RECORDS, LogStream, Read, read_of
+from cluster.gateways.flight.seats import Seats
+from cluster.gateways.services import FLIGHT_LOAD, FLIGHT_SERVICE, open_port
 from cluster.local import LocalCluster
 from cluster.system.endpoints import HOST
-from node.limits import KIB
 from node.system.orphans import die_with_parent
 
 T = TypeVar("T")
-REQUEST_BYTES_MAX: Final = 64 * KIB
-"""A request is a ticket or a descriptor, so this limits the text of a query."""
-CALLS_MAX: Final = 64
-"""Each has a thread and one step of a log. A further call is refused."""
-QUERIES_MAX: Final = 4
-"""Each has the tails of its logs in memory, and connections of its own. Further ones wait."""
-QUEUED_S_MAX: Final = 30.0
-"""After this wait a query is refused, because its own client may hold the others open."""
-_ERROR_CHARACTERS_MAX: Final = 800
-"""An error travels in a header of at most 8 KiB, with nine bytes for some characters."""
-_SERVICE: Final = "arrow.flight.protocol.FlightService"
-_OPTIONS: Final = (("grpc.max_receive_message_length", REQUEST_BYTES_MAX), ("grpc.so_reuseport", 0))
-_REFUSED: Final = ("Handshake", "PollFlightInfo", "DoPut", "DoExchange", "DoAction")
-_STATUS: Final = (
-    (NoSuchLogError | UnknownTableError, grpc.StatusCode.NOT_FOUND),
-    (MissingRecordsError, grpc.StatusCode.FAILED_PRECONDITION),
-    (LogError | pa.ArrowInvalid, grpc.StatusCode.INVALID_ARGUMENT),
-    (ClientError, grpc.StatusCode.UNAVAILABLE),
-    (NotImplementedError, grpc.StatusCode.UNIMPLEMENTED),
-    (OSError, grpc.StatusCode.INTERNAL),
+_OPTIONS: Final = (
+    ("grpc.max_receive_message_length", REQUEST_BYTES_MAX),
+    ("grpc.max_concurrent_streams", 4 * READS.per_client),  # with those that wait for a seat
+    ("grpc.so_reuseport", 0),
 )
-"""The first row that fits an error gives its status."""
+_REFUSED: Final = ("Handshake", "PollFlightInfo", "DoPut", "DoExchange", "DoAction")
 
 
 class _Call:
-    """The blocking work of one call, on a thread of its own. What it has opened is closed there, after that work."""
+    """One call, and what it holds. Its blocking work runs on a thread of its own."""
 
     def __init__(self, context: Any) -> None:
-        self.context, self.opened = context, contextlib.ExitStack()
+        self.context, self.held = context, contextlib.ExitStack()
+        self.client: str = context.peer()
+        self.unread_since: float | None = None
+        self._failure: CallError | None = None
         self._thread = ThreadPoolExecutor(1)
+        self.held.callback(self._thread.shutdown, wait=False)
+
+    async def take(self, seats: Seats) -> None:
+        self.held.callback(seats.release, self)
+        await seats.take(self)
 
     async def run(self, work: Callable[[], T]) -> T:
         return await asyncio.wrap_future(self._thread.submit(work))
 
-    async def send(self, messages: Iterator[bytes]) -> None:
-        while message := await self.run(lambda: next(messages, b"")):
-            await self.context.write(message)
+    async def write(self, message: bytes) -> None:
+        self.unread_since = time.monotonic()
+        await self.context.write(message)
+        self.unread_since = None
+        if self._failure:
+            raise self._failure
 
-    def close(self) -> None:
-        self._thread.submit(self.opened.close)
-        self._thread.shutdown(wait=False)
+    async def send(self, messages: Generator[bytes]) -> None:
+        self.held.callback(self._thread.submit, messages.close)
+        while message := await self.run(lambda: next(messages, b"")):
+            await self.write(message)
+
+    def end(self, error: CallError) -> None:
+        self._failure = error
+        self.held.close()
 
 
 class _Service:
     """Flight's methods. Each takes the bytes of a request."""
 
     def __init__(self, cluster: LocalCluster) -> None:
-        self._cluster, self._admin = cluster, Admin(cluster.endpoints())
-        self._queries = asyncio.Semaphore(QUERIES_MAX)
+        self._directory, self._admin = cluster.spec.data_dir / DIRECTORY, Admin(cluster.endpoints())
+        self._read_seats, self._query_seats = Seats(READS), Seats(QUERIES)
+        self._queries = Queries(cluster.run_dir)
 
     async def list_flights(self, call: _Call, _: bytes) -> None:
+        await call.take(self._read_seats)
         for log in await call.run(self._admin.logs):
             descriptor = flight.FlightDescriptor.for_path(log.name)
-            await call.context.write(_flight_of(descriptor, Read(log.name), RECORDS))
+            await call.write(_flight_of(descriptor, Read(log.name), RECORDS))
 
     async def list_actions(self, call: _Call, _: bytes) -> None:
-        """There are none."""
+        """There are none. `raftdeck status` makes this call, and shows its trailer."""
+        seats = (self._read_seats, READS), (self._query_seats, QUERIES)
+        load = ", ".join(f"{len(taken)} of {x.total} {x.name}" for taken, x in seats)
+        call.context.set_trailing_metadata([(FLIGHT_LOAD, f"{load} are open")])
 
     async def get_flight_info(self, call: _Call, request: bytes) -> bytes:
         descriptor = flight.FlightDescriptor.deserialize(request)
@@ -106,57 +111,34 @@ class _Service:
 
     async def do_get(self, call: _Call, request: bytes) -> None:
         read = read_of(flight.Ticket.deserialize(request).ticket)
-        if read.sql:
-            async with self._query(call, read.sql) as (schema, parts):
-                await call.context.write(wire.schema_message(schema))
-                while (batch := await _next_batch(parts, schema)) is not None:
-                    await call.send(wire.batch_messages(batch))
+        if not read.sql:
+            await call.send(_messages_of(await self._log(call, read)))
             return
-        batches = await call.run(lambda: self._records(read))
-        await call.context.write(wire.schema_message(RECORDS))
-        await call.send(message for batch in batches for message in wire.batch_messages(batch))
-
-    def _records(self, read: Read) -> Iterator[pa.RecordBatch]:
-        directory = self._cluster.spec.data_dir / DIRECTORY
-        return records(Source(self._admin, directory, self._admin.log(read.log)), read)
+        query = await self._query(call, Job(read.sql))
+        while message := await query.message():
+            await call.write(message)
 
     async def _schema(self, call: _Call, read: Read) -> pa.Schema:
-        if read.sql:
-            async with self._query(call, read.sql) as (schema, _):
-                return schema
-        await call.run(lambda: self._records(read))
-        return RECORDS
+        if not read.sql:
+            return wire.with_warnings(RECORDS, (await self._log(call, read)).warnings)
+        query = await self._query(call, Job(read.sql, only_schema=True))
+        return pa.ipc.read_schema(pa.py_buffer(await query.message()))
 
-    @contextlib.asynccontextmanager
-    async def _query(self, call: _Call, query: str) -> AsyncIterator[tuple[pa.Schema, Any]]:
-        def start() -> tuple[pa.Schema, Any]:
-            warehouse = call.opened.enter_context(Warehouse(self._cluster, only_logs=True))
-            schema, parts = call.opened.enter_context(warehouse.execute(query))
-            notes = {"warnings": json.dumps(warehouse.warnings)} if warehouse.warnings else None
-            return schema.with_metadata(notes) if notes else schema, parts
+    async def _log(self, call: _Call, read: Read) -> LogStream:
+        await call.take(self._read_seats)
+        return await call.run(lambda: LogStream(self._admin, self._directory, read))
 
-        try:
-            async with asyncio.timeout(QUEUED_S_MAX):
-                await self._queries.acquire()
-        except TimeoutError:
-            text = f"{QUERIES_MAX} other queries are open; read them to their end, or cancel them"
-            raise DefiniteError(text) from None
-        try:
-            yield await call.run(start)
-        except UnknownTableError as error:
-            text = f"{error.problem}. Over Flight, only logs are tables, and no files"
-            raise UnknownTableError(f"{text}; the logs are: {error.logs or 'none'}") from None
-        finally:
-            self._queries.release()
+    async def _query(self, call: _Call, job: Job) -> Query:
+        await call.take(self._query_seats)
+        query = await self._queries.start(job)
+        call.held.callback(query.end)
+        return query
 
 
-async def _next_batch(parts: Any, schema: pa.Schema) -> pa.RecordBatch | None:
-    """Await the engine itself, so that the query ends when its client leaves."""
-    try:
-        part = await anext(parts, None)
-        return None if part is None else part.to_pyarrow().cast(schema)
-    except Exception as error:  # DataFusion raises plain exceptions
-        raise QueryError(str(error).removeprefix("DataFusion error: ")) from None
+def _messages_of(stream: LogStream) -> Generator[bytes]:
+    yield wire.schema_message(wire.with_warnings(RECORDS, stream.warnings))
+    for batch in stream.batches():
+        yield from wire.batch_messages(batch)
 
 
 def _read_for(descriptor: flight.FlightDescriptor) -> Read:
@@ -177,13 +159,13 @@ def _flight_of(descriptor: flight.FlightDescriptor, read: Read, schema: pa.Schem
 
 def _answering(method: Callable[[_Call, bytes], Awaitable[bytes | None]]) -> Any:
     async def answer(request: bytes, context: Any) -> bytes | None:
-        with contextlib.closing(_Call(context)) as call:
+        call = _Call(context)
+        with call.held:
             try:
                 return await method(call, request)
-            except (ClientError, OSError, NotImplementedError, pa.ArrowInvalid) as error:
-                status = next(status for kind, status in _STATUS if isinstance(error, kind))
-                text = str(error)[:_ERROR_CHARACTERS_MAX]
-        await context.abort(status, text)
+            except Exception as error:
+                failure = failure_of(error)
+        await context.abort(grpc.StatusCode[failure.status], str(failure))
         return None
 
     return answer
@@ -208,8 +190,8 @@ async def serve(cluster: LocalCluster) -> None:
         "GetSchema": one(_answering(service.get_schema)),
         "DoGet": many(_answering(service.do_get)),
     }
-    handlers = [grpc.method_handlers_generic_handler(_SERVICE, methods)]
-    server = grpc.aio.server(handlers=handlers, options=_OPTIONS, maximum_concurrent_rpcs=CALLS_MAX)
+    handlers = [grpc.method_handlers_generic_handler(FLIGHT_SERVICE, methods)]
+    server = grpc.aio.server(handlers=handlers, options=_OPTIONS)
 
     def bind(port: int) -> int:
         try:

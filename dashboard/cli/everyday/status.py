@@ -22,6 +22,8 @@ from dashboard.cli.common.options import ascii_option, cluster_option, json_opti
 from dashboard.cli.common.output import note, print_json
 
 if TYPE_CHECKING:
+    from cluster.gateways.services import Health
+    from cluster.local import LocalCluster
     from cluster.spec import ClusterSpec
     from cluster.view.frames import ClusterFrame
     from dashboard.sources.source import FrameSource
@@ -85,17 +87,29 @@ def status(
         frame, problem = found.frame(), error
     if not 0 <= group < frame.groups:
         raise CommandError(Exit.USAGE, f"no group {group}; there are 0 to {frame.groups - 1}")
+    services = _services(found)
     if options["as_json"]:
         from cluster.view.servers import user_document
 
         mode = {"realistic": found.spec.realistic, "failover_ms": found.spec.failover_ms}
-        print_json(user_document(frame) | _verdicts(frame, group) | mode)
+        ports = {"services": {x: y._asdict() for x, y in services.items()}} if services else {}
+        print_json(user_document(frame) | _verdicts(frame, group) | mode | ports)
     else:
         _print(frame, group, ascii_only=options["ascii_only"])
         if line := _realism(found.spec, frame):
             note(f"realistic: {line}")
+        for name, health in services.items():
+            note(f"{name}: {health.text}")
     if problem is not None:
         raise problem
+
+
+def _services(cluster: LocalCluster) -> dict[str, Health]:
+    if not cluster.spec.services:
+        return {}
+    from cluster.gateways.services import probe
+
+    return {name: probe(cluster, name) for name in cluster.spec.services}
 
 
 def _print(frame: ClusterFrame, group: int, *, ascii_only: bool) -> None:

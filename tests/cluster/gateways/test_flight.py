@@ -1,7 +1,10 @@
 """Arrow Flight, with pyarrow's own client."""
 
+import asyncio
+import contextlib
 import json
 import os
+import signal
 
 import psutil
 import pyarrow as pa
@@ -14,12 +17,24 @@ from cluster.analytics.catalog import DIRECTORY, Catalog, id_of
 from cluster.analytics.tables import archive
 from cluster.dlog.admin import Admin
 from cluster.dlog.producer import Producer
-from cluster.gateways.flight.server import QUERIES_MAX, REQUEST_BYTES_MAX
+from cluster.gateways.flight.failures import CallError, MissingRecordsError
+from cluster.gateways.flight.forker import Job
+from cluster.gateways.flight.limits import QUERIES, READS, REQUEST_BYTES_MAX
+from cluster.gateways.flight.queries import Queries
+from cluster.gateways.flight.reads import LogStream, Read
+from cluster.gateways.services import probe
 from node.dlog.records import Record
 from node.limits import KIB, MIB
+from tests.support.commands import run_raftdeck
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
+
+ENDLESS_JOIN = (
+    "SELECT count(*) FROM range(50000) a, range(50000) b, range(50000) c"
+    " WHERE a.value + b.value + c.value < 0"
+)
+ENDLESS_RESULT = "SELECT * FROM range(1000000000000)"
 
 
 @pytest.fixture(scope="module")
@@ -169,16 +184,155 @@ def test_a_stream_has_the_archived_records_and_the_tail(cluster, admin, client):
     assert get(client, log="archived", start=3)["value"].to_pylist() == values[3:]
 
 
-@pytest.mark.long("dlog")
+def queries_of(cluster):
+    return [query for forker in server_of(cluster).children() for query in forker.children()]
+
+
+def stream_of(cluster, admin, log, **fields):
+    return LogStream(admin, cluster.spec.data_dir / DIRECTORY, Read(log, **fields))
+
+
+@pytest.mark.long("extended")
 def test_a_query_ends_when_its_client_leaves(cluster, client):
-    endless = flight.Ticket("SELECT sum(value % 7) FROM generate_series(1, 1000000000000000)")
-    for _ in range(QUERIES_MAX):
-        reader = client.do_get(endless)
-        assert len(reader.schema) == 1
+    readers = [client.do_get(flight.Ticket(ENDLESS_JOIN)) for _ in range(2)]
+    assert len(queries_of(cluster)) == 2
+    assert "2 of 16 queries" in probe(cluster, "flight").text
+    for reader in readers:
         reader.cancel()
+    client.get_schema(flight.FlightDescriptor.for_command(ENDLESS_JOIN))
+    until(lambda: not queries_of(cluster))
     assert get(client, "SELECT 1 AS one").to_pydict() == {"one": [1]}
-    server = server_of(cluster)
-    until(lambda: server.cpu_percent(0.2) == 0)
+
+
+@pytest.mark.long("extended")
+def test_a_crash_of_the_engine_ends_only_its_own_query(cluster, client):
+    other = client.do_get(flight.Ticket("SELECT * FROM range(10000000)"))
+    before = queries_of(cluster)
+    crashing = client.do_get(flight.Ticket(ENDLESS_RESULT))
+    (process,) = set(queries_of(cluster)) - set(before)
+    process.send_signal(signal.SIGABRT)
+    with pytest.raises(flight.FlightInternalError, match="the SQL engine crashed"):
+        crashing.read_all()
+    with pytest.raises((pa.ArrowException, flight.FlightError), match="deep"):
+        get(client, "SELECT " + "1+" * 20_000 + "1")
+    assert sum(len(chunk.data) for chunk in other) == 10_000_000
+
+
+@pytest.mark.long("dlog")
+def test_queries_are_answered_after_their_forker_was_killed(cluster, client):
+    (forker,) = server_of(cluster).children()
+    forker.kill()
+    until(lambda: forker.status() == psutil.STATUS_ZOMBIE)
+    assert len(get(client, "SELECT 1")) == 1
+
+
+@pytest.mark.long("dlog")
+@pytest.mark.parametrize(
+    ("limit", "query", "text"),
+    [
+        ({"seconds_max": 1}, ENDLESS_JOIN, "ran for over 1 s"),
+        ({"bytes_max": 300 * MIB}, "SELECT length(repeat('x', 1000000 + value)) FROM range(2000)", "over 300 MiB"),
+    ],
+    ids=["time", "memory"],
+)  # fmt: skip
+def test_a_query_beyond_a_limit_is_stopped_and_told_why(cluster, admin, limit, query, text):
+    async def read():
+        with contextlib.closing(Queries(cluster.run_dir, **limit)) as queries:
+            running = await queries.start(Job(query))
+            try:
+                while await running.message():
+                    pass
+            finally:
+                running.end()
+
+    with pytest.raises(CallError, match=text):
+        asyncio.run(read())
+
+
+@pytest.mark.long("dlog")
+@pytest.mark.parametrize("capacity", [QUERIES, READS], ids=["queries", "logs"])
+def test_unread_streams_on_many_connections_keep_no_other_client_out(cluster, admin, capacity):
+    ticket, small = ENDLESS_RESULT, "SELECT * FROM orders"
+    if capacity is READS:
+        ticket, small = "wide", "orders"
+        admin.create("wide")
+        write(admin, "wide", [Record(bytes(512 * KIB))] * 24)
+    with contextlib.ExitStack() as stack:
+        readers = []
+        for _ in range(capacity.total // capacity.per_client):
+            greedy = flight.connect(
+                cluster.flight_url(), generic_options=[("grpc.http2.bdp_probe", 0)]
+            )
+            stack.enter_context(greedy)
+            readers += [greedy.do_get(flight.Ticket(ticket)) for _ in range(capacity.per_client)]
+        for reader in readers:
+            stack.callback(reader.cancel)
+        assert f"{capacity.total} of {capacity.total}" in probe(cluster, "flight").text
+        assert len(get(stack.enter_context(flight.connect(cluster.flight_url())), small)) == 4
+        problems = []
+        for reader in readers:
+            try:
+                for _ in range(100):
+                    reader.read_chunk()
+            except StopIteration:
+                continue
+            except pa.ArrowException as error:
+                problems.append(str(error))
+        assert ["the stream is incomplete" in each for each in problems] == [True]
+
+
+@pytest.mark.long("dlog")
+def test_status_says_when_the_port_does_not_answer(cluster):
+    def health():
+        done = run_raftdeck("status", "--json", "-c", cluster.spec.name)
+        return json.loads(done.stdout)["services"]["flight"]
+
+    until(lambda: health()["answers"])
+    (server := server_of(cluster)).suspend()
+    try:
+        assert "does not answer within" in health()["text"]
+    finally:
+        server.resume()
+
+
+@pytest.mark.long("extended")
+def test_records_that_are_trimmed_during_a_stream_end_it_with_an_error(cluster, admin):
+    admin.create("passed", 2)
+    for number in range(2):
+        write(admin, "passed", [Record(b"%d" % n) for n in range(5)], number)
+    batches = stream_of(cluster, admin, "passed").batches()
+    assert len(next(batches)) == 5
+    admin.trim("passed", 1, 3)
+    with pytest.raises(MissingRecordsError, match="partition 1: 3 of the offsets 0 to 4"):
+        list(batches)
+
+
+@pytest.mark.long("dlog")
+def test_records_that_were_trimmed_before_the_archive_had_them_are_missing(admin, client):
+    admin.create("unarchived")
+    write(admin, "unarchived", [Record(b"%d" % n) for n in range(5)])
+    archive(admin, "unarchived")
+    admin.trim("unarchived", 0, 3)
+    with pytest.raises(pa.ArrowException, match="3 of the offsets 0 to 4 were trimmed"):
+        get(client, "unarchived")
+
+
+@pytest.mark.long("dlog")
+def test_a_key_that_is_compacted_during_a_stream_arrives_with_its_newer_value(cluster, admin):
+    admin.create("latest", compact=True)
+    write(admin, "latest", [Record(b"old", b"a"), Record(b"old", b"b")])
+    stream = stream_of(cluster, admin, "latest")
+    write(admin, "latest", [Record(b"new", b"a")])
+    admin.compact("latest")
+    rows = pa.Table.from_batches(stream.batches()).to_pylist()
+    assert {x["key"]: x["value"] for x in rows} == {b"a": b"new", b"b": b"old"}
+
+
+@pytest.mark.long("dlog")
+def test_a_new_epoch_during_a_stream_changes_nothing(cluster, admin):
+    stream = stream_of(cluster, admin, "orders")
+    admin.seal("orders")
+    assert sum(map(len, stream.batches())) == 4
 
 
 @pytest.mark.long("scale")

@@ -1,0 +1,48 @@
+"""Answers one query, in a process that the server can kill at any moment."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import msgspec
+import pyarrow.dataset  # noqa: F401 - the engine loads it for its first table, and the forker shall do that once
+
+from cluster.analytics.catalog import DIRECTORY
+from cluster.analytics.warehouse import Warehouse, remove_stale_pins
+from cluster.dlog.errors import QueryError, UnknownTableError
+from cluster.gateways.flight import wire
+from cluster.gateways.flight.failures import failure_of
+from cluster.gateways.flight.forker import Frame, Job
+from cluster.local import LocalCluster
+
+
+def answer(run_dir: Path, job: Job, send: Callable[[Frame, bytes], None]) -> None:
+    """Send the frames of a query. Raises OSError if the server has left."""
+    try:
+        for message in _messages(LocalCluster(run_dir), job):
+            send(Frame.MESSAGE, message)
+    except BaseException as error:  # a panic of the engine is no `Exception`
+        failure = failure_of(error)
+        send(Frame.FAILED, msgspec.json.encode([failure.status, str(failure)]))
+    else:
+        send(Frame.DONE, b"")
+
+
+def _messages(cluster: LocalCluster, job: Job) -> Iterator[bytes]:
+    remove_stale_pins(cluster.spec.data_dir / DIRECTORY)  # those of killed queries
+    try:
+        with Warehouse(cluster, only_logs=True) as warehouse, warehouse.stream(job.sql) as batches:
+            told = list(warehouse.warnings)
+            schema = wire.with_warnings(batches.schema, told)
+            if job.only_schema:
+                yield schema.serialize().to_pybytes()
+                return
+            yield wire.schema_message(schema)
+            for batch in batches:
+                yield from wire.batch_messages(batch)
+            if late := [each for each in warehouse.warnings if each not in told]:
+                raise QueryError(f"the result may be wrong: {'; '.join(late)}")
+    except UnknownTableError as error:
+        text = f"{error.problem}. Over Flight, only logs are tables, and no files"
+        raise UnknownTableError(f"{text}; the logs are: {error.logs or 'none'}") from None
