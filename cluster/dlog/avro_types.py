@@ -51,7 +51,9 @@ def parse(text: str, *, stored: bool = False) -> Type:
 
     A `stored` schema may come from a release with other rules, so it only has to make sense.
     """
-    plain = _STRING_OR_COMMENT.sub(lambda found: found[1] or " ", text)
+    plain = _STRING_OR_COMMENT.sub(lambda found: found[1] or " " * len(found[0]), text)
+    if len(plain.rstrip()) < len(text.rstrip()):
+        raise ValueError("nothing may follow the schema, not even a comment")
     document = json.loads(plain, parse_constant=None if stored else _refuse_constant)
     return _Parser(is_strict=not stored).whole(document)
 

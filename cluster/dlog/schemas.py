@@ -270,7 +270,12 @@ def conflicts(text: str, known: Sequence[Schema], rule: Rule) -> list[str]:
     problems = []
     for each in earlier:
         with _judging(len(text) + len(each.text)):
-            new, old = (avro_types.parse(x, stored=True) for x in (text, each.text))
+            new = avro_types.parse(text, stored=True)
+            try:
+                old = avro_types.parse(each.text, stored=True)
+            except ValueError as error:
+                problems.append(f"version {each.version} is not valid Avro ({error}); delete it")
+                continue
             for direction, pair in (("backward", (new, old)), ("forward", (old, new))):
                 if rule.direction in (direction, "full") and (why := why_unreadable(*pair)):
                     problems.append(
@@ -293,7 +298,7 @@ class _BareName(str):
     __slots__ = ()
 
 
-def _parsed(text: str) -> tuple[Any, dict[str, Any]]:
+def _parsed(text: str, *, checks_names: bool = True) -> tuple[Any, dict[str, Any]]:
     """Return a schema of the package `avro`, and its named types by their full names."""
     require_extra("schemas", "avro")
     from avro.errors import AvroException, IgnoredLogicalType
@@ -321,11 +326,12 @@ def _parsed(text: str) -> tuple[Any, dict[str, Any]]:
             fields["name"] = _BareName(fields["name"])
         return fields
 
-    # The package keeps a logical type that it does not know, and compares the type below it.
-    warnings.filterwarnings("ignore", "Unknown ", IgnoredLogicalType)
-    names = ExactNames()
+    # The package keeps a logical type that is unknown or invalid, which Java accepts too.
+    warnings.filterwarnings("ignore", category=IgnoredLogicalType)
+    names = ExactNames(validate_names=checks_names)
     try:
-        return make_avsc_object(json.loads(text, object_hook=marked), names), names.names
+        document = json.loads(text, object_hook=marked)
+        return make_avsc_object(document, names, checks_names, checks_names), names.names
     except json.JSONDecodeError as error:
         raise InvalidSchemaError(f"not an Avro schema: Error parsing JSON: {error}") from None
     except (AvroException, TypeError, ValueError, AttributeError, RecursionError) as error:
@@ -375,4 +381,4 @@ def _prefix(subject: str) -> bytes:
 
 def parse_schema(text: str) -> Any:
     """Return a schema of the `avro` package. Raises `InvalidSchemaError`."""
-    return _parsed(text)[0]
+    return _parsed(text, checks_names=False)[0]

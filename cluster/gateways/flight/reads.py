@@ -11,8 +11,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from cluster.analytics.catalog import Catalog, id_of
-from cluster.analytics.gaps import archived_to
-from cluster.analytics.source import Source
+from cluster.analytics.freshness import warnings_of
+from cluster.analytics.gaps import archived_to, removal_warnings
+from cluster.analytics.source import Source, transaction_warnings
 from cluster.dlog.admin import Admin
 from cluster.dlog.changes import partition_of
 from cluster.dlog.errors import LogError, TrimmedError, error_of
@@ -73,7 +74,7 @@ class LogStream:
 
     def __init__(self, admin: Admin, directory: Path, read: Read) -> None:
         log = admin.log(read.log)
-        self.warnings: list[str] = []
+        self.warnings = warnings_of(admin, directory, log)
         """Why the records may be fewer than those that were acknowledged."""
         self._admin, self._read, self._source = admin, read, Source(admin, directory, log)
         self._source.look()
@@ -91,20 +92,31 @@ class LogStream:
                 )
         self._starts = self._first_offsets()
         self._has_rows = False
+        self.warnings += self._known_gaps()
 
     def batches(self) -> Generator[pa.RecordBatch]:
         """Yield the records, one partition after the other."""
         for number, place in self._places.items():
             span = range(self._starts[number], place.stable)
-            count = yield from self._span(number, span)
+            compacted = yield from self._span(number, span)
             # Compaction may have removed a record in favour of one that was appended after the stream began.
-            while self._source.log.compact and count < len(span):
+            while compacted:
                 self._source.look()
                 span = range(span.stop, self._source.places[number].stable)
-                count = yield from self._span(number, span)
+                compacted = yield from self._span(number, span)
                 if len(span) <= _CAUGHT_UP_OFFSETS:
                     break
         self._check_history()
+
+    def _known_gaps(self) -> list[str]:
+        log = self._source.log
+        found = transaction_warnings(self._admin, log, self._places)
+        if self._read.start is None:
+            found += removal_warnings(log.name, self._starts)
+        spans = {n: range(self._starts[n], x.stable) for n, x in self._places.items()}
+        if count := sum(self._source.missing(*each) for each in spans.items()):
+            found.append(f"{log.name}: records were trimmed or are lost (offsets: {count:,})")
+        return found
 
     def _first_offsets(self) -> dict[int, int]:
         """Fix where each partition begins, so that what is trimmed later counts as missing."""
@@ -117,14 +129,15 @@ class LogStream:
         return starts
 
     def _span(self, number: int, whole: range) -> Generator[pa.RecordBatch, None, int]:
-        """Yield the records of some offsets, and return their number."""
-        source, offset, absent, count = self._source, whole.start, "", 0
+        """Yield the records of some offsets, and return how many of them compaction has removed."""
+        source, offset, absent, compacted = self._source, whole.start, "", 0
         while offset < whole.stop:
             try:
                 rows, position = source.read(number, offset, _step_at(source, number, offset))
             except TrimmedError:  # the archiver or the retention has been faster
                 source.look()
-                if not self._has_rows:  # so the stream can still begin later
+                # The stream can still begin later, if its client has been told that the oldest records are gone.
+                if not self._has_rows and any(self._starts.values()):
                     self._starts = self._first_offsets()
                     offset = max(offset, self._starts[number])
                 continue
@@ -144,9 +157,10 @@ class LogStream:
                 )
             if position > whole.stop:
                 rows = rows.filter(pc.field("offset") < whole.stop)
-            offset, count, self._has_rows = position, count + len(rows), True
+            offset, self._has_rows = position, True
+            compacted += source.compacted(number, span)
             yield from _as_records(rows).to_batches() if len(rows) else ()
-        return count
+        return compacted
 
     def _check_history(self) -> None:
         """Raise if an accepted loss has given offsets of the stream to other records, in a later epoch."""

@@ -1,12 +1,27 @@
-"""Names in Avro schemas follow the specification, also where the package `avro` does not."""
+"""Avro schemas are judged as by Java's library, also where the package `avro` differs.
+
+java_avro.jsonl has verdicts of org.apache.avro:avro:1.12.1: `new Schema.Parser().setValidateDefaults(false).parse`,
+and `SchemaCompatibility.checkReaderWriterCompatibility`, whose exception counts as a refusal.
+"""
 
 import json
+from pathlib import Path
 
 import pytest
 from fastavro.schema import to_parsing_canonical_form
 
-from cluster.dlog.schemas import Rule, Schema, conflicts, normalized
+from cluster.dlog import avro_resolution
+from cluster.dlog.schemas import (
+    InvalidSchemaError,
+    Rule,
+    Schema,
+    conflicts,
+    look_up,
+    normalized,
+    parse_schema,
+)
 
+JAVA = [*map(json.loads, Path(__file__).with_name("java_avro.jsonl").read_text().splitlines())]
 KINDS = {
     "record": {"type": "record", "fields": []},
     "enum": {"type": "enum", "symbols": ["A"]},
@@ -66,3 +81,51 @@ def test_a_bare_name_refers_to_a_type_without_a_namespace_unless_the_own_has_one
     assert can_read(outer(bare, ["null", "Inner"]), outer(bare, "Inner"))
     own = {"type": "fixed", "name": "Inner", "size": 1}
     assert can_read(outer(bare, own, "a.Inner"), outer(bare, own, "Inner"))
+
+
+def is_valid(text):
+    try:
+        stored = normalized(text)
+    except InvalidSchemaError:
+        return False
+    assert normalized(stored) == stored
+    return True
+
+
+def test_a_schema_is_valid_if_java_parses_it():
+    assert [x for x in JAVA if "schema" in x and is_valid(x["schema"]) != x["valid"]] == []
+
+
+def test_a_schema_can_read_another_if_java_says_so():
+    pairs = [
+        (json.loads(x["reader"]), json.loads(x["writer"]), x["fits"]) for x in JAVA if "fits" in x
+    ]
+    assert [x for x in pairs if can_read(*x[:2]) != x[2]] == []
+
+
+def test_a_reference_is_stored_in_the_form_that_every_library_reads():
+    inner = KINDS["fixed"] | {"name": "Größe"}
+    for schema in (outer(inner, {"type": "Größe"}), outer("Größe", inner)):
+        stored = normalized(json.dumps(schema))
+        assert to_parsing_canonical_form(json.loads(stored)) == to_parsing_canonical_form(
+            outer(inner, "Größe")
+        )
+        assert len(parse_schema(stored).fields) == 2
+
+
+def test_a_stored_schema_that_java_refuses_is_still_found_and_compared():
+    text = '{"type": "record", "name": "R", "fields": [{"type": "int", "name": "order-id"}]}'
+    known = [Schema(7, 1, text)]
+    assert look_up(known, json.dumps(json.loads(text), sort_keys=True)) == known[0]
+    renamed = {"name": "order_id", "type": "int", "aliases": ["order-id"]}
+    new = json.dumps({"type": "record", "name": "R", "fields": [renamed]})
+    assert conflicts(normalized(new), known, Rule("backward")) == []
+
+
+def test_a_schema_that_is_too_deep_or_too_complex_is_refused(monkeypatch):
+    with pytest.raises(InvalidSchemaError, match="nested too deeply"):
+        normalized('{"type": "array", "items": ' * 5_000 + '"int"' + "}" * 5_000)
+    monkeypatch.setattr(avro_resolution, "STEPS_MAX", 1_000)
+    union = [KINDS["fixed"] | {"name": f"F{n}"} for n in range(100)]
+    with pytest.raises(InvalidSchemaError, match="too many branches"):
+        can_read(union, union)

@@ -72,6 +72,10 @@ def get(client, text="", **fields):
     return client.do_get(flight.Ticket(text or json.dumps(fields))).read_all()
 
 
+def warnings_in(table):
+    return " ".join(json.loads((table.schema.metadata or {}).get(b"warnings", "[]")))
+
+
 def server_of(cluster):
     port = int(cluster.flight_url().rpartition(":")[2])
     children = psutil.Process(cluster.supervisor_pid).children(recursive=True)
@@ -163,7 +167,11 @@ def test_trimmed_records_are_left_out_only_on_request(admin, client):
     until(lambda: get(client, "trimmed")["offset"].to_pylist() == [3, 4])
     with pytest.raises(pa.ArrowException, match="2 of the offsets 1 to 4 were trimmed"):
         get(client, log="trimmed", start=1)
-    assert len(get(client, log="trimmed", start=1, skip_gaps=True)) == 2
+    rest = get(client, log="trimmed", start=1, skip_gaps=True)
+    assert (len(rest), "trimmed or are lost (offsets: 2)" in warnings_in(rest)) == (2, True)
+    assert "oldest records were removed" in warnings_in(get(client, "trimmed"))
+    assert "oldest records were removed" in warnings_in(get(client, "SELECT 1 FROM trimmed"))
+    assert not warnings_in(get(client, log="trimmed", start=3))
 
 
 @pytest.mark.long("dlog")
@@ -326,6 +334,15 @@ def test_a_key_that_is_compacted_during_a_stream_arrives_with_its_newer_value(cl
     admin.compact("latest")
     rows = pa.Table.from_batches(stream.batches()).to_pylist()
     assert {x["key"]: x["value"] for x in rows} == {b"a": b"new", b"b": b"old"}
+
+
+@pytest.mark.long("dlog")
+def test_the_log_of_a_view_that_is_out_of_date_says_so(cluster, client):
+    query = "SELECT dish FROM orders"
+    done = run_raftdeck("view", "create", "dishes", "--sql", query, "-c", cluster.spec.name)
+    assert done.returncode == 0, done.stderr
+    for ticket in ("dishes", "SELECT * FROM dishes"):
+        assert "no archiver runs" in warnings_in(get(client, ticket))
 
 
 @pytest.mark.long("dlog")

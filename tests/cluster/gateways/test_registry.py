@@ -2,9 +2,10 @@
 
 import http.client
 import json
+import socket
 import struct
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing
 from decimal import Decimal
 
 import pytest
@@ -18,8 +19,10 @@ from cluster import ClusterSpec, LocalCluster
 from cluster.dlog import schemas
 from cluster.dlog.admin import Admin
 from cluster.gateways.registry.api import RestError, answer
-from cluster.gateways.registry.server import BODY_BYTES_MAX
+from cluster.gateways.registry.server import BODY_BYTES_MAX, CONNECTIONS_MAX
+from cluster.gateways.services import probe
 from tests.support.commands import run_raftdeck
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.long("kafka")]
 
@@ -189,6 +192,31 @@ def test_the_port_refuses_strange_hosts_and_bodies(url):
         assert ask(url, "POST", path, malformed) == 400
     assert ask(url, "PUT", "/subjects") == 405
     assert ask(url, "GET", "/subjects/no/versions") == 40401
+
+
+def test_a_prefix_may_name_all_contexts_or_the_default_one(url, client):
+    client.register_schema("wild", FIRST)
+    assert ask(url, "GET", "/subjects?subjectPrefix=:*:") == ask(url, "GET", "/subjects")
+    assert ask(url, "GET", "/subjects?subjectPrefix=:.:wil") == ["wild"]
+    assert [x["subject"] for x in ask(url, "GET", "/schemas?subjectPrefix=:*:wil")] == ["wild"]
+
+
+def test_a_name_that_java_refuses_is_taken_only_by_a_subject_that_has_it(cluster, client):
+    old = record({"type": "int", "name": "order-id"})
+    with Admin(cluster.endpoints(), 120) as admin:
+        schemas.update(admin.map, lambda registry: registry.adding("dashed", old.schema_str))
+    assert client.register_schema("dashed", old) == client.get_latest_version("dashed").schema_id
+    assert code_of(client.register_schema, "other", old) == 42201
+
+
+def test_connections_that_never_finish_a_request_keep_no_client_out(cluster, url):
+    host, port = url.removeprefix("http://").split(":")
+    with ExitStack() as stack:
+        for _ in range(CONNECTIONS_MAX + 8):
+            slow = stack.enter_context(socket.create_connection((host, int(port))))
+            slow.sendall(b"POST /subjects/slow/versions HTTP/1.1\r\nContent-Length: 99\r\n\r\n{")
+        assert ask(url, "GET", "/schemas/types") == ["AVRO"]
+    until(lambda: probe(cluster, "registry").answers)
 
 
 def test_the_keys_of_an_earlier_release_keep_their_ids(cluster, client):
