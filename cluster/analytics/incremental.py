@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Collection, Iterator
+from functools import cached_property
 from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
@@ -18,8 +19,10 @@ import datafusion
 import pyarrow as pa
 from datafusion import Expr, functions
 
+from cluster.analytics import overflow
 from cluster.analytics.catalog import FIXED, Columns
 from cluster.analytics.clauses import Word, uses_in, words_in
+from cluster.analytics.results import coerced_schema
 from cluster.analytics.rows import schema_of
 from cluster.analytics.syntax import quoted
 from cluster.analytics.view_rows import has_json_form
@@ -114,8 +117,14 @@ class Incremental:
         """The table of an empty log."""
         with _engine_errors():
             context, frame = self._planned(self.no_rows)
-            steps = _steps_of(frame.logical_plan())
-            self.schema: pa.Schema = _nullable(frame.schema())
+            steps, declared = _steps_of(frame.logical_plan()), frame.schema()
+            self.warnings: list[str] = []
+            """What cannot be checked for overflow."""
+            if (text := overflow.checked(query, context, self.warnings)) != query:
+                self._query = text
+                context, frame = self._planned(self.no_rows)
+                steps = _steps_of(frame.logical_plan())
+            self.schema: pa.Schema = _nullable(coerced_schema(context, frame, declared))
             """Of the view's rows."""
             self._qualifier = (
                 steps["SubqueryAlias"].to_variant().alias() if "SubqueryAlias" in steps else log
@@ -131,10 +140,13 @@ class Incremental:
         """Whether a new record changes rows, instead of adding one."""
         return self._parts is not None
 
+    @cached_property
+    def _stored(self) -> pa.Schema:
+        return self.merged(None).schema
+
     def _planned(self, rows: pa.Table) -> tuple[datafusion.SessionContext, datafusion.DataFrame]:
         context = _context({self._log: rows.select(self._columns)})
-        only_reading = datafusion.SQLOptions().with_allow_ddl(False).with_allow_dml(False)
-        return context, context.sql_with_options(self._query, only_reading)
+        return context, context.sql_with_options(self._query, overflow.READING)
 
     def selected(self, rows: pa.Table) -> pa.Table:
         """Return the results of some rows of the log, for a query that is not grouped."""
@@ -153,7 +165,7 @@ class Incremental:
             new = _collected(frame.aggregate(parts.keys, parts.partials)).rename_columns(names)
             if groups is None:
                 return new
-            both = _context({"both": pa.concat_tables([groups.cast(new.schema), new])})
+            both = _context({"both": pa.concat_tables([_widened(groups, new.schema), new])})
             keys = [datafusion.col(x) for x in self._key_names()]
             # The sum of decimals has more digits than they have.
             return _collected(both.table("both").aggregate(keys, parts.merges)).cast(new.schema)
@@ -163,6 +175,7 @@ class Incremental:
         assert self._parts is not None
         parts = self._parts
         with _engine_errors():
+            groups = _widened(groups, self._stored)
             finals = _context({"groups": groups}).table("groups").select(*parts.finals)
             names = finals.schema().names[: len(parts.keys)]
             frame = _context({self._qualifier: _collected(finals)}).table(quoted(self._qualifier))
@@ -254,11 +267,21 @@ def _check_type(what: str, kind: pa.DataType) -> None:
 
 def _context(tables: dict[str, pa.Table]) -> datafusion.SessionContext:
     """Return an engine with one thread, which has only these tables and opens no files."""
-    context = datafusion.SessionContext(datafusion.SessionConfig().with_target_partitions(1))
+    config = datafusion.SessionConfig().with_target_partitions(1).set(*overflow.NESTING)
+    context = datafusion.SessionContext(config)
     for name, table in tables.items():
         batches = table.to_batches() or [pa.RecordBatch.from_pylist([], table.schema)]
         context.register_record_batches(quoted(name), [batches])
     return context
+
+
+def _widened(groups: pa.Table, schema: pa.Schema) -> pa.Table:
+    """Releases up to 0.6 stored the sums of integers and durations in 64 bits."""
+    columns = [
+        x.cast(pa.int64()) if pa.types.is_duration(x.type) and x.type != kind else x
+        for x, kind in zip(groups.columns, schema.types, strict=True)
+    ]
+    return pa.table(columns, groups.column_names).cast(schema)
 
 
 def _nullable(schema: pa.Schema) -> pa.Schema:
@@ -277,4 +300,5 @@ def _engine_errors() -> Iterator[None]:
     except QueryError:
         raise
     except Exception as error:  # DataFusion raises plain exceptions
-        raise QueryError(str(error).removeprefix("DataFusion error: ")) from None
+        text = str(error).removeprefix("DataFusion error: ")
+        raise QueryError(overflow.explained(text)) from None

@@ -7,7 +7,7 @@ import contextlib
 import pytest
 
 from cluster import Warehouse
-from cluster.analytics.catalog import DIRECTORY, Catalog
+from cluster.analytics.catalog import DIRECTORY, PROBLEMS, Catalog
 from cluster.analytics.main import Work
 from tests.support.dlog import WAIT_S, launched
 
@@ -34,6 +34,7 @@ def admin(shared):
         Catalog(admin).drop_view(view.name)
     for log in admin.logs():
         admin.remove(log.name)
+    (shared[0].spec.data_dir / DIRECTORY / PROBLEMS).unlink(missing_ok=True)
 
 
 @pytest.fixture

@@ -51,7 +51,7 @@ def test_a_trim_that_arrives_after_no_trim_deletes_nothing(admin, work, monkeypa
     append(admin, orders(0, 10))
     delayed = []
     with monkeypatch.context() as patch:
-        patch.setattr(admin, "trim", lambda *request: delayed.append(request))
+        patch.setattr(type(admin), "trim", lambda _, *request: delayed.append(request))
         drain(work)
     append(admin, orders(10, 15))
     archive(admin, "log", trim=False)
@@ -159,7 +159,7 @@ def test_a_group_that_joins_before_a_trim_is_decided_prevents_it(admin, work, mo
 def test_a_group_that_joins_after_a_trim_is_decided_begins_behind_it(admin, work, monkeypatch):
     archive(admin, "log", segment_s=0)
     append(admin, orders(0, 10))
-    monkeypatch.setattr(admin, "trim", lambda *_: None)  # the request is delayed
+    monkeypatch.setattr(type(admin), "trim", lambda *_: None)  # the request is delayed
     drain(work)
     append(admin, orders(10, 12))
     with GroupConsumer(admin.endpoints, "log", "tardy", session_s=WAIT_S) as consumer:
@@ -202,7 +202,7 @@ def test_a_removed_view_writes_nothing_into_a_new_one_of_its_name(cluster, admin
 @EXTENDED
 def test_removing_a_view_spares_a_new_log_of_its_name(admin):
     create_view(admin, View("counts", "tumble", ("log",), 1_000))
-    admin.remove("counts")
+    admin.allowing_reserved().remove("counts")
     admin.create("counts")
     drop_view(admin, "counts")
     assert [log.name for log in admin.logs()] == ["log", "counts"]

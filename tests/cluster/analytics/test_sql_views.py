@@ -360,6 +360,18 @@ def test_a_view_that_an_earlier_release_stored_has_no_query():
     assert msgspec.json.decode(stored, type=View) == View("v", "tumble", ("log",), 5, ids=(1, 2, 3))
 
 
+def test_groups_that_an_earlier_release_stored_go_on_and_do_not_wrap_around():
+    plan = Incremental("SELECT sum(id), sum(appended - time) FROM log", "log", COLUMNS)
+    sums = {"partial_0": pa.array([1 << 62]), "partial_1": pa.array([7], pa.duration("ms"))}
+    groups = unpacked(packed(pa.table(sums)))
+    for each in (groups, plan.merged(groups)):
+        assert [x.cast(pa.int64()).to_pylist() for x in plan.results(each)[0]] == [[1 << 62], [7]]
+    nothing = {x.name: pa.nulls(1, x.type) for x in plan.no_rows.schema}
+    groups = plan.merged(groups, pa.table(nothing | {"id": pa.array([1 << 62])}))
+    with pytest.raises(QueryError, match="integer overflow"):
+        plan.results(groups)
+
+
 def assert_exactly_once(admin, warehouse, records):
     assert_equal(warehouse, "totals", TOTALS)
     assert sorted(row["n"] for _, row in records_of(admin, "copies")) == list(range(records))
