@@ -51,7 +51,7 @@ def test_a_trim_that_arrives_after_no_trim_deletes_nothing(admin, work, monkeypa
     append(admin, orders(0, 10))
     delayed = []
     with monkeypatch.context() as patch:
-        patch.setattr(type(admin), "trim", lambda _, *request: delayed.append(request))
+        patch.setitem(vars(admin), "trim", lambda *request: delayed.append(request))
         drain(work)
     append(admin, orders(10, 15))
     archive(admin, "log", trim=False)
@@ -159,7 +159,7 @@ def test_a_group_that_joins_before_a_trim_is_decided_prevents_it(admin, work, mo
 def test_a_group_that_joins_after_a_trim_is_decided_begins_behind_it(admin, work, monkeypatch):
     archive(admin, "log", segment_s=0)
     append(admin, orders(0, 10))
-    monkeypatch.setattr(type(admin), "trim", lambda *_: None)  # the request is delayed
+    monkeypatch.setitem(vars(admin), "trim", lambda *_: None)  # the request is delayed
     drain(work)
     append(admin, orders(10, 12))
     with GroupConsumer(admin.endpoints, "log", "tardy", session_s=WAIT_S) as consumer:
