@@ -151,7 +151,7 @@ class Incremental:
     def selected(self, rows: pa.Table) -> pa.Table:
         """Return the results of some rows of the log, for a query that is not grouped."""
         with _engine_errors():
-            return _collected(self._planned(rows)[1])
+            return _collected(*self._planned(rows)).cast(self.schema)
 
     def merged(self, groups: pa.Table | None, rows: pa.Table | None = None) -> pa.Table:
         """Return the groups after some more rows of the log. None stands for no rows."""
@@ -162,26 +162,31 @@ class Incremental:
             (below,) = _steps_of(frame.logical_plan())["Aggregate"].inputs()
             frame = context.create_dataframe_from_logical_plan(below)
             names = [*self._key_names(), *(x.schema_name() for x in parts.partials)]
-            new = _collected(frame.aggregate(parts.keys, parts.partials)).rename_columns(names)
+            new = _collected(context, frame.aggregate(parts.keys, parts.partials)).rename_columns(
+                names
+            )
             if groups is None:
                 return new
             both = _context({"both": pa.concat_tables([_widened(groups, new.schema), new])})
             keys = [datafusion.col(x) for x in self._key_names()]
             # The sum of decimals has more digits than they have.
-            return _collected(both.table("both").aggregate(keys, parts.merges)).cast(new.schema)
+            return _collected(both, both.table("both").aggregate(keys, parts.merges)).cast(
+                new.schema
+            )
 
     def results(self, groups: pa.Table) -> tuple[pa.Table, pa.Table]:
         """Return the rows of the view, and the values of GROUP BY for each."""
         assert self._parts is not None
         parts = self._parts
         with _engine_errors():
-            groups = _widened(groups, self._stored)
-            finals = _context({"groups": groups}).table("groups").select(*parts.finals)
-            names = finals.schema().names[: len(parts.keys)]
-            frame = _context({self._qualifier: _collected(finals)}).table(quoted(self._qualifier))
+            stored = _context({"groups": _widened(groups, self._stored)})
+            finals = _collected(stored, stored.table("groups").select(*parts.finals))
+            names = finals.column_names[: len(parts.keys)]
+            context = _context({self._qualifier: finals})
+            frame = context.table(quoted(self._qualifier))
             cells = [*parts.select, *(datafusion.col(quoted(x)) for x in names)]
             numbered = (x.alias(f"cell {n}") for n, x in enumerate(cells))
-            table = _collected(frame.filter(*parts.having).select(*numbered))
+            table = _collected(context, frame.filter(*parts.having).select(*numbered))
             own = len(self.schema)
             rows = table.select(range(own)).rename_columns(self.schema.names).cast(self.schema)
             return rows, table.select(range(own, table.num_columns))
@@ -217,7 +222,8 @@ def _split(
     if any(x.variant_name() == "GroupingSet" for x in step.group_by_exprs()):
         raise _refusal("ROLLUP, CUBE or GROUPING SETS", "create one view for each grouping")
     keys = list({x.canonical_name(): Expr(x) for x in step.group_by_exprs()}.values())
-    fields = list(context.create_dataframe_from_logical_plan(steps["Aggregate"]).schema())
+    frame = context.create_dataframe_from_logical_plan(steps["Aggregate"])
+    fields = list(coerced_schema(context, frame, frame.schema()))
     having = [Expr(steps["Having"].to_variant().predicate())] if "Having" in steps else []
     select = [Expr(x) for x in steps["Projection"].to_variant().projections()]
     parts = _Aggregation(keys, [], [], [], having, select)
@@ -288,9 +294,10 @@ def _nullable(schema: pa.Schema) -> pa.Schema:
     return pa.schema([(x.name, x.type) for x in schema])
 
 
-def _collected(frame: datafusion.DataFrame) -> pa.Table:
-    table = frame.to_arrow_table()
-    return table.cast(_nullable(table.schema))
+def _collected(context: datafusion.SessionContext, frame: datafusion.DataFrame) -> pa.Table:
+    """Also without rows, the result has the types that its rows would have."""
+    schema = _nullable(coerced_schema(context, frame, frame.schema()))
+    return pa.Table.from_batches([x.cast(schema) for x in frame.collect()], schema)
 
 
 @contextlib.contextmanager

@@ -372,6 +372,14 @@ def test_groups_that_an_earlier_release_stored_go_on_and_do_not_wrap_around():
         plan.results(groups)
 
 
+def test_a_case_whose_first_branch_is_an_integer_keeps_the_fractions_of_the_others():
+    case = "CASE WHEN hot THEN 0 ELSE n END"
+    plan = Incremental(f"SELECT {case} AS k, sum({case}) AS x FROM log GROUP BY 1", "log", COLUMNS)
+    rows = pa.table({x.name: pa.nulls(1, x.type) for x in plan.no_rows.schema} | {"n": [0.25]})
+    groups = plan.merged(plan.merged(plan.merged(None), rows), rows)
+    assert plan.results(groups)[0].to_pylist() == [{"k": 0.25, "x": 0.5}]
+
+
 def assert_exactly_once(admin, warehouse, records):
     assert_equal(warehouse, "totals", TOTALS)
     assert sorted(row["n"] for _, row in records_of(admin, "copies")) == list(range(records))
