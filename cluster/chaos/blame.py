@@ -22,7 +22,7 @@ _ENDING: Final = ("kill", "stop", "restart", "replace", "crashloop", "disk-power
 """After these faults, a node has only what its files hold."""
 _SPLITTING: Final = ("net-", "pause")
 """These lose data only through a failover, so they are blamed only for a proven loss."""
-_OF_STATE: Final = (Topic.DATA, Topic.CONVERGENCE)
+_OF_STATE: Final = (Topic.DATA, Topic.CONVERGENCE, Topic.OWN_JUDGE)
 _NO_LOSS: Final = ("failed-add", "failed-send", "G1a", "G1b", "internal", "invented", "unexpected", "unwritten")  # fmt: skip
 """No loss of data explains these anomalies."""
 _INTERVALS_MAX: Final = 1_000

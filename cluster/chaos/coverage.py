@@ -2,7 +2,7 @@
 
 A pass needs all of this, and more of one part does not make up for another:
 
-    each kind of fault of the nemesis struck while requests could see it (`exposure`)
+    each kind of fault of the nemesis, or of a small mix, struck while requests could see it (`exposure`)
     each fault of a step that separates nodes met requests on both sides
     each kind of operation succeeded
     writes succeeded again after the last fault
@@ -16,18 +16,23 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final, NamedTuple
 
 from cluster.chaos.attempts import Attempt
-from cluster.chaos.evidence import Evidence, Scope
+from cluster.chaos.evidence import SIMULATED, Evidence, Scope
 from cluster.chaos.exposure import ENDING, Exposure, has_sides, nemesis_of
 from cluster.chaos.kinds import OF_LINKS
+from cluster.chaos.scenario import parse_command
 from cluster.check.verdict import Finding, Topic, Verdict
-from cluster.faults.actions import ACTIONS_BY_NAME
+from cluster.faults.actions import ACTIONS_BY_NAME, Action
+from cluster.knobs.steps import is_tune
 from cluster.view.faults import FaultTruth, without_duration
+from node.system.features import lacking
 
 COVERAGE: Final = "coverage"
 BRIEF_S: Final = 1.0
 """A shorter fault may fall between two requests of a node's clients."""
 TRIES_MIN: Final = 10
 """So many failures in a row show that a kind of operation has stopped working."""
+MIX_VERBS_MAX: Final = 8
+"""A run draws about one fault per second, so it can only take a sample of a larger mix."""
 _KINDS_SHOWN: Final = 5
 _EARLIER: Final = "not recorded, because an earlier release made this run"
 
@@ -100,6 +105,7 @@ def coverage_of(evidence: Evidence, attempts: Sequence[Attempt]) -> Coverage:
     struck = [one for one in evidence.faults.values() if exposure.has_struck(one)]
     splits = [one for one in struck if has_sides(one) and exposure.served]
     missing = [_unseen_kind(evidence, exposure, kind) for kind in unseen_kinds(evidence, exposure)]
+    missing += [_unseen_in_mix(evidence, line) for line in unseen_mix(evidence, exposure)]
     resumed_s = _resumed_s(evidence, scope, exposure)
     if evidence.model:
         missing += [*_unseen_steps(evidence, exposure), *_idle_operations(scope, attempts)]
@@ -146,13 +152,11 @@ def drawn(evidence: Evidence, kind: str) -> list[FaultTruth]:
 
 def unseen_kinds(evidence: Evidence, exposure: Exposure) -> list[str]:
     """Return the kinds of the nemesis that have tested nothing. Nodes that never talk need no fault of links."""
-    used_links = evidence.reported.used_links
-    are_silent = used_links is not None and not used_links
     return [
         kind
         for kind in dict.fromkeys(evidence.scenario.nemesis.faults)
         if not any(map(exposure.is_seen, drawn(evidence, kind)))
-        and not (are_silent and kind in OF_LINKS)
+        and not (kind in OF_LINKS and _are_silent(evidence))
     ]
 
 
@@ -175,6 +179,39 @@ def _unseen_kind(evidence: Evidence, exposure: Exposure, kind: str) -> Omission:
     if nemesis.on or nemesis.peer:
         advice += "; check the nodes that --nemesis-on and --nemesis-peer select"
     return Omission(f"--nemesis {kind}", f"no fault of the kind {kind} {reason}", advice)
+
+
+def unseen_mix(evidence: Evidence, exposure: Exposure) -> list[str]:
+    """Return one command for each verb of a small mix that has tested nothing, and that can be played here."""
+    verbs = {parse_command(x).verb.name: x for x in evidence.scenario.mix if not is_tune(x)}
+    if len(verbs) > MIX_VERBS_MAX:
+        return []
+    faults = (evidence.faults[number] for number in evidence.optional if number in evidence.faults)
+    seen = {one.action for one in faults if exposure.is_seen(one)}
+    return [
+        line
+        for name, line in verbs.items()
+        if name not in seen and _is_playable(evidence, ACTIONS_BY_NAME[name])
+    ]
+
+
+def _is_playable(evidence: Evidence, verb: Action) -> bool:
+    """The notes of the verdict name the faults that this system, or the simulator, does not have."""
+    is_lacking = (
+        verb.simulation.impossible if evidence.system == SIMULATED else verb.command in lacking()
+    )
+    is_needless = verb.group == "net" and _are_silent(evidence)
+    return bool(verb.counts) and not (is_lacking or is_needless)
+
+
+def _are_silent(evidence: Evidence) -> bool:
+    return evidence.reported.used_links is not None and not evidence.reported.used_links
+
+
+def _unseen_in_mix(evidence: Evidence, line: str) -> Omission:
+    when = "requests could see it" if evidence.client is None else "the command ran"
+    advice = "raise --seconds or its weight, or give it other nodes or a longer --for"
+    return Omission(line, f"`{line}` of the mix never struck while {when}", advice)
 
 
 def unseen_steps(evidence: Evidence, exposure: Exposure) -> list[FaultTruth]:

@@ -58,6 +58,11 @@ class _Timeline:
         count = bisect_left(self._began, end_s)
         return count > 0 and self._ended[count - 1] > begin_s
 
+    def next_s(self, at_s: float) -> float:
+        """Return when the first attempt from this time on began; infinity if none did."""
+        place = bisect_left(self._began, at_s)
+        return self._began[place] if place < len(self._began) else math.inf
+
 
 class Exposure:
     """The faults of a run beside its requests."""
@@ -132,8 +137,8 @@ class Exposure:
         outside = (x for x in self.writes if x.node not in inside)
         acked_s = min((x.ended_s for x in outside if x.began_s > begin_s + _ONSET_S), default=end_s)
         lines = [self._at[node] for node in self.running(fault, self.served & set(fault.nodes))]
-        is_asked = any(one.is_open(acked_s, end_s) for one in lines or [self._anywhere])
-        return acked_s if acked_s < end_s and is_asked else math.inf
+        asked_s = min(one.next_s(acked_s) for one in lines or [self._anywhere])
+        return asked_s if asked_s < end_s else math.inf
 
     def _sides(self, fault: FaultTruth) -> list[set[int]]:
         """A node that serves no clients, such as a controller, belongs to no side."""

@@ -45,7 +45,8 @@ class LastWrites:
         self._writes, self._had_writes = acked.total(), bool(acked)
         self._must_resume = follows_faults and not workload.writes_finally
         self._has_resumed = False
-        usual = {kind for kind, count in acked.items() if count >= _USUAL_SHARE * self._writes}
+        tried = Counter(one.kind for one in attempts if scope.is_write(one))
+        usual = {kind for kind in acked if tried[kind] >= _USUAL_SHARE * tried.total()}
         self._again = usual if self._must_resume else set()
         """The kinds of write that have not succeeded in this phase."""
         self._open: list[Attempt] = []

@@ -15,13 +15,13 @@ from itertools import count
 from typing import Final, NamedTuple
 
 from cluster.chaos.attempts import Attempt
-from cluster.chaos.coverage import drawn, unseen_kinds
+from cluster.chaos.coverage import drawn, unseen_kinds, unseen_mix
 from cluster.chaos.evidence import SAMPLE_S, Evidence
 from cluster.chaos.exposure import ENDING, Exposure
 from cluster.chaos.kinds import NemesisKind
 from cluster.chaos.nemesis import draw_faults
 from cluster.chaos.player import STEP_TIMEOUT_S, Player
-from cluster.chaos.scenario import Step
+from cluster.chaos.scenario import Step, parse_command
 from cluster.check.verdict import Verdict
 from cluster.faults.fault import BYPASSED
 from cluster.view.faults import FaultTruth
@@ -65,7 +65,9 @@ class Overtime:
         """Yield while it waits, as `Player.play` does."""
         evidence, now = self._evidence, self.player.now
         kinds = evidence.scenario.nemesis.faults
-        if not kinds or any(one.verdict is not Verdict.PASS for one in evidence.found):
+        if not (kinds or evidence.scenario.mix) or any(
+            one.verdict is not Verdict.PASS for one in evidence.found
+        ):
             return
         if any(one.proof.startswith(BYPASSED) for one in self.faults()):
             return  # further faults would prove as little
@@ -79,6 +81,11 @@ class Overtime:
                     return
                 self._say(f"The run goes on, because no {kind} has met requests yet.")
                 yield from self._strike(kind, "", tries)
+            for line in unseen_mix(evidence, self._exposure()):
+                if not self.calm():
+                    return
+                self._say(f"The run goes on, because `{line}` has not met requests yet.")
+                yield from self._repeat(line, tries)
         end_s, tried = now() + SHARE_MAX * evidence.scenario.seconds, set[_Target]()
         while target := next((x for x in self._targets() if x not in tried), None):
             if now() + _SHORTEST_S + _STALE_S > end_s or not self.calm():
@@ -173,6 +180,16 @@ class Overtime:
                 end_s = min(end_s, now() + _STALE_S)
             elif (outdated_s := exposure.outdated_s(fault)) < math.inf:
                 end_s = min(end_s, outdated_s + _STALE_S)
+
+    def _repeat(self, line: str, tries: int) -> Iterator[None]:
+        """Play a command of the mix. Each further try lasts longer, unless it has a time of its own."""
+        verb, selector, options = parse_command(line)
+        for_ms = int(options.get("for_ms", 1000 * _SHORTEST_S * 2**tries))
+        lasts = {"for_ms": for_ms} if "for_ms" in verb.options else {}
+        step = Step(do=verb.line(selector, {**options, **lasts}), optional=True)
+        yield from self._await_write()
+        yield from self.player.play_step(step, next(self._numbers))
+        yield from self._wait(min(for_ms / 1000, self._longest_s * 2**tries))
 
     def _command(self, kind: NemesisKind, selector: str, number: int) -> str:
         evidence = self._evidence

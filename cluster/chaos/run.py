@@ -67,7 +67,8 @@ def play(run: Run, inspector: Inspector) -> None:
 def _all_steps(run: Run, inspector: Inspector) -> Iterator[None]:
     player = inspector.player()
     yield from player.play()
-    if inspector.clients is not None and inspector.evidence.scenario.nemesis.faults:
+    scenario = inspector.evidence.scenario
+    if inspector.clients is not None and (scenario.nemesis.faults or scenario.mix):
         inspector.refresh()
         faults = partial(inspector.cluster.faults, inspector.evidence.began_unix_ms)
         yield from Overtime(player, inspector.clients.attempts, faults, run.calm).play()

@@ -13,7 +13,7 @@ from cluster.chaos.exposure import nemesis_of
 from cluster.chaos.kinds import NemesisKind
 from cluster.chaos.nemesis import draw_faults
 from cluster.chaos.report import conclude
-from cluster.chaos.scenario import Nemesis, Scenario, ScenarioCluster, parse_command
+from cluster.chaos.scenario import Nemesis, Scenario, ScenarioCluster, load, parse_command
 from cluster.check.formats.detect import read_history
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.view.faults import FaultTruth
@@ -72,6 +72,17 @@ def test_many_kills_do_not_make_up_for_a_partition_without_effect():
     assert (finding.judge, finding.verdict) == ("coverage", Verdict.UNKNOWN)
     assert "partition had an effect, of 1" in finding.reason
     assert "--nemesis-interval" in finding.advice
+
+
+def test_each_verb_of_a_small_mix_must_strike_and_a_large_mix_is_a_sample():
+    evidence = run(fault("node kill n2"), optional=[1])
+    small = {"node kill random": 9, "net isolate n1": 1, "net heal all": 1}
+    evidence.scenario = Scenario("", mix=small)
+    assert missing(evidence, traffic()) == [
+        "`net isolate n1` of the mix never struck while requests could see it"
+    ]
+    evidence.scenario = Scenario("", mix=load("random").mix)
+    assert not missing(evidence, traffic())
 
 
 @pytest.mark.parametrize("kind", NemesisKind.__args__)

@@ -40,3 +40,10 @@ def test_a_kill_that_came_before_the_first_write_is_played_again(tmp_path):
     result, told = played(tmp_path, 1, "kill", "partition", seconds=1, on="n2")
     assert "The run goes on, because no kill has met requests yet." in told
     assert set(result.coverage.faults) == {"node kill", "net partition"}
+
+
+def test_a_command_of_a_mix_that_the_seed_did_not_draw_is_played(tmp_path):
+    mix = {"node pause n1": 1_000, "net isolate n2": 1}
+    result = simulate_scenario(Scenario("", "t", seconds=2, mix=mix), 1, tmp_path)
+    assert result.verdict == "pass", str(result)
+    assert result.coverage.faults["net isolate"] == 1
