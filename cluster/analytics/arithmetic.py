@@ -1,4 +1,4 @@
-"""Finds the arithmetic in the text of a query: each operator and each sum, with the places of its operands.
+"""Finds the arithmetic in the text of a query: each operator, sum and cast, with the places of its operands.
 
 This is no parser of SQL. It knows only what binds at least as tightly as `+`, with DataFusion's precedence, and
 passes over all else. sqlglot's parser keeps no places, and the SQL that it writes may mean something else.
@@ -15,6 +15,9 @@ from cluster.analytics.syntax import Item, tree_of
 
 NEGATION: Final = "negation"
 SUMS: Final = ("sum", "avg", "mean")
+CASTS: Final = ("cast", "try_cast")
+"""Only those to an exact number are found."""
+_EXACT: Final = re.compile(r"(tiny|small|big)?int(eger|[248])?|decimal|numeric|dec")
 _KEYWORDS: Final = frozenset(
     "select distinct from where and or not on by having qualify when then else between in like"  # noqa: SIM905
     " ilike as".split()
@@ -42,7 +45,7 @@ class Term:
     scope: int
     """Where its SELECT begins."""
     operator: str = ""
-    """A sign, `NEGATION` or one of `SUMS`. It is empty if the term is only an operand."""
+    """A sign, `NEGATION` or one of `SUMS` and `CASTS`. It is empty if the term is only an operand."""
     operands: tuple[Term, ...] = ()
     type: str = ""
     """Of a literal, by Arrow's name."""
@@ -137,8 +140,14 @@ class _Reader:
         first = self._peek()
         kind, value = self._primary()
         primary_end = self._at
-        while self._postfix():
-            pass
+        while True:
+            operand = Term(first.start, self._peek(-1).end, self._scope)
+            is_cast = self._peek().text == ":" and _EXACT.fullmatch(self._peek(2).text)
+            is_literal = self._at == primary_end and (bool(kind) or _is_literal([first]))
+            if not self._postfix():
+                break
+            if is_cast and not is_literal:
+                self._add("cast", first, operand)
         if self._at > primary_end:
             kind, value = "", None
         term = Term(first.start, self._peek(-1).end, self._scope, type=kind, value=value)
@@ -199,9 +208,16 @@ class _Reader:
             ends = (n for n, x in enumerate(arguments) if x.text == "by" and n > first + 1)
             last = next(ends, len(arguments) + 1) - 2  # ORDER BY may follow
             operand = Term(arguments[first].start, arguments[last].end, self._scope)
-            self._found.append(
-                Term(name.start, self._peek(-1).end, self._scope, function, (operand,))
-            )
+            self._add(function, name, operand)
+        elif name.text in CASTS:
+            at = next((n for n, x in enumerate(arguments[:-1]) if x.text == "as"), 0)
+            if at and _EXACT.fullmatch(arguments[at + 1].text) and not _is_literal(arguments[:at]):
+                self._add(
+                    name.text, name, Term(arguments[0].start, arguments[at - 1].end, self._scope)
+                )
+
+    def _add(self, function: str, first: Item, operand: Term) -> None:
+        self._found.append(Term(first.start, self._peek(-1).end, self._scope, function, (operand,)))
 
     def _postfix(self) -> bool:
         if self._peek().text == "[":
@@ -227,6 +243,12 @@ class _Reader:
 
     def _inside(self, group: Item) -> Term | None:
         return _Reader(group.items, self._scope, self._found).read()
+
+
+def _is_literal(items: Sequence[Item]) -> bool:
+    return all(
+        x.kind in ("string", "sign") or x.text == "null" or _FLOAT.fullmatch(x.text) for x in items
+    )
 
 
 def _value_of(sign: str, values: list[int | None]) -> int | None:

@@ -5,7 +5,7 @@ The engine has no setting for this, but it checks decimals and casts. So the tex
     a * b     ->  CAST(CAST(a AS DECIMAL(20, 0)) * CAST(b AS DECIMAL(20, 0)) AS BIGINT)
     sum(a)    ->  CAST(sum(CAST(a AS DECIMAL(20, 0))) AS BIGINT)
 
-Results keep their types, and their names too, because the engine leaves CAST out of a name.
+Results keep their types. Nearly all keep their names too, because the engine leaves CAST out of a name.
 
 That needs the type of each operand after coercion, which only the engine knows. A probe is planned, and never
 run, in which each operand is `CASE … THEN operand ELSE marker(7) END`. The marker has no type, so the engine
@@ -25,7 +25,7 @@ from typing import Final, NamedTuple
 import datafusion
 import pyarrow as pa
 
-from cluster.analytics.arithmetic import NEGATION, SUMS, Term, terms_in
+from cluster.analytics.arithmetic import CASTS, NEGATION, SUMS, Term, terms_in
 
 READING: Final = (
     datafusion.SQLOptions().with_allow_ddl(False).with_allow_dml(False).with_allow_statements(False)
@@ -112,7 +112,7 @@ def _types(
     query: str, operations: list[Term], context: datafusion.SessionContext
 ) -> dict[Term, str] | None:
     """Return the types of operations and operands, or None. Those that the plan does not need have ""."""
-    inferred = {x for x in operations if x.operator not in SUMS}
+    inferred = {x for x in operations if x.operator not in (*SUMS, *CASTS)}
     operands = [x for each in operations for x in each.operands]
     unknown = [x for x in operands if not x.type and x not in inferred]
     if (probed := _probe(query, unknown, context) if unknown else {}) is None:
@@ -198,8 +198,19 @@ def _checks(operations: list[Term], types: dict[Term, str], warnings: list[str])
                 yield _cast(term, _INTEGERS[types[term]])
         elif term.operator in SUMS:
             yield from _sum_checks(term, kinds[0], warnings)
+        elif term.operator in CASTS:
+            if _changes_values(term.operator, kinds[0]):
+                yield _Wrap(term, " greatest(", ") ")  # it hides the cast from the optimizer
         elif "Date32" in kinds:  # the engine would cut the number of days to 32 bits
             yield from (_cast(x, "INT") for x in term.operands if _may_exceed_int(x, types[x]))
+
+
+def _changes_values(cast: str, kind: str) -> bool:
+    """The optimizer drops a cast before a comparison, so `CAST(8.50 AS INT) = 8` would be false."""
+    decimal = _DECIMAL.fullmatch(kind)
+    if cast == "try_cast":
+        return kind in _INTEGERS or decimal is not None
+    return decimal is not None and decimal[3] != "0"
 
 
 def _may_exceed_int(term: Term, kind: str) -> bool:

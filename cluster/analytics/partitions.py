@@ -49,7 +49,8 @@ def with_typed_keys(
         column = columns[key]
         for null in sorted(values.intersection([_HIVE_NULL] if kind == pa.string() else _NULLS)):
             column = datafusion.functions.nullif(column, datafusion.lit(pa.scalar(null)))
-        columns[key] = column.cast(kind).alias(key)
+        # Every value fits. But a plain cast would also convert the engine's statistics, as text.
+        columns[key] = column.try_cast(kind).alias(key)
         if kind == pa.string() and (example := _misleading(filled)):
             warnings.append(
                 f'{name}: the key "{key}" is read as text, so values such as {example!r} also sort as'

@@ -1,13 +1,41 @@
-"""The columns of a query's result."""
+"""Starts a planned query, around the places where DataFusion 55 would give a wrong result."""
 
 from __future__ import annotations
 
+import contextlib
+import re
 from typing import Final
 
 import datafusion
 import pyarrow as pa
 
+from cluster.analytics import overflow
+
 _TEXTS: Final = (pa.string(), pa.large_string(), pa.string_view())
+_JOIN: Final = re.compile(r"^ *\w+ Join:", re.M)
+_EXTREME: Final = re.compile(r"^ *Aggregate: groupBy=\[\[\]\].*\b(?:min|max)\(", re.M)
+
+
+def started(
+    query: str, frame: datafusion.DataFrame, context: datafusion.SessionContext, warnings: list[str]
+) -> tuple[pa.Schema, datafusion.RecordBatchStream]:
+    """Return the columns and the rows of `frame`, which is `query` as planned, and add to `warnings`.
+
+    The engine takes `min` and `max` from the statistics of Parquet files. Those leave out NaN, and it even
+    casts them, so that 9 is the largest of '9' and '10' as numbers (apache/datafusion#25221). Only a join
+    needs statistics, to choose the side that it holds in memory.
+    """
+    declared = frame.schema()
+    if (text := overflow.checked(query, context, warnings)) != query:
+        frame = context.sql_with_options(text, overflow.READING)
+    optimized = frame.optimized_logical_plan()
+    schema, steps = _coerced(context, optimized, declared), optimized.display_indent()
+    if _JOIN.search(steps) and not _EXTREME.search(steps):
+        with contextlib.suppress(Exception):  # statistics that were cast may fail an assertion
+            return schema, frame.execute_stream()
+    context.sql("SET datafusion.execution.collect_statistics = false")
+    frame = context.create_dataframe_from_logical_plan(frame.logical_plan())
+    return schema, frame.execute_stream()
 
 
 def coerced_schema(
@@ -17,7 +45,13 @@ def coerced_schema(
 
     A frame's own schema precedes coercion: it gives a CASE or a UNION the type of its first branch.
     """
-    actual = context.create_dataframe_from_logical_plan(frame.optimized_logical_plan()).schema()
+    return _coerced(context, frame.optimized_logical_plan(), declared)
+
+
+def _coerced(
+    context: datafusion.SessionContext, optimized: datafusion.LogicalPlan, declared: pa.Schema
+) -> pa.Schema:
+    actual = context.create_dataframe_from_logical_plan(optimized).schema()
     fields = (
         (x if x.type in _TEXTS and y.type in _TEXTS else x.with_type(y.type)).with_nullable(
             x.nullable or y.nullable

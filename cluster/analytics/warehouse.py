@@ -45,7 +45,7 @@ from cluster.analytics.listing import (
     text_files,
 )
 from cluster.analytics.parquet_files import widened_table
-from cluster.analytics.results import coerced_schema
+from cluster.analytics.results import started
 from cluster.analytics.rows import UNREAD, Unread, schema_of, with_columns
 from cluster.analytics.s3 import explained, is_address, s3_table
 from cluster.analytics.segments import (
@@ -237,7 +237,7 @@ class Warehouse(Closing):
 
     @contextlib.contextmanager
     def execute(self, query: str) -> Iterator[tuple[pa.Schema, datafusion.RecordBatchStream]]:
-        """Yield the engine's own stream. The Flight port awaits it, so that it can cancel a query."""
+        """Yield the columns, and the engine's own stream, which a caller can await and cancel."""
         check_type("query", query, str, "a str")
         check_depth(query)
         logs = self._logs() if self._connection and not self._reads_only_files(query) else {}
@@ -252,10 +252,7 @@ class Warehouse(Closing):
             with _as_query_error(logs):
                 only = () if self._only_logs else None
                 frame = plan(query, context, self._files, self.warnings, only=only)
-                declared = frame.schema()
-                if (text := overflow.checked(query, context, self.warnings)) != query:
-                    frame = context.sql_with_options(text, overflow.READING)
-                schema, parts = coerced_schema(context, frame, declared), frame.execute_stream()
+                schema, parts = started(query, frame, context, self.warnings)
             if not schema.names:
                 raise QueryError("the query has no columns; begin it with SELECT")
             yield schema, parts

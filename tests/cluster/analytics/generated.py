@@ -160,6 +160,7 @@ class _Writer:
             lambda: f"{self.integer(depth)} {sign} {self.literal()}",
             lambda: f"{self.integer(depth)} {sign} {self.integer(0)}",
             lambda: f"{self.column('k_int')} BETWEEN 2 AND 10",
+            lambda: f"TRY_CAST({self.integer(0)} AS TINYINT) {sign} 1",
             lambda: f"{self.integer(0)} IN (0, 2, 3, 10)",
             lambda: f"{self.plain()} IS {self.rng.choice(['', 'NOT '])}NULL",
         )
@@ -186,7 +187,9 @@ class _Writer:
         return f"SELECT id, {self.value()} AS x, {self.plain()} AS y {self.source()}"
 
     def totals(self):
-        return f"SELECT count(*) AS n, {self.aggregate()} AS x {self.source()}"
+        key = self.column("k_int", "k_day", "i64")
+        total = self.one(self.aggregate, self.aggregate, lambda: f"max({key})")
+        return f"SELECT count(*) AS n, {total} AS x {self.source()}"
 
     def groups(self):
         key = self.one(self.plain, lambda: f"{self.integer(0)} + «1»")

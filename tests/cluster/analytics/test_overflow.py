@@ -25,6 +25,9 @@ ROWS = {
     "huge": pa.array([Decimal(10**38 - 1)] * 2, pa.decimal128(38, 0)),
     "narrow": pa.array([Decimal(10**9 - 1)] * 2, pa.decimal32(9, 0)),
     "span": pa.array([MAX, MAX], pa.duration("ns")),
+    "price": [Decimal("8.50"), Decimal("9.00")],
+    "code": ["9", "10"],
+    "odd": [1.0, float("nan")],
     "day": [date(2026, 1, 1), date(2026, 1, 3)],
 }
 
@@ -62,6 +65,12 @@ def test_a_result_beyond_its_type_is_an_error(path, expression):
         ("SELECT big - 1 + 1 FROM @", [MAX, MAX - 1]),
         ("SELECT sum(CAST(big AS DECIMAL(38, 0))) FROM @", [2 * MAX - 1]),
         ("SELECT sum(x) FROM (SELECT big x FROM @ UNION ALL SELECT low FROM @)", [-3]),
+        ("SELECT id FROM @ WHERE CAST(price AS INT) = 8 AND price::DECIMAL(3, 0) = 9", [1]),
+        ("SELECT id FROM @ WHERE TRY_CAST(big AS INT) > 0", []),
+        ("SELECT max(x) FROM (SELECT CAST(code AS INT) x FROM @)", [10]),
+        ("SELECT max(x) FROM (SELECT CAST(code AS INT) x FROM @), range(1)", [10]),
+        ("SELECT count(*) FROM @ a JOIN @ b USING (id) WHERE a.code BETWEEN 2 AND 10", [2]),
+        ("SELECT isnan(max(odd)) FROM @", [True]),
         ("SELECT sum(narrow) FROM @, range(3)", [6 * (10**9 - 1)]),
         ("SELECT avg(span) = max(span) FROM @", [True]),
         ("SELECT sum(CASE WHEN id = 1 THEN 0 ELSE f END) FROM @", [1.5]),
@@ -103,6 +112,13 @@ def test_the_check_changes_no_name_type_or_value(path, query):
         wanted.schema.types,
         [],
     )
+
+
+def test_a_join_holds_its_smaller_side_in_memory(path, tmp_path):
+    pq.write_table(pa.table({"n": range(1_000)}), large := tmp_path / "large.parquet")
+    table, _ = answer(path, f"EXPLAIN SELECT n FROM '{large}' JOIN @ ON id = n")
+    steps = table["plan"][-1].as_py()
+    assert steps.index("t.parquet") < steps.index("large.parquet")
 
 
 @pytest.mark.parametrize(
