@@ -151,6 +151,7 @@ class HostDisk:
             sync_latency_us=tuple(buckets[n] for n in range(max(buckets, default=-1) + 1)),
             fsyncs=seen.syncs, bytes_written=seen.written_bytes, fsync_p50_ns=p50_ns, fsync_p99_ns=p99_ns,
             unsynced_bytes=seen.unsynced_bytes, unsynced_names=seen.unsynced_names, doubt=seen.doubt,
+            outside=seen.outside,
         )  # fmt: skip
         if wal.segments:
             disk = replace(
@@ -163,5 +164,5 @@ class HostDisk:
             )
         if seen.oldest_ns:
             wal = replace(wal, stalled_ns=max(wal.stalled_ns, now - seen.oldest_ns))
-        is_shown = snapshot.server is not None or seen.operations or seen.doubt
+        is_shown = snapshot.server is not None or seen.operations or seen.doubt or seen.outside
         return replace(snapshot, wal=wal, strikes=strikes, disk=disk if is_shown else None)

@@ -12,6 +12,7 @@ from typing import Final
 
 from cluster.chaos.evidence import Evidence
 from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.faults.fault import DATA_OUTSIDE
 from cluster.view.events import Event
 from cluster.view.faults import FaultTruth, without_duration
 from node.exits import PROGRAM_ENDS, NodeExit
@@ -53,6 +54,7 @@ def without_accusations(
     refused = next((x for x in unexplained if x.exit_number == NodeExit.CALL_REFUSED), None)
     if refused is not None:
         yield Finding(POWER_CUTS, Verdict.UNKNOWN, refused.text)
+    yield from unreached(evidence)
     broken = next(_ended_by_damage(evidence), None)
     for one in findings:
         if one.verdict is Verdict.FAIL and doubted is not None:
@@ -65,6 +67,17 @@ def without_accusations(
             )
         else:
             yield one
+
+
+def unreached(evidence: Evidence) -> list[Finding]:
+    """Return why the power cuts prove nothing, if a node that lost its power keeps data outside its directory."""
+    cut = {one.node for fault in evidence.faults.values() for one in fault.own_files}
+    texts = [x.text for x in evidence.events if x.kind == DATA_OUTSIDE and x.node in cut]
+    if not texts:
+        return []
+    reason = f"they missed the data: {texts[0]}"
+    advice = evidence.scenario.kind.words.data_advice
+    return [Finding(POWER_CUTS, Verdict.UNKNOWN, reason, texts[1:], advice=advice)]
 
 
 def _ended_by_damage(evidence: Evidence) -> Iterator[FaultTruth]:
@@ -84,7 +97,8 @@ def _unknown(finding: Finding, why: str) -> Finding:
 def cut_warnings(evidence: Evidence) -> Iterator[str]:
     """Say where the power cuts could not reach the data of a node, so that a pass says little about its syncs."""
     cuts = [cut for fault in evidence.faults.values() for cut in fault.own_files]
-    if unused := {x.node for x in cuts} - {x.node for x in cuts if not x.is_unused}:
+    unused = {x.node for x in cuts} - {x.node for x in cuts if not x.is_unused}
+    if unused and not unreached(evidence):
         yield (
             f"warning: the power cuts of {evidence.names.join(sorted(unused))} could lose nothing, because nothing"
             f" was written to {evidence.scenario.kind.words.storage}; files in other places never lose power"

@@ -25,6 +25,8 @@ from wal.faults.draws import Stream
 
 BYPASSED: Final = "unknown: "
 """Begins the proof of a fault that traffic went around, or that is in doubt."""
+DATA_OUTSIDE: Final = "data outside"
+"""The kind of the event which says that a node keeps data where no power cut reaches it."""
 
 
 @dataclass(slots=True)

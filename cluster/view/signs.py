@@ -104,7 +104,8 @@ EVENTS: Final[Mapping[str, tuple[str, str]]] = {
     "frozen": ("‖", "frozen"), "thawed": ("▸", "text"), "forced": ("!", "bad"), "fault": ("!", "bad"),
     "fault bites": ("!", "bad"), "power cut": ("!", "bad"), "healed": ("✓", "text"), "hindered": ("!", "warn"),
     "removed": ("✖", "text"), "voter": ("•", "text"), "refused": ("•", "candidate"), "repaired": ("•", "warn"),
-    "bypass": ("!", "bad"), MARK: ("◆", "mark"), TUNED: ("◆", "mark"), AUDITED: ("•", "warn"),
+    "bypass": ("!", "bad"), "data outside": ("!", "warn"),
+    MARK: ("◆", "mark"), TUNED: ("◆", "mark"), AUDITED: ("•", "warn"),
 }  # fmt: skip
 """Sign and colour by `Event.kind`. An event that changes a node's state has the sign of the new state."""
 OBSTACLES: Final[Mapping[Obstacle, Standing]] = {

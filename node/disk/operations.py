@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 from node.disk import tree
 from node.disk.calls import O_APPEND, O_CREAT, O_DSYNC, O_PATH, O_TMPFILE, O_TRUNC
 from node.disk.journal import Notes
+from node.disk.outside import Outside
 from node.disk.panel import DoubtError
 from node.disk.records import NO_INODE, Inode, Kind, Operation, inode_of
 
@@ -75,9 +76,11 @@ class Call(NamedTuple):
 class Reader:
     """Reads calls for one watched directory."""
 
-    def __init__(self, root: str, notes: Notes, on_mapping: Callable[[str], None]) -> None:
+    def __init__(
+        self, root: str, notes: Notes, on_mapping: Callable[[str], None], *, outside: Outside
+    ) -> None:
         self._root, self._prefix, self._notes = root, root + "/", notes
-        self._on_mapping = on_mapping
+        self._on_mapping, self._outside = on_mapping, outside
         self._awaits_mprotect: bool | None = None
         """True while the only mappings are read-only ones that could become writable; None before any mapping."""
 
@@ -108,7 +111,7 @@ class Reader:
                 return self._open(thread, name, arguments)
             case "truncate":
                 path = _followed(thread, _place(thread, _CWD, arguments[0]))
-                return self._resize(path, self._file(path, path), "truncate", arguments[1])
+                return self._truncate(path, path, arguments[1])
             case "rename":
                 return self._rename(thread, (_CWD, arguments[0], _CWD, arguments[1], 0))
             case "renameat" | "renameat2":
@@ -131,7 +134,7 @@ class Reader:
         return path[len(self._prefix) :] or "." if self._is_inside(path) else path
 
     def _file(self, handle: str, path: str) -> tuple[str, os.stat_result] | None:
-        """Return the relative path and the status of a regular file, if it is ours."""
+        """Return the relative path and the status of a regular file that will change, if it is ours."""
         if path[0] != "/":  # a socket or a pipe
             return None
         status = os.stat(handle)
@@ -139,6 +142,7 @@ class Reader:
             return None
         if self._is_inside(path) or self._is_noted(inode_of(status)):
             return self._relative(path.removesuffix(_DELETED)), status
+        self._outside.written(path)
         return None
 
     def _is_noted(self, inode: Inode) -> bool:
@@ -149,10 +153,10 @@ class Reader:
     def _data(self, thread: int, name: str, arguments: Arguments) -> Call | None:
         descriptor = arguments[_WRITTEN[name]]
         handle = _handle(thread, descriptor)
+        if name == "ftruncate":
+            return self._truncate(handle, os.readlink(handle), arguments[1])
         if (file := self._file(handle, os.readlink(handle))) is None:
             return None
-        if name == "ftruncate":
-            return self._resize(handle, file, "truncate", arguments[1])
         (path, status), (position, flags) = file, _position_and_flags(thread, descriptor)
         length, mode = status.st_size, arguments[1]
         if name == "fallocate" and mode in (0, _KEEP_SIZE):
@@ -176,6 +180,11 @@ class Reader:
         operation.growth = max(0, offset + size - length)
         return Call(operation, handle, length, is_counted=name != "fallocate")
 
+    def _truncate(self, handle: str, path: str, size: int) -> Call | None:
+        if not size:
+            self._outside.emptied(path)
+        return self._resize(handle, self._file(handle, path), "truncate", size)
+
     def _resize(
         self, handle: str, file: tuple[str, os.stat_result] | None, kind: Kind, size: int
     ) -> Call | None:
@@ -188,8 +197,9 @@ class Reader:
 
     def _mmap(self, thread: int, descriptor: int, protection: int) -> None:
         if not self._is_inside(path := os.readlink(_handle(thread, descriptor))):
-            return
-        if protection & _PROT_WRITE:
+            if os.path.isfile(path):
+                self._outside.mapped(path, is_writable=bool(protection & _PROT_WRITE))
+        elif protection & _PROT_WRITE:
             self._count_mapping(path.removesuffix(_DELETED))
         elif (
             self._awaits_mprotect is None and _position_and_flags(thread, descriptor)[1] & os.O_RDWR
@@ -270,8 +280,8 @@ class Reader:
             nameless = Call(Operation("create", self._relative(path)), is_opaque=True)
             return nameless if self._is_inside(path) else None
         if os.path.lexists(path):
-            call = self._resize(path, self._file(path, path), "truncate", 0)
-            return call if flags & O_TRUNC and call and call.length else None
+            call = self._truncate(path, path, 0) if flags & O_TRUNC else None
+            return call if call and call.length else None
         if flags & O_CREAT and self._is_inside(path):
             return Call(Operation("create", self._relative(path)))
         return None
@@ -298,6 +308,8 @@ class Reader:
         paths = [_place(thread, *arguments[:2]), _place(thread, *arguments[2:4])]
         if any(self._prefix.startswith(path + "/") for path in paths):
             raise DoubtError("the program renames the watched directory itself")
+        if not self._is_inside(paths[1]) and os.path.isfile(paths[0]):
+            self._outside.written(paths[1])
         inode = tree.inode_at(paths[0])
         if not any(map(self._is_inside, paths)) or inode in (NO_INODE, tree.inode_at(paths[1])):
             return None

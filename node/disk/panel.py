@@ -56,6 +56,8 @@ class Figures(NamedTuple):
     """The first call of AIO or io_uring that got `ENOSYS`. A program that ends with an error may have needed it."""
     untested: tuple[str, ...] = ()
     """A sentence for each reason why changes count as stored without a sync, mappings included."""
+    outside: str = ""
+    """The first file outside the directory that an earlier life wrote and this one has read: data that no cut reaches."""
 
 
 class Word(IntEnum):
@@ -80,7 +82,8 @@ class Word(IntEnum):
 
 _REFUSED_AT: Final = 8 * (Word.RECENT + RECENT_SYNCS)
 _UNTESTED_AT: Final = {why: _REFUSED_AT + n * _TEXT_BYTES for n, why in enumerate(Untested, 1)}
-_DOUBT_AT: Final = max(_UNTESTED_AT.values()) + _TEXT_BYTES
+_OUTSIDE_AT: Final = max(_UNTESTED_AT.values()) + _TEXT_BYTES
+_DOUBT_AT: Final = _OUTSIDE_AT + _TEXT_BYTES
 
 
 class Panel:
@@ -119,6 +122,10 @@ class Panel:
         """Keep the first path for each reason."""
         self._keep_first(_UNTESTED_AT[why], path)
 
+    def note_outside(self, path: str) -> None:
+        """Keep the path of data outside the directory, unless there is one already."""
+        self._keep_first(_OUTSIDE_AT, path)
+
     def _text(self, at: int) -> str:
         if not self._bytes[at]:
             return ""
@@ -155,6 +162,5 @@ class Panel:
         recent = ring[at:] + ring[:at] if laps else ring[:at]
         paths = {why: self._text(at) for why, at in _UNTESTED_AT.items()}
         untested = tuple(why.value.format(path) for why, path in paths.items() if path)
-        return Figures._make(
-            [*counts, tuple(recent), self.doubt, self._text(_REFUSED_AT), untested]
-        )
+        texts = self.doubt, self._text(_REFUSED_AT), untested, self._text(_OUTSIDE_AT)
+        return Figures._make([*counts, tuple(recent), *texts])

@@ -29,6 +29,7 @@ from node.disk import channel, ptrace
 from node.disk.calls import ASYNCHRONOUS, FOREIGN, Mode, numbers
 from node.disk.journal import Journal, Notes, read_notes
 from node.disk.operations import Arguments, Call, Reader
+from node.disk.outside import Outside
 from node.disk.panel import DoubtError, Panel, Word
 from node.disk.recorder import Recorder
 from node.disk.records import SYNC_KINDS, Answer, Forget, Question, Seize, Topic
@@ -37,7 +38,7 @@ from node.disk.untested import Untested
 STOPS_AT_ONCE: Final = 64
 """After so many stops, the watcher looks for messages of its owner."""
 _MAIL: Final = signal.SIGUSR1
-"""The socket sends this. Its number is below SIGCHLD's, so a busy program cannot keep it waiting."""
+"""The socket and inotify send this. Its number is below SIGCHLD's, so a busy program cannot keep it waiting."""
 _WAKERS: Final = {signal.SIGCHLD, _MAIL}
 _F_SETSIG: Final = 10
 _STOP_SIGNALS: Final = (signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU)
@@ -58,6 +59,12 @@ class _Held:
     result: int = 0
 
 
+def _signal_mail(descriptor: int) -> None:
+    fcntl.fcntl(descriptor, fcntl.F_SETOWN, os.getpid())
+    fcntl.fcntl(descriptor, _F_SETSIG, _MAIL)
+    fcntl.fcntl(descriptor, fcntl.F_SETFL, os.O_ASYNC | os.O_NONBLOCK)
+
+
 class Tracer:
     """The state of the watcher's process."""
 
@@ -70,6 +77,7 @@ class Tracer:
         except DoubtError as error:  # the program can still run
             self._panel.cast_doubt(str(error))
             notes = Notes()
+        self._outside = Outside(side, self._panel.note_outside, _signal_mail)
         self._begin_journal(notes)
         self._number = max((note.operation.number for note in notes.all()), default=0)
         self._names = {number: name for name, number in numbers().items()}
@@ -86,15 +94,13 @@ class Tracer:
     def _begin_journal(self, notes: Notes) -> None:
         self._journal = Journal(self._side, notes)
         self._recorder = Recorder(self._root, self._journal, self._panel)
-        self._reader = Reader(str(self._root), notes, self._count_mapping)
+        self._reader = Reader(str(self._root), notes, self._count_mapping, outside=self._outside)
 
     def run(self) -> None:
         """Serve until the owner hangs up, and then end the program."""
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_BLOCK, _WAKERS)
-        fcntl.fcntl(self._owner, fcntl.F_SETOWN, os.getpid())
-        fcntl.fcntl(self._owner, _F_SETSIG, _MAIL)
-        fcntl.fcntl(self._owner, fcntl.F_SETFL, os.O_ASYNC | os.O_NONBLOCK)
+        _signal_mail(self._owner.fileno())
         has_mail = True
         while not has_mail or self._serve_owner():
             has_mail = self._serve_threads() or signal.sigwait(_WAKERS) == _MAIL
@@ -116,6 +122,7 @@ class Tracer:
 
     def _serve_owner(self) -> bool:
         """Exchange messages. Return False once the owner has hung up."""
+        self._outside.poll()
         try:
             with contextlib.suppress(ConnectionError):  # the owner has died
                 while chunk := self._owner.recv(1 << 16):
@@ -129,6 +136,7 @@ class Tracer:
                 elif isinstance(message, Forget):
                     self._journal.close()
                     self._begin_journal(Notes())
+                    self._begin_life()
                     self._send(channel.encode(message))
             self._send(b"")
             return True
@@ -146,9 +154,21 @@ class Tracer:
         except OSError as error:
             self._send(channel.encode(Seize(pid, error.errno or 0)))
             return
+        self._outside.ignore_output(pid)
+        if not self._threads:
+            self._begin_life()
         self._threads.add(pid)
         self._words[Word.IS_RUNNING] = 1
         self._send(channel.encode(Seize(pid)))
+
+    def _begin_life(self) -> None:
+        try:
+            self._outside.begin_life()
+        except OSError as error:
+            self._panel.cast_doubt(
+                f"the program has written files outside its directory, which cannot be followed ({error});"
+                " raise the limits in /proc/sys/fs/inotify"
+            )
 
     def _ask(self, held: _Held, asks: Topic, then: Callable[[_Held, Answer], None]) -> None:
         self._tickets += 1
@@ -243,6 +263,7 @@ class Tracer:
 
     def _enter(self, thread: int) -> None:
         arguments = ptrace.entry(thread)
+        self._outside.poll()  # a read comes before what the program does next
         if (name := self._names.get(arguments[6])) is None:
             raise DoubtError(
                 "the program makes system calls of another architecture, such as 32-bit x86"

@@ -22,3 +22,5 @@ class DiskSnapshot:
     """Creations, renames and removals that it would undo."""
     doubt: str = ""
     """Why a power cut could not be trusted; empty if it can."""
+    outside: str = ""
+    """A file with data outside the node's directory, which no power cut reaches; empty if none is known."""

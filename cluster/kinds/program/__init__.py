@@ -46,6 +46,7 @@ KIND: Final = NodeKind(
     ),
     words=Words(
         storage="$RAFTDECK_NODE_DIR or the service wal",
+        data_advice="Let the program keep its files in $RAFTDECK_NODE_DIR.",
         nodes="your own node (--bin)",
         no_log="a node reports its log in a status message",
         no_leader="no node has sent a status message, and the messages show no election, so raftdeck knows no leader (docs/reference/node-protocol.md)",

@@ -78,7 +78,7 @@ class GuestNode:
         self._wake_ns = self._timer_ns = FOREVER
         """The first is on the node's clock, and the second on the simulator's."""
         self._stderr = b""
-        self._is_at_sync = False
+        self._is_at_sync = self._has_cut_files = False
 
     @property
     def is_ready(self) -> bool:
@@ -118,11 +118,22 @@ class GuestNode:
             if self.files.has_any:
                 run.warn("files", OWN_FILES_SPARED)
         elif self.files.is_used:
+            self.look_for_outside_data()
+            self._has_cut_files = True
             lost, missed = self.files.cut(stream.bits() if is_torn else None, plan.own_files)
             if missed and not self.doubt:
                 self.doubt = f"a power cut did not reach all files of {self.name}: {missed}"
         if run.has_journal:
             run.outcome.journal.append(Note(self._heap.now, "power", (self.node,), lost=lost))
+
+    def look_for_outside_data(self) -> None:
+        """Doubt the power cuts so far if the node has read back a file that they could not reach."""
+        watcher = self.files.watcher
+        if self._has_cut_files and watcher and watcher.outside and not self.doubt:
+            self.doubt = (
+                f"{self.name} keeps data in {watcher.outside}, which no power cut reaches;"
+                " keep it in $RAFTDECK_NODE_DIR"
+            )
 
     def pause(self) -> None:
         """See `Victim`."""

@@ -56,6 +56,11 @@ class Watcher:
         """See `Figures`."""
         return self._disk.figures().refused_call
 
+    @property
+    def outside(self) -> str:
+        """See `Figures`."""
+        return self._disk.figures().outside
+
     def hold_syncs(self, *, is_on: bool) -> None:
         """Begin or cease to hold the program."""
         self._disk.hook = self._hold if is_on else None

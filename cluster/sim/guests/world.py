@@ -287,7 +287,8 @@ def run_guest(plan: GuestPlan, processes: Processes, *, journal: bool = False) -
         if not processes.has_missed_files:
             _conclude(run.outcome, world)
     finally:
-        for node in world.nodes:
+        for node, guest in world.nodes.items():
+            guest.look_for_outside_data()
             processes.end_run(node)
     if processes.has_missed_files:
         return run_guest(plan, processes, journal=journal)

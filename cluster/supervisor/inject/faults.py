@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, ClassVar, Final
 
 from cluster.faults.actions import ACTIONS_BY_NAME, Action
 from cluster.faults.client_rules import ClientRule, Tally
-from cluster.faults.fault import ActiveFault
+from cluster.faults.fault import DATA_OUTSIDE, ActiveFault
 from cluster.supervisor.members import Members
 from cluster.supervisor.operations import ActionRequest, Operation, Operations, together
 from cluster.system.exits import CommandError, OperationFailedError, UnfitEnvironmentError
@@ -125,6 +125,7 @@ class Faults:
         self._running: dict[int, tuple[Running, Operation]] = {}
         self._ended: deque[FaultTruth] = deque(maxlen=ENDED_MAX)
         self._number = 0
+        self._with_outside_data: set[int] = set()
         self._rules: list[Rule] = []
         self._injector: Injector = load_code(operations.spec.kind.code.injector)(operations)
         operations.faults = self.carry_out
@@ -190,8 +191,19 @@ class Faults:
     def step(self) -> None:
         """Run one step of every procedure."""
         self._injector.step()
+        self._tell_of_outside_data()
         for number in list(self._running):
             self._step(number)
+
+    def _tell_of_outside_data(self) -> None:
+        for snapshot in self.operations.observer.snapshots():
+            node, path = snapshot.node, snapshot.disk and snapshot.disk.outside
+            if path and node not in self._with_outside_data:
+                self._with_outside_data.add(node)
+                text = f"{self.operations.spec.names(node)} keeps data in {path}, outside its directory"
+                self.operations.events.add(
+                    DATA_OUTSIDE, text, cause="system", node=node, effect="power cuts miss it"
+                )
 
     def close(self) -> None:
         """Give up all procedures, because the cluster goes down."""

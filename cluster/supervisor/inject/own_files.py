@@ -59,8 +59,14 @@ def has_used_wal(node_dir: Path) -> bool:
 
 def _empty_journal(node_dir: Path) -> None:
     """Let all own files count as synced. The directory stays, and tells a later cut that they were watched."""
+    from node.disk.outside import LIST
+
+    outside = node_dir / JOURNAL / LIST  # the next life shows which of these files are data
+    paths = outside.read_bytes() if outside.exists() else b""
     forget_unsynced(node_dir)
     (node_dir / JOURNAL).mkdir(mode=0o700)
+    if paths:
+        outside.write_bytes(paths)
 
 
 def forget_earlier_run(node_dir: Path) -> str:

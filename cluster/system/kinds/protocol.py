@@ -60,6 +60,10 @@ class Words:
     no_leader: str = "raftdeck knows no leader, because no node reports a role"
     storage: str = "the directory `files` of the node"
     """Where a power cut reaches the data of a node with own files. Completes "nothing was written to ..."."""
+    data_advice: str = (
+        "Set the server's data directory in the recipe to {dir}, or to a path below it."
+    )
+    """What to do about data that is kept anywhere else."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from dataclasses import replace
 
 import pytest
@@ -83,6 +84,16 @@ def test_a_mapped_file_leaves_the_verdict_unknown():
         run = run_guest(PLAN, processes)
     assert run.failure is None
     assert "n0: set is mapped with mmap" in run.unknown
+
+
+@guard
+def test_data_in_the_temporary_directory_leaves_the_verdict_unknown():
+    with store("stores.py append sync place") as processes:
+        run, again = run_guest(PLAN, processes), run_guest(PLAN, processes)
+        assert not run_guest(replace(PLAN, faults=()), processes).unknown
+    assert run.failure is None
+    assert re.search(r"n0 keeps data in /.*/tmp/set, which no power cut reaches", run.unknown)
+    assert again.unknown == run.unknown
 
 
 @slow

@@ -45,7 +45,7 @@ NOT_METRICS = {
     ("group", "lost_reason"), ("peer", "state"), ("lane", "lane"), ("link", "node"),
     ("compression", "codec"), ("wal", "policy"), ("wal", "sync_delay_us"),
     ("wal", "first_entry"), ("wal", "last_entry"),
-    ("map", "engine"), ("disk", "doubt"), ("disk", "sync_latency_us"), ("group", "contents"),
+    ("map", "engine"), ("disk", "doubt"), ("disk", "outside"), ("disk", "sync_latency_us"), ("group", "contents"),
 }  # fmt: skip
 
 

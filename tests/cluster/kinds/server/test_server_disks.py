@@ -24,6 +24,7 @@ from node.disk.panel import Panel
 from node.disk.support import refusal
 from node.fault_fields import FILES, JOURNAL
 from tests.support.servers import ask, servers, toy_recipe
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
 needs_watcher = pytest.mark.skipif(bool(refusal()), reason=str(refusal()))
@@ -239,13 +240,14 @@ os.ftruncate(file, 1)
 memory = mmap.mmap(file, 1)
 """
 ELSEWHERE = "import os; os.environ['RAFTDECK_NODE_DIR'] = os.path.dirname(__file__)"
+NOWHERE = "import os, tempfile; os.environ['RAFTDECK_NODE_DIR'] = tempfile.mkdtemp(dir=os.path.dirname(__file__))"
 
 
 @needs_watcher
 @pytest.mark.parametrize(
     ("prelude", "warning"),
-    [(MAPS, "did not reach all data of n0: .*mapped"), (ELSEWHERE, r"to \$RAFTDECK_NODE_DIR or")],
-    ids=["mapped", "elsewhere"],
+    [(MAPS, "did not reach all data of n0: .*mapped"), (NOWHERE, r"to \$RAFTDECK_NODE_DIR or")],
+    ids=["mapped", "nowhere"],
 )
 def test_a_pass_warns_of_data_that_the_cuts_could_not_reach(home, prelude, warning):
     deck = Deck(home)
@@ -254,6 +256,27 @@ def test_a_pass_warns_of_data_that_the_cuts_could_not_reach(home, prelude, warni
     (result,) = deck.results
     assert result.verdict is Verdict.PASS
     assert re.search(f"warning: the power cuts .*{warning}", str(result))
+
+
+@needs_watcher
+def test_a_program_with_its_data_elsewhere_is_inconclusive_and_the_file_is_named(home):
+    (home / "cut.toml").write_text(CUT)
+    with pytest.raises(VerdictError) as raised:
+        Deck(home).play(home / "cut.toml", bin=node_after(home, ELSEWHERE))
+    said = str(raised.value)
+    assert said.startswith("unknown")
+    assert f"n0 keeps data in {home}/journal" in said
+    assert "keep its files in $RAFTDECK_NODE_DIR" in said
+
+
+@needs_watcher
+def test_data_elsewhere_does_not_matter_without_a_power_cut(home):
+    deck, prelude = Deck(home), f"{ELSEWHERE}; print(1, file=open({str(home / 'journal')!r}, 'a'))"
+    with deck.cluster(1, bin=node_after(home, prelude)) as cluster:
+        cluster.node.kill("all")
+        cluster.node.start("all")
+        wait_until(lambda: any(event.kind == "data outside" for event in cluster.events()))
+    assert deck.results[0].verdict is Verdict.PASS
 
 
 def needs_aio(condition="True"):

@@ -8,6 +8,9 @@ import sys
 
 DESIGN, *WITHOUT = sys.argv[1:]
 os.chdir(os.environ["RAFTDECK_NODE_DIR"])
+if "place" in WITHOUT:
+    open("diary", "a").close()
+    os.chdir(os.environ["TMPDIR"])
 
 
 def sync(file):

@@ -1,0 +1,118 @@
+"""Finds data that a program keeps outside the watched directory, where no cut reaches it.
+
+Theory of operation. Programs also write logs and temporary files elsewhere, and neither a name nor a mode tells a log
+from a write-ahead log. What does is their use: a file is data if one life of the program writes it, and a later life
+reads it. So the watcher lists the outside files that get written, and asks inotify about them in the next life. It
+does not stop the program for reads, which would be far too slow. Pid files, locks and caches are read back too, and
+are known by their names.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import errno
+import os
+import re
+import struct
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from wal.common.system import libc
+
+LIST: Final = "outside"
+"""The file in the side directory that has the paths, each ended by a zero byte."""
+PATHS_MAX: Final = 512
+"""Beyond this the older half is forgotten. With 25 nodes, that is well below the usual limit of inotify's watches."""
+_NO_DATA: Final = re.compile(
+    r"""^/(proc|sys)/ | ^/dev/shm/[^/]+$ | \ \(deleted\)$
+    | /(__pycache__|\.cache|node-compile-cache|hsperfdata_[^/]+)/
+    | [./](pid|lock|lck|LOCK)$ | \.(pyc|so|jar|jsa|class)$""",
+    re.VERBOSE,
+)
+_IN_ACCESS: Final = 1
+_IN_ONESHOT: Final = 0x8000_0000
+_EVENT: Final = struct.Struct("iIII")
+
+
+class Outside:
+    """The watcher's knowledge of outside files. Every method raises OSError if it cannot follow them."""
+
+    def __init__(
+        self, side: Path, on_data: Callable[[str], None], on_open: Callable[[int], None]
+    ) -> None:
+        """`on_data` gets the path of each file that is data, and `on_open` a descriptor that calls for `poll`."""
+        self._list, self._on_data, self._on_open = side / LIST, on_data, on_open
+        self._written: dict[str, None] = {}
+        with contextlib.suppress(FileNotFoundError):  # the first life
+            paths = self._list.read_bytes().split(b"\0")[:-1]
+            self._written = dict.fromkeys(map(os.fsdecode, paths))
+        self._outputs: set[str] = set()
+        self._earlier: dict[str, int] = {}
+        """The files of earlier lives, with the numbers of their watches."""
+        self._inotify = -1
+
+    def ignore_output(self, pid: int) -> None:
+        """Leave out the stdout and stderr that a new process has inherited. raftdeck itself reads those."""
+        for descriptor in (1, 2):
+            with contextlib.suppress(OSError):  # it is closed, or the process has ended
+                self._outputs.add(os.readlink(f"/proc/{pid}/fd/{descriptor}"))
+
+    def begin_life(self) -> None:
+        """From now on, a read of what has been written so far shows data."""
+        self.poll()
+        for path in self._written:
+            if self._inotify < 0:
+                self._inotify = _call("inotify_init1", os.O_NONBLOCK | os.O_CLOEXEC)
+                self._on_open(self._inotify)
+            try:
+                mask = ctypes.c_uint32(_IN_ACCESS | _IN_ONESHOT)
+                watch = _call("inotify_add_watch", self._inotify, os.fsencode(path), mask)
+            except OSError as error:
+                if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.EACCES):
+                    raise
+            else:
+                self._earlier[path] = watch
+
+    def poll(self) -> None:
+        """Report the files of earlier lives that have been read."""
+        with contextlib.suppress(BlockingIOError):  # there is no further event
+            while self._earlier:
+                events = _EVENT.iter_unpack(os.read(self._inotify, 256 * _EVENT.size))
+                read = {watch for watch, mask, _, _ in events if mask & _IN_ACCESS}
+                for path in [path for path, watch in self._earlier.items() if watch in read]:
+                    del self._earlier[path]
+                    self._on_data(path)
+
+    def written(self, path: str) -> None:
+        """Note a regular file that is about to change."""
+        if path in self._written or path in self._outputs or _NO_DATA.search(path):
+            return
+        self._written[path] = None
+        if len(self._written) > PATHS_MAX:
+            self._written = dict.fromkeys(list(self._written)[PATHS_MAX // 2 :])
+            self._list.write_bytes(b"".join(os.fsencode(x) + b"\0" for x in self._written))
+        else:
+            with self._list.open("ab") as file:
+                file.write(os.fsencode(path) + b"\0")
+
+    def emptied(self, path: str) -> None:
+        """Note a file that is about to lose all that earlier lives wrote."""
+        self._earlier.pop(path, None)
+
+    def mapped(self, path: str, *, is_writable: bool) -> None:
+        """Note a shared mapping of a regular file. inotify sees no access to it."""
+        if self._earlier.pop(path, None) is not None:
+            self._on_data(path)
+        if is_writable:
+            self.written(path)
+
+
+def _call(name: str, *arguments: object) -> int:
+    function = libc.find(name)
+    assert function is not None, f"Linux has {name}"
+    if (result := int(function(*arguments))) < 0:
+        number = ctypes.get_errno()
+        raise OSError(number, f"{name}: {os.strerror(number)}")
+    return result
