@@ -20,6 +20,7 @@ OTHERS = {
     "badger": "the engine badger, also in the tests that CI runs with the other engines; the first build downloads Go modules",
     "server-scenarios": "scenarios and classic mistakes on real servers",
     "findings": "the published findings, on the servers on PATH and with the libraries of the python3 there",
+    "verdicts": "five runs each of wrong and right servers, small stand-ins and those of the findings",
     "simulator": "large campaigns, planted bugs, crash points, models of Raft and of the log",
     "scenarios": "every story, scenario and engine; a fault at each step of a transaction or the archiver; wrong guests, 20 seeds of each stage",
     "dashboard": "refusals of commands, recordings, the screen on terminals and in a browser, the exporter",

@@ -48,10 +48,10 @@ STAND_INS = [
     stand_in("log reads-before-replay", "lin-kv", "kill", "empty reads for a second after a start", "RedisLabs/redisraft/issues/18"),
     stand_in("log no-replay", "unique-ids", "kill", "ids begin anew after a restart", "alibaba/GraphScope/issues/3702"),
     stand_in("log stuck-cursor", "bag.py", "kill", "after a restart, a queue delivers one item for ever", "apache/pulsar/issues/21224"),
-    stand_in("log cas-refuses", "lin-kv", "kill", "every compare-and-set reports a mismatch"),
     stand_in("log no-sync", "g-set", "powercut", "the log is never synced"),
     stand_in("log no-flush", "g-set", "powercut", "fsync without a flush of the buffer", "eclipse-mosquitto/mosquitto/pull/196"),
     stand_in("snapshot no-directory-sync", "g-set", "powercut", "no sync of the directory after a rename", "ArcadeData/arcadedb/issues/7465"),
+    stand_in("log cas-refuses", "lin-kv", "kill", "every compare-and-set reports a mismatch, which `lin-kv` allows", truth=UNTESTABLE),
     stand_in("log cas-raises", "lin-kv", "kill", "every compare-and-set ends with an error", truth=UNTESTABLE),
     stand_in("log data-outside", "g-set", "powercut", "never syncs, and keeps its data outside the node's directory", truth=UNTESTABLE),
     stand_in("log", "bag.py", "kill,powercut", "a queue on one node with a synced log"),
@@ -62,7 +62,7 @@ STAND_INS = [
     stand_in("gossip", "g-set", "partition,kill", "a set without a leader, which converges"),
 ]
 
-_ZOOKEEPER = "--server zookeeper.toml --client zookeeper_client.py -w lin-kv --nemesis partition"
+_ZOOKEEPER = "--server ../zookeeper.toml --client zookeeper_client.py -w lin-kv --nemesis partition"
 _ETCD = "--server etcd --client etcd_client.py -w lin-kv --nemesis partition"
 _MONGO = "cut-off-leader.toml --server mongo.toml --client mongo_client.py --client-option w="
 _NATS = "power-cut.toml --server nats.toml --client nats_client.py"

@@ -72,6 +72,14 @@ def fingerprint(checkout):
     return digest.hexdigest()[:8]
 
 
+def copy_examples(home):
+    """Return a copy of the findings' directory, with ZooKeeper's recipe and jars above it."""
+    shutil.copy(EXAMPLES.parent / "zookeeper.toml", home)
+    if zookeeper := os.environ.get("ZOOKEEPER_HOME"):
+        (home / "lib").symlink_to(Path(zookeeper, "lib").resolve())
+    return shutil.copytree(EXAMPLES, home / "findings")
+
+
 def play(row, seed, out, *, checkout=ROOT, options=()):
     """Run one row with one seed, and return the verdict. `out` gets the output and the run's directory."""
     shutil.rmtree(out, ignore_errors=True)
@@ -80,10 +88,7 @@ def play(row, seed, out, *, checkout=ROOT, options=()):
     if row.system:
         command += ["--client-python", shutil.which("python3")]
     with tempfile.TemporaryDirectory(prefix="rd") as home, (out / "output.txt").open("w") as output:
-        work = shutil.copytree(EXAMPLES if row.system else STAND_INS, Path(home, "work"))
-        if row.system == "ZooKeeper":
-            shutil.copy(EXAMPLES.parent / "zookeeper.toml", work)
-            (work / "lib").symlink_to(Path(os.environ["ZOOKEEPER_HOME"], "lib"))
+        work = copy_examples(Path(home)) if row.system else STAND_INS
         own = dict.fromkeys(("XDG_RUNTIME_DIR", "XDG_STATE_HOME", "TMPDIR"), home)
         with subprocess.Popen(
             [*command, *shlex.split(row.words)],

@@ -1,6 +1,5 @@
-"""Each row of the table in docs/how-to/findings.md, with the servers and libraries that are installed."""
+"""Each row of the tables in docs/how-to/findings.md, with the servers and libraries that are installed."""
 
-import os
 import re
 import shlex
 import shutil
@@ -11,44 +10,31 @@ from pathlib import Path
 import pytest
 
 from cluster.chaos.scenario import load
+from tests.planted import verdict_rows, verdicts
+from tests.planted.verdict_rows import RIGHT, UNTESTABLE, WRONG
+from tests.planted.verdicts import EXAMPLES, NEEDS, copy_examples, missing
 from tests.support.paths import ROOT
 
-EXAMPLES = ROOT / "docs/examples/findings"
 PAGE = (ROOT / "docs/how-to/findings.md").read_text("utf-8")
 ROWS = re.findall(r"^\| (\w+) \| [\d.]+ \| `(.*?)` \| (pass|fail)(?:: `(.*?)`)?", PAGE, re.M)
-NEEDS = {
-    "MongoDB": ("mongod", "pymongo"),
-    "Valkey": ("valkey-server", "valkey"),
-    "NATS": ("nats-server", "nats"),
-    "etcd": ("etcd", "etcd3gw"),
-    "Kafka": ("java", "kafka"),
-    "PostgreSQL": ("postgres", "psycopg"),
-}
 
 
 def test_the_table_uses_every_example_and_each_client_is_short():
     named = {x for _, command, *_ in ROWS for x in command.split() if x.endswith((".py", ".toml"))}
-    assert named == {path.name for path in EXAMPLES.iterdir() if path.is_file()}
+    assert named - {"../zookeeper.toml"} == {
+        path.name for path in EXAMPLES.iterdir() if path.is_file()
+    }
     assert {system for system, _, verdict, _ in ROWS if verdict == "fail"} == NEEDS.keys()
     assert all(len(x.read_text("utf-8").splitlines()) <= 31 for x in EXAMPLES.glob("*.py"))
     assert all(load(str(x)).step for x in EXAMPLES.glob("*cut*.toml"))
 
 
-def python_for(system, request):
-    """Return the python3 on PATH. Skip unless it has the library, and the server can run."""
-    program, library = NEEDS[system]
+def require(system, request):
+    """Skip unless a real server can run."""
     if system in ("etcd", "Kafka"):
         request.getfixturevalue(f"pinned_{system.lower()}")
-    if system == "PostgreSQL" and os.geteuid() == 0:
-        pytest.skip("PostgreSQL refuses to run as root")
-    if not shutil.which(program):
-        pytest.skip(f"not installed: {program}")
-    python = shutil.which("python3")
-    if subprocess.run(
-        [python, "-c", f"import {library}"], capture_output=True, check=False
-    ).returncode:
-        pytest.skip(f"not installed: {library} for {python}")
-    return python
+    if why := missing(system):
+        pytest.skip(f"not installed: {why}")
 
 
 @pytest.mark.process
@@ -56,11 +42,12 @@ def python_for(system, request):
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: f"{row[0]}-{row[2]}")
 def test_a_command_of_the_table_has_its_result(row, home, request):
     system, command, verdict, anomaly = row
-    python = python_for(system, request)
+    require(system, request)
+    python = shutil.which("python3")
     program, *words = shlex.split(command)
     done = subprocess.run(
         [Path(sys.executable).with_name(program), *words, "--client-python", python],
-        cwd=shutil.copytree(EXAMPLES, home / "findings"),
+        cwd=copy_examples(home),
         capture_output=True,
         text=True,
         check=False,
@@ -68,3 +55,55 @@ def test_a_command_of_the_table_has_its_result(row, home, request):
     said = done.stdout + done.stderr
     assert done.returncode == (verdict == "fail"), said
     assert not anomaly or re.search(rf": fail: .*{anomaly}", said), said
+
+
+@pytest.mark.process
+@pytest.mark.long("verdicts")
+@pytest.mark.timeout(2 * (verdicts.RUN_S_MAX + 60))
+@pytest.mark.parametrize("name", verdict_rows.ROWS)
+def test_a_wrong_server_fails_and_a_right_one_passes(name, request):
+    if system := verdict_rows.ROWS[name].system:
+        require(system, request)
+    assert verdicts.main([name, "--jobs", "3"]) == 0
+
+
+def test_enough_servers_are_measured_and_half_of_the_planted_mistakes_have_a_report():
+    truths = [row.truth for row in verdict_rows.STAND_INS]
+    assert truths.count(WRONG) >= 12
+    assert truths.count(RIGHT) >= 6
+    assert 2 * sum(bool(row.report) for row in verdict_rows.STAND_INS) >= truths.count(WRONG)
+    assert {row.system for row in verdict_rows.REAL} == NEEDS.keys()
+    assert len(verdicts.TABLE.findall(PAGE)) == 1
+
+
+@pytest.mark.parametrize(
+    ("truth", "runs", "is_met"),
+    [
+        (WRONG, "fail fail fail fail unknown", True),
+        (WRONG, "fail fail fail unknown unknown", False),
+        (WRONG, "fail fail fail fail pass", False),
+        (WRONG, "fail fail fail fail endless", False),
+        (RIGHT, "pass pass pass pass pass", True),
+        (RIGHT, "pass pass pass pass unknown", False),
+        (RIGHT, "", False),
+        (UNTESTABLE, "unknown fail", True),
+        (UNTESTABLE, "unknown pass", False),
+        (UNTESTABLE, "unknown error", False),
+    ],
+)
+def test_a_row_meets_its_target_only_with_enough_right_verdicts(truth, runs, is_met):
+    assert verdicts.meets_target(truth, runs.split()) is is_met
+
+
+def test_a_server_that_is_not_installed_is_named_and_not_counted(tmp_path, monkeypatch, capsys):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert verdicts.main(["mongodb-*", "--out", str(tmp_path)]) == 3
+    assert capsys.readouterr().out.count("0 | 0 | 0 | **not run**: mongod is not on PATH") == 2
+
+
+def test_a_stopped_measurement_continues_with_its_kept_results(tmp_path, capsys):
+    run = tmp_path / verdicts.fingerprint(ROOT) / "no-sync-1"
+    run.mkdir(parents=True)
+    (run / "verdict.txt").write_text("pass")
+    assert verdicts.main(["no-sync", "--seeds", "1", "--out", str(tmp_path)]) == 1
+    assert "| wrong | 0 | 0 | 1 | **missed** |" in capsys.readouterr().out
