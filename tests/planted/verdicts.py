@@ -15,7 +15,6 @@ import os
 import re
 import shlex
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
@@ -105,7 +104,7 @@ def play(row, seed, out, *, checkout=ROOT, options=()):
 
 
 def stop(process):
-    process.send_signal(signal.SIGINT)
+    process.terminate()
     try:
         process.wait(60)
     except subprocess.TimeoutExpired:
