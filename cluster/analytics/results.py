@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import re
+import threading
+from collections.abc import Iterator
 from typing import Final
 
 import datafusion
 import pyarrow as pa
 
 from cluster.analytics import overflow
+from cluster.dlog.errors import QueryError
 
+_STOP_POLL_S: Final = 0.1
 _TEXTS: Final = (pa.string(), pa.large_string(), pa.string_view())
 _JOIN: Final = re.compile(r"^ *\w+ Join:", re.M)
 _EXTREME: Final = re.compile(r"^ *Aggregate: groupBy=\[\[\]\].*\b(?:min|max)\(", re.M)
@@ -36,6 +41,25 @@ def started(
     context.sql("SET datafusion.execution.collect_statistics = false")
     frame = context.create_dataframe_from_logical_plan(frame.logical_plan())
     return schema, frame.execute_stream()
+
+
+def until_stopped(
+    parts: datafusion.RecordBatchStream, stop: threading.Event
+) -> Iterator[datafusion.RecordBatch]:
+    """Yield the parts, and raise `QueryError` once `stop` is set. Only an awaited stream can be cancelled."""
+
+    async def next_part() -> datafusion.RecordBatch | None:
+        task = asyncio.ensure_future(anext(parts, None))
+        while not (task.done() or stop.is_set()):
+            await asyncio.wait([task], timeout=_STOP_POLL_S)
+        if stop.is_set():
+            task.cancel()
+            raise QueryError("the query was stopped")
+        return task.result()
+
+    with asyncio.Runner() as runner:
+        while (part := runner.run(next_part())) is not None:
+            yield part
 
 
 def coerced_schema(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final, Literal, NamedTuple
 
-from sqlglot import Dialect, Token, TokenType
+from sqlglot import Dialect, Token, TokenError, TokenType
 from sqlglot.dialects.postgres import Postgres
 
 from cluster.dlog.errors import QueryError
@@ -65,6 +65,23 @@ def without_odd_comments(query: str) -> str:
 
 def _blank(gap: str) -> str:
     return re.sub(r"[^\n]", " ", gap) if re.search(r"/\*!|\r(?!\n)", gap) else gap
+
+
+def statements_in(script: str) -> tuple[list[str], str]:
+    """Return the statements that end with a semicolon, and the rest, or "" if that has only comments."""
+    try:
+        tokens = tokens_of(script)
+    except TokenError:
+        return [], script  # a later line may end the quote
+    statements, start, is_blank = [], 0, True
+    for token in tokens:
+        if token.token_type is not TokenType.SEMICOLON:
+            is_blank = False
+            continue
+        if not is_blank:
+            statements.append(script[start : token.start].strip())
+        start, is_blank = token.end + 1, True
+    return statements, "" if is_blank else script[start:]
 
 
 def tree_of(query: str) -> tuple[Item, ...]:

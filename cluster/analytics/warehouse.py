@@ -10,6 +10,7 @@ import contextlib
 import os
 import re
 import tempfile
+import threading
 from collections.abc import Callable, Container, Iterator, Sequence
 from datetime import datetime
 from functools import partial
@@ -45,7 +46,7 @@ from cluster.analytics.listing import (
     text_files,
 )
 from cluster.analytics.parquet_files import widened_table
-from cluster.analytics.results import started
+from cluster.analytics.results import started, until_stopped
 from cluster.analytics.rows import UNREAD, Unread, schema_of, with_columns
 from cluster.analytics.s3 import explained, is_address, s3_table
 from cluster.analytics.segments import (
@@ -224,13 +225,18 @@ class Warehouse(Closing):
             return batches.read_all()
 
     @contextlib.contextmanager
-    def stream(self, query: str) -> Iterator[pa.RecordBatchReader]:
-        """Yield the result of a query in parts. A query can read files, but it cannot write any."""
+    def stream(
+        self, query: str, *, stop: threading.Event | None = None
+    ) -> Iterator[pa.RecordBatchReader]:
+        """Yield the result of a query in parts. A query can read files, but it cannot write any.
+
+        Another thread can end the query by setting `stop`. The reader then raises `QueryError`.
+        """
         with self.execute(query) as (schema, parts):
 
             def batches() -> Iterator[pa.RecordBatch]:
                 with _as_query_error(()):
-                    for part in parts:
+                    for part in parts if stop is None else until_stopped(parts, stop):
                         yield part.to_pyarrow().rename_columns(schema.names).cast(schema)
 
             yield pa.RecordBatchReader.from_batches(schema, batches())
@@ -448,7 +454,10 @@ def _as_query_error(logs: Sequence[str] | dict[str, LogSpec]) -> Iterator[None]:
         yield
     except QueryError:
         raise
-    except Exception as error:  # DataFusion raises plain exceptions
+    except BaseException as error:
+        # DataFusion raises plain exceptions. Its panic is none, and no module exports that class.
+        if not isinstance(error, Exception) and type(error).__name__ != "PanicException":
+            raise
         text = str(error).removeprefix("DataFusion error: ").replace("datafusion.public.", "")
         text = overflow.explained(explained(text))
         if "table" in text and "not found" in text:

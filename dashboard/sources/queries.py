@@ -35,13 +35,20 @@ class Queries:
         self._thread: threading.Thread | None = None
         self._newest: Answer | None = None
         self._due = 0.0
+        self._running, self._stop = "", threading.Event()
 
     def answer(self, query: str) -> Answer | None:
-        """Return the newest answer at once. Start the query if it is new, or due again."""
+        """Return the newest answer at once. Start the query if it is new, or due again.
+
+        A new query stops the one that runs.
+        """
+        if query != self._running:
+            self._stop.set()
         is_new = self._newest is None or self._newest.query != query
         if (is_new or time.monotonic() >= self._due) and not (
             self._thread and self._thread.is_alive()
         ):
+            self._running, self._stop = query, threading.Event()
             self._thread = threading.Thread(
                 target=self._run, args=(query,), name="sql", daemon=True
             )
@@ -49,7 +56,8 @@ class Queries:
         return self._newest
 
     def close(self) -> None:
-        """Disconnect. A query that still runs is left alone."""
+        """Stop the query, and disconnect unless it still waits for a node."""
+        self._stop.set()
         if self._thread is not None:
             self._thread.join(0.2)
         if self._warehouse is not None and not (self._thread and self._thread.is_alive()):
@@ -58,7 +66,7 @@ class Queries:
     def _run(self, query: str) -> None:
         try:
             warehouse, began = self._connected(query), time.monotonic()
-            columns, rows = first_rows(warehouse, query, ROWS_MAX)
+            columns, rows = first_rows(warehouse, query, ROWS_MAX, self._stop)
             self._newest = Answer(
                 query,
                 columns,
@@ -69,6 +77,8 @@ class Queries:
         except UnknownTableError as error:
             self._newest = Answer(query, problem=str(error), logs=error.logs)
         except (ClientError, CommandError, OSError) as error:
+            if self._stop.is_set():
+                return
             self._newest = Answer(query, problem=str(error))
         self._due = time.monotonic() + EVERY_S
 
@@ -93,11 +103,11 @@ class Queries:
 
 
 def first_rows(
-    warehouse: Warehouse, query: str, count: int
+    warehouse: Warehouse, query: str, count: int, stop: threading.Event | None = None
 ) -> tuple[list[str], list[tuple[object, ...]]]:
     """Return the columns of a result, and its rows: one more than `count` if it has more."""
     rows: list[tuple[object, ...]] = []
-    with warehouse.stream(query) as batches:
+    with warehouse.stream(query, stop=stop) as batches:
         for batch in batches:
             rows += zip(
                 *(values_of(x) for x in batch[: count + 1 - len(rows)].columns), strict=True

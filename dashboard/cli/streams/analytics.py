@@ -213,6 +213,8 @@ def _answer(
 
 def _prompt(warehouse: Warehouse, form: str) -> None:
     """At a terminal, an error or Ctrl-C ends only the query. In a script, the first error ends all."""
+    from cluster.analytics.syntax import statements_in
+
     is_person, lines = sys.stdin.isatty(), list[str]()
     script = _script()
     if is_person:
@@ -223,17 +225,25 @@ def _prompt(warehouse: Warehouse, form: str) -> None:
     while True:
         try:
             lines.append(input("   > " if lines else "sql> ") if is_person else next(script))
-            text = re.sub(r";\s*--[^'\n]*\Z", ";", "\n".join(lines).strip())
+            text = "\n".join(lines).strip()
             text = "\\d" if text.lower().rstrip(";") in ("help", "show tables") else text
             if text in ("\\q", "exit", "quit"):
                 return
-            if not text or text.startswith("\\") or text.endswith(";"):
-                lines, began = [], time.monotonic()
+            if text.startswith("\\"):
+                lines = []
                 _command(warehouse, text, form)
-                if is_person and text.endswith(";"):
-                    note(f"({time.monotonic() - began:.2f} s)")
+            elif ";" in lines[-1] or len(lines) == 1:
+                statements, rest = statements_in("\n".join(lines))
+                lines = [rest] if rest else []
+                for statement in statements:
+                    began = time.monotonic()
+                    _command(warehouse, statement, form)
+                    if is_person:
+                        note(f"({time.monotonic() - began:.2f} s)")
         except (EOFError, StopIteration):
-            _command(warehouse, "\n".join(lines).strip(), form)
+            statements, rest = statements_in("\n".join(lines))
+            for statement in (*statements, rest.strip()):
+                _command(warehouse, statement, form)
             return
         except (ClientError, KeyboardInterrupt) as error:
             if not is_person:

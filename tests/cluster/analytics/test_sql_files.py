@@ -450,7 +450,7 @@ def test_quoted_text_is_read_exactly_and_other_text_is_trimmed(read):
 
 def written(form, table, *, is_terminal=False):
     class Result:
-        stream = staticmethod(lambda _: contextlib.nullcontext(table.to_reader()))
+        stream = staticmethod(lambda _, stop=None: contextlib.nullcontext(table.to_reader()))
 
     class File(io.BytesIO):
         isatty = staticmethod(lambda: is_terminal)

@@ -1,0 +1,60 @@
+"""Scripts of several queries, and a query that is stopped."""
+
+from __future__ import annotations
+
+import subprocess
+import threading
+from contextlib import closing
+
+import psutil
+import pytest
+
+from cluster.analytics.syntax import statements_in
+from cluster.analytics.warehouse import Warehouse
+from cluster.dlog.errors import QueryError
+from dashboard.sources.queries import Queries
+from tests.support.commands import RAFTDECK
+from tests.support.waiting import until
+
+ENDLESS = "SELECT max(value % 7) FROM range(1000000000000000)"
+
+
+@pytest.mark.parametrize(
+    ("script", "statements", "rest"),
+    [
+        ("a; b;; c", ["a", "b"], " c"),
+        ("a -- b;", [], "a -- b;"),
+        ("a; -- that's all", ["a"], ""),
+        ("a ';\n", [], "a ';\n"),
+        ("/* a; */", [], ""),
+    ],
+)
+def test_only_a_semicolon_outside_comments_and_quotes_ends_a_statement(script, statements, rest):
+    assert statements_in(script) == (statements, rest)
+
+
+@pytest.mark.process
+@pytest.mark.long("extended")
+def test_a_script_from_windows_runs_each_of_its_queries_whole(home):
+    script = "SELECT 1 AS a\n-- + 5;\nWHERE false; SELECT 'x;\ny' AS b;\n-- the end"
+    given = script.replace("\n", "\r\n").encode("utf-16")
+    done = subprocess.run(
+        [*RAFTDECK, "sql", "--json"], input=given, capture_output=True, check=True
+    )
+    assert done.stdout == b'{"b":"x;\\ny"}\n'
+
+
+def test_another_thread_stops_a_query_and_its_work():
+    stop, process = threading.Event(), psutil.Process()
+    with Warehouse(threads=1) as warehouse, warehouse.stream(ENDLESS, stop=stop) as batches:
+        threading.Timer(0.1, stop.set).start()
+        with pytest.raises(QueryError, match="stopped"):
+            batches.read_all()
+    until(lambda: process.cpu_percent(0.2) < 10)
+
+
+def test_a_new_query_of_the_dashboard_stops_the_old_one(tmp_path, monkeypatch):
+    monkeypatch.setattr(Queries, "_connected", lambda *_: Warehouse(threads=1))
+    with closing(Queries(tmp_path)) as page:
+        assert page.answer(ENDLESS) is None
+        assert until(lambda: page.answer("SELECT 7")).rows == [(7,)]
