@@ -6,6 +6,7 @@ A pass needs all of this, and more of one part does not make up for another:
     each fault of a step that separates nodes met requests on both sides
     each kind of operation succeeded
     writes succeeded again after the last fault
+    no node that lost its power keeps data outside its directory
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from cluster.chaos.attempts import Attempt
 from cluster.chaos.evidence import SIMULATED, Evidence, Scope
 from cluster.chaos.exposure import ENDING, Exposure, has_sides, nemesis_of
 from cluster.chaos.kinds import OF_LINKS
+from cluster.chaos.own_files import unreached
 from cluster.chaos.scenario import parse_command
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.faults.actions import ACTIONS_BY_NAME, Action
@@ -106,6 +108,9 @@ def coverage_of(evidence: Evidence, attempts: Sequence[Attempt]) -> Coverage:
     splits = [one for one in struck if has_sides(one) and exposure.served]
     missing = [_unseen_kind(evidence, exposure, kind) for kind in unseen_kinds(evidence, exposure)]
     missing += [_unseen_in_mix(evidence, line) for line in unseen_mix(evidence, exposure)]
+    missing += [
+        Omission("a power cut of the data", x.reason, x.advice) for x in unreached(evidence)
+    ]
     resumed_s = _resumed_s(evidence, scope, exposure)
     if evidence.model:
         missing += [*_unseen_steps(evidence, exposure), *_idle_operations(scope, attempts)]

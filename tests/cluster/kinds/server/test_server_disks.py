@@ -266,6 +266,7 @@ def test_a_program_with_its_data_elsewhere_is_inconclusive_and_the_file_is_named
     said = str(raised.value)
     assert said.startswith("unknown")
     assert f"n0 keeps data in {home}/journal" in said
+    assert "not tested: a power cut of the data" in said
     assert "keep its files in $RAFTDECK_NODE_DIR" in said
 
 
