@@ -7,6 +7,7 @@ rows. That is the sparse index, for offsets and for times.
 from __future__ import annotations
 
 import errno
+import json
 import re
 import secrets
 import shutil
@@ -33,7 +34,7 @@ PAGE_ROWS: Final = 1_000
 FALSE_POSITIVES: Final = 0.01
 _RISING: Final = ("offset", "time", "appended")
 _WORDS: Final = "words"
-_ESCAPE: Final = re.compile(r"\\u([0-9a-cA-C][0-9a-fA-F]{3})|\\u[0-9a-fA-F]{4}|\\.")
+_ESCAPE: Final = re.compile(r"((?:\\u[0-9a-fA-F]{4})+)|\\.")
 _INDEX_BYTES: Final = 32 * MIB
 
 
@@ -206,7 +207,8 @@ def _unescaped(value: str) -> str:
     """JSON writes some letters as codes, and a new line as two signs."""
     if "\\" not in value or not value.startswith(("{", "[", '"')):
         return value
-    return _ESCAPE.sub(lambda x: chr(int(x[1], 16)) if x[1] else " ", value)
+    text = _ESCAPE.sub(lambda x: json.loads(f'"{x[1]}"') if x[1] else " ", value)
+    return text.encode(errors="replace").decode()  # half of a surrogate pair
 
 
 def search(index: tantivy.Index, words: str) -> list[int]:

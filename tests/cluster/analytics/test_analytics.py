@@ -14,9 +14,11 @@ from hypothesis import strategies as st
 from cluster.analytics import rows
 from cluster.analytics.catalog import Columns, View
 from cluster.analytics.clauses import Use, moment_of, uses_in
+from cluster.analytics.segments import build_index, search
 from cluster.analytics.windows import Operator, Result, State
 from cluster.dlog.errors import LogError
-from dashboard.presenter.pages.sql import chart_lines
+from dashboard.presenter import view as screen
+from dashboard.presenter.pages.sql import Answer, chart_lines, sql_page
 from node.dlog.records import Batch, Head, Origin, Record, Totals, pack
 
 COLUMNS: Columns = {"n": "int", "x": "float", "s": "text", "b": "bool"}
@@ -235,3 +237,21 @@ def test_a_join_has_each_pair_once(records):
         if (x[0], y[0], x[2]) == (0, 1, y[2]) and abs(x[1] - y[1]) <= 10
     )
     assert results == sorted(json.dumps([x[2], x[3], y[3]]) for x, y in pairs)
+
+
+@pytest.mark.parametrize("word", ["crêpe", "한국", "ｗｉｄｅ", "𠮷田"])  # noqa: RUF001 - wide letters are the case
+def test_search_finds_a_word_that_json_writes_as_codes(word):
+    table = table_of(b'{"s": "\\ud800"}', json.dumps({"s": f"a\n{word}"}).encode())
+    assert search(build_index(table), word) == [1]
+
+
+@pytest.mark.parametrize("number", [1.7976931348623157e308, -(1 << 63)])
+def test_a_number_at_the_end_of_its_range_gets_a_column_that_holds_it(number):
+    table = table_of(json.dumps({"end": number}).encode())
+    table = rows.with_columns(table, rows.columns_in([table]))
+    assert [repr(table[x][0].as_py()) for x in ("end", rows.UNREAD)] == [repr(number), "None"]
+
+
+def test_the_sql_page_counts_the_warnings_that_it_has_no_room_for():
+    answer = Answer(screen.FIRST_QUERY, ["n"], [(1,)], warnings=list("abcde"))
+    assert "further warnings: 2" in str(sql_page(screen.View(), screen.Size(80, 20), answer))
