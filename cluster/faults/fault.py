@@ -8,11 +8,11 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
-from itertools import permutations, product
 from typing import Any, Final, get_args
 
 from cluster.faults.actions import Action
 from cluster.faults.options import SELECTING, Options, message_kinds
+from cluster.faults.shapes import between, halves, one_way, ring
 from cluster.system.exits import UsageError
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.faults import CutTruth, FaultTruth
@@ -134,7 +134,7 @@ class ActiveFault:
             return []
         word: Any = self.verb.word
         if word == "hold":
-            links = _one_way(self.nodes, members)
+            links = one_way(self.nodes, members)
             return [Rule(self.number, word, self.from_ns, self.until_ns, links, self.nodes)]
         rule = Rule(
             self.number,
@@ -155,7 +155,7 @@ class ActiveFault:
         return [replace(rule, links=self._links(members))]
 
     def _links(self, members: Sequence[int]) -> tuple[Link, ...]:
-        """Return the links of the fault's shape (Jepsen's nemesis has the same shapes)."""
+        """Return the links of the fault's shape."""
         peers = nodes_in(str(self.given["peer"])) if "peer" in self.given else members
         others = [node for node in members if node not in self.nodes]
         draws = Stream(self.seed, "shape")
@@ -165,18 +165,18 @@ class ActiveFault:
                 if both := self.names.join(node for node in second if node in self.nodes):
                     raise UsageError(f"net partition: {both} cannot be on both sides")
                 rest = [node for node in others if node not in second]
-                return tuple(sorted({*_between(self.nodes, others), *_between(second, rest)}))
+                return tuple(sorted({*between(self.nodes, others), *between(second, rest)}))
             case "mute":
-                return _one_way(self.nodes, peers)
+                return one_way(self.nodes, peers)
             case "deaf":
-                return _one_way(peers, self.nodes)
+                return one_way(peers, self.nodes)
             case "bridge":
                 order = draws.shuffled(others)
-                return _between(order[::2], order[1::2])
+                return halves(order[::2] + order[1::2])
             case "ring":
-                return _across_the_ring(draws.shuffled(self.nodes))
+                return ring(draws.shuffled(self.nodes))
             case _:
-                return _between(self.nodes, peers)
+                return between(self.nodes, peers)
 
     def _swizzled(self, rule: Rule, members: Sequence[int]) -> list[Rule]:
         """Cut the nodes off one by one, and let them return in another order (FoundationDB)."""
@@ -186,7 +186,7 @@ class ActiveFault:
         return [
             replace(
                 rule,
-                links=_between([node], members),
+                links=between([node], members),
                 from_ns=self.from_ns + place * step_ns,
                 until_ns=self.until_ns - returning.index(node) * step_ns,
             )
@@ -207,25 +207,6 @@ def with_peers(options: Options, frame: ClusterFrame, seed: int | None) -> Optio
 def nodes_in(names: str) -> tuple[int, ...]:
     """Return the nodes for which `NUMBERED.join` gave this text."""
     return tuple(int(name[1:]) for name in names.split(","))
-
-
-def _one_way(senders: Sequence[int], receivers: Sequence[int]) -> tuple[Link, ...]:
-    return tuple(link for link in product(senders, receivers) if link[0] != link[1])
-
-
-def _between(some: Sequence[int], others: Sequence[int]) -> tuple[Link, ...]:
-    return tuple(sorted({*_one_way(some, others), *_one_way(others, some)}))
-
-
-def _across_the_ring(ring: Sequence[int]) -> tuple[Link, ...]:
-    """Return the links to cut, so that each node and its neighbours are just a majority."""
-    size = len(ring)
-    reach = (size // 2 + 1) // 2
-    return tuple(
-        (ring[one], ring[two])
-        for one, two in permutations(range(size), 2)
-        if reach < (one - two) % size < size - reach
-    )
 
 
 def _lets_none_arrive(rule: Rule) -> bool:

@@ -17,6 +17,7 @@ from wal.common.quantities import MS, SECOND
 _REPLACED: Final = (
     "the defaults of a scenario replace the seed's clients, links, disks and log settings"
 )
+_OTHERS: Final = {"minority": "majority", "majority": "minority", "followers": "leader"}
 
 
 def scenario_of(plan: Plan) -> Scenario:
@@ -36,6 +37,8 @@ def _omissions(plan: Plan, steps: Sequence[Step]) -> Iterator[str]:
         yield f"left out: {len(plan.policy_changes)} changes of the sync policy"
     if plan.sync_turns:
         yield f"left out: {len(plan.sync_turns)} changes of the knob sync, so syncs stay on"
+    if plan.rings == "neighbours" and any(x.kind is FaultKind.RING for x in plan.faults):
+        yield "in a real ring of more than five nodes, each reaches more than two neighbours"
     kinds = {fault.kind.value for fault, step in zip(plan.faults, steps, strict=True) if step.say}
     if kinds:
         yield f"these faults are replaced by the closest real ones: {', '.join(sorted(kinds))}"
@@ -50,6 +53,8 @@ def _step(fault: ScheduledFault) -> Step:
         amount = fault.amount if name == "delay_ms" else fault.amount // 10  # permille to percent
         options.setdefault(name, max(1, amount))
     options["for_ms"] = max(1, fault.duration_ns // MS)
+    if fault.kind in (FaultKind.CUT_OUT, FaultKind.CUT_IN) and fault.victims in _OTHERS:
+        options["peer"] = _OTHERS[fault.victims]  # the victims still reach each other
     line = verb.line(_selector(fault), options)
     loses_amount = fault.amount and not name
     is_substitute = loses_amount or fault.kind in (*LIVES, FaultKind.MEMBERS, FaultKind.SWAP)

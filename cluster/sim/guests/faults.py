@@ -52,7 +52,7 @@ class GuestFaults:
         """`on_life` is called after each start and each death of a node."""
         self.network, self.nodes, self._on_life = network, nodes, on_life
         self._run = run
-        self._outages = Outages(self, run.plan.seed, self.boot)
+        self._outages = Outages(self, run.plan.seed, self.boot, rings=run.plan.rings)
         self._waiting: defaultdict[str, deque[GuestFault]] = defaultdict(deque)
         self._spared = self._softened = 0
         self.active: list[GuestFault] = []

@@ -41,7 +41,7 @@ _FAULTS: Final = {
     FaultKind.CUT_IN: "No message of the others reaches {who} {until}",
     FaultKind.CUT_OUT: "No message of {who} reaches the others {until}",
     FaultKind.BRIDGE: "The network is split, and one node reaches both halves, {until}",
-    FaultKind.RING: "Each node reaches only two neighbours {until}",
+    FaultKind.RING: "Each node reaches only {neighbours} neighbours {until}",
     FaultKind.SLOW_DISK: "The syncs of {who} are slow {until}",
     FaultKind.CLOCK_RATE: "The clock of {who} runs at {rate:.1%} of true speed {until}",
     FaultKind.LOSS: "{messages} are lost {until}",
@@ -171,6 +171,7 @@ class Narrator:
     def _fault(self, note: Note, fault: GuestFault) -> str:
         who, is_last = listed(map(self._names, note.nodes)), fault.after == HEALING
         end = clock(min(self._plan.safety_ns, note.at_ns + fault.duration_ns))
+        is_wide = self._plan.rings == "majority" and self._plan.nodes > 5
         text = _FAULTS[fault.kind].format(
             who=who,
             are="are" if len(note.nodes) > 1 else "is",
@@ -178,6 +179,7 @@ class Narrator:
             messages=("Some messages" if fault.types == ALL_TYPES else "Some types of messages")
             + f" from or to {who}" * (len(note.nodes) < self._plan.nodes),
             rate=fault.amount / TRUE_RATE,
+            neighbours="its nearest" if is_wide else "two",
         )
         return (
             f"All other faults end, and a majority must go on alone.\n{text}" if is_last else text

@@ -31,7 +31,7 @@ from cluster.sim.guests.clock import TRUE_RATE
 from cluster.sim.world.driver import DiskTimes
 from cluster.sim.world.network import LinkProfile
 from cluster.sim.world.outages import NOISE
-from cluster.sim.world.schedule import DEATHS, FaultKind, ScheduledFault
+from cluster.sim.world.schedule import DEATHS, FaultKind, Rings, ScheduledFault
 from cluster.system.exits import UsageError
 from cluster.system.suggestions import choices
 from node.config import GUESTS_MAX
@@ -159,6 +159,7 @@ class GuestPlan:
     """The model by which power cuts treat the files in $RAFTDECK_NODE_DIR. Older schedules spare them."""
     demands_majority: bool = False
     """Whether a bare majority must make progress, even if no status has shown an election."""
+    rings: Rings = "neighbours"
 
     def __post_init__(self) -> None:
         if (kind := self.traffic.kind) not in GUEST_WORKLOADS:
@@ -269,6 +270,7 @@ def draw_guest_plan(
             quiet_healing=ending == "quiet",
             infers_roles=True,
             own_files="ext4",
+            rings="majority",
         )
     except ValueError as error:
         raise UsageError(str(error)) from None

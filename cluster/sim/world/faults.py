@@ -59,7 +59,7 @@ class FaultPlay:
     def __init__(self, world: FaultyWorld) -> None:
         """Play the faults in `world`."""
         self._world = world
-        self._outages = Outages(world, world.plan.seed, self.boot)
+        self._outages = Outages(world, world.plan.seed, self.boot, rings=world.plan.rings)
         self._restarts = Stream(world.plan.seed, "restarts")
         self._damage = DamagePlay(world)
         self._swaps: dict[int, tuple[ScheduledFault, tuple[NodeId, ...]]] = {}

@@ -6,9 +6,10 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
+from cluster.faults.shapes import Links, between, halves, one_way, ring
 from cluster.sim.world.driver import DiskTimes
 from cluster.sim.world.network import Network
-from cluster.sim.world.schedule import DEATHS, FaultKind, ScheduledFault
+from cluster.sim.world.schedule import DEATHS, FaultKind, Rings, ScheduledFault
 from node.raft.types import NodeId
 from wal.common.quantities import MS
 from wal.faults.draws import Stream
@@ -82,12 +83,20 @@ def victims_of(
 class Outages:
     """Begins and ends the faults of `OUTAGES`. If they overlap, a node stays down until the last one ends."""
 
-    def __init__(self, world: StruckWorld, seed: int, boot: Callable[[NodeId], None]) -> None:
+    def __init__(
+        self,
+        world: StruckWorld,
+        seed: int,
+        boot: Callable[[NodeId], None],
+        *,
+        rings: Rings = "majority",
+    ) -> None:
         self.down: defaultdict[NodeId, set[int]] = defaultdict(set)
         self.paused: defaultdict[NodeId, set[int]] = defaultdict(set)
         """The numbers of the faults that keep each node down, or frozen."""
         self.is_healed = False
         self._world, self._seed, self._boot = world, seed, boot
+        self._reach = 1 if rings == "neighbours" else None
 
     def begin(self, fault: ScheduledFault, victims: Sequence[NodeId], at_end: AtEnd) -> None:
         """Begin a fault now. Noise strikes the links to and from the victims."""
@@ -107,8 +116,7 @@ class Outages:
                 self._world.network.link(*link).cuts += 1
             at_end(self._end_cut, links)
         elif fault.kind in NOISE:
-            nodes = self._world.nodes
-            links = [(a, b) for a in nodes for b in nodes if a in victims or b in victims]
+            links = between(victims, list(self._world.nodes))
             self._change_links(fault, links, 1)
             at_end(self._end_links, fault, links)
         else:
@@ -162,27 +170,17 @@ class Outages:
         if not self.paused[node] and self._world.nodes[node].paused:
             self._world.nodes[node].resume()
 
-    def _links(self, fault: ScheduledFault, victims: Sequence[NodeId]) -> list[tuple[int, int]]:
+    def _links(self, fault: ScheduledFault, victims: Sequence[NodeId]) -> Links:
         """Return the directed links that a partition of this shape cuts."""
-        links: list[tuple[int, int]] = []
+        others = [node for node in self._world.nodes if node not in victims]
         if fault.kind in (FaultKind.BRIDGE, FaultKind.RING):
             order = Stream(self._seed, "shape", fault.number).shuffled(list(self._world.nodes))
-            apart = _bridged if fault.kind is FaultKind.BRIDGE else _ringed
-            return [
-                (source, target)
-                for at, source in enumerate(order)
-                for to, target in enumerate(order)
-                if at != to and apart(at, to, len(order))
-            ]
-        for victim in victims:
-            for other in self._world.nodes:
-                if other in victims:
-                    continue
-                if fault.kind is not FaultKind.CUT_IN:
-                    links.append((victim, other))
-                if fault.kind is not FaultKind.CUT_OUT:
-                    links.append((other, victim))
-        return links
+            return ring(order, self._reach) if fault.kind is FaultKind.RING else halves(order[1:])
+        if fault.kind is FaultKind.CUT_OUT:
+            return one_way(victims, others)
+        if fault.kind is FaultKind.CUT_IN:
+            return one_way(others, victims)
+        return between(victims, others)
 
     def _end_cut(self, links: Sequence[tuple[int, int]]) -> None:
         if not self.is_healed:
@@ -212,13 +210,3 @@ class Outages:
     def _end_slow_disk(self, node: NodeId, fault: ScheduledFault) -> None:
         if not self.is_healed:
             self._world.nodes[node].times.slow -= fault.amount * MS
-
-
-def _bridged(at: int, to: int, count: int) -> bool:
-    """Tell whether two positions are in different halves. The first position is in both."""
-    return at > 0 and to > 0 and (at <= count // 2) != (to <= count // 2)
-
-
-def _ringed(at: int, to: int, count: int) -> bool:
-    """Tell whether two positions on a ring are not neighbours."""
-    return (at - to) % count not in (1, count - 1)

@@ -15,6 +15,7 @@ from cluster.sim.world.schedule import (
     DEATHS,
     LIVES,
     FaultKind,
+    Rings,
     ScheduledFault,
     draw_faults,
     draw_lives,
@@ -130,6 +131,7 @@ class Plan:
     """Whether leaving nodes run until others have their records (`cluster.sim.world.members`)."""
     cuts_after_retiring: bool = field(default=False, kw_only=True)
     """Whether all nodes lose power as soon as a node has left while syncs are off."""
+    rings: Rings = field(default="neighbours", kw_only=True)
 
     @property
     def keeps_time(self) -> bool:
@@ -146,7 +148,7 @@ def draw_plan(seed: int, profile: Profile = DEFAULT_PROFILE) -> Plan:
     """Draw the plan of a seed. ValueError for a profile that does not exist."""
     if profile not in PROFILES:
         raise ValueError(f"profile {profile!r} is not one of {', '.join(PROFILES)}")
-    plan = _with_lives(_DRAWN[profile](seed))
+    plan = replace(_with_lives(_DRAWN[profile](seed)), rings="majority")
     if plan.groups == 1 and not plan.dlog_groups:
         plan = replace(plan, leases=Stream(seed, "leases").chance(_LEASES_PERMILLE))
     hold = Stream(seed, "hold")

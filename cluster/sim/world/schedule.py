@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from enum import Enum
+from typing import Literal
 
 from cluster.system.suggestions import choices
 from wal.common.quantities import MS
@@ -47,7 +48,7 @@ class FaultKind(Enum):
     BRIDGE = "bridge"
     """Two halves cannot reach each other; one node reaches both."""
     RING = "ring"
-    """Every node reaches only its two neighbours."""
+    """Every node reaches only its nearest neighbours on a ring (`Rings`)."""
     CORRUPT = "corrupt"
     """All links flip a bit in `amount` permille of their frames."""
     CLOCK_RATE = "clock-rate"
@@ -81,6 +82,10 @@ class FaultKind(Enum):
     DUPLICATE = "duplicate"
     """`amount` permille of the frames to and from victims arrive twice."""
 
+
+Rings = Literal["majority", "neighbours"]
+"""Whom a node reaches in a RING: a majority, as with `net ring`, or two neighbours, as in older schedules.
+Up to five nodes, these are the same."""
 
 GUESTS_ONLY = (FaultKind.LATE, FaultKind.DUPLICATE)
 """Only for a user's program. raftdeck's own node gets this noise from its `LinkProfile` and from HOLD."""

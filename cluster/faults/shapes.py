@@ -1,0 +1,42 @@
+"""The shapes of network faults: which directed links each one cuts. Pure.
+
+Real clusters and both simulators use these functions. The shapes are those of Jepsen's nemesis.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import permutations, product
+
+Links = tuple[tuple[int, int], ...]
+"""Each is a sender and a receiver."""
+
+
+def one_way(senders: Sequence[int], receivers: Sequence[int]) -> Links:
+    """Return the links from some nodes to others."""
+    return tuple(link for link in product(senders, receivers) if link[0] != link[1])
+
+
+def between(some: Sequence[int], others: Sequence[int]) -> Links:
+    """Return the links between some nodes and others, in both directions."""
+    return tuple(sorted({*one_way(some, others), *one_way(others, some)}))
+
+
+def halves(order: Sequence[int]) -> Links:
+    """Return the links between the first half of the nodes and the second. Nodes that are left out are a bridge."""
+    middle = (len(order) + 1) // 2
+    return between(order[:middle], order[middle:])
+
+
+def ring(order: Sequence[int], reach: int | None = None) -> Links:
+    """Return the links to cut, so that each node keeps `reach` neighbours on each side.
+
+    By default, these are as few as make a majority together with the node.
+    """
+    size = len(order)
+    reach = (size // 2 + 1) // 2 if reach is None else reach
+    return tuple(
+        (order[one], order[two])
+        for one, two in permutations(range(size), 2)
+        if reach < (one - two) % size < size - reach
+    )
