@@ -118,7 +118,9 @@ class Deck:
         )  # fmt: skip
         plan = plan_test(request)
         directory = new_directory(Path(expand_home(self.out)), self.name, self.seed)
-        evidence = Evidence(plan.scenario, self.seed, command=command_of(bin))
+        evidence = Evidence(
+            plan.scenario, self.seed, command=command_of(bin), arguments=plan.arguments
+        )
         spec, program = plan.spec(self.seed, directory), plan.program
         if (spec.realistic or spec.failover_ms) and not spec.server:
             for warning in spec.idle_settings():

@@ -85,6 +85,11 @@ class Plan:
         return commands.apis_of(self.scenario, self.program, self.settings)
 
     @property
+    def arguments(self) -> list[str]:
+        """The options of a real server and its client, for the report."""
+        return profile_of(self.scenario).arguments(self.program) if self.program else []
+
+    @property
     def is_slow(self) -> bool:
         """Whether a failover takes as long as in the real system."""
         return commands.is_slow(self.scenario, self.program, self.settings)

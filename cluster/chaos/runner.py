@@ -56,9 +56,8 @@ def run_plan(
 ) -> RunResult:
     """As `run_scenario`, for a test that is planned already."""
     scenario, program, cluster = plan.scenario, plan.program, plan.cluster
-    evidence = Evidence(scenario, seed, command=list(plan.bin))
+    evidence = Evidence(scenario, seed, command=list(plan.bin), arguments=plan.arguments)
     evidence.notes += plan.notes
-    evidence.arguments = profile_of(scenario).arguments(program) if program else []
     evidence.save_recipe(directory, ending=profile_of(scenario).options(program) if program else ())
     run: Run | None = None
     try:

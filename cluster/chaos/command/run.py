@@ -39,7 +39,7 @@ def run_command(
     Raises `CommandError` if the cluster does not start, and KeyboardInterrupt after a signal.
     """
     spec = plan.spec(seed, directory)
-    evidence = Evidence(plan.scenario, seed)
+    evidence = Evidence(plan.scenario, seed, arguments=plan.arguments)
     evidence.notes += plan.notes
     with (
         (directory / OUTPUT).open("wb", 0) as file,

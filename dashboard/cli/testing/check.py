@@ -387,6 +387,8 @@ def _tell(document: dict[str, Any]) -> None:
 
 
 def _tell_checks(document: dict[str, Any]) -> None:
+    for line in document.get("statement", ()):
+        click.echo(f"  {printable(line)}")
     for found in document["checks"]:
         headline = f"  {found['name']}: {found['verdict']}: {found['reason']}"
         for text in (headline, *(f"    {line}" for line in found["lines"])):

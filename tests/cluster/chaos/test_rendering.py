@@ -8,6 +8,7 @@ from xml.etree import ElementTree
 
 import msgspec
 import pytest
+from click.testing import CliRunner
 
 from cluster.chaos import scenario
 from cluster.chaos.evidence import EVIDENCE, HISTORY, Evidence, Scope
@@ -18,6 +19,7 @@ from cluster.check.budget import Budget
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.kinds.server.profile import PROFILE
 from cluster.supervisor.children.processes import NodeProgram
+from dashboard.cli.testing.check import check
 from tests.cluster.kinds.program.in_memory import answered_by
 from tests.support.paths import ROOT
 
@@ -25,7 +27,8 @@ from tests.support.paths import ROOT
 def forms(result):
     suite = ElementTree.fromstring(junit([result.document()], missing=0))
     texts = "".join(suite.itertext()), html.unescape(page(result))
-    return [str(result), json.dumps(result.document()), *texts]
+    checked = CliRunner().invoke(check, [str(result.directory)]).output
+    return [str(result), checked, json.dumps(result.document()), *texts]
 
 
 def judged(directory, *found, played=None, **fields):
@@ -46,7 +49,7 @@ def test_every_form_says_what_was_tested_and_with_which_arguments(tmp_path, verd
 
 def test_every_form_has_the_advice_once_in_its_check(tmp_path):
     result = judged(tmp_path, Finding("check", Verdict.UNKNOWN, "why", advice="Wait longer."))
-    assert [text.count("hint: Wait longer.") for text in forms(result)] == [1, 1, 1, 1]
+    assert [text.count("hint: Wait longer.") for text in forms(result)] == [1] * 5
     assert result.problems[0].facts["hint"] == "Wait longer."
 
 

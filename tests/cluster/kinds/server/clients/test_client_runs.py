@@ -67,6 +67,8 @@ def test_a_server_that_forgets_fails(play):
     result = play("forgetful", steps=RESTART, nodes=1)
     assert result.verdict is Verdict.FAIL, result
     assert "eventual-set: fail: lost: " in str(result)
+    assert "with: -- forgetful" in str(result)
+    assert "The time of the damage points to `node kill n1`" in str(result)
 
 
 def test_a_refused_write_that_takes_effect_names_both_causes(play):
