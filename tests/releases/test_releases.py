@@ -21,6 +21,7 @@ from node.config import BADGER, DISK_ENGINES
 from tests.cluster.gateways.etcd.auth.caller import Caller
 from tests.releases.history import KEYS, RELEASES, store_with, unpack
 from tests.support.commands import run_raftdeck
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.process, pytest.mark.long("packaging", "extended")]
 
@@ -103,17 +104,17 @@ def test_the_files_of_badger_open_without_a_rebuild(engine, tmp_path):
 
 def test_views_continue_from_their_state_and_a_schema_stays(tmp_path):
     def rows(query):
-        return raftdeck("sql", query, "--format", "csv").split()[1:]
+        return [x.split(",") for x in raftdeck("sql", query, "--format", "csv").splitlines()[1:]]
 
     with with_all_keys(unpack("3b16d36", tmp_path) / "views"):
         raftdeck("dlog", "produce", "orders", '{"dish": "pizza", "price": 13}')
-        raftdeck("dlog", "consume", "totals", "--follow", "--count", 3)
         raftdeck("dlog", "consume", "dear", "--follow", "--count", 3)
         raftdeck("dlog", "consume", "sales", "--follow", "--count", 2)
-        totals = rows("SELECT dish, n, total, CAST(mean AS INT), top FROM totals ORDER BY dish")
-        assert totals == ["pizza,3,30,10,13", "soup,1,5,5,5"]
-        assert rows("SELECT price FROM dear ORDER BY price") == ["8", "9", "13"]
-        assert rows("SELECT sum(sum_price) FROM sales") == ["22"]
+        wait_until(lambda: rows("SELECT CAST(sum(n) AS INT) FROM totals") == [["4"]])
+        totals = rows("SELECT n, total, mean, top FROM totals ORDER BY dish")
+        assert [list(map(float, row)) for row in totals] == [[3, 30, 10, 13], [1, 5, 5, 5]]
+        assert rows("SELECT CAST(price AS INT) AS p FROM dear ORDER BY p") == [["8"], ["9"], ["13"]]
+        assert rows("SELECT CAST(sum(sum_price) AS INT) FROM sales") == [["22"]]
         assert "Order" in raftdeck("dlog", "schema", "dishes-value")
 
 

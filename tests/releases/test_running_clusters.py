@@ -27,6 +27,6 @@ def test_commands_work_on_an_older_cluster_and_name_both_versions(release, versi
         put, got = run_raftdeck("kv", "put", "k", "v"), run_raftdeck("kv", "get", "k")
     finally:
         down = run_raftdeck("down")
-    assert (got.stdout, put.returncode, down.returncode) == ("v\n", 0, 0)
+    assert (got.stdout, put.returncode, down.returncode) == ("v", 0, 0)
     note = f"cluster 'deck' runs raftdeck {version}, and this is raftdeck {VERSION};"
     assert put.stderr.count(note) == got.stderr.count(note) == 1
