@@ -84,9 +84,8 @@ class OldDiskCall(Generic[Result]):
 def release_of(frame: Mapping[str, Any]) -> str:
     """Return the release of a supervisor that does not name it, as none did before 0.7.0, by its encoded frame."""
     if "write_time" in frame:
-        snapshots = (x.get("snapshot") or x.get("last_snapshot") or {} for x in frame["nodes"])
-        groups = [group for snapshot in snapshots for group in snapshot.get("groups", ())]
-        return (
-            "0.5.0 or 0.6.0" if not groups else "0.6.0" if "is_inferred" in groups[0] else "0.5.0"
-        )
+        snapshots = (x.get("snapshot") or x.get("last_snapshot") for x in frame["nodes"])
+        if (snapshot := next(filter(None, snapshots), None)) is None:
+            return "0.5.0 or 0.6.0"
+        return "0.6.0" if "is_inferred" in snapshot else "0.5.0"
     return "0.3.0 or 0.4.0" if "knobs" in frame else "0.2.0" if "brokers" in frame else "0.1.0"

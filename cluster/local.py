@@ -29,7 +29,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Self, Unpack
 import msgspec
 
 from cluster import view
-from cluster.compat import OldNodeVerbs, release_of
+from cluster.compat import OldNodeVerbs
 from cluster.faults.result import ActionResult
 from cluster.faults.typed_verbs import (
     ClientVerbs,
@@ -72,7 +72,6 @@ from cluster.system.paths import (
     remove_leftover,
     run_dir_of,
 )
-from cluster.system.release import note_release
 from cluster.system.sizes import LOAD_S_MAX, load_allowance_s
 from cluster.view.states import ProcessState
 from node.config import lane_endpoint
@@ -184,11 +183,9 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         self.client = ClientVerbs("client", self.act, self.client)
         with contextlib.ExitStack() as opening:
             self._control = opening.enter_context(Control(run_dir))
-            hello = self._control.request("hello")
+            hello = self._control.greet()
             self.supervisor_pid: int = hello["pid"]
             self._supervisor_run_dir: str = hello["run_dir"]
-            version = hello.get("version") or release_of(self._control.request("frame"))
-            note_release(hello["name"], self.supervisor_pid, version)
             document = self._control.request("spec")
             self._spec = ClusterSpec.from_json(document["json"], Path(document["data_dir"]))
             self._open = opening.pop_all()

@@ -19,11 +19,13 @@ import msgspec
 import zmq
 
 from cluster import view
+from cluster.compat import release_of
 from cluster.system.arguments import check_seconds
 from cluster.system.closing import Closing, close_if_forgotten
 from cluster.system.exits import CommandError, NoClusterError, UnfitEnvironmentError, UsageError
 from cluster.system.names import NUMBERED
 from cluster.system.paths import FileLock, control_path, frames_path
+from cluster.system.release import note_release
 from node.config import lane_path
 from node.lanes.admin import MESSAGE_BYTES_MAX, Malformed, Reply, decode_reply, encode_request
 from node.raft.types import FOREVER
@@ -98,6 +100,13 @@ class Control(Closing):
         if not reply.ok:
             raise CommandError.decode(reply.payload)
         return reply.payload
+
+    def greet(self, timeout_s: float = REQUEST_TIMEOUT_S) -> Any:
+        """Return the supervisor's `hello`, and warn if it runs another release."""
+        hello = self.request("hello", None, timeout_s)
+        version = hello.get("version") or release_of(self.request("frame", None, timeout_s))
+        note_release(hello["name"], hello["pid"], version)
+        return hello
 
     def _limits(self, deadline: float) -> dict[str, int]:
         """Return the arguments that say who may begin a request, and until when."""

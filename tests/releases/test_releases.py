@@ -111,7 +111,7 @@ def test_views_continue_from_their_state_and_a_schema_stays(tmp_path):
         raftdeck("dlog", "consume", "dear", "--follow", "--count", 3)
         raftdeck("dlog", "consume", "sales", "--follow", "--count", 2)
         wait_until(lambda: rows("SELECT CAST(sum(n) AS INT) FROM totals") == [["4"]])
-        totals = rows("SELECT n, total, mean, top FROM totals ORDER BY dish")
+        totals = rows('SELECT n, total, mean, "top" FROM totals ORDER BY dish')
         assert [list(map(float, row)) for row in totals] == [[3, 30, 10, 13], [1, 5, 5, 5]]
         assert rows("SELECT CAST(price AS INT) AS p FROM dear ORDER BY p") == [["8"], ["9"], ["13"]]
         assert rows("SELECT CAST(sum(sum_price) AS INT) FROM sales") == [["22"]]

@@ -25,8 +25,9 @@ def test_commands_work_on_an_older_cluster_and_name_both_versions(release, versi
     raftdeck_of(release, home / "code", "up", "--detach", "--nodes", "1")
     try:
         put, got = run_raftdeck("kv", "put", "k", "v"), run_raftdeck("kv", "get", "k")
+        up = run_raftdeck("up", "--detach")
     finally:
         down = run_raftdeck("down")
     assert (got.stdout, put.returncode, down.returncode) == ("v", 0, 0)
     note = f"cluster 'deck' runs raftdeck {version}, and this is raftdeck {VERSION};"
-    assert put.stderr.count(note) == got.stderr.count(note) == 1
+    assert [x.stderr.count(note) for x in (put, got, up)] == [1, 1, 1]

@@ -25,6 +25,19 @@ def attach(cluster: str | None) -> LocalCluster:
     return found
 
 
+def note_release_of(name: str) -> None:
+    """Name both versions if a cluster of this name runs, and another release has started it."""
+    from cluster.supervisor.control import Control
+    from cluster.system.paths import FileLock, run_dir_of
+
+    if FileLock.is_held(run_dir := run_dir_of(name)):
+        with (
+            contextlib.suppress(CommandError),
+            Control(run_dir) as control,
+        ):  # it is frozen, or ends
+            control.greet(ASK_S)
+
+
 def only_cluster() -> str:
     """Return the name of the only running cluster, or else of the only stored one."""
     from cluster.system.known import how_to_begin, known_clusters

@@ -16,7 +16,7 @@ from cluster.system.exits import CommandError, Exit, is_interrupt
 from cluster.system.names import NUMBERED
 from cluster.system.set_aside import undo_interrupted_recovery
 from dashboard.cli.common import guests, own_client, servers
-from dashboard.cli.common.clusters import attach
+from dashboard.cli.common.clusters import attach, note_release_of
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import (
     cluster_option,
@@ -160,6 +160,7 @@ def up(
     if sys.stderr.isatty():
         count = len(spec.node_ids)
         click.echo(f"starting {count} node{'s' * (count != 1)} …\r", err=True, nl=False)
+    note_release_of(spec.name)
     began = time.monotonic()
     launch = LocalCluster.launch_detached if detach else LocalCluster.launch
     with contextlib.closing(launch(spec, program)) as cluster:
