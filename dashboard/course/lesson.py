@@ -20,6 +20,7 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta, Struct
 
+from cluster.system.documents import prepared
 from cluster.system.exits import CommandError, Exit
 from cluster.system.free_names import own_document
 from cluster.system.text import printable, read_toml
@@ -181,7 +182,7 @@ def load(path: Path) -> Lesson:
     name = path.stem.partition("-")[2] if path.parent == LESSONS else path.stem
     try:
         document = _printable(read_toml(path, limit=FILE_BYTES_MAX))
-        lesson = msgspec.convert(document | {"name": name}, Lesson)
+        lesson = msgspec.convert(prepared(document | {"name": name}, Lesson), Lesson)
         _check(lesson)
     except (OSError, ValueError, msgspec.ValidationError) as error:
         why = re.sub(r"\$\.step\[(\d+)\]\.?", lambda at: f"step {int(at[1]) + 1} ", str(error))

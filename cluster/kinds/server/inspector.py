@@ -79,7 +79,15 @@ class ServerInspector(Inspector):
 
     def explain(self, error: CommandError) -> list[str]:
         """See `Inspector`."""
-        return [problem] if (problem := self._problem(self.cluster.frame())) else []
+        frame = self.cluster.frame()
+        lines = [problem] if (problem := self._problem(frame)) else []
+        is_failing = any(x.server and x.server.is_failing for x in frame.nodes)
+        if is_failing and not (self.evidence.faults or self.cluster.spec.apis):
+            lines.append(
+                "[ready] is asked for as long as the server runs; if it holds only for a while after"
+                " the start, move it to [[init]]"
+            )
+        return lines
 
     def check(self, recovery: Verdict) -> None:
         """Judge the claims to lead."""

@@ -7,6 +7,7 @@ from cluster.chaos.scenario import load, parse_command
 from cluster.client.types import LEASE, read_mode, stale
 from cluster.faults.options import OPTIONS
 from dashboard.cli.main import main, raftdeck
+from dashboard.course import lesson
 from wal.policy import policy_of_text
 
 
@@ -87,3 +88,9 @@ def test_the_choices_of_a_scenario_ignore_case(tmp_path):
 def test_read_modes_and_log_policies_ignore_case():
     assert (read_mode("Lease"), read_mode("STALE:2s")) == (LEASE, stale(2))
     assert policy_of_text("Buffered") == policy_of_text("buffered")
+
+
+def test_the_choices_of_a_lesson_ignore_case(tmp_path):
+    text = 'title = "T"\nproduction = "P"\nexercise = "E"\npage = "LAB"\n[[step]]\nsay = "Hello."'
+    (tmp_path / "own.toml").write_text(text)
+    assert lesson.load(tmp_path / "own.toml").page == "lab"

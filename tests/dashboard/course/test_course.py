@@ -55,7 +55,7 @@ def test_every_edit_of_the_source_finds_its_line() -> None:
 @pytest.mark.parametrize(
     ("step", "words"),
     [
-        ('asc = "Q?"', "unknown field asc - at step 1"),
+        ('asc = "Q?"', "unknown field asc in step 1 (did you mean 'ask'?)"),
         ('ask = "Q?"\ndo = ["ls"]', "step 1: ask needs either number or answers"),
         ("ask = 'Q?'\nnumber = '(1)'", "the answer must be measured"),
         ("ask = 'Q?'\ndo = ['ls']\nnumber = '1'", "exactly one group"),
