@@ -4,7 +4,7 @@
     orders AS OF OFFSET 100                in each partition, those up to that offset
     orders MATCHING 'pizza -"no cheese"'   those whose values match a full-text query
 
-sqlglot only finds the tokens (ADR 28). The rest of the query reaches the engine as it was written.
+sqlglot only finds the tokens (ADR 28). The rest of the query stays as it was written.
 """
 
 from __future__ import annotations
