@@ -10,7 +10,7 @@ from typing import Final
 from cluster.dlog.avro_types import Type, strings_in
 
 STEPS_MAX: Final = 1_000_000
-"""About a second. Only unions of thousands of types need more, because each branch is tried with each."""
+"""A few seconds. Only unions of about a thousand types need more, because each branch is tried with each."""
 _PROMOTED_FROM: Final = {
     "long": ("int",), "float": ("int", "long"), "double": ("int", "long", "float"),
     "bytes": ("string",), "string": ("bytes",),

@@ -13,6 +13,8 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, NoReturn
 
 PRIMITIVES: Final = ("null", "boolean", "int", "long", "float", "double", "bytes", "string")
+NAME_CHARACTERS_MAX: Final = 500
+"""Each reference is printed with its namespace, so a long one would multiply the size of a schema."""
 _CHILD: Final = {"array": "items", "map": "values"}
 _SHAPE: Final = ("type", "name", "symbols", "size")
 _FIXED_BYTES_MAX: Final = 2**31 - 9
@@ -238,7 +240,10 @@ def _required(given: dict[str, Any], key: str, kind: type) -> Any:
 
 
 def _full_name(name: str, space: str) -> str:
-    return name if "." in name or not space else f"{space}.{name}"
+    full = name if "." in name or not space else f"{space}.{name}"
+    if len(full) > NAME_CHARACTERS_MAX:
+        raise ValueError(f"the full name {full:.80}… has over {NAME_CHARACTERS_MAX} characters")
+    return full
 
 
 def _is_name(name: str) -> bool:

@@ -33,6 +33,7 @@ from cluster.dlog.errors import LogError
 from cluster.spec import require_extra
 from node.kv.model import Compare, Delete, KeyValue, Put, Txn
 from node.kv.reserved import PREFIX, Scope
+from node.limits import VALUE_BYTES_MAX
 
 Compatibility = Literal["backward", "forward", "full", "none"]
 """backward: the new schema can read the records of the earlier ones. forward: they can read its records."""
@@ -41,6 +42,8 @@ SUBJECT_BYTES_MAX: Final = 4_000
 """With its prefix and a version, it fits into a key."""
 LARGE_CHARACTERS: Final = 32_000
 """Larger schemas are judged one after the other, or their threads would leave no time for the small ones."""
+_PRINTED_NAMES_MAX: Final = 3_000
+"""The time that the package `avro` takes grows with the square of a record's fields."""
 _LARGE: Final = threading.Lock()
 _PREFIX: Final = b"/dlog/schemas/"
 _NOTES: Final = PREFIX + b"schemas/"
@@ -237,9 +240,13 @@ def normalized(text: str, *, stored: bool = False) -> str:
     require_extra("schemas", "avro")
     with _judging(len(text)):
         root = avro_types.parse(text, stored=stored)
-        own, shape = avro_types.printed(root), avro_types.printed(root, only_shape=True)
+        if len(own := avro_types.printed(root)) > VALUE_BYTES_MAX:
+            raise InvalidSchemaError(
+                f"with full names, the schema has over {VALUE_BYTES_MAX} bytes"
+            )
+        shape = avro_types.printed(root, only_shape=True)
         # Earlier releases stored what the package prints, and the same schema must get the same text and id.
-        for candidate in (text, own):
+        for candidate in (text, own) if own.count('"name"') <= _PRINTED_NAMES_MAX else ():
             with contextlib.suppress(InvalidSchemaError, ValueError):
                 # The package defines a named decimal again at each of its uses, and omits an empty namespace.
                 schema, types = _parsed(candidate)

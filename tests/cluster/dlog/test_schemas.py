@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from fastavro.schema import to_parsing_canonical_form
 
-from cluster.dlog import avro_resolution
+from cluster.dlog import avro_resolution, schemas
 from cluster.dlog.schemas import (
     InvalidSchemaError,
     Rule,
@@ -125,7 +125,17 @@ def test_a_stored_schema_that_java_refuses_is_still_found_and_compared():
 def test_a_schema_that_is_too_deep_or_too_complex_is_refused(monkeypatch):
     with pytest.raises(InvalidSchemaError, match="nested too deeply"):
         normalized('{"type": "array", "items": ' * 5_000 + '"int"' + "}" * 5_000)
+    with pytest.raises(InvalidSchemaError, match="has over 500 characters"):
+        normalized(json.dumps(outer("Outer") | {"namespace": "a" * 100_000}))
     monkeypatch.setattr(avro_resolution, "STEPS_MAX", 1_000)
     union = [KINDS["fixed"] | {"name": f"F{n}"} for n in range(100)]
     with pytest.raises(InvalidSchemaError, match="too many branches"):
         can_read(union, union)
+
+
+def test_a_wide_record_gets_the_same_text_without_the_package(monkeypatch):
+    text = json.dumps(outer("int", ["null", KINDS["enum"] | {"name": "b.E"}], "b.E"))
+    known = [Schema(1, 1, normalized(text))]
+    monkeypatch.setattr(schemas, "_PRINTED_NAMES_MAX", 0)
+    assert normalized(text) != known[0].text, "the package has another order of keys"
+    assert look_up(known, text) == known[0]

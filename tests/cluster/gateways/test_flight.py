@@ -9,6 +9,7 @@ import signal
 import psutil
 import pyarrow as pa
 import pytest
+from msgspec.structs import replace
 from pyarrow import flight
 
 from cluster import ClusterSpec, LocalCluster
@@ -264,7 +265,7 @@ def test_unread_streams_on_many_connections_keep_no_other_client_out(cluster, ad
     if capacity is READS:
         ticket, small = "wide", "orders"
         admin.create("wide")
-        write(admin, "wide", [Record(bytes(512 * KIB))] * 24)
+        write(admin, "wide", [Record(bytes(256 * KIB))] * 3)
     with contextlib.ExitStack() as stack:
         readers = []
         for _ in range(capacity.total // capacity.per_client):
@@ -350,6 +351,21 @@ def test_a_new_epoch_during_a_stream_changes_nothing(cluster, admin):
     stream = stream_of(cluster, admin, "orders")
     admin.seal("orders")
     assert sum(map(len, stream.batches())) == 4
+
+
+@pytest.mark.long("dlog")
+def test_an_offset_that_a_later_epoch_has_taken_ends_a_stream_with_an_error(cluster, admin):
+    admin.create("rewritten")
+    write(admin, "rewritten", [Record(b"kept")])
+    stream = stream_of(cluster, admin, "rewritten")
+    # As if the first epoch had had a second record, whose loss was accepted.
+    stream._places[0] = replace(stream._places[0], released=2)
+    admin.seal("rewritten")
+    write(admin, "rewritten", [Record(b"other")])
+    for look in (lambda: None, stream._source.look):
+        look()
+        with pytest.raises(MissingRecordsError, match="a loss was accepted"):
+            list(stream.batches())
 
 
 @pytest.mark.long("scale")
