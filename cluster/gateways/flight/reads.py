@@ -91,7 +91,7 @@ class LogStream:
                     f"partition {number} ends at offset {place.stable}, before {read.start}"
                 )
         self._starts = self._first_offsets()
-        self._has_rows = False
+        self._epochs, self._has_rows = self._last_epochs(), False
         self.warnings += self._known_gaps()
 
     def batches(self) -> Generator[pa.RecordBatch]:
@@ -106,7 +106,10 @@ class LogStream:
                 compacted = yield from self._span(number, span)
                 if len(span) <= _CAUGHT_UP_OFFSETS:
                     break
-        self._check_history()
+        # After an accepted loss, a later epoch gives the same offsets to other records.
+        for number, epoch in self._last_epochs().items():
+            if epoch != self._epochs.get(number, epoch):
+                raise _taken_back(number)
 
     def _known_gaps(self) -> list[str]:
         log = self._source.log
@@ -162,22 +165,25 @@ class LogStream:
             yield from _as_records(rows).to_batches() if len(rows) else ()
         return compacted
 
-    def _check_history(self) -> None:
-        """Raise if an accepted loss has given offsets of the stream to other records, in a later epoch."""
-        log, session = self._source.log, self._admin.session
-        for number, now in self._admin.settled(log, self._places).items():
-            then = self._places[number]
-            if not (then.epoch and now.epoch) or now.epoch.identity == then.epoch.identity:
-                continue
-            if then.stable > max(now.start, self._starts[number]):
-                partition, deadline = log.partitions[number].id, self._admin.deadline()
-                last = session.run(session.router.locate, partition, then.stable - 1, deadline)
-                if isinstance(last, Failed):
-                    raise error_of(last, number)
-                if then.stable > last.released or (
-                    last.epoch and last.epoch.number > then.epoch.number
-                ):
-                    raise _taken_back(number)
+    def _last_epochs(self) -> dict[int, tuple[int, int]]:
+        """Return the epoch of each partition's last record, unless the nodes have trimmed it."""
+        log, session, found = self._source.log, self._admin.session, {}
+
+        async def locate(number: int, offset: int) -> None:
+            partition = log.partitions[number].id
+            place = await session.router.locate(partition, offset, self._admin.deadline())
+            if isinstance(place, Failed):
+                raise error_of(place, number)
+            if place.epoch and offset >= place.start:
+                found[number] = place.epoch.identity
+
+        lasts = [
+            (n, x.stable - 1)
+            for n, x in self._places.items()
+            if x.stable > max(x.start, self._starts[n])
+        ]
+        session.run(session.router.loop.gather, (locate(*each) for each in lasts))
+        return found
 
 
 def _taken_back(number: int) -> MissingRecordsError:

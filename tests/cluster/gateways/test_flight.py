@@ -9,7 +9,6 @@ import signal
 import psutil
 import pyarrow as pa
 import pytest
-from msgspec.structs import replace
 from pyarrow import flight
 
 from cluster import ClusterSpec, LocalCluster
@@ -357,15 +356,13 @@ def test_a_new_epoch_during_a_stream_changes_nothing(cluster, admin):
 def test_an_offset_that_a_later_epoch_has_taken_ends_a_stream_with_an_error(cluster, admin):
     admin.create("rewritten")
     write(admin, "rewritten", [Record(b"kept")])
-    stream = stream_of(cluster, admin, "rewritten")
-    # As if the first epoch had had a second record, whose loss was accepted.
-    stream._places[0] = replace(stream._places[0], released=2)
+    earlier = stream_of(cluster, admin, "rewritten")
     admin.seal("rewritten")
     write(admin, "rewritten", [Record(b"other")])
-    for look in (lambda: None, stream._source.look):
-        look()
-        with pytest.raises(MissingRecordsError, match="a loss was accepted"):
-            list(stream.batches())
+    stream = stream_of(cluster, admin, "rewritten")
+    stream._epochs = earlier._epochs  # as if the first epoch had lost a second record
+    with pytest.raises(MissingRecordsError, match="a loss was accepted"):
+        list(stream.batches())
 
 
 @pytest.mark.long("scale")
