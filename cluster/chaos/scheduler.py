@@ -185,7 +185,7 @@ class Scheduler:
                 else:
                     request = routine.send(reply)
         except StopIteration:
-            pass
+            return
         except EndlessError as error:
             self._cut_short = self._cut_short or str(error)
 
