@@ -347,7 +347,10 @@ class Runner(Closing):
         offsets, source = self._state.offsets[side], self._sources[side]
         starts = self._view.starts[side] if self._view.starts else None
         start = offsets.get(number, start_of(starts, number, source.first_offset(number)))
-        rows, offsets[number] = source.read(number, start, rows_max)
+        try:
+            rows, offsets[number] = source.read(number, start, rows_max)
+        except FileNotFoundError as error:
+            raise LogError(f"the segment {error} is missing; restore it") from None
         span = range(start, offsets[number])
         self._state.missed += source.missing(number, span)
         self._state.count_unread(

@@ -372,18 +372,24 @@ class Topics:
                     errors.InvalidRequestError, "give a topic's name or its id, not both"
                 )
             else:
-                self._admin.remove(name)
+                self._remove(name)
             self.refresh()
             return {"name": name}
 
         return {"responses": [topic | outcome(delete, topic) for topic in doomed(request)]}
+
+    def _remove(self, log: str | LogSpec) -> None:
+        try:
+            self._admin.remove(log)
+        except ReservedLogError as error:  # DeleteTopics has no POLICY_VIOLATION
+            raise CodeError(errors.InvalidTopicError, str(error)) from None
 
     def _remove_by_id(self, wanted: uuid.UUID | None) -> str:
         """Return the name of the removed topic. A later topic of that name is never removed."""
         self.refresh()
         log = self.with_id(wanted)
         try:
-            self._admin.remove(log)
+            self._remove(log)
         except NoSuchLogError:
             raise CodeError(errors.UnknownTopicIdError) from None
         return log.name

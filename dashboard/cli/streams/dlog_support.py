@@ -12,7 +12,7 @@ import msgspec
 from cluster.client.types import ClientError, IndefiniteError
 from cluster.dlog.admin import TIMEOUT_S, Admin
 from cluster.dlog.changes import NoSuchLogError
-from cluster.dlog.errors import LogError, QueryError
+from cluster.dlog.errors import LogError, QueryError, ReservedLogError
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common.clusters import attach, why_no_quorum
 from dashboard.cli.common.options import cluster_option, json_option
@@ -53,7 +53,7 @@ def open_admin(options: Options) -> Iterator[Admin]:
                 raise
     except ClientError as error:
         text = str(error).removesuffix("; see: raftdeck status")
-        is_usage = type(error) is LogError or isinstance(error, QueryError)
+        is_usage = type(error) is LogError or isinstance(error, QueryError | ReservedLogError)
         code = Exit.USAGE if is_usage else Exit.FAILED
         if error.timed_out:
             code, text = Exit.NO_QUORUM, why_no_quorum(cluster, text)

@@ -62,7 +62,7 @@ def test_a_stuck_view_and_the_view_that_reads_it_name_the_cause(admin, directory
         stuck.turn()
     for name in ("v", "w"):
         assert "v: it is out of date, because the archiver is stuck" in warned(warehouse, name)
-        assert ".parquet" in warehouse.warnings[0]
+        assert ".parquet is missing" in warehouse.warnings[0]
     assert freshness.warnings_of(admin, directory, admin.log("w")) == warehouse.warnings
 
 

@@ -327,9 +327,9 @@ def test_kafkas_clients_cannot_damage_a_view(shared, admin, client, name):
         edit(client, name, "SET", "cleanup.policy", "compact"),
         result(client.delete_records([confluent.TopicPartition(state, 0, 0)])),
         result(client.create_partitions([ca.NewPartitions(state, 2)])),
-        *(result(client.delete_topics([topic])) for topic in (view, state)),
     ]
-    assert refusals == ["POLICY_VIOLATION"] * 8
+    assert refusals == ["POLICY_VIOLATION"] * 6
+    assert [result(client.delete_topics([x])) for x in (view, state)] == ["TOPIC_EXCEPTION"] * 2
     assert [produce(x) for x in (view, state)] == ["TOPIC_EXCEPTION"] * 2
     assert [produce(x) for x in (name, f"{name}.state")] == [None] * 2
     assert edit(client, f"{name}.state", "SET", "retention.ms", "1000") is None
