@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from typing import Final, Literal, NamedTuple
 
 from sqlglot import Dialect, Token, TokenError, TokenType
@@ -45,9 +46,10 @@ def quoted(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'
 
 
-def tokens_of(query: str) -> list[Token]:
+@lru_cache(maxsize=1)  # several steps read the same query, which may have a long list
+def tokens_of(query: str) -> tuple[Token, ...]:
     """Return the tokens of a query. Raises `TokenError` for a quote or a comment that does not end."""
-    return _DataFusion().tokenize(query)
+    return tuple(_DataFusion().tokenize(query))
 
 
 def without_odd_comments(query: str) -> str:
@@ -84,6 +86,7 @@ def statements_in(script: str) -> tuple[list[str], str]:
     return statements, "" if is_blank else script[start:]
 
 
+@lru_cache(maxsize=1)
 def tree_of(query: str) -> tuple[Item, ...]:
     """Return the items of a query. Raises `TokenError`, and `QueryError` beyond `NESTING_MAX`."""
     items: list[Item] = []

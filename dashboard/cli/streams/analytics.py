@@ -49,6 +49,8 @@ if TYPE_CHECKING:
 
 _SHORT_S: Final = 1.0
 """CPU time. A short query keeps its priority, because a busy machine would starve it."""
+_INTERRUPT_S: Final = 2
+"""For a query to end after Ctrl-C. A large join does not let the engine look for signals."""
 _FORMATS: Final = ("table", "csv", "json", "parquet", "chart")
 _DURATION_MS_MAX: Final = 999_999 * 86_400_000
 _SQL_EXAMPLES: Final = """raftdeck sql "SELECT key, count(*) FROM orders GROUP BY key" --format chart
@@ -107,7 +109,7 @@ def sql(query: str | None, form: str | None, output: Path | None, **options: Any
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, signal.SIG_DFL)
     if query is not None:
-        _go_on_in_new_session()
+        _go_on_in_new_session(output)
     with _warehouse(options) as warehouse:
         if query is None:
             _prompt(warehouse, form)
@@ -151,7 +153,7 @@ def _without_logs(reason: CommandError) -> Iterator[None]:
         raise CommandError(Exit.USAGE, str(error)) from None
 
 
-def _go_on_in_new_session() -> None:
+def _go_on_in_new_session(output: Path | None) -> None:
     """Return in a child, so that `step_back` can lower its session. The parent waits, and ends as the child."""
     parent = os.getpid()
     if not (child := os.fork()):
@@ -159,9 +161,28 @@ def _go_on_in_new_session() -> None:
         if not die_with_parent(parent):
             os._exit(Exit.FAILED)
         return
-    signal.signal(signal.SIGINT, lambda number, _: os.kill(child, number))
+
+    def interrupt(*_: object) -> None:
+        os.kill(child, signal.SIGINT)
+        if not signal.getitimer(signal.ITIMER_REAL)[0]:
+            signal.alarm(_INTERRUPT_S)
+
+    def kill(*_: object) -> None:
+        os.kill(child, signal.SIGKILL)
+        os.waitpid(child, 0)
+        if output is not None:
+            _unfinished(output, child).unlink(missing_ok=True)
+        os._exit(128 + signal.SIGINT)
+
+    signal.signal(signal.SIGALRM, kill)
+    signal.signal(signal.SIGINT, interrupt)
     code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+    signal.alarm(0)
     os._exit(code if code >= 0 else 128 - code)
+
+
+def _unfinished(output: Path, pid: int) -> Path:
+    return output.with_name(f".{output.name}.{pid}")
 
 
 def _answer_to_file(warehouse: Warehouse, query: str, form: str, path: Path) -> None:
@@ -170,11 +191,7 @@ def _answer_to_file(warehouse: Warehouse, query: str, form: str, path: Path) -> 
     from cluster.analytics.listing import joined_table, result_marks
 
     tables = file_names_in(query)
-    new = (
-        path
-        if path.is_char_device() or path.is_fifo()
-        else path.with_name(f".{path.name}.{os.getpid()}")
-    )
+    new = path if path.is_char_device() or path.is_fifo() else _unfinished(path, os.getpid())
     try:
         with new.open("wb") as file:
             _answer(warehouse, query, form, file, result_marks(tables, path))

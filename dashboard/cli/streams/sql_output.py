@@ -78,12 +78,7 @@ def _write_batches(batches: Any, form: str, file: Any, marks: dict[bytes, bytes]
     import pyarrow.parquet
 
     if form == "json":
-        encoder = msgspec.json.Encoder(enc_hook=str)
-        for batch in batches:
-            rows = zip(*map(values_of, batch.columns), strict=True)
-            file.write(
-                encoder.encode_lines([dict(zip(batch.schema.names, x, strict=True)) for x in rows])
-            )
+        _write_json(batches, file)
         return
     kind = pyarrow.parquet.ParquetWriter if form == "parquet" else pyarrow.csv.CSVWriter
     guard, schema = _Guard(), batches.schema.with_metadata(marks) if marks else batches.schema
@@ -105,6 +100,26 @@ def _write_batches(batches: Any, form: str, file: Any, marks: dict[bytes, bytes]
         note(
             f"cells that a spreadsheet would run as formulas now begin with ': {guard.count:,}; --raw turns that off"
         )
+
+
+def _write_json(batches: Any, file: Any) -> None:
+    import pyarrow as pa
+    import pyarrow.compute as pc
+
+    names, lost = list(batches.schema.names), 0
+    for at, given in enumerate(batches.schema.names):
+        if given in names[at + 1 :]:
+            while names.count(names[at]) > 1:
+                names[at] += f"_{at + 1}"
+            note(printable(f'warning: two columns are named "{given}"; one is now "{names[at]}"'))
+    encoder = msgspec.json.Encoder(enc_hook=str)
+    for batch in batches:
+        floats = (x.cast(pa.float64()) for x in batch.columns if pa.types.is_floating(x.type))
+        lost += sum(pc.is_finite(x).false_count for x in floats)
+        rows = zip(*map(values_of, batch.columns), strict=True)
+        file.write(encoder.encode_lines([dict(zip(names, x, strict=True)) for x in rows]))
+    if lost:
+        note(f"warning: JSON has no NaN and no infinity; values that are written as null: {lost:,}")
 
 
 class _Guard:

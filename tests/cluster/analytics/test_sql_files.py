@@ -468,6 +468,12 @@ def test_csv_has_no_formulas_unless_it_is_raw(capsys):
     assert written(RAW_CSV, table)[:2] == ['"=a","n"', '"=1+1",-1']
 
 
+def test_json_keeps_repeated_columns_and_counts_what_it_cannot_express(capsys):
+    table = pa.table([[1], [2], [float("inf")]], names=["a", "a", "a_1"])
+    assert written("json", table) == ['{"a_1_1":1,"a":2,"a_1":null}']
+    assert re.search(r'(?s)named "a".*written as null: 1', capsys.readouterr().err)
+
+
 @pytest.mark.parametrize("form", ["table", "chart", "csv", "json"])
 def test_no_escape_sequence_reaches_a_terminal(form):
     text = "".join(written(form, pa.table({"\x1b[2Ja": ["\x1b]0;é\x07\x9b"]}), is_terminal=True))

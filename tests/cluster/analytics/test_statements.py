@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import signal
 import subprocess
 import threading
 from contextlib import closing
 
 import psutil
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 
 from cluster.analytics.syntax import statements_in
 from cluster.analytics.warehouse import Warehouse
 from cluster.dlog.errors import QueryError
 from dashboard.sources.queries import Queries
+from tests.support.children import child_process
 from tests.support.commands import RAFTDECK
 from tests.support.waiting import until
 
@@ -42,6 +46,24 @@ def test_a_script_from_windows_runs_each_of_its_queries_whole(home):
         [*RAFTDECK, "sql", "--json"], input=given, capture_output=True, check=True
     )
     assert done.stdout == b'{"b":"x;\\ny"}\n'
+
+
+@pytest.mark.process
+@pytest.mark.long("extended")
+def test_ctrl_c_ends_a_join_that_the_engine_cannot_interrupt(home, tmp_path):
+    (place := tmp_path / "query").mkdir()
+    pq.write_table(pa.table({"x": pa.array(range(50_000), pa.float64())}), place / "v.parquet")
+    query = (
+        "SELECT count(*) FROM 'v.parquet' a, 'v.parquet' b, 'v.parquet' c WHERE a.x + b.x + c.x < 0"
+    )
+    with child_process([*RAFTDECK, "sql", query, "-o", "n.csv"], cwd=place) as command:
+        until(lambda: list(place.glob(".n.csv.*")))
+        (worker,) = psutil.Process(command.pid).children()
+        began = worker.cpu_times().user
+        until(lambda: worker.cpu_times().user > began + 0.3)
+        command.send_signal(signal.SIGINT)
+        assert command.wait(60) == 128 + signal.SIGINT
+    assert [x.name for x in place.iterdir()] == ["v.parquet"]
 
 
 def test_another_thread_stops_a_query_and_its_work():
