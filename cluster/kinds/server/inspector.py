@@ -72,8 +72,8 @@ class ServerInspector(Inspector):
             text += "; without a question in [ready], that means only an open port"
         if once := [x.node for x in frame.nodes if x.server and x.server.has_held_once]:
             self.evidence.notes.append(
-                f"[ready] held only once after the start of {frame.names.join(once)}, so it is no test"
-                " of health; ask there for what a working server always says, and use [[init]] for the rest"
+                f"[ready] held only once after the start of {frame.names.join(once)}, so it is not a"
+                " test of health; ask there for what a working server always says, and use [[init]] for the rest"
             )
         return text
 

@@ -52,13 +52,13 @@ ASKED = {
 @pytest.mark.parametrize(
     ("line", "words"),
     [
-        ("fail all put", "'put' is not valid .did you mean 'Put'.*Produce"),
+        ("fail all Putt", "'Putt' is not valid .did you mean 'Put'.*Produce"),
         ("fail all Put,Txm", "'Txm' is not valid .did you mean 'Txn'"),
         ("fail all", "needs KIND"),
         ("fail all Put,Produce", "mixes requests of etcd and Kafka"),
         ("fail all Put --error no-leader", "did you mean 'ErrNoLeader'.*UNAUTHENTICATED$"),
         ("fail all Put --error NOT_COORDINATOR", "not an error of etcd"),
-        ("fail all EndTxn --error producer_fenced", "kafka .did you mean 'PRODUCER_FENCED'"),
+        ("fail all EndTxn --error PRODUCER_FENCE", "kafka .did you mean 'PRODUCER_FENCED'"),
         ("lose-reply all Put --error ErrTimeout", "has no option --error"),
         ("fail all Put,LeaseGrant --key a", "LeaseGrant does not specify a key"),
         ("fail-after all Put --topic a", "Put does not specify a topic.*Produce"),

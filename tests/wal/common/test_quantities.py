@@ -62,7 +62,7 @@ def test_a_log_policy_takes_units():
     ],
 )
 def test_a_point_that_may_separate_thousands_is_read_with_one_note(
-    read, text, unit, value, note, caplog
+    read, text, unit, value, note, *, caplog
 ):
     note_thousands.cache_clear()
     assert read(text, unit) == read(text, unit) == value

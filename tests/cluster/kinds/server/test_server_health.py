@@ -183,7 +183,7 @@ def test_a_run_whose_ready_holds_only_once_passes_and_says_so(home):
         cluster.wait_for(lambda _: _listens(cluster), 60)
     (result,) = deck.results
     assert result.verdict == "pass"
-    assert "start of n1, so it is no test of health" in " ".join(result.notes)
+    assert "start of n1, so it is not a test of health" in " ".join(result.notes)
 
 
 def _listens(cluster):
