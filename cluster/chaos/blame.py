@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from functools import partial
 from typing import Final, NamedTuple
 
 from cluster.chaos.evidence import Evidence
 from cluster.check.anomalies import Anomaly, Failure
-from cluster.check.history import Operation
+from cluster.check.history import History, Operation, Status
 from cluster.check.report.setting import node_of
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.view.faults import CutTruth, FaultTruth, without_duration
@@ -25,11 +27,14 @@ _SPLITTING: Final = ("net-", "pause")
 _OF_STATE: Final = (Topic.DATA, Topic.CONVERGENCE, Topic.OWN_JUDGE)
 _NO_LOSS: Final = ("failed-add", "failed-send", "G1a", "G1b", "internal", "invented", "unexpected", "unwritten")  # fmt: skip
 """No loss of data explains these anomalies."""
+_LOSSES: Final = ("lost", "lost-write")
+_UNORDERED: Final = ("stale", "not-linearizable")
 _INTERVALS_MAX: Final = 1_000
 """Of more anomalies, an even sample is compared with the faults."""
 _NAMED_MAX: Final = 3
-_STRIKING_S: Final = 0.1
-"""A node may still acknowledge a write for so long after the recorded beginning of its fault."""
+_ENDS: Final = ("killed", "stopped", "power cut")
+_REPORT_MS: Final = 1_000
+"""The event for the end of a process may follow the end of its fault by so much."""
 
 
 class _Interval(NamedTuple):
@@ -44,13 +49,25 @@ class _Interval(NamedTuple):
     """The node that still had the data at `begin_s`; empty if that is when the write began."""
 
 
-def blame(evidence: Evidence, finding: Finding) -> None:
+def blame(evidence: Evidence, history: History, finding: Finding) -> None:
     """Set the cause of a failure, if a fault can explain it. After a power cut, also begin its advice."""
     is_failure = finding.verdict is Verdict.FAIL and finding.topic in _OF_STATE
     if not (is_failure and isinstance(finding, Failure)):
         return
     anomalies = [one for one in finding.anomalies if one.name not in _NO_LOSS]
-    intervals = [_interval(one) for one in anomalies[:: 1 + len(anomalies) // _INTERVALS_MAX]]
+    if len(anomalies) == 1:
+        anomalies = [_dated(anomalies[0], history)]
+    sample = anomalies[:: 1 + len(anomalies) // _INTERVALS_MAX]
+    reads = {(x.between[0].number, x.between[1].number): x.between for x in sample if x.between}
+    narrowed = {numbers: _narrowed(*pair, history) for numbers, pair in reads.items()}
+    intervals = [
+        _interval(
+            replace(x, between=narrowed[x.between[0].number, x.between[1].number])
+            if x.between
+            else x
+        )
+        for x in sample
+    ]
     suspects, count = _suspects(evidence, intervals)
     if cut := next(_losses(suspects), None):
         fault, loss = cut
@@ -74,6 +91,35 @@ def blame(evidence: Evidence, finding: Finding) -> None:
         finding.cause += f" That explains {count:,} of {len(intervals):,} anomalies."
 
 
+def _dated(anomaly: Anomaly, history: History) -> Anomaly:
+    """Date a key's wrong answer by the last other answer on that key."""
+    if anomaly.name not in _UNORDERED or anomaly.between or not anomaly.operations:
+        return anomaly
+    wrong = anomaly.operations[0]
+    earlier = (op for op in history.operations if op.key == wrong.key and op.ret < wrong.call)
+    others = (
+        op
+        for op in earlier
+        if op.status is Status.OK and (op.f, op.result) != (wrong.f, wrong.result)
+    )
+    right = max(others, key=lambda op: op.call, default=None)
+    return anomaly if right is None else replace(anomaly, between=(right, wrong))
+
+
+def _narrowed(right: Operation, wrong: Operation, history: History) -> tuple[Operation, Operation]:
+    """One client saw elements vanish between two reads. Another client of its node may have seen that earlier."""
+    if not (isinstance(right.result, tuple) and isinstance(wrong.result, tuple)):
+        return right, wrong
+    gone, place = set(right.result).difference(wrong.result), (wrong.f, wrong.key, node_of(wrong))
+    for op in history.operations if gone else ():
+        is_alike = (
+            right.ret < op.call and op.ret < wrong.ret and (op.f, op.key, node_of(op)) == place
+        )
+        if is_alike and isinstance(op.result, tuple) and gone.isdisjoint(op.result):
+            return right, op
+    return right, wrong
+
+
 def _interval(anomaly: Anomaly) -> _Interval:
     operations = anomaly.between or anomaly.operations
     ends = [ns / 1e9 for op in operations if (ns := op.ret_ns or op.call_ns) is not None]
@@ -81,7 +127,8 @@ def _interval(anomaly: Anomaly) -> _Interval:
     return _Interval(
         begin_s,
         max(ends, default=math.inf),
-        is_loss=anomaly.between is not None or anomaly.name in ("lost", "lost-write"),
+        is_loss=anomaly.name in _LOSSES
+        or (anomaly.between is not None and anomaly.name not in _UNORDERED),
         written_s=min(begin_s, _first_call_s(anomaly.operations)),
         witness=node_of(anomaly.between[0]) if anomaly.between else "",
     )
@@ -95,7 +142,7 @@ def _first_call_s(operations: Sequence[Operation]) -> float:
 def _suspects(evidence: Evidence, intervals: Sequence[_Interval]) -> tuple[list[FaultTruth], int]:
     """Return the faults that fit the most intervals, the likeliest first, and the number of those intervals."""
     counts = [
-        (sum(_fits(evidence, fault, one) for one in intervals), fault)
+        (sum(map(partial(_fits, evidence, fault, _struck_s(evidence, fault)), intervals)), fault)
         for fault in evidence.faults.values()
         if fault.strikes
     ]
@@ -106,7 +153,19 @@ def _suspects(evidence: Evidence, intervals: Sequence[_Interval]) -> tuple[list[
     return sorted(suspects, key=lambda fault: fault.began_unix_ms, reverse=not is_dated), most
 
 
-def _fits(evidence: Evidence, fault: FaultTruth, interval: _Interval) -> bool:
+def _struck_s(evidence: Evidence, fault: FaultTruth) -> float:
+    """Return when a fault had ended its nodes. Until then, they may acknowledge writes."""
+    ends: dict[int | None, int] = {}
+    for event in evidence.events:
+        is_during = (
+            fault.began_unix_ms <= event.unix_ms <= (fault.ended_unix_ms or math.inf) + _REPORT_MS
+        )
+        if is_during and event.kind in _ENDS and event.node in fault.nodes:
+            ends.setdefault(event.node, event.unix_ms)
+    return evidence.at(max(ends.values(), default=fault.began_unix_ms))
+
+
+def _fits(evidence: Evidence, fault: FaultTruth, struck_s: float, interval: _Interval) -> bool:
     began_s, begin_s = evidence.at(fault.began_unix_ms), interval.begin_s
     if began_s > interval.end_s:
         return False
@@ -116,7 +175,7 @@ def _fits(evidence: Evidence, fault: FaultTruth, interval: _Interval) -> bool:
     elif begin_s == -math.inf:
         return False  # every earlier fault would fit
     if _ends_node(fault):
-        return begin_s <= began_s + _STRIKING_S
+        return begin_s <= struck_s
     ended_s = evidence.at(fault.ended_unix_ms) if fault.ended_unix_ms else math.inf
     return interval.is_loss and fault.action.startswith(_SPLITTING) and begin_s <= ended_s
 

@@ -59,7 +59,7 @@ def judge_evidence(evidence: Evidence, directory: Path, budget: Budget) -> RunRe
         _judge_history(result, budget)
     findings = result.judgement.findings
     for one in findings:
-        blame(evidence, one)
+        blame(evidence, result.history, one)
     if evidence.faults or evidence.left_out:
         findings += _unless_attended(evidence, [_faults_struck(evidence)])
     findings[:] = result.profile.judge_nodes(evidence, result.history, findings)

@@ -11,6 +11,7 @@ from cluster.chaos.result import RunResult
 from cluster.chaos.scenario import Scenario
 from cluster.check.budget import Budget
 from cluster.check.judge import Judgement, Rules, judge
+from cluster.view.events import Event
 from cluster.view.faults import CutTruth, FaultTruth
 from tests.support.histories import history_of, op
 
@@ -39,7 +40,7 @@ def blamed(faults, *operations, final=()):
         one.process = "c1@n1"
     (finding,) = judge(history, "eventual-set", Rules(Budget())).findings
     evidence = Evidence(Scenario("t"), 1, seconds=10, faults={x.number: x for x in faults})
-    blame(evidence, finding)
+    blame(evidence, history, finding)
     return finding, evidence, history
 
 
@@ -105,3 +106,32 @@ def test_the_report_names_the_cause_in_place_of_the_nearest_faults(tmp_path):
     text = html.unescape(page(RunResult(tmp_path, evidence, history, Judgement([finding]))))
     assert "<th>cause</th><td>The cut at 4.0 s" in text
     assert "<th>faults</th>" not in text
+
+
+def test_the_last_right_answer_on_a_key_clears_the_faults_before_it():
+    history = history_of(
+        op("write", 1, span=(100, 101)),
+        op("read", None, 1, span=(3_000, 3_001)),
+        op("read", None, None, span=(5_000, 5_001)),
+    )
+    (finding,) = judge(history, "register", Rules(Budget())).findings
+    faults = {x.number: x for x in (fault("kill", 500), cut(1_000, 4), cut(4_000, 8))}
+    blame(Evidence(Scenario("t"), 1, faults=faults), history, finding)
+    assert finding.cause == "The cut at 4.0 s took 8 unsynced bytes from n1."
+
+
+def test_a_cut_that_is_slow_to_strike_takes_the_writes_of_that_time():
+    _, evidence, history = blamed([cut(1_000)], add(1, 1_400))
+    evidence.events.append(Event(1, 1_450, "user", "power cut", 1, ""))
+    (finding,) = judge(history, "eventual-set", Rules(Budget())).findings
+    blame(evidence, history, finding)
+    assert finding.cause.startswith("The cut at 1.0 s")
+
+
+def test_another_client_of_the_node_can_date_the_loss():
+    operations = add(1, 500), read([1], 600), read([], 2_000), read([], 5_000)
+    _, evidence, history = blamed([cut(1_000), fault("kill", 3_000)], *operations)
+    history.operations[2].process = "c2@n1"
+    (finding,) = judge(history, "eventual-set", Rules(Budget())).findings
+    blame(evidence, history, finding)
+    assert finding.cause == "The cut at 1.0 s took 9 unsynced bytes from n1."
