@@ -31,6 +31,7 @@ from cluster.kinds.built_in.pool import Borrowed, ClusterPool, can_share
 from cluster.kinds.server.clients.program import ClientArgument, with_client
 from cluster.kinds.server.settings import take_server
 from cluster.local import LocalCluster
+from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.arguments import check_integer, check_type
 from cluster.system.endpoints import APIS
@@ -108,23 +109,16 @@ class Deck:
         __tracebackhide__ = True
         if shared and self.pool is None:
             raise UsageError("shared=True needs the pytest fixture `raftdeck`; leave it out here")
-        apis = [api for api in APIS if settings.get(api)]
-        server = self._server(apis, real, server, bin)
-        real_nodes = _real_nodes(server, properties, settings, client, workload)
-        given = Overrides(nodes=nodes, kind=located(workload) if workload else None)
+        server = self._server([api for api in APIS if settings.get(api)], real, server, bin)
         request = TestRequest(
-            overrides=given, bin=command_of(bin), program=real_nodes, settings=settings,
-            watches_disks=self.watches_disks, block=self.name,
+            program=_real_nodes(server, properties, settings, client, workload), bin=command_of(bin),
+            overrides=Overrides(nodes=nodes, kind=located(workload) if workload else None),
+            settings=settings, watches_disks=self.watches_disks, block=self.name,
         )  # fmt: skip
         plan = plan_test(request)
         directory = new_directory(Path(expand_home(self.out)), self.name, self.seed)
-        evidence = Evidence(
-            plan.scenario, self.seed, command=command_of(bin), arguments=plan.arguments
-        )
-        spec, program = plan.spec(self.seed, directory), plan.program
-        if (spec.realistic or spec.failover_ms) and not spec.server:
-            for warning in spec.idle_settings():
-                warnings.warn(f"raftdeck: {warning}", stacklevel=3)
+        evidence = plan.evidence(self.seed)
+        spec, program = _warned(plan.spec(self.seed, directory)), plan.program
         pool = self.pool if shared and can_share(spec) and "data_dir" not in settings else None
         if pool is None and self.pool is not None:
             self.pool.close()  # its idle cluster may have the same name or ports
@@ -153,10 +147,7 @@ class Deck:
                     yield cluster
                     run.finish()
             except BaseException as error:  # `pytest.fail` raises no Exception
-                self.results.append(conclude(directory))
-                for note in self.results[-1].notes:
-                    error.add_note(f"raftdeck: {note}")
-                error.add_note(f"raftdeck: seed {self.seed}, report: {directory / REPORT}")
+                self._annotate(error, directory)
                 raise
             if pool is None:
                 running.close()  # a pass deletes the data, so the nodes stop first
@@ -225,7 +216,7 @@ class Deck:
             raise UsageError("server names a real server, so leave out bin and real=False")
         if real and bin is not None:
             raise UsageError("real=True runs a real server, so leave out bin")
-        if server is not None or not (self.real and apis if real is None else real):
+        if server is not None or not (self.real and apis and not bin if real is None else real):
             return server
         if len(apis) > 1:
             raise UnsupportedFaultError("no real server has the APIs of both etcd and Kafka")
@@ -247,6 +238,13 @@ class Deck:
                 raise
         finally:
             del self._open[directory]
+
+    def _annotate(self, error: BaseException, directory: Path) -> None:
+        """Judge a run whose block has raised an error, and add the notes and the report's path to that error."""
+        self.results.append(conclude(directory))
+        for note in self.results[-1].notes:
+            error.add_note(f"raftdeck: {note}")
+        error.add_note(f"raftdeck: seed {self.seed}, report: {directory / REPORT}")
 
     def _demand(self, result: RunResult) -> RunResult:
         __tracebackhide__ = True
@@ -278,6 +276,14 @@ def crash_test(
     return Deck(Path(out), seed=seed).crash_test(
         command, check=check, setup=setup, model=model, time_limit_s=time_limit_s
     )
+
+
+def _warned(spec: ClusterSpec) -> ClusterSpec:
+    """Warn the caller of `Deck.cluster` of settings that have no effect."""
+    if (spec.realistic or spec.failover_ms) and not spec.server:
+        for warning in spec.idle_settings():
+            warnings.warn(f"raftdeck: {warning}", stacklevel=4)
+    return spec
 
 
 def _real_nodes(

@@ -22,6 +22,7 @@ from msgspec.structs import replace
 
 from cluster.chaos.client_apis import check_apis
 from cluster.chaos.command import plan as commands
+from cluster.chaos.evidence import Evidence
 from cluster.chaos.overrides import overridden, resized
 from cluster.chaos.planner import Planner
 from cluster.chaos.profiles import profile_for, profile_of
@@ -110,6 +111,17 @@ class Plan:
         is_free = not self.scenario.cluster.server or (self.watches_disks and not watcher_refusal())
         return is_free or self.scenario.needs_power_loss
 
+    @property
+    def server(self) -> NodeProgram | None:
+        """The name of `program` in earlier releases."""
+        return self.program
+
+    def evidence(self, seed: int) -> Evidence:
+        """Return the evidence with which a run begins."""
+        return Evidence(
+            self.scenario, seed, command=[*self.bin], arguments=self.arguments, notes=[*self.notes]
+        )
+
     def spec(self, seed: int, directory: Path) -> ClusterSpec:
         """Return the cluster. Its name is unique, so that many can run at once. Raises `UsageError`."""
         shape = self.scenario.cluster
@@ -195,9 +207,8 @@ def prepared(
         else:
             scenario = for_nodes(scenario, request.program, request.cluster)
     except CommandError as error:
-        is_guest = (
-            given.kind or scenario.workload.kind
-        ) in GUEST_WORKLOADS and not scenario.cluster.server
+        workload = given.kind or scenario.workload.kind
+        is_guest = workload in GUEST_WORKLOADS and not scenario.cluster.server
         if request.is_optional and (is_guest or isinstance(error, UnsupportedFaultError)):
             raise LeftOutError(scenario, f"{scenario.name}: {error}") from None
         raise
@@ -217,9 +228,8 @@ def _planner_of(request: TestRequest) -> Planner:
     if request.cluster is not None:
         kind = request.cluster.spec.kind
     elif request.program is not None:
-        kind = (
-            _client_in(request.program) and request.program.kind.with_client
-        ) or request.program.kind
+        kind = request.program.kind
+        kind = kind.with_client if kind.with_client and _client_in(request.program) else kind
     else:
         kind = load_kind("program") if request.bin else DEFAULT_KIND
     return profile_for(kind).planner

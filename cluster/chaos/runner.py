@@ -6,7 +6,6 @@ import contextlib
 from collections.abc import Callable, Collection
 from pathlib import Path
 
-from cluster.chaos.evidence import Evidence
 from cluster.chaos.findings import ADVICE, KEPT_UP
 from cluster.chaos.plan import Plan, plan_test
 from cluster.chaos.profiles import profile_of
@@ -56,8 +55,7 @@ def run_plan(
 ) -> RunResult:
     """As `run_scenario`, for a test that is planned already."""
     scenario, program, cluster = plan.scenario, plan.program, plan.cluster
-    evidence = Evidence(scenario, seed, command=list(plan.bin), arguments=plan.arguments)
-    evidence.notes += plan.notes
+    evidence = plan.evidence(seed)
     evidence.save_recipe(directory, ending=profile_of(scenario).options(program) if program else ())
     run: Run | None = None
     try:

@@ -173,7 +173,6 @@ MOVED: Final[dict[str, str]] = {
     "cluster.chaos.judges:culprits_of": "cluster.check.anomalies:explanation",
     "cluster.chaos.kafka_workload": "cluster.chaos.built_in.kafka",
     "cluster.chaos.plan:Plan(server)": "cluster.chaos.plan:Plan(program)",
-    "cluster.chaos.plan:Plan.server": "cluster.chaos.plan:Plan.program",
     "cluster.chaos.player:PATIENCE_S": "cluster.chaos.player:STEP_TIMEOUT_S",
     "cluster.chaos.player:SERVER_TIMEOUT_S": "cluster.kinds.server",
     "cluster.chaos.pool": "cluster.kinds.built_in.pool",

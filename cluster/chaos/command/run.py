@@ -15,7 +15,7 @@ from cluster.chaos.command.player import CommandPlayer
 from cluster.chaos.command.process import CommandProcess
 from cluster.chaos.command.streams import STDOUT, Streams
 from cluster.chaos.command.transcript import OUTPUT, Transcript
-from cluster.chaos.evidence import EVIDENCE, REPORT, CommandRecord, Evidence
+from cluster.chaos.evidence import EVIDENCE, REPORT, CommandRecord
 from cluster.chaos.inspector import TICK_S
 from cluster.chaos.plan import Plan
 from cluster.chaos.player import heal_all
@@ -39,8 +39,7 @@ def run_command(
     Raises `CommandError` if the cluster does not start, and KeyboardInterrupt after a signal.
     """
     spec = plan.spec(seed, directory)
-    evidence = Evidence(plan.scenario, seed, arguments=plan.arguments)
-    evidence.notes += plan.notes
+    evidence = plan.evidence(seed)
     with (
         (directory / OUTPUT).open("wb", 0) as file,
         Streams(Transcript(file), stdout) as streams,

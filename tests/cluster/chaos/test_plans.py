@@ -92,3 +92,8 @@ def planned(line, capsys):
 )
 def test_a_way_to_start_a_test_keeps_its_plan(line, plan, capsys):
     assert planned(line, capsys) == plan.strip()
+
+
+def test_real_servers_by_default_do_not_replace_the_program_that_a_test_names(capsys):
+    line = 'deck(real={}).etcd(bin="program")'
+    assert planned(line.format(True), capsys) == planned(line.format(False), capsys)
