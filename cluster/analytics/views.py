@@ -111,12 +111,13 @@ def create_sql_view(admin: Admin, name: str, query: str, columns: Columns | None
 
 def _columns_of(admin: Admin, log: LogSpec, declared: Columns) -> Columns:
     """Return the columns that the table of a log has, with the declared ones."""
-    catalog = Catalog(admin)
+    # The nodes first: the archiver adds a schema's columns to the table before it trims its records.
+    catalog, newest = Catalog(admin), newest_columns(admin, log)
     table = catalog.tables().get(id_of(log))
     archived = table.columns if table else None
     fixed = catalog.view_columns(id_of(log))
     if archived is not None:
-        fixed = archived = with_fixed(evolved(archived, newest_columns(admin, log)), fixed)
+        fixed = archived = with_fixed(evolved(archived, newest), fixed)
     for name, kind in declared.items():
         if not is_free(name):
             raise LogError(

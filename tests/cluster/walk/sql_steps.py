@@ -2,11 +2,13 @@
 
 import io
 import json
+from contextlib import suppress
 
 import fastavro
 import psutil
 from raftdeck import Record
 
+from cluster.analytics.catalog import DIRECTORY, LOCK
 from tests.cluster.walk import log_steps, ports, sql_checks
 from tests.cluster.walk.desk import TIMEOUT_S
 from tests.support.waiting import wait_until
@@ -17,7 +19,9 @@ FIELDS = [{"name": "text", "type": "string"}, {"name": "n", "type": "long"}]
 
 
 def viewable_logs(desk):
-    return [x for x in log_steps.archivable_logs(desk) if len(x.views) < VIEWS_MAX]
+    """On fewer than three nodes, the logs of a view would get fewer copies than the disasters assume."""
+    logs = log_steps.archivable_logs(desk) if len(desk.members) >= 3 else []
+    return [x for x in logs if len(x.views) < VIEWS_MAX]
 
 
 def viewed_logs(desk):
@@ -74,8 +78,13 @@ def produce_avro(desk, rng):
 
 
 def archivers_of(desk):
-    supervisor = psutil.Process(desk.cluster.supervisor_pid)
-    return [x for x in supervisor.children() if "cluster.analytics.main" in x.cmdline()]
+    """The supervisor's children are forks, so only the open lock tells which one is the archiver."""
+    lock, found = (str(desk.data / DIRECTORY / LOCK), "a"), []
+    for child in psutil.Process(desk.cluster.supervisor_pid).children(recursive=True):
+        with suppress(psutil.NoSuchProcess):
+            if lock in [(x.path, x.mode) for x in child.open_files()]:
+                found.append(child)
+    return found
 
 
 def disturb_archiver(desk, rng):
