@@ -107,7 +107,7 @@ def _write(rng, place, *, starts_processes):
     chosen = [x for x in litter if rng.random() < 0.15]
     for path, content in map(litter.get, chosen):
         path.write_bytes(content)
-    if rng.random() < 0.05 and write is _as_csv and starts_processes:
+    if rng.random() < 0.2 and write is _as_csv and starts_processes:
         _save_result(root)
         chosen.append("saved result")
     named = [litter["empty part"][0].name] if "empty part" in chosen else []

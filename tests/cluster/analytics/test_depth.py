@@ -37,7 +37,8 @@ CHAINS = {
     "tables": lambda n: f"SELECT 1 FROM {each('range(1) t{n}', n, ',')}",
     "windows": lambda n: f"SELECT {each('max(a) OVER (ORDER BY a % {next})', n, ',')} FROM {TABLE}",
     "with": lambda n: (
-        f"WITH c0 AS (SELECT 1 a){each(', c{next} AS (SELECT max(a) a FROM c{n})', n)} FROM c{n}"
+        f"WITH c0 AS (SELECT 1 a){each(', c{next} AS (SELECT max(a) a FROM c{n})', n)}"
+        f" SELECT a FROM c{n}"
     ),
     "brackets": lambda n: f"SELECT {'(' * (n // 40)}1{')' * (n // 40)}",
     "cases": lambda n: f"SELECT {'CASE WHEN true THEN ' * 40}1{('+1' * (n // 40) + ' END') * 40}",
