@@ -76,7 +76,11 @@ def serve(requests: socket.socket, run_dir: Path) -> None:
     forker = os.getpid()
     while descriptors := socket.recv_fds(requests, 1, 1)[1]:
         with socket.socket(fileno=descriptors[0]) as link:
-            if os.fork():
+            try:
+                if os.fork():
+                    continue
+            except OSError:  # the running queries would end with this process
+                traceback.print_exc()
                 continue
             try:
                 requests.close()

@@ -112,9 +112,21 @@ class Queries:
 
     async def start(self, job: Job) -> Query:
         """Start a query, which the caller must `end`. Raises `CallError` or OSError."""
-        if self._forker.poll() is not None:
-            self.close()
-            self._forker, self._requests = self._start_forker()
+        for _ in range(2):  # the forker may be dying
+            if self._has_lost_forker():
+                self.close()
+                self._forker, self._requests = self._start_forker()
+            with contextlib.suppress(CallError, ConnectionError):
+                query = await self._fork(job)
+                break
+        else:
+            raise CallError("UNAVAILABLE", "the query's process cannot start; see supervisor.log")
+        self._running.append(query)
+        if self._watch is None or self._watch.done():
+            self._watch = asyncio.create_task(self._enforce_limits())
+        return query
+
+    async def _fork(self, job: Job) -> Query:
         ours, theirs = socket.socketpair()
         with theirs:
             query = Query(*await asyncio.open_unix_connection(sock=ours, limit=MIB))
@@ -125,10 +137,14 @@ class Queries:
             except BaseException:
                 query.end()
                 raise
-        self._running.append(query)
-        if self._watch is None or self._watch.done():
-            self._watch = asyncio.create_task(self._enforce_limits())
         return query
+
+    def _has_lost_forker(self) -> bool:
+        """It never writes, and its socket closes before it can be reaped."""
+        try:
+            return not self._requests.recv(1)
+        except OSError as error:
+            return not isinstance(error, BlockingIOError)
 
     def _start_forker(self) -> tuple[subprocess.Popen[bytes], socket.socket]:
         ours, theirs = socket.socketpair()

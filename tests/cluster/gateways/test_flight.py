@@ -230,7 +230,6 @@ def test_a_crash_of_the_engine_ends_only_its_own_query(cluster, client):
 def test_queries_are_answered_after_their_forker_was_killed(cluster, client):
     (forker,) = server_of(cluster).children()
     forker.kill()
-    until(lambda: forker.status() == psutil.STATUS_ZOMBIE)
     assert len(get(client, "SELECT 1")) == 1
 
 
