@@ -142,11 +142,15 @@ def _faults_struck(evidence: Evidence) -> Finding:
     scenario = evidence.scenario
     has_own = scenario.mix or any(step.optional for step in scenario.step)
     is_by_kind = evidence.scope is not None and scenario.nemesis.faults and not has_own
+    is_by_kind = is_by_kind and any(one.strikes for one in evidence.faults.values())
     are_few = len(idle) + len(evidence.left_out) > len(optional) - len(idle)
     if needed or (are_few and not is_by_kind):
         if any(one.action.startswith("net-") for one in idle):
             lines[0] += profile_of(evidence.scenario).idle_links_note
-        return Finding("faults struck", Verdict.UNKNOWN, f"{reason}; {lines[0]}", lines[1:])
+        longer = "--nemesis-interval" if scenario.nemesis.faults else "--for"
+        advice = f"A fault strikes only what the nodes use meanwhile. Raise {longer} or --rate, or choose other nodes."
+        reason = f"{reason}; {lines[0]}"
+        return Finding("faults struck", Verdict.UNKNOWN, reason, lines[1:], advice=advice)
     return Finding("faults struck", Verdict.PASS, reason, lines)
 
 

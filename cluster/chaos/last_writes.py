@@ -24,6 +24,18 @@ _USUAL_SHARE: Final = 0.05
 """A rarer kind of write, such as the creation of a table, need not be sent again."""
 
 
+def refusal(details: str, at_s: float) -> Finding:
+    """Return the failure of nodes that accept no write any more."""
+    return Finding(
+        WRITES_RESUME,
+        Verdict.FAIL,
+        f"all faults had ended and all nodes ran, but no write was acknowledged: {details}",
+        facts={"at_s": round(at_s, 3)},
+        topic=Topic.RECOVERY,
+        advice="The nodes' logs may say why. If they need longer to recover, raise --settle.",
+    )
+
+
 class LastWrites:
     """One phase of a run. `attempts` grows while it goes on."""
 
@@ -90,15 +102,8 @@ class LastWrites:
         is_fair = {one.node for one in workload.last_writers}.issuperset(workload.options.nodes)
         has_ended = workload.has_crashed or self._scheduler.has_given_up
         if self._is_stalled and tries >= _TRIES_MIN and is_fair and not has_ended:
-            yield Finding(
-                WRITES_RESUME,
-                Verdict.FAIL,
-                f"all faults had ended and all nodes ran, but none of {tries:,} writes was"
-                f" acknowledged in {self._now() - self._began_s:.0f} s",
-                facts={"at_s": round(self._began_s, 3)},
-                topic=Topic.RECOVERY,
-                advice="The nodes' logs may say why. If they need longer to recover, raise --settle.",
-            )
+            waited = f"{tries:,} were tried in {self._now() - self._began_s:.0f} s"
+            yield refusal(waited, self._began_s)
 
     def _take(self) -> None:
         """Count the attempts that have succeeded since the last call."""

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from itertools import cycle
 from typing import Any, Final
 
+from cluster.chaos import last_writes
 from cluster.chaos.last_reads import LAST_READS
 from cluster.chaos.player import STEP_TIMEOUT_S, Advised, Player, Problem
 from cluster.chaos.scenario import DIRECTED, LEADER_NOT, Step, parse_send
@@ -219,6 +220,18 @@ class DirectedPlayer(Player):
             verdict, reason = Verdict.UNKNOWN, "no write of the steps took effect"
         facts = self._facts() if self._keys.wrong else {}
         found.append(Finding(f"{LAST_READS} of the steps", verdict, reason, [], facts))
+        if verdict is Verdict.PASS and self._keys.has_any and not self.evidence.model:
+            yield from self._write_again(nodes)
+
+    def _write_again(self, nodes: Iterator[int]) -> Iterator[None]:
+        """Without a workload, only this shows that the nodes still take writes after their faults."""
+        deadline = self.now() + max(
+            last_writes.RESUME_S, 3 * self.evidence.scenario.workload.settle_s
+        )
+        while self.evidence.faults and not (yield from self._until_served("writes", nodes)):
+            if self.now() > deadline or self._has_failed():
+                self.evidence.found.append(last_writes.refusal(self._last_outcome, self.now()))
+                return
 
     def _has_status(self) -> bool:
         """Tell whether any node has ever sent a status."""

@@ -329,5 +329,5 @@ def test_a_set_that_refuses_every_write_after_its_restart_fails():
     assert run(plan, python(VIRTUAL, *flags[:2])).failure is None
     outcome = run(plan, python(VIRTUAL, *flags), journal=True)
     assert outcome.failure.kind == "writes resume"
-    assert "none of" in outcome.failure.text
+    assert "no write was acknowledged" in outcome.failure.text
     assert whole_story(plan, outcome)

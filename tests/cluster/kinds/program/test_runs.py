@@ -201,6 +201,8 @@ for line in sys.stdin:
         pass
     elif is_restarted and (refusals := refusals - 1) >= 0:
         reply = {"type": "error", "code": 11}
+    elif is_restarted and kind != "read" and "read-only" in sys.argv:
+        reply = {"type": "error", "code": 11}
     elif kind == "write" or (kind == "cas" and state.get(key) == body["from"]):
         state[key] = body.get("to", body.get("value"))
         print(json.dumps([key, state[key]]), file=log)
@@ -231,13 +233,25 @@ def play_store(directory, rate, steps, arguments="disk 0"):
 def test_a_store_is_read_after_a_kill_that_lasts_to_the_end(
     tmp_path, monkeypatch, *, rate, write, store, verdict
 ):
-    if verdict == "unknown":
+    if is_silent := verdict == "unknown":
+        monkeypatch.setattr("cluster.chaos.last_writes.RESUME_S", 2)
         monkeypatch.setattr("cluster.kinds.program.directed.STEP_TIMEOUT_S", 2)
         monkeypatch.setattr("cluster.chaos.scheduler.STEP_TIMEOUT_S", 1)
     steps = f'{{ {write} }}, {{ at = 2, do = "node kill n0 --for 60s" }}'
     result = play_store(tmp_path, rate, steps, store)
-    assert result.verdict == verdict, str(result)
-    assert ("with no fault left" in str(result)) == (verdict == "unknown")
+    assert result.verdict == ("fail" if is_silent and rate else verdict), str(result)
+    assert ("with no fault left" in str(result)) == is_silent
+    assert ("writes resume: fail" in str(result)) == bool(is_silent and rate)
+
+
+def test_a_store_that_is_read_only_after_a_kill_fails_also_without_a_workload(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr("cluster.chaos.last_writes.RESUME_S", 1)
+    monkeypatch.setattr("cluster.kinds.program.directed.STEP_TIMEOUT_S", 5)
+    steps = '{ send = "write to n0" }, { at = 2, do = "node kill n0" }'
+    (problem,) = play_store(tmp_path, 0, steps, "disk 0 read-only").problems
+    assert (problem.judge, problem.verdict) == ("writes resume", "fail")
 
 
 def test_a_raft_without_a_status_is_told_so(tmp_path):
