@@ -73,7 +73,7 @@ class Coverage:
         if self.splits:
             parts[0] += f", with requests on each side in {self.splits_asked} of {self.splits}"
         if self.operations is None:
-            parts.append("no workload of raftdeck's")
+            parts.append("requests were not recorded")
         else:
             parts.append(_counted(self.operations) or "no operation succeeded")
         if self.resumed_s is not None:

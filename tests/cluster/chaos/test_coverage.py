@@ -139,7 +139,7 @@ def test_each_kind_must_strike_before_a_command_ends():
     faults = fault("node kill n1"), fault("net partition n1")
     fields = {"model": "", "scope": Scope(late=[2]), "client": CommandRecord(["true"])}
     coverage = coverage_of(run(*faults, nemesis=("kill", "partition"), **fields), [])
-    assert coverage.text == "node kill (1); no workload of raftdeck's"
+    assert coverage.text == "node kill (1); requests were not recorded"
     assert [one.reason for one in coverage.missing] == [
         "no fault of the kind partition struck while the command ran"
     ]
