@@ -24,6 +24,7 @@ from typing import Final, NamedTuple
 
 import datafusion
 import pyarrow as pa
+from sqlglot import TokenError
 
 from cluster.analytics.arithmetic import CASTS, NEGATION, SUMS, Term, terms_in
 
@@ -39,6 +40,10 @@ _WIDE: Final = "DECIMAL(20, 0)"
 """It holds every integer. Its sum has 30 digits, so it takes 10 billion rows of the largest ones."""
 _SUM_DIGITS: Final = 10
 """The engine gives the sum of decimals so many more digits, if their width has room."""
+_UNCHECKED: Final = (
+    "this query cannot be checked for overflow, so integers that exceed their type wrap around;"
+    " to be sure, cast them to DECIMAL(38, 0)"
+)
 _MARKER: Final = "raftdeck_operand"
 _MARKER_CAST: Final = re.compile(
     rf"CAST\({_MARKER}\(Int64\((\d+)\)\) AS (?:Dictionary\(\w+, )?(\w+(?:\([^()]*\))?)"
@@ -63,7 +68,11 @@ def checked(query: str, context: datafusion.SessionContext, warnings: list[str])
 
     `context` must be able to plan the query. It gets the setting `NESTING`.
     """
-    terms = terms_in(query)
+    try:
+        terms = terms_in(query)
+    except TokenError:  # the engine knows more kinds of quotes
+        warnings.append(_UNCHECKED)
+        return query
     warnings += _rounded_numbers(query, terms)
     if not (operations := [x for x in terms if x.operator and not _is_exempt(x)]):
         return query
@@ -75,10 +84,7 @@ def checked(query: str, context: datafusion.SessionContext, warnings: list[str])
             text = _wrapped(query, wraps)
             if not wraps or _keeps_meaning(query, text, wraps, context):
                 return text
-    warnings.append(
-        "this query cannot be checked for overflow, so integers that exceed their type wrap around;"
-        " to be sure, cast them to DECIMAL(38, 0)"
-    )
+    warnings.append(_UNCHECKED)
     return query
 
 
