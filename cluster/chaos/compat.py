@@ -40,7 +40,8 @@ def upgrade_findings(findings: Sequence[Finding], stored: bytes) -> None:
             continue
         one.topic = _TOPICS.get(one.judge, Topic.RULE if _HINT in one.reason else Topic.DATA)
         if one.topic.has_general_advice and _HINT in one.reason:
-            one.reason, *_, one.advice = one.reason.split(_HINT)
+            one.reason, *of_rule, one.advice = one.reason.split(_HINT)
+            one.rule_advice = " ".join(of_rule)
         if one.facts.get("lost_records") or one.facts.get("undecided_records"):
             one.notes = [f"{one.judge}: {one.reason}"]
 

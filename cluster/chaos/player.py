@@ -58,13 +58,14 @@ Problem = tuple[Verdict, str]
 class Advised(str):
     """The text of a problem, with advice that is more exact than the hint of its step."""
 
-    __slots__ = ("advice",)
+    __slots__ = ("advice", "rule_advice")
     advice: str
+    rule_advice: str
 
-    def __new__(cls, text: str, advice: str = "") -> Self:
+    def __new__(cls, text: str, advice: str = "", rule_advice: str = "") -> Self:
         """Return the text."""
         advised = super().__new__(cls, text)
-        advised.advice = advice
+        advised.advice, advised.rule_advice = advice, rule_advice
         return advised
 
 
@@ -125,7 +126,8 @@ class Player:
                 finding = Finding(
                     "steps", verdict, f"step {number}: {text}", [], facts, topic=Topic.STEP
                 )
-                finding.advice = (text.advice if isinstance(text, Advised) else "") or step.hint
+                said = text if isinstance(text, Advised) else Advised(text)
+                finding.advice, finding.rule_advice = said.advice or step.hint, said.rule_advice
                 self.evidence.found.append(finding)
                 return
         yield from self._wait_until_due(scenario.seconds, len(steps) + 1)

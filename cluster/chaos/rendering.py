@@ -112,6 +112,8 @@ def _details(result: RunResult) -> list[str]:
         culprits = [f"  {text}" for text in explanation(one)]
         if not one.topic.has_general_advice:
             lines += culprits + hint
+        elif first is None and one.rule_advice:
+            lines += [f"hint: {one.rule_advice}", *hint, *culprits]
         elif first is None or (needs_advice and (one is first or one.topic is Topic.STEP)):
             lines += hint + culprits
         else:

@@ -81,6 +81,8 @@ class Finding:
     """What led to a failure, if the evidence shows it, such as the power cut that took the data."""
     advice: str = field(default="", kw_only=True)
     """What to check or to change."""
+    rule_advice: str = field(default="", kw_only=True)
+    """If a step with its own advice has broken a rule: how to keep that rule."""
     notes: list[str] = field(default_factory=list, kw_only=True)
     """What the check leaves out. They are shown even with a pass."""
 
@@ -93,7 +95,8 @@ class Finding:
         """Return the reason and the lines, with the hint after the one that it belongs to."""
         hints = [f"hint: {self.hint}"] if self.hint else []
         if self.topic.has_general_advice:
-            return "\n".join([self.reason, *hints]), self.lines
+            of_rule = [f"hint: {self.rule_advice}"] if self.rule_advice else []
+            return "\n".join([self.reason, *of_rule, *hints]), self.lines
         return self.reason, self.lines + hints
 
     def document(self) -> dict[str, Any]:

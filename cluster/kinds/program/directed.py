@@ -188,7 +188,7 @@ class DirectedPlayer(Player):
         """Return what the statuses show to be wrong. A crash counts if the step has a hint that may explain it."""
         for breach in self._seen.breaches:
             if breach.rule == ENTRIES_KEPT and step.hint:
-                return breach.text
+                return Advised(breach.text, step.hint, breach.advice)
             # These have many causes. The hint of a later read, or of the scenario, names the likely one.
             if breach.rule not in (ONE_LEADER, VOTES_KEPT, LEADER_COMPLETE):
                 return Advised(breach.text, breach.advice)
@@ -327,7 +327,8 @@ class DirectedPlayer(Player):
         breach = yield from catch_up(self._ask_report, self._selected("up"), names, self.now)
         if breach is None:
             return ""
-        return Advised(breach.text, self._step.hint or breach.advice)
+        hint = self._step.hint
+        return Advised(breach.text, hint or breach.advice, breach.advice if hint else "")
 
     def _expect_compaction(self) -> Generator[None, None, str]:
         """Write until each running node has dropped all that its service `wal` holds now."""

@@ -107,6 +107,7 @@ def test_the_hint_in_a_stored_reason_becomes_the_advice(tmp_path):
     (step,) = result.problems
     assert (step.topic, step.reason) == (Topic.STEP, "step 3: n1 cut its log")
     assert re.findall("hint: .*", str(result)) == ["hint: Of the step."]
+    assert step.document()["reason"] == reason
     assert result.summary[0] == "what: n1 cut its log"
 
 

@@ -198,7 +198,7 @@ def test_a_raft_of_another_design_in_javascript_passes(stage: str, tmp_path: Pat
 def test_a_mistake_is_caught_by_its_stage(name: str, tmp_path: Path) -> None:
     mistake = MISTAKES[name]
     result = play(mistake.stage, edited(mistake.edits, tmp_path), tmp_path)
-    reasons = [one.reason for one in result.problems if one.verdict is Verdict.FAIL]
+    reasons = [one.document()["reason"] for one in result.problems if one.verdict is Verdict.FAIL]
     assert any(re.search(mistake.caught_by, reason, re.DOTALL) for reason in reasons), str(result)
 
 

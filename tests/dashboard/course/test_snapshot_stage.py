@@ -50,5 +50,5 @@ def test_a_mistake_fails_the_stage(name, tmp_path):
     node, caught_by, edits = MISTAKES[name]
     result = play(edited(edits, tmp_path, node))
     print(result)
-    reasons = [one.reason for one in result.problems if one.verdict is Verdict.FAIL]
+    reasons = [one.document()["reason"] for one in result.problems if one.verdict is Verdict.FAIL]
     assert any(re.search(caught_by, reason, re.DOTALL) for reason in reasons)
