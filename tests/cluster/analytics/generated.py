@@ -95,7 +95,7 @@ class _Writer:
 
     def column(self, *names):
         name = self.rng.choice([x for x in names if x in self.rows.column_names] or ["id"])
-        if name[0] == "u" or self.largest(name) > 100:
+        if name[0] == "u" or self.largest(name) > max(_CHOICES["k_int"]):
             self.may_overflow = True
         return name
 
