@@ -16,7 +16,6 @@ from cluster.system.kinds.names import DEFAULT_KIND
 from cluster.system.kinds.protocol import NodeKind
 from cluster.system.suggestions import choices
 from cluster.view.sweeps import ROUNDS, Sweep
-from wal.common.quantities import refuse_thousands
 
 VALUES_MAX: Final = 8
 ROUNDS_MAX: Final = 9
@@ -68,11 +67,6 @@ def parse_plan(text: str, rounds: int = ROUNDS, kind: NodeKind = DEFAULT_KIND) -
     name = name.strip().lower().removeprefix("--")
     name = next((x.name for x in KNOBS.values() if x.label == name), name.replace("-", "_"))
     values = [word.strip() for word in rest.split(",")] if has_values else []
-    try:
-        for word in values:
-            refuse_thousands(word)
-    except ValueError as error:
-        raise UsageError(str(error)) from None
     if not all(values):
         raise UsageError(f"{reprlib.repr(text)} has an empty value; write it as nodes=3,5,7")
     if any(re.match(r"0\d", word) for word in values):

@@ -16,6 +16,7 @@ from dashboard.screen.deck import Deck
 from dashboard.screen.dialogs import Prompt, Question
 from dashboard.screen.keys import Key
 from dashboard.screen.tuning import Tuning
+from wal.common.quantities import refuse_thousands
 
 
 def sweep(deck: Deck, typed: str) -> None:
@@ -27,12 +28,14 @@ def sweep(deck: Deck, typed: str) -> None:
         tuning.call(_stop)
         return
     try:
+        for word in typed.partition("=")[2].split(","):
+            refuse_thousands(word)
         plan = parse_plan(typed, kind=deck.kind)
         changes = [
             with_watching({plan.knob.name: x}, frame.knobs or Knobs(), deck.kind)
             for x in plan.values
         ]
-    except UsageError as error:
+    except (UsageError, ValueError) as error:
         deck.say(str(error))
         return
     risks = [f"{plan.warning.capitalize()}."] if plan.warning else []

@@ -38,13 +38,17 @@ def test_the_usual_sweep_of_a_knob_is_read_as_it_is_shown(knob):
         ("nodes=3,99", "1 to 15"),
         ("writers=1k,1000", "1000 twice"),
         ("rate=1,000", "a comma separates values"),
-        ("writers=4,1.000", "write 1000 or 1"),
         ("load=on,off", "another knob"),
     ],
 )
 def test_a_wrong_sweep_is_refused(text, message):
     with pytest.raises(UsageError, match=message):
         parse_plan(text)
+
+
+def test_a_sweep_takes_numbers_as_a_script_prints_them():
+    assert parse_plan("sync-ms=1.500,2.250").values == (1.5, 2.25)
+    assert parse_plan("writers=4.000,1.000").values == (4, 1)
 
 
 def swept(first, second, load=None):

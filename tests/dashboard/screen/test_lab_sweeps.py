@@ -130,6 +130,12 @@ def test_a_typed_sweep_without_syncs_needs_a_yes(rig, typed):
     assert rig.asked == [("sync", ("group", "off"))]
 
 
+def test_a_typed_sweep_asks_again_if_a_point_may_separate_thousands(rig):
+    rig.press(":", *"sweep writers=4,1.000", "enter")
+    assert rig.asked == []
+    assert "write 1000 or 1" in screen(rig)
+
+
 def test_a_change_of_the_engine_compares_the_space(rig):
     assert "space" not in screen(rig)
     go_on(rig, 5, load=True, engine="lmdb", event=(TUNED, "engine: memory → lmdb"))
