@@ -216,12 +216,7 @@ def add_version(
 ) -> Schema:
     """Do what `register` does, with a rule that depends on the registry."""
     check_subject(subject)
-    try:
-        text = normalized(text)
-    except InvalidSchemaError:
-        if same := look_up(Registry(client).versions(subject), text):
-            return same
-        raise
+    text = normalized_for(client, subject, text)
     while True:
         registry = Registry(client)
         known = registry.versions(subject)
@@ -230,6 +225,16 @@ def add_version(
         if problems := conflicts(text, known, rule_in(registry)):
             raise IncompatibleError(problems[0])
         registry.commit(registry.adding(subject, text))
+
+
+def normalized_for(client: Client, subject: str, text: str) -> str:
+    """As `normalized`, but a subject still takes the versions that an earlier release has given it."""
+    try:
+        return normalized(text)
+    except InvalidSchemaError:
+        if same := look_up(Registry(client).versions(subject), text):
+            return same.text
+        raise
 
 
 def normalized(text: str, *, stored: bool = False) -> str:

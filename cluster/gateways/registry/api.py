@@ -255,7 +255,8 @@ def _delete_version(request: _Request, subject: str, version: str) -> object:
 def _test(request: _Request, subject: str, version: str | None = None) -> object:
     """Test a schema against one version, or against those that a registration would check."""
     number = -1 if version is None else _version_number(version)
-    text, registry = schemas.normalized(request.schema()), Registry(request.client)
+    text = schemas.normalized_for(request.client, subject, request.schema())
+    registry = Registry(request.client)
     known = registry.versions(subject)
     if version is not None and (known or number != -1):
         known = [_version_in(known, number)]

@@ -206,7 +206,9 @@ def test_a_name_that_java_refuses_is_taken_only_by_a_subject_that_has_it(cluster
     with Admin(cluster.endpoints(), 120) as admin:
         schemas.update(admin.map, lambda registry: registry.adding("dashed", old.schema_str))
     assert client.register_schema("dashed", old) == client.get_latest_version("dashed").schema_id
+    assert client.test_compatibility("dashed", old)
     assert code_of(client.register_schema, "other", old) == 42201
+    assert code_of(client.test_compatibility, "other", old) == 42201
 
 
 def test_connections_that_never_finish_a_request_keep_no_client_out(cluster, url):
