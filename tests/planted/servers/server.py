@@ -193,7 +193,7 @@ class Primary:
 
     def recall(self, peer):
         while True:
-            time.sleep(0.2)
+            threading.Event().wait(0.2)
             with contextlib.suppress(OSError):  # it is still lost
                 ask(peer, "role")
                 with self.lock:
@@ -240,7 +240,7 @@ class Elected:
 
     def watch(self):
         while True:
-            time.sleep(random.uniform(0.2, 0.8))
+            threading.Event().wait(random.uniform(0.2, 0.8))
             if not self.leads() and time.monotonic() - self.heard_s > SILENT_S:
                 self.campaign()
 
@@ -282,7 +282,7 @@ class Elected:
                 theirs = ask(peer, "copy", term, NODE, stamp, None if stamp == sent else state)
             except OSError:
                 theirs = None
-                time.sleep(0.2)
+                threading.Event().wait(0.2)
             with self.changed:
                 (self.silent.discard if theirs else self.silent.add)(peer)
                 if theirs and theirs > self.term:
@@ -357,7 +357,7 @@ class Gossip:
     def feed(self, peer):
         sent = set()
         while True:
-            time.sleep(0.3)
+            threading.Event().wait(0.3)
             with self.lock:
                 news = self.items - sent
             try:
