@@ -115,9 +115,9 @@ class GuestWorld:
             return
         last = self.clients.last_writes()
         self.clients.begin(last.work)
-        if self._reaches(lambda: not self.clients.running):
-            for finding in last.judge():
-                self._run.fail(finding.judge, f"{finding.reason}\nhint: {finding.advice}")
+        self._finish_phase()
+        for finding in last.judge():
+            self._run.fail(finding.judge, finding.reason)  # its advice is for real processes
 
     def _reaches(self, goal: Callable[[], bool], seconds: int = LIVENESS_S) -> bool:
         end = self.heap.now + seconds * SECOND

@@ -322,12 +322,16 @@ def test_a_fault_does_not_wait_for_a_change_that_the_statuses_never_show(change)
     assert run(plan, python(VIRTUAL, "echo", status)).struck
 
 
-def test_a_set_that_refuses_every_write_after_its_restart_fails():
+@pytest.mark.parametrize("settle_s", [2, pytest.param(41, marks=slow)])  # 3 x 41 s > LIVENESS_S
+def test_a_set_that_refuses_every_write_after_its_restart_fails(settle_s):
     refuse = "node.on_add = lambda _: {'type': 'error', 'code': 11}"
     flags = "g-set", "files", f"do=if now > 1500: {refuse}"
     plan = short("g-set", replace(POWER_CUT, kind=FaultKind.CRASH), nodes=1)
+    plan = replace(plan, traffic=Traffic("g-set", 20, concurrency=1, settle_s=settle_s))
     assert run(plan, python(VIRTUAL, *flags[:2])).failure is None
     outcome = run(plan, python(VIRTUAL, *flags), journal=True)
     assert outcome.failure.kind == "writes resume"
     assert "no write was acknowledged" in outcome.failure.text
+    assert "hint" not in outcome.failure.text
+    assert "--settle" not in str(outcome.failure), "the simulator has no such option"
     assert whole_story(plan, outcome)
