@@ -12,8 +12,8 @@ The steps always have this order:
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Any, Final
 
@@ -49,6 +49,8 @@ _OF_ANY_CLUSTER: Final = ("nodes", "nodes_min", "groups", "server", "kind")
 _ONLY_OWN_CLIENTS: Final = (
     "only raftdeck's own clients were judged; for a verdict on your program, use: raftdeck run"
 )
+_FAILOVER_S: Final = {"etcd": 3, "kafka": 12}
+"""With the real timeouts: etcd elects a leader after 1 to 2 s, and Kafka fences a broker after 9 s."""
 _OF_A_BLOCK: Final = (
     "The verdict covers the time in which the test had this cluster, and not the rest of the test."
 )
@@ -63,42 +65,33 @@ class LeftOutError(UsageError):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Plan:
-    """Everything about a run except its seed. The fields after `notes` are those of `TestRequest`."""
+class Plan(TestRequest):
+    """A request whose scenario is fitted, and whose `bin` has become its `program`. A run adds only the seed."""
 
     scenario: Scenario
-    program: NodeProgram | None = None
-    """What runs as a node; None: raftdeck's own, or those of a running `cluster`."""
     notes: Sequence[str] = ()
     """What the run leaves out, for its verdict."""
-    bin: Sequence[str] = ()
-    cluster: LocalCluster | None = None
-    on: str = ""
-    settings: Mapping[str, Any] = field(default_factory=dict)
-    watches_disks: bool = False
-    command: Sequence[str] = ()
-    limit_s: float = 0
-    is_block: bool = False
 
     @property
     def apis(self) -> list[Api]:
         """The APIs that a command can use. The recipe of a server may have none."""
-        return commands.apis_of(self.scenario, self.program, self.settings)
-
-    @property
-    def arguments(self) -> list[str]:
-        """The options of a real server and its client, for the report."""
-        return profile_of(self.scenario).arguments(self.program) if self.program else []
+        if server := server_of(self.program):
+            return [server[1]] if server[1] else []
+        chosen = [api for api in APIS if self.settings.get(api)]
+        return chosen or [api for api in APIS if api == self.scenario.workload.api]
 
     @property
     def is_slow(self) -> bool:
         """Whether a failover takes as long as in the real system."""
-        return commands.is_slow(self.scenario, self.program, self.settings)
+        is_realistic = self._setting("realistic") and not self._setting("failover_ms")
+        return bool(self.program or is_realistic)
 
     @property
     def failover_s(self) -> float:
         """About how long the cluster needs to serve again after it has lost a leader."""
-        return commands.failover_s(self.scenario, self.program, self.settings)
+        if self.is_slow:
+            return _FAILOVER_S["kafka" if "kafka" in self.apis else "etcd"]
+        return 1 + 2 * self._setting("failover_ms") / 1000
 
     @property
     def power_loss(self) -> bool:
@@ -106,7 +99,7 @@ class Plan:
 
         A command or a block may cut the power without notice. But a watched server is slower, so that is a choice.
         """
-        if not (self.command or self.is_block):
+        if not self.command and self.block is None:
             return self.scenario.needs_power_loss and "power_loss" in self.scenario.kind.settings
         is_free = not self.scenario.cluster.server or (self.watches_disks and not watcher_refusal())
         return is_free or self.scenario.needs_power_loss
@@ -118,8 +111,9 @@ class Plan:
 
     def evidence(self, seed: int) -> Evidence:
         """Return the evidence with which a run begins."""
+        arguments = profile_of(self.scenario).arguments(self.program) if self.program else []
         return Evidence(
-            self.scenario, seed, command=[*self.bin], arguments=self.arguments, notes=[*self.notes]
+            self.scenario, seed, command=[*self.bin], arguments=arguments, notes=[*self.notes]
         )
 
     def spec(self, seed: int, directory: Path) -> ClusterSpec:
@@ -136,7 +130,7 @@ class Plan:
             "power_loss": self.power_loss,
             **profile_of(self.scenario).settings,
         }
-        if self.command or self.is_block:
+        if self.command or self.block is not None:
             chosen["server"] = shape.server
             chosen |= {f"{name}_port": 0 for name in SERVICES if self.settings.get(name)}
         if self.command:  # the defaults of `Deck.etcd` and `Deck.kafka`
@@ -144,6 +138,9 @@ class Plan:
             if shape.segment_kib == ScenarioCluster().segment_kib:
                 chosen["wal"] = SyncPolicy()
         return ClusterSpec(**{**chosen, **self.settings})
+
+    def _setting(self, name: str) -> int:
+        return int(self.settings.get(name, getattr(self.scenario.cluster, name)))
 
 
 def plan_test(request: TestRequest, tell: Callable[[str], None] = lambda _: None) -> Plan:
@@ -159,7 +156,7 @@ def plan_test(request: TestRequest, tell: Callable[[str], None] = lambda _: None
     if isinstance(scenario, Scenario):
         scenario = for_nodes(scenario, request.program, cluster)
     else:
-        scenario = prepared(_written(request, scenario), request, tell)
+        scenario = prepared(_draft(request, scenario=_written(request, scenario)), tell)
     program, notes = request.program, []
     if not request.is_simulated:
         program = program_for(scenario, request.bin or None) or program
@@ -173,32 +170,28 @@ def plan_test(request: TestRequest, tell: Callable[[str], None] = lambda _: None
         program = program.watching(files=True)
     if cluster is not None and scenario.cluster.hold:
         raise UsageError(f"{scenario.name} begins with empty logs, so it needs its own cluster")
-    return Plan(
-        scenario=scenario, program=program, notes=notes, bin=request.bin, cluster=cluster, on=request.on,
-        settings=request.settings, watches_disks=request.watches_disks, command=request.command,
-        limit_s=request.limit_s, is_block=request.block is not None,
-    )  # fmt: skip
+    return _draft(request, scenario=scenario, program=program, notes=notes)
+
+
+def _draft(request: TestRequest, **changes: Any) -> Plan:
+    return Plan(**{one.name: getattr(request, one.name) for one in fields(TestRequest)} | changes)
 
 
 def _written(request: TestRequest, where: str | Path | None) -> Scenario:
-    """Load the scenario of a request, or make one without steps. Raises `UsageError`."""
+    """Load and adapt the scenario of a request, or make one without steps. Raises `UsageError`."""
     if request.command:
         return commands.scenario_for(request.command, where)
     if where is not None:
-        return load(where, server="a server" if _client_in(request.program) else "")
+        scenario = load(where, server="a server" if _client_in(request.program) else "")
+        return _planner_of(request, scenario.cluster.kind).adapt(scenario, request)
     planner = _planner_of(request)
     return planner.blank(request) if request.block is None else _of_block(request, planner)
 
 
-def prepared(
-    scenario: Scenario, request: TestRequest, tell: Callable[[str], None] = lambda _: None
-) -> Scenario:
-    """Return a written scenario as the request needs it. Raises as `plan_test` does."""
-    planner, given = _planner_of(request), request.overrides
-    if request.command:
-        scenario = commands.adapted(scenario, request, planner)
-    elif request.scenario is not None:
-        scenario = planner.adapt(scenario, request)
+def prepared(request: Plan, tell: Callable[[str], None] = lambda _: None) -> Scenario:
+    """Return the written scenario of a draft as its nodes and options need it. Raises as `plan_test` does."""
+    planner, given = _planner_of(request, request.scenario.cluster.kind), request.overrides
+    scenario = commands.adapted(request, planner) if request.command else request.scenario
     scenario = _placed(scenario, request)
     try:
         scenario = overridden(scenario, given, tell)
@@ -216,22 +209,24 @@ def prepared(
         raise LeftOutError(scenario, f"{scenario.name}: {why}; name the scenario to run it")
     scenario = scenario.lasting(given.seconds or scenario.seconds)
     check(scenario)
-    apis = commands.apis_of(scenario, request.program, request.settings)
-    if not (request.cluster or request.is_simulated or (request.command and len(apis) != 1)):
+    if not (
+        request.cluster or request.is_simulated or (request.command and len(request.apis) != 1)
+    ):
         check_apis(scenario)
     for text in warnings(scenario):
         tell(f"warning: {text}")
     return scenario
 
 
-def _planner_of(request: TestRequest) -> Planner:
+def _planner_of(request: TestRequest, named: str = "") -> Planner:
+    """Return the planner for the nodes of a request, or else for the kind that its scenario has `named`."""
     if request.cluster is not None:
         kind = request.cluster.spec.kind
     elif request.program is not None:
         kind = request.program.kind
         kind = kind.with_client if kind.with_client and _client_in(request.program) else kind
     else:
-        kind = load_kind("program") if request.bin else DEFAULT_KIND
+        kind = load_kind("program" if request.bin else named or DEFAULT_KIND.name)
     return profile_for(kind).planner
 
 

@@ -7,13 +7,10 @@ from dataclasses import replace
 from typing import Any
 
 from cluster.chaos.plan import Plan, prepared
-from cluster.chaos.request import Overrides, TestRequest
+from cluster.chaos.request import Overrides
 
 
 def completed(plan: Plan, nodes: int | None, nemesis: Mapping[str, Any]) -> Plan:
     """Fit the scenario to the cluster, and apply the options that replace its keys. Raises `UsageError`."""
-    given = Overrides(nodes=nodes, **nemesis)
-    request = TestRequest(
-        overrides=given, program=plan.program, settings=plan.settings, command=plan.command
-    )
-    return replace(plan, scenario=prepared(plan.scenario, request))
+    plan = replace(plan, overrides=Overrides(nodes=nodes, **nemesis))
+    return replace(plan, scenario=prepared(plan))

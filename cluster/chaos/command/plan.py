@@ -5,15 +5,14 @@ from __future__ import annotations
 import os
 import shlex
 import shutil
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
 from cluster.chaos.planner import STRETCH, Planner
 from cluster.chaos.programs import server_of
-from cluster.chaos.request import TestRequest
 from cluster.chaos.scenario import (
     SECONDS_MAX,
     Scenario,
@@ -22,41 +21,15 @@ from cluster.chaos.scenario import (
     is_shipped,
     load,
 )
-from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.endpoints import APIS, Api
 from cluster.system.exits import UsageError
 from cluster.system.scripts import check_scripts
 
+if TYPE_CHECKING:
+    from cluster.chaos.plan import Plan
+
 _INTERVAL_S_MIN: Final = 2
 _TITLE: Final = "The verdict covers the command and the cluster."
-_FAILOVER_S: Final = {"etcd": 3, "kafka": 12}
-"""With the real timeouts: etcd elects a leader after 1 to 2 s, and Kafka fences a broker after 9 s."""
-
-
-def apis_of(
-    scenario: Scenario, program: NodeProgram | None, settings: Mapping[str, Any]
-) -> list[Api]:
-    """Return the APIs that the command can use. The recipe of a server may have none."""
-    if server := server_of(program):
-        return [server[1]] if server[1] else []
-    chosen = [api for api in APIS if settings.get(api)]
-    return chosen or [api for api in APIS if api == scenario.workload.api]
-
-
-def is_slow(scenario: Scenario, program: NodeProgram | None, settings: Mapping[str, Any]) -> bool:
-    """Tell whether a failover takes as long as in the real system."""
-    is_realistic = settings.get("realistic", scenario.cluster.realistic)
-    is_faster = settings.get("failover_ms", scenario.cluster.failover_ms)
-    return bool(program or (is_realistic and not is_faster))
-
-
-def failover_s(
-    scenario: Scenario, program: NodeProgram | None, settings: Mapping[str, Any]
-) -> float:
-    """Return about how long the cluster needs to serve again after it has lost a leader."""
-    if is_slow(scenario, program, settings):
-        return _FAILOVER_S["kafka" if "kafka" in apis_of(scenario, program, settings) else "etcd"]
-    return 1 + 2 * int(settings.get("failover_ms", scenario.cluster.failover_ms)) / 1000
 
 
 def stand_in(apis: Sequence[Api | None]) -> Traffic:
@@ -95,31 +68,29 @@ def check_command(command: Sequence[str]) -> None:
     raise UsageError(f"{word}: command not found; install it, or give its path")
 
 
-def adapted(written: Scenario, request: TestRequest, planner: Planner) -> Scenario:
+def adapted(draft: Plan, planner: Planner) -> Scenario:
     """Return a scenario in which the command replaces the workload. Raises `UsageError`."""
-    nodes = written, request.program, request.settings
-    _check_cluster(*nodes)
-    traffic, scenario = stand_in(apis_of(*nodes)), planner.adapt(written, request)
-    if not request.program and is_slow(*nodes) and is_shipped(scenario):
+    _check_cluster(draft)
+    written = draft.scenario
+    traffic, scenario = stand_in(draft.apis), planner.adapt(written, draft)
+    if not draft.program and draft.is_slow and is_shipped(scenario):
         scenario = scenario.lasting(STRETCH[traffic.api] * scenario.seconds)
     if unused := written.chosen("workload", without=("api",)):
         scenario = scenario.noting(f"the command replaces {', '.join(unused.values())}")
     nemesis = scenario.nemesis
     if not nemesis.faults:  # a shorter fault would rarely cause a failover
-        nemesis = replace(nemesis, interval_s=max(_INTERVAL_S_MIN, failover_s(*nodes)))
+        nemesis = replace(nemesis, interval_s=max(_INTERVAL_S_MIN, draft.failover_s))
     return replace(_without_checks_of_writes(scenario), workload=traffic, nemesis=nemesis)
 
 
-def _check_cluster(
-    scenario: Scenario, program: NodeProgram | None, settings: Mapping[str, Any]
-) -> None:
-    if server := server_of(program):
+def _check_cluster(draft: Plan) -> None:
+    if server := server_of(draft.program):
         for api in APIS:
-            if settings.get(api) and api != server[1]:
+            if draft.settings.get(api) and api != server[1]:
                 raise UsageError(f"the server {server[0]} lacks {api}'s API; leave out --{api}")
-    elif scenario.cluster.server:
-        raise UsageError(f"{scenario.name} is for a real server; name it with --server")
-    elif not apis_of(scenario, program, settings):
+    elif draft.scenario.cluster.server:
+        raise UsageError(f"{draft.scenario.name} is for a real server; name it with --server")
+    elif not draft.apis:
         raise UsageError("choose what the command connects to: --etcd, --kafka or --server")
 
 

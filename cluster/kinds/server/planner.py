@@ -48,7 +48,8 @@ class ServerPlanner(Planner):
 
     def fit_cluster(self, scenario: Scenario, request: TestRequest, /) -> Scenario:
         """See `Planner`."""
-        assert request.program is not None
+        if request.program is None:  # a scenario has only named this kind
+            return scenario
         scenario, name = sized(scenario, request.program), server_in(request.program).name
         return fitted(scenario, name, _api(request) or "etcd") if request.command else scenario
 

@@ -7,6 +7,9 @@ from typing import get_args
 import pytest
 from msgspec.structs import replace as changed
 
+from cluster.chaos.plan import plan_test
+from cluster.chaos.planner import Planner
+from cluster.chaos.request import TestRequest
 from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario import Scenario, ScenarioCluster, Step, Traffic, check
 from cluster.check.verdict import Verdict
@@ -122,6 +125,17 @@ def test_a_toy_kind_is_judged_through_its_own_transport(toy, home, verb, verdict
     (home / "result").mkdir(exist_ok=True)
     result = run_scenario(toy_scenario(f"node {verb} all --for 300ms"), 1, home / "result")
     assert result.verdict is verdict, result
+
+
+def test_the_kind_that_a_scenario_names_adapts_it_with_its_own_planner(toy, tmp_path, monkeypatch):
+    class Slower(Planner):
+        def adapt(self, scenario, _request):
+            return scenario.lasting(2 * scenario.seconds)
+
+    profile = replace(load_code(toy.code.profile), planner=Slower())
+    monkeypatch.setattr("raftdeck_kind_toy.PROFILE", profile)
+    (file := tmp_path / "toy.toml").write_text('title = "t"\nseconds = 3\n[cluster]\nkind = "toy"')
+    assert plan_test(TestRequest(scenario=file)).scenario.seconds == 6
 
 
 def test_a_kind_whose_verbs_need_power_loss_mode_must_have_that_setting(tmp_path, monkeypatch):
