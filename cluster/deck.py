@@ -18,7 +18,7 @@ from cluster.chaos.crash.run import run_crash_test
 from cluster.chaos.evidence import REPORT, Evidence, new_directory
 from cluster.chaos.inspector import PRELUDE_MS
 from cluster.chaos.plan import plan_test
-from cluster.chaos.programs import Program, command_of
+from cluster.chaos.programs import Program, bin_of
 from cluster.chaos.report import conclude
 from cluster.chaos.request import Overrides, TestRequest
 from cluster.chaos.result import RunResult
@@ -111,7 +111,7 @@ class Deck:
             raise UsageError("shared=True needs the pytest fixture `raftdeck`; leave it out here")
         server = self._server([api for api in APIS if settings.get(api)], real, server, bin)
         request = TestRequest(
-            program=_real_nodes(server, properties, settings, client, workload), bin=command_of(bin),
+            program=_real_nodes(server, properties, settings, client, workload), bin=bin_of(bin),
             overrides=Overrides(nodes=nodes, kind=located(workload) if workload else None),
             settings=settings, watches_disks=self.watches_disks, block=self.name,
         )  # fmt: skip
@@ -189,7 +189,7 @@ class Deck:
         program = _real_nodes(server, None, {}, client, workload)
         given = Overrides(kind=located(workload) if workload else None)
         plan = plan_test(
-            TestRequest(scenario=scenario, overrides=given, bin=command_of(bin), program=program)
+            TestRequest(scenario=scenario, overrides=given, bin=bin_of(bin), program=program)
         )
         directory = new_directory(Path(expand_home(self.out)), found.name, self.seed)
         return self._demand(run_plan(plan, self.seed, directory))
@@ -294,6 +294,7 @@ def _real_nodes(
     workload: str | None,
 ) -> NodeProgram | None:
     """Return the real server of a test, with its client. See `take_server` for `settings`."""
+    check_type("workload", workload, str | None, "a str")
     if server is None and properties:
         raise UsageError("properties are for a real server; add real=True, or name a server")
     program = None if server is None else take_server(server, properties, settings)

@@ -24,6 +24,13 @@ def command_of(program: Program | None) -> list[str]:
     return [os.fspath(word) for word in ([program] if isinstance(program, str | Path) else program)]
 
 
+def bin_of(program: Program | None) -> list[str]:
+    """Return `TestRequest.bin`. Raises `UsageError` for an empty list, which would mean raftdeck's own nodes."""
+    if not (command := command_of(program)) and program is not None:
+        raise UsageError("bin is empty; give the path of your node's program")
+    return command
+
+
 def program_for(scenario: Scenario, program: Program | None) -> NodeProgram | None:
     """Return what runs as a node; None: raftdeck's own. Raises `UsageError` unless it fits the scenario."""
     kind = scenario.workload.kind

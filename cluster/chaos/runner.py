@@ -9,7 +9,7 @@ from pathlib import Path
 from cluster.chaos.findings import ADVICE, KEPT_UP
 from cluster.chaos.plan import Plan, plan_test
 from cluster.chaos.profiles import profile_of
-from cluster.chaos.programs import Program, command_of
+from cluster.chaos.programs import Program, bin_of
 from cluster.chaos.report import conclude
 from cluster.chaos.request import TestRequest
 from cluster.chaos.result import RunResult
@@ -40,7 +40,7 @@ def run_scenario(
     user's program, and `tell` also gets what `log` names (see `Output`). Raises `CommandError`.
     """
     request = TestRequest(
-        scenario=scenario, bin=command_of(bin), program=program, cluster=cluster, on=on
+        scenario=scenario, bin=bin_of(bin), program=program, cluster=cluster, on=on
     )
     return run_plan(plan_test(request), seed, directory, tell, log=log)
 

@@ -61,6 +61,7 @@ WRONG = {
         "condition must be": lambda x: x.cluster.wait_for(True),
         "timeout_s must be": lambda x: x.cluster.wait_ready("5s"),
         "seed must be": lambda x: rd.Deck("out", seed=None),
+        "workload must be a str": lambda x: enter(rd.Deck("out").cluster(workload=3)),
         "clock must be": lambda x: rd.HistoryRecorder(io.StringIO(), 0, "register"),
     },
     ValueError: {
