@@ -15,7 +15,7 @@ import psutil
 from cluster.analytics.csv_files import convert_csv
 from cluster.analytics.json_files import convert_json
 from cluster.analytics.listing import CSV, Listing
-from cluster.analytics.partitions import with_typed_keys
+from cluster.analytics.partitions import Keys
 from cluster.analytics.syntax import quoted
 from cluster.analytics.unpack import format_suffix
 from cluster.dlog.errors import QueryError
@@ -50,8 +50,9 @@ class Files(Closing):
         name: str,
         paths: Listing,
         warnings: list[str],
+        found: Keys | None = None,
     ) -> datafusion.DataFrame:
-        """Return the rows of `text_files`, and add to `warnings`. Raises `QueryError`."""
+        """Return the rows of `text_files`, and add to `warnings` and `found`. Raises `QueryError`."""
         try:
             copy = self._copy(name, paths)
         except TextError as error:
@@ -66,7 +67,9 @@ class Files(Closing):
             if keys := {key for own in paths.values() for key in own}:
                 keys_last = sorted(frame.schema().names, key=lambda x: x in keys)
                 frame = frame.select(*(datafusion.col(quoted(x)) for x in keys_last))
-        return with_typed_keys(frame, name, paths.values(), warnings)
+        if found is not None:
+            found.add(paths.values())
+        return frame
 
     def _copy(self, name: str, paths: Listing) -> _Copy:
         statuses, old = {path: path.stat() for path in paths}, self._copies.get(name)

@@ -13,7 +13,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from cluster.analytics.listing import Listing, check_keys, whole_directory
-from cluster.analytics.partitions import with_typed_keys
+from cluster.analytics.partitions import Keys
 from cluster.dlog.errors import QueryError
 
 _STATISTIC_BYTES: Final = 16
@@ -21,9 +21,13 @@ _STATISTIC_BYTES: Final = 16
 
 
 def widened_table(
-    context: datafusion.SessionContext, name: str, paths: Listing, warnings: list[str]
+    context: datafusion.SessionContext,
+    name: str,
+    paths: Listing,
+    warnings: list[str],
+    found: Keys | None = None,
 ) -> datafusion.DataFrame:
-    """Return the rows of `parquet_files`, and add to `warnings`. Raises `QueryError`, `TextError`."""
+    """Return the rows of `parquet_files`, and add to `warnings` and `found`. Raises `QueryError`, `TextError`."""
     schemas, in_files = {}, _keys_in_files(name, paths, warnings)
     for path in paths:
         with _opened(path) as file:
@@ -41,7 +45,9 @@ def widened_table(
         )
     else:
         frame = _union([_part(context, x, given, keys, own) for x, own in paths.items()])
-    return with_typed_keys(frame, name, paths.values(), warnings)
+    if found is not None:
+        found.add(paths.values())
+    return frame
 
 
 @contextlib.contextmanager

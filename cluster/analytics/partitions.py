@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping
 from datetime import date, datetime
+from functools import cached_property
 from typing import Final
 
 import datafusion
@@ -30,33 +31,91 @@ _FORMS: Final = (
 )
 """Each type, with the pattern of its values, and a function that raises for one that is out of range."""
 _FIGURE: Final = re.compile(rf"[+-]?[\d.,]*\d(?:[eE][+-]?\d+)?|{LOCAL_DATE}")
+_TABLE: Final = r'(?:(?:\w+|"[^"]+")\.)?'
+"""What may qualify a column."""
+_YEAR_DIGITS: Final = 4
 
 
-def with_typed_keys(
-    frame: datafusion.DataFrame,
-    name: str,
-    directories: Iterable[Mapping[str, str]],
-    warnings: list[str],
-) -> datafusion.DataFrame:
-    """Convert the columns that have the values of `directories` as text, and add to `warnings`."""
-    keys = defaultdict[str, set[str]](set)
-    for own in directories:
-        for key, value in own.items():
-            keys[key].add(value)
-    columns = {x: datafusion.col(quoted(x)) for x in frame.schema().names}
-    for key, values in keys.items():
-        kind = _type_of(filled := values.difference(_NULLS))
-        column = columns[key]
-        for null in sorted(values.intersection([_HIVE_NULL] if kind == pa.string() else _NULLS)):
-            column = datafusion.functions.nullif(column, datafusion.lit(pa.scalar(null)))
-        # Every value fits. But a plain cast would also convert the engine's statistics, as text.
-        columns[key] = column.try_cast(kind).alias(key)
-        if kind == pa.string() and (example := _misleading(filled)):
-            warnings.append(
-                f'{name}: the key "{key}" is read as text, so values such as {example!r} also sort as'
-                " text; for numbers or dates, use TRY_CAST or to_date()"
-            )
-    return frame.select(*columns.values()) if keys else frame
+class Keys:
+    """The keys of one table, with their values."""
+
+    def __init__(self) -> None:
+        self._values = defaultdict[str, set[str]](set)
+
+    def add(self, directories: Iterable[Mapping[str, str]]) -> None:
+        """Note the keys of some files. The table has them as text."""
+        for own in directories:
+            for key, value in own.items():
+                self._values[key].add(value)
+
+    @cached_property
+    def types(self) -> dict[str, pa.DataType]:
+        """Those of the keys that are not text. Ask after the last `add`."""
+        types = {key: _type_of(x.difference(_NULLS)) for key, x in self._values.items()}
+        return {key: kind for key, kind in types.items() if kind != pa.string()}
+
+    def typed(self, frame: datafusion.DataFrame, as_text: Container[str]) -> datafusion.DataFrame:
+        """Convert the columns of the keys, except those that a query needs `as_text`."""
+        columns = {x: datafusion.col(quoted(x)) for x in frame.schema().names}
+        for key, values in self._values.items():
+            column = columns[key]
+            for null in sorted(values.intersection(_NULLS if key in self.types else [_HIVE_NULL])):
+                column = datafusion.functions.nullif(column, datafusion.lit(pa.scalar(null)))
+            kind = pa.string() if key in as_text else self.types.get(key, pa.string())
+            # Every value fits. But a plain cast would also convert the engine's statistics, as text.
+            columns[key] = column.try_cast(kind).alias(key)
+        return frame.select(*columns.values()) if self._values else frame
+
+    def warnings(self, name: str, query: str, as_text: Container[str]) -> Iterator[str]:
+        """Say where the type of a key may surprise the author of `query`."""
+        for key, values in self._values.items():
+            filled, its = values.difference(_NULLS), f'{name}: the key "{key}"'
+            if key not in self.types:
+                if example := _misleading(filled):
+                    yield (
+                        f"{its} is read as text, so values such as {example!r} also sort as"
+                        " text; for numbers or dates, use TRY_CAST or to_date()"
+                    )
+            elif key in as_text:
+                yield (
+                    f"{its} is read as text, because the query uses it as text, so it also sorts as"
+                    f" text; to keep its type elsewhere, write CAST({quoted(key)} AS VARCHAR) there"
+                )
+            elif self.types[key] == pa.int64() and (prefix := _prefix_for(key, filled, query)):
+                yield (
+                    f"{its} is compared as a number with '{prefix}'; to compare it as text, write"
+                    f" CAST({quoted(key)} AS VARCHAR)"
+                )
+
+
+def is_named(key: str, query: str) -> bool:
+    """Tell whether a query may use a key."""
+    return re.search(_column(key), query, re.I) is not None
+
+
+def parsed_names(query: str) -> frozenset[str]:
+    """Return the columns that a query parses with a format. The engine would ignore it for a number."""
+    calls = re.finditer(
+        rf"\bto_(?:date|timestamp\w*|unixtime)\s*\(\s*{_TABLE}(?:\"([^\"]+)\"|(\w+))\s*,",
+        query,
+        re.I,
+    )
+    return frozenset(x[1] or x[2].lower() for x in calls)
+
+
+def _column(key: str) -> str:
+    return rf'(?<!\w)"?{re.escape(key)}"?(?!\w)'
+
+
+def _prefix_for(key: str, values: Collection[str], query: str) -> str:
+    """Return a string that the query compares with a key as if it began its values: `day < '202410'`."""
+    widths, column = set(map(len, values)), _column(key)
+    if len(widths) > 1 or (width := min(widths)) <= _YEAR_DIGITS:
+        return ""
+    prefix = rf"'(\d{{{_YEAR_DIGITS},{width - 1}}})'"
+    pattern = rf"{column}\s*(?:[<>]=?|(?:not\s+)?between(?:\s*'\d*'\s*and)??)\s*{prefix}"
+    found = re.search(rf"{pattern}|{prefix}\s*[<>]=?\s*{_TABLE}{column}", query, re.I)
+    return found[1] or found[2] if found else ""
 
 
 def _type_of(values: Collection[str]) -> pa.DataType:

@@ -22,7 +22,7 @@ import datafusion
 import pyarrow as pa
 from datafusion.object_store import AmazonS3
 
-from cluster.analytics.partitions import with_typed_keys
+from cluster.analytics.partitions import Keys
 from cluster.analytics.syntax import quoted
 from cluster.dlog.errors import QueryError
 
@@ -148,11 +148,11 @@ def _store(bucket: str) -> AmazonS3:
 
 
 def s3_table(
-    name: str, context: datafusion.SessionContext, warnings: list[str]
+    name: str, context: datafusion.SessionContext, warnings: list[str], found: Keys | None = None
 ) -> datafusion.DataFrame:
     """Return a Parquet file, or a directory of them, for a query in `context`.
 
-    It adds to `warnings`. Raises `QueryError`.
+    It adds to `warnings` and `found`. Raises `QueryError`.
     """
     if not name.lower().startswith("s3://"):
         scheme = name.strip().partition(":")[0]
@@ -167,7 +167,7 @@ def s3_table(
     store, url = _store(bucket), f"s3://{bucket}/{quote(path)}"
     context.register_object_store("s3://", store, bucket)
     try:
-        frame = _read(context, name, url, path, warnings)
+        frame = _read(context, url, path, found or Keys())
         skipped = _count_skipped(store, bucket, url)
     except Exception as error:  # DataFusion raises plain exceptions
         text = str(error).removeprefix("DataFusion error: ")
@@ -205,7 +205,7 @@ def _count_skipped(store: AmazonS3, bucket: str, url: str) -> int:
 
 
 def _read(
-    context: datafusion.SessionContext, name: str, url: str, path: str, warnings: list[str]
+    context: datafusion.SessionContext, url: str, path: str, found: Keys
 ) -> datafusion.DataFrame:
     """As in a local directory, KEY=VALUE subdirectories become columns."""
     frame = context.read_parquet(url)
@@ -221,8 +221,8 @@ def _read(
     if divided.count() != frame.count():  # the engine skips a file that lacks a key
         layout = "/".join(f"{x}=…" for x in keys)
         raise QueryError(f"only some of its files are in {layout}/; name a subdirectory")
-    values = divided.select(*(datafusion.col(quoted(x)) for x in keys)).distinct().to_pylist()
-    return with_typed_keys(divided, name, values, warnings)
+    found.add(divided.select(*(datafusion.col(quoted(x)) for x in keys)).distinct().to_pylist())
+    return divided
 
 
 def explained(error: str) -> str:

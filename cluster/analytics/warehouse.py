@@ -14,6 +14,7 @@ import threading
 from collections.abc import Callable, Container, Iterator, Sequence
 from datetime import datetime
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -46,6 +47,7 @@ from cluster.analytics.listing import (
     text_files,
 )
 from cluster.analytics.parquet_files import widened_table
+from cluster.analytics.partitions import Keys, is_named, parsed_names
 from cluster.analytics.results import started, until_stopped
 from cluster.analytics.rows import UNREAD, Unread, schema_of, with_columns
 from cluster.analytics.s3 import explained, is_address, s3_table
@@ -76,6 +78,8 @@ if TYPE_CHECKING:
 
 _PINS: Final = ".query-"
 _NOT_FOUND: Final = re.compile(r"table '(?:datafusion\.)?(?:public\.)?(.*)' not found", re.S)
+_TEXT_CHOICES_MAX: Final = 64
+"""These are all sets of six keys. A wrong query is planned once for each."""
 
 
 class _Pinned(NamedTuple):
@@ -121,36 +125,57 @@ def plan(
     *,
     only: Container[str] | None = None,
 ) -> datafusion.DataFrame:
-    """Plan a query that only reads. An unknown table may be a file; `only` limits that to some names."""
-    tried: set[str] = set()
-    while True:
+    """Plan a query that only reads. An unknown table may be a file; `only` limits that to some names.
+
+    The keys of directories get their types, except the fewest that must be text, as in `day LIKE '2026-%'`.
+    """
+    tables: dict[str, tuple[datafusion.DataFrame, Keys]] = {}
+
+    def planned(as_text: frozenset[str]) -> datafusion.DataFrame:
+        while True:
+            for name, (rows, keys) in tables.items():
+                context.deregister_table(quoted(name))
+                context.register_view(quoted(name), keys.typed(rows, as_text))
+            try:
+                return context.sql_with_options(query, overflow.READING)
+            except Exception as error:  # DataFusion raises plain exceptions
+                found = _NOT_FOUND.search(str(error))
+                if not found or found[1] in tables or (only is not None and found[1] not in only):
+                    raise
+            tables[found[1]] = _file_table(found[1], context, files, warnings, keys := Keys()), keys
+
+    choices, errors = [parsed_names(query)], []
+    for as_text in islice(choices, _TEXT_CHOICES_MAX):
         try:
-            return context.sql_with_options(query, overflow.READING)
+            frame = planned(as_text)
+            if any(keys.types for _, keys in tables.values()):
+                frame.optimized_logical_plan()  # it checks the types
+        except QueryError:
+            raise
         except Exception as error:  # DataFusion raises plain exceptions
-            missing = _NOT_FOUND.search(str(error))
-            if (
-                missing is None
-                or missing[1] in tried
-                or (only is not None and missing[1] not in only)
-            ):
-                raise
-        tried.add(name := missing[1])
-        context.register_view(quoted(name), _file_table(name, context, files, warnings))
+            errors.append(error)
+            typed = {x for _, keys in tables.values() for x in keys.types if is_named(x, query)}
+            choices += [y for x in sorted(typed) if (y := as_text | {x}) not in choices]
+        else:
+            for name, (_, keys) in tables.items():
+                warnings += keys.warnings(name, query, as_text)
+            return frame
+    raise errors[0]
 
 
 def _file_table(
-    name: str, context: datafusion.SessionContext, files: Files, warnings: list[str]
+    name: str, context: datafusion.SessionContext, files: Files, warnings: list[str], keys: Keys
 ) -> datafusion.DataFrame:
     if is_address(name):
-        return s3_table(name, context, warnings)
+        return s3_table(name, context, warnings, keys)
     try:
         warnings += directory_warnings(name)
         if paths := text_files(name, warnings):
-            return files.table(context, name, paths, warnings)
+            return files.table(context, name, paths, warnings, keys)
         paths, others = parquet_files(name), beside_parquet(name)
         if paths:
             warnings += skipped_warnings(name, others)
-            return widened_table(context, name, paths, warnings)
+            return widened_table(context, name, paths, warnings, keys)
     except OSError as error:
         raise QueryError(f"{error.filename or name}: {error.strerror or error}") from None
     filled = [x for x in others if x.is_file() and x.stat().st_size and x.name[0] not in "._"]
@@ -162,7 +187,15 @@ def _file_table(
             f" pattern such as '{name.rstrip('/')}/**/*.parquet'"
         )
     # The engine has more formats, such as Arrow. It also reports a name that stands for nothing.
-    return engine(1).sql(f"SELECT * FROM {quoted(name)}")  # noqa: S608 - the name is quoted
+    frame = engine(1).sql(f"SELECT * FROM {quoted(name)}")  # noqa: S608 - the name is quoted
+    if columns := [datafusion.col(quoted(x.name)) for x in frame.schema() if _is_key(x, others)]:
+        keys.add(frame.select(*columns).distinct().to_pylist())
+    return frame
+
+
+def _is_key(column: pa.Field, paths: list[Path]) -> bool:
+    """Tell whether the engine has made a column from the names of directories."""
+    return pa.types.is_dictionary(column.type) and any(f"/{column.name}=" in f"/{x}" for x in paths)
 
 
 class Warehouse(Closing):

@@ -66,6 +66,49 @@ def test_a_key_gets_the_type_that_all_its_values_have(suffix, names, values, war
     assert warning in warnings if warning else not warnings
 
 
+def keyed(query):
+    for n, (day, month) in enumerate([("2023-02-01", 2), ("2024-09-05", 9), ("2024-10-07", 10)]):
+        write(f"t/day={day}/ymd={day.replace('-', '')}/month={month}/a.parquet", n=n)
+    with Warehouse(threads=1) as warehouse:
+        return warehouse.sql(query)[0].to_pylist(), warehouse.warnings
+
+
+@pytest.mark.parametrize(
+    ("query", "values", "keys"),
+    [
+        ("SELECT max(month) FROM 't' WHERE day LIKE '2024-%'", [10], ["day"]),
+        ("SELECT min(month + 1) FROM 't' WHERE day >= '2024-09'", [10], ["day"]),
+        ("SELECT substr(day, 1, 7) FROM 't' WHERE month LIKE '1%'", ["2024-10"], ["day", "month"]),
+        ("SELECT left(a.day, 4) FROM 't' a JOIN 't/' b ON b.day LIKE '%7' AND a.n = b.n", ["2024"], ["day", "day"]),
+        ("SELECT min(to_date(t.ymd, '%Y%m%d')) FROM 't' t", [date(2023, 2, 1)], ["ymd"]),
+        ("SELECT max(month) FROM 't' WHERE month > '9' AND ymd >= '20240101'", [10], []),
+    ],
+)  # fmt: skip
+def test_a_key_is_text_for_a_query_that_uses_it_as_text(query, values, keys):
+    found, warnings = keyed(query)
+    assert (found, [x.split('"')[1] for x in warnings]) == (values, keys)
+
+
+@pytest.mark.parametrize(
+    "test", ["ymd < '202410'", "'2024' <= ymd", "ymd BETWEEN '2024' AND '2025'"]
+)
+def test_a_number_key_that_is_compared_with_a_prefix_gets_a_warning(test):
+    assert "compared as a number" in keyed(f"SELECT count(*) FROM 't' WHERE {test}")[1][0]
+
+
+def test_a_wrong_query_gets_the_error_for_typed_keys():
+    with pytest.raises(QueryError, match="Date32"):
+        keyed("SELECT day * month FROM 't'")
+
+
+def test_the_keys_of_arrow_files_have_types():
+    for month in (9, 10):
+        os.makedirs(f"t/month={month}")
+        with pa.ipc.new_file(f"t/month={month}/a.arrow", pa.schema({"n": pa.int8()})) as file:
+            file.write(pa.table({"n": pa.array([1], pa.int8())}))
+    assert read("t", "month") == ({"month": [9, 10]}, "")
+
+
 def test_a_file_outside_a_key_is_read_with_null():
     for name in ("a.parquet", "x=1/a.parquet", "y=2/x=3/a.parquet"):
         write(f"t/{name}")
