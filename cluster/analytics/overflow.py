@@ -5,7 +5,8 @@ The engine has no setting for this, but it checks decimals and casts. So the tex
     a * b     ->  CAST(CAST(a AS DECIMAL(20, 0)) * CAST(b AS DECIMAL(20, 0)) AS BIGINT)
     sum(a)    ->  CAST(sum(CAST(a AS DECIMAL(20, 0))) AS BIGINT)
 
-Results keep their types. Nearly all keep their names too, because the engine leaves CAST out of a name.
+Results keep their types, except that a difference of ranks is signed. Nearly all keep their names too, because
+the engine leaves CAST out of a name.
 
 That needs the type of each operand after coercion, which only the engine knows. A probe is planned, and never
 run, in which each operand is `CASE … THEN operand ELSE marker(7) END`. The marker has no type, so the engine
@@ -49,6 +50,10 @@ _MARKER_CAST: Final = re.compile(
     rf"CAST\({_MARKER}\(Int64\((\d+)\)\) AS (?:Dictionary\(\w+, )?(\w+(?:\([^()]*\))?)"
 )
 _DECIMAL: Final = re.compile(r"Decimal(\d+)\((\d+), (\d+)\)")
+_RANK: Final = re.compile(r"\b(row_number|rank|dense_rank|ntile)\s*\(", re.I)
+"""The engine makes them unsigned, but queries subtract them from each other in either order."""
+_DISTINCT_WINDOW: Final = re.compile(r"\W*sum\W+distinct\b.*\bover\b", re.I | re.S)
+_SLIDING: Final = re.compile(r"\b(rows|range|groups)\s+(between\s+)?(\d|'|current|interval)", re.I)
 _OUT_OF_RANGE: Final = re.compile(
     r"value of (?P<value>-?\d+) is out of range (?P<type>U?Int\d+)|Can't cast value (?P<small>-?\d+) to"
     r" type (?P<narrow>U?Int\d+)"
@@ -80,6 +85,7 @@ def checked(query: str, context: datafusion.SessionContext, warnings: list[str])
     # DataFusion raises plain exceptions. The caller reports those that the query itself causes.
     with contextlib.suppress(Exception):
         if (types := _types(query, operations, context)) is not None:
+            operations = _without_sliding_sums(query, operations, types, warnings)
             wraps = list(_checks(operations, types, warnings))
             text = _wrapped(query, wraps)
             if not wraps or _keeps_meaning(query, text, wraps, context):
@@ -124,10 +130,31 @@ def _types(
     if (probed := _probe(query, unknown, context) if unknown else {}) is None:
         return None
     types = {x: x.type for x in operands} | probed
+    has_ranks = _RANK.search(query) is not None
     for term in operations:
         if term in inferred:
-            types[term] = _result_type(term.operator, *(types[x] for x in term.operands))
+            kind = _result_type(term.operator, *(types[x] for x in term.operands))
+            types[term] = (
+                "Int64" if has_ranks and (term.operator, kind) == ("-", "UInt64") else kind
+            )
     return types
+
+
+def _without_sliding_sums(
+    query: str, operations: list[Term], types: dict[Term, str], warnings: list[str]
+) -> list[Term]:
+    """The engine has `sum(DISTINCT x)` in a sliding window only for integers."""
+    sums = {
+        x
+        for x in operations
+        if x.operator == "sum"
+        and types[x.operands[0]] in _SIGNED
+        and _DISTINCT_WINDOW.match(query, x.start, x.end)
+    }
+    if not (sums and _SLIDING.search(query)):
+        return operations
+    warnings.append("sum(DISTINCT …) in a sliding window is not checked for overflow")
+    return [x for x in operations if x not in sums]
 
 
 def _probe(

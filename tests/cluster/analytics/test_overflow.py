@@ -70,6 +70,15 @@ def test_a_result_beyond_its_type_is_an_error(path, expression):
         ("SELECT max(x) FROM (SELECT CAST(code AS INT) x FROM @)", [10]),
         ("SELECT max(x) FROM (SELECT CAST(code AS INT) x FROM @), range(1)", [10]),
         ("SELECT count(*) FROM @ a JOIN @ b USING (id) WHERE a.code BETWEEN 2 AND 10", [2]),
+        (
+            "SELECT rank() OVER (ORDER BY id) - rank() OVER (ORDER BY big) FROM @ ORDER BY id",
+            [-1, 1],
+        ),
+        (
+            "SELECT count(*) FROM (SELECT row_number() OVER (PARTITION BY id) a, ROW_NUMBER () OVER () b FROM @) GROUP BY a - b",
+            [1, 1],
+        ),
+        ("SELECT sum(DISTINCT id) OVER (ORDER BY id ROWS UNBOUNDED PRECEDING) FROM @", [1, 3]),
         ("SELECT isnan(max(odd)) FROM @", [True]),
         ("SELECT sum(narrow) FROM @, range(3)", [6 * (10**9 - 1)]),
         ("SELECT avg(span) = max(span) FROM @", [True]),
@@ -125,6 +134,7 @@ def test_a_join_holds_its_smaller_side_in_memory(path, tmp_path):
     ("query", "warning"),
     [
         ("SELECT sum(INTERVAL '1 hour')", "not checked for overflow"),
+        ("SELECT sum(DISTINCT id) OVER (ORDER BY id ROWS 1 PRECEDING) FROM @", "not checked"),
         ("SELECT 18446744073709551617", "18446744073709551617 is rounded"),
         (f"VALUES {'(1), ' * 6}(abs({MAX}) + 1)", "cannot be checked for overflow"),
     ],
