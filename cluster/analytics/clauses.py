@@ -17,7 +17,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 from sqlglot import Token, TokenError, TokenType
 
-from cluster.analytics.depth import check_depth
+from cluster.analytics.depth import AFTER_TABLES, check_depth
 from cluster.analytics.syntax import NAMES, tokens_of, without_odd_comments
 from cluster.dlog.errors import LogError, QueryError, UnknownTableError
 
@@ -114,11 +114,23 @@ def strings_in(query: str) -> set[str]:
 
 
 def file_names_in(query: str) -> list[str]:
-    """Return the names that follow FROM, JOIN or a comma, which may be those of files. Raises `QueryError`."""
-    pairs = pairwise(words_in(query))
-    return [
-        x.text for before, x in pairs if before.text in ("from", "join", ",") and x.kind != "sign"
-    ]
+    """Return the tables of each FROM clause, which may be files."""
+    try:
+        words = words_in(query)
+    except QueryError:
+        return []  # the engine reports it, with the line and the column
+    names, in_tables = [], [False]  # for each open bracket
+    for before, word in pairwise(words):
+        text = before.text if before.kind in ("word", "sign") else ""
+        if text == "(":
+            in_tables.append(False)
+        elif text == ")" and in_tables[1:]:
+            in_tables.pop()
+        elif text == "from" or text in AFTER_TABLES:
+            in_tables[-1] = text == "from"
+        if word.kind != "sign" and (text in ("from", "join") or (text == "," and in_tables[-1])):
+            names.append(word.text)
+    return names
 
 
 def _take_clauses(log: str, tokens: deque[Token]) -> tuple[dict[str, Any], int]:

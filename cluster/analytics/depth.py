@@ -28,8 +28,8 @@ _STEPS: Final = ("select", "join", "group", "limit", "unnest")
 _CLAUSES: Final = ("order", "distinct")
 """Steps of a SELECT. In the brackets of a function or a window, they are none."""
 _SETS: Final = ("union", "except", "intersect", "minus")
-_AFTER_TABLES: Final = ("select", "where", "group", "having", "window", "qualify", "order")
-_SEPARATORS: Final = (",", "when", "then", "else", "join", "from", *_AFTER_TABLES)
+AFTER_TABLES: Final = ("select", "where", "group", "having", "window", "qualify", "order")
+_SEPARATORS: Final = (",", "when", "then", "else", "join", "from", *AFTER_TABLES)
 
 
 def check_depth(query: str) -> None:
@@ -60,7 +60,7 @@ def _branch_depths(items: Sequence[Item]) -> tuple[int, int]:
     plan, inner, in_tables = 0, {}, False
     words = (*_STEPS, *_CLAUSES) if any(x.text == "select" for x in items) else _STEPS
     for item in items:
-        in_tables = item.text == "from" or (in_tables and item.text not in _AFTER_TABLES)
+        in_tables = item.text == "from" or (in_tables and item.text not in AFTER_TABLES)
         if item.text in words or (item.text == "," and in_tables):
             plan += _STEP
         elif item.kind == "group":

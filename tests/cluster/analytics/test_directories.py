@@ -10,6 +10,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from cluster.analytics.clauses import file_names_in
 from cluster.analytics.listing import joined_table, result_marks
 from cluster.analytics.warehouse import Warehouse
 from cluster.dlog.errors import QueryError
@@ -193,6 +194,19 @@ def test_beside_parquet_only_a_series_of_csv_files_is_the_table(texts, wanted):
     write("t/total.parquet", n=9)
     table, warnings = read("t")
     assert (table, "are skipped" in warnings) == ({"n": wanted}, True)
+
+
+@pytest.mark.parametrize(
+    ("query", "names"),
+    [
+        ("SELECT replace(x, '.', ''), '*' FROM 'a.csv' ORDER BY 1, '.'", ["a.csv"]),
+        ("FROM 'a' JOIN 'b' ON f(x, '.'), (SELECT 1, '.' FROM 'c'), 'd'", ["a", "b", "c", "d"]),
+        ("SELECT 'from', '.'", []),
+        ("SELECT 'open", []),
+    ],
+)
+def test_only_the_tables_of_a_query_can_take_in_its_result(query, names):
+    assert file_names_in(query) == names
 
 
 def test_only_a_result_of_a_whole_directory_is_marked(tmp_path):
