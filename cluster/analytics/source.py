@@ -6,8 +6,10 @@ has to look at the list again. It then has each record exactly once.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
+from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
@@ -51,7 +53,7 @@ def read_log(
     span: range,
     lost: list[Gap] | None = None,
     *,
-    compacted: set[int] | None = None,
+    compacted: list[Gap] | None = None,
 ) -> tuple[pa.Table, int]:
     """Read the first committed records of a span from the nodes. Also return the offset after them.
 
@@ -81,10 +83,17 @@ def read_log(
 
     batches, end = admin.session.run(read)
     rows = base_rows(batches, number, span.start)
-    spans = [range(max(x.head.offset, span.start), x.head.end) for x in batches]
-    if compacted is not None and sum(map(len, spans)) > len(rows):
-        compacted |= set().union(*spans) - set(rows["offset"].to_pylist())
+    spans = joined((max(x.head.offset, span.start), x.head.end) for x in batches)
+    if compacted is not None and count_of(spans) > len(rows):
+        compacted += _between(rows["offset"].to_pylist(), spans)
     return rows, end
+
+
+def _between(offsets: list[int], spans: list[Gap]) -> Iterable[Gap]:
+    """Yield the parts of some spans that have none of the sorted offsets."""
+    for start, end in spans:
+        own = offsets[bisect_left(offsets, start) : bisect_left(offsets, end)]
+        yield from ((x + 1, y) for x, y in pairwise([start - 1, *own, end]) if x + 1 < y)
 
 
 def transaction_warnings(admin: Admin, log: LogSpec, places: Mapping[int, Place]) -> list[str]:
@@ -157,7 +166,7 @@ class Source:
         """Both are those of the last `tail`."""
         self._admin, self._catalog, self._directory = admin, Catalog(admin), directory
         self.avro = AvroValues(admin.map)
-        self._compacted = defaultdict[int, set[int]](set)
+        self._compacted = defaultdict[int, list[Gap]](list)
         """By partition: the offsets that compaction had removed when they were read."""
         self._tails = defaultdict[int, list[pa.Table]](list)
         self._read_to: dict[int, int] = {}
@@ -189,11 +198,11 @@ class Source:
                 *(gap for x in own for gap in x.gaps),
                 (own[-1].end, self.places[number].start),
             ]
-        return count_of((max(start, span.start), min(end, span.stop)) for start, end in gaps)
+        return _count_within(gaps, span)
 
     def compacted(self, number: int, span: range) -> int:
         """Count the offsets of a span that `read` has skipped, because compaction had removed them."""
-        return sum(offset in span for offset in self._compacted.pop(number, ()))
+        return _count_within(self._compacted.pop(number, ()), span)
 
     def first_offset(self, number: int) -> int:
         """Return where the archive of a partition begins, or else where the nodes begin."""
@@ -327,6 +336,10 @@ class Source:
             if len(rows) <= rows_max
             else (rows[:rows_max], rows["offset"][rows_max].as_py())
         )
+
+
+def _count_within(gaps: Iterable[Gap], span: range) -> int:
+    return count_of((max(start, span.start), min(end, span.stop)) for start, end in gaps)
 
 
 def _from(parts: Iterable[pa.Table], start: int) -> Iterable[pa.Table]:

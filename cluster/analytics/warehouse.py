@@ -344,7 +344,7 @@ class Warehouse(Closing):
 
         self.warnings = []
         spec = self._admin.log(log)
-        view = Catalog(self._admin).view(log)
+        view = Catalog(self._admin).view(spec.name)
         if isinstance(view, View) and view.kind == "sql" and view.ids[0] == id_of(spec):
             return polars.DataFrame(self.sql(f"SELECT * FROM {quoted(log)}")).lazy()  # noqa: S608 - the name is quoted
         self._judge_view(spec)

@@ -17,6 +17,7 @@ from cluster import Producer, Record, TransactionalProducer
 from cluster.analytics import freshness
 from cluster.analytics.catalog import DIRECTORY, LOCK, Catalog, View, is_archiver_frozen
 from cluster.analytics.main import Work
+from cluster.analytics.source import read_log
 from cluster.analytics.tables import archive
 from cluster.analytics.views import create_sql_view, create_view, drop_view
 from cluster.dlog.archived import archive_prefix
@@ -113,6 +114,21 @@ def test_tables_and_later_views_name_trimmed_and_compacted_records(admin, work, 
     for name in ("prices", "v"):
         assert "removed by retention or a trim (offsets: 1)" in warned(warehouse, name)
         assert "compaction" in warned(warehouse, name)
+
+
+def test_a_reader_keeps_one_range_for_a_run_of_compacted_records(admin):
+    log, gaps = admin.create("prices", compact=True), []
+    with Producer(admin.endpoints, "prices", timeout=WAIT_S) as producer:
+        for keys in ([b"a"] + [b"b"] * 500, [b"b"] * 500, [b"c", b"b", b"c"]):
+            producer.send_many([Record(b"{}", key) for key in keys]).result()
+    admin.compact("prices")
+    rows, _ = read_log(admin, log, 0, range(2, 1_004), compacted=gaps)
+    assert (rows["offset"].to_pylist(), gaps) == ([1_002, 1_003], [(2, 1_002)])
+
+
+def test_a_frame_takes_a_log_as_the_admin_returns_it(admin, warehouse):
+    write(admin, orders(0, 3))
+    assert len(warehouse.frame(admin.log("log")).collect()) == 3
 
 
 def test_a_time_beyond_the_range_of_the_engine_is_reported(admin, work, warehouse):
