@@ -143,6 +143,7 @@ class Clients(Closing):
         if self.is_broken:
             self.scheduler.abandon()
         evidence = self._evidence
+        evidence.notes += self._readers.notes() if self._readers else []
         if evidence.scope and evidence.scope.healed_s is not None and self.scheduler.clients:
             last = LastWrites(
                 self.scheduler, self._workload, self._attempts, self.now,

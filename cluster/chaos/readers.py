@@ -13,6 +13,7 @@ from typing import Final
 
 from cluster.chaos.attempts import FIRST_READER, Attempt
 from cluster.chaos.evidence import Evidence
+from cluster.chaos.exposure import has_sides
 from cluster.chaos.scheduler import Scheduler
 from cluster.chaos.workloads.base import Client, Exchange, Pause
 from cluster.chaos.workloads.messages import MessageWorkload
@@ -40,7 +41,7 @@ class Readers:
             Client(first + place, f"c{FIRST_READER + place}", node, Random(f"{seed}/{node}"))
             for place, node in enumerate(workload.options.nodes)
         ]
-        self.are_steady = workload.forbids_stale_reads
+        self.are_steady = workload.forbids_stale_reads and not workload.why_no_readers
         """Whether they read all the time, and not only when a fault begins."""
         scenario = evidence.scenario
         self._has_plan = bool(scenario.faults or scenario.nemesis.faults)
@@ -49,9 +50,15 @@ class Readers:
         """Read until the workload stops."""
         while not self._scheduler.is_stopped:
             if self._is_due(reader):
-                yield from self._scheduler.set_up(reader)
                 yield from self._workload.look(reader)
             yield Pause(max(READ_S, len(self.clients) / RATE_MAX))
+
+    def notes(self) -> list[str]:
+        """Say so if nodes were separated, and their stale reads may have gone unseen."""
+        why, faults = self._workload.why_no_readers, self._evidence.faults.values()
+        if why and len(self.clients) > 1 and any(map(has_sides, faults)):
+            return [f"no client only read, so a stale read may have been missed: {why}"]
+        return []
 
     def _is_due(self, reader: Client) -> bool:
         """Where a stale read is allowed, it is enough that each fault meets one request at the node."""
@@ -59,7 +66,7 @@ class Readers:
         if self.are_steady:
             return self._has_plan or bool(evidence.faults)
         standing = [x.began_unix_ms for x in [*evidence.faults.values()] if x.ended_unix_ms is None]
-        if not standing:
+        if not (standing and self._scheduler.is_set_up(reader.node)):
             return False
         began_s = evidence.at(max(standing))
         since = takewhile(lambda one: one.began_s > began_s, reversed(self._attempts))

@@ -103,6 +103,10 @@ class Scheduler:
         self._workload.has_restarts |= self._due is not None and starts != self._starts
         self._starts = starts
 
+    def is_set_up(self, node: str) -> bool:
+        """Tell whether a client has set up a node since its last start."""
+        return any(x.node == node and x.prepared == self._starts.get(node, 0) for x in self.clients)
+
     def set_up(self, client: Client) -> Exchange:
         """Set up a client's node, once for each of its starts."""
         starts = self._starts.get(client.node, 0)

@@ -161,6 +161,11 @@ class MessageWorkload(Workload):
         """Whether a single read can convict a node, so that it pays to read all the time."""
         return False
 
+    @property
+    def why_no_readers(self) -> str:
+        """Why `look` sends nothing; empty if it does."""
+        return ""
+
     def look(self, reader: Client) -> Exchange:
         """Perform one operation that no lack of a quorum should block, and record it."""
         yield from ()

@@ -138,6 +138,53 @@ def test_a_reader_finds_the_stale_node_whose_clients_wait_for_a_write(is_own, tm
     assert {one["f"] for one in world.of_readers()} == {"peek" if is_own else "read"}
 
 
+OWN_KEYS = """
+def requests(client):
+    key = {}
+    yield {{"type": "put", "key": key, "value": client.unique()}}
+    yield {{"type": "peek", "key": key}}
+independent = "key"
+class Model:
+    def __init__(self): self.value = None
+    def put(self, key, value): self.value = value
+    def peek(self, key): return self.value
+"""
+
+
+@pytest.mark.parametrize("key", ["client.number", '["a", "b"][client.number]'])
+def test_a_reader_asks_for_the_keys_of_the_ordinary_clients(key, tmp_path):
+    answer = store(is_cut=lambda world: 1 < world.now < 4)
+    world = World(file(tmp_path, OWN_KEYS.format(key)), answer).work(4)
+    assert world.judged()["linearizable"].verdict == "fail"
+
+
+def test_a_reader_repeats_only_what_the_file_repeats(tmp_path):
+    numbered = REGISTER.replace('"peek"', '"peek", "id": client.unique()')
+    kind = file(tmp_path, numbered, JUDGE, 'read_only_types = ["peek"]')
+    assert not World(kind, store()).work(2).of_readers()
+
+
+@pytest.mark.parametrize("declared", ["", 'read_only_types = ["read"]'])
+def test_a_judge_meets_readers_only_if_its_file_asks_for_them(declared, tmp_path):
+    world = World(file(tmp_path, REGISTER.replace("peek", "read"), JUDGE, declared), store())
+    assert bool(world.work(2).of_readers()) == bool(declared)
+    assert ("read_only_types" in world.workload.why_no_readers) != bool(declared)
+
+
+def test_a_reader_does_not_send_the_topology_again():
+    told = []
+
+    def answer(_world, node, request):
+        told.extend([node] * (request["type"] == "topology"))
+        fields = {"messages": []} if request["type"] == "read" else {}
+        return {"type": f"{request['type']}_ok", **fields}
+
+    world = World("broadcast", answer, concurrency=1)
+    world.evidence.faults[1] = FaultTruth(1, "net-isolate", (1,), "", -1, None, None, 1, "")
+    assert world.work(2).of_readers()
+    assert told == ["n0", "n1"]
+
+
 def test_readers_send_nothing_without_faults_and_never_count_for_availability():
     calm, tested = (World("lin-kv", store(), nemesis=x).work(2) for x in ((), ("kill",)))
     assert not calm.of_readers()

@@ -7,9 +7,11 @@ of `final` has "final" instead, or ["final", fields].
 from __future__ import annotations
 
 import re
+from collections import deque
 from collections.abc import Callable, Collection, Generator, Hashable, Iterator
 from functools import lru_cache
 from itertools import count
+from pathlib import Path
 from random import Random
 from typing import Any, ClassVar, Final
 
@@ -33,9 +35,8 @@ FINAL_REQUESTS_MAX: Final = 100_000
 _LAST_REQUESTS: Final = 10
 """Without `final`, each client sends so many further requests after the last fault."""
 _TRIAL_REQUESTS: Final = 50
-_SKIPPED_MAX: Final = 20
-"""Writes that a reader leaves out in search of one read."""
-_NOT_SENT: Final = WorkloadReply("failed", None, "not sent, because this client only reads")
+_READS_KEPT: Final = 100
+_REPEATED_KEPT: Final = 10
 _TYPE: Final = re.compile(r"(?!(init|error)$)[A-Za-z][A-Za-z0-9_-]*")
 _IDS: Final = ("msg_id", "in_reply_to")
 
@@ -114,7 +115,9 @@ class OwnWorkload(MessageWorkload):
         self._parts = self.file.parts()
         self._unique = count(1).__next__
         self._scripts: dict[int, Script] = {}
-        self._has_read = False
+        self._reads: deque[Body] = deque(maxlen=_READS_KEPT)
+        self._repeated: deque[Body] = deque(maxlen=_REPEATED_KEPT)
+        """The latest reads, and those of them that equal an earlier one."""
         self._final_requests = 0
         self._answered: set[str] = set()
         """The nodes that have answered the final requests."""
@@ -138,19 +141,18 @@ class OwnWorkload(MessageWorkload):
         """See `MessageWorkload`. Only the file knows, so this assumes it."""
         return True
 
-    def look(self, reader: Client) -> Exchange:
-        """Follow `requests` to its next read. The writes on the way fail without being sent.
+    @property
+    def why_no_readers(self) -> str:
+        """See `MessageWorkload`. A judge may rely on who sends what, and a `get` may take an item."""
+        if self._parts.judge is None or self._parts.read_only_types is not None:
+            return ""
+        name = Path(self.file.path).name
+        return f'{name} has a judge, but does not name its reads, as in: read_only_types = ["read"]'
 
-        The judge of a single client may rely on requests that never overlap.
-        """
-        if not self._has_read or (self.options.concurrency == 1 and self._parts.judge):
-            return
-        script = self._script(reader)
-        for _ in range(_SKIPPED_MAX):
-            if (body := script.endless()) is not None and body["type"] in self.read_types:
-                script.reply = yield from self._send(reader, body)
-                return
-            script.reply = _NOT_SENT
+    def look(self, reader: Client) -> Exchange:
+        """Repeat a recent read that the file has yielded twice. Any other may have a number that must be unique."""
+        if self._repeated and not self.why_no_readers:
+            yield from self._send(reader, reader.rng.choice(self._repeated))
 
     def final(self, client: Client) -> Exchange:
         """Go through `final`, with a few tries for each request. Without it, send further requests."""
@@ -202,7 +204,10 @@ class OwnWorkload(MessageWorkload):
         script = self._script(client)
         if (body := script.endless()) is None:
             return False
-        self._has_read |= body["type"] in self.read_types
+        if body["type"] in self.read_types:
+            if body in self._reads:
+                self._repeated.append(body)
+            self._reads.append(body)
         script.reply = reply = yield from self._send(client, body)
         return reply.ok
 
