@@ -11,11 +11,14 @@ from dataclasses import dataclass
 from typing import Final, TextIO
 
 from cluster.chaos.last_reads import is_change
+from cluster.chaos.workloads.messages import error_name
 from cluster.check.history import History, Operation, Status
 from cluster.check.recorder import HistoryRecorder
+from node.guest.services import ErrorCode
 
 FIRST_READER: Final = 1_001
 """The clients that only read are called c1001, c1002, and so on. All others have lower numbers."""
+_UNSENT: Final = error_name(ErrorCode.NODE_NOT_FOUND.value)
 
 
 @dataclass(slots=True)
@@ -29,6 +32,13 @@ class Attempt:
     began_s: float
     ended_s: float = math.inf
     is_ok: bool = False
+    refusal: str = ""
+    """Its error, if it certainly had no effect."""
+
+    @property
+    def is_sent(self) -> bool:
+        """Whether its client had a way to the node."""
+        return not self.refusal.startswith(_UNSENT)
 
 
 def is_reader(process: Hashable) -> bool:
@@ -44,6 +54,7 @@ def attempts_of(history: History) -> list[Attempt]:
         attempt = _begun(op, (op.call_ns or 0) / 1e9)
         attempt.ended_s = math.inf if op.ret_ns is None else op.ret_ns / 1e9
         attempt.is_ok = op.status is Status.OK
+        attempt.refusal = (op.error or "") if op.status is Status.FAIL else ""
         found.append(attempt)
     return found
 
@@ -85,7 +96,7 @@ class AttemptRecorder(HistoryRecorder):
     def fail(self, process: int, error: str) -> None:
         """See `HistoryRecorder`."""
         super().fail(process, error)
-        self._finish(process)
+        self._finish(process).refusal = error
 
     def info(self, process: int, error: str) -> None:
         """See `HistoryRecorder`."""

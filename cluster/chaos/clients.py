@@ -15,6 +15,7 @@ from typing import Any, Final, TextIO
 
 from cluster.chaos.attempts import Attempt, AttemptRecorder
 from cluster.chaos.evidence import Evidence
+from cluster.chaos.exposure import Exposure
 from cluster.chaos.last_reads import CHANGES_MIN
 from cluster.chaos.last_writes import LastWrites
 from cluster.chaos.player import STEP_TIMEOUT_S
@@ -145,13 +146,14 @@ class Clients(Closing):
         evidence = self._evidence
         evidence.notes += self._readers.notes() if self._readers else []
         if evidence.scope and evidence.scope.healed_s is not None and self.scheduler.clients:
-            last = LastWrites(
-                self.scheduler, self._workload, self._attempts, self.now,
-                follows_faults=bool(evidence.faults),
-            )  # fmt: skip
+            faults = list(map(Exposure(evidence, ()).span, [*evidence.faults.values()]))
+            last = LastWrites(self.scheduler, self._workload, self._attempts, self.now, faults)
             self._begin(last.work)
             self._join()
             evidence.found += last.judge()
+            if last.excuse:
+                evidence.scope.are_writes_over = True
+                evidence.notes.append(f"no write succeeded after the last fault: {last.excuse}")
         limit_s = FINAL_S + 2 * evidence.seconds + 3 * evidence.scenario.workload.settle_s
         for phase in self.scheduler.ending(tell, limit_s):
             self._begin(phase)

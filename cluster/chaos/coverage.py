@@ -114,13 +114,15 @@ def coverage_of(evidence: Evidence, attempts: Sequence[Attempt]) -> Coverage:
     resumed_s = _resumed_s(evidence, scope, exposure)
     if evidence.model:
         missing += [*_unseen_steps(evidence, exposure), *_idle_operations(scope, attempts)]
-        if evidence.faults and scope.healed_s is not None:
-            missing += _not_resumed(scope, attempts) if resumed_s is not None else [_NO_WRITE]
+        if evidence.faults and scope.healed_s is not None and not scope.are_writes_over:
+            refused = [_NO_WRITE] if resumed_s is None else list(_not_resumed(scope, attempts))
+            missing += refused
+            resumed_s = None if refused else resumed_s
     succeeded = Counter(one.kind for one in attempts if one.is_ok)
     return Coverage(
         faults=dict(Counter(ACTIONS_BY_NAME[one.action].command for one in struck).most_common()),
         splits=len(splits),
-        splits_asked=sum(map(exposure.is_seen, splits)),
+        splits_asked=sum(exposure.is_seen(one) and exposure.is_reached(one) for one in splits),
         operations=dict(succeeded.most_common()) if evidence.model else None,
         resumed_s=resumed_s,
         missing=() if evidence.is_attended else missing,

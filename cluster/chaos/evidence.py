@@ -123,6 +123,8 @@ class Scope:
     """When the nodes had recovered from the last fault; None if they never did."""
     is_read_in_part: bool = False
     """The final requests ran out of time before they could have covered the data."""
+    are_writes_over: bool = False
+    """The writes of a user's workload have ended for a reason that is no fault. A note names it."""
 
     def is_write(self, attempt: Attempt) -> bool:
         """Tell whether an operation may change something."""

@@ -80,6 +80,7 @@ class Exposure:
             by_node[one.node].append(one)
         self._at = {node: _Timeline(by_node[self.names(node)]) for node in self.served}
         self._anywhere = _Timeline(attempts)
+        self._reached = {x for x in self.served if any(y.is_sent for y in by_node[self.names(x)])}
 
     def span(self, fault: FaultTruth) -> tuple[float, float]:
         """Return when a fault began and ended; infinity while it stands."""
@@ -107,6 +108,10 @@ class Exposure:
     def is_asked(self, fault: FaultTruth) -> bool:
         """Tell whether requests met a fault on each side that had a running node."""
         return self.is_met(fault) and not any(self.running(fault, x) for x in self.unasked(fault))
+
+    def is_reached(self, fault: FaultTruth) -> bool:
+        """Tell whether each side of a fault has a node that took a request at some time. A standby may take none."""
+        return all(side & self._reached for side in self._sides(fault))
 
     def unasked(self, fault: FaultTruth) -> list[set[int]]:
         """Return the sides of a fault on which no running node had a request."""

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from cluster.chaos.attempts import Attempt
-from cluster.chaos.coverage import idle_kinds
+from cluster.chaos.coverage import TRIES_MIN, idle_kinds
 from cluster.chaos.evidence import Scope
 from cluster.chaos.scheduler import Scheduler
 from cluster.chaos.workloads.base import POLL_S, Client, Exchange, Pause, Workload
@@ -21,7 +22,7 @@ PROGRESS_S: Final = 10.0
 _PAUSE_S_MAX: Final = 0.4
 _TRIES_MIN: Final = 3
 _USUAL_SHARE: Final = 0.05
-"""A rarer kind of write, such as the creation of a table, need not be sent again."""
+"""A rarer kind of write, such as the creation of a table, need not be sent again, unless it is a user's."""
 
 
 def refusal(details: str, at_s: float) -> Finding:
@@ -36,6 +37,24 @@ def refusal(details: str, at_s: float) -> Finding:
     )
 
 
+def _calm_refusals(writes: Sequence[Attempt], faults: Sequence[tuple[float, float]]) -> set[str]:
+    """Return the errors with which the node that took the last write refused all others, before a fault came."""
+    if (last := next((one for one in reversed(writes) if one.is_ok), None)) is None:
+        return set()
+    fault_s = min((begin_s for begin_s, end_s in faults if end_s > last.began_s), default=0)
+    calm = [
+        one
+        for one in writes
+        if one.node == last.node and last.began_s < one.began_s and one.ended_s < fault_s
+    ]
+    is_steady = len(calm) >= _TRIES_MIN and all(one.refusal and one.is_sent for one in calm)
+    return set(map(_wording, calm)) if is_steady else set()
+
+
+def _wording(attempt: Attempt) -> str:
+    return re.sub(r"\d+", "", attempt.refusal)
+
+
 class LastWrites:
     """One phase of a run. `attempts` grows while it goes on."""
 
@@ -45,22 +64,28 @@ class LastWrites:
         workload: Workload,
         attempts: Sequence[Attempt],
         now: Callable[[], float],
-        *,
-        follows_faults: bool,
+        faults: Sequence[tuple[float, float]],
     ) -> None:
+        """`faults` has the time at which each began and ended."""
         self._scope = scope = Scope(kinds=list(workload.kinds), reads=list(workload.reads))
         self._workload, self._attempts, self._now = workload, attempts, now
         self._began_s = self._progress_s = now()
-        self._first = self._taken = len(attempts)
+        self._taken = len(attempts)
         self._idle = set(idle_kinds(scope, attempts))
         acked = Counter(one.kind for one in attempts if one.is_ok and scope.is_write(one))
         self._writes, self._had_writes = acked.total(), bool(acked)
-        self._must_resume = follows_faults and not workload.writes_finally
+        self._must_resume = bool(faults) and not workload.writes_finally
         self._has_resumed = False
         tried = Counter(one.kind for one in attempts if scope.is_write(one))
-        usual = {kind for kind in acked if tried[kind] >= _USUAL_SHARE * tried.total()}
+        least = 0 if workload.is_own else _USUAL_SHARE * tried.total()
+        usual = {kind for kind in acked if tried[kind] >= least}
         self._again = usual if self._must_resume else set()
         """The kinds of write that have not succeeded in this phase."""
+        self._tries = Counter[str]()
+        """By kind, the writes of this phase."""
+        self._has_answer = False
+        writes = [one for one in attempts if scope.is_write(one)]
+        self._calm_refusals, self._is_full = _calm_refusals(writes, faults), False
         self._open: list[Attempt] = []
         self._scheduler, traffic = scheduler, scheduler.traffic
         workload.spare_written()
@@ -73,12 +98,23 @@ class LastWrites:
         workload, now_s = self._workload, self._now()
         if workload.has_crashed or self._scheduler.has_given_up:
             return False
+        if self.excuse:
+            return now_s < self._began_s + PROGRESS_S
         if self._is_stalled:
             return now_s < self._began_s + self._patience_s
         is_missing = (
             self._idle - workload.unsupported or self._again or self._writes < workload.writes_min
         )
         return bool(is_missing) and now_s < self._progress_s + PROGRESS_S
+
+    @property
+    def excuse(self) -> str:
+        """Why it is no fault's doing that no write has succeeded in this phase; empty if it may be."""
+        if not (self._is_stalled and self._workload.is_own and self._has_answer):
+            return ""
+        if not self._tries:
+            return "the workload sent no further write"
+        return "the nodes had begun to refuse all writes without a fault" if self._is_full else ""
 
     @property
     def _is_stalled(self) -> bool:
@@ -95,26 +131,34 @@ class LastWrites:
     def judge(self) -> Iterator[Finding]:
         """Fail nodes that took writes before the faults, and refuse them now. An unasked node may be the leader."""
         self._take()
-        workload, tries = (
-            self._workload,
-            sum(map(self._scope.is_write, self._attempts[self._first :])),
-        )
+        workload, tries = self._workload, self._tries.total()
         is_fair = {one.node for one in workload.last_writers}.issuperset(workload.options.nodes)
         has_ended = workload.has_crashed or self._scheduler.has_given_up
-        if self._is_stalled and tries >= _TRIES_MIN and is_fair and not has_ended:
+        if self._is_stalled and tries >= _TRIES_MIN and is_fair and not (has_ended or self.excuse):
             waited = f"{tries:,} were tried in {self._now() - self._began_s:.0f} s"
-            yield refusal(waited, self._began_s)
+            finding = refusal(waited, self._began_s)
+            if workload.is_own:
+                finding.advice += (
+                    " A store that is only full must say so with a value, not an error."
+                )
+            yield finding
 
     def _take(self) -> None:
         """Count the attempts that have succeeded since the last call."""
-        self._open += self._attempts[self._taken :]
-        self._taken = len(self._attempts)
+        begun, self._taken = self._attempts[self._taken :], len(self._attempts)
+        self._open += begun
+        for one in filter(self._scope.is_write, begun):
+            self._tries[one.kind] += 1
+            if one.kind in self._again and self._tries[one.kind] <= TRIES_MIN:
+                self._progress_s = self._now()  # fewer failures of a rare write would prove nothing
+        self._is_full |= any(_wording(one) in self._calm_refusals for one in self._open)
         for one in (x for x in self._open if x.is_ok):
             is_write = self._scope.is_write(one)
             is_wanted = is_write and (self._is_stalled or self._writes < self._workload.writes_min)
             if is_wanted or one.kind in self._idle | self._again:
                 self._progress_s = self._now()
             self._idle.discard(one.kind)
+            self._has_answer = True
             if is_write:
                 self._again.discard(one.kind)
                 self._writes, self._has_resumed = self._writes + 1, True

@@ -108,6 +108,8 @@ class Workload(ABC):
     """If true, the nodes get time to converge before `final`."""
     writes_finally: ClassVar[bool] = False
     """`final` itself shows that the nodes accept a write again."""
+    is_own: ClassVar[bool] = False
+    """A user wrote it, so its writes may be rare or come to an end, and its store may get full."""
     asks_each_node: ClassVar[bool] = True
     """Each node has a client of its own, and the history names the node of its requests."""
 

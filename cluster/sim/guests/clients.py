@@ -76,9 +76,10 @@ class Clients:
 
     def last_writes(self) -> LastWrites:
         """Return the phase that asks for a write after the last fault."""
+        first_ns = min(fault.at_ns for fault in self._run.outcome.struck)
         return LastWrites(
             self.scheduler, self._workload, self._attempts, lambda: self._heap.now / SECOND,
-            follows_faults=True,
+            [(first_ns / SECOND, self._heap.now / SECOND)],
         )  # fmt: skip
 
     def prefer(self, leaders: list[str]) -> None:

@@ -14,6 +14,7 @@ from cluster.chaos.kinds import NemesisKind
 from cluster.chaos.nemesis import draw_faults
 from cluster.chaos.report import conclude
 from cluster.chaos.scenario import Nemesis, Scenario, ScenarioCluster, load, parse_command
+from cluster.chaos.workloads.messages import error_name
 from cluster.check.formats.detect import read_history
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.view.faults import FaultTruth
@@ -158,6 +159,24 @@ def test_reads_after_the_last_fault_do_not_make_up_for_a_write():
     attempts += [Attempt("balance", "n1", True, 9.5, 9.6, is_ok=True)]
     attempts += [Attempt("write", "n1", True, 9.7, 9.8)] * 10
     assert missing(evidence, attempts) == ["after the last fault, no `write` succeeded in 10 tries"]
+    assert coverage_of(evidence, attempts).resumed_s is None
+
+
+def test_writes_that_ended_for_another_reason_are_neither_missed_nor_claimed():
+    evidence = run(fault("node kill n1"), scope=Scope(NODES, healed_s=9, are_writes_over=True))
+    coverage = coverage_of(evidence, traffic(lambda one: one.kind == "read" or one.began_s < 1))
+    assert (coverage.missing, coverage.resumed_s) == ([], None)
+
+
+def test_a_node_that_never_took_a_request_is_no_side_with_requests():
+    stream = io.StringIO()
+    recorder = AttemptRecorder(stream, itertools.count(3 * 10**9).__next__, "cas")
+    recorder.fail(recorder.invoke("read", 1, name="c1@n1"), f"{error_name(1)}: refused")
+    evidence, others = run(fault("net partition n1")), traffic(lambda one: one.node != "n1")
+    for unsent in (recorder.attempts, attempts_of(read_history(stream.getvalue().encode()))):
+        assert coverage_of(evidence, [*unsent, *others]).splits_asked == 0
+        # A node may close its connections while it is cut off.
+        assert coverage_of(evidence, [traffic()[0], *unsent, *others]).splits_asked == 1
 
 
 def test_a_judge_cannot_accuse_of_what_the_final_requests_had_no_time_to_read():

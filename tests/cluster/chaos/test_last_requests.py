@@ -7,6 +7,7 @@ import json
 import pytest
 
 from cluster.chaos.attempts import AttemptRecorder
+from cluster.chaos.coverage import TRIES_MIN
 from cluster.chaos.evidence import Evidence, Scope
 from cluster.chaos.last_writes import LastWrites
 from cluster.chaos.readers import Readers
@@ -84,9 +85,9 @@ class World:
             seconds = request.seconds if isinstance(request, Pause) else 0.01 if reply else 5
             heapq.heappush(due, (self.now + seconds, number, client, routine, reply))
 
-    def write_again(self):
+    def write_again(self, faults=((0, 2),)):
         now = lambda: self.now  # noqa: E731
-        last = LastWrites(self.scheduler, self.workload, self.attempts, now, follows_faults=True)
+        self.last = last = LastWrites(self.scheduler, self.workload, self.attempts, now, faults)
         self.play(last.work)
         return [(one.judge, one.verdict) for one in last.judge()]
 
@@ -228,6 +229,39 @@ def test_a_store_must_accept_a_write_again_but_may_take_its_time(until_s, found,
     world = World(file(tmp_path, REGISTER, MODEL) if is_own else "lin-kv", store(refuses)).work(2)
     assert world.write_again() == found
     assert min(until_s, 32) < world.now < 34
+
+
+def test_a_rare_write_is_awaited_although_a_read_of_unknown_name_succeeds(tmp_path):
+    rare = REGISTER.replace('yield {"type": "peek"}', 'for _ in range(30): yield {"type": "peek"}')
+    answer = store(lambda world, request: world.now > 4 and request["type"] == "put")
+    world = World(file(tmp_path, rare, JUDGE), answer).work(4)
+    world.write_again()
+    assert sum(one.kind == "put" and one.began_s > 4 for one in world.attempts) >= TRIES_MIN
+
+
+def test_a_file_that_has_sent_all_its_writes_owes_no_further_one(tmp_path):
+    once = REGISTER.replace('yield {"type": "peek"}', 'while True: yield {"type": "peek"}')
+    world = World(file(tmp_path, once, MODEL), store()).work(2)
+    assert world.write_again() == []
+    assert "sent no further write" in world.last.excuse
+    assert world.now < 13
+
+
+@pytest.mark.parametrize(
+    ("is_own", "fault_s", "reply", "is_excused"),
+    [(True, 3, BUSY, True), (True, 0.9, BUSY, False), (True, 3, BUSY | {"text": "another"}, False),
+     (False, 3, BUSY, False), (True, 3, {"type": "error", "code": 13}, False)],
+)  # fmt: skip
+def test_a_store_that_was_full_before_a_fault_owes_no_write(
+    is_own, fault_s, reply, is_excused, tmp_path
+):
+    def answer(world, node, request, working=store()):  # noqa: B008
+        is_full = world.now > 1 and request["type"] not in ("read", "peek")
+        return (reply if world.now < 3 else BUSY) if is_full else working(world, node, request)
+
+    world = World(file(tmp_path, REGISTER, MODEL) if is_own else "lin-kv", answer).work(4)
+    assert (world.write_again([(fault_s, 3.5)]) == []) == is_excused
+    assert bool(world.last.excuse) == is_excused
 
 
 def test_a_node_that_no_client_may_ask_could_be_the_leader(tmp_path):

@@ -106,6 +106,7 @@ class Script:
 class OwnWorkload(MessageWorkload):
     """Each turn of a client sends the next request of its generator. `workload_of` makes a subclass per file."""
 
+    is_own = True
     file: ClassVar[WorkloadFile]
     read_types: ClassVar[frozenset[str]]
 
