@@ -13,6 +13,7 @@ import datafusion
 import pyarrow as pa
 
 from cluster.analytics import overflow
+from cluster.analytics.syntax import quoted
 from cluster.dlog.errors import QueryError
 
 _STOP_POLL_S: Final = 0.1
@@ -33,6 +34,9 @@ def started(
     declared = frame.schema()
     if (text := overflow.checked(query, context, warnings)) != query:
         frame = context.sql_with_options(text, overflow.READING)
+        for name, given in zip(frame.schema().names, declared.names, strict=True):
+            if name != given:
+                frame = frame.with_column_renamed(quoted(name), given)
     optimized = frame.optimized_logical_plan()
     schema, steps = _coerced(context, optimized, declared), optimized.display_indent()
     if _JOIN.search(steps) and not _EXTREME.search(steps):

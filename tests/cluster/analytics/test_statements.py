@@ -80,3 +80,13 @@ def test_a_new_query_of_the_dashboard_stops_the_old_one(tmp_path, monkeypatch):
     with closing(Queries(tmp_path)) as page:
         assert page.answer(ENDLESS) is None
         assert until(lambda: page.answer("SELECT 7")).rows == [(7,)]
+
+
+def test_the_parts_of_a_checked_query_have_the_names_of_its_columns():
+    query = "SELECT TRY_CAST(a.value AS INT), b.value FROM range(3) a, range(1) b"
+    with (
+        Warehouse(threads=1) as warehouse,
+        warehouse.execute(f"{query} ORDER BY 1 DESC") as (schema, parts),
+    ):
+        rows = pa.Table.from_batches(x.to_pyarrow().cast(schema) for x in parts)
+    assert rows.to_pydict() == {"a.value": [2, 1, 0], "value": [0, 0, 0]}
