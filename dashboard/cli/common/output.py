@@ -6,12 +6,15 @@ import contextlib
 import json
 import sys
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import Any, Final
 
 import click
 
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common import encoding
+
+_TO_COPY: Final = ("report: ", "with: ", "raftdeck ")
+"""A line with a path or a command is pasted, so it gets no line break."""
 
 
 def print_json(document: Mapping[str, Any]) -> None:
@@ -35,6 +38,25 @@ def note(text: str) -> None:
 
     with contextlib.suppress(OSError):  # the exit code speaks where nothing else can
         click.echo(printable(text, keep="\n\t"), err=True)
+
+
+def fitted(verdict: str) -> str:
+    """Return a verdict whose long lines break between words, if all output goes to a terminal."""
+    import shutil
+    import textwrap
+
+    if not all(stream and stream.isatty() for stream in (sys.stdout, sys.stderr)):
+        return verdict
+    width, lines = shutil.get_terminal_size().columns, list[str]()
+    for line in verdict.split("\n"):
+        if len(line) <= width or any(mark in line for mark in _TO_COPY):
+            lines.append(line)
+            continue
+        indent = " " * (max(8, len(line) - len(line.lstrip())) + 2)
+        lines += textwrap.wrap(
+            line, width, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False
+        )
+    return "\n".join(lines)
 
 
 @contextlib.contextmanager

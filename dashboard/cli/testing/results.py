@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster.check.verdict import Verdict
-from dashboard.cli.common.output import file_errors, print_json
+from dashboard.cli.common.output import file_errors, fitted, print_json
 
 if TYPE_CHECKING:
     from cluster.chaos.result import RunResult
@@ -40,7 +40,7 @@ def run_seeds(
     first = random.SystemRandom().randrange(1_000_000) if given["first"] is None else given["first"]
     for seed in range(first, first + count):
         result = run(seed)
-        tell(str(result))
+        tell(str(result) if result.evidence.crash else fitted(str(result)))
         runs.append(result.document())
         write_junit()
     return runs

@@ -35,7 +35,7 @@ from dashboard.cli.common import completers, guests, own_client, servers
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option, on_option
-from dashboard.cli.common.output import note, print_json
+from dashboard.cli.common.output import fitted, note, print_json
 from dashboard.cli.common.workloads import NameOrFile
 from dashboard.cli.testing import grading
 from node.config import ENGINES, GUESTS_MAX
@@ -87,7 +87,7 @@ class _Series:
     "length",
     type=click.FloatRange(1, SECONDS_MAX),
     metavar="S",
-    help="Stretch each scenario to this length. [without a scenario: 60]",
+    help="Stretch each scenario to this length. A run goes on if it has not yet tested enough for a pass. [without a scenario: 60]",
 )
 @click.option(
     "--workload",
@@ -108,7 +108,7 @@ class _Series:
     "--concurrency",
     callback=guests.read_concurrency,
     metavar="N",
-    help="Number of clients; 2n: two for each node. [without a scenario: 1n; with --client: 2n]",
+    help="Number of clients; 2n: two for each node. With --bin or --client and faults, each node also gets one that only reads. [without a scenario: 1n; with --client: 2n]",
 )
 @click.option(
     "--seed",
@@ -169,7 +169,9 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
     too, they are any server, your client sends the requests, and no scenario is needed. See
     docs/how-to/test-with-a-client.md.
 
-    Exit codes: 0 pass, 1 fail, 2 a wrong file or option, 3 unknown (a fault had no effect, for example).
+    Exit codes: 0 pass, 1 fail, 2 a wrong file or option, 3 unknown. The line `tested:` under a verdict says
+    what the run exercised. If a fault had no effect, or no request could see it, the verdict is unknown. See
+    docs/reference/chaos-tests.md.
     """
     if listing:
         return _list(as_json=as_json)
@@ -356,7 +358,7 @@ def _run_all(
             with contextlib.suppress(CommandError):  # it may have ended before it began
                 conclude(directory)
             raise
-        show(str(result))
+        show(fitted(str(result)))
         runs.append(result.document())
         write_junit()
     if series.is_graded:
