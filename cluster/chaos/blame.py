@@ -81,7 +81,7 @@ def blame(evidence: Evidence, history: History, finding: Finding) -> None:
         finding.cause = f"The cut at {at_s:.1f} s took {lost} from {evidence.names(loss.node)}."
         if others := [one for one in suspects if one is not fault and _ends_node(one)]:
             finding.cause += f" The times also fit {_listed(evidence, others)}."
-        other = f" If it does: {finding.advice}" if finding.advice else ""
+        other = f" If it does, look further. {finding.advice}" if finding.advice else ""
         synced = "" if size else " the directory"
         finding.advice = f"Does the node sync{synced} before it answers?{other}"
     elif suspects:

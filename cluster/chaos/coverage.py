@@ -71,13 +71,15 @@ class Coverage:
             return _EARLIER
         parts = [_counted(self.faults) or "no fault"]
         if self.splits:
-            parts[0] += f", with requests on each side in {self.splits_asked} of {self.splits}"
+            parts[0] += (
+                f", with requests on each side in {self.splits_asked} of {self.splits} splits"
+            )
         if self.operations is None:
             parts.append("requests were not recorded")
         else:
             parts.append(_counted(self.operations) or "no operation succeeded")
         if self.resumed_s is not None:
-            parts.append(f"a write {self.resumed_s:.1f} s after the last fault")
+            parts.append(f"writes resumed {self.resumed_s:.1f} s after the last fault")
         return "; ".join(parts)
 
     def lines(self) -> list[str]:

@@ -59,8 +59,8 @@ def test_a_complete_run_states_its_faults_operations_and_last_write():
     coverage = coverage_of(evidence := run(*faults, nemesis=("partition", "kill")), traffic())
     (line,) = coverage.lines()
     assert line == (
-        "tested: net partition (1), node kill (1), with requests on each side in 1 of 1;"
-        " read (60), write (60); a write 1.0 s after the last fault"
+        "tested: net partition (1), node kill (1), with requests on each side in 1 of 1 splits;"
+        " read (60), write (60); writes resumed 1.0 s after the last fault"
     )
     assert with_coverage(evidence, coverage, HELD) == HELD
 
