@@ -250,8 +250,7 @@ def draw_guest_plan(
     ending = swarm.pick(("majority", "majority", "quiet") if is_swarm else ("majority", "plain"))
     if name == "lin-kv" and nodes >= 3:
         faults += _last_fault(seed, ending, kinds, safety_ns, stretch)
-    is_hasty = name == "lin-kv" and workload.timeout_s is None
-    is_hasty = is_hasty and (stream.chance(500) or style in ("diverged", "lease"))
+    is_hasty = _draw_haste(workload, style, stream)
     try:
         return GuestPlan(
             seed=seed,
@@ -274,6 +273,13 @@ def draw_guest_plan(
         )
     except ValueError as error:
         raise UsageError(str(error)) from None
+
+
+def _draw_haste(traffic: Traffic, style: str, stream: Stream) -> bool:
+    """Tell whether the clients of a store give up early. A timeout that the user has chosen stays."""
+    if traffic.kind != "lin-kv" or traffic.timeout_s is not None:
+        return False
+    return stream.chance(500) or style in ("diverged", "lease")
 
 
 def with_majority(plan: GuestPlan, nemesis: Collection[str] | None) -> GuestPlan:
