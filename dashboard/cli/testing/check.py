@@ -14,7 +14,7 @@ from cluster.system.exits import CommandError, Exit
 from cluster.system.text import printable
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option
-from dashboard.cli.common.output import note, print_json
+from dashboard.cli.common.output import fitted, note, print_json
 from dashboard.cli.common.workloads import NameOrFile
 
 if TYPE_CHECKING:
@@ -388,9 +388,9 @@ def _tell(document: dict[str, Any]) -> None:
 
 def _tell_checks(document: dict[str, Any]) -> None:
     for line in document.get("statement", ()):
-        click.echo(f"  {printable(line)}")
+        click.echo(fitted(f"  {printable(line)}"))
     for found in document["checks"]:
         headline = f"  {found['name']}: {found['verdict']}: {found['reason']}"
         for text in (headline, *(f"    {line}" for line in found["lines"])):
             # Further lines are indented, so that text of a history cannot look like a verdict.
-            click.echo(printable(text, keep="\n\t").replace("\n", "\n    "))
+            click.echo(fitted(printable(text, keep="\n\t").replace("\n", "\n    ")))
