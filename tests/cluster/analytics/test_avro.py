@@ -13,8 +13,7 @@ from cluster import Record
 from cluster.analytics.tables import archive
 from cluster.analytics.views import create_sql_view
 from cluster.dlog.schemas import register
-from tests.cluster.analytics.orders import drain
-from tests.cluster.analytics.test_sql_views import assert_equal, write
+from tests.cluster.analytics.orders import assert_equal, drain, write
 
 pytestmark = pytest.mark.long("extended")
 

@@ -23,8 +23,7 @@ from cluster.analytics.views import create_sql_view, create_view, drop_view
 from cluster.dlog.archived import archive_prefix
 from cluster.dlog.errors import LogError, QueryError, ReservedLogError
 from dashboard.cli.main import main
-from tests.cluster.analytics.orders import drain, orders
-from tests.cluster.analytics.test_sql_views import records_of, write, write_values
+from tests.cluster.analytics.orders import drain, orders, records_of, write, write_values
 from tests.support.dlog import WAIT_S
 from tests.support.waiting import wait_until
 
@@ -68,7 +67,7 @@ def test_a_stuck_view_and_the_view_that_reads_it_name_the_cause(admin, directory
 
 
 def test_a_reader_names_a_frozen_archiver_and_waits_for_one_that_works(
-    admin, directory, archiver_lock, work, warehouse, monkeypatch
+    admin, directory, archiver_lock, *, work, warehouse, monkeypatch
 ):
     monkeypatch.setattr(freshness, "CATCH_UP_S", 4 * WAIT_S)
     write(admin, orders(0, 3))

@@ -15,7 +15,7 @@ import msgspec
 import pyarrow as pa
 import pytest
 
-from cluster import Consumer, Producer, Record, TransactionalProducer, Warehouse
+from cluster import Consumer, Record, TransactionalProducer, Warehouse
 from cluster.analytics import freshness, views
 from cluster.analytics.catalog import DIRECTORY, Catalog, View
 from cluster.analytics.incremental import Incremental, source_of
@@ -25,7 +25,15 @@ from cluster.analytics.view_rows import json_rows, packed, typed_rows, unpacked
 from cluster.analytics.views import create_sql_view, create_view, drop_view, state_of
 from cluster.dlog.errors import LogError, QueryError
 from dashboard.cli.main import main
-from tests.cluster.analytics.orders import drain, orders
+from tests.cluster.analytics.orders import (
+    assert_equal,
+    drain,
+    orders,
+    records_of,
+    rows_of,
+    write,
+    write_values,
+)
 from tests.support.dlog import WAIT_S, launched
 
 COLUMNS = {"n": "float", "dish": "text", "hot": "bool", "id": "int"}
@@ -75,31 +83,6 @@ def random_records(rng):
         key = rng.choice([None, b"a", b"b", b"c", b"\xff"])
         records.append(Record(value, key, rng.randint(1, 3_000)))
     return records
-
-
-def rows_of(table):
-    """Text compares NaN as equal, and holds nanoseconds."""
-    texts = [x if x.type == pa.null() else x.cast(pa.string()) for x in table.columns]
-    rows = sorted(zip(*(x.to_pylist() for x in texts), strict=True), key=repr)
-    return table.schema.names, table.schema.types, rows
-
-
-def assert_equal(warehouse, name, query):
-    assert rows_of(warehouse.sql(f"SELECT * FROM {name}")) == rows_of(warehouse.sql(query)), query
-
-
-def records_of(admin, name):
-    with Consumer(admin.endpoints, name, follow=False, timeout=WAIT_S) as consumer:
-        return [(entry.key, entry.value and json.loads(entry.value)) for entry in consumer]
-
-
-def write(admin, records):
-    with Producer(admin.endpoints, "log", timeout=WAIT_S) as producer:
-        producer.send_many(records).result()
-
-
-def write_values(admin, *values):
-    write(admin, [Record(json.dumps(x).encode(), b"") for x in values])
 
 
 def check_seed(seed, cluster, admin, warehouse, monkeypatch):
