@@ -2,11 +2,11 @@
 
 The engine has no setting for this, but it checks decimals and casts. So the text of the query is rewritten:
 
-    a * b     ->  CAST(CAST(a AS DECIMAL(20, 0)) * CAST(b AS DECIMAL(20, 0)) AS BIGINT)
+    a * b     ->  greatest(CAST(CAST(a AS DECIMAL(20, 0)) * CAST(b AS DECIMAL(20, 0)) AS BIGINT))
     sum(a)    ->  CAST(sum(CAST(a AS DECIMAL(20, 0))) AS BIGINT)
 
-Results keep their types, except that a difference of ranks is signed. Nearly all keep their names too, because
-the engine leaves CAST out of a name.
+Results keep their types, except that a difference of ranks is signed. The caller takes their names from the original
+query.
 
 That needs the type of each operand after coercion, which only the engine knows. A probe is planned, and never
 run, in which each operand is `CASE … THEN operand ELSE marker(7) END`. The marker has no type, so the engine
@@ -228,12 +228,12 @@ def _checks(operations: list[Term], types: dict[Term, str], warnings: list[str])
         if term in wrapping:
             yield from (_cast(x, _WIDE) for x in term.operands if x not in wide)
             if term not in wide:
-                yield _cast(term, _INTEGERS[types[term]])
+                yield from (_cast(term, _INTEGERS[types[term]]), _hidden(term))
         elif term.operator in SUMS:
             yield from _sum_checks(term, kinds[0], warnings)
         elif term.operator in CASTS:
             if _changes_values(term.operator, kinds[0]):
-                yield _Wrap(term, " greatest(", ") ")  # it hides the cast from the optimizer
+                yield _hidden(term)
         elif "Date32" in kinds:  # the engine would cut the number of days to 32 bits
             yield from (_cast(x, "INT") for x in term.operands if _may_exceed_int(x, types[x]))
 
@@ -279,6 +279,15 @@ def _sum_checks(term: Term, kind: str, warnings: list[str]) -> Iterator[_Wrap]:
 
 def _cast(term: Term, kind: str) -> _Wrap:
     return _Wrap(term, " CAST(", f" AS {kind}) ")
+
+
+def _hidden(term: Term) -> _Wrap:
+    """Put a cast into a function that changes nothing.
+
+    The optimizer then leaves it alone. And the engine stores the type of a call, whereas it derives that of nested
+    casts and operators anew, in a time that doubles with each level, also through subqueries.
+    """
+    return _Wrap(term, " greatest(", ") ")
 
 
 def _keeps_meaning(

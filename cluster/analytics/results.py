@@ -37,6 +37,9 @@ def started(
         for name, given in zip(frame.schema().names, declared.names, strict=True):
             if name != given:
                 frame = frame.with_column_renamed(quoted(name), given)
+    if _repeats_a_projection(frame.logical_plan().display_indent()):
+        context.remove_optimizer_rule("optimize_projections")
+        frame = context.create_dataframe_from_logical_plan(frame.logical_plan())
     optimized = frame.optimized_logical_plan()
     schema, steps = _coerced(context, optimized, declared), optimized.display_indent()
     if _JOIN.search(steps) and not _EXTREME.search(steps):
@@ -45,6 +48,22 @@ def started(
     context.sql("SET datafusion.execution.collect_statistics = false")
     frame = context.create_dataframe_from_logical_plan(frame.logical_plan())
     return schema, frame.execute_stream()
+
+
+def _repeats_a_projection(plan: str) -> bool:
+    """Tell whether a SELECT computes the same columns as its subquery, which has no alias.
+
+    Of `SELECT x * 2 AS x` and an equal subquery, the optimizer would keep only one (apache/datafusion#24686).
+    """
+    above: list[list[str]] = [[]]  # for each level, the projections since the last alias
+    for line in plan.splitlines():
+        step = line.lstrip(" ")
+        del above[1 + (len(line) - len(step)) // 2 :]
+        if step in above[-1]:
+            return True
+        own = [step] if step.startswith("Projection:") and " AS " in step else []
+        above.append([] if step.startswith("SubqueryAlias:") else above[-1] + own)
+    return False
 
 
 def until_stopped(

@@ -79,6 +79,8 @@ def test_a_result_beyond_its_type_is_an_error(path, expression):
             [1, 1],
         ),
         ("SELECT sum(DISTINCT id) OVER (ORDER BY id ROWS UNBOUNDED PRECEDING) FROM @", [1, 3]),
+        ("SELECT f * 2 f FROM (SELECT f * 2 f FROM (SELECT f * 2 f FROM @) WHERE f > 1)", [12]),
+        ("SELECT a b, b a FROM (SELECT a b, b a FROM (SELECT id a, big b FROM @))", [MAX, MAX - 1]),
         ("SELECT isnan(max(odd)) FROM @", [True]),
         ("SELECT sum(narrow) FROM @, range(3)", [6 * (10**9 - 1)]),
         ("SELECT avg(span) = max(span) FROM @", [True]),
@@ -121,6 +123,20 @@ def test_the_check_changes_no_name_type_or_value(path, query):
         wanted.schema.types,
         [],
     )
+
+
+@pytest.mark.parametrize(
+    ("template", "start"),
+    [("({}) + 1", "id"), ("SELECT id + 1 id FROM ({})", "SELECT id FROM @")],
+    ids=["brackets", "subqueries"],
+)
+def test_nested_arithmetic_ends(path, template, start):
+    """If the work doubled with each level, this would take hours."""
+    text = start
+    for _ in range(22):
+        text = template.format(text)
+    table, warnings = answer(path, text if "@" in text else f"SELECT {text} FROM @")
+    assert (table[0].to_pylist(), warnings) == ([23, 24], [])
 
 
 def test_a_join_holds_its_smaller_side_in_memory(path, tmp_path):
