@@ -118,7 +118,7 @@ def coverage_of(evidence: Evidence, attempts: Sequence[Attempt]) -> Coverage:
         missing += [*_unseen_steps(evidence, exposure), *_idle_operations(scope, attempts)]
         if evidence.faults and scope.healed_s is not None and not scope.are_writes_over:
             refused = [_NO_WRITE] if resumed_s is None else list(_not_resumed(scope, attempts))
-            missing += refused
+            missing += [] if _has_failed_to_recover(evidence) else refused
             resumed_s = None if refused else resumed_s
     succeeded = Counter(one.kind for one in attempts if one.is_ok)
     return Coverage(
@@ -285,12 +285,18 @@ def _resumed_s(evidence: Evidence, scope: Scope, exposure: Exposure) -> float | 
     return round(min(acked) - ended_s, 3) if acked else None
 
 
+def _has_failed_to_recover(evidence: Evidence) -> bool:
+    """Then the last writes were tested, and their finding keeps the run from passing."""
+    return any(x.topic is Topic.RECOVERY and x.verdict is Verdict.FAIL for x in evidence.found)
+
+
 def _not_resumed(scope: Scope, attempts: Sequence[Attempt]) -> Iterator[Omission]:
     """One kind of write does not stand for the others. It may even be a read under another name."""
     last = [x for x in attempts if x.began_s >= (scope.healed_s or 0) and scope.is_write(x)]
     resumed = {one.kind for one in last if one.is_ok}
+    idle = idle_kinds(scope, attempts)  # these are named already
     for kind, tries in Counter(one.kind for one in last).items():
-        if kind not in resumed and tries >= TRIES_MIN:
+        if kind not in resumed and kind not in idle and tries >= TRIES_MIN:
             yield Omission(
                 f"{kind} after the last fault",
                 f"after the last fault, no `{kind}` succeeded in {tries:,} tries",

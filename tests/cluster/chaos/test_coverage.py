@@ -11,6 +11,7 @@ from cluster.chaos.coverage import coverage_of, with_coverage
 from cluster.chaos.evidence import CommandRecord, Evidence, Sample, Scope
 from cluster.chaos.exposure import nemesis_of
 from cluster.chaos.kinds import NemesisKind
+from cluster.chaos.last_writes import refusal
 from cluster.chaos.nemesis import draw_faults
 from cluster.chaos.report import conclude
 from cluster.chaos.scenario import Nemesis, Scenario, ScenarioCluster, load, parse_command
@@ -204,3 +205,16 @@ def test_a_run_and_its_judge_see_the_same_attempts():
     recorder.invoke("txn", 1, (("w", 1, 2),))
     assert attempts_of(read_history(stream.getvalue().encode())) == recorder.attempts
     assert [one.is_change for one in recorder.attempts] == [True, False, False, True]
+
+
+def test_writes_that_were_refused_in_the_end_are_a_failure_and_no_omission():
+    evidence = run(fault("node kill n1"), found=[refusal("98 were tried in 30 s", 9)])
+    attempts = traffic(lambda one: one.kind == "read" or one.began_s < 9)
+    assert coverage_of(evidence, attempts).lines() == [
+        "tested: node kill (1); read (60), write (54)"
+    ]
+
+
+def test_a_kind_that_never_succeeded_is_named_once():
+    attempts = [*traffic(), *[Attempt("cas", "n1", True, 9.7, 9.8)] * 10]
+    assert coverage_of(run(fault("node kill n1")), attempts).lines()[1] == "not tested: cas"
