@@ -143,6 +143,14 @@ class LastWrites:
                 )
             yield finding
 
+    def doubt(self) -> str:
+        """Return which kind of write has not resumed although another has; empty if none. See `coverage`."""
+        refused = (kind for kind in sorted(self._again) if self._tries[kind] >= TRIES_MIN)
+        kind = next(refused, "") if self._has_resumed else ""
+        return (
+            kind and f"after the last fault, no `{kind}` succeeded in {self._tries[kind]:,} tries"
+        )
+
     def _take(self) -> None:
         """Count the attempts that have succeeded since the last call."""
         begun, self._taken = self._attempts[self._taken :], len(self._attempts)

@@ -118,6 +118,9 @@ class GuestWorld:
         self._finish_phase()
         for finding in last.judge():
             self._run.fail(finding.judge, finding.reason)  # its advice is for real processes
+        self._run.outcome.unknown = last.doubt()
+        if last.excuse:
+            self._run.warn("last write", f"no write succeeded after the last fault: {last.excuse}")
 
     def _reaches(self, goal: Callable[[], bool], seconds: int = LIVENESS_S) -> bool:
         end = self.heap.now + seconds * SECOND

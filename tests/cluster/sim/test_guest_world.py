@@ -335,3 +335,20 @@ def test_a_set_that_refuses_every_write_after_its_restart_fails(settle_s):
     assert "hint" not in outcome.failure.text
     assert "--settle" not in str(outcome.failure), "the simulator has no such option"
     assert whole_story(plan, outcome)
+
+
+def test_a_read_under_another_name_does_not_make_up_for_a_refused_write(tmp_path):
+    (path := tmp_path / "own.py").write_text(
+        "def requests(client):\n"
+        "    yield {'type': 'add', 'element': client.unique()}\n"
+        "    yield {'type': 'size'}\n"
+        "def judge(operations): return []\n"
+    )
+    change = (
+        "do=node.on_size = lambda _: {'value': 1}\n"
+        "if now > 1500: node.on_add = lambda _: {'type': 'error', 'code': 11}"
+    )
+    plan = short(str(path), replace(POWER_CUT, kind=FaultKind.CRASH), nodes=1)
+    outcome = run(plan, python(VIRTUAL, "g-set", "files", change))
+    assert outcome.failure is None
+    assert "after the last fault, no `add` succeeded" in outcome.unknown
