@@ -13,6 +13,7 @@ import datafusion
 import pyarrow as pa
 
 from cluster.analytics import overflow
+from cluster.analytics.doubts import doubts_about
 from cluster.analytics.syntax import quoted
 from cluster.dlog.errors import QueryError
 
@@ -37,11 +38,12 @@ def started(
         for name, given in zip(frame.schema().names, declared.names, strict=True):
             if name != given:
                 frame = frame.with_column_renamed(quoted(name), given)
-    if _repeats_a_projection(frame.logical_plan().display_indent()):
+    if _repeats_a_projection(planned := frame.logical_plan().display_indent()):
         context.remove_optimizer_rule("optimize_projections")
         frame = context.create_dataframe_from_logical_plan(frame.logical_plan())
     optimized = frame.optimized_logical_plan()
     schema, steps = _coerced(context, optimized, declared), optimized.display_indent()
+    warnings += doubts_about(query, planned, steps)
     if _JOIN.search(steps) and not _EXTREME.search(steps):
         with contextlib.suppress(Exception):  # statistics that were cast may fail an assertion
             return schema, frame.execute_stream()
