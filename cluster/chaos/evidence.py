@@ -122,7 +122,7 @@ class Scope:
     healed_s: float | None = None
     """When the nodes had recovered from the last fault; None if they never did."""
     is_read_in_part: bool = False
-    """The final requests ran out of time before they could have covered the data."""
+    """The run or the time of its final requests ended before they could have covered the data."""
     are_writes_over: bool = False
     """The writes of a user's workload have ended for a reason that is no fault. A note names it."""
 

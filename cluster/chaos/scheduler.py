@@ -74,6 +74,7 @@ class Scheduler:
         has_requests = self.traffic.rate or has_closed_loop
         self.clients = workload.clients if has_requests else []
         evidence.model = workload.data_type if self.clients else ""
+        self._note_unread(workload.has_final_phase)
 
     @property
     def problem(self) -> str:
@@ -172,6 +173,7 @@ class Scheduler:
             found += (
                 [Finding("set-up", Verdict.FAIL, problem, topic=Topic.SERVICE)] if problem else []
             )
+            self._note_unread(self._has_given_up and self._workload.has_final_phase)
             found += [self._unfinished()] if self._cut_short else self._workload.judge_final()
 
     def _bounded(self, routine: Exchange, limit_s: float) -> Exchange:
@@ -193,10 +195,14 @@ class Scheduler:
         except EndlessError as error:
             self._cut_short = self._cut_short or str(error)
 
+    def _note_unread(self, is_unread: bool) -> None:
+        """A run can be interrupted at any time, and its judge must not take unread data for lost."""
+        if (scope := self._evidence.scope) is not None:
+            scope.is_read_in_part = is_unread
+
     def _unfinished(self) -> Finding:
         """More final requests than all earlier ones were enough for the data, so a judge may rely on them."""
-        if (scope := self._evidence.scope) is not None:
-            scope.is_read_in_part = self._final_requests <= (self._evidence.sent or 0)
+        self._note_unread(self._final_requests <= (self._evidence.sent or 0))
         return Finding(
             LAST_READS,
             Verdict.UNKNOWN,

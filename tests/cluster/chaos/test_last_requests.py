@@ -305,3 +305,13 @@ def test_endless_final_requests_are_cut_off(limit_s, bound, is_read_in_part, tmp
     ]
     assert world.evidence.scope.is_read_in_part == is_read_in_part
     assert world.judged()["judge"].verdict == "pass"
+
+
+def test_a_run_that_ends_before_its_final_requests_has_read_only_a_part(tmp_path):
+    final = 'def final(client): yield {"type": "peek"}'
+    world = World(file(tmp_path, REGISTER, JUDGE, final), store()).work(1)
+    assert world.evidence.scope.is_read_in_part
+    for phase in world.scheduler.ending(lambda _: None):
+        assert world.evidence.scope.is_read_in_part
+        world.play(phase)
+    assert not world.evidence.scope.is_read_in_part
