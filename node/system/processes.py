@@ -100,6 +100,12 @@ def first_free_descriptor(pid: int) -> int:
     return min(set(range(len(taken) + 1)) - taken)
 
 
+def be_first_oom_victim() -> None:
+    """Ask Linux to kill this process before any other when memory runs out. Elsewhere it does nothing."""
+    with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w") as score:
+        score.write("1000")
+
+
 def show_command(words: Sequence[str], name: str = "") -> None:
     """Set the command line that `ps` shows, and on Linux the name that `top` shows.
 

@@ -30,6 +30,7 @@ from typing import Final
 import msgspec
 
 from node.system.orphans import die_with_parent
+from node.system.processes import be_first_oom_victim
 
 HEAD: Final = struct.Struct("!BQ")
 """A `Frame`, and the length of its content."""
@@ -62,8 +63,7 @@ def _run_query(link: socket.socket, run_dir: Path) -> None:
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     os.nice(_NICE)
-    with contextlib.suppress(OSError):  # only Linux has it
-        Path("/proc/self/oom_score_adj").write_text("1000")
+    be_first_oom_victim()
     with contextlib.suppress(ConnectionError):  # the call has ended
         send(Frame.STARTED, b"%d" % os.getpid())
         if line := link.makefile("rb").readline():
