@@ -147,7 +147,7 @@ def _faults_struck(evidence: Evidence) -> Finding:
     if needed or (are_few and not is_by_kind):
         if any(one.action.startswith("net-") for one in idle):
             lines[0] += profile_of(evidence.scenario).idle_links_note
-        longer = "--nemesis-interval" if scenario.nemesis.faults else "--for"
+        longer = "--nemesis-interval" if scenario.nemesis.faults else "its duration"
         advice = f"A fault strikes only what the nodes use meanwhile. Raise {longer} or --rate, or choose other nodes."
         reason = f"{reason}; {lines[0]}"
         return Finding("faults struck", Verdict.UNKNOWN, reason, lines[1:], advice=advice)
