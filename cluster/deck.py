@@ -17,7 +17,7 @@ from cluster.chaos.crash.plan import TIME_LIMIT_S, Check, Setup, plan_of
 from cluster.chaos.crash.run import run_crash_test
 from cluster.chaos.evidence import REPORT, Evidence, new_directory
 from cluster.chaos.inspector import PRELUDE_MS
-from cluster.chaos.plan import plan_test
+from cluster.chaos.planning import plan_test
 from cluster.chaos.programs import Program, bin_of
 from cluster.chaos.report import conclude
 from cluster.chaos.request import Overrides, TestRequest

@@ -5,18 +5,12 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgspec
 
 from cluster.chaos.workloads import base
 from cluster.check.verdict import Finding, Topic
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from cluster.chaos.scenario import Scenario
-    from cluster.spec import ClusterSpec
 
 _LOCK: Final = threading.RLock()
 _HINT: Final = "\nhint: "
@@ -63,10 +57,3 @@ def drive(
 ) -> None:
     """See `base.drive`. Several threads need no lock, because workloads once had their own."""
     base.drive(routine, call, lock or _LOCK)
-
-
-def spec_of(scenario: Scenario, seed: int, directory: Path) -> ClusterSpec:
-    """See `Plan.spec`."""
-    from cluster.chaos.plan import Plan
-
-    return Plan(scenario=scenario).spec(seed, directory)

@@ -3,24 +3,54 @@
 from __future__ import annotations
 
 import shlex
-from typing import TYPE_CHECKING, Any, Final
+from pathlib import Path
+from typing import Any, Final, Protocol
 
+from cluster.chaos.coverage import Coverage
 from cluster.chaos.crash import text as crash_text
-from cluster.chaos.evidence import REPORT
+from cluster.chaos.evidence import REPORT, Evidence
+from cluster.chaos.profiles import Cause, Profile
 from cluster.check.anomalies import explanation
-from cluster.check.history import Status
+from cluster.check.history import History, Status
+from cluster.check.judge import Judgement
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.system.text import printable
-
-if TYPE_CHECKING:
-    from cluster.chaos.result import RunResult
 
 TEST_SCHEMA: Final = "raftdeck.test/1"
 _OF_PROGRAM: Final = (Topic.PROTOCOL, Topic.CRASH)
 """A program's own mistakes, which need not be mistakes of Raft."""
 
 
-def as_text(result: RunResult) -> str:
+class _Run(Protocol):
+    """What is read of a `RunResult`, which calls this module to render itself."""
+
+    directory: Path
+    evidence: Evidence
+    history: History
+    judgement: Judgement
+    gaps: list[tuple[float, float]]
+    cause: Cause | None
+    coverage: Coverage | None
+
+    @property
+    def profile(self) -> Profile: ...
+    @property
+    def verdict(self) -> Verdict: ...
+    @property
+    def problems(self) -> list[Finding]: ...
+    @property
+    def longest_gap_s(self) -> float: ...
+    @property
+    def availability(self) -> float | None: ...
+    @property
+    def rate_reached(self) -> float | None: ...
+    @property
+    def measures(self) -> dict[str, Any]: ...
+    @property
+    def notes(self) -> list[str]: ...
+
+
+def as_text(result: _Run) -> str:
     """Return the verdict in one line. If it is no pass, the reasons and the report follow."""
     evidence = result.evidence
     if evidence.crash:
@@ -40,7 +70,7 @@ def as_text(result: RunResult) -> str:
             f", {result.history.count(Status.OK):,} operations, {result.availability:.0%} available"
         )
     _, spared = result.profile.spared_faults(evidence)
-    lines = [line, *result.summary, *statement(result), *result.notes, *filter(None, [spared])]
+    lines = [line, *summary(result), *statement(result), *result.notes, *filter(None, [spared])]
     lines += result.profile.warnings(evidence)
     if measured := result.measures:
         lines += [f"{label}: {text}" for label, text in result.profile.figures(measured).items()]
@@ -50,14 +80,14 @@ def as_text(result: RunResult) -> str:
     return printable("\n        ".join(lines), keep="\n\t")
 
 
-def statement(result: RunResult) -> list[str]:
+def statement(result: _Run) -> list[str]:
     """Return what the run has exercised, and with which arguments of its server."""
     lines = result.coverage.lines() if result.coverage else []
     arguments = shlex.join(result.evidence.arguments)
     return [*lines, f"with: {arguments}"] if arguments else lines
 
 
-def in_brief(result: RunResult) -> str:
+def in_brief(result: _Run) -> str:
     """Return the verdict with only its statement."""
     crash = result.evidence.crash
     lines = [
@@ -67,14 +97,14 @@ def in_brief(result: RunResult) -> str:
     return printable("\n  ".join(lines), keep="\n")
 
 
-def _first_failure(result: RunResult) -> Finding | None:
+def _first_failure(result: _Run) -> Finding | None:
     """Return what a failed stage begins with: a program's own end or mistake, or else the failed step."""
     failed = [one for one in result.problems if one.verdict is Verdict.FAIL]
     failed.sort(key=lambda one: (one.topic not in _OF_PROGRAM, one.topic is not Topic.STEP))
     return failed[0] if failed and result.evidence.scenario.stage else None
 
 
-def summary(result: RunResult) -> list[str]:
+def summary(result: _Run) -> list[str]:
     """See `RunResult.summary`."""
     if (first := _first_failure(result)) is None:
         return []
@@ -94,14 +124,14 @@ def summary(result: RunResult) -> list[str]:
     return lines
 
 
-def scenario_hint(result: RunResult) -> str:
+def scenario_hint(result: _Run) -> str:
     """See `RunResult.hint`."""
     first, cause = _first_failure(result), result.cause
     is_explained = (cause and cause.is_one_rule) or (first and first.topic in _OF_PROGRAM)
     return "" if is_explained or not result.problems else result.evidence.scenario.hint
 
 
-def _details(result: RunResult) -> list[str]:
+def _details(result: _Run) -> list[str]:
     """Return every problem, apart from what the summary has said. A named rule replaces general advice."""
     lines, first, cause = list[str](), _first_failure(result), result.cause
     needs_advice = cause is None or cause.needs_hint or not cause.is_one_rule
@@ -120,12 +150,13 @@ def _details(result: RunResult) -> list[str]:
             lines += culprits
     # The advice of a step or a rule is more exact than that of the scenario.
     leading = [first] if first else result.problems
-    if result.hint and not all(x.advice and x.topic.has_general_advice for x in leading):
-        lines += f"hint: {result.hint}".splitlines()
+    general = scenario_hint(result)
+    if general and not all(x.advice and x.topic.has_general_advice for x in leading):
+        lines += f"hint: {general}".splitlines()
     return lines
 
 
-def as_document(result: RunResult) -> dict[str, Any]:
+def as_document(result: _Run) -> dict[str, Any]:
     """Return the content of results.json."""
     evidence, count, client = result.evidence, result.history.count, result.evidence.client
     return {
@@ -154,7 +185,7 @@ def as_document(result: RunResult) -> dict[str, Any]:
         **({"arguments": evidence.arguments} if evidence.arguments else {}),
         **({"coverage": result.coverage.document()} if result.coverage else {}),
         **({"statement": told} if (told := statement(result)) else {}),
-        **({"summary": summary} if (summary := result.summary) else {}),
+        **({"summary": brief} if (brief := summary(result)) else {}),
         **({"notes": notes} if (notes := result.notes) else {}),
         **({"command": client.words, "exit_code": client.exit_code} if client else {}),
         **(evidence.crash.document() if evidence.crash else {}),

@@ -55,7 +55,7 @@ class Overrides:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TestRequest:
-    """One test, before it is fitted to its nodes by `cluster.chaos.plan.plan_test`."""
+    """One test, before it is fitted to its nodes by `cluster.chaos.planning.plan_test`."""
 
     __test__ = False  # pytest must not collect it
 

@@ -7,7 +7,8 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 
 from cluster.chaos.findings import ADVICE, KEPT_UP
-from cluster.chaos.plan import Plan, plan_test
+from cluster.chaos.plan import Plan
+from cluster.chaos.planning import plan_test
 from cluster.chaos.profiles import profile_of
 from cluster.chaos.programs import Program, bin_of
 from cluster.chaos.report import conclude

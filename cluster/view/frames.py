@@ -26,12 +26,13 @@ from cluster.view.events import Event
 from cluster.view.faults import HOLD, FaultTruth
 from cluster.view.knobs import Knobs, LoadFigures
 from cluster.view.nodes import FRESH_MS, NodeFrame
-from cluster.view.obstacles import Obstacle, obstacle_of
+from cluster.view.obstacles import FAR_BEHIND_ENTRIES, STALLED_NS, Obstacle
 from cluster.view.spreads import MachineLoad
 from cluster.view.states import ProcessState as ProcessState  # noqa: PLC0414 - users import it from here
 from cluster.view.sweeps import Sweep
 from cluster.view.write_time import WriteTime
 from node.dlog.status import PartitionSnapshot
+from node.raft.progress import ProgressState
 from node.raft.quorum import quorum_size
 from node.status.metrics import GroupSnapshot
 
@@ -334,7 +335,7 @@ class ClusterFrame:
 
     def obstacle(self, node: int, group: int = 0) -> Obstacle | None:
         """Return what keeps a running node from voting or storing entries; None if nothing is known."""
-        return obstacle_of(self.around(node), node, group)
+        return _obstacle_of(self.around(node), node, group)
 
     def cut_stores(self, row: PartitionSnapshot) -> set[int]:
         """Return the storage nodes of an active partition to which a fault lets no record travel, or no answer."""
@@ -460,3 +461,49 @@ def _slimmed(part: NodeFrame, kept: frozenset[int]) -> NodeFrame:
         return replace(part, last_groups=tuple(g for g in part.last_groups if g.group in kept))
     groups = tuple(group for group in part.snapshot.groups if group.group in kept)
     return replace(part, snapshot=replace(part.snapshot, groups=groups))
+
+
+def _obstacle_of(frame: ClusterFrame, node: int, group: int) -> Obstacle | None:
+    """See `ClusterFrame.obstacle`. The frame has only the part of this node."""
+    part = frame.node(node)
+    if not part.fresh or part.snapshot is None:
+        return None
+    if part.server and part.server.is_failing:
+        return Obstacle.NOT_READY
+    if node not in frame.voters(group):
+        return Obstacle.NO_VOTE
+    if part.snapshot.wal.disk_full:
+        return Obstacle.DISK_FULL
+    if part.snapshot.wal.stalled_ns > STALLED_NS:
+        return Obstacle.DISK_STALLED
+    state = part.group(group)
+    if state is not None and state.applied < state.start:
+        return Obstacle.NEEDS_SNAPSHOT  # it is being loaded
+    late = _late_peers(frame, group).get(node)  # after the disk, which may be the cause of it
+    if late is not None:
+        return late
+    if not part.stuck:
+        return Obstacle.NO_RECORDS if _misses_records(frame, node) else None
+    leader = frame.leader(part.stuck[0])
+    is_unheard = leader is not None and frame.node(leader).misses(node)
+    return Obstacle.UNHEARD if is_unheard else Obstacle.NO_PROGRESS
+
+
+def _misses_records(frame: ClusterFrame, node: int) -> bool:
+    if not any("Parcel" in fault.cut_messages for fault in frame.faults):
+        return False
+    logs = (x.snapshot.dlog for x in frame.nodes if x.fresh and x.snapshot and x.snapshot.dlog)
+    return any(node in frame.cut_stores(row) for log in logs for row in log.partitions)
+
+
+def _late_peers(frame: ClusterFrame, group: int) -> dict[int, Obstacle]:
+    """Return the nodes that lack many entries of the leader's log."""
+    leader = frame.leader(group)
+    leading = None if leader is None else frame.node(leader).group(group)
+    late: dict[int, Obstacle] = {}
+    for peer in () if leading is None else leading.peers:
+        if peer.state == ProgressState.COMPACTED.value:
+            late[peer.node] = Obstacle.NEEDS_SNAPSHOT
+        elif leading is not None and leading.last - peer.next >= FAR_BEHIND_ENTRIES:
+            late[peer.node] = Obstacle.FAR_BEHIND
+    return late

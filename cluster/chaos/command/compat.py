@@ -6,7 +6,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from cluster.chaos.plan import Plan, prepared
+from cluster.chaos.plan import Plan
+from cluster.chaos.planning import prepared
 from cluster.chaos.request import Overrides
 
 

@@ -7,10 +7,11 @@ import shlex
 import shutil
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec.structs import replace
 
+from cluster.chaos.plan import Plan
 from cluster.chaos.planner import STRETCH, Planner
 from cluster.chaos.programs import server_of
 from cluster.chaos.scenario import (
@@ -24,9 +25,6 @@ from cluster.chaos.scenario import (
 from cluster.system.endpoints import APIS, Api
 from cluster.system.exits import UsageError
 from cluster.system.scripts import check_scripts
-
-if TYPE_CHECKING:
-    from cluster.chaos.plan import Plan
 
 _INTERVAL_S_MIN: Final = 2
 _TITLE: Final = "The verdict covers the command and the cluster."

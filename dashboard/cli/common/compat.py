@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from cluster.chaos.overrides import overridden, resized
-from cluster.chaos.plan import plan_test
+from cluster.chaos.planning import plan_test
 from cluster.chaos.programs import program_for
 from cluster.chaos.request import TestRequest
 from cluster.chaos.scenario import Scenario

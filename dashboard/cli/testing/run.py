@@ -84,7 +84,7 @@ run.allow_interspersed_args = False  # the options after the command's name are 
 def _plan(command: tuple[str, ...], given: Mapping[str, Any]) -> Plan:
     """Check the options, and warn of those without an effect. Raises `CommandError`."""
     from cluster.chaos.command.plan import check_command
-    from cluster.chaos.plan import plan_test
+    from cluster.chaos.planning import plan_test
     from cluster.kinds.server.settings import take_server
 
     check_command(command)

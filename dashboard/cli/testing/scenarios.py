@@ -288,7 +288,7 @@ def _list(*, as_json: bool) -> int:
 
 def _plans(wanted: Sequence[str], request: TestRequest) -> tuple[list[Plan], dict[str, str]]:
     """Plan every test. Also return why scenarios of `all` are left out, by name. Raises `CommandError`."""
-    from cluster.chaos.plan import LeftOutError, plan_test
+    from cluster.chaos.planning import LeftOutError, plan_test
 
     plans, left_out = [] if wanted else [plan_test(request, note)], {}
     for word in wanted:

@@ -139,7 +139,7 @@ def _nemesis(text: str) -> tuple[str, ...]:
 
 def _traffic(options: Mapping[str, Any], command: Sequence[str]) -> dict[str, Any]:
     """Return the keys of `[workload]` that the options give. Each seed draws the others, and its faults."""
-    from cluster.chaos.plan import plan_test
+    from cluster.chaos.planning import plan_test
 
     given = {name: options[name] for name in _TRAFFIC if options[name] is not None}
     if "consistency_models" in given:

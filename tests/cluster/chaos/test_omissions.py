@@ -8,7 +8,7 @@ from xml.etree import ElementTree
 import pytest
 from msgspec.structs import replace
 
-from cluster.chaos.plan import plan_test
+from cluster.chaos.planning import plan_test
 from cluster.chaos.request import TestRequest
 from cluster.chaos.scenario import Invariants, Scenario, ScenarioCluster, Traffic
 from cluster.chaos.traffic import unused_keys

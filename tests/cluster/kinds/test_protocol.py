@@ -7,8 +7,8 @@ from typing import get_args
 import pytest
 from msgspec.structs import replace as changed
 
-from cluster.chaos.plan import plan_test
 from cluster.chaos.planner import Planner
+from cluster.chaos.planning import plan_test
 from cluster.chaos.request import TestRequest
 from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario import Scenario, ScenarioCluster, Step, Traffic, check

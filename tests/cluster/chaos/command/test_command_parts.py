@@ -10,7 +10,7 @@ from cluster.chaos.command.judges import judge_faults
 from cluster.chaos.command.transcript import Transcript
 from cluster.chaos.evidence import CommandRecord, Evidence
 from cluster.chaos.nemesis import draw_turns
-from cluster.chaos.plan import plan_test
+from cluster.chaos.planning import plan_test
 from cluster.chaos.request import TestRequest
 from cluster.chaos.scenario import Nemesis, Scenario, Step, parse_command
 from cluster.view.faults import FaultTruth

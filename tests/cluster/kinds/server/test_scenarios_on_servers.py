@@ -7,7 +7,8 @@ import sys
 import pytest
 from msgspec.structs import replace
 
-from cluster.chaos.plan import Plan, for_nodes
+from cluster.chaos.plan import Plan
+from cluster.chaos.planning import for_nodes
 from cluster.chaos.scenario import Nemesis, Scenario, as_toml, load, names
 from cluster.deck import Deck, VerdictError
 from cluster.kinds.server.fitting import adapted, fitted, unsuited
