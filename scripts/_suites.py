@@ -9,7 +9,7 @@ GUARDS = {
     "dlog": "the distributed log and its transactions",
     "walk": "an operator's actions in a seeded random order, compared with a model",
     "servers": "the real etcd and the real Kafka as nodes; scripts/servers provides them",
-    "pages": "the commands of the README and of every page that needs no large download, and mypy on the examples",
+    "pages": "the commands of the README and the pages, without benches and large downloads, and mypy on the examples",
 }
 
 OTHERS = {

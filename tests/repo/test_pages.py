@@ -1,6 +1,6 @@
 """The README and the pages in docs/, followed word for word, each in a copy of the checkout.
 
-They are the long suite `manual`. CI runs them as the suite `pages`, without those in `LARGE_DOWNLOADS`.
+They are the long suite `manual`. CI runs them as the suite `pages`, without those in `OUTSIDE_CI`.
 tests/repo/pages.py says what counts as a step, and when an output matches.
 """
 
@@ -24,7 +24,11 @@ from tests.support.reader import (
 
 pytestmark = pytest.mark.process
 
-LARGE_DOWNLOADS = {"engines.md": "Badger's Go modules", "kubernetes.md": "kube-apiserver"}
+OUTSIDE_CI = {
+    "engines.md": "it downloads Badger's Go modules",
+    "kubernetes.md": "it needs kube-apiserver",
+    "benchmarks.md": "its benches fill all cores for a quarter of an hour",
+}
 RUN = ROOT / "docs/how-to/run.md"
 """Its examples need Go, Java and Node.js, so test_run_page.py follows them one by one."""
 SERVERS = {
@@ -79,7 +83,7 @@ def test_the_examples_of_the_log_work_twice_in_one_directory(person: Person) -> 
 @pytest.mark.parametrize(
     "page",
     [
-        pytest.param(page, marks=[] if page.name in LARGE_DOWNLOADS else pytest.mark.long("pages"))
+        pytest.param(page, marks=[] if page.name in OUTSIDE_CI else pytest.mark.long("pages"))
         for page in PAGES[1:]
         if has_work(page) and page != RUN
     ],

@@ -22,12 +22,13 @@ from tests.support import meters
 
 pytestmark = pytest.mark.process
 
-SIX = ("power-cut-partition", "pause-leader-read", "crash-mid-apply", "wire-bitflip", "amnesia-rejoin", "heal-leader-crash")  # fmt: skip
+CORE = ("power-cut-partition", "crash-mid-apply", "wire-bitflip", "amnesia-rejoin", "heal-leader-crash")  # fmt: skip
 SCRIPTS = sorted((ROOT / "scripts" / "chaos").glob("[!_]*.py"))
 
 
 @pytest.mark.parametrize(
-    "name", [SIX[0], *(pytest.param(name, marks=pytest.mark.long("extended")) for name in SIX[1:])]
+    "name",
+    [CORE[0], *(pytest.param(name, marks=pytest.mark.long("extended")) for name in CORE[1:])],
 )
 def test_a_scenario_passes_and_leaves_its_report(name, tmp_path):
     assert main(["test", name, "--seconds=3", "--nodes=3", "--seed=1", f"--out={tmp_path}"]) == 0

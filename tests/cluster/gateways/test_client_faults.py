@@ -297,16 +297,14 @@ def test_a_fault_that_hit_nothing_is_unknown_and_a_missing_api_is_named(raftdeck
 
 
 @long
-@pytest.mark.parametrize(("is_mended", "verdict"), [(False, "assert 2 == 1"), (True, "1 passed")])
-def test_the_test_of_the_manual_finds_the_retry_bug(tmp_path, is_mended, verdict):
+def test_the_test_of_the_manual_passes_without_the_retry_bug(tmp_path):
+    """The suite `pages` sees it fail with the bug."""
     page = (ROOT / "docs" / "how-to" / "test-your-program.md").read_text(encoding="utf-8")
     source = page.partition("`test_orders.py`:\n\n```python\n")[2].partition("```")[0]
-    (tmp_path / "test_orders.py").write_text(
-        source.replace("uuid.uuid4()", "7") if is_mended else source
-    )
+    (tmp_path / "test_orders.py").write_text(source.replace("uuid.uuid4()", "7"))
     command = [sys.executable, "-m", "pytest", "--basetemp", str(tmp_path / "temp")]
     said = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False).stdout
-    assert verdict in said
+    assert "1 passed" in said
 
 
 @long
