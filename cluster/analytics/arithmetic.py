@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import Final
 
 from cluster.analytics.syntax import Item, tree_of
@@ -19,12 +20,14 @@ CASTS: Final = ("cast", "try_cast")
 """Only those to an exact number are found."""
 _EXACT: Final = re.compile(r"(tiny|small|big)?int(eger|[248])?|decimal|numeric|dec")
 _KEYWORDS: Final = frozenset(
-    "select distinct from where and or not on by having qualify when then else between in like"  # noqa: SIM905
+    "select distinct from where and or not on having qualify when then else between in like"  # noqa: SIM905
     " ilike as".split()
 )
 """An expression may follow them, so they are no operands."""
 _SOFT_KEYWORDS: Final = ("all", "for", "limit", "values")
 """Before an operator, they are the names of columns."""
+_BEFORE_BY: Final = ("order", "group", "partition")
+"""After any other word, `by` is the name of a column."""
 _UNITS: Final = re.compile(
     r"(year|month|week|day|hour|minute|(milli|micro|nano)?second|decade)s?|century|to"
 )
@@ -77,7 +80,8 @@ class _Reader:
             if item.text == "select":
                 self._scope = item.start
             is_soft = item.text in _SOFT_KEYWORDS and self._peek(1).kind != "sign"
-            if item.text in _KEYWORDS or is_soft or not self._has_operand():
+            is_by = item.text == "by" and self._at > 0 and self._peek(-1).text in _BEFORE_BY
+            if item.text in _KEYWORDS or is_soft or is_by or not self._has_operand():
                 self._at += 1
                 parts.append(None)
             else:
@@ -205,8 +209,8 @@ class _Reader:
         if (function := name.text.strip('"`')) in SUMS and arguments:
             has_word = arguments[0].text in ("distinct", "all") and len(arguments) > 1
             first = int(has_word)
-            ends = (n for n, x in enumerate(arguments) if x.text == "by" and n > first + 1)
-            last = next(ends, len(arguments) + 1) - 2  # ORDER BY may follow
+            pairs = enumerate(pairwise(x.text for x in arguments))
+            last = next((n for n, x in pairs if x == ("order", "by")), len(arguments)) - 1
             operand = Term(arguments[first].start, arguments[last].end, self._scope)
             self._add(function, name, operand)
         elif name.text in CASTS:

@@ -100,8 +100,8 @@ def explained(error: str) -> str:
         return error
     value, kind = found["value"] or found["small"], _INTEGERS[found["type"] or found["narrow"]]
     return (
-        f"integer overflow: {value} is out of the range of {kind}; compute with a wider type, as in"
-        " sum(CAST(x AS DECIMAL(38, 0)))"
+        f"integer overflow: {value} is out of the range of {kind}; give an operand a wider type,"
+        " as in CAST(x AS DECIMAL(38, 0))"
     )
 
 

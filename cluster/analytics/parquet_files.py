@@ -14,6 +14,7 @@ import pyarrow.parquet as pq
 
 from cluster.analytics.listing import Listing, check_keys, whole_directory
 from cluster.analytics.partitions import Keys
+from cluster.analytics.syntax import quoted
 from cluster.dlog.errors import QueryError
 
 _STATISTIC_BYTES: Final = 16
@@ -48,6 +49,15 @@ def widened_table(
     if found is not None:
         found.add(paths.values())
     return frame
+
+
+def with_every_nan(frame: datafusion.DataFrame) -> datafusion.DataFrame:
+    """Return the same rows, of which the engine skips none by the statistics of a float. Those leave out NaN."""
+    columns = {x: datafusion.col(quoted(x)) for x in frame.schema().names}
+    floats = [x.name for x in frame.schema() if x.type in (pa.float32(), pa.float64())]
+    for name in floats:
+        columns[name] = datafusion.functions.nanvl(columns[name], columns[name]).alias(name)
+    return frame.select(*columns.values()) if floats else frame
 
 
 @contextlib.contextmanager

@@ -46,7 +46,7 @@ from cluster.analytics.listing import (
     skipped_warnings,
     text_files,
 )
-from cluster.analytics.parquet_files import widened_table
+from cluster.analytics.parquet_files import widened_table, with_every_nan
 from cluster.analytics.partitions import Keys, is_named, parsed_names
 from cluster.analytics.results import started, until_stopped
 from cluster.analytics.rows import UNREAD, Unread, schema_of, with_columns
@@ -167,7 +167,7 @@ def _file_table(
     name: str, context: datafusion.SessionContext, files: Files, warnings: list[str], keys: Keys
 ) -> datafusion.DataFrame:
     if is_address(name):
-        return s3_table(name, context, warnings, keys)
+        return with_every_nan(s3_table(name, context, warnings, keys))
     try:
         warnings += directory_warnings(name)
         if paths := text_files(name, warnings):
@@ -175,7 +175,7 @@ def _file_table(
         paths, others = parquet_files(name), beside_parquet(name)
         if paths:
             warnings += skipped_warnings(name, others)
-            return widened_table(context, name, paths, warnings, keys)
+            return with_every_nan(widened_table(context, name, paths, warnings, keys))
     except OSError as error:
         raise QueryError(f"{error.filename or name}: {error.strerror or error}") from None
     filled = [x for x in others if x.is_file() and x.stat().st_size and x.name[0] not in "._"]

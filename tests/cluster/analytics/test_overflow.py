@@ -19,6 +19,7 @@ ROWS = {
     "big": [MAX, MAX - 1],
     "low": [MIN, MIN],
     "limit": [MAX, 0],
+    "by": [MAX, 1],
     "i8": pa.array([127, -128], pa.int8()),
     "u64": pa.array([2**64 - 1, 1], pa.uint64()),
     "f": [0.25, 1.5],
@@ -52,6 +53,7 @@ def answer(path, query):
         "sum(big ORDER BY id)", "sum(big) OVER (ORDER BY id ROWS 1 PRECEDING)", "sum(huge)",
         "sum(span)", "day + big", "(day - DATE '2000-01-01') * big", "[big][1] + 1",
         "(SELECT max(big) FROM @) + 1", "CASE WHEN id > 0 THEN big END + 1", "big" + " + id" * 60,
+        "by + 1", "by * 2", "sum(0 + by)", "sum(by ORDER BY by)", "rank() OVER (ORDER BY by + 1)",
     ],
 )  # fmt: skip
 def test_a_result_beyond_its_type_is_an_error(path, expression):
@@ -137,6 +139,29 @@ def test_nested_arithmetic_ends(path, template, start):
         text = template.format(text)
     table, warnings = answer(path, text if "@" in text else f"SELECT {text} FROM @")
     assert (table[0].to_pylist(), warnings) == ([23, 24], [])
+
+
+def test_the_advice_for_an_overflow_fits_any_operation(path):
+    with pytest.raises(QueryError, match=r"an operand .* as in CAST\(x AS DECIMAL"):
+        answer(path, "SELECT big * 10 FROM @")
+
+
+@pytest.mark.parametrize("kind", [pa.float32(), pa.float64()])
+@pytest.mark.parametrize(
+    ("query", "ids"),
+    [
+        ("SELECT id FROM @ WHERE f > 5", [3]),
+        ("SELECT id FROM @ WHERE f <> 1 AND id > 1", [3]),
+        ("SELECT id FROM @ WHERE f = 'NaN'::DOUBLE", [3]),
+        ("SELECT id FROM @ WHERE f IS NULL", [4]),
+        ("SELECT id FROM @ ORDER BY f DESC NULLS LAST LIMIT 1", [3]),
+    ],
+)
+def test_statistics_hide_no_nan(tmp_path, kind, query, ids):
+    rows = pa.table({"id": range(5), "f": pa.array([2, 3, 1, float("nan"), None], kind)})
+    pq.write_table(rows, path := tmp_path / "t.parquet", row_group_size=2)
+    table, warnings = answer(path, query.replace("id FROM", "id, f FROM"))
+    assert (table["id"].to_pylist(), table["f"].type, warnings) == (ids, kind, [])
 
 
 def test_a_join_holds_its_smaller_side_in_memory(path, tmp_path):
