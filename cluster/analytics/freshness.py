@@ -31,6 +31,7 @@ from node.dlog.messages import Place
 
 CATCH_UP_S: Final = 2.0
 """How long a reader waits for a view. An idle archiver looks for new records four times a second."""
+SEE_LIST: Final = "; see: raftdeck view ls"
 _LOOK_S: Final = 0.05
 _Ends = list[Mapping[int, Place]]
 """For each source of a view, by partition."""
@@ -122,7 +123,7 @@ class _Judge:
             if why := self._obstacle(view):
                 return state, why
             if time.monotonic() >= self._deadline:
-                return state, "the archiver has not caught up yet; see: raftdeck view ls"
+                return state, f"the archiver has not caught up yet{SEE_LIST}"
             time.sleep(_LOOK_S)
         return state, ""
 

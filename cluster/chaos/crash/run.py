@@ -125,13 +125,13 @@ class _CrashTest:
         if os.sep not in program or not os.access(scratch.directory / program, os.X_OK):
             check_command(plan.command)
         checker = Checker(plan.check, scratch)
-        scratch.scripts.check(plan.command)
         try:
             with closing(Disk(scratch.directory, scratch.base / "side", mode="fast")) as disk:
                 start = State(
                     Cut(0, None, 0, disk.pending().freeze(scratch.base / "start")), Outcome()
                 )
-                self._check_start(checker, start)
+                self._check_start(checker, start)  # its error names the flaws of scripts
+                scratch.scripts.check(plan.command)
                 recorder = Recorder(plan, scratch, disk, self._seed)
                 recording = recorder.run(self._directory / ERRORS, self._show_program)
             self._judge(recording, checker)

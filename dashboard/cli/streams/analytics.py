@@ -640,7 +640,7 @@ def _view_row(
     admin: Admin, directory: Path, name: str, view: View | LogError
 ) -> tuple[dict[str, Any], dict[str, Any]]:
     """Return the cells of a view, and the fields that only JSON has. A broken view gets a row too."""
-    from cluster.analytics.freshness import read_view
+    from cluster.analytics.freshness import SEE_LIST, read_view
     from cluster.analytics.views import SKEW_MS_MAX
 
     row: dict[str, Any] = {"view": name}
@@ -656,7 +656,7 @@ def _view_row(
             raise LogError(f"its log {name} was removed; create the view again")
     except ClientError as error:
         return row, more | {"warnings": [f"{name}: {error}"], "problem": str(error)}
-    more["warnings"] = warnings
+    more["warnings"] = warnings = [x.replace(SEE_LIST, "") for x in warnings]
     if state is None:
         return row, more | {"problem": warnings[0].removeprefix(f"{name}: ")}
     logs = {id_of(log): log for log in admin.logs()}

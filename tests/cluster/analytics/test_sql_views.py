@@ -258,7 +258,7 @@ def test_a_query_that_fails_on_a_record_stops_its_view_and_warns_readers(cluster
 
 @pytest.mark.long("extended")
 def test_a_query_warns_of_a_view_that_is_behind_while_no_archiver_runs(
-    cluster, admin, work, warehouse, monkeypatch
+    cluster, admin, work, warehouse, *, monkeypatch, capfd
 ):
     monkeypatch.setattr(freshness, "CATCH_UP_S", 0)
 
@@ -272,7 +272,11 @@ def test_a_query_warns_of_a_view_that_is_behind_while_no_archiver_runs(
     assert warning.startswith("v: it is out of date, because no archiver runs")
     with (cluster.spec.data_dir / DIRECTORY / ".lock").open("a") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)  # as an archiver does
-        assert "has not caught up yet" in warnings()[0]
+        assert "has not caught up yet; see: raftdeck view ls" in warnings()[0]
+        main(["view", "ls", "-c", cluster.spec.name])
+        listed = capfd.readouterr().err
+        assert "has not caught up yet" in listed
+        assert "view ls" not in listed
     assert warnings() == [warning]
     drain(work)
     assert warnings() == []

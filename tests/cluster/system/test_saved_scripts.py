@@ -10,6 +10,7 @@ from cluster.chaos.workloads.own.file import read_workload
 from cluster.system.exits import UsageError
 from cluster.system.scripts import check_scripts
 from dashboard.cli.main import main
+from tests.support.commands import RAFTDECK
 
 SHELL = "#!/bin/sh\nif true; then\n  exit 0\nfi\n"
 PYTHON = "#!/usr/bin/env python3\nprint()\n"
@@ -112,6 +113,15 @@ def test_every_command_that_runs_a_script_names_the_cause(words, home, capsys):
         Path(f"{name}.toml").write_text(f'ports = ["client"]\n[[run]]\ncommand = "{command}"')
     assert main(words.split()) == 2
     assert "is saved as UTF-16; save it as UTF-8" in capsys.readouterr().err
+
+
+@pytest.mark.process
+@pytest.mark.long("extended")
+def test_a_check_that_fails_names_its_line_ends_once(home):
+    save(SAVED["Windows line ends"](SHELL))
+    command = [*RAFTDECK, "crash-test", "--check", "sh script", "--", "true"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr.count("Windows line ends")) == (2, 1)
 
 
 @pytest.mark.parametrize("cause", SAVED)
