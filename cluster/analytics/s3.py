@@ -175,6 +175,8 @@ def s3_table(
             text = "the bucket has no Parquet file there"
             if not path.endswith(".parquet"):
                 text += "; of its subdirectories, only KEY=VALUE ones are read"
+        elif "Invalid Parquet file" in text and path.endswith("/"):
+            text += "; if macOS has left files such as ._part.parquet there, delete them"
         raise QueryError(f"{name}: {explained(text)}") from None
     if skipped:
         warnings.append(

@@ -33,7 +33,7 @@ FILES = (
     "uneven/year=2025/a", "uneven/day=1/a", "taken/dish=1/day=1/a", "bad/1",
     "nested/a", "nested/old/a", "nested/old/older/a", "deep/year=2025/a", "deep/year=2025/old/a",
     "months/month=9/a", "months/month=10/a", "months/month=__HIVE_DEFAULT_PARTITION__/a",
-    "polars/dish=soup/a",
+    "polars/dish=soup/a", "mac/a",
     "set.parquet/a", "set.parquet/old/a",
 )  # fmt: skip
 pytestmark = [
@@ -55,6 +55,7 @@ def server(tmp_path_factory):
             "months/_SUCCESS",
             "months/month=9/.a.parquet.crc",
             "bad/2.parquet",
+            "mac/._a.parquet",
         ):
             with files.open_output_stream(f"shop/{name}") as file:
                 file.write(b"this is not Parquet")
@@ -144,6 +145,7 @@ def test_the_manual_runs_with_its_example_of_s3(person):
         ("shop/none.parquet", "no Parquet file there"),
         ("shop/none/", "no Parquet file there; .* only KEY=VALUE"),
         ("shop/bad/", "Invalid Parquet file"),
+        ("shop/mac/", r"\._part.parquet there, delete"),
         ("shop/uneven/", "only some of its files"),
         ("shop/taken/", "names a column and a directory"),
     ],
