@@ -103,6 +103,15 @@ def parsed_names(query: str) -> frozenset[str]:
     return frozenset(x[1] or x[2].lower() for x in calls)
 
 
+def is_matched_with(key: str, columns: Iterable[str], query: str) -> bool:
+    """Tell whether a query tests a key and one of these columns for equality."""
+    pairs = ((x, y) for other in columns for x, y in [(key, other), (other, key)])
+    return any(
+        re.search(rf"{_column(left)}\s*(?:=|<>|!=)\s*{_TABLE}{_column(right)}", query, re.I)
+        for left, right in pairs
+    )
+
+
 def _column(key: str) -> str:
     return rf'(?<!\w)"?{re.escape(key)}"?(?!\w)'
 

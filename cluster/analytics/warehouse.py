@@ -47,7 +47,7 @@ from cluster.analytics.listing import (
     text_files,
 )
 from cluster.analytics.parquet_files import widened_table, with_every_nan
-from cluster.analytics.partitions import Keys, is_named, parsed_names
+from cluster.analytics.partitions import Keys, is_matched_with, is_named, parsed_names
 from cluster.analytics.results import started, until_stopped
 from cluster.analytics.rows import UNREAD, Unread, schema_of, with_columns
 from cluster.analytics.s3 import explained, is_address, s3_table
@@ -78,6 +78,7 @@ if TYPE_CHECKING:
 
 _PINS: Final = ".query-"
 _NOT_FOUND: Final = re.compile(r"table '(?:datafusion\.)?(?:public\.)?(.*)' not found", re.S)
+_TEXT_TYPES: Final = (pa.string(), pa.large_string(), pa.string_view())
 _TEXT_CHOICES_MAX: Final = 64
 """These are all sets of six keys. A wrong query is planned once for each."""
 
@@ -148,6 +149,9 @@ def plan(
     for as_text in islice(choices, _TEXT_CHOICES_MAX):
         try:
             frame = planned(as_text)
+            # The engine would convert the other column, and fail at its first word.
+            if matched := _matched_with_text(query, context, [x for _, x in tables.values()]):
+                frame = planned(as_text := as_text | matched)
             if any(keys.types for _, keys in tables.values()):
                 frame.optimized_logical_plan()  # it checks the types
         except QueryError:
@@ -161,6 +165,17 @@ def plan(
                 warnings += keys.warnings(name, query, as_text)
             return frame
     raise errors[0]
+
+
+def _matched_with_text(
+    query: str, context: datafusion.SessionContext, found: Sequence[Keys]
+) -> set[str]:
+    """Return the typed keys that a query matches with a column of text."""
+    if not (typed := {x for keys in found for x in keys.types if is_named(x, query)}):
+        return set()
+    schemas = [context.table(quoted(x)).schema() for x in context.catalog().schema().names()]
+    texts = {x.name for schema in schemas for x in schema if x.type in _TEXT_TYPES}
+    return {key for key in typed if is_matched_with(key, texts, query)}
 
 
 def _file_table(

@@ -83,9 +83,11 @@ def keyed(query):
         ("SELECT left(a.day, 4) FROM 't' a JOIN 't/' b ON b.day LIKE '%7' AND a.n = b.n", ["2024"], ["day", "day"]),
         ("SELECT min(to_date(t.ymd, '%Y%m%d')) FROM 't' t", [date(2023, 2, 1)], ["ymd"]),
         ("SELECT max(month) FROM 't' WHERE month > '9' AND ymd >= '20240101'", [10], []),
+        ("SELECT n FROM 't' JOIN 'names.csv' o ON o.name = month", [1], ["month"]),
     ],
 )  # fmt: skip
 def test_a_key_is_text_for_a_query_that_uses_it_as_text(query, values, keys):
+    write("./names.csv", b"name\n9\nall\nnone\nsome\n")
     found, warnings = keyed(query)
     assert (found, [x.split('"')[1] for x in warnings]) == (values, keys)
 
