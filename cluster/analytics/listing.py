@@ -147,7 +147,7 @@ def directory_warnings(name: str) -> list[str]:
     searched = {
         root / x for each in patterns for x in glob.glob(each, root_dir=root, recursive=True)
     }
-    if closed := [x for x in searched if not os.access(x, os.R_OK | os.X_OK)]:
+    if closed := [x for x in searched if not os.access(x, os.R_OK | os.X_OK, effective_ids=True)]:
         warnings.append(
             f"{name}: directories that you may not read are skipped: {len(closed):,}, first {min(closed)}"
         )

@@ -34,6 +34,10 @@ _FIGURE: Final = re.compile(rf"[+-]?[\d.,]*\d(?:[eE][+-]?\d+)?|{LOCAL_DATE}")
 _TABLE: Final = r'(?:(?:\w+|"[^"]+")\.)?'
 """What may qualify a column."""
 _YEAR_DIGITS: Final = 4
+_MAKES_NULL: Final = re.compile(
+    r"\b(?:try_cast|nullif|case|regexp_match|array_\w+|list_\w+)\b|[(,=<>]\s*null\b|\[", re.I
+)
+"""What can turn a key that is not NULL into NULL."""
 
 
 class Keys:
@@ -54,7 +58,9 @@ class Keys:
         types = {key: _type_of(x.difference(_NULLS)) for key, x in self._values.items()}
         return {key: kind for key, kind in types.items() if kind != pa.string()}
 
-    def typed(self, frame: datafusion.DataFrame, as_text: Container[str]) -> datafusion.DataFrame:
+    def typed(
+        self, frame: datafusion.DataFrame, query: str, as_text: Container[str]
+    ) -> datafusion.DataFrame:
         """Convert the columns of the keys, except those that a query needs `as_text`."""
         columns = {x: datafusion.col(quoted(x)) for x in frame.schema().names}
         for key, values in self._values.items():
@@ -63,7 +69,13 @@ class Keys:
                 column = datafusion.functions.nullif(column, datafusion.lit(pa.scalar(null)))
             kind = pa.string() if key in as_text else self.types.get(key, pa.string())
             # Every value fits. But a plain cast would also convert the engine's statistics, as text.
-            columns[key] = column.try_cast(kind).alias(key)
+            column = column.try_cast(kind)
+            if values.intersection(_NULLS) or _MAKES_NULL.search(query):
+                # The engine may keep a directory for which a filter is NULL, and not filter its rows.
+                # It moves no filter below a volatile expression, so this one tests every row.
+                always = datafusion.functions.random() < datafusion.lit(1.0)
+                column = datafusion.functions.when(always, column).end()
+            columns[key] = column.alias(key)
         return frame.select(*columns.values()) if self._values else frame
 
     def warnings(self, name: str, query: str, as_text: Container[str]) -> Iterator[str]:

@@ -136,7 +136,7 @@ def plan(
         while True:
             for name, (rows, keys) in tables.items():
                 context.deregister_table(quoted(name))
-                context.register_view(quoted(name), keys.typed(rows, as_text))
+                context.register_view(quoted(name), keys.typed(rows, query, as_text))
             try:
                 return context.sql_with_options(query, overflow.READING)
             except Exception as error:  # DataFusion raises plain exceptions

@@ -83,11 +83,11 @@ def keyed(query):
         ("SELECT left(a.day, 4) FROM 't' a JOIN 't/' b ON b.day LIKE '%7' AND a.n = b.n", ["2024"], ["day", "day"]),
         ("SELECT min(to_date(t.ymd, '%Y%m%d')) FROM 't' t", [date(2023, 2, 1)], ["ymd"]),
         ("SELECT max(month) FROM 't' WHERE month > '9' AND ymd >= '20240101'", [10], []),
-        ("SELECT n FROM 't' JOIN 'names.csv' o ON o.name = month", [1], ["month"]),
+        ("SELECT n FROM 't' JOIN 'names.parquet' o ON o.name = month", [1], ["month"]),
     ],
 )  # fmt: skip
 def test_a_key_is_text_for_a_query_that_uses_it_as_text(query, values, keys):
-    write("./names.csv", b"name\n9\nall\nnone\nsome\n")
+    pq.write_table(pa.table({"name": ["9", "all"]}), "names.parquet")
     found, warnings = keyed(query)
     assert (found, [x.split('"')[1] for x in warnings]) == (values, keys)
 
@@ -97,6 +97,23 @@ def test_a_key_is_text_for_a_query_that_uses_it_as_text(query, values, keys):
 )
 def test_a_number_key_that_is_compared_with_a_prefix_gets_a_warning(test):
     assert "compared as a number" in keyed(f"SELECT count(*) FROM 't' WHERE {test}")[1][0]
+
+
+@pytest.mark.parametrize(
+    ("other", "test"),
+    [
+        (NULL, "k < 1"),
+        (NULL, "NOT k > 3"),
+        (300, "TRY_CAST(k AS TINYINT) < 1"),
+        (300, "nullif(k, 300) <> 5"),
+        (300, "CASE WHEN k < 9 THEN k END < 1"),
+    ],
+)
+def test_a_directory_for_which_a_filter_is_null_is_left_out(other, test):
+    for n, key in enumerate([0, 5, other]):
+        write(f"t/k={key}/a.parquet", n=n)
+    with Warehouse(threads=1) as warehouse:
+        assert warehouse.sql(f"SELECT n FROM 't' WHERE {test}")[0].to_pylist() == [0]
 
 
 def test_a_wrong_query_gets_the_error_for_typed_keys():
@@ -154,8 +171,7 @@ def test_a_broken_link_is_named(tmp_path, table, suffix):
     assert f"t/b.{suffix}" in read(table)[1]
 
 
-@pytest.mark.skipif(os.geteuid() == 0, reason="root may read every directory")
-def test_a_directory_that_may_not_be_read_is_named(tmp_path):
+def test_a_directory_that_may_not_be_read_is_named(tmp_path, heeds_permissions):
     write("t/k=1/a.parquet")
     (closed := tmp_path / "t/k=2").mkdir(0)
     try:
