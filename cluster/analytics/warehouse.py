@@ -112,6 +112,8 @@ def _plain_engine(threads: int | None, *, spills: bool = True) -> datafusion.Ses
     """Return an engine that opens no files by itself, except those to which it `spills`."""
     config = datafusion.SessionConfig().with_target_partitions(threads or usable_cpus())
     config = config.set("datafusion.execution.parquet.schema_force_view_types", "false")
+    # That check refuses right queries if the optimizer has learnt that a CASE is never NULL.
+    config = config.set("datafusion.execution.skip_physical_aggregate_schema_check", "true")
     runtime = datafusion.RuntimeEnvBuilder()
     runtime = runtime.with_disk_manager_os() if spills else runtime.with_disk_manager_disabled()
     runtime = runtime.with_fair_spill_pool(psutil.virtual_memory().total // 4)

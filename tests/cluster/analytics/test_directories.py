@@ -116,6 +116,11 @@ def test_a_directory_for_which_a_filter_is_null_is_left_out(other, test):
         assert warehouse.sql(f"SELECT n FROM 't' WHERE {test}")[0].to_pylist() == [0]
 
 
+def test_a_distinct_sum_of_a_case_that_is_never_null_is_answered():
+    write("t/a.csv", b"k,j\n,1\n2,\n3,3\n")
+    assert read("t", "sum(DISTINCT CASE WHEN k = j THEN j ELSE -1 END) AS x")[0] == {"x": [2]}
+
+
 def test_a_wrong_query_gets_the_error_for_typed_keys():
     with pytest.raises(QueryError, match="Date32"):
         keyed("SELECT day * month FROM 't'")
