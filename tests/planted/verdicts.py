@@ -143,6 +143,8 @@ def table(results, lacking):
             what += f" ([report]({row.report}))" if row.report else ""
             counts = " | ".join(str(verdicts.count(x)) for x in ("fail", "unknown", "pass"))
             target = "met" if meets_target(truth, verdicts) else "**missed**"
+            if target == "met" and len(verdicts) < len(SEEDS):
+                target = f"only {len(verdicts)} of {len(SEEDS)} seeds"
             if others := sum(x not in VERDICTS.values() for x in verdicts):
                 target += f": {others} without a verdict"
             if row.system in lacking:
