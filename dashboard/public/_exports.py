@@ -123,7 +123,7 @@ BY_TASK: dict[str, list[tuple[str, str]]] = {
         ("cluster.dlog.changes", "LogExistsError NoSuchLogError"),
         ("cluster.dlog.errors", "BehindEndError DivergedError QueryError AbortedError FencedError"),
         ("cluster.dlog.errors", "RebalancedError MarkerError GapError TrimmedError DataLossError"),
-        ("cluster.dlog.errors", "LogRefusedError UnknownTableError"),
+        ("cluster.dlog.errors", "LogRefusedError UnknownTableError ReservedLogError"),
         ("node.dlog.refusals", "Problem"),
         ("cluster.system.exits", "CommandError UsageError UnsupportedFaultError WaitTimeoutError"),
         ("cluster.system.exits", "OperationFailedError InconclusiveError NoClusterError"),

@@ -68,6 +68,7 @@ from cluster.dlog.errors import LogRefusedError
 from cluster.dlog.errors import MarkerError
 from cluster.dlog.errors import QueryError
 from cluster.dlog.errors import RebalancedError
+from cluster.dlog.errors import ReservedLogError
 from cluster.dlog.errors import TrimmedError
 from cluster.dlog.errors import UnknownTableError
 from cluster.dlog.group_consumer import GroupConsumer
@@ -430,6 +431,7 @@ __all__ = [
     "RefusedError",
     "ReleasedError",
     "Replication",
+    "ReservedLogError",
     "Revoke",
     "RunResult",
     "Segments",
