@@ -20,7 +20,7 @@ from dashboard.cli.common.output import note
 from dashboard.cli.testing import results
 
 if TYPE_CHECKING:
-    from cluster.chaos.crash.run import Progress
+    from cluster.chaos.crash.context import Progress
     from cluster.chaos.result import RunResult
 
 _BAR_CELLS: Final = 20

@@ -15,7 +15,7 @@ from xml.etree import ElementTree
 import psutil
 import pytest
 
-from cluster.chaos.crash import recording, run
+from cluster.chaos.crash import cuts, recording, run
 from cluster.chaos.crash.scratch import fingerprint
 from cluster.deck import VerdictError, crash_test
 from cluster.system.exits import UnsupportedFaultError, UsageError
@@ -176,7 +176,7 @@ def test_a_name_that_is_not_utf_8_is_reported():
 @extended
 def test_a_program_that_prints_without_end_is_stopped(monkeypatch):
     monkeypatch.setattr(recording, "PRINTED_BYTES_MAX", 1 << 16)
-    monkeypatch.setattr(run, "PRINTED_BYTES_MAX", 1 << 16)
+    monkeypatch.setattr(cuts, "PRINTED_BYTES_MAX", 1 << 16)
 
     assert "let it print less" in doubt(result_of("touch g; exec yes", "true"))
 
@@ -321,13 +321,13 @@ def test_a_check_that_fails_by_itself_accuses_nobody(fails):
 
 @extended
 def test_a_check_that_hangs_is_unknown(monkeypatch):
-    real = run.Checker.run
+    real = cuts.Checker.run
 
     def impatient(checker, printed, limit_s):
         is_empty = not (checker._scratch.directory / "f").read_text()
         return real(checker, printed, 0.1 if is_empty else limit_s)
 
-    monkeypatch.setattr(run.Checker, "run", impatient)
+    monkeypatch.setattr(cuts.Checker, "run", impatient)
 
     assert "did not end" in doubt(result_of(UNSAFE, "test -s f || sleep 600"))
 

@@ -1,0 +1,62 @@
+"""What the parts of one crash test share."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from cluster.chaos.crash.plan import Plan
+from cluster.chaos.crash.record import CrashRecord
+from cluster.chaos.crash.scratch import Scratch
+from cluster.check.verdict import Finding
+
+PROGRAM: Final = "the program"
+CHECK: Final = "the check"
+ERRORS: Final = "errors.log"
+CAUSES_MAX: Final = 3
+"""For each fault."""
+CHECK_S_MIN: Final = 30.0
+"""A check hangs if it takes this long, and `CHECK_FACTOR` times as long as without a fault."""
+CHECK_FACTOR: Final = 10
+
+
+class Progress(NamedTuple):
+    """How far a test is: a share from 0 to 1, and what it is doing."""
+
+    share: float
+    text: str
+
+
+@dataclass(slots=True)
+class Context:
+    """The test of one fault. It has `plan.limit_s` from `began` on, and collects its findings and notes."""
+
+    plan: Plan
+    seed: int
+    scratch: Scratch
+    directory: Path
+    """The run's own, with the report."""
+    record: CrashRecord
+    show: Callable[[Progress], None]
+    began: float = field(default_factory=time.monotonic)
+    found: list[Finding] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+
+    @property
+    def share(self) -> float:
+        """How much of the time limit is used."""
+        return (time.monotonic() - self.began) / self.plan.limit_s
+
+    def new_failure(self) -> tuple[int, Path]:
+        """Return the next number for a failure, and a new directory for its state."""
+        number = 1 + len(list(self.directory.glob("failure-*")))
+        (place := self.directory / f"failure-{number}").mkdir()
+        return number, place
+
+
+def quoted(output: list[str]) -> list[str]:
+    """Return the lines of a command's output for a finding."""
+    return [f"| {line}" for line in output]
