@@ -76,6 +76,27 @@ class Standing(NamedTuple):
         """Return sign and word."""
         return f"{self.sign} {self.word}"
 
+    @property
+    def role(self) -> str:
+        """One of Raft's three roles. A node that reports none has the state of its process, such as KILLED."""
+        if self.word == "OUSTED":
+            return "leader"
+        return self.word if self.word == RUNNING.word else _ROLE_OF_SIGN.get(self.sign, self.word)
+
+    @property
+    def note(self) -> str:
+        """What stands beside the role, such as "ousted" or "pre-vote"; empty if the role says all."""
+        return "" if self.role == self.word else self.word.lower()
+
+    @property
+    def title(self) -> str:
+        """Sign and role, without the note."""
+        return f"{self.sign} {self.role}"
+
+
+_ROLE_OF_SIGN: Final = {
+    "▲": "LEADER", "○": "follower", "⇣": "follower", "◐": "CANDIDATE", "◌": "CANDIDATE",
+}  # fmt: skip
 
 ROLES: Final[Mapping[str, Standing]] = {
     "leader": Standing("▲", "LEADER", "leader"),
@@ -159,6 +180,12 @@ def ending(process: ProcessTruth) -> str:
     if process.exit_code is not None:  # a simulated process has none
         return f"exit {process.exit_code}"
     return "no start" if process.state is ProcessState.CRASHED and not process.starts else ""
+
+
+def votes_needed(votes: int, quorum: int, room: int = 80) -> str:
+    """Say how far a candidate has come: "1 of 2 votes needed", or less of that in a narrow `room`."""
+    have = f"{votes} of {quorum}"
+    return next((x for x in (f"{have} votes needed", f"{have} votes") if len(x) <= room), have)
 
 
 def in_term(term: int) -> str:
