@@ -24,7 +24,7 @@ from cluster.view.selectors import SELECTORS
 from dashboard.cli.common.settings import SETTINGS
 from dashboard.cli.common.spellings import SYNONYMS
 from dashboard.cli.main import raftdeck
-from dashboard.course import lesson
+from dashboard.course import catalogue, lesson
 from dashboard.screen import keymap
 from dashboard.screen.keys import PageSpec
 from node.exits import NodeExit
@@ -204,21 +204,25 @@ def course() -> Iterator[str]:
     """Yield the paragraphs of course.md."""
     yield "# The lessons of the course"
     yield (
-        "`raftdeck lesson` takes the name or number of a lesson, or the name of a track. The minutes do not include the"
-        " exercise. [Take or teach the course](../how-to/lessons.md) has an example, and a plan for a class."
+        "`raftdeck lesson` takes the name of a track, of a lesson, or of one part of a lesson. The minutes do not include"
+        " the exercise. [Take or teach the course](../how-to/lessons.md) has an example, and a plan for a class."
     )
-    rows = {
-        name: (number, f"`{name}`", one.title, one.minutes, "yes" if one.cluster else "no")
-        for number, (name, path) in enumerate(lesson.course().items(), 1)
-        for one in [lesson.load(path)]
-    }
-    tracks = {f"Track `{name}`: {one.title}": one.lessons for name, one in lesson.tracks().items()}
-    others = tuple(name for name in rows if not any(name in each for each in tracks.values()))
-    for title, taken in {**tracks, "Further lessons": others}.items():
-        yield f"## {title}"
+    for name, track in catalogue.tracks().items():
+        yield f"## Track `{name}`: {track.title}"
         yield table(
-            ["number", "name", "subject", "minutes", "live cluster"], (rows[x] for x in taken)
-        )
+            ["lesson", "subject", "minutes", "live cluster", "parts"],
+            (
+                (
+                    f"`{one.name}`", one.title, one.minutes, "yes" if one.cluster else "no",
+                    "<br>".join(f"`{part.name}`: {part.title}" for part in one.parts),
+                )
+                for one in map(lesson.load, catalogue.find_all(name))
+            ),
+        )  # fmt: skip
+    yield "## Numbers"
+    yield "A number from an earlier release still opens the same lesson or part: " + (
+        ", ".join(f"{number} `{name}`" for name, number in catalogue.numbers().items()) + "."
+    )
     yield "## Chaos scripts"
     stories = [
         (f"`scripts/chaos/{path.name}`", ast.get_docstring(ast.parse(path.read_bytes())))

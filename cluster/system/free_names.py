@@ -20,8 +20,9 @@ _NOT_FOR_STEPS: Final = frozenset((
 _NOT_FOR_PARTS: Final = _NOT_FOR_STEPS | {"leaders", "first", "others", "coordinator"}
 """The words of selectors and recipes in the first release with parts. Never add to it."""
 _NEWER_DOCUMENTS: Final = frozenset((
-    "changing-the-engine", "dlog", "from-zero", "gossip", "own-retries", "quorums", "raft-retries", "replace-a-file",
-    "sweep", "where-time-goes",
+    "changing-the-engine", "cost-of-copies", "distributed-log", "diverging-logs", "dlog", "durable-writes", "from-zero",
+    "gossip", "latency", "log-optimisations", "losing-nodes", "own-retries", "quorums", "raft-retries", "replace-a-file",
+    "storage-engines", "sweep", "where-time-goes", "your-own-raft",
 ))  # fmt: skip
 """The scenarios and lessons that came after 0.3.0. Add each new one."""
 

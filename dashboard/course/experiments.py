@@ -201,6 +201,17 @@ def edit(
     yield from (f"{file}:", f"- {old}", f"+ {new}")
 
 
+def plant(
+    lab: Lab,
+    old: Annotated[str, Meta(min_length=1)],
+    new: str,
+    node: Literal["reference", "full"] = "reference",
+) -> Iterator[str]:
+    """Put a new copy of the reference Raft node, or of the full one, into the lab, with one text replaced."""
+    (lab.directory / own_raft.FILES[node]).unlink(missing_ok=True)
+    yield from edit(lab, own_raft.copy(node, lab.directory).name, old, new)
+
+
 def reference(
     _lab: Lab, methods: list[str], node: Literal["reference", "full"] = "reference"
 ) -> Iterator[str]:
@@ -225,6 +236,7 @@ _OTHERS: Final[tuple[Experiment, ...]] = (
     ids,
     copy_source,
     edit,
+    plant,
     reference,
     slow_write,
     spread,

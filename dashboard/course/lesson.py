@@ -11,18 +11,17 @@ seen. docs/contributing/add-a-lesson.md explains every key.
 
 from __future__ import annotations
 
-import difflib
 import re
 import shlex
-from pathlib import Path
+from pathlib import Path, PosixPath
 from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import Meta, Struct
+from msgspec.structs import replace
 
 from cluster.system.documents import prepared
 from cluster.system.exits import CommandError, Exit
-from cluster.system.free_names import own_document
 from cluster.system.text import printable, read_toml
 from dashboard.course.experiments import check_call
 from dashboard.course.lab import LessonCluster
@@ -31,17 +30,24 @@ from dashboard.course.statements import statements
 from dashboard.presenter.view import Page
 from node.config import ENGINES
 
-LESSONS: Final = Path(__file__).parent / "lessons"
-"""A file is named `NN-name.toml`. The number is its place in the course, except for `OPENING`."""
-OPENING: Final = "from-zero"
-"""The course begins with this lesson. Released lessons keep their numbers, so it has a later one."""
-TRACKS: Final = Path(__file__).parent / "tracks.toml"
 FILE_BYTES_MAX: Final = 1 << 20
 EXTRAS: Final = ("engines", "analytics", "compression")
 """What a lesson can need."""
 
 
-class Step(Struct, frozen=True, forbid_unknown_fields=True):
+class Part(Struct, frozen=True, forbid_unknown_fields=True):
+    """A section of a lesson, from the step that has it to the next part. Its name takes it alone."""
+
+    name: str
+    title: str
+    minutes: Annotated[int, Meta(ge=1)] = 3
+    exercise: str = ""
+    """The exercise if the part is taken alone, unless it is the lesson's."""
+    live: bool = True
+    """False if the part alone does not need the lesson's cluster."""
+
+
+class Step(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """`[[step]]`.
 
     The order is: `cluster`, `before`, `say`, `ask`, `do`, `show`, `messages`, `logs`, the measured answer, `then`.
@@ -80,6 +86,8 @@ class Step(Struct, frozen=True, forbid_unknown_fields=True):
     """Terms that `say` explains. No earlier text may use them, and the stage does not show them before."""
     simulated: bool = False
     """Whether the answer comes from the simulator, and so must not be called measured."""
+    part: Part | None = None
+    """The part that begins with this step."""
 
     def measured(self, output: str) -> str | None:
         """Return the answer that the output gives: a choice, or a number as it is printed."""
@@ -94,7 +102,7 @@ class Step(Struct, frozen=True, forbid_unknown_fields=True):
         return next(fitting, None)
 
 
-class Lesson(Struct, frozen=True, forbid_unknown_fields=True):
+class Lesson(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """A whole file. `needs` are extras of the package. Without `[cluster]`, no cluster is started."""
 
     title: str
@@ -108,6 +116,32 @@ class Lesson(Struct, frozen=True, forbid_unknown_fields=True):
     page: Page = "main"
     """The page of the dashboard in presenter mode."""
 
+    @property
+    def parts(self) -> list[Part]:
+        """The parts, in their order."""
+        return [step.part for step in self.step if step.part]
+
+    def pieces(self) -> list[Lesson]:
+        """Return each part as a lesson of its own, or this lesson if it has no parts."""
+        return [self.alone(part.name) for part in self.parts] or [self]
+
+    def alone(self, part_name: str) -> Lesson:
+        """Return one part as a lesson of its own."""
+        starts = [at for at, step in enumerate(self.step) if step.part]
+        place = [part.name for part in self.parts].index(part_name)
+        part, start, end = self.parts[place], starts[place], [*starts, None][place + 1]
+        first, *others = self.step[start:end]
+        shapes = [self.cluster, *(step.cluster for step in self.step[: start + 1] if step.cluster)]
+        return replace(
+            self,
+            name=part.name,
+            title=part.title,
+            minutes=part.minutes,
+            exercise=part.exercise or self.exercise,
+            cluster=shapes[-1] if part.live else None,
+            step=(replace(first, part=None, cluster=None), *others),
+        )
+
     def unknown_after(self, steps: int) -> frozenset[str] | None:
         """Return the terms that only later steps introduce; None if the lesson introduces none."""
         if not any(step.introduces for step in self.step):
@@ -115,11 +149,17 @@ class Lesson(Struct, frozen=True, forbid_unknown_fields=True):
         return frozenset(term for step in self.step[steps:] for term in step.introduces)
 
 
-class Track(Struct, frozen=True, forbid_unknown_fields=True):
-    """An order in which to take some lessons of the course."""
+class PartPath(PosixPath):
+    """The file of a lesson, of which `load` reads only one part."""
 
-    title: str
-    lessons: tuple[str, ...]
+    part_name = ""
+
+    @classmethod
+    def of(cls, path: Path, part_name: str) -> PartPath:
+        """Return the path for the part with this name."""
+        made = cls(path)
+        made.part_name = part_name
+        return made
 
 
 def number_of(text: str) -> float | None:
@@ -136,59 +176,17 @@ def uses(text: str, term: str) -> bool:
     return re.search(rf"\b{re.escape(term.rstrip('ey'))}", text, re.IGNORECASE) is not None
 
 
-def course() -> dict[str, Path]:
-    """Return the files of the lessons that come with raftdeck, by name, in the order of their numbers."""
-    return {path.stem.partition("-")[2]: path for path in sorted(LESSONS.glob("*.toml"))}
-
-
-def numbers() -> dict[str, int]:
-    """Return the number of each lesson of the course."""
-    return {name: int(path.stem.partition("-")[0]) for name, path in course().items()}
-
-
-def tracks() -> dict[str, Track]:
-    """Return the tracks that come with raftdeck, by name."""
-    return msgspec.convert(read_toml(TRACKS), dict[str, Track])
-
-
-def find_all(where: str) -> list[Path]:
-    """Return the files for "all", a track, or one lesson (see `find`)."""
-    if where == "all":
-        known = course()
-        return [known.pop(OPENING), *known.values()]
-    track = tracks().get(where)
-    return [find(name) for name in (track.lessons if track else [where])]
-
-
-def find(where: str) -> Path:
-    """Return the file for a name, a number in the course, or a path. Raises `CommandError` (usage)."""
-    known = course()
-    numbered = {str(number): known[name] for name, number in numbers().items()}
-    path = own_document(where) or known.get(where) or numbered.get(where) or Path(where)
-    if not path.is_file() and where in tracks():
-        why = f"{where} is a track, not one lesson; see: raftdeck lesson {where} --list"
-        raise CommandError(Exit.USAGE, why)
-    if not path.is_file():
-        near = [name for name in known if where in name] or difflib.get_close_matches(where, known)
-        hint = f" (did you mean {near[0]!r}?)" if near else ""
-        raise CommandError(
-            Exit.USAGE, f"{where}: no such lesson or file{hint}; see: raftdeck lesson --list"
-        )
-    return path
-
-
 def load(path: Path) -> Lesson:
-    """Read and check a lesson. Raises `CommandError` (usage)."""
-    name = path.stem.partition("-")[2] if path.parent == LESSONS else path.stem
+    """Read and check a lesson, or the part that a `PartPath` names. Raises `CommandError` (usage)."""
     try:
         document = _printable(read_toml(path, limit=FILE_BYTES_MAX))
-        lesson = msgspec.convert(prepared(document | {"name": name}, Lesson), Lesson)
+        lesson = msgspec.convert(prepared(document | {"name": path.stem}, Lesson), Lesson)
         _check(lesson)
     except (OSError, ValueError, msgspec.ValidationError) as error:
         why = re.sub(r"\$\.step\[(\d+)\]\.?", lambda at: f"step {int(at[1]) + 1} ", str(error))
         why = why.replace("$.", "").replace("`", "").strip()
         raise CommandError(Exit.USAGE, f"{path}: {why}") from None
-    return lesson
+    return lesson.alone(path.part_name) if isinstance(path, PartPath) else lesson
 
 
 def _printable(value: Any) -> Any:
@@ -214,6 +212,20 @@ def _check(lesson: Lesson) -> None:
             _check_terms(step, lesson.unknown_after(number) or frozenset())
         except (ValueError, OverflowError, re.error, CommandError) as error:
             raise ValueError(f"step {number}: {error}") from None
+    _check_parts(lesson)
+
+
+def _check_parts(lesson: Lesson) -> None:
+    names = [lesson.name]
+    for part in lesson.parts:
+        if part.name in names:
+            raise ValueError(f"part {part.name}: the lesson or another part has this name")
+        names.append(part.name)
+        try:
+            if not part.live:
+                _check(lesson.alone(part.name))
+        except ValueError as error:
+            raise ValueError(f"part {part.name}, taken alone: {error}") from None
 
 
 def _check_terms(step: Step, unknown: frozenset[str]) -> None:

@@ -127,6 +127,8 @@ def _step(
         lab.must(line)
     stated = _await_truth(step.say + step.ask, lab)
     audience.begin(step)
+    if step.part is not None:
+        audience.say(step.part.title, "heading")
     if unknown is not None and step.logs:
         audience.draw(lab.cluster.frame(), unknown)
     audience.say(step.say)

@@ -18,7 +18,7 @@ from cluster.sim.scenario import simulate_scenario
 from cluster.system.exits import UsageError
 from cluster.view.selectors import SELECTORS
 from dashboard.cli.main import raftdeck
-from dashboard.course import lesson
+from dashboard.course import catalogue
 from node.kv import reserved
 from tests.releases.history import ROOT, git, skip_without
 
@@ -84,7 +84,7 @@ def test_a_users_file_wins_over_each_scenario_and_lesson_that_came_later(tmp_pat
     old = [Path(x) for x in files if x.endswith(".toml")]
     shipped = {*scenarios.names(), *scenarios.stages(), *scenarios.OPTIONAL_STAGES}
     shipped -= {x.stem for x in old if x.parent.name in ("scenarios", "stages")}
-    lessons = lesson.course().keys() - {
+    lessons = catalogue.course().keys() - {
         x.stem.partition("-")[2] for x in old if x.parent.name == "lessons"
     }
     assert {"raft-retries", "gossip"} <= shipped | lessons
@@ -92,11 +92,11 @@ def test_a_users_file_wins_over_each_scenario_and_lesson_that_came_later(tmp_pat
     for name in shipped | lessons:
         Path(name).write_bytes(b"\x7fELF\xff")
     assert all(load(name).title != "Mine." for name in shipped), "a program is no scenario"
-    assert all(lesson.find(name) != Path(name) for name in lessons)
+    assert all(catalogue.find(name) != Path(name) for name in lessons)
     for name in shipped | lessons:
         Path(name).write_text(SCENARIO.format(steps=""))
     assert [name for name in shipped if load(name).title != "Mine."] == []
-    assert [name for name in lessons if lesson.find(name) != Path(name)] == []
+    assert [name for name in lessons if catalogue.find(name) != Path(name)] == []
 
 
 def test_no_new_verb_stands_where_a_cluster_can_be_named():

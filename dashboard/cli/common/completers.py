@@ -33,7 +33,7 @@ def scenarios(_: click.Context, __: click.Parameter, begun: str) -> list[Complet
 
 def lessons(_: click.Context, __: click.Parameter, begun: str) -> list[CompletionItem]:
     """Offer the lessons of the course, or else paths."""
-    from dashboard.course.lesson import course, tracks
+    from dashboard.course.catalogue import course, tracks
 
     return _names_or_paths([*course(), *tracks(), "all"], begun)
 

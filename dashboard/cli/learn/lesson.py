@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 @verb(
     "lesson",
-    example="raftdeck lesson\nraftdeck lesson from-zero --present   # Raft in ten minutes\nraftdeck lesson raft   # a track\nraftdeck lesson group-commit\n"
+    example="raftdeck lesson\nraftdeck lesson from-zero --present   # Raft in ten minutes\nraftdeck lesson raft   # a track\nraftdeck lesson log-optimisations\nraftdeck lesson group-commit   # one part of it\n"
     "raftdeck lesson raft --present   # for a class, with a clicker\n"
     "raftdeck lesson --copy skeleton   # begin your own Raft node\n"
     "raftdeck lesson group-commit --print > mine.toml   # edit it, then: raftdeck lesson mine.toml",
@@ -44,10 +44,12 @@ if TYPE_CHECKING:
 @click.argument(
     "name",
     required=False,
-    metavar="[NAME|NUMBER|FILE|TRACK|all]",
+    metavar="[NAME|FILE|TRACK|all]",
     shell_complete=completers.lessons,
 )
-@click.option("--list", "listing", is_flag=True, help="List the lessons and tracks.")
+@click.option(
+    "--list", "listing", is_flag=True, help="List the lessons, or the parts of the lesson NAME."
+)
 @click.option("--print", "printing", is_flag=True, help="Print the file of the lesson.")
 @click.option("--auto", is_flag=True, help="Do not ask and do not wait. Without NAME: all lessons.")
 @click.option("--present", is_flag=True, help="Show a lesson or track to a class, as slides.")
@@ -66,13 +68,14 @@ if TYPE_CHECKING:
 def lesson_command(name: str | None, data: Path | None, copy: str | None, **flags: bool) -> int:
     """Take a lesson: predict what will happen, and then measure it on this machine.
 
-    Without NAME, you choose from the course, and with a TRACK from its lessons, in its order.
+    Without NAME, you see the four tracks, each with the next lesson to take. A part of a lesson has a NAME too.
     A lesson starts its own cluster, and removes it at the end.
     A FILE can run any command of raftdeck, so read a stranger's file first.
 
     Exits with 1 if an experiment does not give what its lesson expects. Your predictions do not count.
     """
-    from dashboard.course.lesson import find, find_all, load, tracks
+    from dashboard.cli.learn import lesson_list
+    from dashboard.course.catalogue import source_of, tracks
     from dashboard.course.terminal import Learner, LeftError
 
     if copy is not None:
@@ -89,25 +92,48 @@ def lesson_command(name: str | None, data: Path | None, copy: str | None, **flag
             )
         if flags["present"]:
             return _present(name, data, light=flags["light"], large=flags["large"])
-        click.echo(find(name).read_bytes(), nl=False)
+        click.echo(source_of(name), nl=False)
         return Exit.HELD
     waits = sys.stdin.isatty() and sys.stdout.isatty() and not (flags["auto"] or flags["as_json"])
-    lessons = [load(path) for path in find_all("all" if name is None else name)]
+    lessons = lesson_list.lessons_of("all" if name is None else name)
     is_choice = name is None or name in tracks()
     if flags["listing"] or (name is None and not waits and not flags["auto"]):
-        _list(lessons, as_json=flags["as_json"])
+        if flags["as_json"]:
+            lesson_list.print_lessons(lessons)
+        elif flags["listing"]:
+            lesson_list.show_lessons(name or "all")
+        else:
+            lesson_list.show_tracks()
         return Exit.HELD
     learner, taken = Learner(waits=waits), dict[str, list["Answer"]]()
+    choice = lesson_list.chosen(name, learner, _require)
     with (
         contextlib.suppress(LeftError),
         contextlib.redirect_stdout(sys.stderr if flags["as_json"] else sys.stdout),
     ):
-        for lesson in _chosen(lessons, learner) if is_choice and waits else lessons:
+        for lesson in choice if is_choice and waits else lessons:
             _take(lesson, learner, data, taken.setdefault(lesson.name, []))
     if flags["as_json"]:
-        answers = {key: [asdict(answer) for answer in found] for key, found in taken.items()}
+        answers = {
+            key: [asdict(answer) for answer in found]
+            for lesson in lessons
+            for key, found in _by_part(lesson, taken[lesson.name]).items()
+        }
         print_json({"schema": "raftdeck.lesson/1", "lessons": answers})
     return _judge([answer for found in taken.values() for answer in found])
+
+
+def _by_part(lesson: Lesson, answers: list[Answer]) -> dict[str, list[Answer]]:
+    """Return the answers of a lesson that ran to its end, under the names of its parts."""
+    askers, name = [], lesson.name
+    for step in lesson.step:
+        name = step.part.name if step.part else name
+        if step.ask:
+            askers.append(name)
+    found: dict[str, list[Answer]] = {piece.name: [] for piece in lesson.pieces()}
+    for name, answer in zip(askers[len(askers) - len(answers) :], answers, strict=True):
+        found.setdefault(name, []).append(answer)
+    return found
 
 
 def _copy(which: str) -> int:
@@ -123,53 +149,6 @@ def _copy(which: str) -> int:
     )
     note(f"test its first stage: {build}raftdeck test raft-election --bin ./{program}")
     return Exit.HELD
-
-
-def _list(lessons: Sequence[Lesson], *, as_json: bool) -> None:
-    from dashboard.course.lesson import numbers, tracks
-
-    if as_json:
-        keys = ("name", "title", "minutes", "needs")
-        rows = [{key: getattr(lesson, key) for key in keys} for lesson in lessons]
-        named = [
-            {"name": name, "title": track.title, "lessons": track.lessons}
-            for name, track in tracks().items()
-        ]
-        print_json({"schema": "raftdeck.lessons/1", "lessons": rows, "tracks": named})
-        return
-    for lesson in lessons:
-        mark = "*" if lesson.cluster else " "
-        number = numbers().get(lesson.name, "")
-        click.echo(f"{number:>2}  {lesson.name:<20}{mark}{lesson.minutes:>2} min  {lesson.title}")
-    note("* has a cluster, so --present shows it on the dashboard")
-    for name, track in tracks().items():
-        note(f"track {name}: {track.title}")
-
-
-def _chosen(lessons: Sequence[Lesson], learner: Learner) -> Iterator[Lesson]:
-    """Yield the lessons that the learner chooses. The one after the last is the default."""
-    from dashboard.course.lesson import find, find_all, load, numbers, tracks
-
-    _list(lessons, as_json=False)
-    names, following = [lesson.name for lesson in lessons], 0
-    while following < len(lessons):
-        default = f"{numbers()[names[following]]} {names[following]}"
-        typed = learner.read(f"Enter: {default} · NUMBER · TRACK · l: list · q: quit> ")
-        if typed in tracks():
-            yield from _chosen([load(path) for path in find_all(typed)], learner)
-            return
-        if typed == "l":
-            _list(lessons, as_json=False)
-            continue
-        try:
-            lesson = load(find(typed)) if typed else lessons[following]
-            _require(lesson)
-        except CommandError as error:
-            note(f"Error: {error}")
-            continue
-        click.echo()
-        yield lesson
-        following = names.index(lesson.name) + 1 if lesson.name in names else following
 
 
 def _take(lesson: Lesson, learner: Learner, data: Path | None, answers: list[Answer]) -> None:
@@ -195,11 +174,11 @@ def _take(lesson: Lesson, learner: Learner, data: Path | None, answers: list[Ans
 
 def _present(name: str, data: Path | None, *, light: bool, large: bool) -> int:
     """Present lessons one after another, each with its own cluster. One that fails does not end a track."""
+    from dashboard.cli.learn.lesson_list import lessons_of
     from dashboard.course.clicker import Room, single_keys
-    from dashboard.course.lesson import find_all, load
     from dashboard.course.terminal import LeftError
 
-    lessons = [load(path) for path in find_all(name)]
+    lessons = lessons_of(name)
     for lesson in lessons:
         _require(lesson)
     require_terminal(f"raftdeck lesson {name} --auto")

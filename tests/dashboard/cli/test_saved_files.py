@@ -8,9 +8,9 @@ from cluster.bench.claims import claims
 from cluster.dlog.reader import Entry
 from cluster.system.exits import CommandError
 from dashboard.cli.streams import dlog_records
-from dashboard.course import lesson
+from dashboard.course import catalogue, lesson
 
-LESSON = min(lesson.LESSONS.glob("*.toml"))
+LESSON = catalogue.find("ids")
 KINDS = {
     "lesson": (lesson.load, LESSON.read_text(encoding="utf-8")),
     "results": (claims.read_results, claims.SHIPPED.read_text(encoding="utf-8")),

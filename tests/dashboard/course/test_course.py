@@ -14,8 +14,9 @@ from cluster.kinds.built_in.demo.tour import load_tour
 from cluster.system.exits import CommandError, Exit, WaitTimeoutError
 from dashboard.cli.main import main
 from dashboard.course import experiments, log_experiments
+from dashboard.course.catalogue import course, find
 from dashboard.course.lab import Lab
-from dashboard.course.lesson import Lesson, Step, course, find, load, number_of, tracks
+from dashboard.course.lesson import Lesson, Step, load, number_of
 from dashboard.course.player import Answer, play
 from dashboard.course.raft_experiments import part_of
 from dashboard.course.statements import corrections
@@ -35,15 +36,11 @@ def lesson_file(tmp_path: Path, step: str) -> str:
     return str(path)
 
 
-def test_every_lesson_of_the_course_is_valid_asks_something_and_fits_the_list(capsys) -> None:
+def test_every_lesson_of_the_course_is_valid_and_asks_something() -> None:
     lessons = [load(path) for path in course().values()]
     assert all(any(step.ask for step in lesson.step) for lesson in lessons)
     used = {step.show for lesson in lessons for step in lesson.step}
     assert used >= set(experiments.EXPERIMENTS), "an experiment without a lesson can go"
-    assert main(["lesson", "--list"]) == 0
-    lines = capsys.readouterr().out.splitlines()
-    assert len(lines) == len(lessons)
-    assert max(map(len, lines)) < 80
 
 
 def test_every_edit_of_the_source_finds_its_line() -> None:
@@ -83,6 +80,11 @@ def test_every_edit_of_the_source_finds_its_line() -> None:
         ("cluster = { hold = true }", "step 1: cluster needs a table [cluster]"),
         ("cluster = {}\n[cluster]\nhold = true", "step 1: cluster needs slow, hold or"),
         ("proof = ['x']", "proof needs do or show"),
+        ('part = { name = "mine", title = "T" }', "part mine: the lesson or another part has this"),
+        (
+            'part = { name = "a", title = "T", live = false }\nlogs = true\n[cluster]',
+            "part a, taken alone: step 1: messages, logs or a statement in [[ ]] needs a table",
+        ),
     ],
 )
 def test_a_wrong_lesson_is_refused_with_the_place(tmp_path: Path, step: str, words: str) -> None:
@@ -90,26 +92,6 @@ def test_a_wrong_lesson_is_refused_with_the_place(tmp_path: Path, step: str, wor
         load(Path(lesson_file(tmp_path, step)))
     assert caught.value.exit_code is Exit.USAGE
     assert words in str(caught.value)
-
-
-def test_a_lesson_is_found_by_name_or_number_and_a_wrong_name_gets_a_hint() -> None:
-    assert find("1") == find("write-ahead-log")
-    with pytest.raises(CommandError, match="did you mean 'losing-the-quorum'"):
-        find("quorum")
-
-
-def test_a_track_lists_its_lessons_in_its_order_with_their_numbers(capsys) -> None:
-    assert not tracks().keys() & {*course(), "all"}
-    numbers = {name: str(int(path.name[:2])) for name, path in course().items()}
-    assert (numbers["elections"], numbers["bug-hunt"]) == ("12", "23"), "released numbers stay"
-    for name, track in tracks().items():
-        assert main(["lesson", name, "--list"]) == 0
-        listed = capsys.readouterr()
-        rows = [line.split()[:2] for line in listed.out.splitlines()]
-        assert rows == [[numbers[lesson], lesson] for lesson in track.lessons]
-        assert f"track {name}: {track.title}" in listed.err
-    assert main(["lesson", "raft", "--print"]) == Exit.USAGE
-    assert "raft is a track, not one lesson" in capsys.readouterr().err
 
 
 def test_the_lesson_on_figure_8_plays_the_whole_scenario_on_its_cluster() -> None:

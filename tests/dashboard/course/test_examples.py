@@ -11,7 +11,7 @@ from cluster.sim.campaigns.programs import GuestProfile, run_seeds
 from cluster.sim.guests.outcome import GuestOutcome, Sent, Step
 from cluster.sim.guests.processes import command_for
 from dashboard.cli.main import main
-from dashboard.course import lesson
+from dashboard.course import catalogue, lesson
 from dashboard.course.example_experiments import delays_ms, slow_write
 from dashboard.course.own_raft import EXAMPLES, copy
 from dashboard.course.player import Answer
@@ -46,7 +46,7 @@ def test_a_simulated_answer_is_not_called_measured():
 @pytest.mark.parametrize("name", ["quorums", "gossip"])
 def test_the_rules_of_a_claim_ask_the_questions_of_its_lesson(name):
     rules = " ".join(text for one in table().claim if one.run == name for text in one.let.values())
-    steps = [step for step in lesson.load(lesson.find(name)).step if step.ask]
+    steps = [step for step in lesson.load(catalogue.find(name)).step if step.ask]
     assert all(step.simulated and f"question='{step.ask}'" in rules for step in steps)
 
 

@@ -9,7 +9,8 @@ import pytest
 
 from cluster.view.events import Event
 from cluster.view.knobs import TUNED
-from dashboard.course.lesson import find, find_all, load, tracks, uses
+from dashboard.course.catalogue import find
+from dashboard.course.lesson import load, uses
 from dashboard.presenter.pages.lab.effects import ALL_FIGURES
 from dashboard.presenter.pages.messages.page import Traffic
 from dashboard.presenter.screen import Beside, compose, screen_text
@@ -32,12 +33,6 @@ def early(text, steps):
     """Return the jargon in a text that the first `steps` have not introduced."""
     known = {term for step in LESSON.step[:steps] for term in step.introduces}
     return [term for term in JARGON if term not in known and uses(text, term)]
-
-
-def test_the_course_and_the_track_open_with_it_and_released_numbers_stay():
-    assert find_all("all")[:2] == [find("38"), find("1")]
-    assert (find("38"), find("1")) == (find("from-zero"), find("write-ahead-log"))
-    assert tracks()["raft"].lessons[0] == "from-zero"
 
 
 def test_no_text_uses_a_term_before_the_step_that_explains_it():

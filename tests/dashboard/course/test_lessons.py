@@ -16,10 +16,11 @@ from cluster.system.exits import CommandError, Exit, UnavailableError
 from cluster.system.paths import list_runs
 from dashboard.cli.common.screens import wall_clock_ms
 from dashboard.cli.main import main
+from dashboard.course.catalogue import course, find_all
 from dashboard.course.clicker import Room
 from dashboard.course.experiments import outage
 from dashboard.course.lab import Lab, LessonCluster
-from dashboard.course.lesson import Lesson, Step, course, load
+from dashboard.course.lesson import Lesson, Step, load
 from dashboard.course.player import play
 from dashboard.course.terminal import Learner
 from dashboard.presenter.view import Slide
@@ -148,7 +149,9 @@ def test_a_lesson_runs_to_its_end_and_measures_every_answer(name: str, data: Pat
     code = main(["lesson", name, "--json", "--data", str(data)])
     output = capsys.readouterr()
     assert code == 0, output.err
-    answers = json.loads(output.out)["lessons"][name]
+    by_part = json.loads(output.out)["lessons"]
+    assert list(by_part) == [piece.name for piece in LESSONS[name].pieces()]
+    answers = [answer for found in by_part.values() for answer in found]
     assert len(answers) == sum(bool(step.ask) for step in LESSONS[name].step)
     assert all(answer["measured"] for answer in answers)
     assert "\nExercise\n" in output.err
@@ -157,7 +160,7 @@ def test_a_lesson_runs_to_its_end_and_measures_every_answer(name: str, data: Pat
 
 
 @pytest.mark.long("manual")
-@pytest.mark.parametrize("name", [name for name, one in LESSONS.items() if one.cluster])
+@pytest.mark.parametrize("name", [one.name for one in map(load, find_all("all")) if one.cluster])
 def test_a_presenter_goes_through_a_lesson_and_back(name: str, data: Path) -> None:
     with on_terminal(data, name, "--present") as terminal:
         # A row that is half painted can still have the old hint. The lesson ignores such an early key.
@@ -184,8 +187,8 @@ def presenting(tmp_path: Path, data: Path, *texts: str) -> closing[Terminal]:
     tracks = tmp_path / "tracks.toml"
     tracks.write_text(f"[mine]\ntitle = 'Mine'\nlessons = {list(map(str, paths))}\n")
     program = (
-        "import pathlib, sys; from dashboard.course import lesson; from dashboard.cli.main import main;"
-        "lesson.TRACKS = pathlib.Path(sys.argv[1]); sys.exit(main(sys.argv[2:]))"
+        "import pathlib, sys; from dashboard.course import catalogue; from dashboard.cli.main import main;"
+        "catalogue.TRACKS = pathlib.Path(sys.argv[1]); sys.exit(main(sys.argv[2:]))"
     )
     words = [str(tracks), "lesson", "mine", "--present", "--data", str(data)]
     return closing(Terminal([sys.executable, "-c", program, *words], size=(80, 24)))
@@ -259,7 +262,7 @@ REFUSED = {
 @pytest.mark.long("manual")
 @pytest.mark.parametrize(
     "lesson",
-    [one for one in LESSONS.values() if "\n    " in one.exercise],
+    [one for one in LESSONS.values() if "\n    " in one.exercise and not one.parts],
     ids=lambda one: one.name,
 )
 def test_the_commands_of_an_exercise_can_run(lesson: Lesson, tmp_path: Path) -> None:
@@ -299,16 +302,17 @@ def test_the_script_starts_the_course_and_the_next_lesson_is_the_default(data: P
     command = [str(ROOT / "scripts" / "workshop"), "--data", str(data)]
     with closing(Terminal(command, size=(80, 30))) as terminal:
         for wanted, typed in [
-            (r"Enter: 38 from-zero", "nothing"),
+            (r"Enter: from-zero", "nothing"),
             (r"no such lesson", "buffered-writes"),
             (r"your prediction>", "50"),
             (r"You predicted: 50 times\. Measured: [\s\S]*continue", ""),
             (r"amplification[\s\S]*continue", ""),
             (r"writes lost\?[\s\S]*your prediction>", "1"),
             (r"Measured: yes[\s\S]*continue", ""),
-            (r"Kafka does not sync[\s\S]*continue", ""),
+            (r"Kafka and RocksDB do not sync[\s\S]*continue", ""),
+            (r"Group commit gives most[\s\S]*continue", ""),
             (r"raftdeck>", ""),
-            (r"Enter: 4 group-commit", "q"),
+            (r"Enter: from-zero", "q"),
         ]:
             terminal.await_text(wanted)
             terminal.press(typed + "\n")

@@ -20,7 +20,7 @@ from cluster.kinds.program.directed import Keys
 from cluster.sim.campaigns import grading
 from cluster.system.exits import CommandError, Exit, UsageError
 from dashboard.cli.main import main
-from dashboard.course import lesson, own_raft
+from dashboard.course import catalogue, lesson, own_raft
 from tests.planted.own_raft_bugs import MISTAKES, edited
 
 STAGES = [
@@ -56,12 +56,12 @@ def play(stage: str, program: Path, directory: Path, seed: int = 1):
     return run_scenario(scenario.load(stage), seed, directory, bin=(str(program),))
 
 
-def test_each_stage_has_a_lesson_whose_excerpts_and_edit_fit_the_reference_node() -> None:
+def test_each_stage_has_a_part_whose_excerpts_and_edit_fit_the_reference_node() -> None:
     assert sorted(STAGES) == scenario.stages()
-    *staged, simulated, _, _ = lesson.find_all("own-raft")
-    assert own_raft.REFERENCE.read_text().count(lesson.load(simulated).step[1].using["old"]) == 1
-    for stage, path in zip(STAGES, staged, strict=True):
-        _, shown, edit, last = lesson.load(path).step
+    *staged, simulated, _, _ = lesson.load(catalogue.find("your-own-raft")).pieces()
+    assert own_raft.REFERENCE.read_text().count(simulated.step[1].using["old"]) == 1
+    for stage, part in zip(STAGES, staged, strict=True):
+        _, shown, edit, last, _ = part.step
         assert all(own_raft.excerpt(x)[0].startswith(f"def {x}(") for x in shown.using["methods"])
         assert own_raft.REFERENCE.read_text().count(edit.using["old"]) == 1
         assert last.do[0].startswith(f"test {stage} ")

@@ -18,7 +18,7 @@ from cluster.sim.campaigns.programs import GuestProfile, run_seeds
 from cluster.sim.guests.processes import command_for
 from cluster.system.exits import CommandError
 from dashboard.cli.main import main
-from dashboard.course import lesson, own_raft
+from dashboard.course import catalogue, lesson, own_raft
 from dashboard.course.full_raft import Node
 from tests.planted.own_raft_bugs import edited
 from tests.planted.retry_bugs import MISTAKES, RIGHT
@@ -89,7 +89,7 @@ def test_every_case_of_the_stage_shows_a_second_execution(method, count):
 
 def test_the_stage_is_optional_and_its_lesson_and_mistakes_fit_their_nodes(tmp_path_factory):
     assert scenario.load(STAGE).name not in scenario.stages()
-    _, shown, edit, _ = lesson.load(lesson.find("own-retries")).step
+    _, shown, edit, *_ = lesson.load(catalogue.find("own-retries")).step
     assert all(own_raft.excerpt(name, "full") for name in shown.using["methods"])
     assert own_raft.FULL.read_text().count(edit.using["old"]) == 1
     for name, (node, *_, edits) in (MISTAKES | RIGHT).items():

@@ -7,7 +7,7 @@ import pytest
 from cluster.chaos import scenario
 from cluster.chaos.runner import run_scenario
 from cluster.check.verdict import Verdict
-from dashboard.course import lesson, own_raft
+from dashboard.course import catalogue, lesson, own_raft
 from tests.planted.own_raft_bugs import edited
 from tests.planted.snapshot_bugs import MISTAKES, WITH_SNAPSHOTS
 
@@ -19,7 +19,7 @@ def play(program, stage=STAGE):
 
 
 def test_the_lesson_and_the_mistakes_fit_their_nodes(tmp_path_factory):
-    _, shown, edit, _ = lesson.load(lesson.find("own-snapshots")).step
+    _, shown, edit, *_ = lesson.load(catalogue.find("own-snapshots")).step
     assert all(own_raft.excerpt(name, shown.using["node"]) for name in shown.using["methods"])
     assert own_raft.FULL.read_text().count(edit.using["old"]) == 1
     for name, (node, _, edits) in MISTAKES.items():

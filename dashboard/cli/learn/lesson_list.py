@@ -1,0 +1,120 @@
+"""The lists of `raftdeck lesson`, and the prompt at which a learner chooses from them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any
+
+import click
+
+from cluster.system.exits import CommandError
+from dashboard.cli.common.output import note, print_json
+from dashboard.course.catalogue import find, find_all, is_finished, next_of, numbers, tracks
+from dashboard.course.lesson import Lesson, load
+from dashboard.course.terminal import Learner
+
+
+def finished() -> frozenset[str]:
+    """Return the names of the lessons and parts that the learner has finished."""
+    return frozenset()
+
+
+def lessons_of(where: str) -> list[Lesson]:
+    """Return the lessons for "all", a track, or one lesson. Raises `CommandError` (usage)."""
+    return [load(path) for path in find_all(where)]
+
+
+def show_tracks() -> None:
+    """Print each track, with the next lesson to take."""
+    done = finished()
+    for name, track in tracks().items():
+        lessons = lessons_of(name)
+        count = sum(is_finished(lesson, done) for lesson in lessons)
+        click.secho(f"{name:<14}{track.title} ({count} of {len(lessons)} done)", bold=True)
+        if following := next_of(lessons, done):
+            click.echo(f"  next: {_row(following)}")
+
+
+def show_lessons(where: str) -> None:
+    """Print the lessons of "all" or of a track. A single lesson is printed with its parts."""
+    done = finished()
+    for name in tracks() if where == "all" else [where]:
+        if name in tracks():
+            click.secho(f"{name:<14}{tracks()[name].title}", bold=True)
+        lessons = lessons_of(name)
+        for lesson in lessons:
+            click.echo(f"  {'done' if is_finished(lesson, done) else '':<6}{_row(lesson)}")
+            for part in lesson.parts if len(lessons) == 1 and where != "all" else ():
+                mark = "done" if {lesson.name, part.name} & done else ""
+                click.echo(f"  {mark:<8}{part.name:<19}{part.minutes:>2} min  {part.title}")
+    note("* has a cluster, so --present shows it on the dashboard")
+
+
+def _row(lesson: Lesson) -> str:
+    mark = "*" if lesson.cluster else " "
+    return f"{lesson.name:<20}{mark}{lesson.minutes:>2} min  {lesson.title}"
+
+
+def print_lessons(lessons: Sequence[Lesson]) -> None:
+    """Print the list as JSON. Under "lessons" each part counts as a lesson, and under "course" it does not."""
+    done = finished()
+
+    def row(lesson: Lesson) -> dict[str, Any]:
+        return {key: getattr(lesson, key) for key in ("name", "title", "minutes", "needs")}
+
+    def track_row(name: str) -> dict[str, Any]:
+        members = lessons_of(name)
+        following = next_of(members, done)
+        return {
+            "name": name,
+            "title": tracks()[name].title,
+            "lessons": [piece.name for lesson in members for piece in lesson.pieces()],
+            "course": tracks()[name].lessons,
+            "next": following.name if following else None,
+        }
+
+    pieces = [piece for lesson in lessons for piece in lesson.pieces()]
+    print_json({
+        "schema": "raftdeck.lessons/1",
+        "course": [
+            row(one) | {"parts": [part.name for part in one.parts], "done": is_finished(one, done)}
+            for one in lessons
+        ],
+        "lessons": [row(piece) | {"number": numbers().get(piece.name)} for piece in pieces],
+        "tracks": [track_row(name) for name in tracks()],
+    })  # fmt: skip
+
+
+def chosen(
+    track: str | None, learner: Learner, require: Callable[[Lesson], None]
+) -> Iterator[Lesson]:
+    """Yield the lessons that the learner chooses. The default is the next one that is not finished.
+
+    `require` raises `CommandError` for a lesson that cannot run here.
+    """
+    if track is None:
+        show_tracks()
+    else:
+        show_lessons(track)
+    lessons, taken = lessons_of(track or "all"), set[str]()
+    names, place = [lesson.name for lesson in lessons], 0
+    default: Lesson | None = next_of(lessons, finished()) or lessons[0]
+    while default is not None:
+        typed = learner.read(f"Enter: {default.name} · LESSON · TRACK · l: list · q: quit> ")
+        if typed in tracks():
+            yield from chosen(typed, learner, require)
+            return
+        if typed == "l":
+            show_lessons(track or "all")
+            continue
+        try:
+            lesson = load(find(typed)) if typed else default
+            require(lesson)
+        except CommandError as error:
+            note(f"Error: {error}")
+            continue
+        click.echo()
+        yield lesson
+        taken.add(lesson.name)
+        place = names.index(lesson.name) if lesson.name in names else place
+        default = next_of(lessons[place:], finished() | taken)

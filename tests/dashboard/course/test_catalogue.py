@@ -1,0 +1,126 @@
+"""Tracks, lessons and their parts: how they are found and listed. No cluster runs here."""
+
+import json
+import tomllib
+from pathlib import PurePath
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.system.exits import CommandError, Exit
+from dashboard.cli.common import completers
+from dashboard.cli.learn import lesson as command
+from dashboard.cli.learn import lesson_list
+from dashboard.cli.main import main
+from dashboard.course.catalogue import LESSONS, course, find, find_all, source_of, tracks
+from dashboard.course.lesson import load
+from dashboard.course.player import Answer
+from tests.releases.history import git, skip_without
+
+RELEASE = "3b16d369"
+
+
+@pytest.fixture
+def done(monkeypatch):
+    names = set()
+    monkeypatch.setattr(lesson_list, "finished", lambda: frozenset(names))
+    return names
+
+
+def listed(capsys, *words):
+    assert main(["lesson", *words]) == 0
+    return capsys.readouterr().out
+
+
+def test_every_lesson_is_in_a_track_and_no_name_is_used_twice():
+    assert sorted(find_all("all")) == sorted(LESSONS.glob("*.toml"))
+    lessons = [load(path) for path in find_all("all")]
+    names = [one.name for lesson in lessons for one in (lesson, *lesson.parts)]
+    assert sorted(names) == sorted(course())
+    assert not tracks().keys() & {*names, "all"}
+    assert lessons[0].name == "from-zero"
+    for lesson in lessons:
+        assert 0 <= lesson.minutes - sum(piece.minutes for piece in lesson.pieces()) <= 1
+
+
+def test_a_released_name_or_number_gives_its_part_with_all_its_experiments(capsys):
+    skip_without(RELEASE)
+    files = git("ls-tree", "--name-only", RELEASE, "dashboard/course/lessons/").decode().split()
+    rows = {row["name"]: row for row in json.loads(listed(capsys, "--list", "--json"))["lessons"]}
+    offered = {item.value for item in completers.lessons(None, None, "")}
+    assert len(files) >= 44
+    for file in files:
+        number, _, name = PurePath(file).stem.partition("-")
+        old = tomllib.loads(git("show", f"{RELEASE}:{file}").decode())
+        lesson = load(find(str(int(number))))
+        assert (lesson.name, rows[name]["number"]) == (name, int(number))
+        assert load(course()[name]) == lesson
+        assert name in offered
+        assert (lesson.cluster is None) == ("cluster" not in old), name
+        asked = [step.ask for step in lesson.step if step.ask]
+        assert len(asked) >= sum("ask" in step for step in old["step"]), name
+        shown = {"edit" if step.show == "plant" else step.show for step in lesson.step}
+        assert shown >= {step["show"] for step in old["step"] if "show" in step}, name
+
+
+def test_a_wrong_name_gets_a_hint(capsys):
+    with pytest.raises(CommandError, match="did you mean 'losing-the-quorum'"):
+        find("quorum")
+    assert main(["lesson", "raft", "--print"]) == Exit.USAGE
+    assert "raft is a track, not one lesson" in capsys.readouterr().err
+
+
+def test_a_printed_part_is_the_same_lesson(tmp_path):
+    for part in (part for path in find_all("all") for part in load(path).parts):
+        (tmp_path / "mine.toml").write_bytes(source_of(part.name))
+        assert replace(load(tmp_path / "mine.toml"), name=part.name) == load(find(part.name))
+
+
+def test_each_track_shows_its_next_lesson_and_all_parts_finish_a_lesson(capsys, done):
+    def following():
+        return [line.split()[1] for line in listed(capsys).splitlines() if "next:" in line]
+
+    assert following() == ["from-zero", "durable-writes", "linearizability", "your-own-raft"]
+    done |= {"from-zero", "linearizability", "write-ahead-log", "fsync-cost", "your-own-raft"}
+    assert following() == ["one-write", "durable-writes", "quorums"]
+    done.add("cwal")
+    assert following() == ["one-write", "log-optimisations", "quorums"]
+    assert "bug hunt (2 of 13 done)" in listed(capsys)
+    rows = json.loads(listed(capsys, "--json"))["tracks"]
+    assert [row["next"] for row in rows] == [*following(), None]
+
+
+def test_a_list_has_the_order_of_its_track_or_lesson_and_fits_80_columns(capsys, done):
+    def names(where):
+        lines = listed(capsys, where, "--list").splitlines()
+        assert max(map(len, lines)) < 80
+        return [line.split()[0] for line in lines]
+
+    assert names("storage") == ["storage", *tracks()["storage"].lessons]
+    assert set(names("all")) == {*tracks(), *(path.stem for path in find_all("all"))}
+    for lesson in map(load, find_all("all")):
+        assert names(lesson.name) == [lesson.name, *(part.name for part in lesson.parts)]
+
+
+def test_the_prompt_offers_the_next_lesson_that_is_not_finished(done):
+    offers = []
+
+    class Typist:
+        lines = iter(["", "nothing", "gossip", "4", ""])
+
+        def read(self, prompt):
+            offers.append(prompt.split()[1])
+            return next(self.lines)
+
+    done.add("linearizability")
+    taken = [one.name for one in lesson_list.chosen("without-raft", Typist(), lambda _: None)]
+    assert taken == ["quorums", "gossip", "group-commit", "ids"]
+    assert offers == ["quorums", "gossip", "gossip", "ids", "ids"]
+
+
+def test_the_answers_of_a_lesson_stand_under_the_names_of_its_parts():
+    lesson = load(find("losing-nodes"))
+    answers = [Answer(step.ask, "", None, "1", True) for step in lesson.step if step.ask]
+    found = command._by_part(lesson, answers)
+    assert found == {"losing-a-leader": answers[:3], "losing-the-quorum": answers[3:]}
+    assert command._by_part(lesson, answers[4:])["losing-a-leader"] == []
