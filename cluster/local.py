@@ -43,7 +43,7 @@ from cluster.knobs.pace import is_slowed
 from cluster.knobs.typed import KnobValues
 from cluster.spec import KEEPERS_S, ClusterSpec
 from cluster.supervisor.control import REQUEST_TIMEOUT_S, Control, FrameStream, read_messages
-from cluster.system.arguments import check_has, check_seconds, check_type
+from cluster.system.arguments import check_finished, check_has, check_seconds, check_type
 from cluster.system.endpoints import HOST, SCHEMES, WHOLE_CLUSTER, Api, Published, Service
 from cluster.system.engines import require_engine
 from cluster.system.exits import (
@@ -328,13 +328,14 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         )
         check_seconds("timeout_s", timeout_s)
         deadline = (began := monotonic()) + timeout_s
-        while not condition(frame := self.frame()):
+        while not (is_met := condition(frame := self.frame())):
             if monotonic() > deadline:
                 missing = getattr(condition, "missing", None)
                 why = missing(frame) if missing else what or "the condition does not hold"
                 raise WaitTimeoutError(f"not within {timeout_s:g} s: {why}")
             waited_s = monotonic() - began  # a short wait looks more often
             time.sleep(min(LOOK_S, max(LOOK_S / 5, waited_s / 10)))
+        check_finished("condition", is_met)
         return frame
 
     def wait_ready(

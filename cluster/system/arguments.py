@@ -3,6 +3,9 @@
 Each accepts whatever can do the job, such as numpy's numbers or a wrapper around a client.
 """
 
+import inspect
+from collections.abc import AsyncIterator, Awaitable, Generator
+from concurrent.futures import Future
 from typing import Any
 
 from wal.arguments import wrong_type
@@ -38,3 +41,14 @@ def check_integer(name: str, value: object) -> None:
 def check_function(name: str, value: object) -> None:
     """Raise TypeError unless the value can be called."""
     check_has(name, value, "__call__", "a function")
+
+
+def check_finished(name: str, result: object) -> None:
+    """Raise TypeError if a user's function has returned work that is still to do. Such an object is always true."""
+    if inspect.iscoroutine(result):
+        result.close()  # or Python warns that it was never awaited
+    if isinstance(result, (Awaitable, AsyncIterator, Generator, map, filter, Future)):
+        raise TypeError(
+            f"{name}: expected a plain function that does its work before it returns,"
+            f" but it returned an object of type {type(result).__name__}"
+        )

@@ -33,7 +33,8 @@ _INLINE_CODE: Final = re.compile(r"-[A-Za-z]{0,2}[cemE]|-[A-Za-z]?[mi].*|--eval"
 _SHELL_CODE: Final = re.compile(r"-[A-Za-z]*c[A-Za-z]*")
 """The same for a shell, to which -e and -m mean something else."""
 _BEFORE_SCRIPT: Final = re.compile(r"-.*|run")
-_WITH_VALUE: Final = ("-X", "-W", "-I", "-o", "-cp", "-classpath")
+_WITH_VALUE: Final = ("-X", "-W", "-I", "-o")
+_CLASS_PATHS: Final = ("-cp", "-classpath", "--class-path", "-p", "--module-path")
 _PREFIX: Final = re.compile(
     r"\w+=.*|-.*|[\d.]+[smh]?|[!{]|if|then|else|elif|while|until|do|exec|env|time|timeout|nice|setsid|nohup|stdbuf",
     re.DOTALL,
@@ -105,6 +106,8 @@ class Scripts:
         self._home, self._scratch = home, scratch
         self.imports_from_home = False
         """A command has `python -m` or `python -c`, which look for modules in the working directory."""
+        self.runs_java = False
+        """A command has `java`, which without options looks for classes in the working directory."""
         self.flaws: dict[Path, Flaw] = {}
         """Those of the scripts in all commands so far."""
 
@@ -155,6 +158,9 @@ class Scripts:
             yield first, str(self._home / words[first])
         if not _INTERPRETER.fullmatch(name := os.path.basename(words[first])):
             return
+        if name == "java":
+            yield from self._changes_for_java(words, first)
+            return
         for index, word in enumerate(words[first + 1 :], first + 1):
             if (_SHELL_CODE if _SHELL.fullmatch(name) else _INLINE_CODE).fullmatch(word):
                 self.imports_from_home |= name.startswith(("python", "pypy"))
@@ -169,6 +175,27 @@ class Scripts:
             elif words[index - 1] == "run":  # as in `uv run python save.py`
                 yield from ((index + i, new) for i, new in self._changes(words[index:]))
             return
+
+    def _changes_for_java(self, words: Sequence[str], first: int) -> Iterator[tuple[int, str]]:
+        self.runs_java = True
+        for index, word in enumerate(words[first + 1 :], first + 1):
+            option, _, places = word.partition("=")
+            if words[index - 1] in _CLASS_PATHS:
+                yield index, self.class_path(word)
+            elif places and option in _CLASS_PATHS:
+                yield index, f"{option}={self.class_path(places)}"
+            elif not word.startswith("-") and not words[index - 1].startswith("--add-"):
+                if word.endswith(".java"):
+                    self._look_at(word, "java")
+                if self._is_only_at_home(word):
+                    yield index, str(self._home / word)
+                return
+
+    def class_path(self, places: str) -> str:
+        """Return a class path that also has its relative entries in the working directory. Java only reads them."""
+        entries = places.split(os.pathsep)
+        at_home = [str(self._home / x) for x in entries if not os.path.isabs(x)]
+        return os.pathsep.join([*entries, *at_home])
 
     def _look_at(self, word: str, interpreter: str = "") -> None:
         path = self._place_of(word)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import subprocess
 import time
 import traceback
 from enum import StrEnum
@@ -10,9 +11,12 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from cluster.chaos.command.judges import describe
+from cluster.chaos.command.orders import Ending
 from cluster.chaos.crash.plan import NO_START_EXIT, Check, Setup
 from cluster.chaos.crash.scratch import HOME_VARIABLE, Scratch, last_lines
+from cluster.system.arguments import check_finished
 from cluster.system.exits import UsageError
+from cluster.system.text import printable
 
 ELSEWHERE: Final = (
     f"Commands run in a scratch directory; ${HOME_VARIABLE} names your working directory."
@@ -52,7 +56,7 @@ def set_up(setup: Setup | None, scratch: Scratch, limit_s: float) -> None:
             advice = f"{_advice(ending.code, scratch)}\n{ELSEWHERE}".lstrip()
             raise UsageError(explained(f"the setup {describe(ending)}", lines, advice))
     elif setup is not None:
-        setup(scratch.directory)
+        check_finished("setup", setup(scratch.directory))
 
 
 def _advice(code: int | None, scratch: Scratch) -> str:
@@ -64,6 +68,20 @@ def _advice(code: int | None, scratch: Scratch) -> str:
 def explained(problem: str, output: list[str], advice: str) -> str:
     """Return the text of an error with the output of a command."""
     return "\n".join([problem, *(f"  | {line}" for line in output), advice])
+
+
+def _meaning(result: object) -> tuple[Answer, str]:
+    """Only None and true values pass. Raises TypeError for a result that is no answer."""
+    check_finished("check", result)
+    if isinstance(result, subprocess.CompletedProcess) and result.returncode:
+        answer = Answer.NO_START if result.returncode == NO_START_EXIT else Answer.LOST
+        return answer, f"returned a process that {describe(Ending(0, result.returncode))}"
+    try:
+        if result is None or result:
+            return Answer.PASSED, "returned"
+    except (TypeError, ValueError) as error:  # an array
+        raise TypeError(f"check: its result is neither true nor false: {error}") from None
+    return Answer.LOST, f"returned {printable(repr(result)):.60}"
 
 
 class Checker:
@@ -85,10 +103,9 @@ class Checker:
                 answer, text = Answer.HANGS, f"did not end within {limit_s:.3g} s"
             advice = _advice(ending.code, self._scratch)
             return Checked(answer, text, lines, time.monotonic() - began, advice)
-        answer, text, lines = Answer.PASSED, "returned", []
+        lines = []
         try:
-            if self._check(self._scratch.directory, printed.decode(errors="replace")) is False:
-                answer, text = Answer.LOST, "returned False"
+            result = self._check(self._scratch.directory, printed.decode(errors="replace"))
         except (KeyboardInterrupt, MemoryError):
             raise
         except BaseException as error:  # `pytest.fail` raises no Exception
@@ -97,6 +114,8 @@ class Checker:
             text = f"raised {type(error).__name__}"
             message = "".join(traceback.format_exception_only(error))
             lines = last_lines("\n".join(message.splitlines()[:3]).encode(errors="replace"))
+        else:
+            answer, text = _meaning(result)
         return Checked(answer, text, lines, time.monotonic() - began)
 
     def save(self, script: Path) -> bool:

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from cluster.chaos.command.orders import Ending, Start
+from cluster.chaos.crash.stacks import from_the_error_on
 from cluster.supervisor.children.environment import module_environment
 from cluster.system.closing import Closing
 from cluster.system.exits import UnfitEnvironmentError
@@ -28,12 +29,14 @@ from node.disk import tree
 HOME_VARIABLE: Final = "RAFTDECK_CWD"
 _REDIRECTED: Final = 'cd "$1" && exec /bin/sh -c "$2" <"$3" >>"$4" 2>&1'
 _TAIL_BYTES: Final = 4_096
+_STACK_BYTES: Final = 1 << 20
+"""An error is found if the stack after it is shorter."""
 _TAIL_LINES: Final = 3
 _LINE_CHARACTERS_MAX: Final = 200
 
 
 class Ran(NamedTuple):
-    """How a line of the shell has ended, and the last lines that it printed."""
+    """How a line of the shell has ended, and its error or the last lines that it printed."""
 
     ending: Ending
     lines: list[str]
@@ -69,6 +72,8 @@ class Scratch(Closing):
                 places.append(str(self.home))
             if (after := os.pathsep.join(places)) != before:
                 changed[name] = after
+        if self.scripts.runs_java:
+            changed["CLASSPATH"] = self.scripts.class_path(os.environ.get("CLASSPATH", "."))
         return changed
 
     def run(self, line: str, stdin: bytes, limit_s: float) -> Ran:
@@ -93,16 +98,24 @@ class Scratch(Closing):
 
 
 def last_lines_of(path: Path) -> list[str]:
-    """Return the end of a file, fit for a terminal."""
+    """Return the error in a file of output, or else its end, fit for a terminal."""
     with path.open("rb") as file:
-        file.seek(max(0, path.stat().st_size - _TAIL_BYTES))
-        return last_lines(file.read())
+        file.seek(max(0, path.stat().st_size - _STACK_BYTES))
+        output = file.read()
+    if (error := from_the_error_on(output)) is None:
+        return last_lines(output)
+    lines = _readable(error)
+    return lines[:_TAIL_LINES] + lines[_TAIL_LINES:][-1:]
 
 
 def last_lines(output: bytes) -> list[str]:
     """Return the end of an output, fit for a terminal, and without the carets of a traceback."""
-    lines = [line.rstrip() for line in output[-_TAIL_BYTES:].splitlines() if line.strip(b" \t^~")]
-    return [printable(line)[:_LINE_CHARACTERS_MAX] for line in lines[-_TAIL_LINES:]]
+    return _readable(output[-_TAIL_BYTES:])[-_TAIL_LINES:]
+
+
+def _readable(output: bytes) -> list[str]:
+    lines = [line.rstrip() for line in output.splitlines() if line.strip(b" \t^~")]
+    return [printable(line)[:_LINE_CHARACTERS_MAX] for line in lines]
 
 
 def fingerprint(directory: Path) -> bytes:

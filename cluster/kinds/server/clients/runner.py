@@ -153,7 +153,7 @@ class Runner:
             if not isinstance(value, int) or value not in (0, 1):
                 raise MistakeError(f"`cas` returned {value!r:.60}; it must return True or False")
             return {"type": "cas_ok"} if value else _error(CAS_REFUSED, "")
-        if value is False:
+        if type(value).__name__ in ("bool", "bool_") and not value:  # also that of NumPy
             raise MistakeError(
                 f"`{kind}` returned False; to say that it failed, raise an exception"
             )

@@ -31,6 +31,10 @@ def scripts(tmp_path):
         ('test "$(cat f)" = 1 && "./my check.sh"', """test "$(cat f)" = 1 && '@/my check.sh'"""),
         ('test "$(python save.py)" = 1', 'test "$(python @/save.py)" = 1'),
         ("if ! python save.py; then bin/tool; fi", "if ! python @/save.py; then @/bin/tool; fi"),
+        ("java -Xmx1g -cp . Save save.py", "java -Xmx1g -cp .:@ Save save.py"),
+        ("java -cp 'lib/*:/x' Save -cp .", "java -cp 'lib/*:/x:@/lib/*' Save -cp ."),
+        ("java --class-path=bin Save", "java --class-path=bin:@/bin Save"),
+        ("java -Xmx1g -jar bin/tool save.py", "java -Xmx1g -jar @/bin/tool save.py"),
         ("sh -c 'python save.py; echo $?'", "sh -c 'python @/save.py; echo $?'"),
     ],
 )

@@ -186,8 +186,10 @@ def test_natural_answers_are_accepted_and_doubtful_ones_are_mistakes(connect):
     connection = connect(
         """
         import concurrent.futures, decimal
+        class bool_:
+            def __bool__(self): return False
         reads = iter([{1}, map(int, "12"), [decimal.Decimal(3)], [b"1"], ["1"], None, 4])
-        adds, swaps = iter([object(), False, concurrent.futures.Future()]), iter([1, False, None])
+        adds, swaps = iter([object(), False, bool_(), concurrent.futures.Future()]), iter([1, False, None])
         class Client:
             def read(self): return next(reads)
             def add(self, element): return next(adds)
@@ -202,6 +204,7 @@ def test_natural_answers_are_accepted_and_doubtful_ones_are_mistakes(connect):
         (READ, r"returned \['1'\]; it must return a list of integers"),
         (READ, "returned None"),
         (READ, "returned 4"),
+        (ADD, "returned False"),
         (ADD, "returned False"),
         (ADD, "returned a Future"),
         (CAS, "must return True or False"),
