@@ -18,22 +18,17 @@ from typing import Any, Final
 
 from node.disk import channel, journal, pending
 from node.disk.calls import Mode, numbers, seccomp_filter, static_refusal
+from node.disk.faults import apply_faults
 from node.disk.outcomes import Lost, Model
 from node.disk.panel import Figures, Panel, Word
-from node.disk.records import Answer, Forget, Kind, Operation, Question, Seize
+from node.disk.records import Answer, Forget, Operation, Question, Seize
 from wal.faults.faults import FaultBoard
-from wal.faults.points import DiskOperation
 
 _LAUNCHER: Final = Path(__file__).with_name("launch.py")
 _PACKAGES: Final = Path(__file__).parents[2]
-_AS_FAULT: Final[dict[Kind, DiskOperation]] = {
-    "write": "write", "allocate": "write", "truncate": "truncate",
-    "create": "create", "mkdir": "create", "link": "create", "symlink": "create",
-    "rename": "rename", "exchange": "rename", "unlink": "unlink", "rmdir": "unlink",
-    "sync": "sync", "sync-all": "sync", "dir-sync": "dir-sync",
-}  # fmt: skip
 
 Hook = Callable[[Operation], None]
+Decider = Callable[[Question], Answer]
 
 
 class UnsupportedError(OSError):
@@ -66,6 +61,7 @@ class Disk:
         self._panel = Panel(self.side)
         self._panel.reset()
         self._hook: Hook | None = None
+        self._decider: Decider | None = None
         self._failure: BaseException | None = None
         self._lock = threading.RLock()
         self._watcher: _Watcher | None = None
@@ -86,7 +82,12 @@ class Disk:
     @hook.setter
     def hook(self, hook: Hook | None) -> None:
         self._hook = hook
-        self._panel.words[Word.HAS_HOOK] = hook is not None
+        self._panel.words[Word.HAS_HOOK] = hook is not None or self._decider is not None
+
+    def let_decide(self, decider: Decider) -> None:
+        """Call a function after the hook and like it. Its answer can fail the operation, or shorten a write."""
+        self._decider = decider
+        self._panel.words[Word.HAS_HOOK] = True
 
     @property
     def is_running(self) -> bool:
@@ -164,42 +165,15 @@ class Disk:
     def _answer(self, question: Question) -> Answer:
         try:
             if question.asks != "hook":
-                return _apply_faults(self.board, question, self.root)
+                return apply_faults(self.board, question, self.root)
             if (hook := self._hook) is not None:
                 hook(question.operation)
+            if (decider := self._decider) is not None:
+                return decider(question)
         except BaseException as error:  # pytest's outcomes are no `Exception`
             self._failure = error
             self._end_watcher()
         return Answer(question.ticket)
-
-
-def _apply_faults(board: FaultBoard, question: Question, root: Path) -> Answer:
-    """Ask the board about an operation. This waits as long as the disk is slow or stalled."""
-    operation, ticket = question.operation, question.ticket
-    kind, path = _AS_FAULT[operation.kind], str(root / operation.path)
-    strike = board.before if question.asks == "faults" else board.after
-    try:
-        strike("write" if operation.is_synchronous else kind, path)
-        if operation.is_synchronous:
-            strike("sync", path)
-    except OSError as error:
-        return Answer(ticket, error.errno or errno.EIO)
-    if question.asks != "faults":
-        return Answer(ticket)
-    size = room = operation.size if operation.kind == "write" else operation.growth
-    if kind == "write" and size:
-        room = board.room(path, size, operation.growth)
-    if (size and not room) or (kind == "create" and board.refuses_files(path)):
-        return Answer(ticket, errno.ENOSPC)
-    if operation.growth < 0:
-        board.freed(-operation.growth)
-    is_sync = operation.is_synchronous or kind in ("sync", "dir-sync")
-    return Answer(
-        ticket,
-        room=0 if room == size else room,
-        lies=is_sync and board.skips_sync(path),
-        asks_after=any(x.left_ms and x.fault.point.endswith(".after") for x in board.reports()),
-    )
 
 
 class _Watcher:

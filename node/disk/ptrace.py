@@ -19,13 +19,15 @@ CALL_ENDED: Final = signal.SIGTRAP | 0x80
 """The signal of the stop after `run_call`."""
 
 _CONT, _SYSCALL, _GETEVENTMSG, _GETREGSET, _SETREGSET = 7, 24, 0x4201, 0x4204, 0x4205
+_PEEKDATA, _POKEDATA = 2, 5
 _SEIZE, _LISTEN, _GET_SYSCALL_INFO = 0x4206, 0x4208, 0x420E
 _OPTIONS: Final = 0x10_009F  # EXITKILL; TRACE: SECCOMP, EXEC, CLONE, VFORK, FORK, SYSGOOD
 _NT_PRSTATUS, _NT_ARM_SYSTEM_CALL = 1, 0x404
 _ENTRY: Final = struct.Struct("32x6QI")
 _EXIT: Final = struct.Struct("24xq")
 _IS_X86: Final = os.uname().machine == "x86_64"
-_RESULT, _THIRD_ARGUMENT = (10, 12) if _IS_X86 else (0, 2)  # rax and rdx, or x0 and x2
+_RESULT: Final = 10 if _IS_X86 else 0  # rax, or x0
+_ARGUMENTS: Final = (14, 13, 12, 7, 9, 8) if _IS_X86 else (0, 1, 2, 3, 4, 5)
 _X86_ORIG_RAX: Final = 15
 
 _buffer: Final = ctypes.create_string_buffer(_ENTRY.size)
@@ -95,9 +97,20 @@ def set_result(thread: int, answer: int) -> None:
     _set_register(thread, _RESULT, answer)
 
 
-def set_count(thread: int, count: int) -> None:
-    """Change the third argument of a call. The program relies on getting the old value back afterwards."""
-    _set_register(thread, _THIRD_ARGUMENT, count)
+def set_argument(thread: int, index: int, value: int) -> None:
+    """Change an argument of a call. The program relies on getting the old value back afterwards."""
+    _set_register(thread, _ARGUMENTS[index], value)
+
+
+def swap_word(thread: int, address: int, value: int | None = None) -> int:
+    """Return eight bytes of a thread's memory as a number, and replace them if a value is given."""
+    ctypes.set_errno(0)
+    old = int(_ptrace(_PEEKDATA, thread, address, 0))
+    if number := ctypes.get_errno():
+        raise OSError(number, f"ptrace: {os.strerror(number)}")
+    if value is not None:
+        _request(_POKEDATA, thread, address, value)
+    return old
 
 
 def _set_register(thread: int, place: int, value: int) -> None:

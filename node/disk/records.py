@@ -159,6 +159,10 @@ class Question(msgspec.Struct):
     ticket: int
     operation: Operation
     asks: Topic
+    handle: str = ""
+    """A path to the file of a write, a change of length or an `fsync`, while the thread is held."""
+    allocation: tuple[int, ...] = ()
+    """The mode, offset and size of an `fallocate`."""
 
 
 class Answer(msgspec.Struct):

@@ -25,7 +25,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.disk import channel, ptrace
+from node.disk import channel, ptrace, short
 from node.disk.calls import ASYNCHRONOUS, FOREIGN, Mode, numbers
 from node.disk.journal import Journal, Notes, read_notes
 from node.disk.operations import Arguments, Call, Reader
@@ -57,6 +57,8 @@ class _Held:
     """What the owner has said about the faults."""
     is_asked: bool = False
     result: int = 0
+    restore: Callable[[], None] | None = None
+    """Gives a shortened write its arguments back."""
 
 
 def _signal_mail(descriptor: int) -> None:
@@ -174,7 +176,12 @@ class Tracer:
         self._tickets += 1
         self._asked[self._tickets] = held, then
         held.is_asked = True
-        self._send(channel.encode(Question(self._tickets, held.call.operation, asks)))
+        question = Question(self._tickets, held.call.operation, asks, held.call.handle)
+        if held.name in ("fsync", "fdatasync"):
+            question.handle = f"/proc/{held.thread}/fd/{held.arguments[0] & 0xFFFF_FFFF}"
+        elif held.name == "fallocate":
+            question.allocation = tuple(held.arguments[1:4])
+        self._send(channel.encode(question))
 
     def _answered(self, answer: Answer) -> None:
         held, then = self._asked.pop(answer.ticket)
@@ -289,12 +296,17 @@ class Tracer:
             self._queue.append(held)
 
     def _apply_faults(self, held: _Held, answer: Answer) -> None:
-        if answer.error or (answer.room and held.name not in ("write", "pwrite")):
-            self._release(held)
-            ptrace.skip_call(held.thread, -(answer.error or errno.ENOSPC))
-        else:
+        if not self._refuses(held, answer):
             held.faults = answer
             self._queue.append(held)
+
+    def _refuses(self, held: _Held, answer: Answer) -> bool:
+        """Fail a call if the answer says so, and return whether it did."""
+        if not answer.error and (not answer.room or held.name in short.COUNTS):
+            return False
+        self._release(held)
+        ptrace.skip_call(held.thread, -(answer.error or errno.ENOSPC))
+        return True
 
     def _pass_turn(self) -> None:
         while self._turn is None and self._queue:
@@ -319,15 +331,17 @@ class Tracer:
         else:
             self._run(held)
 
-    def _run(self, held: _Held, _: Answer | None = None) -> None:
+    def _run(self, held: _Held, answer: Answer | None = None) -> None:
         call = held.call
+        if answer and self._refuses(held, answer):
+            return
         if self._mode == "fast" and call.is_skippable:
             self._count_sync(held)
             self._release(held)
             ptrace.skip_call(held.thread, 0)
             return
-        if held.faults and held.faults.room:
-            ptrace.set_count(held.thread, held.faults.room)
+        if room := (answer and answer.room) or (held.faults and held.faults.room):
+            held.restore = short.shorten(held.thread, held.name, held.arguments, room)
         self._recorder.before(held.thread, call)
         ptrace.run_call(held.thread)
         is_sync = call.operation.kind in SYNC_KINDS
@@ -336,8 +350,8 @@ class Tracer:
 
     def _leave(self, held: _Held, result: int) -> None:
         held.result, operation = result, held.call.operation
-        if held.faults and held.faults.room:
-            ptrace.set_count(held.thread, held.arguments[2])
+        if held.restore:
+            held.restore()
         if operation.kind not in SYNC_KINDS:
             self._recorder.after(held.thread, held.call, result)
         if operation.is_synchronous and result > 0:  # the power can fail in its second half too

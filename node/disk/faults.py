@@ -1,0 +1,47 @@
+"""Turns the faults of a `FaultBoard` into answers for the watcher."""
+
+from __future__ import annotations
+
+import errno
+from pathlib import Path
+from typing import Final
+
+from node.disk.records import Answer, Kind, Question
+from wal.faults.faults import FaultBoard
+from wal.faults.points import DiskOperation
+
+AS_FAULT: Final[dict[Kind, DiskOperation]] = {
+    "write": "write", "allocate": "write", "truncate": "truncate",
+    "create": "create", "mkdir": "create", "link": "create", "symlink": "create",
+    "rename": "rename", "exchange": "rename", "unlink": "unlink", "rmdir": "unlink",
+    "sync": "sync", "sync-all": "sync", "dir-sync": "dir-sync",
+}  # fmt: skip
+
+
+def apply_faults(board: FaultBoard, question: Question, root: Path) -> Answer:
+    """Ask the board about an operation. This waits as long as the disk is slow or stalled."""
+    operation, ticket = question.operation, question.ticket
+    kind, path = AS_FAULT[operation.kind], str(root / operation.path)
+    strike = board.after if question.asks == "faults after" else board.before
+    try:
+        strike("write" if operation.is_synchronous else kind, path)
+        if operation.is_synchronous:
+            strike("sync", path)
+    except OSError as error:
+        return Answer(ticket, error.errno or errno.EIO)
+    if question.asks == "faults after":
+        return Answer(ticket)
+    size = room = operation.size if operation.kind == "write" else operation.growth
+    if kind == "write" and size:
+        room = board.room(path, size, operation.growth)
+    if (size and not room) or (kind == "create" and board.refuses_files(path)):
+        return Answer(ticket, errno.ENOSPC)
+    if operation.growth < 0:
+        board.freed(-operation.growth)
+    is_sync = operation.is_synchronous or kind in ("sync", "dir-sync")
+    return Answer(
+        ticket,
+        room=0 if room == size else room,
+        lies=is_sync and board.skips_sync(path),
+        asks_after=any(x.left_ms and x.fault.point.endswith(".after") for x in board.reports()),
+    )
