@@ -82,9 +82,9 @@ def _charted(frame: ClusterFrame) -> dict[str, float]:
     leader = frame.leader()
     commits = [x for part in frame.nodes if (x := part.figure("commit")) is not None]
     batching = {
-        part.node: part.rates.entries_per_fsync
+        part.node: part.rates.shown_entries_per_fsync
         for part in frame.nodes
-        if part.fresh and part.rates and part.rates.entries_per_fsync is not None
+        if part.fresh and part.rates and part.rates.shown_entries_per_fsync is not None
     }
     values = figures_of(frame)._asdict() | {
         "commit_max": max(commits, default=None),

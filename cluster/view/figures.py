@@ -60,7 +60,7 @@ def figures_of(frame: ClusterFrame) -> Figures:
         p50_ms=max((writes.p50_ns / 1e6 for writes in timed), default=None),
         p99_ms=max((writes.p99_ns / 1e6 for writes in timed), default=None),
         user_bytes_per_s=_sum(rate.user_bytes_per_s for rate in rates),
-        wal_bytes_per_s=_sum(rate.wal_bytes_per_s + rate.dlog_bytes_per_s for rate in logs),
+        wal_bytes_per_s=_sum(rate.log_bytes_per_s for rate in logs),
         all_bytes_per_s=_sum(rate.file_bytes_per_s for rate in rates),
         machine=frame.machine,
         engine_mb=_engine_mb(frame),
@@ -91,13 +91,13 @@ def entries_per_fsync(frame: ClusterFrame) -> float | None:
     """Return how many entries share an fsync on the leader; None if it does not sync, or the load writes records."""
     leader = frame.leader()
     rates = frame.node(leader).rates if leader else None
-    return rates.entries_per_fsync if rates and not figures_of(frame).of_records else None
+    return rates.shown_entries_per_fsync if rates and not figures_of(frame).of_records else None
 
 
 def log_bytes_per_s(part: NodeFrame) -> float | None:
     """Return what a node writes to Raft's log and to distributed logs; None if it does not report."""
     rates = part.rates if part.fresh else None
-    return None if rates is None else rates.wal_bytes_per_s + rates.dlog_bytes_per_s
+    return None if rates is None else rates.log_bytes_per_s
 
 
 def amplification(moments: Iterable[Figures]) -> float | None:

@@ -51,7 +51,10 @@ class DiskRates:
 
 @dataclass(frozen=True, slots=True)
 class NodeRates:
-    """Rates over the last second or so, from two snapshots of the same process."""
+    """Rates over the last second or so, from two snapshots of the same process.
+
+    The first three are those of Raft's log alone. Tables and charts use the `shown_` properties.
+    """
 
     fsyncs_per_s: float
     entries_per_fsync: float | None
@@ -65,16 +68,36 @@ class NodeRates:
     file_bytes_per_s: float | None = field(default=None, kw_only=True)
     dlog_bytes_per_s: float = field(default=0.0, kw_only=True)
     disk: DiskRates | None = field(default=None, kw_only=True)
+    dlog_fsyncs_per_s: float = field(default=0.0, kw_only=True)
+    dlog_records_per_s: float = field(default=0.0, kw_only=True)
+
+    @property
+    def log_bytes_per_s(self) -> float:
+        """The bytes written to Raft's log, and to the log that stores the records of distributed logs."""
+        return self.wal_bytes_per_s + self.dlog_bytes_per_s
+
+    @property
+    def log_fsyncs_per_s(self) -> float:
+        """The syncs of both logs."""
+        return self.fsyncs_per_s + self.dlog_fsyncs_per_s
 
     @property
     def shown_fsyncs_per_s(self) -> float:
-        """The syncs of all files if they are watched, or else those of the log."""
-        return self.disk.fsyncs_per_s if self.disk else self.fsyncs_per_s
+        """The syncs of all files if they are watched, or else those of both logs."""
+        return self.disk.fsyncs_per_s if self.disk else self.log_fsyncs_per_s
 
     @property
     def shown_bytes_per_s(self) -> float:
-        """The bytes written to all files if they are watched, or else to the log."""
-        return self.disk.bytes_per_s if self.disk else self.wal_bytes_per_s
+        """The bytes written to all files if they are watched, or else to both logs."""
+        return self.disk.bytes_per_s if self.disk else self.log_bytes_per_s
+
+    @property
+    def shown_entries_per_fsync(self) -> float | None:
+        """The entries and records for each sync of both logs; None without a sync."""
+        if not self.dlog_fsyncs_per_s:
+            return self.entries_per_fsync
+        entries_per_s = (self.entries_per_fsync or 0) * self.fsyncs_per_s
+        return (entries_per_s + self.dlog_records_per_s) / self.log_fsyncs_per_s
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,6 +141,22 @@ class NodeFrame:
     def disk(self) -> DiskSnapshot | None:
         """What the watcher of its files has last reported."""
         return None if self.snapshot is None else self.snapshot.disk
+
+    @property
+    def fsync_times_ns(self) -> tuple[int, int] | None:
+        """The median and the 99th percentile of an fsync, in the log that syncs most or in all watched files."""
+        if (own := self.snapshot) is None:
+            return None
+        if own.disk is None and own.dlog and own.dlog.fsync_p50_ns:
+            rates = self.rates
+            if rates and rates.log_fsyncs_per_s:
+                is_of_records = rates.dlog_fsyncs_per_s > rates.fsyncs_per_s
+            else:
+                is_of_records = own.dlog.fsyncs > own.wal.fsyncs
+            if is_of_records:
+                return own.dlog.fsync_p50_ns, own.dlog.fsync_p99_ns
+        log = own.disk or (None if own.server else own.wal)
+        return (log.fsync_p50_ns, log.fsync_p99_ns) if log and log.fsyncs else None
 
     def knows(self, figure: str) -> bool:
         """Tell whether a figure of its status is true. A real server reports only some (`ServerSnapshot.known`)."""

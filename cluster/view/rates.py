@@ -9,6 +9,7 @@ from itertools import pairwise
 from typing import Final, NamedTuple
 
 from cluster.view.nodes import DiskRates, NodeRates
+from node.dlog.status import DlogSnapshot
 from node.status.disk import DiskSnapshot
 from node.status.metrics import LaneSnapshot, NodeSnapshot, WritesSnapshot
 
@@ -19,6 +20,7 @@ GAP_S: Final = 0.05
 """If two snapshots are closer than this, only one is kept. An operation polls every 5 ms."""
 HISTORY_MAX: Final = 32
 """Snapshots per node for rates: 1 s at 10 Hz, and some additional ones."""
+_NO_DLOG: Final = DlogSnapshot()
 
 
 class Seen(NamedTuple):
@@ -131,7 +133,9 @@ def _rates(
         writes_per_s=writes,
         user_bytes_per_s=user_bytes,
         file_bytes_per_s=file_bytes,
-        dlog_bytes_per_s=rate(_dlog_bytes),
+        dlog_bytes_per_s=rate(lambda x: _dlog(x).written_bytes),
+        dlog_fsyncs_per_s=rate(lambda x: _dlog(x).fsyncs),
+        dlog_records_per_s=rate(lambda x: _dlog(x).written_records),
         disk=disk,
     )
 
@@ -162,8 +166,8 @@ def _sent(snapshot: NodeSnapshot) -> int:
     return sum(lane.bytes_out for lane in _lanes(snapshot))
 
 
-def _dlog_bytes(snapshot: NodeSnapshot) -> int:
-    return snapshot.dlog.written_bytes if snapshot.dlog else 0
+def _dlog(snapshot: NodeSnapshot) -> DlogSnapshot:
+    return snapshot.dlog or _NO_DLOG
 
 
 def _applied(snapshot: NodeSnapshot) -> int:

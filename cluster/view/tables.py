@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from cluster.system.kinds.protocol import NodeKind
+from cluster.view import columns as declared
+from cluster.view.columns import Column, Reading, role_notes, votes_note
 from cluster.view.dlog import partitions
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.guests import listed
@@ -25,17 +27,19 @@ from cluster.view.signs import (
     has_roles,
     has_started,
     in_term,
+    standings,
     why_no_roles,
 )
 from node.console import shortened
-from node.status.metrics import GroupSnapshot
 
-_COLUMNS: Final = (
-    "NODE", "ROLE", "TERM", "COMMIT", "APPLIED", "LAG", "FSYNC/S", "ENT/FSYNC", "MB/S", "CPU%",
-    "RSS MB", "PID", "PROCESS",
+_NUMBERS: Final = (
+    declared.TERM, declared.COMMIT, declared.APPLIED, declared.BEHIND, declared.FSYNCS, declared.PER_FSYNC,
+    declared.WAL_RATE, declared.CPU, declared.MEMORY, declared.PID,
 )  # fmt: skip
-_NUMBERS: Final = frozenset(_COLUMNS) - {"NODE", "ROLE", "PROCESS"}
-_FIRST_TO_GO: Final = ("APPLIED", "RSS MB", "ENT/FSYNC", "MB/S", "CPU%", "PID")
+_OF_GROUP: Final = _NUMBERS[:4]
+_FIRST_TO_GO: Final = (
+    declared.APPLIED, declared.MEMORY, declared.PID, declared.CPU, declared.FSYNCS, declared.PER_FSYNC, declared.WAL_RATE,
+)  # fmt: skip
 """A narrow terminal does not show these columns, in this order."""
 
 
@@ -184,36 +188,17 @@ def status_table(frame: ClusterFrame, group: int = 0, width: int | None = None) 
 
     With a width (characters), less important columns are left out until the table fits.
     """
-    rows = []
-    for part in listed(frame):
-        leader = frame.around(part.node).leader(group)
-        lead = None if leader is None else frame.node(leader)
-        leading = None if lead is None or frame.late_ms(lead) else lead.group(group)
-        late_ms = frame.late_ms(part)
-        row = [frame.names(part.node), *_row(part, part.group(group), None if late_ms else leading)]
-        if (obstacle := frame.obstacle(part.node, group)) and obstacle is not Obstacle.NOT_READY:
-            row[-1] += f", {obstacle.value}{fetched(part)}"
-        if part.fresh and part.snapshot and part.snapshot.snapshot_problem:
-            row[-1] += f", {part.snapshot.snapshot_problem}"
-        if part.server and part.server.bypasses:
-            row[-1] += f", {part.server.bypasses[0]}"
-        if late_ms:
-            row[-1] += f", as of {late_ms / 1000:.1f} s before the others"
-        if part.process.host:
-            row[-1] += f", on {part.process.host}"
-        if has_parts(frame):
-            row.insert(1, part_of(frame, part.node))
-        rows.append(row)
-    columns = [_COLUMNS[0], "PART", *_COLUMNS[1:]] if has_parts(frame) else list(_COLUMNS)
-    text = aligned(columns, rows, _NUMBERS)
-    for name in _FIRST_TO_GO:
-        if width is None or max(map(len, text.splitlines())) <= width:
-            break
-        place = columns.index(name)
-        for row in (columns, *rows):
-            del row[place]
-        text = aligned(columns, rows, _NUMBERS)
-    return text
+    notes = role_notes(frame, group, standings(frame, group))
+    rows = [_row(Reading(frame, x, group), notes[x.node]) for x in listed(frame)]
+    shown = [declared.NODE, declared.PART, declared.ROLE, *_NUMBERS, declared.PROCESS]
+    if not has_parts(frame):
+        shown.remove(declared.PART)
+    right, spare = frozenset(x.header for x in _NUMBERS), list(_FIRST_TO_GO)
+    while True:
+        text = aligned([x.header for x in shown], [[row[x] for x in shown] for row in rows], right)
+        if width is None or not spare or max(map(len, text.splitlines())) <= width:
+            return text
+        shown.remove(spare.pop(0))
 
 
 def leaders(frame: ClusterFrame) -> list[dict[str, Any]]:
@@ -252,29 +237,33 @@ def leaders_table(frame: ClusterFrame) -> str:
     return aligned(columns, rows, frozenset({"GROUP", "TERM", "COMMIT"}))
 
 
-def _row(part: NodeFrame, state: GroupSnapshot | None, leading: GroupSnapshot | None) -> list[str]:
-    process, rates = part.process, part.rates
-    lag = None if state is None or leading is None else max(0, leading.commit - state.applied)
-    speeds = [UNKNOWN] * 3
-    if rates is not None:
-        speeds = [
-            _decimal(rates.shown_fsyncs_per_s, 0),
-            _decimal(rates.entries_per_fsync, 1),
-            _decimal(rates.shown_bytes_per_s / 1e6, 1),
-        ]
-    return [
-        _role(part, state),
-        *(
-            _whole(None if state is None else part.figure(name, state.group))
-            for name in ("term", "commit", "applied")
-        ),
-        _whole(lag if part.fresh and part.knows("commit") else None),
-        *speeds,
-        _decimal(process.cpu_percent, 0),
-        _decimal(None if process.rss_bytes is None else process.rss_bytes / 1e6, 0),
-        _whole(process.pid),
-        _process(part),
-    ]
+def _row(reading: Reading, note: str) -> dict[Column, str]:
+    frame, part, group = reading
+    row = {column: column.text(reading) for column in _NUMBERS}
+    if part.group(group) is None:  # `figure_lines` has the last report of a dead node
+        row |= dict.fromkeys(_OF_GROUP, UNKNOWN)
+    if frame.late_ms(part) or not part.fresh:  # its index is from another moment
+        row[declared.BEHIND] = UNKNOWN
+    return row | {
+        declared.NODE: frame.names(part.node),
+        declared.PART: part_of(frame, part.node),
+        declared.ROLE: _role(reading, note),
+        declared.PROCESS: ", ".join([_process(part), *_remarks(reading)]),
+    }
+
+
+def _remarks(reading: Reading) -> Iterator[str]:
+    frame, part, group = reading
+    if (obstacle := frame.obstacle(part.node, group)) and obstacle is not Obstacle.NOT_READY:
+        yield f"{obstacle.value}{fetched(part)}"
+    if part.fresh and part.snapshot and part.snapshot.snapshot_problem:
+        yield part.snapshot.snapshot_problem
+    if part.server and part.server.bypasses:
+        yield part.server.bypasses[0]
+    if late_ms := frame.late_ms(part):
+        yield f"as of {late_ms / 1000:.1f} s before the others"
+    if part.process.host:
+        yield f"on {part.process.host}"
 
 
 def fetched(part: NodeFrame) -> str:
@@ -285,10 +274,16 @@ def fetched(part: NodeFrame) -> str:
     return f" ({own.fetch_bytes / own.fetch_size:.0%} of {own.fetch_size / 1e6:.0f} MB)"
 
 
-def _role(part: NodeFrame, state: GroupSnapshot | None) -> str:
-    if state is None:
+def _role(reading: Reading, note: str) -> str:
+    """Return the role with its notes. The column of the process explains an obstacle."""
+    frame, part, group = reading
+    if (state := part.group(group)) is None:
         return UNKNOWN
-    return f"{ROLES[state.role]}{'' if part.fresh else '?'}"
+    if not part.fresh:
+        return f"{ROLES[state.role].title}?"
+    note = "" if frame.obstacle(part.node, group) else note
+    notes = ", ".join(filter(None, (note, votes_note(reading))))
+    return ROLES[state.role].title + (f" ({notes})" if notes else "")
 
 
 def _process(part: NodeFrame) -> str:
@@ -311,7 +306,3 @@ def _process(part: NodeFrame) -> str:
 
 def _whole(value: int | None) -> str:
     return UNKNOWN if value is None else str(value)
-
-
-def _decimal(value: float | None, digits: int) -> str:
-    return UNKNOWN if value is None else f"{value:.{digits}f}"

@@ -10,12 +10,14 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Sequence
+from itertools import zip_longest
 from math import isnan, nan
 from typing import Final, NamedTuple
 
 from cluster.view.figures import Figures, figures_of
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.signs import highest
+from node.status.metrics import NodeSnapshot
 
 WINDOW_MS: Final = 10 * 60_000
 SAMPLES_MAX: Final = 6_600
@@ -40,11 +42,19 @@ class Syncs(NamedTuple):
 
 def syncs_of(frame: ClusterFrame) -> tuple[Syncs, ...]:
     """Return the histograms of the nodes that have reported."""
-    logs = ((part, part.snapshot.wal) for part in frame.nodes if part.snapshot)
     return tuple(
-        Syncs(x.node, x.process.starts, wal.sync_entries, (x.disk or wal).sync_latency_us)
-        for x, wal in logs
+        Syncs(part.node, part.process.starts, own.wal.sync_entries, _latencies(own))
+        for part in frame.nodes
+        if (own := part.snapshot)
     )
+
+
+def _latencies(own: NodeSnapshot) -> tuple[int, ...]:
+    """Count the syncs of all watched files, or of both logs."""
+    if own.disk or not own.dlog:
+        return (own.disk or own.wal).sync_latency_us
+    both = zip_longest(own.wal.sync_latency_us, own.dlog.sync_latency_us, fillvalue=0)
+    return tuple(map(sum, both))
 
 
 class Sample(NamedTuple):
@@ -65,7 +75,7 @@ class Sample(NamedTuple):
     per_fsync: array[float] = array("f")
     """Entries per fsync of each node when it last synced; NaN if it does not report, or `_IDLE`."""
     written: array[float] = array("f")
-    """Bytes per second that each node wrote to its log, or to all its files if they are watched; NaN if unknown."""
+    """Bytes per second that each node wrote to its logs, or to all its files if they are watched; NaN if unknown."""
     halted: tuple[int, ...] = ()
     """The nodes that were dead or frozen."""
     figures: Figures = Figures()
@@ -84,7 +94,7 @@ class Sample(NamedTuple):
         return self._of(node, self.applied)
 
     def wal_bytes_per_s(self, node: int) -> float | None:
-        """Return how many bytes a node wrote to its log per second; None if unknown."""
+        """Return how many bytes a node wrote to its logs per second; None if unknown."""
         return self._of(node, self.written)
 
     def leader(self, group: int) -> int:
@@ -120,7 +130,7 @@ def sample_of(frame: ClusterFrame) -> Sample:
     ]
     applied = array("f", [nan if rate is None else rate.applied_per_s for rate in logs])
     ages = [part.snapshot_age_ms or 0 for part in frame.nodes if part.fresh]
-    values = (nan if rate is None else rate.entries_per_fsync for rate in rates)
+    values = (nan if rate is None else rate.shown_entries_per_fsync for rate in rates)
     idle = nan if frame.knobs and not frame.knobs.is_durable else _IDLE  # no earlier value applies
     per_fsync = array("f", [idle if value is None else value for value in values])
     leading = frame.node(groups[0][0]).rates if groups and groups[0][0] else None
@@ -134,7 +144,7 @@ def sample_of(frame: ClusterFrame) -> Sample:
         written=array("f", [nan if rate is None else rate.shown_bytes_per_s for rate in rates]),
         halted=tuple(p.node for p in frame.nodes if p.process.state is not ProcessState.RUNNING),
         figures=figures_of(frame),
-        batching=leading.entries_per_fsync if leading else None,
+        batching=leading.shown_entries_per_fsync if leading else None,
         syncs=syncs_of(frame),
     )
 

@@ -132,3 +132,9 @@ class DlogSnapshot:
     """The id of each partition that it leads, and what a node must have `checked` to be caught up."""
     retention_needs: tuple[int, ...] = field(default=(), kw_only=True)
     """The silent members for which the retention of its partitions waits."""
+    written_records: int = field(default=0, kw_only=True)
+    """The records in `written_bytes`, including copies for repairs and compactions."""
+    fsync_p50_ns: int = field(default=0, kw_only=True)
+    fsync_p99_ns: int = field(default=0, kw_only=True)
+    sync_latency_us: tuple[int, ...] = field(default=(), kw_only=True)
+    """These three are as in `WalSnapshot`, for the log that stores the records."""

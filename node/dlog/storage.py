@@ -82,6 +82,7 @@ class Storage:
         """`disk` knows the free space. `wake` and `reached`: see `WalStore`. Raises CorruptLogError."""
         self.log, recovered = opened
         self.live_bytes = 0
+        self.written_records = 0
         self.copysets: Counter[Nodes] = Counter()
         self._disk, self._wake, self._reached = disk, wake, reached
         self._is_held = is_held
@@ -191,6 +192,7 @@ class Storage:
     def _written(self, head: Head, index: int, durable: Later[None], handle: AppendHandle) -> None:
         self._writing.pop((head.partition, head.epoch, head.offset), None)
         self._written_index = index + 1
+        self.written_records += head.count
         if handle.synced:
             self._synced_index = self._written_index
         self._add(_Copy(head, BatchRef(head.epoch, index, 1, head.size, handle.positions[0])))

@@ -32,6 +32,7 @@ Section = Literal[
     "map",
     "writes",
     "disk",
+    "dlog",
 ]
 
 
@@ -113,9 +114,9 @@ CATALOGUE: Final[tuple[MetricSpec, ...]] = (
     MetricSpec("link_round_trip_ns", "gauge", "Latest round-trip time to the peer, including the peer's processing time.", "link", "rtt_ns", _LINK, unknown=-1),
     MetricSpec("raft_peer_match_index", "gauge", "Last index known durable on the peer (leader only).", "peer", "match", _PEER),
     MetricSpec("raft_peer_next_index", "gauge", "Next index to send to the peer (leader only).", "peer", "next", _PEER),
-    MetricSpec("wal_fsyncs_total", "counter", "Data syncs of the log.", "wal", "fsyncs"),
+    MetricSpec("wal_fsyncs_total", "counter", "Data syncs of Raft's log.", "wal", "fsyncs"),
     MetricSpec("wal_entries_total", "counter", "Entries made durable.", "wal", "entries"),
-    MetricSpec("wal_written_bytes_total", "counter", "Bytes written to the log.", "wal", "bytes_written"),
+    MetricSpec("wal_written_bytes_total", "counter", "Bytes written to Raft's log.", "wal", "bytes_written"),
     MetricSpec("wal_fsync_latency_p50_ns", "gauge", "Median time of a write and sync, in the 2 s up to the newest one.", "wal", "fsync_p50_ns", unknown=0),
     MetricSpec("wal_fsync_latency_p99_ns", "gauge", "99th percentile of the time of a write and sync, in the 2 s up to the newest one.", "wal", "fsync_p99_ns", unknown=0),
     MetricSpec("wal_fsync_ns_total", "counter", "Time spent on writes with their syncs.", "wal", "fsync_ns"),
@@ -132,6 +133,9 @@ CATALOGUE: Final[tuple[MetricSpec, ...]] = (
     MetricSpec("wal_recovered_frames_count", "gauge", "Frames that recovery read at this start.", "wal", "recovered_frames"),
     MetricSpec("wal_recovery_ns", "gauge", "Time that recovery took at this start.", "wal", "recovery_ns"),
     MetricSpec("wal_torn_tail_bytes", "gauge", "Bytes of torn tail that recovery cut at this start.", "wal", "torn_tail_bytes"),
+    MetricSpec("dlog_fsyncs_total", "counter", "Data syncs of the log that stores the records of distributed logs.", "dlog", "fsyncs"),
+    MetricSpec("dlog_written_records_total", "counter", "Records of distributed logs that the node wrote to its disk.", "dlog", "written_records"),
+    MetricSpec("dlog_written_bytes_total", "counter", "Bytes written to the log that stores those records.", "dlog", "written_bytes"),
     MetricSpec("compression_batches_total", "counter", "Batches that this leader compressed.", "compression", "batches"),
     MetricSpec("compression_skipped_batches_total", "counter", "Batches that this leader stored uncompressed, because they did not shrink.", "compression", "skipped"),
     MetricSpec("compression_plain_bytes_total", "counter", "Size of the compressed batches before compression.", "compression", "bytes_in"),
@@ -485,7 +489,7 @@ def samples(snapshot: NodeSnapshot) -> Iterator[Sample]:
 def _parts(snapshot: NodeSnapshot, section: Section) -> Iterator[tuple[dict[str, str], object]]:
     if section == "node":
         yield {}, snapshot
-    elif section in ("wal", "traffic", "compression", "map", "writes", "disk"):
+    elif section in ("wal", "traffic", "compression", "map", "writes", "disk", "dlog"):
         if (part := getattr(snapshot, section)) is not None:
             yield {}, part
     elif section == "link":

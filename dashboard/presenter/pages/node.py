@@ -16,6 +16,7 @@ from dashboard.presenter.parts import cells
 from dashboard.presenter.parts.panels import Column, byte_size, labelled, table
 from dashboard.presenter.text import Row, Span, box, count, decimal, duration, fit, rule, wrapped
 from dashboard.presenter.view import Picture, Scrolled, Size, View
+from node.dlog.status import DlogSnapshot
 
 Values = list[tuple[str, Span | str]]
 
@@ -59,7 +60,7 @@ def node_page(
     standing = standings(frame, view.group)[part.node]
     title: list[Span] = [
         (f"Node {frame.names(part.node)} ", "title"),
-        (str(standing), standing.style),
+        (f"{standing.title} {standing.note}".rstrip(), standing.style),
     ]
     if node_files is None or node_files.node != part.node:
         node_files = NodeFiles(part.node)
@@ -247,20 +248,21 @@ def _wal(seen: cells.Seen) -> Values:
     if part.snapshot is None:
         last = [(label, (text, "stale")) for label, text in stored]
         return [("state", ("as last reported", "warn")), *last, ("files", "w shows them")]
-    age = "text" if seen.syncs else "dim"
+    age, (p50_ns, p99_ns) = "text" if seen.syncs else "dim", part.fsync_times_ns or (0, 0)
+    records = part.snapshot.dlog or DlogSnapshot()
     return [
         *([("disk", ("FULL", "bad"))] if wal.disk_full else []),
         ("WAL MB/s", cells.wal_rate(seen)),
         ("entries/fsync", cells.per_fsync(seen)),
         ("fsyncs/s", cells.fsyncs(seen)),
-        ("fsync p50", (f"{wal.fsync_p50_ns / 1e6:.2f} ms", age) if wal.fsync_p50_ns else UNKNOWN),
-        ("fsync p99", (f"{wal.fsync_p99_ns / 1e6:.2f} ms", age) if wal.fsync_p99_ns else UNKNOWN),
+        ("fsync p50", (f"{p50_ns / 1e6:.2f} ms", age) if p50_ns else UNKNOWN),
+        ("fsync p99", (f"{p99_ns / 1e6:.2f} ms", age) if p99_ns else UNKNOWN),
         ("not durable", byte_size(wal.queued_bytes)),
         *stored,
         ("recycled", count(wal.recycled)),
-        ("total written", byte_size(wal.bytes_written)),
-        ("total entries", count(wal.entries)),
-        ("total fsyncs", count(wal.fsyncs)),
+        ("total written", byte_size(wal.bytes_written + records.written_bytes)),
+        ("total entries", count(wal.entries + records.written_records)),
+        ("total fsyncs", count(wal.fsyncs + records.fsyncs)),
         ("torn tail", f"{wal.torn_tail_bytes:,} bytes cut at the start" if wal.torn_tail_bytes else "none"),
     ]  # fmt: skip
 

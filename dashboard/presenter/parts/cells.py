@@ -7,15 +7,21 @@ for a rate. Old values, such as the last ones of a dead node, are dim.
 from __future__ import annotations
 
 import math
+from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from cluster.view.figures import megabytes, short_number
+from cluster.view import columns
+from cluster.view.columns import Column, Reading
+from cluster.view.columns import commit_index as commit_index  # noqa: PLC0414 - a release had it here
+from cluster.view.figures import megabytes as megabytes  # noqa: PLC0414 - a release had it here
+from cluster.view.figures import short_number
 from cluster.view.frames import ClusterFrame
 from cluster.view.nodes import NodeFrame, NodeRates
+from cluster.view.parts import part_of
 from cluster.view.signs import PROCESSES, UNKNOWN, Standing, ending, standings
 from dashboard.presenter.history import Lag
 from dashboard.presenter.parts.panels import byte_size
-from dashboard.presenter.text import Span, decimal, scaled, scaled_bytes, short_byte_rate
+from dashboard.presenter.text import Span, decimal, scaled, short_byte_rate
 from dashboard.presenter.view import Picture, View
 from node.status.disk import DiskSnapshot
 from node.status.metrics import GroupSnapshot, MapSnapshot, WalSnapshot
@@ -42,6 +48,12 @@ class Seen(NamedTuple):
     committed: int
     late_ms: int
     lag: Lag | None
+    note: str = ""
+
+    @property
+    def reading(self) -> Reading:
+        """What the declared columns take."""
+        return Reading(self.frame, self.part, self.view.group)
 
     @property
     def rates(self) -> NodeRates | None:
@@ -75,15 +87,10 @@ class Seen(NamedTuple):
         return self.lag.ms > LAGGING_MS + self.late_ms
 
 
-def commit_index(frame: ClusterFrame, group: int) -> int | None:
-    """Return the highest commit index that any node has reported, dead or alive."""
-    indexes = (part.figure("commit", group) for part in frame.serving().nodes)
-    return max((index for index in indexes if index is not None), default=None)
-
-
 def seen_by_node(picture: Picture, frame: ClusterFrame, view: View) -> dict[int, Seen]:
     """Gather what the cells of each node need."""
     standing, found = standings(frame, view.group), {}
+    noted = columns.role_notes(frame, view.group, standing)
     commits = {
         part.node: commit
         for own in frame.by_part()
@@ -97,7 +104,16 @@ def seen_by_node(picture: Picture, frame: ClusterFrame, view: View) -> dict[int,
         committed = commits[part.node]
         lag = None if index is None else picture.history.lag(index, view.group, picture.now_ms)
         found[part.node] = Seen(
-            picture, frame, view, part, standing[part.node], state, committed, late_ms, lag
+            picture,
+            frame,
+            view,
+            part,
+            standing[part.node],
+            state,
+            committed,
+            late_ms,
+            lag,
+            noted[part.node],
         )
     return found
 
@@ -124,9 +140,41 @@ def name(seen: Seen) -> Span:
     return seen.frame.names(seen.part.node), "text"
 
 
+def part_name(seen: Seen) -> Span:
+    """The part of the recipe."""
+    return part_of(seen.frame, seen.part.node), "text"
+
+
 def role(seen: Seen) -> Span:
     """The role, or what keeps the node from having one."""
-    return str(seen.standing), seen.standing.style
+    return seen.standing.title, seen.standing.style
+
+
+def note(seen: Seen) -> str:
+    """What stands beside the role, such as "ousted"; empty if the role says all."""
+    words = seen.note
+    follows = seen.standing.role == "follower" and words in ("", "behind")
+    is_writing = seen.rates is not None and seen.rates.wal_bytes_per_s > 0
+    return "catching up" if follows and seen.lags and is_writing else words
+
+
+def noted_role(seen: Seen) -> Span:
+    """The role and its note."""
+    words, style = role(seen)
+    return f"{words} {note(seen)}".rstrip(), style
+
+
+def notes(seen: Seen) -> Span:
+    """The note, and a candidate's votes."""
+    both = note(seen), columns.votes_note(seen.reading)
+    return ", ".join(filter(None, both)), "warn"
+
+
+def voted_for(seen: Seen) -> Span:
+    """The vote is on the disk, as the term is (Raft, Figure 2). So a dead or frozen node keeps it."""
+    if seen.state is None:
+        return UNKNOWN, "dim"
+    return (seen.frame.names(seen.state.vote) if seen.state.vote else UNKNOWN), _old(seen)
 
 
 def term(seen: Seen) -> Span:
@@ -161,11 +209,10 @@ def commit(seen: Seen) -> Span:
 
 def behind(seen: Seen) -> Span:
     """The group's commit index minus the node's. An older status proves only a long lag."""
-    if seen.state is None or not seen.part.knows("commit") or (seen.late_ms and not seen.lags):
+    entries = columns.BEHIND.of(seen.reading)
+    if entries is None or (seen.late_ms and not seen.lags):
         return UNKNOWN, "dim"
-    if seen.part.server and seen.part.node in seen.frame.leaders():
-        return "0", _old(seen)  # a follower may have been asked later
-    return scaled(seen.committed - seen.state.commit, 7), "warn" if seen.lags else _old(seen)
+    return scaled(entries, 7), "warn" if entries and seen.lags else _old(seen)
 
 
 def behind_time(seen: Seen) -> Span:
@@ -204,20 +251,20 @@ def replies(seen: Seen) -> Span:
 
 
 def wal_rate(seen: Seen) -> Span:
-    """MB per second written to the log, or to all files if they are watched."""
+    """MB per second written to the logs, or to all files if they are watched."""
     if seen.rates is None:
         return UNKNOWN, "dim"
-    return megabytes(seen.rates.shown_bytes_per_s), "strong"
+    return columns.WAL_RATE.text(seen.reading), "strong"
 
 
 def fsyncs(seen: Seen) -> Span:
     """Fsyncs per second."""
-    return scaled(seen.rates.shown_fsyncs_per_s if seen.rates else None, 5), "text"
+    return scaled(columns.FSYNCS.of(seen.reading), 5), "text"
 
 
 def per_fsync(seen: Seen) -> Span:
     """Of the last second; or dim, of the last second that had an fsync."""
-    value, style = seen.rates.entries_per_fsync if seen.rates else None, "strong"
+    value, style = columns.PER_FSYNC.of(seen.reading), "strong"
     if value is None and seen.rates and (last := seen.picture.history.at(seen.picture.now_ms)):
         value, style = last.entries_per_fsync(seen.part.node), "dim"
     return (decimal(value, 1) if value is None or value < 99.95 else scaled(value, 6)), style
@@ -225,13 +272,12 @@ def per_fsync(seen: Seen) -> Span:
 
 def latencies(seen: Seen) -> Span:
     """The median and the 99th percentile of an fsync over two seconds, in ms; dim if those are past."""
-    wal = seen.disk or (None if seen.part.server else seen.wal)
-    if wal is None or not wal.fsyncs:
+    if not seen.part.fresh or (times_ns := seen.part.fsync_times_ns) is None:
         return UNKNOWN, "dim"
-    p99 = wal.fsync_p99_ns / 1e6
+    p50, p99 = (ns / 1e6 for ns in times_ns)
     style = "warn" if p99 > P99_WARN_MS else "text"
     style = style if seen.syncs else "dim"
-    return f"{short_number(wal.fsync_p50_ns / 1e6)}/{short_number(p99)}", style
+    return f"{short_number(p50)}/{short_number(p99)}", style
 
 
 def median_sync(seen: Seen) -> Span:
@@ -259,13 +305,12 @@ def unsynced(seen: Seen) -> Span:
 
 def cpu(seen: Seen) -> Span:
     """Per cent of one core."""
-    value = seen.part.process.cpu_percent
-    return (UNKNOWN if value is None else f"{value:.0f}"), "text"
+    return columns.CPU.text(seen.reading), "text"
 
 
 def rss(seen: Seen) -> Span:
-    """Resident memory."""
-    return scaled_bytes(seen.part.process.rss_bytes), "text"
+    """Resident memory in MB."""
+    return columns.MEMORY.text(seen.reading), "text"
 
 
 def timer(seen: Seen) -> Span:
@@ -306,6 +351,17 @@ def process(seen: Seen) -> Span:
         return ending(process) or UNKNOWN, PROCESSES[process.state].style
     pid = UNKNOWN if process.pid is None else str(process.pid)  # a simulated node has none
     return pid, "dim" if part.fresh else "stale"
+
+
+CELLS: Final[Mapping[Column, Callable[[Seen], Span]]] = {
+    columns.NODE: name, columns.PART: part_name, columns.ROLE: role, columns.PROCESS: process, columns.TERM: term,
+    columns.VOTE: voted_for, columns.LAST: last, columns.COMMIT: commit, columns.BEHIND: behind,
+    columns.TIME_BEHIND: behind_time, columns.WAL_RATE: wal_rate, columns.PER_FSYNC: per_fsync, columns.FSYNCS: fsyncs,
+    columns.FSYNC_TIMES: latencies, columns.TRAFFIC: traffic, columns.REPLIES: replies, columns.CPU: cpu,
+    columns.MEMORY: rss, columns.TIMER: timer, columns.CLOCK: clock, columns.DISK_RATE: wal_rate,
+    columns.FSYNC_MEDIAN: median_sync, columns.BYTES_PER_FSYNC: bytes_per_fsync, columns.UNSYNCED: unsynced,
+}  # fmt: skip
+"""How the screens draw each declared column."""
 
 
 def amplification(own: MapSnapshot) -> str:

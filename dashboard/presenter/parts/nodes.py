@@ -5,15 +5,16 @@ Each column has a rank, and a narrow screen shows only the columns with the lowe
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
+from cluster.view import columns as declared
+from cluster.view.columns import Column
 from cluster.view.faults import FaultTruth, without_duration
 from cluster.view.frames import ClusterFrame
 from cluster.view.guests import listed
 from cluster.view.nodes import NodeFrame
-from cluster.view.parts import part_of
 from cluster.view.signs import has_roles
 from dashboard.presenter.history import Sample
 from dashboard.presenter.parts import cells
@@ -38,20 +39,28 @@ SPARK_STEP_MS: Final = 1_000
 SPARK_CELLS_MAX: Final = 60
 WORD_CELLS: Final = 16
 """Width of a node with its role, as ◐ n11 CANDIDATE, on the smallest screens."""
+NOTE_CELLS_MIN: Final = 7
 TITLE_FRAME_CELLS: Final = 5
 """What a box draws around its title."""
-_OF_ROLES: Final = (cells.term, cells.vote, cells.last, cells.commit, cells.behind)
+_OF_ROLES: Final = (declared.TERM, declared.VOTE, declared.LAST, declared.COMMIT, declared.BEHIND)
+_NOTES: Final = Column("", "what stands beside the role")
 
 
 @dataclass(frozen=True, slots=True)
 class _Column:
-    """One column, with a title of one or two lines. With `rank` 0 it is always shown."""
+    """The place of a declared column in this table. With `rank` 0 it is always shown."""
 
-    title: str
+    of: Column
     width: int
     rank: int
-    cell: Callable[[Seen], Span]
     align: Align = "right"
+
+    @property
+    def title(self) -> str:
+        return self.of.lines or self.of.title
+
+    def cell(self, seen: Seen) -> Span:
+        return cells.notes(seen) if self.of is _NOTES else cells.CELLS[self.of](seen)
 
 
 def node_rows(picture: Picture, view: View, size: Size, *, boxed: bool) -> tuple[Row, ...]:
@@ -60,12 +69,12 @@ def node_rows(picture: Picture, view: View, size: Size, *, boxed: bool) -> tuple
     if frame is None:
         return tuple(fit([], size.width) for _ in range(size.height))
     inner = size.width - 2 if boxed else size.width
-    columns, spark = _chosen(inner, frame)
+    seen = seen_by_node(picture, frame, view)
+    columns, spark = _chosen(inner, frame, max(len(cells.notes(x)[0]) for x in seen.values()))
     rows = _titles(columns, spark, inner)
     past = picture.history.series(picture.now_ms, SPARK_STEP_MS, spark)
     ceiling = _ceiling(past)
     shown = nodes_shown(frame, view, size.height - (4 if boxed else 3))
-    seen = seen_by_node(picture, frame, view)
     for part in shown:
         values = [sample.applied_per_s(part.node) for sample in past]
         rows.append(_row(seen[part.node], columns, sparkline(values, ceiling, len(past)), inner))
@@ -136,7 +145,7 @@ def brief_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
 
 def _brief(seen: Seen, cell: int) -> str:
     """Return a node's sign, number and word, and a slow timer as one bar that shrinks."""
-    sign, word, _ = seen.standing
+    sign, word = seen.standing.sign, seen.standing.word
     share = seen.part.timer_share(seen.view.group) if is_slow(seen.frame) else None
     bar = "" if share is None else BLOCKS[round(share * (len(BLOCKS) - 1))]
     if cell >= WORD_CELLS:
@@ -149,17 +158,23 @@ def _brief(seen: Seen, cell: int) -> str:
     )
 
 
-def _chosen(inner: int, frame: ClusterFrame) -> tuple[list[_Column], int]:
+def _chosen(inner: int, frame: ClusterFrame, note_cells: int) -> tuple[list[_Column], int]:
     """Return the columns that fit, and the number of cells for the small chart."""
     columns = list(_COLUMNS)
     if not frame.kind.exposes_timers:
         columns = _guest_columns(frame)
     elif is_slow(frame):
         columns[-1] = replace(columns[-1], width=TIMER_WIDTH, rank=0)
+    if note_cells:
+        always = sum(column.width + 1 for column in columns if not column.rank)
+        room = max(NOTE_CELLS_MIN, inner - 3 - always)
+        columns.insert(
+            2, _Column(_NOTES, min(note_cells, room), int(room == NOTE_CELLS_MIN), "left")
+        )
     if wide := max((len(part.name) for part in frame.parts), default=0):
-        columns.insert(1, _Column("part", max(4, wide), 0, _part, "left"))
+        columns.insert(1, _Column(declared.PART, max(4, wide), 0, "left"))
     if any(part.snapshot and part.snapshot.clock_offset_ns for part in frame.nodes):
-        columns.append(_Column("clock", 6, 1, cells.clock))
+        columns.append(_Column(declared.CLOCK, 6, 1))
     for rank in range(9, -1, -1):
         used = 2 + sum(column.width + 1 for column in columns)
         if inner - used >= 7 or rank == 0:
@@ -169,30 +184,28 @@ def _chosen(inner: int, frame: ClusterFrame) -> tuple[list[_Column], int]:
     return columns, max(0, min(SPARK_CELLS_MAX, inner - used)) if has_roles(frame) else 0
 
 
-def _part(seen: Seen) -> Span:
-    return part_of(seen.frame, seen.part.node), "text"
-
-
 def _guest_columns(frame: ClusterFrame) -> list[_Column]:
     """Return the columns for a user's program or a real server, which report no timer."""
-    left_out = (cells.timer, cells.behind_time, *(() if has_roles(frame) else _OF_ROLES))
-    columns = [column for column in _COLUMNS if column.cell not in left_out]
+    left_out = (declared.TIMER, declared.TIME_BEHIND, *(() if has_roles(frame) else _OF_ROLES))
+    columns = [column for column in _COLUMNS if column.of not in left_out]
     if frame.has_watched_disks:
         columns = _with_watched_disks(columns, frame)
     if not frame.kind.reports_replies:
-        unknown = cells.vote, cells.traffic, *(() if frame.has_watched_disks else [cells.latencies])
-        return [column for column in columns if column.cell not in unknown]
-    return [*columns, _Column("replies\nper s", 7, 5, cells.replies)]
+        unknown = (
+            declared.VOTE,
+            declared.TRAFFIC,
+            *(() if frame.has_watched_disks else [declared.FSYNC_TIMES]),
+        )
+        return [column for column in columns if column.of not in unknown]
+    return [*columns, _Column(declared.REPLIES, 7, 5)]
 
 
 def _with_watched_disks(columns: list[_Column], frame: ClusterFrame) -> list[_Column]:
     """Put the figures of all files in the place of the log's."""
-    of_logs = cells.wal_rate, cells.per_fsync, cells.fsyncs, cells.latencies
-    place = next(at for at, column in enumerate(columns) if column.cell in of_logs)
-    rest = [column for column in columns[place:] if column.cell not in of_logs]
-    entries = (
-        [_Column("entries\n/fsync", 7, 6, cells.per_fsync)] if cells.counts_entries(frame) else []
-    )
+    of_logs = declared.WAL_RATE, declared.PER_FSYNC, declared.FSYNCS, declared.FSYNC_TIMES
+    place = next(at for at, column in enumerate(columns) if column.of in of_logs)
+    rest = [column for column in columns[place:] if column.of not in of_logs]
+    entries = [_Column(declared.PER_FSYNC, 7, 6)] if cells.counts_entries(frame) else []
     return [*columns[:place], *_OF_DISKS, *entries, *rest]
 
 
@@ -230,31 +243,31 @@ def _ceiling(past: list[Sample]) -> float:
 
 
 _COLUMNS: Final = (
-    _Column("node", 4, 0, cells.name, "left"),
-    _Column("role", 12, 0, cells.role, "left"),
-    _Column("process", 8, 2, cells.process, "left"),
-    _Column("term", 4, 0, cells.term),
-    _Column("vote", 4, 6, cells.vote),
-    _Column("last\nindex", 9, 8, cells.last),
-    _Column("commit\nindex", 9, 0, cells.commit),
-    _Column("entries\nbehind", 7, 0, cells.behind),
-    _Column("time\nbehind", 6, 4, cells.behind_time),
-    _Column("WAL\nMB/s", 6, 0, cells.wal_rate),
-    _Column("entries\n/fsync", 7, 1, cells.per_fsync),
-    _Column("fsyncs\nper s", 6, 3, cells.fsyncs),
-    _Column("fsync ms\np50/p99", 9, 5, cells.latencies),
-    _Column("net B/s\nin/out", 9, 4, cells.traffic),
-    _Column("CPU\n%", 3, 5, cells.cpu),
-    _Column("RAM", 5, 7, cells.rss),
-    _Column("election\ntimer", 8, 9, cells.timer, "left"),
+    _Column(declared.NODE, 4, 0, "left"),
+    _Column(declared.ROLE, 12, 0, "left"),
+    _Column(declared.PROCESS, 8, 2, "left"),
+    _Column(declared.TERM, 4, 0),
+    _Column(declared.VOTE, 4, 6),
+    _Column(declared.LAST, 9, 8),
+    _Column(declared.COMMIT, 9, 0),
+    _Column(declared.BEHIND, 7, 0),
+    _Column(declared.TIME_BEHIND, 6, 4),
+    _Column(declared.WAL_RATE, 6, 0),
+    _Column(declared.PER_FSYNC, 7, 1),
+    _Column(declared.FSYNCS, 6, 3),
+    _Column(declared.FSYNC_TIMES, 9, 5),
+    _Column(declared.TRAFFIC, 9, 4),
+    _Column(declared.CPU, 3, 5),
+    _Column(declared.MEMORY, 5, 7),
+    _Column(declared.TIMER, 8, 9, "left"),
 )
 
 _OF_DISKS: Final = (
-    _Column("disk\nMB/s", 6, 0, cells.wal_rate),
-    _Column("bytes\nunsynced", 8, 1, cells.unsynced),
-    _Column("fsyncs\nper s", 6, 1, cells.fsyncs),
-    _Column("bytes\n/fsync", 8, 3, cells.bytes_per_fsync),
-    _Column("fsync ms\np50/p99", 9, 3, cells.latencies),
+    _Column(declared.DISK_RATE, 6, 0),
+    _Column(declared.UNSYNCED, 8, 1),
+    _Column(declared.FSYNCS, 6, 1),
+    _Column(declared.BYTES_PER_FSYNC, 8, 3),
+    _Column(declared.FSYNC_TIMES, 9, 3),
 )
 
 

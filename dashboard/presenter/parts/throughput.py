@@ -1,4 +1,4 @@
-"""What each node wrote to its log over time: a lane per node, with its kills, restarts and elections.
+"""What each node wrote to its logs over time: a lane per node, with its kills, restarts and elections.
 
 All lanes have one scale. A lane is bright while its node leads, and a dashed line while it is dead or frozen.
 """
@@ -49,8 +49,17 @@ class ThroughputLanes:
             if event.kind in _MARKS and event.group in (None, group):
                 self._marks.setdefault(event.node, {}).setdefault(cell, event.kind)
 
+    def bars(self, node: int) -> list[Span]:
+        """Return a node's lane in one row, without marks."""
+        return merged(self._lines(node, 1)[0])
+
     def rows(self, node: int, height: int) -> list[list[Span]]:
         """Return a node's lane. The marks are in its lowest row, which has the name; a high lane adds words."""
+        lines = self._lines(node, height)
+        _mark(lines[-1], self._marks.get(node, {}), _MARKS if height > 1 else {})
+        return [merged(line) for line in lines]
+
+    def _lines(self, node: int, height: int) -> list[list[Span]]:
         top = self.top * (1 + 1 / (8 * height - 1))  # an eighth of a row separates the lanes
         values = [sample.wal_bytes_per_s(node) for sample in self._samples]
         values = [value and min(value, self.top) for value in values]
@@ -62,8 +71,7 @@ class ThroughputLanes:
         for cell, sample in enumerate(self._samples):
             if node in sample.halted:
                 lines[-1][cell] = ("╌", "down")
-        _mark(lines[-1], self._marks.get(node, {}), _MARKS if height > 1 else {})
-        return [merged(line) for line in lines]
+        return lines
 
 
 def _mark(line: list[Span], kinds: Mapping[int, str], words: Mapping[str, str]) -> None:

@@ -137,14 +137,14 @@ def test_the_table_shows_what_is_known_and_a_dash_for_the_rest(make_frame, make_
     crashed = replace(crashed, process=replace(crashed.process, exit_code=65))
     frame = make_frame(
         make_node(1, role="leader"),
-        make_node(2, applied=15),
+        make_node(2, commit=16, applied=15),
         silent,
         make_node(4, "killed"),
         crashed,
     )
     lines = status_table(frame).splitlines()
     cells = [line.split() for line in lines]
-    assert cells[0][:6] == ["NODE", "ROLE", "TERM", "COMMIT", "APPLIED", "LAG"]
+    assert cells[0][:6] == ["NODE", "ROLE", "TERM", "COMMIT", "APPLIED", "BEHIND"]
     assert cells[1][:12] == [
         "n1",
         "▲",
@@ -159,7 +159,7 @@ def test_the_table_shows_what_is_known_and_a_dash_for_the_rest(make_frame, make_
         "–",
         "–",
     ]
-    assert cells[2][3:7] == ["3", "20", "15", "5"]
+    assert cells[2][3:7] == ["3", "16", "15", "4"]
     assert cells[3][1:3] == ["○", "follower?"]
     assert "running, silent for 9 s" in lines[3]
     assert cells[4] == ["n4", *["–"] * 11, "✖", "KILLED"]
@@ -329,7 +329,7 @@ def test_a_narrow_terminal_sees_fewer_columns_and_no_line_that_wraps(healthy_fra
     whole = status_table(healthy_frame)
     narrow = status_table(healthy_frame, width=80).splitlines()
     assert max(map(len, whole.splitlines())) > 80 >= max(map(len, narrow))
-    assert {"NODE", "ROLE", "TERM", "COMMIT", "LAG", "PROCESS"} <= set(narrow[0].split())
+    assert {"NODE", "ROLE", "TERM", "COMMIT", "BEHIND", "PROCESS"} <= set(narrow[0].split())
     assert status_table(healthy_frame, width=len(max(whole.splitlines(), key=len))) == whole
 
 

@@ -56,17 +56,16 @@ def test_the_latency_is_that_of_the_load_only_while_it_runs():
     assert "median" not in shown([with_rates(last, writes_per_s=0)])
 
 
-def test_the_amplification_leaves_out_the_time_before_a_change():
-    change = Event(1, START_MS + 9_000, "user", TUNED, None, "value size: 1 KiB → 10 B")
-    film = [
-        with_rates(x, file_bytes_per_s=60e6) if x.unix_ms > change.unix_ms else x for x in frames()
-    ]
-    assert "45.0 MB/s 5.0× user" in shown(frames())
-    assert "180.0 MB/s 20.0×" in shown([*film[:-1], replace(film[-1], events=(change,))])
+def test_the_amplification_is_the_ratio_of_the_two_figures_beside_it():
+    *earlier, last = frames()
+    assert "45.0 MB/s 5.0× the user's" in shown([*earlier, last], MIDDLE)
+    text = shown([*earlier, with_rates(last, file_bytes_per_s=60e6)], MIDDLE)
+    assert "180.0 MB/s 20.0× the user's" in text
+    assert "user 9.0 " in text
 
 
 def test_all_bytes_are_at_least_those_of_the_logs():
-    assert "│ 28.8 MB/s" in shown([with_rates(frames()[-1], file_bytes_per_s=9.5e6)])
+    assert "│ 28.8 MB/s" in shown([with_rates(frames()[-1], file_bytes_per_s=9.5e6)], MIDDLE)
 
 
 def test_an_old_recording_claims_only_the_bytes_of_the_logs():
@@ -75,7 +74,7 @@ def test_an_old_recording_claims_only_the_bytes_of_the_logs():
         del part["snapshot"]["writes"], part["last_snapshot"]
         for name in ("writes", "user_bytes", "file_bytes", "dlog_bytes"):
             del part["rates"][f"{name}_per_s"]
-    text = shown([ClusterFrame.decode(document)])
+    text = shown([ClusterFrame.decode(document)], MIDDLE)
     assert all(words in text for words in ("Written to WALs", "28.8 MB/s", "user –  all –"))
 
 

@@ -64,10 +64,10 @@ def test_ascii_is_really_ascii_and_loses_no_cell(scene):
 
 
 SAYS = {
-    "election": ("NO LEADER", "CANDIDATE", "PRE-VOTE", "KILLED"),
+    "election": ("NO LEADER", "CANDIDATE", "pre-vote", "1 of 3 votes needed", "KILLED"),
     "frozen": ("FROZEN", "SIGSTOP", "1 frozen"),
     "minority": ("KILLED", "CRASHED", "2 down", "MARGIN 0", "exit 3", "SIGKILL"),
-    "partition": ("CUT OFF", "╳"),
+    "partition": ("CANDIDATE cut off",),
     "noquorum": ("NO QUORUM", "NO LEADER", "KILLED"),
     "recovering": ("STARTING", "1 starting", "55,108"),
     "replay": ("REPLAY",),

@@ -78,7 +78,7 @@ def test_a_program_without_status_messages_lacks_neither_leader_nor_quorum(page)
 def test_status_messages_fill_the_header_and_the_last_node_can_be_selected():
     text = screen(guests(with_status=True), Size(80, 24), selected=25)
     assert "n2 term 7" in text
-    assert 0 < text.index("▸ n0    ○ follower") < text.index(" n1    ○ follower")
+    assert 0 < text.index("▸ n0  ○ follower") < text.index(" n1  ○ follower")
 
 
 @pytest.mark.parametrize("with_status", [True, False])
@@ -125,10 +125,10 @@ def test_no_page_shows_what_only_our_own_node_reports(with_status):
 @pytest.mark.parametrize("size", SIZES)
 def test_the_table_shows_the_status_and_the_work_of_the_service_wal(size):
     lines = screen(guests(with_status=True, nodes=3), size).splitlines()
-    titles = next(line for line in lines if "WAL MB/s" in line)
+    titles = next(line for line in lines if "entries/fsync" in line)
     leader = next(line for line in lines if "LEADER" in line)
     assert any("term 7" in line for line in lines[1:])
-    wanted = {"commit": "150,000", "WAL MB/s": "9.6", "entries/fsync": "85.0"}
+    wanted = {"commit": "150,000", "MB/s": "9.6", "entries/fsync": "85.0"}
     for title, value in wanted.items():
         assert leader[: titles.index(title) + len(title)].split()[-1] == value
 

@@ -229,7 +229,7 @@ def test_a_dashboard_that_was_stopped_gives_the_terminal_back_and_paints_all_aga
     screen.await_that(lambda: "Keys of this page" not in screen.text, "the way back")
     screen.resize(80, 24)
     screen.await_that(
-        lambda: re.fullmatch("╭─ Leader .*Written to disk ─*╮", screen.text.splitlines()[2]),
+        lambda: re.fullmatch("╭─ Leader .*Written to (disk|logs) ─*╮", screen.text.splitlines()[2]),
         "narrow tiles",
     )
     leave(screen)

@@ -6,6 +6,7 @@ import msgpack
 import msgspec
 import pytest
 
+from node.dlog.status import DlogSnapshot
 from node.status.disk import DiskSnapshot
 from node.status.metrics import (
     CATALOGUE,
@@ -80,7 +81,8 @@ def test_every_number_in_a_snapshot_is_declared_and_every_declaration_has_its_nu
         and spec.type != "tuple[int, ...]"
     }
     assert all(is_dataclass(kind) for kind in SECTIONS.values())
-    assert declared == present - NOT_METRICS
+    of_records = {("dlog", name) for name in ("fsyncs", "written_records", "written_bytes")}
+    assert declared == present - NOT_METRICS | of_records
     assert len({spec.name for spec in CATALOGUE}) == len(CATALOGUE) == len(declared)
 
 
@@ -103,7 +105,7 @@ def test_names_end_in_their_unit():
 
 
 def test_samples_carry_the_labels_that_were_declared():
-    seen = list(samples(SNAPSHOT))
+    seen = list(samples(replace(SNAPSHOT, dlog=DlogSnapshot())))
     absent = {spec.name for spec in CATALOGUE} - {spec.name for spec, _, _ in seen}
     assert "raft_led_at_ns" in absent  # it is -1
     assert all(metric(name).unknown is not None for name in absent)

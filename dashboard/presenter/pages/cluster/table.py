@@ -2,32 +2,39 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
+from cluster.view import columns
+from cluster.view.columns import Column
 from cluster.view.frames import ClusterFrame, ProcessState
-from cluster.view.obstacles import Obstacle
-from cluster.view.parts import part_of
-from cluster.view.signs import OBSTACLES, PROCESSES, ROLES, ending, has_roles
+from cluster.view.signs import PROCESSES, ending, has_roles
 from dashboard.presenter.parts import cells
 from dashboard.presenter.parts.bars import median_ceiling, meter
-from dashboard.presenter.parts.cells import Seen
+from dashboard.presenter.parts.cells import TIMER_WIDTH, Seen
 from dashboard.presenter.parts.throughput import SCALE_MIN, ThroughputLanes
 from dashboard.presenter.text import Row, Span, duration, fit, highlighted
 
-LEFT_CELLS: Final = 39
-"""Cursor, name, role, commit index and entries behind."""
-RATES_CELLS: Final = 25
-"""Entries per fsync and MB/s, without their bars."""
+NAME_CELLS: Final = 5
+ROLE_CELLS: Final = 22
+"""The longest role with its note: ○ follower catching up."""
+_PROGRESS: Final = {columns.COMMIT: 9, columns.BEHIND: 8}
+_OF_LOGS: Final = {columns.PER_FSYNC: 15, columns.WAL_RATE: 7}
 _OF_DISKS: Final = {
-    " fsyncs/s": cells.fsyncs,
-    "   ms": cells.median_sync,
-    "  B/fsync": cells.bytes_per_fsync,
-    "   MB/s": cells.wal_rate,
-    "  unsynced": cells.unsynced,
-}
-"""What takes their place if the files are watched. A title is as wide as its column, and all fit into 80 cells."""
-PAST_CELLS_MIN: Final = 14
+    columns.FSYNCS: 9, columns.FSYNC_MEDIAN: 5, columns.BYTES_PER_FSYNC: 9, columns.DISK_RATE: 7, columns.UNSYNCED: 10,
+}  # fmt: skip
+"""The width of each column. These take the place of the logs' if the files are watched."""
+_SPARE: Final = (columns.FSYNC_MEDIAN, columns.BYTES_PER_FSYNC)
+"""They give way to a note, in this order."""
+BARE_ROLE_CELLS: Final = 15
+"""The figures of watched files fit into 80 cells only beside a role without a note."""
+LEFT_CELLS: Final = 1 + NAME_CELLS + ROLE_CELLS + sum(_PROGRESS.values())
+"""Cursor, name, role, commit index and entries behind."""
+RATES_CELLS: Final = sum(_OF_LOGS.values())
+"""Entries per fsync and MB/s, without their bars."""
+PAST_CELLS_MIN: Final = 10
+MARKED_CELLS_MIN: Final = 20
+"""A shorter past has no marks of events, because there is no room to explain them."""
 PAST_CELLS_MAX: Final = 60
 BAR_CELLS_MIN: Final = 5
 STEP_MS: Final = 1_000
@@ -50,11 +57,24 @@ class _Bars(NamedTuple):
 
 def width_min(frame: ClusterFrame) -> int:
     """Return the width below which a column would be missing."""
-    return LEFT_CELLS + _rates_cells(frame) + _has_timers(frame) * (PAST_CELLS_MIN + 2)
+    if frame.has_watched_disks:
+        return LEFT_CELLS - ROLE_CELLS + BARE_ROLE_CELLS + sum(_OF_DISKS.values())
+    return LEFT_CELLS + RATES_CELLS + _has_timers(frame) * (TIMER_WIDTH + 2)
 
 
-def _rates_cells(frame: ClusterFrame) -> int:
-    return sum(map(len, _OF_DISKS)) if frame.has_watched_disks else RATES_CELLS
+def _plan(nodes: Sequence[Seen], width: int) -> tuple[int, dict[Column, int]]:
+    """Return the width of the role, and the columns of rates with their widths."""
+    frame = nodes[0].frame
+    if not frame.has_watched_disks:
+        return ROLE_CELLS, _OF_LOGS
+    rates, room = dict(_OF_DISKS), width - LEFT_CELLS - _part_cells(frame)
+    if sum(rates.values()) <= room:
+        return ROLE_CELLS, rates
+    role_cells = ROLE_CELLS if any(map(cells.note, nodes)) else BARE_ROLE_CELLS
+    for column in _SPARE:
+        if sum(rates.values()) > room + ROLE_CELLS - role_cells:
+            del rates[column]
+    return role_cells, rates
 
 
 def _part_cells(frame: ClusterFrame) -> int:
@@ -69,35 +89,40 @@ def _has_timers(frame: ClusterFrame) -> bool:
 def table_rows(nodes: Sequence[Seen], width: int, *, with_past: bool) -> tuple[Row, ...]:
     """Return the titles and a row per node. A slow cluster shows election timers before it shows the past."""
     picture, frame, view = nodes[0].picture, nodes[0].frame, nodes[0].view
-    rates_cells, is_watched = _rates_cells(frame), frame.has_watched_disks
-    room = width - LEFT_CELLS - _part_cells(frame) - rates_cells - 1
+    role_cells, rates = _plan(nodes, width)
     has_timers = _has_timers(frame)
-    room -= has_timers * (PAST_CELLS_MIN + 1)
+    room = width - LEFT_CELLS + ROLE_CELLS - role_cells - _part_cells(frame) - sum(rates.values())
+    room -= 1 + has_timers * (TIMER_WIDTH + 2)
     past = 0
     if with_past and room > PAST_CELLS_MIN:
         past = min(PAST_CELLS_MAX, room // 2 if room > 6 * BAR_CELLS_MIN else room - 1)
-    bars = _bars(nodes, 0 if is_watched else (room - past - bool(past)) // 3)
+    bars = _bars(nodes, 0 if frame.has_watched_disks else (room - past - bool(past)) // 3)
     lanes = ThroughputLanes(picture, view.group, past, STEP_MS)
     gap = " " * bars.cells
-    middle = "replies/s" if _shows_replies(frame) else "   commit  behind"
-    part = "part".ljust(_part_cells(frame)) if _part_cells(frame) else ""
-    titles = f"  node  {part}role          {middle:>17}{gap}"
-    titles += "".join(_OF_DISKS) if is_watched else f"  entries/fsync{gap}  WAL MB/s{gap}"
-    titles += "  election timer" * has_timers + f"  last {past} s" * bool(past)
+    part = columns.PART.title.ljust(_part_cells(frame)) if _part_cells(frame) else ""
+    titles = f" {columns.NODE.title} {part}"
+    titles += columns.ROLE.title.ljust(role_cells)
+    titles += "".join(x.title.rjust(wide) for x, wide in _progress_columns(frame).items()) + gap
+    for column, wide in rates.items():
+        # A wide screen's tile also counts all files, so the title takes room from the bar before it.
+        title = (
+            column.lines.replace("\n", " ") if gap and column is columns.WAL_RATE else column.title
+        )
+        titles = (titles + " " * wide)[: -len(title)] + title + gap
+    titles += f"  {columns.TIMER.title:<{TIMER_WIDTH}}" * has_timers + f"  last {past} s" * bool(
+        past
+    )
     rows = [fit([(titles, "dim")], width)]
-    cut_off = {
-        node
-        for own in frame.by_part()
-        if own.leader(view.group)
-        for node in set(own.deciding(view.group)) - set(own.present(view.group))
-    }
     for seen in nodes:
-        spans = [*_progress(seen, bars), *fit(_rates(seen, bars), rates_cells + 2 * bars.cells)]
+        spans = [*_identity(seen, role_cells), *_progress(seen, bars)]
+        spans += fit(_rates(seen, rates, bars), sum(rates.values()) + 2 * bars.cells)
         if has_timers:
-            spans += [("  ", "text"), *fit([cells.timer(seen)], PAST_CELLS_MIN)]
+            spans += [("  ", "text"), *fit([cells.timer(seen)], TIMER_WIDTH)]
         if past:
-            spans += [("  ", "text"), *lanes.rows(seen.part.node, 1)[0]]
-        rows.append(fit([*_identity(seen, cut_off), *spans], width))
+            node = seen.part.node
+            lane = lanes.rows(node, 1)[0] if past >= MARKED_CELLS_MIN else lanes.bars(node)
+            spans += [("  ", "text"), *lane]
+        rows.append(fit(spans, width))
     return tuple(rows)
 
 
@@ -111,58 +136,61 @@ def _bars(nodes: Sequence[Seen], room: int) -> _Bars:
     )
 
 
-def _identity(seen: Seen, cut_off: Collection[int]) -> Row:
-    """Return the cursor, the name and the role."""
-    words, style = cells.role(seen)
-    follows = seen.standing in (ROLES["follower"], OBSTACLES[Obstacle.FAR_BEHIND])
-    if (follows or seen.standing == ROLES["pre_candidate"]) and seen.part.node in cut_off:
-        words, style = "╳ CUT OFF", "alarm"
-    elif follows and seen.lags and seen.rates and seen.rates.shown_bytes_per_s:
-        words, style = "↻ CATCHING UP", "starting block"
+def _identity(seen: Seen, role_cells: int) -> Row:
+    """Return the cursor, the name, and the role with its note."""
+    (words, style), note = cells.noted_role(seen), cells.note(seen)
+    if note == "catching up":
+        style = "starting block"
+    elif note == "cut off":
+        style = "alarm"
     elif style == "leader":
-        style = "alarm" if seen.part.node in cut_off else "crown"
+        style = "crown"
     elif style in ("candidate", "starting"):
         style += " block"
     elif style not in ("follower", "dim"):
         style = "alarm"
     is_chosen = seen.part.node == seen.view.selected
     wide = _part_cells(seen.frame)
-    part = part_of(seen.frame, seen.part.node).ljust(wide)
-    text = fit([(f" {cells.name(seen)[0]:<5} {part}{words}", style)], 21 + wide, style)
+    text = f" {cells.name(seen)[0]:<{NAME_CELLS - 1}}{cells.part_name(seen)[0]:<{wide}}{words}"
+    row = fit([(text, style)], NAME_CELLS + wide + role_cells, style)
     return (
         ("▸" if is_chosen else " ", "cursor"),
-        *highlighted(text, when=is_chosen and style == "follower"),
+        *highlighted(row, when=is_chosen and style == "follower"),
     )
 
 
-def _shows_replies(frame: ClusterFrame) -> bool:
-    return frame.kind.reports_replies and not has_roles(frame)
+def _progress_columns(frame: ClusterFrame) -> Mapping[Column, int]:
+    shows_replies = frame.kind.reports_replies and not has_roles(frame)
+    return {columns.REPLIES: sum(_PROGRESS.values())} if shows_replies else _PROGRESS
 
 
 def _progress(seen: Seen, bars: _Bars) -> list[Span]:
-    if _shows_replies(seen.frame):
-        return [_right(cells.replies(seen), 17), (" " * bars.cells, "text")]
-    lag = bars.draw(seen.lag.ms / LAG_FULL_MS if seen.lag and seen.lags else 0, "warn")
-    return [_right(cells.commit(seen), 9), _right(cells.behind(seen), 8), *lag]
+    shown = _progress_columns(seen.frame)
+    spans = [_cell(seen, column, wide) for column, wide in shown.items()]
+    if shown is not _PROGRESS:
+        return [*spans, (" " * bars.cells, "text")]
+    return spans + bars.draw(seen.lag.ms / LAG_FULL_MS if seen.lag and seen.lags else 0, "warn")
 
 
-def _rates(seen: Seen, bars: _Bars) -> list[Span]:
-    process, rates = seen.part.process, seen.rates
+def _rates(seen: Seen, shown: Mapping[Column, int], bars: _Bars) -> list[Span]:
+    """A node that is down writes nothing, and a candidate gets no entries. They say what they wait for."""
+    process = seen.part.process
     if process.state in PROCESSES:
         state = "frozen" if process.state is ProcessState.FROZEN else "down"
         age = duration(max(0, seen.frame.unix_ms - process.since_unix_ms))
         why = f"  {ending(process)}" if bars.cells else ""
         return [(f"  {state} for {age}", "down"), (why, "dim")]
-    if seen.frame.has_watched_disks:
-        return [_right(cell(seen), len(title)) for title, cell in _OF_DISKS.items()]
-    per_fsync, written = (rates.entries_per_fsync or 0, rates.wal_bytes_per_s) if rates else (0, 0)
-    return [
-        _right(cells.per_fsync(seen), 15),
-        *bars.draw(per_fsync / bars.per_fsync, "bar"),
-        _right(cells.wal_rate(seen), 10),
-        *bars.draw(written / bars.bytes_per_s, "bar"),
-    ]
+    if votes := columns.votes_note(seen.reading):
+        return [(f"  {votes}", "candidate")]
+    tops = {columns.PER_FSYNC: bars.per_fsync, columns.WAL_RATE: bars.bytes_per_s}
+    spans: list[Span] = []
+    for column, wide in shown.items():
+        spans.append(_cell(seen, column, wide))
+        if column in tops:
+            spans += bars.draw((column.of(seen.reading) or 0) / tops[column], "bar")
+    return spans
 
 
-def _right(cell: Span, width: int) -> Span:
-    return cell[0].rjust(width), cell[1]
+def _cell(seen: Seen, column: Column, width: int) -> Span:
+    text, style = cells.CELLS[column](seen)
+    return text.rjust(width), style

@@ -11,17 +11,14 @@ from typing import Final, NamedTuple
 from cluster.view.figures import amplification, figures_of, megabytes, short_number
 from cluster.view.frames import ClusterFrame
 from cluster.view.guests import lacks_wal
-from cluster.view.knobs import TUNED
 from cluster.view.parts import missing_leaders, rivals
 from cluster.view.signs import INFERRED, ROLES, UNKNOWN, are_roles_inferred, has_roles
 from dashboard.presenter.chrome.header import leaderless
 from dashboard.presenter.history import Sample
-from dashboard.presenter.pages.lab.effects import BURSTS_MS, SETTLE_MS
 from dashboard.presenter.parts import cells
 from dashboard.presenter.parts.bars import column, nice_ceiling, side_by_side
 from dashboard.presenter.parts.cells import Seen
 from dashboard.presenter.parts.panels import byte_size
-from dashboard.presenter.parts.throughput import recent_events
 from dashboard.presenter.text import (
     Row,
     Span,
@@ -36,6 +33,8 @@ from dashboard.presenter.view import Picture, Size, View
 STEP_MS: Final = 1_000
 FRAME_CELLS: Final = 5
 """What a box draws around its title."""
+DETAILED_CELLS_MIN: Final = 22
+"""With this room, as on a screen of 100 columns, the last tile tells all files, the logs and the user's bytes."""
 
 
 class _Tile(NamedTuple):
@@ -64,7 +63,7 @@ def tile_rows(
         _leader(picture, frame, view.group),
         _commit(picture, frame, view.group),
         _batching(seen.get(leader or view.selected) or next(iter(seen.values()))),
-        _written(picture, frame, widths[-1] - 3),
+        _written(frame, widths[-1] - 3),
     )
     if frame.has_watched_disks:
         tiles = _with_watched_disks(
@@ -181,8 +180,8 @@ def _batching(seen: Seen) -> _Tile:
     )
 
 
-def _written(picture: Picture, frame: ClusterFrame, room: int) -> _Tile:
-    """Show all bytes and their ratio to the user's. Where only the logs' bytes are known, the title says so."""
+def _written(frame: ClusterFrame, room: int) -> _Tile:
+    """Show all bytes and their ratio to the user's, in the same second. Where only the logs' bytes are known, the title says so."""
     titles, now = ("Written to disk", "Written"), figures_of(frame)
     reporting = [part for part in frame.nodes if part.snapshot]
     if reporting and all(lacks_wal(part, frame.kind) for part in reporting):
@@ -190,6 +189,13 @@ def _written(picture: Picture, frame: ClusterFrame, room: int) -> _Tile:
     user, wal = now.user_bytes_per_s, now.wal_bytes_per_s
     if wal is None:
         return _Tile(titles, (UNKNOWN, "dim"), "")
+    if room < DETAILED_CELLS_MIN:  # the sum of the table's column needs no explanation
+        return _Tile(
+            ("Written to logs", "Logs"),
+            (f"{megabytes(wal)} MB/s", "strong"),
+            "all nodes together",
+            lambda sample: sample.figures.wal_bytes_per_s,
+        )
     if now.all_bytes_per_s is None:
         return _Tile(
             ("Written to WALs", "WALs"),
@@ -198,20 +204,14 @@ def _written(picture: Picture, frame: ClusterFrame, room: int) -> _Tile:
             lambda sample: sample.figures.wal_bytes_per_s,
         )
     value = f"{megabytes(now.all_bytes_per_s)} MB/s"
-    if user and (times := _amplification(picture)):
+    if user:
+        times = amplification([now])
         both = f"{value} {short_number(times)}×"
         value = _fitting(room, f"{both} the user's", f"{both} user", both, value)
     parts = f"user {megabytes(user)} WALs {megabytes(wal)}"
     short = f"user {short_byte_rate(user or 0)} WALs {short_byte_rate(wal)}"
     detail = _fitting(room, f"{parts} MB/s", parts, short, f"user {megabytes(user)}")
     return _Tile(titles, (value, "strong"), detail, lambda sample: sample.figures.all_bytes_per_s)
-
-
-def _amplification(picture: Picture) -> float | None:
-    """Cover the last ten seconds, but nothing from before a change of settings."""
-    changes = (e for _, e in recent_events(picture, 2, BURSTS_MS) if e.kind == TUNED)
-    start_ms = max([picture.now_ms - BURSTS_MS, *(e.unix_ms + SETTLE_MS for e in changes)])
-    return amplification(x.figures for x in picture.history.between(start_ms, picture.now_ms))
 
 
 def _fitting(room: int, *texts: str) -> str:

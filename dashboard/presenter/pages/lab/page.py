@@ -240,7 +240,7 @@ def _chart_rows(
 def _node_rows(picture: Picture, frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
     seen, rows = cells.seen_by_node(picture, frame, view), list[Row]()
     for part in nodes_shown(frame, view, size.height - 2):
-        left = [(f" {frame.names(part.node):<4}", "text"), cells.role(seen[part.node])]
+        left = [(f" {frame.names(part.node):<4}", "text"), cells.noted_role(seen[part.node])]
         rows.append(spread(left, [cells.fsyncs(seen[part.node]), (" ", "text")], size.width - 2))
     more = f" {len(rows)} of {len(seen)}" if len(rows) < len(seen) else ""
     return box([("Nodes", "title"), (more, "dim")], rows, *size, "fsyncs/s")

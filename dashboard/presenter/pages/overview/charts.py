@@ -108,6 +108,8 @@ def entries_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         rows = [fit([(f" {UNKNOWN} {words}", "dim")], inner)]
         return box(title, rows, size.width, size.height)
     syncs, window = _recent_syncs(picture)
+    if snapshot.dlog and snapshot.dlog.fsyncs:  # the log of the records has no such histogram
+        title = [("Raft entries per fsync", "title")]
     title.append((f" of {name} {window}", "dim"))
     buckets = syncs[snapshot.node].entries
     bands = _bands(buckets, height) if any(buckets) else []

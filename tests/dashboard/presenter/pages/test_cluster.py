@@ -50,11 +50,13 @@ def test_it_shows_leader_commit_batching_throughput_and_the_last_event(nodes, si
     )
     rows = screen(changed(frames, nodes=(first, second, *others)), size)
     text, total = screen_text(rows), 10.3 + 9.6 * (nodes - 1)
-    assert re.search("Leader .* Commit index .* Entries per fsync.* Written to disk", text)
-    assert re.search(rf"│ 235,680 +││ 156 +││ {15 * nodes:.1f} MB/s", text)
-    assert f"user 9.0 WALs {total:.1f}" in text
+    assert re.search("Leader .* Commit index .* Entries per fsync.* Written to", text)
+    assert re.search(
+        rf"│ 235,680 +││ 156 +││ {total if size == SMALL else 15 * nodes:.1f} MB/s", text
+    )
+    assert size == SMALL or f"user 9.0 WALs {total:.1f}" in text
     assert "▲ n2  term 7" in text
-    assert re.search("commit  behind +entries/fsync +WAL MB/s", text)
+    assert re.search("commit  behind +entries/fsync +(WAL )?MB/s", text)
     assert re.search(r"LEADER +235,680 +0 \D+156 \D+10.3", plain(row_of(rows, "n2")))
     assert re.search(r"follower +235,638 +42 \D+85.0 \D+9.6", plain(row_of(rows, f"n{nodes}")))
     assert "5 s ago ‖ n3 frozen by you" in text
@@ -77,8 +79,8 @@ def test_a_dead_node_keeps_its_commit_index_and_both_pages_agree_on_its_lag():
 
 def test_a_node_that_is_far_behind_and_writes_is_catching_up():
     rows = screen(frames_of("recovering", 5), MIDDLE)
-    assert re.search("CATCHING UP +180,572 +55,108 ━", plain(row_of(rows, "n4")))
-    assert screen_text(rows).count("CATCHING UP") == 1
+    assert re.search("follower catching up +180,572 +55,108 ━", plain(row_of(rows, "n4")))
+    assert screen_text(rows).count("catching up") == 1
 
 
 def test_a_leader_in_a_minority_is_an_alarm_at_once():
@@ -89,13 +91,16 @@ def test_a_leader_in_a_minority_is_an_alarm_at_once():
     rows = screen(changed(frames_of("healthy", 5), faults=(cut,)))
     assert "NO QUORUM" in [text.strip() for row in rows for text, style in row if style == "alarm"]
     assert "MARGIN 0  ▲ n2 CUT OFF" in plain(rows[0])
-    assert ["CUT OFF" in plain(row_of(rows, name)) for name in ("n1", "n4")] == [True, False]
+    assert ["follower cut off" in plain(row_of(rows, name)) for name in ("n1", "n4")] == [
+        True,
+        False,
+    ]
     assert "! split (4 s left)" in screen_text(rows)
 
 
 def test_kills_restarts_and_elections_are_marked_in_their_second():
-    rows = screen(frames_of("minority", 5))
-    lanes = [plain(row_of(rows, name))[-10:] for name in ("n1", "n2", "n4")]
+    rows = screen(frames_of("minority", 5), Size(90, 24))
+    lanes = [plain(row_of(rows, name)).rstrip()[-10:] for name in ("n1", "n2", "n4")]
     assert lanes == ["▇✖▇↻▇▇▇▇▇▇", "▇▲▇▇▇▇▇▇▇▇", "▇▇▇▇▇╌╌╌╌╌"]
 
 

@@ -67,14 +67,14 @@ def test_a_key_and_a_slide_open_the_large_view(make_rig):
     rig = make_rig(slides=slides)
     for key, is_large in (("L", True), ("L", False)):
         rig.press(key)
-        assert ("Written to disk" not in shown(rig, SMALL)) == is_large
+        assert ("Written to " not in shown(rig, SMALL)) == is_large
     slides.slide = SLIDE._replace(large=True)
     rig.controller.collect()
-    assert "Written to disk" not in shown(rig, SMALL)
+    assert "Written to " not in shown(rig, SMALL)
     rig.press("L")
     slides.slide = slides.slide._replace(hint="working")
     rig.controller.collect()
-    assert "Written to disk" in shown(rig, SMALL), "the key wins until a slide asks for a change"
+    assert "Written to " in shown(rig, SMALL), "the key wins until a slide asks for a change"
 
 
 @pytest.mark.parametrize("large", [False, True])
@@ -196,7 +196,7 @@ def test_the_key_of_the_large_view_returns_to_the_page_of_messages(rig):
     rig.press("L")
     assert "─ Messages " in shown(rig, SMALL)
     rig.press("L", "M", "escape", "L", "L")
-    assert "Written to disk" in shown(rig, SMALL)
+    assert "Written to " in shown(rig, SMALL)
 
 
 @pytest.mark.parametrize("width", range(76, 82))

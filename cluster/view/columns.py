@@ -1,0 +1,150 @@
+"""The columns of the tables of nodes, each declared once with its definition.
+
+`raftdeck status`, the first screen and the overview choose their columns from `COLUMNS`. The help page and
+docs/reference/figures.md show the definitions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Final, NamedTuple
+
+from cluster.view.figures import megabytes, short_number
+from cluster.view.frames import ClusterFrame
+from cluster.view.nodes import NodeFrame, NodeRates
+from cluster.view.obstacles import Obstacle
+from cluster.view.signs import OBSTACLES, ROLES, UNKNOWN, Standing, votes_needed
+
+_UNEXPLAINED: Final = (
+    ROLES["leader"], ROLES["follower"], ROLES["pre_candidate"], OBSTACLES[Obstacle.FAR_BEHIND],
+)  # fmt: skip
+"""These states do not tell that a node is cut off from the quorum."""
+
+
+class Reading(NamedTuple):
+    """One node in one group, from which a column takes its value."""
+
+    frame: ClusterFrame
+    part: NodeFrame
+    group: int = 0
+
+
+def _whole(value: float) -> str:
+    return f"{value:.0f}"
+
+
+class Column(NamedTuple):
+    """A quantity of a node. A column without `value` holds words, or needs the dashboard's history."""
+
+    title: str
+    """On the first screen and in the help."""
+    definition: str
+    value: Callable[[Reading], float | None] | None = None
+    header: str = ""
+    """In `raftdeck status`; empty if it lacks this column."""
+    lines: str = ""
+    """In the overview, whose titles have two lines; empty if it is `title`."""
+    format: Callable[[float], str] = _whole
+
+    def of(self, reading: Reading) -> float | None:
+        """Return the value; None if it is unknown."""
+        assert self.value is not None, f"the column {self.title} has no number"
+        return self.value(reading)
+
+    def text(self, reading: Reading) -> str:
+        """Return the value as text. Unknown is never shown as 0."""
+        return UNKNOWN if (value := self.of(reading)) is None else self.format(value)
+
+
+def commit_index(frame: ClusterFrame, group: int) -> int | None:
+    """Return the highest commit index that any node has reported, dead or alive."""
+    indexes = (part.figure("commit", group) for part in frame.serving().nodes)
+    return max((index for index in indexes if index is not None), default=None)
+
+
+def role_notes(frame: ClusterFrame, group: int, standing: Mapping[int, Standing]) -> dict[int, str]:
+    """Return what stands beside each node's role, such as "ousted" or "cut off"; empty if the role says all."""
+    cut_off = {
+        node
+        for own in frame.by_part()
+        if own.leader(group)
+        for node in set(own.deciding(group)) - set(own.present(group))
+    }
+    return {
+        node: "cut off" if node in cut_off and one in _UNEXPLAINED else one.note
+        for node, one in standing.items()
+    }
+
+
+def votes_note(reading: Reading) -> str:
+    """Return "1 of 2 votes needed" for a candidate that reports its votes; empty for other nodes."""
+    frame, part, group = reading
+    state = part.group(group) if part.fresh else None
+    if state is None or state.role not in ("candidate", "pre_candidate") or not state.votes:
+        return ""
+    own = frame.around(part.node)
+    voters = own.deciding(group, state.votes)
+    return votes_needed(len(set(state.votes).intersection(voters)), own.quorum(group))
+
+
+def _index(name: str) -> Callable[[Reading], int | None]:
+    return lambda x: x.part.figure(name, x.group)
+
+
+def _behind(reading: Reading) -> int | None:
+    frame, part, group = reading
+    if (own := part.figure("commit", group)) is None:
+        return None
+    if part.server and part.node in frame.leaders():
+        return 0  # a follower may have been asked later
+    return (commit_index(frame.around(part.node), group) or 0) - own
+
+
+def _rate(of: Callable[[NodeRates], float | None]) -> Callable[[Reading], float | None]:
+    return lambda x: of(x.part.rates) if x.part.fresh and x.part.rates else None
+
+
+def _resident_mb(reading: Reading) -> float | None:
+    size = reading.part.process.rss_bytes
+    return None if size is None else size / 1e6
+
+
+_WRITTEN: Final = _rate(lambda x: x.shown_bytes_per_s)
+
+# fmt: off
+NODE: Final = Column("node", "the name that commands take", header="NODE")
+PART: Final = Column("part", "the part of the recipe that the node belongs to", header="PART")
+ROLE: Final = Column("role", "leader, follower or candidate, with a note if needed", header="ROLE")
+PROCESS: Final = Column("process", "the state of its process, according to the kernel", header="PROCESS")
+PID: Final = Column("pid", "the id of its process", lambda x: x.part.process.pid, "PID")
+TERM: Final = Column("term", "the newest term that it knows", _index("term"), "TERM")
+VOTE: Final = Column("vote", "the node that it voted for in this term")
+LAST: Final = Column("last", "the index of the last entry in its log", _index("last"), lines="last\nindex")
+COMMIT: Final = Column("commit", "the last entry that it knows to be committed", _index("commit"), "COMMIT", "commit\nindex")
+APPLIED: Final = Column("applied", "the last entry that it has applied", _index("applied"), "APPLIED")
+BEHIND: Final = Column("behind", "the highest commit index of all nodes, minus its own", _behind, "BEHIND", "entries\nbehind")
+TIME_BEHIND: Final = Column("time behind", "how long ago the group passed its commit index", lines="time\nbehind")
+WAL_RATE: Final = Column("MB/s", "megabytes that it wrote to its logs in the last second", _WRITTEN, "MB/S", "WAL\nMB/s", megabytes)
+PER_FSYNC: Final = Column(
+    "entries/fsync", "entries and records that shared one fsync of its logs",
+    _rate(lambda x: x.shown_entries_per_fsync), "ENT/FSYNC", "entries\n/fsync", short_number,
+)
+FSYNCS: Final = Column("fsyncs/s", "its fsyncs in the last second", _rate(lambda x: x.shown_fsyncs_per_s), "FSYNC/S", "fsyncs\nper s")
+FSYNC_TIMES: Final = Column("fsync ms", "the median and the 99th percentile of an fsync's time", lines="fsync ms\np50/p99")
+TRAFFIC: Final = Column("net B/s", "bytes per second from and to peers and clients", lines="net B/s\nin/out")
+REPLIES: Final = Column("replies/s", "its replies to clients in the last second, without errors", lines="replies\nper s")
+CPU: Final = Column("CPU %", "the share of one core that its process uses", lambda x: x.part.process.cpu_percent, "CPU%", "CPU\n%")
+MEMORY: Final = Column("RSS MB", "the resident memory of its process", _resident_mb, "RSS MB", "RSS\nMB")
+TIMER: Final = Column("timer", "the time left until it starts an election", lines="election\ntimer")
+CLOCK: Final = Column("clock", "how far faults have moved its clock")
+DISK_RATE: Final = Column("MB/s", "megabytes that it wrote to its files in the last second", _WRITTEN, "MB/S", "disk\nMB/s", megabytes)
+FSYNC_MEDIAN: Final = Column("ms", "the median time of an fsync")
+BYTES_PER_FSYNC: Final = Column("B/fsync", "the bytes that it wrote, divided by its fsyncs", lines="bytes\n/fsync")
+UNSYNCED: Final = Column("unsynced", "the written bytes that a power cut would lose now", lines="bytes\nunsynced")
+
+COLUMNS: Final = (
+    NODE, PART, ROLE, PROCESS, PID, TERM, VOTE, LAST, COMMIT, APPLIED, BEHIND, TIME_BEHIND, WAL_RATE, PER_FSYNC, FSYNCS,
+    FSYNC_TIMES, TRAFFIC, REPLIES, CPU, MEMORY, TIMER, CLOCK, DISK_RATE, FSYNC_MEDIAN, BYTES_PER_FSYNC, UNSYNCED,
+)
+"""The last four are those of a server or program whose files are watched."""
+# fmt: on
