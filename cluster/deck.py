@@ -101,7 +101,7 @@ class Deck:
         A `workload` runs beside the test's own clients. `settings` are fields of `ClusterSpec`.
         With `bin`, the nodes are that program (docs/how-to/own-node.md).
         With `real`, they are the real etcd or Kafka. `server` names a recipe or an installation, perhaps followed
-        by flags, and `properties` are further lines of its configuration (docs/how-to/test-real-servers.md).
+        by flags, and `properties` are further lines of its configuration (docs/how-to/real-servers.md).
         With `client`, your client of that server sends the `workload` (docs/how-to/test-with-a-client.md).
         With `shared`, it is not stopped, but emptied for the next test (docs/how-to/test-your-program.md).
         Raises `VerdictError` if the verdict is not `pass`. An error of the block gets the report's path.

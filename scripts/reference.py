@@ -153,20 +153,15 @@ def _options(action: Action) -> str:
     )
 
 
-def knobs() -> Iterator[str]:
-    """Yield the paragraphs of knobs.md."""
-    yield "# Knobs"
-    yield (
-        "These are the options of `raftdeck tune`, also in a scenario's step. The keyword of `LocalCluster.tune` is the"
-        " option with underscores. Those of the log and the nodes begin with what `up` was given."
-        " [tuning.md](tuning.md) explains how a change behaves. The last column says whether"
-        " `raftdeck test --simulated` can turn the knob. It refuses `--sync off`, and has `disk slow` for slow syncs."
-    )
+def knobs() -> str:
+    """Return knobs.md with a new table. The rest of that page is written by hand."""
     rows = [
         (f"`{x.flag}`", x.help, x.values, x.show(x.of(Knobs())), "rolling" * x.needs_restart, "yes" if x.is_simulated else "no")
         for x in KNOBS.values()
     ]  # fmt: skip
-    yield table(["option", "meaning", "values", "default", "restart", "simulated"], rows)
+    made = table(["option", "meaning", "values", "default", "restart", "simulated"], rows)
+    before, _, rest = (DIRECTORY / "knobs.md").read_text("utf-8").partition("| option |")
+    return before + made + rest[rest.index("\n\n") :]
 
 
 def scenarios() -> Iterator[str]:
@@ -287,7 +282,6 @@ def pages() -> dict[str, str]:
         for page in (
             commands,
             faults,
-            knobs,
             scenarios,
             workloads,
             course,
@@ -295,7 +289,7 @@ def pages() -> dict[str, str]:
             keys,
             exit_codes,
         )
-    }
+    } | {"knobs.md": knobs()}
 
 
 if __name__ == "__main__":

@@ -23,7 +23,7 @@ def test_the_reference_is_current():
     texts = {path.name: path.read_text("utf-8") for path in reference.DIRECTORY.glob("*.md")}
     written = {name: text for name, text in texts.items() if text.startswith(reference.NOTICE)}
     wanted = reference.pages()
-    stale = sorted(name for name in written | wanted if written.get(name) != wanted.get(name))
+    stale = sorted(name for name in written | wanted if texts.get(name) != wanted.get(name))
     assert not stale, f"run: {reference.COMMAND}"
 
 

@@ -32,13 +32,12 @@ OUTSIDE_CI = {
 RUN = ROOT / "docs/how-to/run.md"
 """Its examples need Go, Java and Node.js, so test_run_page.py follows them one by one."""
 SERVERS = {
-    "real-servers.md": ["pinned_etcd"],
+    "real-servers.md": ["pinned_etcd", "pinned_kafka"],
     "disk-bugs.md": ["pinned_etcd"],
     "engines.md": ["built_badger"],
     "testing.md": ["pinned_etcd"],
-    "systems-of-parts.md": ["pinned_etcd"],
+    "write-a-recipe.md": ["pinned_etcd"],
     "test-with-a-client.md": ["installed_valkey"],
-    "test-real-servers.md": ["pinned_etcd", "pinned_kafka"],
 }
 
 

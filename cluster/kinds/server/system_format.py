@@ -1,4 +1,4 @@
-"""The format of a recipe with `[parts.NAME]` (docs/reference/recipe-parts.md), and its checks."""
+"""The format of a recipe with `[parts.NAME]` (docs/reference/recipes.md), and its checks."""
 
 from __future__ import annotations
 

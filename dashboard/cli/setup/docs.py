@@ -28,7 +28,15 @@ _SAMPLES: Final = (
     "dashboard/course/durable_kv.py",
 )
 """Files of the packages that the guides offer for copying."""
-_REPLACED: Final = {"server-weaknesses": "how-to/findings"}
+_REPLACED: Final = {
+    "server-weaknesses": "how-to/findings",
+    "test-real-servers": "how-to/real-servers",
+    "systems-of-parts": "how-to/write-a-recipe",
+    "server-faults": "reference/servers",
+    "recipe-parts": "reference/recipes",
+    "tune": "how-to/laboratory",
+    "tuning": "reference/knobs",
+}
 """Pages that the messages or the manual of a release name, and those that have their subject now."""
 _WIDTH_MAX: Final = 120
 _SUGGESTIONS_MAX: Final = 5
@@ -62,7 +70,7 @@ def _find(page: str) -> Path:
     """Return the file for a name, for a path in a help text, or for the target of a link."""
     pages = _pages()
     wanted = _name(page.partition("#")[0].strip("./").removeprefix("docs/"))
-    wanted = _REPLACED.get(Path(wanted).name, wanted)
+    wanted = _REPLACED.get(Path(wanted).name.lower(), wanted)
     found = [name for name in pages if wanted.lower() in (name.lower(), Path(name).name.lower())]
     found = found or [name for name in pages if name.startswith(f"{wanted}/")]
     if len(found) == 1:

@@ -165,7 +165,7 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
     needed. Arguments after -- go to the program. See docs/how-to/own-node.md. The name own-raft runs the
     five required stages for your own Raft, and then fixed seeds of the simulator.
 
-    With --server, the nodes are the real etcd or Kafka. See docs/how-to/test-real-servers.md. With --client
+    With --server, the nodes are the real etcd or Kafka. See docs/how-to/real-servers.md. With --client
     too, they are any server, your client sends the requests, and no scenario is needed. See
     docs/how-to/test-with-a-client.md.
 

@@ -27,6 +27,12 @@ from tests.support.paths import ROOT
         (["test_real_kafka.py"], "examples/test_real_kafka.py"),
         (["docs/how-to/server-weaknesses.md"], "how-to/findings.md"),
         (["server-weaknesses"], "how-to/findings.md"),
+        (["docs/how-to/test-real-servers.md"], "how-to/real-servers.md"),
+        (["how-to/systems-of-parts"], "how-to/write-a-recipe.md"),
+        (["docs/reference/server-faults.md"], "reference/servers.md"),
+        (["reference/recipe-parts"], "reference/recipes.md"),
+        (["docs/how-to/tune.md"], "how-to/laboratory.md"),
+        (["reference/tuning"], "reference/knobs.md"),
         (["changelog"], "../CHANGELOG.md"),
     ],
 )

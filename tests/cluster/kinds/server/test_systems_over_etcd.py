@@ -70,7 +70,7 @@ def require(*programs):
 
 def test_the_guide_shows_the_recipe_of_the_example():
     recipe = (EXAMPLES / "parts" / "election.toml").read_text().partition("\n")[2]
-    assert recipe in (ROOT / "docs" / "how-to" / "systems-of-parts.md").read_text()
+    assert recipe in (ROOT / "docs" / "how-to" / "write-a-recipe.md").read_text()
 
 
 @pytest.mark.parametrize("name", PROGRAMS)
