@@ -25,5 +25,6 @@ A seccomp filter (`calls`, `launch`) stops the program before each write, sync a
 process, the *watcher* (`tracer`), reads the call (`operations`), and notes in a journal how to undo it (`recorder`,
 `journal`). A sync discards notes. A cut chooses among the rest (`outcomes`), and applies them (`undo`). So a change
 that the watcher misses survives, as it may on a real disk. Only a missed sync could blame a correct program.
+Stores into mapped files make no call; in the mode "mapped", `mappings` finds them by comparison.
 Data that the program keeps elsewhere survives too, and `outside` finds it.
 """

@@ -13,8 +13,9 @@ import sys
 from pathlib import Path
 from typing import Final, Literal, NamedTuple
 
-Mode = Literal["all", "fast"]
-"""all: watch every operation. fast: likewise, but a sync does not wait for the real disk."""
+Mode = Literal["all", "fast", "mapped"]
+"""all: watch every operation. fast: likewise, but a sync does not wait for the real disk.
+mapped: like fast, and stores into mapped files can be lost too, which costs a comparison at each operation."""
 
 # Linux's values, the same on both machines.
 O_CREAT: Final = 0o100

@@ -117,11 +117,12 @@ class Notes:
         return [] if note.has_undo else self._store(Stored(names=operation.number))
 
     def _store(self, stored: Stored) -> list[Note]:
-        done = []
+        done: list[Note] = []
         for inode in stored.files:
-            notes = self.files.get(inode, deque())
-            while notes and notes[0].operation.number <= stored.data:
-                done.append(notes.popleft())
+            notes, spared = self.files.get(inode, deque()), list[Note]()
+            while notes and (number := notes[0].operation.number) <= stored.data:
+                (spared if number in stored.spared else done).append(notes.popleft())
+            notes.extendleft(reversed(spared))
             if not notes:
                 self.files.pop(inode, None)
         has_new_length = any(note.operation.growth for note in done)

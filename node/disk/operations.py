@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 from node.disk import tree
 from node.disk.calls import O_APPEND, O_CREAT, O_DSYNC, O_PATH, O_TMPFILE, O_TRUNC
 from node.disk.journal import Notes
+from node.disk.mappings import PAGE, Mappings, shared_mappings
 from node.disk.outside import Outside
 from node.disk.panel import DoubtError
 from node.disk.records import NO_INODE, Inode, Kind, Operation, inode_of
@@ -31,6 +32,7 @@ _WRITE_BYTES_MAX: Final = 0x7FFF_F000
 _RWF_SYNCS, _RWF_APPEND, _RWF_NOAPPEND = 2 | 4, 16, 32
 _KEEP_SIZE, _PUNCH_HOLE, _ZERO_RANGE = 1, 2, 16
 _RENAME_EXCHANGE, _AT_REMOVEDIR, _RESOLVE_IN_ROOT, _PROT_WRITE = 2, 0x200, 0x10, 2
+_MS_ASYNC, _MAP_ANONYMOUS = 1, 0x20
 _DELETED: Final = " (deleted)"
 _OWN_PROC: Final = re.compile(r"^/+(?:proc/+(?:thread-)?self|dev(?=/+fd/))(?=/)")
 _REFUSED_ANYWAY: Final = (
@@ -77,12 +79,19 @@ class Reader:
     """Reads calls for one watched directory."""
 
     def __init__(
-        self, root: str, notes: Notes, on_mapping: Callable[[str], None], *, outside: Outside
+        self,
+        root: str,
+        notes: Notes,
+        on_mapping: Callable[[str, str], None],
+        *,
+        outside: Outside,
+        mappings: Mappings,
     ) -> None:
+        """`on_mapping` gets a handle and the path of a file that is about to get a writable mapping."""
         self._root, self._prefix, self._notes = root, root + "/", notes
-        self._on_mapping, self._outside = on_mapping, outside
-        self._awaits_mprotect: bool | None = None
-        """True while the only mappings are read-only ones that could become writable; None before any mapping."""
+        self._on_mapping, self._outside, self._mapped = on_mapping, outside, mappings.files
+        self._awaits_mprotect = False
+        """Whether there has been a read-only mapping that could become writable."""
 
     def read(self, thread: int, name: str, arguments: Arguments) -> Call | None:
         """Return what a call does in the directory, if anything. Raises `DoubtError`, or OSError if it cannot tell."""
@@ -106,7 +115,7 @@ class Reader:
                     return None
                 return Call(Operation("sync-all", "."), is_skippable=True)
             case "msync":
-                return self._msync(thread, arguments[0], arguments[0] + arguments[1])
+                return self._msync(thread, *arguments[:3])
             case "open" | "creat" | "openat" | "openat2":
                 return self._open(thread, name, arguments)
             case "truncate":
@@ -118,7 +127,8 @@ class Reader:
                 flags = arguments[4] if name == "renameat2" else 0
                 return self._rename(thread, (*arguments[:4], flags))
             case "mmap":
-                self._mmap(thread, arguments[4], arguments[2])
+                if not arguments[3] & _MAP_ANONYMOUS:
+                    self._mmap(thread, arguments[4], arguments[2])
                 return None
             case "mprotect" | "pkey_mprotect":
                 self._mprotect(thread, arguments[0], arguments[0] + arguments[1])
@@ -146,7 +156,7 @@ class Reader:
         return None
 
     def _is_noted(self, inode: Inode) -> bool:
-        return inode in self._notes.files
+        return inode in self._notes.files or inode in self._mapped
 
     # ---- data --------------------------------------------------------------------------------
 
@@ -196,24 +206,22 @@ class Reader:
         return Call(operation, handle, status.st_size)
 
     def _mmap(self, thread: int, descriptor: int, protection: int) -> None:
-        if not self._is_inside(path := os.readlink(_handle(thread, descriptor))):
+        if not self._is_inside(path := os.readlink(handle := _handle(thread, descriptor))):
             if os.path.isfile(path):
                 self._outside.mapped(path, is_writable=bool(protection & _PROT_WRITE))
-        elif protection & _PROT_WRITE:
-            self._count_mapping(path.removesuffix(_DELETED))
-        elif (
-            self._awaits_mprotect is None and _position_and_flags(thread, descriptor)[1] & os.O_RDWR
-        ):
-            self._awaits_mprotect = True
+        elif os.path.isfile(handle) and _position_and_flags(thread, descriptor)[1] & os.O_RDWR:
+            if protection & _PROT_WRITE:
+                self._on_mapping(handle, self._relative(path.removesuffix(_DELETED)))
+            else:
+                self._awaits_mprotect = True
 
     def _mprotect(self, thread: int, low: int, high: int) -> None:
         if self._awaits_mprotect:  # reading the mappings is slow
-            for path in filter(self._is_inside, _shared_files(thread, low, high).values()):
-                self._count_mapping(path)
-
-    def _count_mapping(self, path: str) -> None:
-        self._awaits_mprotect = False
-        self._on_mapping(self._relative(path))
+            known = {number for _, number in self._mapped}
+            for number, path, _, _ in shared_mappings(thread, low, high):
+                if self._is_inside(path) and number not in known:
+                    is_there = tree.inode_at(path)[1] == number  # or it has been removed
+                    self._on_mapping(path if is_there else "", self._relative(path))
 
     # ---- syncs -------------------------------------------------------------------------------
 
@@ -250,16 +258,23 @@ class Reader:
         names = self._notes.names
         return any(inode == name.operation.inode or inode in name.directories for name in names)
 
-    def _msync(self, thread: int, low: int, high: int) -> Call | None:
-        """The whole of each mapped file counts as synced. `maps` may name another device than `stat` does."""
-        paths = _shared_files(thread, low, high)
-        files = [inode for inode in self._notes.files if inode[1] in paths]
+    def _msync(self, thread: int, address: int, size: int, flags: int) -> Call | None:
+        """It covers its range of a file that is compared. Other files count as synced whole."""
+        if address % PAGE or flags & _MS_ASYNC or not size:  # EINVAL, or nothing to do
+            return None
+        parts = shared_mappings(thread, address, address + size + -size % PAGE)
+        paths = {part.inode_number: part.path for part in parts}
+        files = [inode for inode in (*self._notes.files, *self._mapped) if inode[1] in paths]
         inside = [path for path in paths.values() if self._is_inside(path)]
         files += map(tree.inode_at, inside)
         if not files:
             return None
         path = inside[0] if inside else paths[files[0][1]]
-        return Call(Operation("sync", self._relative(path), files[0]), files=tuple(files))
+        operation = Operation("sync", self._relative(path), files[0], is_mapped=True)
+        if len(paths) == 1 and files[0] in self._mapped:
+            operation.offset = min(part.start for part in parts)
+            operation.size = max(part.end for part in parts) - operation.offset
+        return Call(operation, files=tuple(files))
 
     # ---- names -------------------------------------------------------------------------------
 
@@ -345,18 +360,6 @@ def _file_system(thread: int, descriptor: int) -> bytes | None:
     mount = _read(f"/proc/{thread}/fdinfo/{descriptor & 0xFFFF_FFFF}", 128).split()[5]
     with open(f"/proc/{thread}/mountinfo", "rb") as mounts:
         return next((words[2] for words in map(bytes.split, mounts) if words[0] == mount), None)
-
-
-def _shared_files(thread: int, low: int, high: int) -> dict[int, str]:
-    """Return the paths of the shared mappings between two addresses, by the number of their inode."""
-    paths = {}
-    with open(f"/proc/{thread}/maps", "rb") as maps:
-        for line in maps:
-            span, access, _, _, number, *rest = line.rstrip(b"\n").split(None, 5)
-            first, end = (int(text, 16) for text in span.split(b"-"))
-            if first < high and low < end and access.endswith(b"s") and rest:
-                paths[int(number)] = os.fsdecode(rest[0]).removesuffix(_DELETED)
-    return paths
 
 
 def _memory(thread: int, address: int, size: int, least: int | None = None) -> bytes:

@@ -45,7 +45,7 @@ class Figures(NamedTuple):
     written_back: int
     """Changes that count as durable without a sync, because of a bound or because no undo exists."""
     mapped_files: int
-    """Shared, writable mappings that were made. Stores through them are not seen."""
+    """Shared, writable mappings that were made. Stores through them are found only in the mode "mapped"."""
     oldest_ns: int
     """When the oldest unfinished operation began (monotonic); 0: there is none."""
     recent_sync_ns: tuple[int, ...]

@@ -9,11 +9,13 @@ from __future__ import annotations
 import contextlib
 import os
 import stat
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Literal
 
 from node.disk import tree
 from node.disk.journal import NOTES_BYTES_MAX, Journal, guess_end
+from node.disk.mappings import Mappings
 from node.disk.operations import Call
 from node.disk.panel import Panel, Word
 from node.disk.records import (
@@ -34,12 +36,25 @@ from node.disk.untested import Untested
 class Recorder:
     """The watcher's bookkeeping. Every method raises OSError if the journal cannot be written."""
 
-    def __init__(self, root: Path, journal: Journal, panel: Panel) -> None:
+    def __init__(self, root: Path, journal: Journal, panel: Panel, mappings: Mappings) -> None:
         self._root, self._journal, self._notes = root, journal, journal.notes
-        self._panel, self._words = panel, panel.words
+        self._panel, self._words, self._mappings = panel, panel.words, mappings
         self._opaque: dict[int, Inode] = {}
         """The files of the opaque calls that run now, by thread. They get no notes."""
         self._publish()
+
+    def note_stores(self, number: int, coming: Operation | None = None) -> int:
+        """Note the stores into mappings, while no change runs. They get the numbers after `number`; return the last."""
+        if not self._mappings.files:
+            return number
+        borders = {coming.offset, coming.offset + coming.size} if coming else set()
+        for note in self._mappings.stores(set(self._opaque.values()), borders):
+            number = note.operation.number = number + 1
+            self._append_data(note)
+            self._journal.append(Ended(size=note.operation.size))
+            self._keep_bounds(note.operation)
+        self._publish()
+        return number
 
     def before(self, thread: int, call: Call) -> None:
         """Note how to undo a call that is about to run."""
@@ -58,6 +73,8 @@ class Recorder:
         """Complete the note of a call that has ended."""
         operation, note = call.operation, self._notes.newest
         self._opaque.pop(thread, None)
+        if operation.kind in DATA_KINDS:
+            self._mappings.changed(operation)
         if call.is_counted and result > 0:
             self._words[Word.WRITES] += 1
             self._words[Word.WRITTEN_BYTES] += result
@@ -74,13 +91,18 @@ class Recorder:
             self._end(note, Ended(has_failed, size, created))
         if operation.kind == "create":  # a file that had this inode before is gone
             self._journal.store_file(created)
-        if self._notes.newest is None and (count := self._journal.keep_bounds()):
-            self._count_untested(count, Untested.TOO_MUCH, operation.path)
+        self._keep_bounds(operation)
         self._publish()
 
-    def abandon(self, thread: int) -> None:
+    def _keep_bounds(self, operation: Operation) -> None:
+        if self._notes.newest is None and (count := self._journal.keep_bounds()):
+            self._count_untested(count, Untested.TOO_MUCH, operation.path)
+
+    def abandon(self, thread: int, call: Call) -> None:
         """Complete the note of a call whose thread has died, if there is one."""
         self._opaque.pop(thread, None)
+        if call.operation.kind in DATA_KINDS:
+            self._mappings.changed(call.operation)
         if (note := self._notes.newest) is not None and note.thread == thread:
             self._end(note, guess_end(self._root, note))
         self._publish()
@@ -105,7 +127,8 @@ class Recorder:
             if name.kind in ("create", "mkdir") and name.inode == operation.inode:
                 break  # in older notes, this inode is that of a removed directory
         if names or on_ext4 or any(inode in self._notes.files for inode in files):
-            self._journal.append(Stored(files, operation.number, names, on_ext4))
+            spared = _spared(operation, self._notes.files.get(operation.inode, ()))
+            self._journal.append(Stored(files, operation.number, names, on_ext4, spared=spared))
         self._publish()
         return before - self._notes.unsynced_bytes
 
@@ -156,9 +179,12 @@ class Recorder:
             note.old = tree.read_trimmed(descriptor, note.start, note.start + size)
         finally:
             os.close(descriptor)
-        older = self._notes.files.get(operation.inode)
+        self._append_data(note)
+
+    def _append_data(self, note: Note) -> None:
+        older = self._notes.files.get(note.operation.inode)
         if older and older[0].generation != note.generation:
-            self._journal.store_file(operation.inode)
+            self._journal.store_file(note.operation.inode)
         self._journal.append(note)
 
     def _note_name(self, thread: int, operation: Operation) -> None:
@@ -187,6 +213,20 @@ class Recorder:
             return "link"
         is_empty = stat.S_ISREG(status.st_mode) and not status.st_size
         return "new" if is_empty and inode_of(status) not in self._notes.files else "saved"
+
+
+def _spared(sync: Operation, notes: Sequence[Note]) -> frozenset[int]:
+    """Return the overwrites outside the range of an `msync`. A new length is stored, with all that came before it."""
+    spared = set[int]()
+    for note in reversed(notes) if sync.is_mapped and sync.size else ():
+        change = note.operation
+        if change.number > sync.number:
+            continue
+        if change.kind != "write" or change.growth:
+            break
+        if change.offset + change.size <= sync.offset or change.offset >= sync.offset + sync.size:
+            spared.add(change.number)
+    return frozenset(spared)
 
 
 def _leads_to(name: Operation, path: str) -> bool:

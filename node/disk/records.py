@@ -38,9 +38,9 @@ class Operation(msgspec.Struct):
     inode: Inode = NO_INODE
     """The file or directory. For a creation, it is known only afterwards."""
     offset: int = 0
-    """write: where it begins."""
+    """write, and an `msync` that covers only a range: where it begins."""
     size: int = 0
-    """write: its bytes. truncate, allocate: the new length."""
+    """write, and such an `msync`: its bytes. truncate, allocate: the new length."""
     growth: int = 0
     """By how many bytes the files grow; below zero if space is freed."""
     source: str = ""
@@ -49,13 +49,24 @@ class Operation(msgspec.Struct):
     """It is a write that syncs, as with `O_DSYNC`. A hook sees it twice: as a write, and then as a sync."""
     number: int = 0
     """Rises in the order in which operations run. With threads, it differs from run to run."""
+    is_mapped: bool = False
+    """write: it stands for stores into a mapping, which a comparison has found; no hook sees it. sync: an `msync`."""
+
+    @property
+    def is_store(self) -> bool:
+        """Whether it stands for stores into a mapping."""
+        return self.is_mapped and self.kind == "write"
 
     def __str__(self) -> str:
         """Return a few words, such as "rename f.new to f"."""
         match self.kind:
             case "write":
-                unit = "byte" if self.size == 1 else "bytes"
-                return f"write {self.size:,} {unit} to {self.path} at {self.offset:,}"
+                size = "1 byte" if self.size == 1 else f"{self.size:,} bytes"
+                if self.is_mapped:
+                    return f"store {size} into the mapped {self.path} at {self.offset:,}"
+                return f"write {size} to {self.path} at {self.offset:,}"
+            case "sync" if self.is_mapped and self.size:
+                return f"msync {self.size:,} bytes of {self.path} at {self.offset:,}"
             case "truncate" | "allocate":
                 return f"{self.kind} {self.path} to {self.size:,} bytes"
             case "rename":
@@ -137,6 +148,8 @@ class Stored(msgspec.Struct):
     names: int = 0
     on_ext4: int = 0
     """For names and truncations, in the ext4-like model only."""
+    spared: frozenset[int] = frozenset()
+    """The overwrites that `data` leaves out, because they are outside the range of an `msync`."""
 
 
 class Seize(msgspec.Struct):

@@ -20,6 +20,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -28,6 +29,7 @@ from msgspec.structs import replace
 from node.disk import channel, ptrace, short
 from node.disk.calls import ASYNCHRONOUS, FOREIGN, Mode, numbers
 from node.disk.journal import Journal, Notes, read_notes
+from node.disk.mappings import FILES_MAX, Mappings
 from node.disk.operations import Arguments, Call, Reader
 from node.disk.outside import Outside
 from node.disk.panel import DoubtError, Panel, Word
@@ -80,6 +82,11 @@ class Tracer:
             self._panel.cast_doubt(str(error))
             notes = Notes()
         self._outside = Outside(side, self._panel.note_outside, _signal_mail)
+        self._mappings = Mappings(
+            str(root),
+            FILES_MAX if mode == "mapped" else 0,
+            partial(self._panel.note_untested, Untested.MAPPED),
+        )
         self._begin_journal(notes)
         self._number = max((note.operation.number for note in notes.all()), default=0)
         self._names = {number: name for name, number in numbers().items()}
@@ -95,8 +102,11 @@ class Tracer:
 
     def _begin_journal(self, notes: Notes) -> None:
         self._journal = Journal(self._side, notes)
-        self._recorder = Recorder(self._root, self._journal, self._panel)
-        self._reader = Reader(str(self._root), notes, self._count_mapping, outside=self._outside)
+        self._mappings.clear()
+        self._recorder = Recorder(self._root, self._journal, self._panel, self._mappings)
+        self._reader = Reader(
+            str(self._root), notes, self._follow, outside=self._outside, mappings=self._mappings
+        )
 
     def run(self) -> None:
         """Serve until the owner hangs up, and then end the program."""
@@ -118,7 +128,15 @@ class Tracer:
                 if os.WIFSTOPPED(status):  # it was being born
                     os.kill(thread, signal.SIGKILL)
         if self._turn is not None:
-            self._recorder.abandon(self._turn.thread)
+            self._recorder.abandon(self._turn.thread, self._turn.call)
+        self._note_last_stores()
+
+    def _note_last_stores(self) -> None:
+        try:
+            self._number = self._recorder.note_stores(self._number)
+        except OSError as error:
+            self._panel.cast_doubt(f"the watcher could not compare a mapped file: {error}")
+        self._mappings.clear()
 
     # ---- the owner ---------------------------------------------------------------------------
 
@@ -203,6 +221,7 @@ class Tracer:
             try:
                 thread, status = os.waitpid(-1, ptrace.ALL_THREADS | os.WNOHANG)
             except ChildProcessError:
+                self._note_last_stores()
                 self._words[Word.IS_RUNNING] = 0
                 return False
             if not thread:
@@ -255,16 +274,16 @@ class Tracer:
 
     def _bury(self, thread: int) -> None:
         self._threads.discard(thread)
-        if thread in self._held:
-            self._release(self._held[thread])
+        if held := self._held.get(thread):
+            self._release(held)
             try:
-                self._recorder.abandon(thread)
+                self._recorder.abandon(thread, held.call)
             except OSError as error:
                 self._panel.cast_doubt(f"the watcher could not write its journal: {error}")
 
-    def _count_mapping(self, path: str) -> None:
+    def _follow(self, handle: str, path: str) -> None:
         self._words[Word.MAPPED_FILES] += 1
-        self._panel.note_untested(Untested.MAPPED, path)
+        self._mappings.follow(handle, path)
 
     # ---- an operation ------------------------------------------------------------------------
 
@@ -324,7 +343,8 @@ class Tracer:
 
     def _take_turn(self, held: _Held) -> None:
         self._turn = held
-        self._number += 1
+        self._number = self._recorder.note_stores(self._number, held.call.operation) + 1
+        self._mappings.sweep(self._threads)
         held.call.operation.number = self._number
         if self._words[Word.HAS_HOOK]:
             self._ask(held, "hook", self._run)
@@ -335,7 +355,7 @@ class Tracer:
         call = held.call
         if answer and self._refuses(held, answer):
             return
-        if self._mode == "fast" and call.is_skippable:
+        if self._mode != "all" and call.is_skippable:
             self._count_sync(held)
             self._release(held)
             ptrace.skip_call(held.thread, 0)

@@ -5,12 +5,13 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import groupby
 from typing import Any, Final, NamedTuple
 
 from cluster.chaos.crash.checker import Answer
 from cluster.chaos.crash.outcomes import damaged
 from cluster.chaos.crash.record import Fate, Row
-from cluster.chaos.crash.recording import Cut, Recording
+from cluster.chaos.crash.recording import Cut, Recording, Traced
 from cluster.chaos.crash.scratch import last_lines
 from cluster.chaos.crash.search import Failure
 from cluster.system.text import printable
@@ -37,6 +38,8 @@ class MissingSync(NamedTuple):
     @property
     def call(self) -> str:
         """The sync in words."""
+        if self.after.is_mapped:
+            return f"msync (MS_SYNC) of {_readable(self.path)}"
         if self.after.kind in DATA_KINDS:
             return f"fsync of {_readable(self.path)}"
         return f"fsync of the directory {printable(self.path)}".removesuffix(" .")
@@ -66,7 +69,7 @@ class Cause:
         self._failure, self._recording = failure, recording
         self._cut, self._outcome = failure.state
         self._damaged = damaged(self._outcome)
-        self._trace = recording.trace[: self._cut.position]
+        self._trace = _with_stores(recording.trace[: self._cut.position], self._cut)
         self.lost = [one for one in self._cut.pending.changes if one.number in self._damaged]
         known = {x.operation.number: x.operation for x in self._trace}
         known = {number: one for number, one in known.items() if number not in recording.failed}
@@ -167,14 +170,39 @@ class Cause:
         renames = (x for x in later if x.kind in ("rename", "link") and x.inode == lost.inode)
         others = (x for x in later if x.kind != "write" or x.inode != lost.inode)
         step = next(renames, None) or next(others, None)
-        if printed.get(step.number if step else -1, self._cut.printed) > start:
+        end = printed.get(step.number if step else -1, self._cut.printed)
+        if lost.is_mapped and end > start:  # some of these lines may be older than the store
+            if step is not None:
+                return f"#{step.number}, or a line that acknowledges it"
+            if self._recording.printed.count(b"\n", start, end) > 1:
+                return "the line that acknowledges it"
+        if end > start:
             line = bytes(self._recording.printed[start : start + 40]).partition(b"\n")[0]
             return f'printing "{printable(line)}"'
         if step is not None:
             return f"#{step.number}"
+        if peer := self._found_with(lost):
+            return f"the store #{peer.number}"
         if self._cut.before is None and self._recording.exit_code is not None:
             return "the end"
         return f"#{later[0].number}" if later else None
+
+    def _found_with(self, lost: Operation) -> Operation | None:
+        """Return a surviving store that the same comparison found. Whatever its number, it may be the later one."""
+        for is_store, run in groupby((x.operation for x in self._trace), lambda x: x.is_store):
+            if is_store and lost in (stores := list(run)):
+                return next((one for one in stores if one.number not in self._damaged), None)
+        return None
+
+
+def _with_stores(trace: Sequence[Traced], cut: Cut) -> list[Traced]:
+    """Add the unsynced stores into mappings. Each came at some time after the operation before it."""
+    stores = [Traced(one, 0) for one in cut.pending.changes if one.is_store]
+    merged = sorted([*trace, *stores], key=lambda one: one.operation.number)
+    for at, (operation, _) in enumerate(merged):
+        if at and operation.is_store:
+            merged[at] = Traced(operation, merged[at - 1].printed)
+    return merged
 
 
 def overview(recording: Recording, answers: Mapping[int, Counter[Answer]]) -> list[Row]:

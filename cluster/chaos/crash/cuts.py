@@ -60,7 +60,7 @@ class PowerCuts:
     def run(self, checker: Checker) -> None:
         """Add the findings to the context. Raises `UsageError`, `DoubtError` and `CopyError`."""
         plan, scratch = self._plan, self._scratch
-        with closing(Disk(scratch.directory, scratch.base / "side", mode="fast")) as disk:
+        with closing(Disk(scratch.directory, scratch.base / "side", mode="mapped")) as disk:
             start = State(Cut(0, None, 0, disk.pending().freeze(scratch.base / "start")), Outcome())
             self._check_start(checker, start)  # its error names the flaws of scripts
             scratch.scripts.check(plan.command)
@@ -94,7 +94,7 @@ class PowerCuts:
         record.cuts_possible = recording.operations + 1
         ending = self._judge_program(recording)
         self._found.append(ending)
-        if not recording.operations or _may_need_refused_call(recording):
+        if not recording.has_changes or _may_need_refused_call(recording):
             return
         search = Search(self._scratch, checker, printed, self._plan.limit_s)
         end = State(recording.cuts[-1], Outcome())
@@ -146,9 +146,9 @@ class PowerCuts:
                 f"it was stopped after {recording.seconds:.1f} s, and had not touched the directory"
                 f" for {idle_s:.1f} s; if it does not hang, raise --time-limit"
             )
-        elif not recording.operations and recording.figures and recording.figures.untested:
+        elif not recording.has_changes and recording.figures and recording.figures.untested:
             reason = f"there was nothing to cut: {recording.figures.untested[0]}"
-        elif not recording.operations:
+        elif not recording.has_changes:
             reason = "it changed nothing in its working directory, so there was nothing to cut"
         else:
             how = "ran until it was stopped" if code is None else "exited with 0"
@@ -228,7 +228,11 @@ class PowerCuts:
             yield "covered: a seeded sample of the states, until --time-limit"
         if recording.has_left_children:
             yield "raftdeck killed what the program left running."
-        if recording.printed.count(b"\n") > 1 and not recording.trace[-1].printed:
+        if (
+            recording.printed.count(b"\n") > 1
+            and recording.trace
+            and not recording.trace[-1].printed
+        ):
             yield (
                 "All output came after the last disk operation. If a line acknowledges a write,"
                 " flush it at once."

@@ -83,6 +83,11 @@ class Recording:
     has_left_children: bool = False
     figures: Figures | None = None
 
+    @property
+    def has_changes(self) -> bool:
+        """Whether there is something to cut. A store into a mapping is no operation."""
+        return bool(self.operations or self.cuts[-1].pending.changes)
+
 
 class Recorder:
     """The hook of the watcher, and the loop that waits for the program."""
