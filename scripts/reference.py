@@ -21,6 +21,8 @@ from cluster.knobs.table import KNOBS
 from cluster.system.exits import Exit
 from cluster.view.knobs import Knobs
 from cluster.view.selectors import SELECTORS
+from dashboard.cli.common.commands import path_of
+from dashboard.cli.common.option_groups import grouped, is_everywhere
 from dashboard.cli.common.settings import SETTINGS
 from dashboard.cli.common.spellings import SYNONYMS
 from dashboard.cli.main import raftdeck
@@ -92,10 +94,10 @@ def _command(context: click.Context) -> Iterator[str]:
     for paragraph in cleandoc(command.help or "").split("\n\n"):
         is_table = paragraph.startswith("\b\n")
         yield f"```text{paragraph[1:]}\n```" if is_table else paragraph
-    options = [each for each in command.params if isinstance(each, click.Option)]
-    records = [each.get_help_record(context) for each in options if each.name != "debug"]
-    if rows := [(f"`{flags}`", text) for flags, text in filter(None, records)]:
-        yield table(["option", "meaning [default]"], rows)
+    for title, options in grouped(path_of(context), context).items():
+        records = [x.get_help_record(context) for x in options if not is_everywhere(x)]
+        if rows := [(f"`{flags}`", text) for flags, text in filter(None, records)]:
+            yield table([title, "Meaning [default]"], rows)
     if isinstance(command, click.Group):
         verbs = command.list_commands(context)
         faults = [name for name in verbs if f"{context.info_name} {name}" in ACTIONS_BY_COMMAND]

@@ -1,27 +1,35 @@
-"""Writes a screen as an SVG picture that needs no other files.
+"""Writes screens as an SVG picture that needs no other files: one screen, or several in a loop.
 
 Every piece of text states its own length, so browsers align the columns in any fixed-width font. librsvg ignores
 that length and strips leading spaces, so the font size also matches the cells, and spaces are preserved.
+
+An animation is a strip of screens that CSS moves past the window, and equal rows are stored once. It has no script,
+so it also plays in an `<img>`. A viewer that does not animate, or was asked for less motion, shows the last screen.
 """
 
 from __future__ import annotations
 
-import io
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from html import escape
 from typing import Final
 
+from rich.cells import cell_len
 from rich.color import Color
-from rich.console import Console
-from rich.terminal_theme import SVG_EXPORT_THEME, TerminalTheme
-from rich.text import Text
 
 from dashboard.presenter.text import Row, printable, width_of
-from dashboard.screen.themes import BACKGROUNDS, style_of
+from dashboard.screen.themes import style_of
 
 _FONTS: Final = "'DejaVu Sans Mono', Menlo, Consolas, 'Liberation Mono', monospace"
 _FONT_PX: Final = 20.27
-"""Rich's cells are 12.2 px wide, and a character of these fonts advances by 0.602 of the font size."""
+"""Cells are 12.2 px wide, as Rich's are, and a character of these fonts advances by 0.602 of the font size."""
+_CELL_PX: Final = 12.2
+_ROW_PX: Final = 24
+_BASELINE_PX: Final = 19
+_MARGIN_PX: Final = 12
+_TITLE_PX: Final = 40
+_MONO_INK: Final = "#c5c8c6"
+_MONO_PAPER: Final = "#292929"
 
 
 def self_contained(svg: str) -> str:
@@ -38,24 +46,67 @@ def self_contained(svg: str) -> str:
 
 def svg_of(rows: Sequence[Row], theme: str, title: str) -> str:
     """Return a whole screen in a window with a title."""
-    width = max(map(width_of, rows), default=1)
-    console = Console(
-        file=io.StringIO(), record=True, width=width, force_terminal=True,
-        color_system="truecolor", legacy_windows=False, _environ={},
-    )  # fmt: skip
-    for row in rows:
-        line = Text(no_wrap=True, end="\n")
-        for text, name in row:
-            line.append(printable(text), style_of(theme, name))
-        console.print(line, soft_wrap=True, highlight=False)
-    return self_contained(console.export_svg(title=printable(title), theme=_colours(theme)))
+    return animation_of([rows], theme, title, hz=1)
 
 
-def _colours(theme: str) -> TerminalTheme:
-    """Return Rich's colours with the background of our theme."""
-    if theme == "mono":
-        return SVG_EXPORT_THEME
-    background = Color.parse(BACKGROUNDS[theme]).get_truecolor()
-    colour = style_of(theme, "text").color
-    assert colour is not None
-    return TerminalTheme(background, colour.get_truecolor(), [(0, 0, 0)] * 8, [(0, 0, 0)] * 8)
+def animation_of(screens: Sequence[Sequence[Row]], theme: str, title: str, *, hz: float) -> str:
+    """Return a window that shows `hz` of these screens in a second, and then begins again."""
+    numbers = {row: n for n, row in enumerate(dict.fromkeys(x for rows in screens for x in rows))}
+    width = round(_CELL_PX * max(map(width_of, numbers), default=1))
+    height = _ROW_PX * max(map(len, screens))
+    outer = f'width="{width + 2 * _MARGIN_PX}" height="{height + _TITLE_PX + _MARGIN_PX}"'
+    ink, paper = _colours(theme, "text")
+    count, step = len(screens), width + _MARGIN_PX
+    motion = (
+        f"@keyframes play {{ from {{ transform: translateX({(count - 1) * step}px) }} }}"
+        " @media (prefers-reduced-motion: no-preference) {"
+        f" #strip {{ animation: play {count / hz:g}s steps({count}, jump-none) infinite }} }}"
+    )
+    lines = [
+        '<svg xmlns="http://www.w3.org/2000/svg" xmlns:xlink="http://www.w3.org/1999/xlink" xml:space="preserve"',
+        f' viewBox="0 0 {width + 2 * _MARGIN_PX} {height + _TITLE_PX + _MARGIN_PX}" fill="{ink}">',
+        f"<style>text {{ font-family: {_FONTS}; font-size: {_FONT_PX}px; white-space: pre }}",
+        f"{motion if count > 1 else ''}</style>",
+        f'<rect {outer} rx="8" fill="{paper}" stroke="{ink}" stroke-opacity="0.35"/>',
+        f'<text x="50%" y="27" text-anchor="middle" opacity="0.6">{escape(printable(title))}</text>',
+        "<defs>",
+        *(f'<g id="r{n}">{"".join(_pieces(row, theme))}</g>' for row, n in numbers.items()),
+        "</defs>",
+        f'<svg x="{_MARGIN_PX}" y="{_TITLE_PX}" width="{width}" height="{height}"><g id="strip">',
+    ]
+    for place, rows in enumerate(screens, 1 - count):
+        uses = (f'<use xlink:href="#r{numbers[x]}" y="{y * _ROW_PX}"/>' for y, x in enumerate(rows))
+        lines.append(f'<g transform="translate({place * step})">{"".join(uses)}</g>')
+    return "\n".join([*lines, "</g></svg></svg>", ""])
+
+
+def _pieces(row: Row, theme: str) -> Iterator[str]:
+    plain_ink, plain_paper = _colours(theme, "text")
+    column = 0
+    for raw, name in row:
+        text, style = printable(raw), style_of(theme, name)
+        ink, paper = _colours(theme, name)
+        if paper != plain_paper:
+            box = f'x="{column * _CELL_PX:g}" width="{cell_len(text) * _CELL_PX:g}" height="{_ROW_PX}"'
+            yield f'<rect {box} fill="{paper}" shape-rendering="crispEdges"/>'
+        if words := text.strip(" "):
+            start = column + len(text) - len(text.lstrip(" "))
+            look = f' fill="{ink}"' if ink != plain_ink else ""
+            look += ' font-weight="bold"' if style.bold else ""
+            look += ' font-style="italic"' if style.italic else ""
+            look += ' text-decoration="underline"' if style.underline else ""
+            look += ' opacity="0.6"' if style.dim else ""
+            place = f'x="{start * _CELL_PX:g}" y="{_BASELINE_PX}" textLength="{cell_len(words) * _CELL_PX:g}"'
+            yield f"<text {place}{look}>{escape(words, quote=False)}</text>"
+        column += cell_len(text)
+
+
+def _colours(theme: str, name: str) -> tuple[str, str]:
+    """Return the colours of the text and of its background."""
+    style = style_of(theme, name)
+    ink, paper = _hex(style.color, _MONO_INK), _hex(style.bgcolor, _MONO_PAPER)
+    return (paper, ink) if style.reverse else (ink, paper)
+
+
+def _hex(colour: Color | None, default: str) -> str:
+    return default if colour is None or colour.is_default else colour.get_truecolor().hex

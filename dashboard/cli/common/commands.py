@@ -234,6 +234,14 @@ class Verb(_Documented):
             ctx.fail(extra_arguments(self, extra))
         return extra
 
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """List the options in groups, if there are many."""
+        from dashboard.cli.common.option_groups import grouped
+
+        for title, options in grouped(path_of(ctx), ctx).items():
+            with formatter.section(title):
+                formatter.write_dl([row for x in options if (row := x.get_help_record(ctx))])
+
     def collect_usage_pieces(self, ctx: click.Context) -> list[str]:
         """Also show the argument that stands for an option."""
         from dashboard.cli.common.spellings import CLUSTER, extra_argument

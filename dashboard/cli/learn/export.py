@@ -1,4 +1,4 @@
-"""`raftdeck export`: a recording as JSON lines, as a film for a terminal, or as one picture."""
+"""`raftdeck export`: a recording as JSON lines, as a film for a terminal, or as a picture."""
 
 from __future__ import annotations
 
@@ -27,12 +27,15 @@ SIDE_MAX: Final = 1_000
 """Cells of a film: more is a slip of the finger."""
 PAST_MS: Final = 120_000
 """The past that charts show: at most 120 s."""
+SCREENS_MAX: Final = 600
+"""Screens of an animated picture, at 5 to 10 kB each: a browser needs seconds to open more."""
 
 
 @verb(
     "export",
     example="raftdeck export deck --cast film.cast\n"
     "raftdeck export deck@1 --cast - --size 100x30 --idle-time-limit 2 > film.cast\n"
+    "raftdeck export deck --svg failover.svg --at 0:20 --until 0:35 --hz 2\n"
     "raftdeck export deck --jsonl frames.jsonl",
 )
 @run_argument
@@ -62,9 +65,12 @@ PAST_MS: Final = 120_000
     "-i", "--idle-time-limit", "idle_s", type=click.FloatRange(0), default=0.0, metavar="S",
     help="Players shorten longer pauses to S seconds; 0: never. [0]",
 )  # fmt: skip
-@click.option("--svg", type=click.Path(path_type=Path), metavar="FILE", help="Write one picture.")
+@click.option("--svg", type=click.Path(path_type=Path), metavar="FILE", help="Write a picture.")
 @click.option(
     "--at", metavar="M:SS", help="The moment of the picture, as in the event list. [the end]"
+)
+@click.option(
+    "--until", metavar="M:SS", help="Animate the picture from --at, or the start, to this moment."
 )
 @click.option("--plain", is_flag=True, help="Animate status tables instead of the dashboard.")
 @click.option("--light", is_flag=True, help="Use the light theme.")
@@ -72,9 +78,9 @@ PAST_MS: Final = 120_000
 @ascii_option
 @group_option
 def export(**options: Any) -> None:
-    """Write a recording for other programs: JSON lines, or a terminal animation. `-` is stdout.
+    """Write a recording for other programs: a picture, a terminal animation or JSON lines. `-` is stdout.
 
-    An animation shows the dashboard, with a chapter for each event. It has 64 MiB at most.
+    A terminal animation shows the dashboard, with a chapter for each event. It has 64 MiB at most.
 
     {run_help}
     """
@@ -84,13 +90,15 @@ def export(**options: Any) -> None:
     if len(targets) != 1:
         raise CommandError(Exit.USAGE, "give one of --svg FILE, --cast FILE and --jsonl FILE")
     [(kind, path)] = targets.items()
+    if options["until"] is not None and kind != "svg":
+        raise CommandError(Exit.USAGE, f"--until belongs to --svg; --{kind} writes the whole run")
     if kind == "jsonl":
         _write_frames(path, options["run"])
         return
     theme = "" if options["mono"] else "light" if options["light"] else "dark"
     film = _film(theme, options)
     if kind == "svg":
-        _write_picture(path, _rows_at(options["run"], options["at"], film), theme or "mono")
+        _write_picture(path, _screens(film, options), theme or "mono", options["hz"])
     else:
         _write_film(path, film, options)
 
@@ -123,32 +131,67 @@ def _write_film(path: Path, film: Film, options: dict[str, Any]) -> None:
         _write(path, cast.cast(frames, recording.events(), shape, draw))
 
 
-def _rows_at(run: str, at: str | None, film: Film) -> tuple[Row, ...]:
-    """Return the screen as of a moment of a run; what was before it is in the charts."""
-    from cluster.view.narrator import clock_ms
-
-    after_ms = None if at is None else clock_ms(at)
-    if at is not None and after_ms is None:
-        raise CommandError(Exit.USAGE, f"--at {at!r}: write minutes:seconds, as 1:05.5, or 65s")
+def _screens(film: Film, options: dict[str, Any]) -> list[tuple[Row, ...]]:
+    """Return the screen at `--at`, or those from there to `--until`. What was before is in the charts."""
+    run, at_ms, until_ms = options["run"], _clock("at", options), _clock("until", options)
     with open_recording(run) as recording:
         span = recording.span()
         if span is None:
             raise CommandError(Exit.UNKNOWN, f"{run}: nothing is recorded yet")
         begin_ms = min([span[0], *(event.unix_ms for event in recording.events()[:1])])
-        end_ms = span[1] if after_ms is None else max(span[0], begin_ms + after_ms)
-        last = recording.frame_at(end_ms)
-        assert last is not None, "the span has a frame at its beginning"
-        past_ms = max(span[0] + 1, last.unix_ms - PAST_MS)
-        begin = recording.frames(span[0], span[0])
-        for frame in (*begin, *recording.frames(past_ms, last.unix_ms - 1)):
-            film.pass_by(frame)
-    return film.rows(last)
+        if until_ms is None:
+            moments = [span[1] if at_ms is None else max(span[0], begin_ms + at_ms)]
+        else:
+            first_ms = max(span[0], begin_ms + (at_ms or 0))
+            moments = _moments(first_ms, min(span[1], begin_ms + until_ms), options["hz"])
+        screens, seen_ms = list[tuple["Row", ...]](), -1
+        for moment in moments:
+            last = recording.frame_at(moment)
+            assert last is not None, "the span has a frame at its beginning"
+            if last.unix_ms == seen_ms:
+                screens.append(screens[-1])
+                continue
+            past_ms = max(span[0], seen_ms, last.unix_ms - PAST_MS) + 1
+            begin = () if screens else recording.frames(span[0], min(span[0], last.unix_ms - 1))
+            for frame in (*begin, *recording.frames(past_ms, last.unix_ms - 1)):
+                film.pass_by(frame)
+            screens.append(film.rows(last))
+            seen_ms = last.unix_ms
+    return screens
 
 
-def _write_picture(path: Path, rows: tuple[Row, ...], theme: str) -> None:
-    from dashboard.screen.svg import svg_of
+def _clock(name: str, options: dict[str, Any]) -> int | None:
+    """Read an option as milliseconds on the clock of the event list."""
+    from cluster.view.narrator import clock_ms
 
-    text = svg_of(rows, theme, "raftdeck")
+    text = options[name]
+    found = None if text is None else clock_ms(text)
+    if text is not None and found is None:
+        raise CommandError(
+            Exit.USAGE, f"--{name} {text!r}: write minutes:seconds, as 1:05.5, or 65s"
+        )
+    return found
+
+
+def _moments(first_ms: int, last_ms: int, hz: float) -> list[int]:
+    moments = range(first_ms, last_ms + 1, round(1000 / hz))
+    if last_ms <= first_ms:
+        raise CommandError(
+            Exit.USAGE, "nothing is recorded between --at and --until; see: raftdeck runs show"
+        )
+    if len(moments) > SCREENS_MAX:
+        raise CommandError(
+            Exit.USAGE,
+            f"a picture has at most {SCREENS_MAX} screens, and this one would have {len(moments):,};"
+            " choose a shorter time or a lower --hz, or use --cast",
+        )
+    return list(moments)
+
+
+def _write_picture(path: Path, screens: list[tuple[Row, ...]], theme: str, hz: float) -> None:
+    from dashboard.screen.svg import animation_of
+
+    text = animation_of(screens, theme, "raftdeck", hz=hz)
     with file_errors(path):
         if str(path) == "-":
             click.echo(text)

@@ -188,3 +188,46 @@ def test_a_picture_needs_a_moment_that_can_be_read(data_dir, tmp_path):
         CliRunner().invoke(
             export, arguments, obj=State(), catch_exceptions=False, standalone_mode=False
         )
+
+
+def screens_of(path):
+    """Return the words of each screen in a picture."""
+    root = ElementTree.fromstring(path.read_text(encoding="utf-8"))
+    named = {each.get("id"): each for each in root.iter()}
+    link = "{http://www.w3.org/1999/xlink}href"
+    return [
+        [" ".join(named[use.get(link)[1:]].itertext()) for use in screen]
+        for screen in named["strip"]
+    ]
+
+
+def test_an_animated_picture_has_the_screen_of_each_of_its_moments(data_dir, tmp_path):
+    film, still = tmp_path / "film.svg", tmp_path / "still.svg"
+    picture_at(data_dir, film, "--at", "2:04", "--until", "2:14", "--hz", "0.2")
+    wanted = []
+    for moment in ("2:04", "2:09", "2:14"):
+        picture_at(data_dir, still, "--at", moment)
+        wanted += screens_of(still)
+    assert screens_of(film) == wanted
+    assert wanted[0] != wanted[-1]
+    assert "play 15s steps(3" in film.read_text(encoding="utf-8")
+    assert "animation" not in still.read_text(encoding="utf-8")
+
+
+@pytest.mark.parametrize(
+    ("options", "error"),
+    [
+        ("--svg - --at 2:10 --until 2:05", "nothing is recorded between"),
+        ("--svg - --at 9:00 --until 9:05", "nothing is recorded between"),
+        ("--svg - --until noon", "--until 'noon'"),
+        ("--svg - --until 2:14 --hz 30", "at most 100 screens"),
+        ("--cast - --until 2:14", "belongs to --svg"),
+    ],
+)
+def test_an_animated_picture_needs_a_time_that_it_can_show(data_dir, options, error, monkeypatch):
+    monkeypatch.setattr("dashboard.cli.learn.export.SCREENS_MAX", 100)
+    arguments = [str(data_dir), *options.split()]
+    with pytest.raises(CommandError, match=error):
+        CliRunner().invoke(
+            export, arguments, obj=State(), catch_exceptions=False, standalone_mode=False
+        )

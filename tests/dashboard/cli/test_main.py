@@ -18,6 +18,7 @@ import pytest
 import dashboard.cli.everyday.status
 from cluster.supervisor.children.processes import module_environment
 from cluster.system.exits import CommandError, Exit, exit_of_node
+from dashboard.cli.common import option_groups
 from dashboard.cli.common.running import run
 from dashboard.cli.common.settings import SETTINGS
 from dashboard.cli.everyday.kv import legible
@@ -79,6 +80,33 @@ def check_help(path, command):
         if isinstance(option, click.Option):
             is_retired = option.name in RETIRED_OPTIONS.get(path[1:], ())
             assert option.help or is_retired, f"{option.name} explains nothing"
+
+
+def test_a_long_help_has_groups_and_no_help_begins_with_debug():
+    named, found = set(), set()
+    for path, command in ALL:
+        if isinstance(command, click.Group):
+            continue
+        name = " ".join(path[1:])
+        context = click.Context(command, **command.context_settings)
+        groups = option_groups.grouped(name, context)
+        listed = [option.opts[-1] for options in groups.values() for option in options]
+        visible = [x for x in command.params if isinstance(x, click.Option) and not x.hidden]
+        assert sorted(listed) == sorted([*(x.opts[-1] for x in visible), "--help"]), name
+        assert listed[-2:] == ["--debug", "--help"], name
+        assert max(map(len, groups.values())) < option_groups.LONG + 2, f"group those of {name}"
+        assert len(groups.get(option_groups.OTHER, ())) <= 6, f"group those of {name}"
+        for flags in option_groups.GROUPS.get(name, {}).values():
+            named |= set(flags.split())
+            found |= {flag for option in visible for flag in option.opts}
+    assert named - found == set()
+    assert set(option_groups.GROUPS) <= {" ".join(path[1:]) for path, _ in ALL}
+
+
+def test_the_common_options_come_first(call):
+    text = call("up", "--help").stdout
+    assert text.partition("Common options:\n")[2].lstrip().startswith("-n, ")
+    assert text.index("Common options:") < text.index("Storage:") < text.index("--debug")
 
 
 def test_data_verbs_have_json_and_cluster_verbs_have_cluster():

@@ -1,0 +1,127 @@
+"""The groups of options in a long help, with the common ones first. The reference of commands has the same."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+import click
+
+LONG: Final = 12
+"""A verb with this many options of its own needs a row in `GROUPS`."""
+COMMON: Final = "Common options"
+OTHER: Final = "Other options"
+"""Takes what no group names."""
+
+_PORTS: Final = {
+    "Ports for other programs": "--etcd --etcd-port --kafka --kafka-port --kafka-partitions --kafka-dead-brokers"
+    " --realistic --failover-ms --strict --registry --registry-port --flight --flight-port",
+}
+_NODES: Final = {
+    "Raft": "--groups --dlog-groups --heartbeat-ms --election-ms-min --election-ms-max --pre-vote --preferred-leader"
+    " --append-batches --hold",
+    "Storage": "--engine --wal --compression --retain-bytes --retain-s --history-bytes --recovery --segment-bytes"
+    " --fill-step-bytes --prepare",
+    "Several hosts": "--on --tcp-port",
+}
+_SERVER: Final = {
+    "A real server": "--server --server-arg --property --client --client-option --client-python --client-timeout",
+}
+_FAULTS: Final = "--nemesis-on --nemesis-peer --nemesis-interval"
+_OUTPUT: Final = "--log-stderr --log-net-send --log-net-recv"
+_REQUESTS: Final = {
+    "The workload": "--rate --concurrency --topology --consistency-models --key-count --max-txn-length"
+    " --max-writes-per-key --retries --availability --settle",
+}
+_SIMULATED: Final = {
+    "Your own node": "--bin --workload --nodes --nemesis --clock-drift --majority",
+    **_REQUESTS,
+}
+
+GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
+    "up": {
+        COMMON: "--nodes --detach --name --data --slow --power-loss",
+        **_PORTS,
+        **_SERVER,
+        "Your own node": "--bin --workload --rate --latency --latency-dist",
+        "What is recorded": "--record --metrics --archive --telemetry",
+        **_NODES,
+    },
+    "config show": {COMMON: "--cluster --nodes --name --data --slow", **_PORTS, **_NODES},
+    "test": {
+        COMMON: "--list --nodes --seconds --workload --seed --repeat --simulated",
+        "Random faults": f"--nemesis {_FAULTS}",
+        **_SERVER,
+        "Your own node": f"--bin --latency --latency-dist {_OUTPUT}",
+        **_REQUESTS,
+        "Where it runs": "--cluster --engine --on",
+        "Results": "--out --junit --json",
+    },
+    "run": {
+        COMMON: "--etcd --kafka --nemesis --nodes --timeout --seed --repeat",
+        "Faults": f"{_FAULTS} --scenario --seconds",
+        "The ports": "--realistic --failover-ms --strict --registry --kafka-partitions --kafka-dead-brokers --engine",
+        **_SERVER,
+        "Results": "--out --junit --json",
+    },
+    "tune": {
+        COMMON: "--load --sync --nodes --value-bytes --rate",
+        "The load": "--writers --load-type --partitions --write-quorum --copysets --coordinator",
+        "The disk": "--batch --wait-ms --sync-ms --compression --engine --power-loss --wal",
+        "A sweep": "--sweep --rounds --svg",
+        "Confirmations": "--unsafe --restart",
+    },
+    "load": {
+        COMMON: "--seconds --ops --rate --outstanding",
+        "The requests": "--reads --mode --keys --value-bytes --input --bulk --timeout",
+    },
+    "sim run": {
+        COMMON: "--seeds --seed --profile --jobs --fail-fast",
+        "A campaign": "--out --no-shrink --resume --corpus --crash-points --on",
+        **_SIMULATED,
+    },
+    "sim replay": {
+        COMMON: "--profile --without --crash-points",
+        **_SIMULATED,
+        "Debugging": f"{_OUTPUT} --debugger --attach",
+    },
+    "sim minimise": {COMMON: "--out --jobs", **_SIMULATED},
+    "sim watch": {COMMON: "--profile --record", **_SIMULATED},
+    "dlog create": {
+        COMMON: "--partitions --copies --write-quorum --read-quorum",
+        "Where records are stored": "--nodes --copysets --block --scatter --coordinate",
+        "What is kept": "--retain-s --retain-bytes --compact",
+    },
+    "view create": {
+        COMMON: "--sql --column",
+        "Without SQL": "--from --window --every --session --join --within --by --aggregate",
+        "Records out of order": "--lateness --ahead",
+    },
+    "export": {
+        "What to write": "--svg --cast --jsonl",
+        "The time": "--at --until --hz --idle-time-limit",
+        "The look": "--size --group --light --mono --ascii --plain",
+    },
+    "bench replication": {
+        COMMON: "--quick --only --peers --html",
+        "What is measured": "--nodes --value-bytes --outstanding --rounds --seconds",
+    },
+}
+"""For each verb, the titles of its groups with their flags. A shared group may name flags that one verb lacks."""
+
+
+def is_everywhere(option: click.Option) -> bool:
+    """Tell whether every verb has this option. A help lists those last."""
+    return option.opts[-1] in ("--debug", "--help")
+
+
+def grouped(path: str, context: click.Context) -> dict[str, list[click.Option]]:
+    """Return the visible options of a verb by title, in the order of its help. `path`: "sim run"."""
+    options = [x for x in context.command.get_params(context) if isinstance(x, click.Option)]
+    rest = sorted((x for x in options if not x.hidden), key=is_everywhere)
+    groups = {}
+    for title, flags in GROUPS.get(path, {}).items():
+        groups[title] = [x for flag in flags.split() for x in rest if flag in x.opts]
+        rest = [x for x in rest if x not in groups[title]]
+    groups[OTHER if groups else "Options"] = rest
+    return {title: found for title, found in groups.items() if found}
