@@ -41,7 +41,9 @@ def test_a_scenario_that_differs_is_noticed() -> None:
 
 def test_the_page_on_raft_leads_through_all_scenarios() -> None:
     """docs/explanation/raft.md has one section for each file of scenarios."""
-    links = re.findall(r"(?m)^## .*\((\.\./.*)\)$", PAGE.read_text(encoding="utf-8"))
+    links = re.findall(
+        r"(?m)^## .*\n\nScenarios: .*\((\.\./.*)\)$", PAGE.read_text(encoding="utf-8")
+    )
     assert sorted((PAGE.parent / link).resolve() for link in links) == sorted(SCENARIOS)
 
 
