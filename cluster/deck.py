@@ -9,11 +9,11 @@ import re
 import sys
 import warnings
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.chaos.crash.plan import TIME_LIMIT_S, Check, Setup, plan_of
+from cluster.chaos.crash.plan import TIME_LIMIT_S, Check, Fault, Setup, faults_of, plan_of
 from cluster.chaos.crash.run import run_crash_test
 from cluster.chaos.evidence import REPORT, Evidence, new_directory
 from cluster.chaos.inspector import PRELUDE_MS
@@ -198,14 +198,16 @@ class Deck:
         self,
         command: str | Sequence[str | os.PathLike[str]],
         *,
-        check: Check,
+        check: Check | None = None,
         setup: Setup | None = None,
+        faults: Fault | Sequence[Fault] = "powercut",
         model: Model = "strict",
         time_limit_s: float = TIME_LIMIT_S,
     ) -> RunResult:
         """As the function `crash_test`, with this deck's seed and directory."""
         __tracebackhide__ = True
         plan = plan_of(command, check, setup, model, time_limit_s)
+        plan = replace(plan, faults=faults_of(faults))
         return self._demand(run_crash_test(plan, self.seed, Path(expand_home(self.out))))
 
     def _server(
@@ -257,24 +259,27 @@ class Deck:
 def crash_test(
     command: str | Sequence[str | os.PathLike[str]],
     *,
-    check: Check,
+    check: Check | None = None,
     setup: Setup | None = None,
+    faults: Fault | Sequence[Fault] = "powercut",
     model: Model = "strict",
     time_limit_s: float = TIME_LIMIT_S,
     seed: int | None = None,
     out: str | os.PathLike[str] = "raftdeck-runs",
 ) -> RunResult:
-    """Cut the power under a program, as `raftdeck crash-test` does (docs/how-to/crash-test.md).
+    """Try disk faults at every operation of a program, as `raftdeck crash-test` does (docs/how-to/crash-test.md).
 
     `command` is a list of words, or a line of the shell. `setup` and `check` are lines of the shell, or functions:
-    `setup(directory)` and `check(directory, printed)`. The report is written below `out`.
-    Raises `VerdictError` if the verdict is not `pass`, `UsageError` if the check fails without a cut, and
+    `setup(directory)` and `check(directory, printed)`. A check with a third parameter `exit_code` gets the program's,
+    or None after a power cut. Without a check, each file of the setup must be wholly old or wholly new.
+    `faults` is "powercut", "full" or "error", or a list of them. The report is written below `out`.
+    Raises `VerdictError` if the verdict is not `pass`, `UsageError` if the check fails without a fault, and
     `UnsupportedFaultError` on a system that cannot watch a program's disk.
     """
     __tracebackhide__ = True
     seed = random.SystemRandom().randrange(1_000_000) if seed is None else seed
     return Deck(Path(out), seed=seed).crash_test(
-        command, check=check, setup=setup, model=model, time_limit_s=time_limit_s
+        command, check=check, setup=setup, faults=faults, model=model, time_limit_s=time_limit_s
     )
 
 

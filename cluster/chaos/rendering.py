@@ -175,7 +175,7 @@ def as_document(result: _Run) -> dict[str, Any]:
             "unsent": evidence.unsent,
         },
         "rate_reached": result.rate_reached,
-        "faults": evidence.crash.cuts if evidence.crash else len(evidence.faults),
+        "faults": evidence.crash.strikes if evidence.crash else len(evidence.faults),
         "availability": result.availability and round(result.availability, 4),
         "longest_gap_s": round(result.longest_gap_s, 3),
         "gaps": [[round(begin, 3), round(end, 3)] for begin, end in result.gaps],

@@ -68,7 +68,8 @@ def page(result: RunResult) -> str:
     facts += ["all times are simulated"] if evidence.system == SIMULATED else []
     facts += [f"based on {scenario.source}"] if scenario.source else []
     if crash := evidence.crash:
-        facts = [f"program: {shlex.join(crash.command)}", f"check: {crash.check}"]
+        facts = [f"program: {shlex.join(crash.command)}"]
+        facts += [f"check: {crash.check}"] if crash.check else []
         facts += [f"setup: {crash.setup}"] if crash.setup else []
         facts = [*map(printable, facts), f"seed {evidence.seed}"]
     example, charts = result.judgement.counterexample, Charts(result)

@@ -42,7 +42,7 @@ _SECTIONS: Final = {
     "Test and measure": {
         "test": LazyVerb("dashboard.cli.testing.scenarios", "test", "Run fault scenarios and check the results."),
         "run": LazyVerb("dashboard.cli.testing.run", "run", "Test any client of etcd or Kafka under faults."),
-        "crash-test": LazyVerb("dashboard.cli.testing.crash", "crash_test", "Cut the power under any program, and check its files."),
+        "crash-test": LazyVerb("dashboard.cli.testing.crash", "crash_test", "Try power cuts, a full disk and errors on any program."),
         "check": LazyVerb("dashboard.cli.testing.check", "check", "Check a history of requests, or a cluster's files."),
         "sim": LazyVerb("dashboard.cli.testing.sim", "sim", "Run simulated clusters, one per seed."),
         "load": LazyVerb("dashboard.cli.testing.load", "load", "Write and read under load; measure the speed."),

@@ -51,7 +51,7 @@ def demand_of(question: Question) -> Demand:
     except (PermissionError, BlockingIOError, FileNotFoundError):  # its mode, a lease, a close
         return Demand()
     try:
-        written, taken = list(_written(descriptor)), 512 * os.fstat(descriptor).st_blocks
+        written, taken = list(written_parts(descriptor)), 512 * os.fstat(descriptor).st_blocks
     finally:
         os.close(descriptor)
     reserved = max(0, taken - sum(map(len, written))) // BLOCK * BLOCK
@@ -70,7 +70,8 @@ def demand_of(question: Question) -> Demand:
     return Demand(tuple(filter(None, holes)))
 
 
-def _written(descriptor: int) -> Iterator[range]:
+def written_parts(descriptor: int) -> Iterator[range]:
+    """Yield the blocks of a file that hold data, in ranges of bytes."""
     end = 0
     while True:
         try:

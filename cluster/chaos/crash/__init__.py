@@ -1,6 +1,9 @@
-"""`raftdeck crash-test`: cuts the power under one program, and lets the user's check judge what is left.
+"""`raftdeck crash-test`: tries disk faults at every operation of one program, and judges the files that are left.
 
-The program runs once, under the watcher of `node.disk`. Before each disk operation, `recording` freezes a copy of
-the directory. When the program has ended, `search` builds states from these copies, as `outcomes` proposes them,
+`run` shares the time among the faults. For a full disk and for errors, `errors` lets `trials` run the program once
+for each operation, `judge` asks the user's check or the `rule`, and `blame` explains a failure.
+
+For power cuts, the program runs once, under the watcher of `node.disk`. Before each disk operation, `recording`
+freezes a copy of the directory. Then `search` builds states from these copies, as `outcomes` proposes them,
 at the program's own path, and runs the check there. `cause` explains a failure, and `cuts` gives the verdict.
 """

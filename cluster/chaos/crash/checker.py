@@ -12,7 +12,8 @@ from typing import Final, NamedTuple
 
 from cluster.chaos.command.judges import describe
 from cluster.chaos.command.orders import Ending
-from cluster.chaos.crash.plan import NO_START_EXIT, Check, Setup
+from cluster.chaos.crash.plan import NO_START_EXIT, BoundCheck, Setup
+from cluster.chaos.crash.rule import DIFFERENT, Rule, contents, shown
 from cluster.chaos.crash.scratch import HOME_VARIABLE, Scratch, last_lines
 from cluster.system.arguments import check_finished
 from cluster.system.exits import UsageError
@@ -87,7 +88,7 @@ def _meaning(result: object) -> tuple[Answer, str]:
 class Checker:
     """Runs the check on whatever the scratch directory holds."""
 
-    def __init__(self, check: Check, scratch: Scratch) -> None:
+    def __init__(self, check: BoundCheck, scratch: Scratch) -> None:
         """Call it after the setup, whose files the check may name."""
         self._check = scratch.scripts.in_line(check) if isinstance(check, str) else check
         self._scratch = scratch
@@ -103,6 +104,10 @@ class Checker:
                 answer, text = Answer.HANGS, f"did not end within {limit_s:.3g} s"
             advice = _advice(ending.code, self._scratch)
             return Checked(answer, text, lines, time.monotonic() - began, advice)
+        if isinstance(self._check, Rule):
+            lines = list(shown(self._check.damage(contents(self._scratch.directory))))
+            answer, text = (Answer.LOST, "found damage") if lines else (Answer.PASSED, "passed")
+            return Checked(answer, text, lines, time.monotonic() - began, DIFFERENT)
         lines = []
         try:
             result = self._check(self._scratch.directory, printed.decode(errors="replace"))

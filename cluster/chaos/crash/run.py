@@ -6,20 +6,23 @@ import errno
 import os
 import shlex
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from cluster.chaos.command.plan import check_command
 from cluster.chaos.crash.checker import Checker, set_up
-from cluster.chaos.crash.context import (
-    Context,
-    Progress,
-)
+from cluster.chaos.crash.context import Context, Progress
 from cluster.chaos.crash.cuts import CUTS, PowerCuts
-from cluster.chaos.crash.plan import Plan, describe
-from cluster.chaos.crash.record import CrashRecord
+from cluster.chaos.crash.errors import Errors
+from cluster.chaos.crash.judge import Judge
+from cluster.chaos.crash.plan import Check, Fault, Plan, describe, with_exit_code
+from cluster.chaos.crash.record import CrashRecord, Sweep
+from cluster.chaos.crash.replay import Replay
+from cluster.chaos.crash.rule import RULE
 from cluster.chaos.crash.scratch import Scratch
+from cluster.chaos.crash.trials import Trials
 from cluster.chaos.evidence import Evidence, new_directory
 from cluster.chaos.report import conclude
 from cluster.chaos.result import RunResult
@@ -32,7 +35,9 @@ from node.disk.support import refusal
 from node.disk.tree import CopyError, remove
 
 _NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
-_TITLE: Final = "raftdeck cut the power under the program, and ran the check on what was left."
+_DEEDS: Final = {
+    "powercut": "cut the power", "full": "filled the disk", "error": "failed single disk operations",
+}  # fmt: skip
 
 
 def run_crash_test(
@@ -43,12 +48,12 @@ def run_crash_test(
     Raises `CommandError`, and KeyboardInterrupt. Then no directory is left.
     """
     if reason := refusal():
-        raise UnsupportedFaultError(f"crash-test cannot cut the power here: {reason}")
+        raise UnsupportedFaultError(f"crash-test cannot watch a disk here: {reason}")
     if not plan.command:
-        raise UsageError("name a program after --, as in: --check ./verify.sh -- python save.py")
+        raise UsageError("name a program after --, as in: --setup 'seq 9 > f' -- gzip f")
     if isinstance(plan.check, str) and not plan.check.strip():
         raise UsageError(
-            "name a check that judges the files after each cut, as in: --check ./verify.sh"
+            "the check is empty; name a check, as in --check ./verify.sh, or leave the option out"
         )
     directory = new_directory(out, plan.name, seed)
     try:
@@ -80,8 +85,15 @@ class _CrashTest:
             describe(plan.setup),
             describe(plan.check),
             plan.model,
+            faults=list(plan.faults),
+            sweeps={fault: Sweep() for fault in plan.faults if fault != "powercut"},
+            rule=RULE if plan.check is None else "",
         )
-        self._evidence = Evidence(Scenario(_TITLE, name=plan.name), seed, crash=self._record)
+        deeds = " and ".join(_DEEDS[fault] for fault in plan.faults).replace(
+            " and ", ", ", len(plan.faults) - 2
+        )
+        title = f"raftdeck {deeds} under the program, and checked what was left."
+        self._evidence = Evidence(Scenario(title, name=plan.name), seed, crash=self._record)
         self._evidence.began_unix_ms = round(1000 * time.time())
         self._found, self._notes = self._evidence.found, self._evidence.notes
 
@@ -93,27 +105,68 @@ class _CrashTest:
         """Run the test, and save its evidence."""
         plan, scratch = self._plan, self._scratch
         set_up(plan.setup, scratch, plan.limit_s)
-        program = scratch.scripts.in_words(plan.command)[0]
-        if os.sep not in program or not os.access(scratch.directory / program, os.X_OK):
+        words = scratch.scripts.in_words(plan.command)
+        if os.sep not in words[0] or not os.access(scratch.directory / words[0], os.X_OK):
             check_command(plan.command)
-        checker = Checker(plan.check, scratch)
-        context = Context(
-            plan, self._seed, scratch, self._directory, self._record, self._show, self._began,
-            self._found, self._notes,
-        )  # fmt: skip
         try:
-            PowerCuts(context).run(checker)
+            self._try_faults(words)
         except DoubtError as error:
-            reason = f"raftdeck cannot tell what was synced: {error}"
-            self._found[:] = [Finding(CUTS, Verdict.UNKNOWN, reason)]
+            self._doubt(f"raftdeck cannot tell what was synced: {error}")
         except CopyError as error:
             if error.errno in _NO_SPACE:
                 raise
-            reason = f"raftdeck cannot make a true copy of the directory: {error.strerror}"
-            self._found[:] = [Finding(CUTS, Verdict.UNKNOWN, reason)]
+            self._doubt(f"raftdeck cannot make a true copy of the directory: {error.strerror}")
+        self._notes[:] = dict.fromkeys(self._notes)
+        self._notes += [f"rule: {RULE}"] if plan.check is None else []
         self._evidence.seconds = self._elapsed_s
         self._evidence.save(self._directory)
         self._save_recipe()
+
+    def _doubt(self, reason: str) -> None:
+        subject = CUTS if self._plan.faults == ("powercut",) else "the faults"
+        self._found[:] = [Finding(subject, Verdict.UNKNOWN, reason)]
+
+    def _try_faults(self, words: list[str]) -> None:
+        """Power cuts come last, because their search can use any time that the others leave."""
+        plan, scratch = self._plan, self._scratch
+        if plan.faults == ("powercut",) and plan.check is not None:
+            self._cut_power(self._context(plan.faults), plan.check)
+            return
+        stdin = Replay(plan.stdin)
+        with Trials(words, scratch, stdin) as trials:
+            judge = Judge(self._context(), trials)
+            self._found.append(program := judge.prepare())
+            others = [fault for fault in plan.faults if fault != "powercut"]
+            for done, fault in enumerate(others if program.verdict is Verdict.PASS else []):
+                Errors(self._context(plan.faults[done:]), fault, trials, judge).run()
+        check = plan.check or (judge.rule if program.verdict is Verdict.PASS else None)
+        if "powercut" in plan.faults and check is not None:
+            if program.verdict is Verdict.PASS:
+                self._found.remove(program)  # power cuts judge the program again
+            with stdin.opened() as descriptor:
+                context = self._context(["powercut"])
+                context.plan = replace(context.plan, stdin=descriptor)
+                self._cut_power(context, check)
+        if judge.is_idle and all(one.verdict is Verdict.PASS for one in self._found):
+            reason = (
+                "the program changes no file of the setup, and new files are not judged; make the"
+                " files that it replaces with --setup, or name a check with --check"
+            )
+            self._found.append(Finding("the rule", Verdict.UNKNOWN, reason))
+
+    def _cut_power(self, context: Context, check: Check) -> None:
+        PowerCuts(context).run(Checker(with_exit_code(check, None), self._scratch))
+
+    def _context(self, waiting: Sequence[Fault] = ()) -> Context:
+        """Return the context of a fault that shares the remaining time with all those `waiting`."""
+        plan, began = self._plan, self._began
+        if waiting and len(plan.faults) > 1:
+            left_s = max(plan.limit_s - self._elapsed_s, plan.limit_s / (2 * len(plan.faults)))
+            plan, began = replace(plan, limit_s=left_s / len(waiting)), time.monotonic()
+        return Context(
+            plan, self._seed, self._scratch, self._directory, self._record, self._show, began,
+            self._found, self._notes,
+        )  # fmt: skip
 
     def _save_recipe(self) -> None:
         if (words := self._plan.arguments(self._seed)) is None:

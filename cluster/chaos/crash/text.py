@@ -21,6 +21,8 @@ def as_text(verdict: Verdict, evidence: Evidence, problems: Sequence[Finding], r
     assert evidence.crash is not None
     name = f"{evidence.scenario.name}, seed {evidence.seed}"
     lines = [f"{verdict:<7} {name}: {evidence.crash.headline()}"]
+    if len(lines[0]) > _WIDTH:
+        lines = lines[0].replace("; ", f";\n{_INDENT}").splitlines()
     for one in problems:
         label = one.judge if one.verdict is Verdict.FAIL else f"no verdict on {one.judge}"
         lines += _wrapped(f"{label}: {one.reason}", "")

@@ -1,4 +1,4 @@
-"""`raftdeck crash-test`: cut the power under one program."""
+"""`raftdeck crash-test`: disk faults at every operation of one program."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.chaos.crash.plan import TIME_LIMIT_S, Plan
+from cluster.chaos.crash.plan import TIME_LIMIT_S, Plan, faults_of
 from cluster.chaos.kinds import SECONDS_MAX
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option
@@ -31,33 +31,36 @@ _LOG_EVERY_S: Final = 15.0
 
 @verb(
     "crash-test",
-    example="raftdeck crash-test --setup 'echo old > f' --check ./verify.sh -- python save.py\n"
-    "raftdeck crash-test --setup 'seq 9 > f' --check 'test -s f' -- sed -i s/1/2/ f",
+    example="raftdeck crash-test --setup 'seq 1000 > f' -- gzip f\n"
+    "raftdeck crash-test --setup 'seq 9 > f' --fault full --fault error -- sed -i s/1/2/ f\n"
+    "raftdeck crash-test --setup 'echo old > f' --check ./verify.sh -- python save.py",
 )
 @click.argument("command", nargs=-1, type=click.Path(readable=False), metavar="-- PROGRAM ...")
-@click.option("--check", default="", metavar="LINE", help="Required. Shell command that judges the directory after each cut. Its stdin is what the program had printed. Exit code 0 means that the files are right, and 10 that the program does not start. Any other code means lost data.")  # fmt: skip
-@click.option("--setup", metavar="LINE", help="Shell command that fills the directory first. Its files are never lost.")  # fmt: skip
+@click.option("--setup", metavar="LINE", help="Shell command that fills the directory first. Its files count as synced.")  # fmt: skip
+@click.option("--fault", "faults", multiple=True, default=["powercut"], metavar="powercut|full|error", help="Cut the power before each disk operation, fill the disk from each one on, or fail each one once. Can be repeated. [powercut]")  # fmt: skip
+@click.option("--check", metavar="LINE", help="Shell command that judges the directory after each fault. Its stdin is what the program had printed; after an error, $RAFTDECK_EXIT_CODE is how it ended. Exit code 0 means that the files are right, and 10 that the program does not start. Any other code means lost data. [each file of the setup is wholly old or wholly new]")  # fmt: skip
 @click.option("--model", type=click.Choice(["strict", "ext4"]), default="strict", help="What a cut may lose: what POSIX allows, or only what ext4 can lose. [strict]")  # fmt: skip
-@click.option("--time-limit", "limit_s", type=click.FloatRange(1, SECONDS_MAX), default=TIME_LIMIT_S, metavar="S", help=f"Check a sample if all cuts take longer. The program gets half of this time. [{TIME_LIMIT_S:g}]")  # fmt: skip
+@click.option("--time-limit", "limit_s", type=click.FloatRange(1, SECONDS_MAX), default=TIME_LIMIT_S, metavar="S", help=f"Check a sample if all faults take longer. A run of the program gets half of this time. [{TIME_LIMIT_S:g}]")  # fmt: skip
 @results.seed_option
 @results.out_option
 @results.junit_option
 @json_option
 def crash_test(command: tuple[str, ...], *, as_json: bool, **given: Any) -> int:
-    """Cut the power before each disk operation of a program, and check the files that are left.
+    """Try a power cut, a full disk or an I/O error at each disk operation of a program, and check its files.
 
     The setup, the program and the check run in a scratch directory. raftdeck finds programs and scripts in your
     working directory; for other files, use $RAFTDECK_CWD. It needs Linux, but no root. See
     docs/how-to/crash-test.md.
 
-    Exit codes: 0 pass, 1 fail, 2 a wrong option or a check that fails without a cut, 3 unknown (the program
-    failed, no cut could lose anything, or the check is not reliable).
+    Exit codes: 0 pass, 1 fail, 2 a wrong option, a check that fails without a fault, or no check for a program whose
+    results vary, 3 unknown (the program failed, no fault could do harm, or the check is not reliable).
     """
     from cluster.chaos.crash.run import run_crash_test
 
     plan = Plan(
         command=command, check=given["check"], setup=given["setup"], model=given["model"],
-        limit_s=given["limit_s"], stdin=None if sys.__stdin__ is None or os.isatty(0) else 0,
+        faults=faults_of(given["faults"]), limit_s=given["limit_s"],
+        stdin=None if sys.__stdin__ is None or os.isatty(0) else 0,
     )  # fmt: skip
 
     def run(seed: int) -> RunResult:

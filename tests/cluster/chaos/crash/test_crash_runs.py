@@ -344,6 +344,10 @@ def test_a_check_that_hangs_is_unknown(monkeypatch):
         ({"setup": "cp absent f"}, "the setup exited with 1"),
         ({"command": ["./absent"]}, "command not found"),
         ({"check": " "}, "name a check"),
+        ({"faults": "full,fire"}, "unknown fault 'fire'"),
+        ({"faults": []}, "choose from powercut, full and error"),
+        ({"check": "false", "faults": "full"}, "without any fault, before the program ran"),
+        ({"check": "grep -q old f", "faults": "full"}, "without any fault, after the program ran"),
         ({"model": "xfs"}, "expected 'strict' or 'ext4'"),
     ],
 )

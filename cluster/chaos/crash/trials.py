@@ -1,0 +1,181 @@
+"""Runs the program many times, each time on a fresh copy of what the setup has made, and with at most one fault."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import stat
+import subprocess
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from cluster.chaos.command.judges import describe
+from cluster.chaos.command.orders import Ending
+from cluster.chaos.crash.recording import PRINTED_BYTES_MAX
+from cluster.chaos.crash.replay import Replay
+from cluster.chaos.crash.scratch import Scratch, last_lines, last_lines_of
+from cluster.system.closing import Closing
+from cluster.system.exits import UsageError
+from node.disk import tree
+from node.disk.accident import Accident, Step, Target
+from node.disk.disk import Disk
+from node.disk.panel import DoubtError, Figures
+from node.disk.space import written_parts
+from node.system.waiting import READABLE, poller
+from wal.common.system.files import allocate
+
+_LINGER_S: Final = 2.0
+"""After the program's end, its children may run until they have left the disk alone for so long."""
+_TICK_S: Final = 0.01
+
+
+@dataclass(frozen=True, slots=True)
+class Trial:
+    """One run of the program."""
+
+    target: Target | None
+    steps: list[Step]
+    began: int | None
+    """The index of the step at which the fault began."""
+    has_dropped: bool
+    exit_code: int | None
+    """None if raftdeck stopped the program."""
+    seconds: float
+    printed: bytes
+    errors: list[str]
+    """The gist of its error output."""
+    figures: Figures
+
+    @property
+    def struck(self) -> list[Step]:
+        """The steps at which the program could notice the fault."""
+        return [step for step in self.steps if step.is_struck]
+
+    @property
+    def ending(self) -> str:
+        """The rest of a sentence that begins with "the program"."""
+        if self.exit_code is None:
+            return f"had not ended after {self.seconds:.1f} s"
+        return describe(Ending(0, self.exit_code))
+
+    @property
+    def output(self) -> list[str]:
+        """The last lines that tell how it went."""
+        return self.errors or last_lines(self.printed)
+
+
+class Trials(Closing):
+    """Takes the directory that the setup has filled, and gives it back at `close`."""
+
+    def __init__(self, command: list[str], scratch: Scratch, stdin: Replay) -> None:
+        self._command, self._scratch, self._stdin = command, scratch, stdin
+        self.errors = scratch.base / "trial-errors"
+        """The error output of the last run."""
+        self._disk = Disk(scratch.directory, scratch.base / "trial-side", mode="fast")
+        self.original = scratch.base / "original"
+        """What the setup has made."""
+        scratch.directory.rename(self.original)
+
+    def close(self) -> None:
+        """End the program, and put the setup's files back."""
+        self._disk.close()
+        if self.original.exists():
+            tree.remove(self._scratch.directory)
+            self.original.rename(self._scratch.directory)
+
+    def restore(self, state: Path) -> None:
+        """Make the scratch directory a copy of another one."""
+        tree.remove(self._scratch.directory)
+        tree.copy({state: self._scratch.directory})
+        _reserve(state, self._scratch.directory)
+
+    def run(self, target: Target | None, limit_s: float, tick: Callable[[], None]) -> Trial:
+        """Run the program, and leave its files in the scratch directory. Raises `UsageError` and `DoubtError`."""
+        disk = self._disk
+        self.restore(self.original)
+        disk.forget()
+        accident = Accident(disk, target)
+        disk.let_decide(accident.decide)
+        with contextlib.ExitStack() as stack:  # it runs from the last line to the first
+            stack.callback(accident.end)
+            output, far = os.pipe()
+            stack.callback(os.close, output)
+            process = self._start(stack.enter_context(self._stdin.opened()), far)
+            stack.callback(process.wait)
+            stack.callback(self._end_all)
+            began = time.monotonic()
+            printed = self._wait(process, output, began + limit_s, tick)
+            code, seconds = process.returncode, time.monotonic() - began
+        if doubt := (figures := disk.figures()).doubt:
+            raise DoubtError(doubt)
+        return Trial(
+            target, accident.steps, accident.began, accident.has_dropped, code, seconds, printed,
+            last_lines_of(self.errors), figures,
+        )  # fmt: skip
+
+    def _end_all(self) -> None:
+        """An idle watcher serves the next run, which saves most of the time of a short one."""
+        if self._disk.is_running or self._disk.watcher_pid is None:
+            self._disk.kill()
+
+    def _start(self, stdin: int | None, stdout: int) -> subprocess.Popen[bytes]:
+        try:
+            self.errors.write_bytes(b"")
+            with self.errors.open("ab") as stderr:
+                return self._disk.start(
+                    self._command, cwd=self._scratch.directory, stdout=stdout, stderr=stderr,
+                    stdin=subprocess.DEVNULL if stdin is None else stdin,
+                    env={**os.environ, **self._scratch.variables()}, process_group=0,
+                )  # fmt: skip
+        except OSError as error:
+            advice = "check its path, its permissions and its #! line"
+            text = f"{self._command[0]} could not start: {error.strerror}; {advice}"
+            raise UsageError(text) from None
+        finally:
+            os.close(stdout)
+
+    def _wait(
+        self,
+        process: subprocess.Popen[bytes],
+        output: int,
+        deadline: float,
+        tick: Callable[[], None],
+    ) -> bytes:
+        """Return what the program prints until its end, the deadline, or the limit of its output."""
+        printed, waiting = bytearray(), poller()
+        waiting.register(output, READABLE)
+        operations, active = -1, time.monotonic()
+        while True:
+            has_ended = process.poll() is not None and not self._disk.is_running
+            if is_ready := bool(waiting.poll(0 if has_ended else 1000 * _TICK_S)):
+                printed += (block := os.read(output, 1 << 20))
+                if not block:
+                    waiting.unregister(output)
+            now, count = time.monotonic(), self._disk.figures().operations
+            if process.returncode is None or count != operations:
+                operations, active = count, now
+            is_flooding = len(printed) + self.errors.stat().st_size > PRINTED_BYTES_MAX
+            if (has_ended and not is_ready) or is_flooding:
+                return bytes(printed)
+            if not has_ended and now > min(deadline, active + _LINGER_S):
+                return bytes(printed)
+            tick()
+
+
+def _reserve(original: Path, copy: Path) -> None:
+    """A copy has holes for zeros. Give it the blocks of its original, or an overwrite would need space."""
+    for path, status in tree.walk(original):
+        new = copy / path.relative_to(original)
+        if stat.S_ISREG(status.st_mode) and new.lstat().st_blocks < status.st_blocks:
+            is_dense = 512 * status.st_blocks >= status.st_size
+            with (
+                tree.permitted(path, os.R_OK), path.open("rb", buffering=0) as source,
+                tree.permitted(new, os.W_OK), open(os.open(new, os.O_WRONLY), "wb") as target,
+            ):  # fmt: skip
+                for part in [range(status.st_size)] if is_dense else written_parts(source.fileno()):
+                    if size := min(part.stop, status.st_size) - part.start:
+                        allocate(target.fileno(), part.start, size)
+            os.utime(new, ns=(status.st_atime_ns, status.st_mtime_ns))
