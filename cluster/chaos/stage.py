@@ -68,7 +68,7 @@ class Stage(Player):
     @classmethod
     @contextlib.contextmanager
     def open(cls, story: str | None, *, power_loss: bool = False) -> Iterator[Self]:
-        """Read the script's arguments, and yield its stage. An error ends the process with a message."""
+        """Read the script's arguments, and yield its `Stage`. An error ends the process with a message."""
         parser = argparse.ArgumentParser(
             description=story, epilog="example: %(prog)s --cluster deck"
         )

@@ -55,7 +55,7 @@ _KEYS: Final = (
 PAGE: Final = PageSpec(
     "keys",
     "Keys",
-    Key("d", "keys", "keys, watchers, leases, engine", lambda deck: deck.toggle("keys")),
+    Key("d", "keys", "keys, watches, leases, engine", lambda deck: deck.toggle("keys")),
     _KEYS,
     _Reader,
     has_tab=_has_content,

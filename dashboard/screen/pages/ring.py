@@ -28,7 +28,7 @@ PAGE: Final = PageSpec(
     Key(
         "R",
         "ring",
-        "the stage: nodes, links and messages, and the logs beside them",
+        "the ring: nodes, links and messages, and the logs beside them",
         lambda deck: deck.toggle("ring"),
     ),
     (
