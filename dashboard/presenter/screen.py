@@ -4,7 +4,7 @@
     tabs      1 row, except below a slide and on a tiny screen
     page
     caption   1 row with a tour or a notice; 7 with a lesson; more if the words need them
-    timeline  1 row
+    timeline  1 row, while the display is paused and in a replay
     footer    1 row
 
 The tabs and the footer are Textual's widgets. All other rows are a function of (picture, view, size).
@@ -70,7 +70,7 @@ def layout(view: View, size: Size) -> Layout:
     )
     wanted = {
         "footer": 1,
-        "timeline": int(not (view.is_large and view.mode == "live")),
+        "timeline": int(view.mode != "live"),
         "caption": len(caption_rows(view, size.width)),
         "tabs": int(has_tabs),
     }

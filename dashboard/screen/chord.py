@@ -139,4 +139,4 @@ def _outlook(frame: ClusterFrame, node: int, group: int) -> str:
     if left < needed:
         return f"{words}: NO QUORUM"
     falls = ", and an election" if frame.leader(group) == node else ""
-    return f"{words}: margin {left - needed}{falls}"
+    return f"{words}: {left - needed or 'no'} more may fail{falls}"

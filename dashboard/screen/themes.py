@@ -31,6 +31,7 @@ _DARK: Final = {
     "term0": "#e0a040", "term1": "#62baf0", "term2": "#50e070", "term3": "#e8dc60",
     "term4": "#7888ff", "term5": "#f080e0", "block": "bold reverse",
     "crown": "bold #10151b on #62baf0", "alarm": "bold #10151b on #f09030", "calm": "#46688a",
+    "wall": "#f09030", "majority": "on #15334f", "minority": "on #40260f",
 }  # fmt: skip
 _LIGHT: Final = {
     "text": "#1d2733", "strong": "bold #05090e", "dim": "#5a6775", "frame": "#aab4be",
@@ -49,6 +50,7 @@ _LIGHT: Final = {
     "term0": "#b02010", "term1": "#0060a8", "term2": "#107020", "term3": "#6f6200",
     "term4": "#2818a8", "term5": "#9a3070", "block": "bold reverse",
     "crown": "bold #ffffff on #0060a8", "alarm": "bold #ffffff on #b85400", "calm": "#8fb0cf",
+    "wall": "#b85400", "majority": "on #d3e6f7", "minority": "on #fbe1c6",
 }  # fmt: skip
 _MONO: Final = {
     "strong": "bold", "title": "bold", "leader": "bold", "candidate": "bold", "frozen": "bold",

@@ -83,6 +83,6 @@ def _clock(picture: Picture, view: View, width: int) -> list[Span]:
     if view.readonly and view.mode != "replay":
         right.append((" read-only: no faults ", "readonly"))
     elif width >= 76:
-        words = "  v list  m mark " if width >= 100 else " "
-        right.append((f"[ ] event  {{ }} 10 s  e f jump{words}", "dim"))
+        words = "  e election  f fault " if width >= 100 else " "
+        right.append((f"[ ] by event  {{ }} by 10 s{words}", "dim"))
     return right

@@ -46,9 +46,11 @@ def header_row(picture: Picture, view: View, width: int) -> Row:
     left += _health(frame, picture, view, width)
     room = cells(name) + width - width_of(left)  # the name gives way to the health and the leader
     left[0] = f" {clip(name, max(NAME_CELLS_MIN, room))} ", "name"
-    right = [(f" up {_uptime(frame)} ", "headdim")]
+    right = [(f" running for {_uptime(frame)} ", "headdim")] if width >= 100 else []
     if frame.server:
-        right = [(f" {title_of(frame)} ", "head"), *right * (width >= 100)]
+        right.insert(0, (f" {title_of(frame)} ", "head"))
+    if width_of([*left, *right]) >= width:
+        right = right[:-1]
     return spread(left, right if width_of([*left, *right]) < width else [], width, "head")
 
 
@@ -59,7 +61,7 @@ def mode_span(picture: Picture, view: View) -> Span:
     if view.mode == "live" and _silent_ms(picture):
         return " STALE ", "bad"
     if view.mode == "live":
-        return " LIVE ▸ ", "live"
+        return " LIVE ", "live"
     if view.mode == "held":
         return f" PAUSED -{duration(picture.newest_ms - picture.now_ms)} ", "held"
     return f" REPLAY {f'x{view.speed:g}' if view.speed else '‖'} ", "replay"
@@ -131,12 +133,10 @@ def quorum_spans(frame: ClusterFrame, group: int) -> list[Span]:
     if margin < 0:
         return [(f"NO QUORUM {present}/{voters}", "bad"), (f" needs {needed}", "head")]
     if stuck := sum(group in frame.node(node).stuck for node in frame.present(group)):
-        return [
-            (f"quorum {needed}/{voters} {stuck} STUCK", "bad" if stuck > margin else "headwarn")
-        ]
-    style = "head" if margin else "headwarn"
-    word = f"margin {margin}" if margin else "MARGIN 0"
-    return [(f"quorum {needed}/{voters} {word}", style)]
+        return [(f"{stuck} STUCK", "bad" if stuck > margin else "headwarn")]
+    if not margin:
+        return [("NONE MAY FAIL", "headwarn")]
+    return [(f"{margin} may fail", "head")]
 
 
 def leaderless(picture: Picture, group: int) -> str:

@@ -103,6 +103,7 @@ def _sentence(event: Event, picture: Picture, width: int) -> list[Row]:
     sign, style = event_sign(event.kind)
     style = "warn" if style == "bad" else style  # inverse colours are for what is broken now
     is_loud = event.kind in FAULTS or event.kind == "leader"
+    sign = " " if style in ("starting", "text") else sign  # routine needs no sign beside its words
     row = [(f"{age:>7} ago ", "dim"), (f"{sign} ", style)]
     row.append((_DETAIL.sub("", event.text), style if is_loud else "text"))
     if event.cause == "user" and not event.step:

@@ -55,7 +55,7 @@ def _back(deck: Deck) -> None:
 
 
 EVENT_KEYS: Final = (
-    Key("v", "choose event", "list the events: j k, enter goes there", _choose_event, "events"),
+    Key("v", "choose event", "list the events: j k, enter goes there", _choose_event),
     Key("slash", "filter", "only events with these words", _filter),
 )
 """They work on every page, and lead to this one."""

@@ -6,6 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from cluster.view import dlog
 from dashboard.presenter.screen import Beside
 from dashboard.screen.deck import Deck
 from dashboard.screen.dialogs import Prompt
@@ -25,6 +26,13 @@ class _Reader:
         self._queries.close()
 
 
+def _has_tables(deck: Deck) -> bool:
+    """Each distributed log is a table, and so is the telemetry. A recording cannot be queried."""
+    if deck.frame is None or deck.view.mode == "replay":
+        return False
+    return any(report.total for report in dlog.reports(deck.frame).values())
+
+
 def _ask(deck: Deck) -> None:
     def entered(query: str) -> None:
         deck.view = replace(deck.view, query=query or deck.view.query, scroll=0)
@@ -38,5 +46,5 @@ PAGE: Final = PageSpec(
     Key("Q", "sql", "SQL over logs and telemetry", lambda deck: deck.toggle("sql")),
     (Key("enter", "query", "change the query", _ask, "query"), *paging(scroll)),
     _Reader,
-    has_tab=lambda deck: deck.view.mode != "replay",
+    has_tab=_has_tables,
 )

@@ -72,7 +72,7 @@ def test_every_view_says_why():
     assert f"n3: {why}" in ALL_WELL.missing(frame)
     assert status_table(frame).splitlines()[3].endswith(why)
     assert standings(frame, 0)[3].word == "STUCK"
-    assert quorum_spans(frame, 0) == [("quorum 2/3 1 STUCK", "headwarn")]
+    assert quorum_spans(frame, 0) == [("1 STUCK", "headwarn")]
     assert [x.labels["reason"] for x in own_points(frame) if x.family is OBSTACLE] == [why]
 
 

@@ -171,7 +171,7 @@ def test_a_presenter_goes_through_a_lesson_and_back(name: str, data: Path) -> No
         terminal.press("b")
         terminal.await_text(r"PAUSED")
         terminal.press("n")
-        terminal.await_text(r"LIVE[\s\S]*the end")  # the large view has no timeline below
+        terminal.await_text(r"LIVE[\s\S]*the end")
         terminal.press("qy")
         assert terminal.ends() == 0, terminal.said
 

@@ -43,7 +43,7 @@ def test_a_jump_of_the_writes_follows_its_mark_on_a_small_screen(nodes):
     ]
     text = shown([*film[:-1], replace(film[-1], events=(change,))])
     assert "Writes/s 29,400  at the leader: median 3.1 ms, p99 12.4 ms" in text
-    assert re.search("│ 30k +[◆┊ ]?█+ │|│ 30k +◆█+ │", text)
+    assert re.search("│ 30k +◆?[▇█]+ │", text)
     mark = re.search(r"^│( 30k)? +◆", text, re.MULTILINE)[0]
     assert len(re.search("^│   0 +▁+█", text, re.MULTILINE)[0]) == len(mark)
 
@@ -110,7 +110,7 @@ def test_a_leader_whose_appends_are_cut_reaches_only_itself_and_stuck_is_explain
     assert "reaches 1 of 3" in shown([last])
     text = shown([each_node(last, lambda part: replace(part, stuck=(0,) * (part.node != 2)))])
     assert "--messages Append (14 s left)" in text
-    assert "STUCK: stores no new entries" in text
+    assert "stuck: stores no new entries" in text
 
 
 @pytest.mark.parametrize(

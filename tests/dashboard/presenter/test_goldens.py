@@ -66,14 +66,14 @@ def test_ascii_is_really_ascii_and_loses_no_cell(scene):
 SAYS = {
     "election": ("NO LEADER", "CANDIDATE", "pre-vote", "1 of 3 votes needed", "KILLED"),
     "frozen": ("FROZEN", "SIGSTOP", "1 frozen"),
-    "minority": ("KILLED", "CRASHED", "2 down", "MARGIN 0", "exit 3", "SIGKILL"),
+    "minority": ("KILLED", "CRASHED", "2 down", "NONE MAY FAIL", "exit 3", "SIGKILL"),
     "partition": ("CANDIDATE cut off",),
     "noquorum": ("NO QUORUM", "NO LEADER", "KILLED"),
     "recovering": ("STARTING", "1 starting", "55,108"),
     "replay": ("REPLAY",),
-    "readonly": ("READ-ONLY", "no faults"),
+    "readonly": ("READ-ONLY",),
     "stale": ("SILENT 4s",),
-    "healthy": ("LIVE", "LEADER", "margin 2"),
+    "healthy": ("LIVE", "LEADER", "2 may fail"),
 }
 
 

@@ -72,7 +72,7 @@ def five_minutes(terminal):
     effect(terminal, "value size: 1 KiB → 1 MiB", "user's MB/s", lambda old, now: now > old)
     yield "large"
     terminal.press(DOWN * 7 + RIGHT * 2)
-    terminal.await_text("7 up  quorum 4/7")
+    terminal.await_text("7 up  3 may fail")
     effect(terminal, "nodes: . → 7", "write amplification", lambda _, now: now > 6.5)
     yield "seven"
     terminal.press(":value size 1KiB\r" + UP * 5 + RIGHT)

@@ -49,8 +49,11 @@ def test_a_click_selects_a_node_or_a_moment(rig):
         await until(app, "tab pane")
         await click(app, "follower", "n5")
         await until(app, lambda: deck.view.selected == 5)
+        await send(app, " ")
+        await until(app, "by event")
+        paused_ms = deck.time.now_ms
         await click(app, "‖", "├─")
-        await until(app, "PAUSED")
+        await until(app, lambda: deck.time.now_ms < paused_ms)
         assert 0 <= deck.time.now_ms - deck.time.events[-1].unix_ms < 400
 
     run(story, rig)

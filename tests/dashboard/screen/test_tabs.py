@@ -7,6 +7,7 @@ import pytest
 from dashboard.presenter.screen import compose, screen_text
 from dashboard.presenter.view import Size, Slide, View
 from dashboard.screen.keymap import PAGES
+from node.dlog.status import DlogSnapshot
 from node.status.metrics import MapSnapshot
 
 PANES = [("N", "node", "Raft group 0"), ("o", "link", "hears"), ("O", "overview", "Commits per")]
@@ -17,22 +18,30 @@ def shown(rig, size=(80, 24)):
     return screen_text(compose(deck.picture, deck.view, Size(*size), deck.beside))
 
 
-def report_keys(rig, keys):
+def report(rig, **changes):
     last = rig.source.latest()
-    nodes = tuple(
-        replace(part, snapshot=replace(part.snapshot, map=MapSnapshot(keys=keys)))
-        for part in last.nodes
-    )
+    nodes = tuple(replace(part, snapshot=replace(part.snapshot, **changes)) for part in last.nodes)
     rig.source.extend([replace(last, unix_ms=last.unix_ms + 100, nodes=nodes)])
     rig.run()
 
 
-def test_a_plain_cluster_has_seven_tabs_once_it_has_keys(rig):
-    report_keys(rig, 0)
-    assert rig.controller.tabs == ("main", "lab", "messages", "ring", "wal", "sql")
+def test_a_plain_cluster_has_six_tabs_once_it_has_keys(rig):
+    report(rig, map=MapSnapshot(keys=0))
+    assert rig.controller.tabs == ("main", "lab", "messages", "ring", "wal")
     for keys in (1, 0):
-        report_keys(rig, keys)
-        assert rig.controller.tabs == ("main", "lab", "messages", "ring", "wal", "keys", "sql")
+        report(rig, map=MapSnapshot(keys=keys))
+        assert rig.controller.tabs == ("main", "lab", "messages", "ring", "wal", "keys")
+
+
+def test_sql_has_a_tab_once_a_log_can_be_queried(rig):
+    report(rig, dlog=DlogSnapshot(total=1))
+    assert rig.controller.tabs[-2:] == ("dlog", "sql")
+
+
+def test_the_timeline_has_a_row_only_while_the_display_is_paused(rig):
+    for keys, rows in (("l", 0), (" ", 1), ("G", 0), ("minus", 1)):
+        rig.press(keys)
+        assert shown(rig).count("[ ] by event") == rows
 
 
 def test_a_page_without_a_tab_opens_by_its_key_and_adds_none(rig):

@@ -90,7 +90,7 @@ def _chart_heights(frame: ClusterFrame, room: int, room_max: int) -> tuple[int, 
     nodes = len(frame.nodes)
     if not counts_writes(frame):
         return 0, min(LANE_ROWS_MAX, (room - 2) // nodes)
-    lane = min(LANE_ROWS_MAX, (room - 1 - max(ROWS_MIN + 1, room // 3)) // nodes)
+    lane = min(LANE_ROWS_MAX, (room - 1 - max(ROWS_MIN + 2, room // 3)) // nodes)
     if lane > 0:
         return room - 1 - lane * nodes, lane
     return max(ROWS_MIN, room) if room_max >= ROWS_MIN else int(room_max > 0), 0
@@ -104,8 +104,9 @@ def _fault_rows(
     left = [(f"  ↑↓ {hidden} more", "dim")] if hidden else []
     left += fault_spans(picture.frame.faults, width - width_of(left))
     notes = [(f" {picture.verdict.text} ", picture.verdict.style)] if picture.verdict else []
-    words = dict.fromkeys(seen.standing.word for seen in nodes if seen.standing.style == "warn")
-    meanings = [(f"  {word}: {MEANINGS[word]} ", "dim") for word in words if word in MEANINGS]
+    states = dict.fromkeys(seen.standing for seen in nodes if seen.standing.style == "warn")
+    said = {x.note or x.word: MEANINGS[x.word] for x in states if x.word in MEANINGS}
+    meanings = [(f"  {word}: {meaning} ", "dim") for word, meaning in said.items()]
     below: list[Row] = []
     if meanings and width_of([*left, *notes, *meanings]) > width:
         below.append(fit(meanings, width))

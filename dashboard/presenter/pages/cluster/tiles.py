@@ -136,7 +136,10 @@ def _leader(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
         return _Tile(titles, (text, "alarm"), "NO QUORUM")
     reached = sum(_gets_entries(frame, group, leader, node) for node in frame.present(group))
     style = "crown" if reached >= frame.quorum(group) else "alarm"
-    return _Tile(titles, (text, style), f"reaches {reached} of {len(frame.deciding(group))}")
+    voters = len(frame.deciding(group))
+    return _Tile(
+        titles, (text, style), f"reaches {reached} of {voters}" if reached < voters else ""
+    )
 
 
 def _without_quorum(own: ClusterFrame, titles: tuple[str, ...]) -> _Tile:

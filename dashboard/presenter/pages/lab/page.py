@@ -16,6 +16,7 @@ from typing import Final
 
 from cluster.knobs.table import KNOBS
 from cluster.view.frames import ClusterFrame
+from cluster.view.knobs import Knobs
 from cluster.view.signs import FAULTS, event_sign
 from cluster.view.spreads import mean_load
 from dashboard.presenter.pages.lab import knobs
@@ -270,11 +271,11 @@ def _state_row(frame: ClusterFrame, view: View, width: int) -> Row:
 
 
 def summary_spans(picture: Picture) -> list[Span]:
-    """Return the lost writes and the policy in force, for the first screen."""
+    """Return the lost writes, and the sync policy unless it is the default, for the first screen."""
     frame = picture.frame
     if frame is None or frame.knobs is None:
         return []
-    has_policy = not KNOBS["sync"].refusal(frame.kind)
+    has_policy = not KNOBS["sync"].refusal(frame.kind) and frame.knobs.policy != Knobs().policy
     return _lost(frame) + [(f"  {frame.knobs.policy} ", "dim")] * has_policy
 
 

@@ -13,7 +13,7 @@ from cluster.view.frames import ClusterFrame
 from cluster.view.nodes import NodeFrame
 from cluster.view.signs import UNKNOWN
 from dashboard.presenter.pages.ring.logs import BOX_ROWS_MAX, Log, box_rows, grid_for, index_row
-from dashboard.presenter.pages.ring.ring import standing_of, timer_level
+from dashboard.presenter.pages.ring.ring import standing_of, timer_level, votes_of
 from dashboard.presenter.parts import cells
 from dashboard.presenter.text import Row, fit, width_of
 from dashboard.presenter.view import View, nodes_shown
@@ -46,7 +46,9 @@ def log_rows(
         _label(one, has_role=has_roles or is_titled, is_wordy=is_wordy, has_timer=has_timers)
         for one in seen
     ]
-    if rows == 1 or titles == 1:
+    if is_titled:
+        labels = [_title(one, x, titles, width) for one, x in zip(seen, labels, strict=True)]
+    elif rows == 1:
         labels = [[(*name, *state) if is_wordy or has_roles else name] for name, state in labels]
     left = 0 if is_titled else max(width_of(row) for label in labels for row in label)
     grid = grid_for([log for log in logs if log], width - left, rows - titles)
@@ -59,6 +61,19 @@ def log_rows(
         else:
             found += [(*fit(label[y], left), *boxes[y]) for y in range(rows)]
     return [fit(row, width) for row in found]
+
+
+def _title(seen: cells.Seen, label: Sequence[Row], rows: int, width: int) -> list[Row]:
+    """Return a label that stands above the boxes. It has room for the role's note, and for more words."""
+    name, state = label
+    if note := standing_of(seen).note:
+        name += ((f" ({note})", "warn"),)
+    if votes_of(seen, 0) and not seen.view.hides("vote"):
+        room = width - width_of(state[:-1] if rows > 1 else (*name, *state[:-1]))
+        state = *state[:-1], (votes_of(seen, room), "candidate")
+    if rows > 1:
+        return [name, state]
+    return [(*name, *state) if width_of((*name, *state)) <= width else name]
 
 
 def _log(seen: cells.Seen) -> Log | None:
@@ -78,7 +93,7 @@ def _label(seen: cells.Seen, *, has_role: bool, is_wordy: bool, has_timer: bool)
         ("▸" if seen.part.node == view.selected else " ", "cursor"),
         (cells.name(seen)[0], "strong"),
         ((has_timer and timer_level(seen)) or " ", "bar"),
-        (str(standing) if has_role else standing.sign, style),
+        (standing.title if has_role else standing.sign, style),
     )
     state: Row = ()
     if has_role and not view.hides("term"):
@@ -86,5 +101,6 @@ def _label(seen: cells.Seen, *, has_role: bool, is_wordy: bool, has_timer: bool)
     vote, style = cells.vote(seen)
     if vote == UNKNOWN or view.hides("vote"):
         return [name, (*state, (" " * (9 if is_wordy else 4), "dim"))]
-    word = "  votes " if style == "candidate" else "  vote "
-    return [name, (*state, (word if is_wordy else " ✓", "dim"), (vote, style))]
+    if votes := votes_of(seen, 0):
+        return [name, (*state, ("  " if is_wordy else " ", "dim"), (votes, "candidate"))]
+    return [name, (*state, ("  vote " if is_wordy else " ✓", "dim"), (vote, style))]

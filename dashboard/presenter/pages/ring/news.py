@@ -9,6 +9,7 @@ from collections.abc import Iterable, Sequence
 from itertools import dropwhile
 from typing import Final
 
+from cluster.view.faults import HOLD
 from cluster.view.frames import ClusterFrame
 from cluster.view.messages import GAP, HEARTBEATS, MessageRecord
 from cluster.view.raft_messages import READS, discards
@@ -53,10 +54,12 @@ def news_rows(picture: Picture, view: View, size: Size, traffic: Traffic) -> lis
             box([(title, "title")], words, size.width - left, height),
         )
         return [*rows, *side_by_side(*panes)]
-    if view.slide is None and frame.faults:
-        rows.append(tuple(fault_spans(frame.faults, size.width)))
-    if has_all and (room := size.height - len(rows) - (view.slide is None and not rows)) > 0:
-        rows += message_rows(records, Size(size.width, room))
+    faults = [fault for fault in frame.faults if fault.action != HOLD]  # the legend says "held"
+    if view.slide is None and faults and not (has_all and size.height - len(rows) < 2):
+        rows.append(tuple(fault_spans(faults, size.width)))
+    if has_all and (room := size.height - len(rows)) > 0:
+        for_events = view.slide is None and not rows and room > 1
+        rows += message_rows(records, Size(size.width, room - for_events))
     if (room := size.height - len(rows)) > 0 and (view.slide is None or not has_all):
         rows += newest_event_rows(picture, view, Size(size.width, room))[0]
     return rows[: size.height]

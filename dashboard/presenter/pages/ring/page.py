@@ -12,11 +12,12 @@ from typing import Final, NamedTuple
 
 from cluster.view.frames import ClusterFrame
 from cluster.view.signs import MEANINGS
+from dashboard.presenter.chrome.footer import caption_rows
 from dashboard.presenter.pages.messages.page import Traffic
 from dashboard.presenter.pages.ring import flights as flying
 from dashboard.presenter.pages.ring.log_pane import WIDE_FROM, has_logs, log_rows, places
 from dashboard.presenter.pages.ring.news import PANE_ROWS, news_rows
-from dashboard.presenter.pages.ring.ring import Legend, ring_rows, seats_of, standing_of
+from dashboard.presenter.pages.ring.ring import Legend, ring_rows, seats_of, standing_of, votes_of
 from dashboard.presenter.pages.ring.seats import CLIENT, Seats
 from dashboard.presenter.parts import cells
 from dashboard.presenter.parts.bars import side_by_side
@@ -29,6 +30,8 @@ BOTH_FROM: Final = 64
 RING_WIDTH_MAX: Final = 76
 PANES_FROM: Final = Size(100, 28)
 LEGEND_ROWS: Final = 2
+WORDS_ROWS: Final = 4
+"""Without panes, the legend, the news and a notice share so many rows. So a notice does not move the picture."""
 _FOR_BEGINNERS: Final = {
     "reply": ("heartbeat", "reply"), "heartbeat": ("heartbeat", "heartbeat"),
     "append": ("entry", "entry"), "stored": ("entry", "stored"),
@@ -55,11 +58,10 @@ def ring_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> tup
     flights = _flights(frame, traffic, now_ms)
     panes: list[list[Row]] = []
     links: Legend = {}
-    meanings = _role_meanings(seen.values())
     if plan.seats is not None:
         drawing, links = ring_rows(seen, plan.seats, plan.ring, flights)
         panes.append(drawing)
-    meanings += _spelled(links)
+    meanings = [*_votes(seen.values()), *_spelled(links), *_role_meanings(seen.values())]
     if plan.logs_width:
         parts, each = places(frame, view, height)
         earlier = (
@@ -77,10 +79,12 @@ def ring_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> tup
         meanings += _log_meanings(shown, has_short_votes=each <= 2 and plan.logs_width < WIDE_FROM)
     meanings += _spelled(_ring_signs(frame, view, plan, traffic))
     below = size.height - height
-    legend = _flowed(meanings, _pace(frame, view, flights, traffic), size.width)
-    rows = [*side_by_side(*panes), *legend[: _legend_rows(view, below)]]
+    pace = _pace(frame, view, flights, traffic)
+    rows = [
+        *side_by_side(*panes),
+        *_flowed(meanings, pace, size.width)[: _legend_rows(view, below)],
+    ]
     if not view.is_for_beginners:
-        rows += [()] * (_legend_rows(view, below) - len(legend))
         rows += news_rows(picture, view, Size(size.width, size.height - len(rows)), traffic)
     return tuple(fit(row, size.width) for row in [*rows, *[()] * below][: size.height])
 
@@ -98,10 +102,12 @@ def node_at(frame: ClusterFrame, view: View, size: Size, x: int, y: int) -> int 
 
 def _plan(frame: ClusterFrame, view: View, size: Size) -> _Plan | None:
     """Divide the page; None if neither the ring nor the logs fit."""
-    has_panes = size.width >= PANES_FROM.width and size.height >= PANES_FROM.height
-    below = LEGEND_ROWS + (PANE_ROWS if has_panes and not view.large else 2)
-    if view.is_for_beginners or size.height < 14:
-        below = LEGEND_ROWS if size.height >= 8 else 0
+    told = 0 if view.slide else len(caption_rows(view, size.width))
+    has_panes = size.width >= PANES_FROM.width and size.height + told >= PANES_FROM.height
+    below = LEGEND_ROWS + PANE_ROWS if has_panes and not view.large else WORDS_ROWS
+    if view.is_for_beginners or size.height + told < 14:
+        below = LEGEND_ROWS if size.height + told >= 8 else 0
+    below = max(0, below - told)
     if view.large:  # every log gets its row
         below = max(min(below, 1), min(below, size.height - 1 - len(frame.nodes)))
     height, with_logs = size.height - below, has_logs(frame, view) and size.height > 2
@@ -140,9 +146,9 @@ def _flights(frame: ClusterFrame, traffic: Traffic, now_ms: int) -> flying.Fligh
 
 
 def _legend_rows(view: View, below: int) -> int:
-    """The messages that a slide is about get the second row."""
-    needs_room = view.slide is not None and bool(view.messages.only) and not view.is_for_beginners
-    return min(below, LEGEND_ROWS - needs_room)
+    """The news get the second row if a notice has taken theirs, or if a slide is about messages."""
+    needs_room = below < WORDS_ROWS if view.slide is None else bool(view.messages.only)
+    return min(below, LEGEND_ROWS - (needs_room and not view.is_for_beginners))
 
 
 def _pace(frame: ClusterFrame, view: View, flights: flying.Flights, traffic: Traffic) -> str:
@@ -157,12 +163,21 @@ def _pace(frame: ClusterFrame, view: View, flights: flying.Flights, traffic: Tra
     return "full speed, sampled" if traffic.records else "full speed, no messages recorded"
 
 
+def _votes(seen: Iterable[cells.Seen]) -> list[Row]:
+    """Tell in whole words how far the best candidate has come. Its card has only the numbers."""
+    candidates = [one for one in seen if votes_of(one, 0) and not one.view.hides("vote")]
+    if not candidates:
+        return []
+    best = max(candidates, key=lambda one: len(one.state.votes) if one.state else 0)
+    return [((f"{cells.name(best)[0]}: {votes_of(best, WIDE_FROM)}", "candidate"),)]
+
+
 def _role_meanings(seen: Iterable[cells.Seen]) -> list[Row]:
     standings = [standing_of(one) for one in seen]
     found: list[Row] = []
     for word, meaning in MEANINGS.items():
-        styles = [standing.style for standing in standings if standing.word.startswith(word)]
-        found += (((word, style), (f": {meaning}", "dim")) for style in styles[:1])
+        for standing in [x for x in standings if x.word.startswith(word)][:1]:
+            found.append(((standing.note or word, standing.style), (f": {meaning}", "dim")))
     return found
 
 

@@ -7,14 +7,15 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import combinations
 from typing import Final
 
 from cluster.view.faults import HOLD
 from cluster.view.frames import ClusterFrame
 from cluster.view.guests import listed
-from cluster.view.signs import RUNNING, Standing
+from cluster.view.parts import is_plain
+from cluster.view.signs import RUNNING, Standing, has_roles, votes_needed
 from dashboard.presenter.pages.messages import followed_write
 from dashboard.presenter.pages.ring.flights import (
     DROPPED_AT,
@@ -23,13 +24,17 @@ from dashboard.presenter.pages.ring.flights import (
     token,
 )
 from dashboard.presenter.pages.ring.seats import CLIENT, Seats, seats_for
+from dashboard.presenter.pages.ring.sides import ONE_WAY_WALL, WALL, Side, backdrop, divided, seated
 from dashboard.presenter.pages.ring.sketch import Area, Dot, Sketch, cell_of
 from dashboard.presenter.parts import cells
 from dashboard.presenter.text import Row, Span, fit, scaled, spread, width_of
 from dashboard.presenter.view import Size, View
+from node.raft.quorum import quorum_size
 
 MESH_MAX: Final = 5
 """With more nodes, all links would fill the ring. Only those of neighbours, leaders and faults are drawn."""
+CROSSES_MAX: Final = 10
+"""With more cut links, their crosses would hide the links that work."""
 FLIGHTS_MAX: Final = 60
 TAIL_DOTS: Final = 9
 BESIDE_DOTS: Final = (0, -4, -8)
@@ -43,43 +48,68 @@ def ring_rows(
     seen: Mapping[int, cells.Seen], seats: Seats, size: Size, flights: Flights
 ) -> tuple[list[Row], Legend]:
     """Return the drawing in exactly `size`, and the signs of its links."""
-    sketch, first = Sketch(size), next(iter(seen.values()))
+    first = next(iter(seen.values()))
     frame, view = first.frame, first.view
+    sketch, sides, legend = _divide(frame, view, seats, size)
     for node, one in seen.items():
         area = seats.areas[node]
         for y, row in enumerate(_card(one, area), area.y):
             sketch.write(area.x, y, row)
-    legend = _draw_links(sketch, seats, frame, view)
+    sketch.write(*seats.areas[CLIENT][:2], ((" " * seats.areas[CLIENT].width, "text"),))
+    for node, one in seen.items():
+        _draw_note(sketch, one, seats.areas[node], size)
+    legend |= _draw_links(sketch, seats, frame, view, sides)
     replies = _draw_client(sketch, seats, frame)
     _draw_flights(sketch, seats, frame, flights.shown[:FLIGHTS_MAX], is_sample=flights.is_sample)
     return sketch.rows(), legend | ({} if view.is_for_beginners else replies)
 
 
 def seats_of(frame: ClusterFrame, room: Size) -> Seats | None:
-    """Seat the nodes by name. If faults leave only a cycle of links, seat them along it."""
-    linked = _linked(frame)
-    cycle = list(linked)[:1]
+    """Seat the nodes by name, but each side of a partition together. If faults leave a cycle of links, along it."""
+    nodes, cut = [part.node for part in listed(frame)], _cut_links(frame)
+    if len(sides := divided(nodes, cut)) > 1:
+        return seats_for(seated(nodes, sides), room)
+    linked = {a: [b for b in nodes if b != a and not {(a, b), (b, a)} <= cut] for a in nodes}
+    cycle = nodes[:1]
     if all(len(peers) == 2 for peers in linked.values()):
         while later := [peer for peer in linked[cycle[-1]] if peer not in cycle]:
             cycle.append(later[0])
-    return seats_for(tuple(cycle if len(cycle) == len(linked) else linked), room)
+    return seats_for(tuple(cycle if len(cycle) == len(nodes) else nodes), room)
 
 
-def _linked(frame: ClusterFrame) -> dict[int, list[int]]:
-    """Return the peers with which each node has a link in at least one direction."""
-    nodes, cut = [part.node for part in listed(frame)], _cut_links(frame)
-    return {a: [b for b in nodes if b != a and not {(a, b), (b, a)} <= cut] for a in nodes}
+# ---- sides -------------------------------------------------------------------------------------
 
 
-def _cut_words(frame: ClusterFrame) -> str:
-    """Name the parts of a divided cluster: "cut: n1 n2 │ n3 n4 n5"."""
-    parts: list[set[int]] = []
-    for node, peers in _linked(frame).items():
-        part = {node, *peers}
-        part = part.union(*(other for other in parts if other & part))
-        parts = [*(other for other in parts if not other & part), part]
-    words = " │ ".join(frame.names.join(sorted(part), " ") for part in sorted(parts, key=min))
-    return f"cut: {words}" if len(parts) > 1 and len(words) < 50 else "cut"
+def _divide(
+    frame: ClusterFrame, view: View, seats: Seats, size: Size
+) -> tuple[Sketch, list[tuple[int, ...]], Legend]:
+    """Begin the drawing with the sides of a partition, if there is one. Also return them, and the wall's sign."""
+    nodes, cut = tuple(node for node in seats.areas if node != CLIENT), _cut_links(frame)
+    if len(groups := divided(nodes, cut)) == 1:
+        return Sketch(size), groups, {}
+    sides = tuple(_side(frame, view, group, at) for at, group in enumerate(groups))
+    one_way = frozenset((b, a) for a, b in cut if (b, a) not in cut and {a, b} <= {*nodes})
+    words = " │ ".join(frame.names.join(sorted(group), " ") for group in groups)
+    is_open = any((a in group) != (b in group) for a, b in one_way for group in groups)
+    legend = {f"cut: {words}" if len(words) < 50 else "cut": ONE_WAY_WALL if is_open else WALL}
+    return Sketch(size, backdrop(nodes, size, sides, one_way)), groups, legend
+
+
+def _side(frame: ClusterFrame, view: View, nodes: tuple[int, ...], number: int) -> Side:
+    """Say whether the voters that run on one side are a majority."""
+    if (
+        not has_roles(frame)
+        or not is_plain(frame)
+        or not all(x.needs_majority for x in frame.parts)
+    ):
+        return Side(nodes, "minority" if number % 2 else "majority")
+    running = {node for node in nodes if frame.node(node).fresh}
+    voters = frame.deciding(view.group, running)
+    have = len(running.intersection(voters))
+    count = f"{have} of {len(voters)}"
+    is_majority = have >= quorum_size(len(voters))
+    word, ground = ("MAJORITY", "majority") if is_majority else ("NO MAJORITY", "minority")
+    return Side(nodes, ground, (f"{word}: {count}", word, count))
 
 
 # ---- nodes -------------------------------------------------------------------------------------
@@ -102,7 +132,7 @@ def _card(seen: cells.Seen, area: Area) -> list[Row]:
         text += standing.sign if area.height == 1 else ""
         text += f" t{term}" if term and len(text + term) + 3 <= area.width else ""
         first = spread([(text, style)], [(timer_level(seen), "bar selected")], area.width, style)
-        return [first, fit([(str(standing), style)], area.width, style)][: area.height]
+        return [first, fit([(standing.title, style)], area.width, style)][: area.height]
     leads = seen.state is not None and seen.state.role == "leader" and not seen.view.hides("leader")
     signs = "╭╮╰╯╌╎" if not seen.part.fresh else "╔╗╚╝═║" if leads else "╭╮╰╯─│"
     edge, inner = "dim" if standing.style == "follower" else standing.style, area.width - 2
@@ -111,14 +141,32 @@ def _card(seen: cells.Seen, area: Area) -> list[Row]:
     right = f" term {term} " if len(name + term) + 9 <= inner else f" t{term} "
     title += (flat,) * (inner - width_of(title) - len(right) * bool(term))
     title += ((right * bool(term), cells.term(seen)[1]),)
-    body = [(str(standing), badge or standing.style)]
+    body = [(standing.title, badge or standing.style)]
     has_commit = seen.state is not None and not seen.view.is_for_beginners
-    body.append((f"commit {scaled(seen.figure('commit'), 7)}" if has_commit else "", "dim"))
+    commit = f"commit {scaled(seen.figure('commit'), 7)}" if has_commit else ""
+    body.append((f"({standing.note})", "warn") if standing.note else (commit, "dim"))
     return [
         (corners[0], *fit(title, inner), corners[1]),
         *((side, *fit([(t.center(inner), s)], inner), side) for t, s in body[: area.height - 2]),
         (corners[2], *_timer(seen, inner, flat), corners[3]),
     ]
+
+
+def _draw_note(sketch: Sketch, seen: cells.Seen, area: Area, size: Size) -> None:
+    """Attach the note of a role to a card that has no row for it. Tiny cards have no roles either."""
+    if (note := standing_of(seen).note) and 1 < area.height < 4:
+        for corner, y in (("╰", area.y + area.height), ("╭", area.y - 1)):
+            place = Area(area.x, y, area.width, 1).centre
+            if y < size.height and sketch.label([place], ((f"{corner} {note}", "warn"),)):
+                return
+
+
+def votes_of(seen: cells.Seen, room: int) -> str:
+    """Say how many votes a candidate has and needs; empty for any other node."""
+    state = seen.state
+    if state is None or not seen.part.fresh or not state.role.endswith("candidate"):
+        return ""
+    return votes_needed(len(state.votes), seen.frame.quorum(seen.view.group), room)
 
 
 def timer_level(seen: cells.Seen) -> str:
@@ -133,15 +181,15 @@ def _timer_share(seen: cells.Seen) -> float | None:
 
 def _timer(seen: cells.Seen, width: int, flat: Span) -> Row:
     """Draw the lower border: the time that is left, and its seconds or a candidate's votes."""
-    share, (votes, style) = _timer_share(seen), cells.vote(seen)
+    share = _timer_share(seen)
     if cells.timer(seen)[0] == "quiet" and not seen.view.hides("timer"):
         return (flat,) * (width - 7) + ((" quiet ", "dim"),)
     if share is None or seen.state is None:
         return (flat,) * width
     seconds, is_slow = seen.state.timer_ns / 1e9, cells.is_slow(seen.frame)
     note = f" {seconds:.1f}s" * is_slow, "dim"
-    if style == "candidate":
-        note = f" ✓{votes}", style
+    if votes := votes_of(seen, 0):
+        note = f" {votes}", "candidate"
     room = width - len(note[0])
     filled = math.ceil(share * room)
     bar = "━" * filled, "warn" if is_slow and seconds < 1 else "bar"
@@ -162,29 +210,28 @@ def _draw_client(sketch: Sketch, seats: Seats, frame: ClusterFrame) -> Legend:
 # ---- links and messages ------------------------------------------------------------------------
 
 
-def _draw_links(sketch: Sketch, seats: Seats, frame: ClusterFrame, view: View) -> Legend:
-    """Draw the links between the processes that exist. A cut link is faint, so the rest shows the shape."""
+def _draw_links(
+    sketch: Sketch, seats: Seats, frame: ClusterFrame, view: View, sides: Sequence[Collection[int]]
+) -> Legend:
+    """Draw the links between the processes that exist. The wall stands for those that are cut between sides."""
     signs = {link: f.sign for f in frame.faults if f.action != HOLD for link in f.links}
     cut, leader = _cut_links(frame), frame.leader(view.group)
     alive = [part.node for part in listed(frame) if part.process.state.alive]
     lines: dict[str, list[Dot]] = {"frame": [], "spark": [], "event": []}
     spoke = seats.paths[CLIENT, leader] if leader else ()
-    cut_words = _cut_words(frame) if cut else ""
     lines["frame"] += spoke
     legend: Legend = {}
-    sketch.write(*seats.areas[CLIENT][:2], ((" " * seats.areas[CLIENT].width, "text"),))
+    broken: list[Sequence[Dot]] = []
     for (at, a), (to, b) in combinations(enumerate(alive), 2):
         path, ways = seats.paths[a, b], [link for link in ((a, b), (b, a)) if link not in cut]
         sign = signs.get((a, b)) or signs.get((b, a))
         if not ways:
-            legend[cut_words] = "╳", "cut"
-            sketch.label(_beside(_near(path, 0.5), spoke), (legend[cut_words],))
-            lines["frame"] += path[2::5] if len(cut) <= 4 * MESH_MAX else ()
+            broken += [path for side in sides if a in side and b in side]
         elif len(ways) == 1:
-            legend["one way only"], path = ("►", "warn"), seats.paths[ways[0]]
+            legend["one way only"], path = ("►", "alarm"), seats.paths[ways[0]]
             lines["event"] += path
             for share in (0.2, 0.8) if len(path) > 30 else (0.6,):
-                sketch.label(_near(path, share), ((_arrow(path, "►▼◄▲"), "warn"),))
+                sketch.label(_near(path, share), ((_arrow(path, "►▼◄▲"), "alarm"),))
         elif (
             len(alive) <= MESH_MAX
             or cut
@@ -195,6 +242,12 @@ def _draw_links(sketch: Sketch, seats: Seats, frame: ClusterFrame, view: View) -
             lines["spark" if cut or leader in (a, b) else "frame"] += path
             if sign:
                 sketch.label(_near(path, 0.5), ((sign, "event"),))
+    if len(broken) > CROSSES_MAX:
+        legend["cut links are not drawn"], broken = (str(len(broken)), "cut"), []
+    for path in broken:
+        legend["cut link"] = "╳", "alarm"
+        sketch.label(_beside(_near(path, 0.5), spoke), (legend["cut link"],))
+        lines["frame"] += path
     for style, dots in lines.items():
         sketch.dots(dots, style)
     return legend

@@ -5,7 +5,7 @@ Lines consist of Braille dots. A cell has 2×4 of them, so the dots are about eq
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from itertools import groupby
 from operator import itemgetter
 from typing import Final, NamedTuple
@@ -37,6 +37,13 @@ class Area(NamedTuple):
         return self.x <= x < self.x + self.width and self.y <= y < self.y + self.height
 
 
+class Backdrop(NamedTuple):
+    """The cells on which a sketch begins. Dots and labels avoid those that are `taken`."""
+
+    cells: Sequence[Sequence[Span]]
+    taken: frozenset[tuple[int, int]]
+
+
 def cell_of(dot: Dot) -> tuple[int, int]:
     """Return the column and the row of a dot."""
     return dot[0] // 2, dot[1] // 4
@@ -55,19 +62,23 @@ def line(start: Dot, end: Dot) -> list[Dot]:
 class Sketch:
     """What is drawn later covers what was drawn before. Only dots of one style share a cell."""
 
-    def __init__(self, size: Size) -> None:
+    def __init__(self, size: Size, backdrop: Backdrop | None = None) -> None:
         self._size = size
-        self._cells: list[list[Span]] = [[(" ", "text")] * size.width for _ in range(size.height)]
-        self._written: set[tuple[int, int]] = set()
+        self._ground = backdrop.cells if backdrop else None
+        blank = [[(" ", "text")] * size.width] * size.height
+        self._cells: list[list[Span]] = [list(row) for row in self._ground or blank]
+        self._written: set[tuple[int, int]] = set(backdrop.taken if backdrop else ())
 
     def dots(self, dots: Iterable[Dot], style: str) -> None:
         """Draw dots, but not over text."""
+        ground = self._ground
         for x, y in dots:
             column, row = x >> 1, y >> 2
             if (column, row) not in self._written:
+                name = f"{ground[row][column][1]} {style}" if ground else style
                 sign, before = self._cells[row][column]
-                code = ord(sign) if before == style and sign != " " else BRAILLE
-                self._cells[row][column] = chr(code | _BITS[x & 1][y & 3]), style
+                code = ord(sign) if before == name and sign != " " else BRAILLE
+                self._cells[row][column] = chr(code | _BITS[x & 1][y & 3]), name
 
     def write(self, x: int, y: int, row: Row) -> None:
         """Write from a cell on. What lies outside is left out."""

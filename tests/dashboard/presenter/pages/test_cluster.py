@@ -90,7 +90,7 @@ def test_a_leader_in_a_minority_is_an_alarm_at_once():
     )
     rows = screen(changed(frames_of("healthy", 5), faults=(cut,)))
     assert "NO QUORUM" in [text.strip() for row in rows for text, style in row if style == "alarm"]
-    assert "MARGIN 0  ▲ n2 CUT OFF" in plain(rows[0])
+    assert "NONE MAY FAIL  ▲ n2 CUT OFF" in plain(rows[0])
     assert ["follower cut off" in plain(row_of(rows, name)) for name in ("n1", "n4")] == [
         True,
         False,
@@ -117,7 +117,7 @@ def test_an_unusual_role_is_explained_and_a_change_of_voters_fits_80_columns():
     joint = {"voters": (1, 2), "outgoing": (1, 2, 3)}
     nodes = [node_of(1, 3, 0, role="leader", **joint), node_of(2, 3, 0, leader=0, **joint)]
     text = screen_text(screen([frame_of(0, nodes)]))
-    assert "UNAWARE: has not heard from the leader yet" in text
+    assert "unaware: has not heard from the leader yet" in text
     assert "voters n1 n2 n3 → n1 n2" in text
 
 
@@ -149,7 +149,9 @@ def test_an_older_event_never_looks_younger_and_an_exit_is_told_once():
 
 
 def test_a_long_name_gives_way_to_the_state_of_the_leader():
-    header = plain(screen(changed(frames_of("election", 5), name="demo-1227-074749"))[0])
+    header = plain(
+        screen(changed(frames_of("election", 5), name="demo-of-the-class-1227-074749"))[0]
+    )
     assert re.fullmatch(r" demo.*… .* NO LEADER for [\d.]+ s", header)
 
 

@@ -12,6 +12,7 @@ from cluster.view.messages import HEARTBEATS, MessageRecord
 from dashboard.presenter.pages.messages.page import Traffic
 from dashboard.presenter.pages.ring.flights import are_fast, in_real_time, sampled, thinned
 from dashboard.presenter.pages.ring.page import node_at, ring_page
+from dashboard.presenter.pages.ring.sides import backdrop
 from dashboard.presenter.screen import screen_text
 from dashboard.presenter.text import width_of
 from dashboard.presenter.view import Size, View
@@ -70,20 +71,68 @@ def test_no_size_is_exceeded(nodes):
 
 
 @pytest.mark.parametrize("size", [Size(80, 15), SMALL, LARGE])
+@pytest.mark.parametrize(("fault", "cuts"), [("net bridge n3", 4), ("net ring n1,n2,n3,n4,n5", 5)])
+def test_a_cut_link_that_divides_nothing_has_a_cross(fault, cuts, size):
+    drawing, found, _ = drawn(scene(5, fault), size).partition("╳ cut link")
+    assert found
+    assert (drawing.count("╳"), drawing.count("MAJORITY")) == (cuts, 0)
+
+
+def regions(picture, size):
+    """Fill the ring in ASCII from each node, as far as the wall allows. Return the nodes that meet."""
+    lines = drawn(picture, size, ascii_only=True).splitlines()[: size.height - 4]
+    rows = ring_page(picture, VIEW, size, Traffic())
+    cells = {
+        (x, y)
+        for y, line in enumerate(lines)
+        for x, style in enumerate(style for text, style in rows[y] for _ in text)
+        if x < size.width * 19 // 40
+        and not (style.endswith("wall") and line[x] in "#=.")
+        and style != "replay"  # the clients stand on the wall
+    }
+    found = []
+    while cells:
+        todo, nodes = [cells.pop()], set()
+        for x, y in todo:
+            nodes.add(node_at(picture.frame, VIEW, size, x, y))
+            more = cells & {(x - 1, y), (x + 1, y), (x, y - 1), (x, y + 1)}
+            cells -= more
+            todo += more
+        found.append(sorted(nodes - {None}))
+    return sorted(filter(None, found))
+
+
 @pytest.mark.parametrize(
-    ("fault", "cuts", "words"),
+    ("nodes", "fault", "sides"),
     [
-        ("net isolate n2", 4, "cut: n1 n3 n4 n5 │ n2"),
-        ("net partition n1,n2", 6, "cut: n1 n2 │ n3 n4 n5"),
-        ("net partition n1,n2 n3,n4", 8, "cut: n1 n2 │ n3 n4 │ n5"),
-        ("net bridge n3", 4, "cut "),
-        ("net ring n1,n2,n3,n4,n5", 5, "cut "),
+        (3, "net isolate n1", [[1], [2, 3]]),
+        (4, "net partition n1,n3", [[1, 3], [2, 4]]),
+        (5, "net partition n1,n5", [[1, 5], [2, 3, 4]]),
+        (5, "net partition n1,n3 n4", [[1, 3], [2, 5], [4]]),
+        (5, "net deaf n1", [[1], [2, 3, 4, 5]]),
+        (7, "net partition n2,n4,n6", [[1, 3, 5, 7], [2, 4, 6]]),
     ],
 )
-def test_each_cut_link_has_a_cross_and_the_parts_are_named(fault, cuts, words, size):
-    drawing, found, _ = drawn(scene(5, fault), size).partition(f"╳ {words}")
-    assert found
-    assert drawing.count("╳") == cuts
+def test_a_wall_encloses_each_side_also_in_ascii(nodes, fault, sides):
+    picture = scene(nodes, fault)
+    assert regions(picture, SMALL) == sides
+    text = drawn(picture)
+    assert "cut: " + " │ ".join(" ".join(f"n{n}" for n in side) for side in sides) in text
+    assert ("░" in text) == ("deaf" in fault)
+    minorities = sum(2 * len(side) <= nodes for side in sides)
+    assert (text.count("MAJORITY"), text.count("NO MAJORITY")) == (len(sides), minorities)
+
+
+def test_a_side_counts_only_the_nodes_that_run():
+    text = drawn(scene(5, "net partition n1,n2", "frozen"), LARGE)
+    assert text.count("NO MAJORITY: 2 of 5") == 2
+
+
+def test_the_wall_is_computed_once_for_all_frames():
+    backdrop.cache_clear()
+    for name in ("healthy", "partition", "healthy"):
+        drawn(scene(5, "net partition n4,n5", name))
+    assert backdrop.cache_info().misses == 1
 
 
 @pytest.mark.parametrize(("verb", "arrow"), [("deaf", "►"), ("mute", "◄")])

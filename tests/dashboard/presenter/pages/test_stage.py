@@ -20,6 +20,7 @@ from tests.dashboard.log_scenes import append, cluster, record
 from tests.dashboard.scenes import picture_of
 
 SMALL = Size(80, 24)
+HELD = append(1, "n2", "held")
 SLIDE = Slide("A lesson", "n: next", (("One line.", "text"),) * 6, large=True)
 
 
@@ -154,9 +155,38 @@ def test_long_entries_keep_their_values_and_held_messages_without_room_are_count
     [({}, "UNAWARE"), ({"role": "follower"}, "NO LEADER"), ({"role": "leader"}, "OUSTED")],
 )
 def test_an_unusual_role_is_explained_while_it_is_shown(changes, word):
-    assert f"{word}: {MEANINGS[word]}" in screen_text(screen(cluster(leader=0, **changes)))
-    assert word not in screen_text(screen(cluster()))
+    text, note = screen_text(screen(cluster(leader=0, **changes))), word.lower()
+    assert f"{note}: {MEANINGS[word]}" in text
+    assert re.search(f"[╰╭] {note}", text), "a card has it beside the role"
+    assert word not in text.partition("\n")[2], "it is no role"
+    assert note not in screen_text(screen(cluster()))
     assert {standing.word for standing in OBSTACLES.values()} <= MEANINGS.keys()
+
+
+@pytest.mark.parametrize("size", [SMALL, Size(120, 36)], ids=str)
+def test_a_candidate_says_how_many_votes_it_has_and_needs(size):
+    frame = cluster(3, role="pre_candidate", leader=0, votes=(1,))
+    text = screen_text(screen(frame, size, slide=None))
+    assert "n1 ◌ CANDIDATE (pre-vote)" in text
+    assert "term 4  1 of 2 votes needed" in text
+    assert "n1: 1 of 2 votes needed" in text
+
+
+@pytest.mark.parametrize("nodes", [3, 5, 9])
+def test_a_notice_shares_four_rows_with_the_legend_and_does_not_move_the_picture(nodes):
+    picture, beside = picture_of([cluster(nodes)]), Beside(traffic=Traffic(records=[HELD]))
+
+    def lines(notice):
+        view = View(page="ring", notice=notice)
+        return screen_text(compose(picture, view, SMALL, beside)).splitlines()
+
+    quiet = lines("")
+    assert quiet[-5].endswith("slow motion"), "the legend begins four rows above the footer"
+    for rows in (1, 2, 3):
+        told = lines("step " * 15 * rows)
+        assert told[:-5] == quiet[:-5]
+        assert sum("step" in line for line in told[-5:]) == rows
+        assert any("n1 ┄‖ n2 Append" in line for line in told) == (rows < 3)
 
 
 @pytest.mark.parametrize(("timeout_s", "words"), [(0.15, "full speed"), (3, "slow motion")])

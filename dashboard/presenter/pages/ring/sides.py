@@ -1,0 +1,164 @@
+"""The sides of a divided cluster: which nodes are on each, and the wall between them.
+
+A side covers its cards and the links between them. Every point of the picture belongs to the nearest side, and
+the wall stands where two sides meet. So the nodes keep their seats, and no link within a side crosses the wall.
+A point is half a cell, which is about square.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterator, Mapping, Sequence, Set
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from dashboard.presenter.pages.ring.seats import seats_for
+from dashboard.presenter.pages.ring.sketch import Area, Backdrop, cell_of
+from dashboard.presenter.text import Span
+from dashboard.presenter.view import Size
+
+WALL: Final[Span] = "█", "wall"
+ONE_WAY_WALL: Final[Span] = "░", "wall"
+"""Messages pass it in one direction."""
+Cell = tuple[int, int]
+Point = tuple[float, float]
+Link = tuple[int, int]
+
+
+class Side(NamedTuple):
+    """Nodes that reach each other, the style of their ground, and their label, longest form first."""
+
+    nodes: tuple[int, ...]
+    ground: str
+    labels: tuple[str, ...] = ()
+
+
+def divided(nodes: Sequence[int], cut: Collection[Link]) -> list[tuple[int, ...]]:
+    """Group the nodes that reach each other in both directions, even if only through others."""
+    if not cut:
+        return [tuple(nodes)]
+    sides: list[set[int]] = []
+    for a in nodes:
+        side = {b for b in nodes if (a, b) not in cut and (b, a) not in cut}
+        side = side.union(*(other for other in sides if other & side))
+        sides = [*(other for other in sides if not other & side), side]
+    return [tuple(node for node in nodes if node in side) for side in sorted(sides, key=min)]
+
+
+def seated(nodes: Sequence[int], sides: Sequence[tuple[int, ...]]) -> tuple[int, ...]:
+    """Return an order around the ring in which each side sits together. Nodes move only if they must."""
+    home = {node: side for side in sides for node in side}
+    borders = sum(home[node] != home[nodes[at - 1]] for at, node in enumerate(nodes))
+    return tuple(nodes if borders <= len(sides) else (node for side in sides for node in side))
+
+
+@lru_cache(maxsize=8)
+def backdrop(
+    nodes: tuple[int, ...], size: Size, sides: tuple[Side, ...], one_way: frozenset[Link]
+) -> Backdrop:
+    """Draw the grounds, walls and labels for the seats of `nodes`. Only a new fault or size repeats the work."""
+    seats = seats_for(nodes, size)
+    assert seats is not None
+    owners = _owners(size, [[seats.areas[n] for n in nodes if n in side.nodes] for side in sides])
+    home = {node: at for at, side in enumerate(sides) for node in side.nodes}
+    passable = {frozenset((home[a], home[b])) for a, b in one_way}
+    cells = [
+        [_cell(owners, sides, passable, x, y) for x in range(size.width)]
+        for y in range(size.height)
+    ]
+    wall = {(x, y) for y, row in enumerate(cells) for x, c in enumerate(row) if c[0] != " "}
+    taken = set(wall)
+    cards = {cell for area in seats.areas.values() for cell in _around(area)}
+    for at, side in enumerate(sides):
+        links = (path for link, path in seats.paths.items() if {*link} <= {*side.nodes})
+        free = {(x, y // 2) for (x, y), owner in owners.items() if owner == at}
+        free -= {*wall, *cards, *(cell_of(dot) for path in links for dot in path)}
+        own = [seats.areas[node] for node in side.nodes]
+        for (x, y), letter in _label(side.labels, free, wall, own).items():
+            cells[y][x] = letter, f"{side.ground} strong"
+            taken.add((x, y))
+    return Backdrop(cells, frozenset(taken))
+
+
+def _owners(size: Size, sides: Sequence[Sequence[Area]]) -> dict[tuple[int, int], int]:
+    """Return the number of the nearest side for each point."""
+    outlines = []
+    for cards in sides:
+        centres = [_centre(card) for card in cards]
+        outlines.append(list(zip(centres, [*centres[1:], centres[0]], strict=True)))
+
+    def distance(point: Point, side: int) -> float:
+        to_cards = (_to_card(point, card) for card in sides[side])
+        return min(*to_cards, *(_to_line(point, *ends) for ends in outlines[side]))
+
+    return {
+        (x, y): min((distance((x + 0.5, y + 0.5), at), at) for at in range(len(sides)))[1]
+        for y in range(2 * size.height)
+        for x in range(size.width)
+    }
+
+
+def _centre(area: Area) -> Point:
+    return area.x + area.width / 2, 2 * area.y + area.height
+
+
+def _to_card(point: Point, card: Area) -> float:
+    x, y = point
+    across = max(card.x - x, 0, x - card.x - card.width)
+    return math.hypot(across, max(2 * card.y - y, 0, y - 2 * (card.y + card.height)))
+
+
+def _to_line(point: Point, start: Point, end: Point) -> float:
+    x, y, dx, dy = point[0] - start[0], point[1] - start[1], end[0] - start[0], end[1] - start[1]
+    share = max(0, min(1, (x * dx + y * dy) / (dx * dx + dy * dy or 1)))
+    return math.hypot(x - share * dx, y - share * dy)
+
+
+def _cell(
+    owners: Mapping[tuple[int, int], int],
+    sides: Sequence[Side],
+    passable: Collection[frozenset[int]],
+    x: int,
+    row: int,
+) -> Span:
+    """A point belongs to the wall if one of its neighbours is on another side."""
+    upper, lower = (
+        frozenset(
+            owners.get(point, owners[x, y])
+            for point in ((x, y), (x - 1, y), (x + 1, y), (x, y - 1), (x, y + 1))
+        )
+        for y in (2 * row, 2 * row + 1)
+    )
+    sign = " ▀▄█"[(len(upper) > 1) + 2 * (len(lower) > 1)]
+    ground = sides[owners[x, 2 * row + (sign == "▀")]].ground
+    if upper | lower in passable:
+        sign = ONE_WAY_WALL[0]
+    return sign, ground if sign == " " else f"{ground} {WALL[1]}"
+
+
+def _around(area: Area) -> Iterator[Cell]:
+    """Yield the cells of a card, and those to its left and right."""
+    rows = range(area.y, area.y + area.height)
+    return ((x, y) for y in rows for x in range(area.x - 1, area.x + area.width + 1))
+
+
+def _label(
+    forms: Sequence[str], free: Set[Cell], wall: Set[Cell], cards: Sequence[Area]
+) -> dict[Cell, str]:
+    """Return the letters of the first form that has room: clear of the wall, and then near the cards."""
+    near = {(x + dx, y + dy) for x, y in wall for dx in range(-2, 3) for dy in (-1, 0, 1)}
+
+    def cost(place: Area) -> tuple[int, float]:
+        crowded = sum((place.x + at, place.y) in near for at in range(place.width))
+        return crowded, sum(math.dist(_centre(place), _centre(card)) for card in cards)
+
+    for text in forms:
+        places = [
+            Area(x, y, len(text), 1)
+            for x, y in sorted(free)
+            if all((x + at, y) in free for at in range(len(text)))
+        ]
+        if places:
+            x, y, _, _ = min(places, key=cost)
+            return {(x + at, y): letter for at, letter in enumerate(text)}
+    return {}
