@@ -12,6 +12,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import time
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -27,6 +28,15 @@ from dashboard.screen.controller import Controller
 
 PICTURES: Final = Path(__file__).resolve().parent.parent / "docs" / "pictures"
 REPORT: Final = "report"
+FAILOVER: Final = "failover"
+FAILOVER_STEPS: Final = (
+    (0, "node lead n1"),
+    (1, "tune --load on"),
+    (58, "node kill n1"),
+    (65, "node start n1"),
+    (76, "status"),
+)
+"""Commands, each with its second."""
 REPORT_PIXELS: Final = "1260,1680"
 BROWSERS: Final = ("chromium", "chromium-browser", "google-chrome")
 BROWSER_FLAGS: Final = (
@@ -133,6 +143,24 @@ def _take_dashboard(shot: Shot, scratch: Path, path: Path) -> None:
     path.write_text("".join(line.rstrip() + "\n" for line in svg.splitlines()), "utf-8")
 
 
+def _take_failover(scratch: Path, path: Path) -> None:
+    """Record a cluster under load that loses its leader, and export the recording as an animation."""
+
+    def raftdeck(words: str) -> None:
+        subprocess.run([sys.executable, "-m", "raftdeck", *words.split()], cwd=scratch, check=True)
+
+    raftdeck("up -n 5 --name class --data ./data --detach")
+    began = time.monotonic()
+    try:
+        for second, words in FAILOVER_STEPS:
+            time.sleep(max(0, began + second - time.monotonic()))
+            raftdeck(f"{words} --cluster ./data")
+    finally:
+        raftdeck("down --cluster ./data")
+    raftdeck("export ./data --svg film.svg --size 100x26 --at 55s --until 75s --hz 2")
+    shutil.copyfile(scratch / "film.svg", path)
+
+
 def _failed_report(scratch: Path) -> Path:
     """Test a Raft whose leader answers reads alone, and return the report."""
     program = scratch / "stale_raft.py"
@@ -159,7 +187,7 @@ def _take_report(scratch: Path, path: Path) -> None:
 
 def main(names: list[str]) -> None:
     """Write the picture of each name, or all, into docs/pictures/."""
-    known = [*SHOTS, REPORT]
+    known = [*SHOTS, FAILOVER, REPORT]
     if unknown := sorted({*names} - {*known}):
         sys.exit(f"no picture {unknown[0]!r}; choose from: {', '.join(known)}")
     for name in names or known:
@@ -167,6 +195,8 @@ def main(names: list[str]) -> None:
         with tempfile.TemporaryDirectory() as scratch:
             if name == REPORT:
                 _take_report(Path(scratch), path)
+            elif name == FAILOVER:
+                _take_failover(Path(scratch), path)
             else:
                 _take_dashboard(SHOTS[name], Path(scratch), path)
         print(path)

@@ -21,6 +21,7 @@ from dashboard.cli.common.recorded import RUN_HELP, open_recording, run_argument
 
 if TYPE_CHECKING:
     from dashboard.presenter.text import Row
+    from dashboard.presenter.view import Mode
     from dashboard.screen.film import Film
 
 SIDE_MAX: Final = 1_000
@@ -109,7 +110,8 @@ def _film(theme: str, options: dict[str, Any]) -> Film:
 
     size = Size(*_size_of(options["size"]))
     group, ascii_only = options["group"], options["ascii_only"]
-    return Film(size, theme=theme, group=group, ascii_only=ascii_only, mode="replay")
+    mode: Mode = "replay" if options["until"] is None else "live"  # a loop is never paused
+    return Film(size, theme=theme, group=group, ascii_only=ascii_only, mode=mode)
 
 
 def _write_frames(path: Path, run: str) -> None:

@@ -203,11 +203,11 @@ def screens_of(path):
 
 def test_an_animated_picture_has_the_screen_of_each_of_its_moments(data_dir, tmp_path):
     film, still = tmp_path / "film.svg", tmp_path / "still.svg"
-    picture_at(data_dir, film, "--at", "2:04", "--until", "2:14", "--hz", "0.2")
+    picture_at(data_dir, film, "--at", "2:03", "--until", "2:14", "--hz", "0.2")
     wanted = []
-    for moment in ("2:04", "2:09", "2:14"):
-        picture_at(data_dir, still, "--at", moment)
-        wanted += screens_of(still)
+    for moment in ("2:03", "2:08", "2:13"):
+        picture_at(data_dir, still, "--at", moment, "--until", "2:15", "--hz", "0.1")
+        wanted += screens_of(still)[:1]
     assert screens_of(film) == wanted
     assert wanted[0] != wanted[-1]
     assert "play 15s steps(3" in film.read_text(encoding="utf-8")
