@@ -196,6 +196,8 @@ class Supervisor:
         self._malformed = 0
         self._refused = 0
         self._unsent = 0
+        self._changes = 0
+        """Requests that may have changed the cluster. A lesson notices by it that somebody stepped in."""
         self._admission: Admission | None = None
 
     # --- begin and end ----------------------------------------------------------------
@@ -421,6 +423,12 @@ class Supervisor:
             raise NoClusterError(f"cluster {self._spec.name!r}: {RESTARTED}")
         if request.has_expired:
             raise UnfitEnvironmentError(TOO_LATE)
+        if (
+            request.verb in ("act", "add", "end_fault")
+            or args.get("options")
+            or args.get("do") == "start"
+        ):
+            self._changes += 1
         payload: Any
         match request.verb:
             case "hello":
@@ -512,6 +520,7 @@ class Supervisor:
             "data_dir": str(self._spec.data_dir),
             "failures": {x.name: x.failure for x in self._companions} | self._ports.failures,
             "starting": [x.name for x in self._companions if not x.has_started],
+            "changes": self._changes,
             "control": {
                 "frames_in": self._frames_in,
                 "malformed": self._malformed,

@@ -36,12 +36,17 @@ class Room(Learner):
     def __init__(self) -> None:
         super().__init__(waits=False)
 
+    @property
+    def is_attended(self) -> bool:
+        """Always true."""
+        return True
+
     def predict(self, step: Step) -> None:
         """Show the question, and let the room discuss it."""
         self.say(step.ask + ("" if step.number else f"\n\n  {choices(step)}"), "question")
         self.pause()
 
-    def exercise(self, lab: Lab) -> None:
+    def exercise(self, lab: Lab, text: str = "") -> None:
         """Say where the exercise can be done, because a presentation has no prompt."""
         self.say("To try it, take this lesson without --present. It then ends with a prompt.")
 

@@ -25,8 +25,8 @@ import msgspec
 from msgspec import Meta
 
 from cluster.client.types import LEASE, LINEARIZABLE, ClientError
-from cluster.local import LocalCluster
 from cluster.system.exits import CommandError, Exit
+from cluster.view.conditions import parse_conditions
 from cluster.view.frames import ClusterFrame
 from dashboard.course import (
     dlog_experiments,
@@ -62,7 +62,7 @@ def outage(lab: Lab, fault: str) -> Iterator[str]:
         yield f"writes have stopped: none was acknowledged in {patience_s:.0f} s"
         return
     yield f"writes continue; the slowest one took {lab.writer.take_longest_s() * 1000.0:,.0f} ms"
-    after = lab.cluster.wait_for("leader=1", PATIENCE_S).leader()
+    after = lab.wait_for(parse_conditions("leader=1")).leader()
     yield f"n{after} {'still leads' if after == before else 'leads now'}"
 
 
@@ -70,12 +70,12 @@ def stopped_clock(lab: Lab) -> Iterator[str]:
     """Stop the leader's clock, cut it off, and read by its lease. Commands would be too slow for this."""
     cluster = lab.cluster
     with cluster.client() as client:
-        client.put(b"colour", b"green", PATIENCE_S)
+        lab.answer(client.put_nowait(b"colour", b"green", PATIENCE_S))
         (old,) = cluster.clock.drift("leader", speed=0, seconds=2 * PATIENCE_S).nodes
         client.get(b"colour", PATIENCE_S, mode=LEASE)  # only such a read begins a lease
         cluster.net.isolate(old, seconds=2 * PATIENCE_S)
         yield f"the colour is green; the clock of n{old} is stopped, and n{old} is cut off"
-        client.put(b"colour", b"yellow", PATIENCE_S)
+        lab.answer(client.put_nowait(b"colour", b"yellow", PATIENCE_S))
         yield "a new leader has acknowledged: the colour is yellow"
         for name, mode in (("by its lease", LEASE), ("after asking a majority", LINEARIZABLE)):
             try:
@@ -87,18 +87,19 @@ def stopped_clock(lab: Lab) -> Iterator[str]:
 
 def elections(lab: Lab, rounds: Annotated[int, Meta(ge=1, le=100)]) -> Iterator[str]:
     """Freeze the leader again and again. Count the terms in which nobody won."""
-    failed, times = zip(*(_election(lab.cluster) for _ in range(rounds)), strict=True)
+    failed, times = zip(*(_election(lab) for _ in range(rounds)), strict=True)
     yield "terms without a winner, for each election: " + " ".join(map(str, failed))
     yield f"{sum(map(bool, failed))} of {rounds} elections had a split vote"
     yield f"without a leader: median {statistics.median(times):.2f} s, longest {max(times):.2f} s"
 
 
-def _election(cluster: LocalCluster) -> tuple[int, float]:
+def _election(lab: Lab) -> tuple[int, float]:
     """Cause one election. Return the number of terms without a winner, and its seconds."""
-    old, term = _leadership(cluster.wait_for("leader=1,healthy=all", PATIENCE_S))
+    cluster = lab.cluster
+    old, term = _leadership(lab.wait_for(parse_conditions("leader=1,healthy=all")))
     cluster.node.pause(old, seconds=2 * PATIENCE_S)
     began = time.monotonic()
-    frame = cluster.wait_for(lambda now: now.leader() not in (None, old), PATIENCE_S, "no leader")
+    frame = lab.wait_for(lambda now: now.leader() not in (None, old))
     seconds = time.monotonic() - began
     cluster.node.resume(old)
     return _leadership(frame)[1] - term - 1, seconds

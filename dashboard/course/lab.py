@@ -4,28 +4,33 @@ from __future__ import annotations
 
 import contextlib
 import glob
+import os
 import secrets
 import shlex
 import shutil
 import signal
 import subprocess
 import sys
+import threading
 from collections.abc import Callable, Generator, Iterator
+from dataclasses import replace
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated, Final, TypeVar
 
 from msgspec import Meta, Struct
 from msgspec.structs import asdict
 
-from cluster.client.api import Client
+from cluster.client.api import Client, timeout_for
+from cluster.client.future import ClientFuture
 from cluster.load.probe import KeyProbe
 from cluster.local import LocalCluster, end_cluster_of
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import module_environment
+from cluster.supervisor.control import Control
 from cluster.system.closing import Closing
 from cluster.system.exits import CommandError, Exit
 from cluster.system.paths import list_runs
-from cluster.view.frames import ClusterFrame
+from cluster.view.frames import ClusterFrame, ProcessState
 from dashboard.presenter.view import Measured
 from node.config import APPEND_BATCHES_MAX, NODES_MAX
 
@@ -38,6 +43,13 @@ COLUMNS: Final = 78
 """The width of a command's tables. They must also fit on a slide."""
 DISK_BYTES: Final = 1 << 30
 """Six nodes with two segments of 64 MiB each fit. A bench in a lesson checks its own need."""
+LOOK_S: Final = 0.1
+
+_Result = TypeVar("_Result")
+
+
+class DisturbedError(Exception):
+    """Somebody has changed the cluster, so the running step cannot go on."""
 
 
 class LessonCluster(Struct, frozen=True, forbid_unknown_fields=True):
@@ -62,41 +74,97 @@ class LessonCluster(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Lab(Closing):
-    """For one thread; only `interrupt` may come from another one. The cluster ends with this process."""
+    """For one thread; only `interrupt` and `disturb` may come from another one. The cluster ends with this process."""
 
-    def __init__(self, directory: Path, shape: LessonCluster | None = None) -> None:
-        """Start the cluster, if there is a `shape`. Raises `CommandError`."""
+    def __init__(
+        self, directory: Path, shape: LessonCluster | None = None, *, hurried: bool = False
+    ) -> None:
+        """Start the cluster, if there is a `shape`; see `begin_with`. Raises `CommandError`."""
         self.directory = directory
         self.name = f"lesson-{secrets.token_hex(2)}"
+        self.shape = shape
+        self.is_hurried = False
+        """Whether the shape has slow motion, but the cluster began without it."""
+        self.is_disturbed = False
+        """Whether the cluster may differ from what the lesson has made of it."""
+        self.is_used = False
+        """Whether a lesson has begun to work with the cluster."""
         self._places = 0
         self._child: subprocess.Popen[str] | None = None
         self._is_interrupted = False
+        self._given = set(directory.iterdir())
         self.measured: list[Measured] = []
         """The figures that experiments with knobs have printed."""
         with contextlib.ExitStack() as opening:
             opening.callback(self._end_clusters)
             self._running = opening.enter_context(contextlib.ExitStack())
             if shape is not None:
-                self._start(shape)
+                self._start(shape, hurried=hurried)
             self._open = opening.pop_all()
 
-    def _start(self, shape: LessonCluster) -> None:
+    def _start(self, shape: LessonCluster, *, hurried: bool) -> None:
+        self.shape, self.is_hurried = shape, hurried and shape.slow
         settings = {key: value for key, value in asdict(shape).items() if key != "writer"}
+        settings["slow"] = shape.slow and not hurried
         spec = ClusterSpec(self.name, self.directory / CLUSTER, **settings)
         self.cluster: LocalCluster = self._running.enter_context(LocalCluster.launch(spec))
         self.cluster.wait_ready(PATIENCE_S)
-        self.client: Client = self._running.enter_context(self.cluster.client())
+        endpoints = replace(self.cluster.endpoints(), slow=shape.slow)
+        self.client: Client = self._running.enter_context(Client(endpoints, timeout_for(endpoints)))
         if shape.has_writer:
             self.writer: KeyProbe = self._running.enter_context(KeyProbe(self.client))
         elif not shape.hold:  # opens the session, so that a later write is one entry
-            self.client.put(b"lesson", b"on", PATIENCE_S)
+            self.answer(self.client.put_nowait(b"lesson", b"on", PATIENCE_S))
+
+    def begin_with(self, shape: LessonCluster | None, *, hurried: bool = False) -> None:
+        """Have an empty cluster, and no files of the lesson. Raises `CommandError`.
+
+        If the cluster is `hurried`, it begins without its slow motion.
+        """
+        is_right = shape == self.shape and self.is_hurried == bool(hurried and shape and shape.slow)
+        if self.is_used or self.is_disturbed or not is_right:
+            self._replace(shape, set(self.directory.iterdir()) - self._given, hurried=hurried)
+        self.is_used = True
 
     def start_again(self, shape: LessonCluster) -> None:
         """Replace the cluster by an empty one. It has the same name, so a dashboard follows it."""
+        self._replace(shape, {self.directory / CLUSTER}, hurried=False)
+
+    def _replace(self, shape: LessonCluster | None, paths: set[Path], *, hurried: bool) -> None:
         self._running.close()
-        shutil.rmtree(self.directory / CLUSTER)
+        self._end_clusters()
+        for path in paths:
+            if path.is_dir() and not path.is_symlink():
+                shutil.rmtree(path)
+            else:
+                path.unlink(missing_ok=True)
+        self.is_disturbed, self.is_used = False, True
         self.check_interrupt()
-        self._start(shape)
+        if shape is not None:
+            self._start(shape, hurried=hurried)
+
+    @contextlib.contextmanager
+    def left_alone(self) -> Iterator[None]:
+        """Notice whether a command or a signal from outside changes the cluster during a `with` block."""
+        if self.shape is None:
+            yield
+            return
+        before = self._marks()
+        yield
+        after = self._marks()
+        if before is None or after is None or after[0] != before[0] or not after[1] >= before[1]:
+            self.is_disturbed = True
+
+    def _marks(self) -> tuple[tuple[int, int], set[int]] | None:
+        """Return the supervisor with its count of changes, and the nodes that run. None: the cluster is down."""
+        try:
+            with Control(self.cluster.run_dir) as control:
+                hello = control.greet()
+            nodes = self.cluster.last_frame().nodes
+        except CommandError:
+            return None
+        running = {part.node for part in nodes if part.process.state is ProcessState.RUNNING}
+        return (hello["pid"], hello["changes"]), running
 
     def close(self) -> None:
         """End the writer and all clusters."""
@@ -120,19 +188,38 @@ class Lab(Closing):
         if (child := self._child) is not None:
             child.terminate()
 
+    def disturb(self) -> None:
+        """Note that somebody changes the cluster, and end the command that runs now."""
+        self.is_disturbed = True
+        if (child := self._child) is not None:
+            child.terminate()
+
     def check_interrupt(self) -> None:
-        """Raise KeyboardInterrupt after `interrupt`."""
+        """Raise KeyboardInterrupt after `interrupt`, and `DisturbedError` after `disturb`."""
         if self._is_interrupted:
             raise KeyboardInterrupt
+        if self.is_disturbed:
+            raise DisturbedError
 
-    def wait_for(self, condition: Callable[[ClusterFrame], bool]) -> ClusterFrame:
-        """Wait as `LocalCluster.wait_for` does, but no longer than until `interrupt`."""
+    def wait_for(
+        self, condition: Callable[[ClusterFrame], bool], timeout_s: float | None = None
+    ) -> ClusterFrame:
+        """Wait as `LocalCluster.wait_for` does, but no longer than until `interrupt` or `disturb`."""
 
         def is_met(frame: ClusterFrame) -> bool:
             self.check_interrupt()
             return condition(frame)
 
-        return self.cluster.wait_for(is_met, PATIENCE_S)
+        is_met.missing = getattr(condition, "missing", None)  # type: ignore[attr-defined]  # for the error
+        return self.cluster.wait_for(is_met, timeout_s or PATIENCE_S)
+
+    def answer(self, future: ClientFuture[_Result]) -> _Result:
+        """Return the result of a client's request, but wait no longer than until `interrupt` or `disturb`."""
+        is_done = threading.Event()
+        future.add_done_callback(lambda _: is_done.set())
+        while not is_done.wait(LOOK_S):
+            self.check_interrupt()
+        return future.result()
 
     def run(self, line: str) -> Generator[str, None, int]:
         """Run a command of `raftdeck`, and yield the lines of its output and errors. Return its exit code."""
@@ -150,24 +237,33 @@ class Lab(Closing):
             raise failure(line, child.returncode, errors.strip().rpartition("\n")[2])
         return output
 
-    def hand_over(self, line: str) -> int:
-        """Run a command that the learner has typed, on the terminal. Ctrl-C ends only this command."""
-        with self._started(line, None, errors=None) as child:
+    def hand_over(self, words: list[str]) -> int:
+        """Run a command that the learner has typed, on the terminal and in the learner's directory.
+
+        Ctrl-C ends only this command.
+        """
+        with self._process(words, Path(), None, None) as child:
             while child.returncode is None:
                 with contextlib.suppress(KeyboardInterrupt):  # the child got it too
                     child.wait()
         return child.returncode
 
-    @contextlib.contextmanager
+    def own_file(self, word: str) -> Path | None:
+        """Return the lab's file for a relative path that the learner's directory lacks."""
+        is_path = ("/" in word or "." in word) and not os.path.isabs(word) and ".." not in word
+        is_ours = is_path and not os.path.exists(word) and os.path.exists(self.directory / word)
+        return self.directory / word if is_ours else None
+
     def _started(
-        self, line: str, output: int | None, errors: int | None = subprocess.STDOUT
+        self, line: str, output: int, errors: int = subprocess.STDOUT
+    ) -> contextlib.AbstractContextManager[subprocess.Popen[str]]:
+        return self._process(words_of(line, self.directory), self.directory, output, errors)
+
+    @contextlib.contextmanager
+    def _process(
+        self, words: list[str], directory: Path, output: int | None, errors: int | None
     ) -> Iterator[subprocess.Popen[str]]:
         """Start a command. By default it means this lab's cluster, and a bench writes into this lab."""
-        words = [
-            found
-            for word in shlex.split(line.removeprefix("raftdeck "))
-            for found in ("*" in word and self._matching(word)) or [word]
-        ]
         environment = module_environment([self.directory / SOURCE]) | {
             "RAFTDECK_CLUSTER": self.name,
             "RAFTDECK_NAME": self.name,
@@ -178,7 +274,7 @@ class Lab(Closing):
             environment["COLUMNS"] = str(COLUMNS)
         with subprocess.Popen(
             [sys.executable, "-P", "-m", "dashboard.cli.main", *words],
-            cwd=self.directory, env=environment, text=True, errors="replace",
+            cwd=directory, env=environment, text=True, errors="replace",
             stdin=None if output is None else subprocess.DEVNULL, stdout=output, stderr=errors,
         ) as child:  # fmt: skip
             self._child = child
@@ -189,9 +285,16 @@ class Lab(Closing):
                 self._child = None
                 _end(child)
 
-    def _matching(self, pattern: str) -> list[str]:
 
-        return sorted(glob.glob(pattern, root_dir=self.directory))
+def words_of(line: str, *directories: Path) -> list[str]:
+    """Split a command. A `*` matches the files of the first directory that has any. Raises ValueError."""
+
+    def matching(pattern: str) -> list[str]:
+        found = (sorted(glob.glob(pattern, root_dir=directory)) for directory in directories)
+        return next(filter(None, found), [pattern])
+
+    words = shlex.split(line.removeprefix("raftdeck "))
+    return [found for word in words for found in (matching(word) if "*" in word else [word])]
 
 
 def failure(line: str, code: int, said: str = "") -> CommandError:

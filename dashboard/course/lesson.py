@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import re
 import shlex
+import textwrap
 from pathlib import Path, PosixPath
 from typing import Annotated, Any, Final
 
@@ -26,7 +27,7 @@ from cluster.system.text import printable, read_toml
 from dashboard.course.experiments import check_call
 from dashboard.course.lab import LessonCluster
 from dashboard.course.raft_experiments import chosen
-from dashboard.course.statements import statements
+from dashboard.course.statements import statements, unmarked
 from dashboard.presenter.view import Page
 from node.config import ENGINES
 
@@ -72,6 +73,8 @@ class Step(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     then: str = ""
     before: tuple[str, ...] = ()
     """Commands that bring the cluster into the state which `say` describes."""
+    replay: tuple[str, ...] | None = None
+    """Commands that stand for `do` and `show` when the state of a later step is restored (`restore.py`)."""
     proof: tuple[str, ...] = ()
     """Patterns for what `then` says has happened. If the output lacks one, the lesson fails."""
     messages: str = ""
@@ -141,6 +144,23 @@ class Lesson(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True
             cluster=shapes[-1] if part.live else None,
             step=(replace(first, part=None, cluster=None), *others),
         )
+
+    @property
+    def slides(self) -> int:
+        """How many slides it has: one for each step, one on production systems, and the exercise."""
+        return len(self.step) + 2
+
+    def outline(self) -> list[str]:
+        """Return the first words of each slide."""
+        texts = [
+            step.say or step.ask or step.then or " ".join((*step.do, step.show))
+            for step in self.step
+        ]
+        texts = [
+            f"{s.part.title}. {x}" if s.part else x for s, x in zip(self.step, texts, strict=True)
+        ]
+        texts += ["What production systems do", "Exercise"]
+        return [textwrap.shorten(unmarked(text), 72, placeholder=" …") for text in texts]
 
     def unknown_after(self, steps: int) -> frozenset[str] | None:
         """Return the terms that only later steps introduce; None if the lesson introduces none."""
@@ -240,8 +260,8 @@ def _check_terms(step: Step, unknown: frozenset[str]) -> None:
 def _check_step(step: Step, lesson: Lesson) -> None:
     for pattern in (step.only, *step.answers.values(), *step.proof):
         re.compile(pattern)
-    if not all(shlex.split(line) for line in (*step.before, *step.do)):
-        raise ValueError("`do` or `before` has an empty command")
+    if not all(shlex.split(line) for line in (*step.before, *step.do, *(step.replay or ()))):
+        raise ValueError("`do`, `before` or `replay` has an empty command")
     stated = statements(step.say + step.ask + step.then)
     if lesson.cluster is None and (stated or step.messages or step.logs):
         raise ValueError("`messages`, `logs` or a statement in [[ ]] needs a table [cluster]")

@@ -1,36 +1,47 @@
-"""Plays a lesson for an audience: a learner at a terminal, or a room in front of the dashboard."""
+"""Plays a lesson for an audience: a learner at a terminal, or a room in front of the dashboard.
+
+While the player waits for them, people may do anything to the cluster. It notices that, and restores the state that
+the next step needs (`restore.py`). If they change the cluster during an experiment, it repeats that step.
+"""
 
 from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Generator, Iterator
-from dataclasses import dataclass
+from collections.abc import Callable, Generator, Iterator
+from dataclasses import dataclass, field
 from typing import Final, Literal, Protocol
 
 from cluster.chaos.player import heal_all
 from cluster.client.types import ClientError
 from cluster.system.exits import CommandError, Exit, WaitTimeoutError, is_of_output
+from cluster.view.conditions import parse_conditions
 from cluster.view.frames import ClusterFrame
 from cluster.view.messages import MessageRecord
 from dashboard.course.experiments import call
-from dashboard.course.lab import PATIENCE_S, Lab, failure
+from dashboard.course.lab import PATIENCE_S, DisturbedError, Lab, failure
 from dashboard.course.lesson import Lesson, Step, number_of
 from dashboard.course.raft_experiments import chosen, log_lines, message_lines
-from dashboard.course.statements import corrections, statements, unmarked
+from dashboard.course.restore import restore
+from dashboard.course.statements import ADVICE, await_truth, unmarked
 from wal import WalError
 
 CLOSE: Final = 1.5
 """A predicted number is close if it is wrong by less than this factor."""
 _ANSWERS: Final = (Exit.FAILED, Exit.UNKNOWN, Exit.NO_QUORUM)
 """These exit codes say something about the system. The others say that the command could not run."""
-_ADVICE: Final = "Another fault or a very busy machine can cause that. Try the lesson again."
+DRIFT_S: Final = 3.0
+"""After a pause, a statement that stays false for so long is not just a late status."""
 
 Tone = Literal["text", "heading", "question", "answer", "warning"]
 
 
 class Audience(Protocol):
     """A method that waits for a person raises KeyboardInterrupt if the person leaves."""
+
+    @property
+    def is_attended(self) -> bool:
+        """Whether a person is there, who may have changed the cluster."""
 
     def say(self, text: str, tone: Tone = "text") -> None:
         """Show paragraphs. Their line breaks mean nothing."""
@@ -93,51 +104,175 @@ class Answer:
         return f"Your prediction was {factor:,.1f} times too {direction}."
 
 
-def play(lesson: Lesson, lab: Lab, audience: Audience) -> Iterator[Answer]:
-    """Play a lesson up to the text of its exercise, and yield each answer. Raises `CommandError`."""
+def play(
+    lesson: Lesson,
+    lab: Lab,
+    audience: Audience,
+    start: int = 1,
+    reached: Callable[[int], object] = lambda _: None,
+) -> Iterator[Answer]:
+    """Play a lesson from slide `start` to the text of its exercise, and yield each answer. Raises `CommandError`.
+
+    `reached` gets the number of each slide when it begins.
+    """
+    run = _Run(lesson, lab, audience, is_in_step=start == 1 and not lab.is_used)
     try:
-        for number, step in enumerate(lesson.step, 1):
-            yield from _step(step, lab, audience, lesson.unknown_after(number))
-            audience.pause()
-        if lesson.cluster is not None:
-            _heal(lab, audience)
-            if lesson.cluster.has_writer:
-                _read_back(lab, audience)
+        for number in range(start, len(lesson.step) + 1):
+            reached(number)
+            yield from run.slide(number)
+            run.pause()
+        if start < lesson.slides:
+            reached(lesson.slides - 1)
+            yield from run.slide(lesson.slides - 1)
+            audience.say("What production systems do", "heading")
+            audience.say(lesson.production)
+            run.pause()
+        reached(lesson.slides)
+        if start == lesson.slides or lab.is_disturbed:
+            yield from run.slide(lesson.slides)
     except (OSError, WalError, ClientError) as error:
         if isinstance(error, OSError) and is_of_output(error):
             raise
         why = f"the lesson {lesson.name} cannot continue: {error}; see: raftdeck doctor"
         raise CommandError(Exit.UNFIT, why) from None
-    audience.say("What production systems do", "heading")
-    audience.say(lesson.production)
-    audience.pause()
     audience.say("Exercise", "heading")
     audience.say(lesson.exercise)
 
 
-def _step(
-    step: Step, lab: Lab, audience: Audience, unknown: frozenset[str] | None
-) -> Iterator[Answer]:
-    """Play a step. Beginners, for whom some terms are `unknown`, see the stage in place of lines about it."""
-    if step.cluster is not None:
-        audience.progress("starting again …")
-        lab.start_again(step.cluster)
-    for line in step.before:
-        audience.progress(line if unknown is None else "working …")
-        lab.must(line)
-    stated = _await_truth(step.say + step.ask, lab)
-    audience.begin(step)
-    if step.part is not None:
-        audience.say(step.part.title, "heading")
-    if unknown is not None and step.logs:
-        audience.draw(lab.cluster.frame(), unknown)
-    audience.say(step.say)
-    predicted = audience.predict(step) if step.ask else None
-    if (stated or unknown is not None) and not step.ask and (step.do or step.show):
-        audience.pause()  # the experiment may end the state that the text describes
+@dataclass(slots=True)
+class _Run:
+    """One pass through a lesson."""
+
+    lesson: Lesson
+    lab: Lab
+    audience: Audience
+    is_in_step: bool
+    """Whether the lab is as the slides before the next one have left it."""
+    _answers: list[Answer] = field(default_factory=list)
+    _may_repeat: bool = False
+
+    def pause(self) -> None:
+        """Wait for the audience, and notice what it does to the cluster meanwhile."""
+        with self._watched():
+            self.audience.pause()
+
+    def _watched(self) -> contextlib.AbstractContextManager[None]:
+        return self.lab.left_alone() if self.audience.is_attended else contextlib.nullcontext()
+
+    def slide(self, number: int) -> Iterator[Answer]:
+        """Play a slide until nobody disturbs it.
+
+        Not every change is noticed, such as a write from another terminal. So with people present, a step
+        that fails gets a second try on a restored cluster.
+        """
+        self._may_repeat = self.audience.is_attended and self.lab.shape is not None
+        while why := self._trouble(number):
+            self.audience.say(f"{why} We restore the cluster, and repeat this step.", "warning")
+            self.audience.pause()
+            self.is_in_step = False
+        yield from self._answers
+
+    def _trouble(self, number: int) -> str:
+        """Play a slide once. Say why it must be repeated; empty if it went well."""
+        self._answers.clear()
+        try:
+            self._prepare(number)
+            if number <= len(self.lesson.step):
+                self._step(number)
+            elif self.lab.shape is not None:
+                _heal(self.lab, self.audience)
+                if self.lab.shape.has_writer and number < self.lesson.slides:
+                    _read_back(self.lab, self.audience)
+        except (DisturbedError, CommandError, ClientError, OSError) as error:
+            if self.lab.is_disturbed:
+                return "The cluster was changed during this step."
+            if not self._may_repeat or isinstance(error, OSError):
+                raise
+            self._may_repeat = False
+            return f"That went wrong: {str(error).removesuffix(ADVICE).rstrip('. ')}."
+        return ""
+
+    def _prepare(self, number: int) -> None:
+        """Bring the cluster into the state that a slide's first text describes."""
+        lab, audience = self.lab, self.audience
+        step = self.lesson.step[number - 1] if number <= len(self.lesson.step) else Step()
+        if step.cluster is not None and self.is_in_step:
+            audience.progress("starting again …")
+            lab.start_again(step.cluster)
+        elif lab.is_disturbed or not self.is_in_step:
+            audience.progress(f"preparing slide {number} …")
+            restore(self.lesson, number, lab)
+            self.is_in_step = True
+            return
+        lab.is_used = True
+        for line in step.before:
+            audience.progress(line if self.lesson.unknown_after(number) is None else "working …")
+            lab.must(line)
+
+    def _step(self, number: int) -> None:
+        """Play a step. Beginners, for whom some terms are unknown, see the stage in place of lines about it."""
+        lab, audience = self.lab, self.audience
+        step, unknown = self.lesson.step[number - 1], self.lesson.unknown_after(number)
+        stated = await_truth(step.say + step.ask, lab)
+        audience.begin(step)
+        if step.part is not None:
+            audience.say(step.part.title, "heading")
+        if unknown is not None and step.logs:
+            audience.draw(lab.cluster.frame(), unknown)
+        audience.say(step.say)
+        predicted = None
+        if step.ask:
+            with self._watched():
+                predicted = audience.predict(step)
+            self._recover(number)
+        elif (stated or unknown is not None) and (step.do or step.show):
+            self.pause()  # the experiment may end the state that the text describes
+            self._recover(number)
+        output = _experiment(step, lab, audience, unknown)
+        lab.check_interrupt()  # the output of a disturbed experiment answers nothing
+        if step.ask and not self._answer(step, predicted, output):
+            return
+        for pattern in step.proof:
+            if not re.search(pattern, output, re.MULTILINE):
+                why = f"the lesson expects output like {pattern!r}, but there is none. {ADVICE}"
+                raise CommandError(Exit.FAILED, why)
+        await_truth(step.then, lab)
+        audience.say(step.then)
+
+    def _recover(self, number: int) -> None:
+        """After a pause within a step, let the experiment begin in the state that the text has described."""
+        step = self.lesson.step[number - 1]
+        if not self.lab.is_disturbed:
+            with contextlib.suppress(CommandError):  # such as an election on a busy machine
+                await_truth(step.say + step.ask, self.lab, DRIFT_S)
+                return
+        self.is_in_step = False
+        self._prepare(number)
+
+    def _answer(self, step: Step, predicted: str | None, output: str) -> bool:
+        """Give the measured answer. Tell whether it is the one that the step explains."""
+        measured = step.measured(output)
+        is_expected = measured is not None and step.expect in ("", measured)
+        question = " ".join(unmarked(step.ask).split())
+        answer = Answer(question, step.unit, predicted, measured, is_expected, step.simulated)
+        self.audience.say(str(answer), "answer")
+        self._answers.append(answer)
+        if not is_expected:
+            found = "The output does not answer the question"
+            if step.expect:
+                found = f'This result is unusual: the lesson expects "{step.expect}"'
+            if self._may_repeat:
+                raise CommandError(Exit.FAILED, found[0].lower() + found[1:])
+            self.audience.say(f"{found}. {ADVICE}", "warning")
+        return is_expected
+
+
+def _experiment(step: Step, lab: Lab, audience: Audience, unknown: frozenset[str] | None) -> str:
+    """Run and show the experiment of a step. Return its output without the commands."""
     earlier = _messages(step, lab)
     seen = []
     for line in _output(step, lab, audience):
+        lab.check_interrupt()
         audience.show(line)
         seen.append(line)
     seen = [line for line in seen if not line.startswith("$ ")]
@@ -147,26 +282,7 @@ def _step(
         seen.append(line)
     if unknown is not None and step.logs and (step.do or step.show):
         audience.draw(lab.cluster.frame(), unknown)
-    output = "\n".join(seen)
-    if step.ask:
-        measured = step.measured(output)
-        is_expected = measured is not None and step.expect in ("", measured)
-        question = " ".join(unmarked(step.ask).split())
-        answer = Answer(question, step.unit, predicted, measured, is_expected, step.simulated)
-        audience.say(str(answer), "answer")
-        yield answer
-        if not is_expected:
-            found = "The output does not answer the question"
-            if step.expect:
-                found = f'This result is unusual: the lesson expects "{step.expect}"'
-            audience.say(f"{found}. {_ADVICE}", "warning")
-            return
-    for pattern in step.proof:
-        if not re.search(pattern, output, re.MULTILINE):
-            why = f"the lesson expects output like {pattern!r}, but there is none. {_ADVICE}"
-            raise CommandError(Exit.FAILED, why)
-    _await_truth(step.then, lab)
-    audience.say(step.then)
+    return "\n".join(seen)
 
 
 def _messages(step: Step, lab: Lab) -> list[MessageRecord]:
@@ -190,25 +306,6 @@ def _observed(step: Step, lab: Lab, earlier: list[MessageRecord], seen: list[str
     with contextlib.suppress(WaitTimeoutError):  # the caller names the proof that is missing
         lab.wait_for(is_complete)
     return lines
-
-
-def _await_truth(text: str, lab: Lab) -> tuple[str, ...]:
-    """Wait until the statements of a text hold, and return them. Raises `CommandError`."""
-    stated, truth = statements(text), list[str]()
-
-    def holds(frame: ClusterFrame) -> bool:
-        truth[:] = corrections(stated, frame)
-        return not truth
-
-    if stated:
-        try:
-            lab.wait_for(holds)
-        except WaitTimeoutError:
-            why = (
-                f"the lesson would say that {', '.join(stated)}, but {', '.join(truth)}. {_ADVICE}"
-            )
-            raise CommandError(Exit.FAILED, why) from None
-    return stated
 
 
 def _output(step: Step, lab: Lab, audience: Audience) -> Iterator[str]:
@@ -246,7 +343,7 @@ def _filtered(
 def _heal(lab: Lab, audience: Audience) -> None:
     audience.progress("ending all faults …")
     heal_all(lab.cluster)
-    lab.cluster.wait_for("healthy=all", PATIENCE_S)
+    lab.wait_for(parse_conditions("healthy=all"))
 
 
 def _read_back(lab: Lab, audience: Audience) -> None:

@@ -35,7 +35,7 @@ def write(
     for colour in colours:
         began = time.monotonic()
         try:
-            lab.client.put(key.encode(), colour.encode(), wait_s)
+            lab.answer(lab.client.put_nowait(key.encode(), colour.encode(), wait_s))
         except ClientError:
             yield f"write {key}←{colour}: no answer in {wait_s:g} s; the client gives up"
         else:
@@ -50,7 +50,7 @@ def read(
 ) -> Iterator[str]:
     """Read a key with the lab's client."""
     try:
-        item = lab.client.get(key.encode(), wait_s).item
+        item = lab.answer(lab.client.get_nowait(key.encode(), wait_s)).item
     except ClientError:
         yield f"read {key}: no answer in {wait_s:g} s; the client gives up"
     else:

@@ -1,4 +1,4 @@
-"""What the text of a lesson says about its cluster, as in "The colour is red, and [[n1 leads]]." Pure.
+"""What the text of a lesson says about its cluster, as in: The colour is red, and [[n1 leads]].
 
 The words in double brackets are both the text and its test, so the two cannot differ. Each form of statement
 has a function that describes a frame in the same words. A statement holds if it equals that description.
@@ -10,9 +10,12 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
+from cluster.system.exits import CommandError, Exit, WaitTimeoutError
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.nodes import NodeFrame
+from dashboard.course.lab import Lab
 
+ADVICE: Final = "Another fault or a very busy machine can cause that. Try the lesson again."
 _MARKED: Final = re.compile(r"\[\[(n(?:\d|obody)[^\[\]]*)\]\]")
 
 
@@ -85,3 +88,20 @@ def corrections(stated: Iterable[str], frame: ClusterFrame) -> list[str]:
                 truth = f"there is no n{node}" if is_gone else describe(frame, parts.get(node))
                 wrong += [truth] if truth != statement else []
     return wrong
+
+
+def await_truth(text: str, lab: Lab, timeout_s: float | None = None) -> tuple[str, ...]:
+    """Wait until the statements of a text hold, and return them. Raises `CommandError`."""
+    stated, truth = statements(text), list[str]()
+
+    def holds(frame: ClusterFrame) -> bool:
+        truth[:] = corrections(stated, frame)
+        return not truth
+
+    if stated:
+        try:
+            lab.wait_for(holds, timeout_s)
+        except WaitTimeoutError:
+            why = f"the lesson would say that {', '.join(stated)}, but {', '.join(truth)}. {ADVICE}"
+            raise CommandError(Exit.FAILED, why) from None
+    return stated

@@ -8,17 +8,18 @@ import shutil
 import sys
 import textwrap
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Final
 
 import click
 
 from cluster.view.frames import ClusterFrame
-from dashboard.course.lab import Lab
-from dashboard.course.lesson import Step, number_of
+from dashboard.course.lab import Lab, words_of
+from dashboard.course.lesson import Step
 from dashboard.course.player import Tone
+from dashboard.course.predictions import prediction_of
 from dashboard.course.statements import unmarked
 from dashboard.presenter.view import Picture, Size, Slide, View
-from wal.common.quantities import refuse_thousands
 
 WIDTH_MAX: Final = 96
 STAGE_ROWS: Final = 13
@@ -74,20 +75,13 @@ def choices(step: Step) -> str:
     return "   ".join(f"[{number}] {choice}" for number, choice in enumerate(step.answers, 1))
 
 
-def prediction_of(typed: str, step: Step) -> str | None:
-    """Return the number or the choice that a learner means; None if that is not clear."""
-    if step.number:
-        typed = typed.removesuffix(step.unit).strip()
-        try:
-            refuse_thousands(typed)
-        except ValueError:  # the learner is asked again
-            return None
-        return None if number_of(typed) is None else typed
-    numbered = {str(number): choice for number, choice in enumerate(step.answers, 1)}
-    begun = [choice for choice in step.answers if choice.lower().startswith(typed.lower())]
-    if typed in step.answers:
-        return typed
-    return numbered.get(typed) or (begun[0] if len(begun) == 1 else None)
+def _set_history(lines: list[str]) -> None:
+    with contextlib.suppress(ImportError):  # then the arrow keys do not edit the line
+        import readline  # importing it changes `input`
+
+        readline.clear_history()
+        for line in lines:
+            readline.add_history(line)
 
 
 class LeftError(Exception):
@@ -102,8 +96,12 @@ class Learner:
         self._is_in_output = False
         self._has_progress = False
         if waits:
-            with contextlib.suppress(ImportError):  # then the arrow keys do not edit the line
-                import readline  # noqa: F401  # importing it changes `input`
+            _set_history([])
+
+    @property
+    def is_attended(self) -> bool:
+        """Whether a person answers."""
+        return self._waits
 
     @property
     def _width(self) -> int:
@@ -165,7 +163,9 @@ class Learner:
                 click.echo()
                 return predicted
             wanted = (
-                "a number such as 1500, 0.5 or 20k" if step.number else "the number of a choice"
+                f"a number such as 1500, 0.5 or 20k {step.unit}".rstrip()
+                if step.number
+                else "the number of a choice"
             )
             click.echo(f"Type {wanted}. Empty line: no prediction. q: quit.")
         click.echo()
@@ -178,18 +178,30 @@ class Learner:
             self.read("Enter: continue · q: quit> ")
             click.echo("\x1b[A\x1b[K", nl=False)
 
-    def exercise(self, lab: Lab) -> None:
-        """Run the commands that the learner types, until an empty line."""
+    def exercise(self, lab: Lab, text: str = "") -> None:
+        """Run the commands that the learner types, until an empty line. ↑ recalls those of the exercise's `text`."""
         if not self._waits:
             return
-        self.say("Type commands of raftdeck here; help lists them. An empty line ends the lesson.")
+        offered = re.findall(r"^    (\S.*)", text, re.MULTILINE)
+        _set_history(offered)
+        recall = "↑ recalls the commands above. " if offered else ""
+        self.say(
+            f"Type commands of raftdeck here; help lists them. {recall}They run in {Path.cwd()}."
+            " An empty line ends the lesson."
+        )
         while line := self.read("raftdeck> "):
             while line.endswith("\\"):
                 line = line[:-1] + self.read("> ")
             try:
-                lab.hand_over("--help" if line == "help" else line)
+                words = words_of("--help" if line == "help" else line, Path(), lab.directory)
             except ValueError as error:  # a quotation mark is missing
                 click.echo(f"Error: {error}", err=True)
+                continue
+            own = {word: path for word in words if (path := lab.own_file(word))}
+            for word in own:
+                click.echo(f"{word} is a file of the lesson, which removes it at its end", err=True)
+            lab.hand_over([str(own.get(word, word)) for word in words])
+        _set_history([])
         click.echo()
 
     def read(self, prompt: str) -> str:

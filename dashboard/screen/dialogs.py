@@ -34,9 +34,10 @@ class Menu:
 
 @dataclass(frozen=True, slots=True)
 class Palette:
-    """The command palette. A verb without a selector applies to `node`."""
+    """The command palette. A verb without a selector applies to `node`. It begins with `text`."""
 
     node: int
+    text: str = ""
 
 
 Dialog = Prompt | Question | Menu | Palette

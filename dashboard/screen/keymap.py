@@ -48,6 +48,8 @@ def _turn_slide(deck: Deck, step: int) -> None:
     assert deck.slides is not None
     moment = deck.slides.turn(step)
     deck.view = replace(deck.view, notice="")
+    if (slide := deck.view.slide) and slide.page != "main" and not deck.view.shows(slide.page):
+        deck.turn_to(slide.page)  # the text is about that page
     if deck.slides.is_finished:
         deck.requests.append("leave")
     elif moment is None:
@@ -56,11 +58,23 @@ def _turn_slide(deck: Deck, step: int) -> None:
         deck.part(TimeTravel).pause_at(moment)
 
 
+def go_to_slide(deck: Deck, number: int) -> None:
+    """Show a slide of the lesson."""
+    assert deck.slides is not None
+    deck.slides.go_to(number)
+    _turn_slide(deck, 0)
+
+
+def _list_slides(deck: Deck) -> None:
+    deck.dialog = Palette(deck.view.selected, "slide ")
+
+
 _TOUR: Final = (
     Key("n", "tour next", "tour: the next step now", lambda deck: deck.tour.go_on() if deck.tour else None, "next", "demo"),
     Key("p", "tour pause", "tour: pause or resume", lambda deck: deck.tour.pause() if deck.tour else None, "pause tour", "demo"),
     Key("n pagedown", "slide next", "lesson: the next slide", partial(_turn_slide, step=1), "next", "lesson"),
     Key("b pageup", "slide back", "lesson: the previous slide", partial(_turn_slide, step=-1), "previous", "lesson"),
+    Key("J", "slides", "lesson: list the slides, and jump to one", _list_slides, "slides", "lesson"),
     Key("right down", "slide next", "lesson: the next slide, except on a page that you opened", partial(_turn_slide, step=1), when="slide"),
     Key("left up", "slide back", "lesson: the previous slide, except on a page that you opened", partial(_turn_slide, step=-1), when="slide"),
 )  # fmt: skip

@@ -28,7 +28,7 @@ from dashboard.presenter.view import Size
 from dashboard.screen import palette
 from dashboard.screen.canvas import Canvas
 from dashboard.screen.controller import Controller
-from dashboard.screen.dialogs import Dialog, Menu, Prompt, Question
+from dashboard.screen.dialogs import Dialog, Menu, Palette, Prompt, Question
 from dashboard.screen.themes import style_of
 
 _CANCEL: Final = ("escape", "ctrl+c", "ctrl+q")
@@ -256,6 +256,8 @@ class PaletteScreen(CommandPalette):
             "enter completes or runs · esc cancels",
         )
         self.set_focus(self.query_one(Input))
+        if isinstance(self.deck.dialog, Palette) and self.deck.dialog.text:
+            paste(self, self.deck.dialog.text)
 
     def on_click(self, event: events.Click) -> None:
         """Cancel after a click beside the palette. Textual would close one screen for each click."""

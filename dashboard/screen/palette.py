@@ -16,7 +16,7 @@ from dashboard.screen.deck import Deck
 from dashboard.screen.dialogs import Palette
 from dashboard.screen.faults import ADD
 from dashboard.screen.hints import layout_hint
-from dashboard.screen.keymap import COMMON, PAGES
+from dashboard.screen.keymap import COMMON, PAGES, go_to_slide
 from dashboard.screen.keys import Key, PageSpec
 from dashboard.screen.pace import FASTER, SLOWER
 from dashboard.screen.pages import groups, lab
@@ -45,6 +45,8 @@ class Entry(NamedTuple):
 
 def entries_for(deck: Controller, typed: str) -> list[Entry]:
     """Return the matches that work here, the best first. Without a text, the pages lead."""
+    if slides := _slides(deck, typed):
+        return slides
     keys = deck.offered([*deck.keys, *_of_other_pages(deck, deck.offered)])
     if not typed.strip():
         openers = {key.command for key in COMMON["Pages"]}
@@ -79,6 +81,20 @@ def choose(deck: Controller, entry: Entry) -> None:
     """Close the palette, and run one of its rows."""
     deck.dialog = None
     entry.run()
+
+
+def _slides(deck: Controller, typed: str) -> list[Entry]:
+    """Match "slide ", "slide 7", or "slide" and words of a slide's beginning."""
+    if deck.slides is None or not typed.lower().startswith("slide "):
+        return []
+    words = typed.lower().split()[1:]
+    if words in (["next"], ["back"]):
+        return []
+    return [
+        Entry(f"slide {n}", text, partial(go_to_slide, deck, n), words == [str(n)], acts=True)
+        for n, text in enumerate(deck.slides.outline, 1)
+        if all(w == str(n) if w.isdecimal() else w in text.lower() for w in words)
+    ]
 
 
 def _of_other_pages(deck: Controller, keep: Callable[[Sequence[Key]], Sequence[Key]]) -> list[Key]:

@@ -35,9 +35,10 @@ _Value = TypeVar("_Value")
 class LiveRunner:
     """Runs verbs on a running cluster. Implements `dashboard.screen.undo.Runner`."""
 
-    def __init__(self, run_dir: Path) -> None:
-        """It connects when the first verb comes."""
-        self.writer = LiveWriter(run_dir)
+    def __init__(self, run_dir: Path, on_change: Callable[[], object] = lambda: None) -> None:
+        """It connects when the first verb comes. It calls `on_change` before each verb or write."""
+        self.writer = LiveWriter(run_dir, on_change)
+        self._on_change = on_change
         self._run_dir = run_dir
         self._cluster: LocalCluster | None = None
         self._wishes: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
@@ -82,7 +83,7 @@ class LiveRunner:
 
     def mark(self, text: str) -> Future[Event]:
         """Add a note to the events and the recording."""
-        return self._wish(lambda cluster: cluster.mark(text))
+        return self._queued(lambda cluster: cluster.mark(text))
 
     def close(self) -> None:
         """Disconnect. Faults and the load belong to the cluster, and go on."""
@@ -91,6 +92,10 @@ class LiveRunner:
         self._thread.join(CLOSE_S)
 
     def _wish(self, what: Callable[[LocalCluster], _Value]) -> Future[_Value]:
+        self._on_change()
+        return self._queued(what)
+
+    def _queued(self, what: Callable[[LocalCluster], _Value]) -> Future[_Value]:
         future: Future[_Value] = Future()
         supervisor = supervisor_of(self._run_dir)
 
@@ -106,6 +111,7 @@ class LiveRunner:
 
     def _aside(self, what: Callable[[LocalCluster], _Value]) -> Future[_Value]:
         """Run a change of members in its own thread. It may wait for a quorum that a later verb restores."""
+        self._on_change()
         future: Future[_Value] = Future()
         supervisor = supervisor_of(self._run_dir)
 

@@ -3,6 +3,7 @@
 A thread plays the lesson and fills slides. It waits wherever a learner would press Enter. The screen's thread
 moves through the slides. A cluster cannot go back, so an earlier slide shows the dashboard as it was then.
 A slide keeps the statements of its text, and says so if the frame beside it contradicts one.
+Each step is one numbered slide, which continues on further pages (3, 3b, 3c) as its results come.
 """
 
 from __future__ import annotations
@@ -11,8 +12,9 @@ import contextlib
 import shutil
 import threading
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from string import ascii_lowercase
 from typing import Final
 
 from cluster.system.closing import Closing
@@ -30,8 +32,19 @@ _STYLES: Final[dict[Tone, str]] = {
 }  # fmt: skip
 
 
+LAG_MS: Final = 1_500
+"""The screen's frame may be this much older than the one in which a statement became true."""
+
+
+class _JumpError(Exception):
+    """The presenter wants another slide."""
+
+
 @dataclass(slots=True)
 class _Page:
+    number: int = 1
+    """The slide to which it belongs."""
+    stated_ms: int = 0
     lines: list[tuple[str, str]] = field(default_factory=list)
     stated: set[str] = field(default_factory=set)
     step: Step = field(default_factory=Step)
@@ -48,8 +61,16 @@ class _Page:
 class SlideShow(Closing):
     """A `dashboard.screen.tour.Slides` for the screen, and an `Audience` for the lesson."""
 
-    def __init__(self, lesson: Lesson, lab: Lab, *, way_on: str = "") -> None:
-        """Begin to play. From now on, only the thread of the show uses `lab`.
+    def __init__(
+        self,
+        lesson: Lesson,
+        lab: Lab,
+        *,
+        way_on: str = "",
+        start: int = 1,
+        reached: Callable[[int], object] = lambda _: None,
+    ) -> None:
+        """Begin to play at slide `start`; see `play`. From now on, only the thread of the show uses `lab`.
 
         `way_on` is the hint of the last slide in a track. Without it, that slide stays until the presenter quits.
         """
@@ -60,7 +81,10 @@ class SlideShow(Closing):
         self._lesson, self._lab = lesson, lab
         self._width = max(40, min(WIDTH_MAX, shutil.get_terminal_size().columns - 2))
         self._changed = threading.Condition()
-        self._pages = [_Page()]
+        self._pages = [_Page(start, steps_begun=start - 1)]
+        self._goal: int | None = start
+        """The slide at which the thread shall begin again."""
+        self._reached = reached
         self._at = 0
         self._state = "working"
         """working, waiting (for the presenter), over, or closing."""
@@ -89,14 +113,19 @@ class SlideShow(Closing):
         """See `Slides.slide_for`."""
         with self._changed:
             hints = {"working": self._progress or "working …", "waiting": "n: next"}
+            if self._lab.is_disturbed:
+                hints["waiting"] = "n: next, restored"
             is_last = self._at == len(self._pages) - 1
             hint = hints.get(self._state, self._way_on or "the end") if is_last else "n: next"
             page = self._pages[self._at]
-            title, lines = f"{self._lesson.title} · {self._at + 1}", tuple(page.lines)
+            earlier = sum(one.number == page.number for one in self._pages[: self._at])
+            letter = ascii_lowercase[min(earlier, 25)] if earlier else ""
+            title, lines = f"{self._lesson.title} · {page.number}{letter}", tuple(page.lines)
             if not lines and (previous := self._pages[self._at - 1]).has_question:
                 lines = tuple((text, "dim") for text, _ in previous.lines)
-            if frame is not None and (truth := corrections(sorted(page.stated), frame)):
-                title = f"Not true at this moment: {', '.join(truth)}"
+            is_late = frame is not None and 0 < page.stated_ms - frame.unix_ms < LAG_MS
+            if frame and not is_late and (truth := corrections(sorted(page.stated), frame)):
+                title = f"Now {', '.join(truth)}; this text is from before"
                 lines = tuple((text, "dim") for text, _ in lines)
             step = page.step
             usual = self._lesson.page
@@ -113,6 +142,9 @@ class SlideShow(Closing):
     def turn(self, step: int) -> int | None:
         """See `Slides.turn`."""
         with self._changed:
+            if step < 0 and self._at == 0 and self._pages[0].number > 1:
+                self.go_to(self._pages[0].number - 1)
+                return None
             leaves_last = step > 0 and self._at == len(self._pages) - 1
             self.is_finished |= leaves_last and self._state == "over" and bool(self._way_on)
             if leaves_last and self._state == "waiting":
@@ -125,7 +157,25 @@ class SlideShow(Closing):
             self._at = max(0, min(self._at + step, len(self._pages) - 1))
             return self._pages[self._at].left_ms
 
+    @property
+    def outline(self) -> list[str]:
+        """See `Slides.outline`."""
+        return self._lesson.outline()
+
+    def go_to(self, number: int) -> None:
+        """See `Slides.go_to`."""
+        with self._changed:
+            self._goal, self._state, self._progress = number, "working", ""
+            self._lab.disturb()
+            self._changed.notify_all()
+
+    def take_over(self) -> None:
+        """See `Slides.take_over`."""
+        self._lab.disturb()
+
     # ---- the lesson's side -----------------------------------------------------------------
+
+    is_attended = True
 
     def say(self, text: str, tone: Tone = "text") -> None:
         """Add paragraphs. Each begins a new slide if it does not fit."""
@@ -152,7 +202,7 @@ class SlideShow(Closing):
         with self._changed:
             self._measured_before = len(self._lab.measured)
             self._pages[-1].step = step
-            self._pages[-1].steps_begun += 1
+            self._pages[-1].steps_begun = self._pages[-1].number
             self._pages[-1].begun_ms = time.time_ns() // 1_000_000
 
     def progress(self, line: str) -> None:
@@ -168,36 +218,62 @@ class SlideShow(Closing):
     def pause(self) -> None:
         """Wait until the presenter goes on from the last slide."""
         with self._changed:
-            if self._state == "working":
+            if self._state == "working" and self._goal is None:
                 self._state = "waiting"
             self._changed.wait_for(lambda: self._state != "waiting")
             if self._state == "closing":
                 raise KeyboardInterrupt
+            if self._goal is not None:
+                raise _JumpError
 
     def _add_page(self) -> None:
         last = self._pages[-1]
         self._pages.append(
-            _Page(step=last.step, steps_begun=last.steps_begun, begun_ms=last.begun_ms)
+            _Page(last.number, step=last.step, steps_begun=last.steps_begun, begun_ms=last.begun_ms)
         )
 
     def _add(self, lines: list[str], style: str, room: int = 1, stated: Iterable[str] = ()) -> None:
         with self._changed:
+            if self._goal is not None:
+                return
             for number, line in enumerate(lines):
                 used = len(self._pages[-1].lines)
                 if used and used + (1 if number else room) > SLIDE_LINES:
                     self._add_page()
                 self._pages[-1].lines.append((line, style))
                 self._pages[-1].stated.update(stated)
+                if stated:
+                    self._pages[-1].stated_ms = time.time_ns() // 1_000_000
                 self._pages[-1].measured = tuple(self._lab.measured[self._measured_before :])
 
+    def _number(self, number: int) -> None:
+        with self._changed:
+            self._pages[-1].number = number
+            if number > len(self._lesson.step):
+                self._pages[-1].steps_begun = number
+        self._reached(number)
+
     def _work(self) -> None:
-        try:
-            with contextlib.suppress(KeyboardInterrupt):  # the presenter has left
-                for answer in play(self._lesson, self._lab, self):
-                    self.answers.append(answer)
-        except Exception as error:  # the screen's thread raises it again
-            if self._state != "closing":
-                self.error = error
-                self.say(f"The lesson ends here: {error}", "warning")
-        finally:
-            self._state = "over"
+        while (start := self._next_start()) is not None:
+            try:
+                with contextlib.suppress(KeyboardInterrupt, _JumpError):  # the presenter has left
+                    for answer in play(self._lesson, self._lab, self, start, self._number):
+                        self.answers.append(answer)
+            except Exception as error:  # the screen's thread raises it again
+                if self._state != "closing" and self._goal is None:
+                    self.error = error
+                    self.say(f"The lesson ends here: {error}", "warning")
+
+    def _next_start(self) -> int | None:
+        """Wait until the presenter chooses a slide, and clear the pages for it. None: the show closes."""
+        with self._changed:
+            if self._goal is None and self._state != "closing":
+                self._state = "over"
+            self._changed.wait_for(lambda: self._state != "over")
+            start, self._goal = self._goal, None
+            if start is None or self._state == "closing":
+                return None
+            step = self._lesson.step[min(start, len(self._lesson.step)) - 1]
+            self._pages, self._at = [_Page(start, step=step, steps_begun=start - 1)], 0
+            self.error = None
+            return start

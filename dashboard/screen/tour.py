@@ -45,3 +45,13 @@ class Slides(Protocol):
 
     def turn(self, step: int) -> int | None:
         """Go one slide on (1) or back (-1). Return its moment in Unix ms; None: the present."""
+
+    @property
+    def outline(self) -> list[str]:
+        """The first words of each slide."""
+
+    def go_to(self, number: int) -> None:
+        """Show the slide with this number, from 1, on a cluster in the state that it needs."""
+
+    def take_over(self) -> None:
+        """Note that the user changes the cluster. The next slide restores it."""

@@ -41,7 +41,8 @@ class Writer(Protocol):
 class LiveWriter:
     """A `Writer` for a running cluster. Its threads end with the process at the latest."""
 
-    def __init__(self, run_dir: Path) -> None:
+    def __init__(self, run_dir: Path, on_put: Callable[[], object] = lambda: None) -> None:
+        self._on_put = on_put
         self.write: Write | None = None
         self._run_dir = run_dir
         self._lock = threading.Lock()
@@ -50,6 +51,7 @@ class LiveWriter:
 
     def put(self, key: str, value: str) -> None:
         """See `Writer.put`."""
+        self._on_put()
         with self._lock:
             self.write = write = Write(f"{key}={value}", time.time_ns() // 1000)
         _begin(lambda: self._put(write, key.encode(), value.encode()))

@@ -78,9 +78,10 @@ def live_controller(run_dir: Path, *, readonly: bool = False, **extra: Any) -> I
     from dashboard.screen.runner import LiveRunner
     from dashboard.sources.live import LiveSource
 
+    on_change = slides.take_over if (slides := extra.get("slides")) else lambda: None
     with (
         closing(LiveSource(run_dir)) as source,
-        nullcontext() if readonly else closing(LiveRunner(run_dir)) as runner,
+        nullcontext() if readonly else closing(LiveRunner(run_dir, on_change)) as runner,
     ):
         yield Controller(source, wall_clock_ms, runner=runner, **extra)
 

@@ -8,6 +8,7 @@ import signal
 import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -53,6 +54,11 @@ if TYPE_CHECKING:
 @click.option("--print", "printing", is_flag=True, help="Print the file of the lesson.")
 @click.option("--auto", is_flag=True, help="Do not ask and do not wait. Without NAME: all lessons.")
 @click.option("--present", is_flag=True, help="Show a lesson or track to a class, as slides.")
+@click.option(
+    "--from", "start", type=click.IntRange(min=1), metavar="N",
+    help="Begin at this slide. [where you left the lesson; with --auto: 1]",
+)  # fmt: skip
+@click.option("--slides", is_flag=True, help="List the slides of the lesson, with their numbers.")
 @click.option("--light", is_flag=True, help="With --present: start with the light theme.")
 @click.option("--large", is_flag=True, help="With --present: start with the large view.")
 @click.option(
@@ -65,7 +71,9 @@ if TYPE_CHECKING:
 )  # fmt: skip
 @json_option
 @workshop_options
-def lesson_command(name: str | None, data: Path | None, copy: str | None, **flags: bool) -> int:
+def lesson_command(
+    name: str | None, data: Path | None, copy: str | None, start: int | None, **flags: bool
+) -> int:
     """Take a lesson: predict what will happen, and then measure it on this machine.
 
     Without NAME, you see the four tracks, each with the next lesson to take. A part of a lesson has a NAME too.
@@ -79,11 +87,18 @@ def lesson_command(name: str | None, data: Path | None, copy: str | None, **flag
     from dashboard.course.terminal import Learner, LeftError
 
     if copy is not None:
-        if name is not None or data is not None or any(flags.values()):
+        if name is not None or data is not None or start or any(flags.values()):
             raise CommandError(Exit.USAGE, "--copy takes no NAME and no other option")
         return _copy(copy)
-    if sum(flags[one] for one in ("listing", "printing", "auto", "present")) > 1:
-        raise CommandError(Exit.USAGE, "give only one of --list, --print, --auto and --present")
+    if sum(flags[one] for one in ("listing", "printing", "auto", "present", "slides")) > 1:
+        raise CommandError(
+            Exit.USAGE, "give only one of --list, --slides, --print, --auto and --present"
+        )
+    if start or flags["slides"]:
+        outline = _outline(name, start, flags)
+        if flags["slides"]:
+            click.echo("\n".join(f"{at:>2}  {text}" for at, text in enumerate(outline, 1)))
+            return Exit.HELD
     if flags["printing"] or flags["present"]:
         if name is None or flags["as_json"] or (name == "all" and flags["printing"]):
             what = "one lesson" + " or track" * flags["present"]
@@ -91,7 +106,7 @@ def lesson_command(name: str | None, data: Path | None, copy: str | None, **flag
                 Exit.USAGE, f"this needs the NAME of {what}, and cannot be used with --json"
             )
         if flags["present"]:
-            return _present(name, data, light=flags["light"], large=flags["large"])
+            return _present(name, data, start, light=flags["light"], large=flags["large"])
         click.echo(source_of(name), nl=False)
         return Exit.HELD
     waits = sys.stdin.isatty() and sys.stdout.isatty() and not (flags["auto"] or flags["as_json"])
@@ -112,7 +127,7 @@ def lesson_command(name: str | None, data: Path | None, copy: str | None, **flag
         contextlib.redirect_stdout(sys.stderr if flags["as_json"] else sys.stdout),
     ):
         for lesson in choice if is_choice and waits else lessons:
-            _take(lesson, learner, data, taken.setdefault(lesson.name, []))
+            _take(lesson, learner, data, taken.setdefault(lesson.name, []), start)
     if flags["as_json"]:
         answers = {
             key: [asdict(answer) for answer in found]
@@ -136,6 +151,25 @@ def _by_part(lesson: Lesson, answers: list[Answer]) -> dict[str, list[Answer]]:
     return found
 
 
+def _outline(name: str | None, start: int | None, flags: dict[str, bool]) -> list[str]:
+    """Check the options `--from` and `--slides`, and return the slides of their lesson."""
+    from dashboard.course.catalogue import find
+    from dashboard.course.lesson import load
+
+    option = "--slides" if flags["slides"] else "--from"
+    if name is None or name == "all":
+        raise CommandError(Exit.USAGE, f"{option} needs the NAME of one lesson")
+    if flags["slides"] and (start or flags["as_json"]):
+        raise CommandError(Exit.USAGE, "--slides cannot be used with --from or --json")
+    if flags["listing"] or flags["printing"]:
+        raise CommandError(Exit.USAGE, "--from cannot be used with --list or --print")
+    outline = load(find(name)).outline()
+    if start and start > len(outline):
+        why = f"--from {start}: {name} has {len(outline)} slides; see: raftdeck lesson {name} --slides"
+        raise CommandError(Exit.USAGE, why)
+    return outline
+
+
 def _copy(which: str) -> int:
     from dashboard.course.own_raft import EXAMPLES, copy
 
@@ -151,28 +185,36 @@ def _copy(which: str) -> int:
     return Exit.HELD
 
 
-def _take(lesson: Lesson, learner: Learner, data: Path | None, answers: list[Answer]) -> None:
+def _take(
+    lesson: Lesson, learner: Learner, data: Path | None, answers: list[Answer], start: int | None
+) -> None:
     from dashboard.course.player import play
+    from dashboard.course.progress import left_at, note_slide
 
     learner.say(lesson.title, "heading")
+    if start is None and learner.is_attended and (start := left_at(lesson)):
+        learner.say(
+            f"You left this lesson at slide {start}, and it continues there. To begin again, add --from 1."
+        )
     learner.progress("starting …" if lesson.cluster else "")
-    with _lab(lesson, data) as lab:
+    reached = partial(note_slide, lesson) if learner.is_attended else lambda _: None
+    with _lab(lesson, data, start or 1) as lab:
         if lesson.unknown_after(0) is not None and lesson.cluster is not None:
             learner.say(
                 f"To see the picture move, add --present: raftdeck lesson {lesson.name} --present"
             )
-        elif lesson.cluster is not None:
-            writer = ", and one client writes to it all the time" * lesson.cluster.has_writer
+        elif lab.shape is not None:
+            writer = ", and one client writes to it all the time" * lab.shape.has_writer
             learner.say(
-                f"A cluster of {lesson.cluster.nodes} nodes runs{writer}."
+                f"A cluster of {lab.shape.nodes} nodes runs{writer}."
                 f" To watch it in another terminal:\n\n    raftdeck dash {lab.name}"
             )
-        for answer in play(lesson, lab, learner):
+        for answer in play(lesson, lab, learner, start or 1, reached):
             answers.append(answer)
-        learner.exercise(lab)
+        learner.exercise(lab, lesson.exercise)
 
 
-def _present(name: str, data: Path | None, *, light: bool, large: bool) -> int:
+def _present(name: str, data: Path | None, start: int | None, *, light: bool, large: bool) -> int:
     """Present lessons one after another, each with its own cluster. One that fails does not end a track."""
     from dashboard.cli.learn.lesson_list import lessons_of
     from dashboard.course.clicker import Room, single_keys
@@ -182,7 +224,7 @@ def _present(name: str, data: Path | None, *, light: bool, large: bool) -> int:
     for lesson in lessons:
         _require(lesson)
     require_terminal(f"raftdeck lesson {name} --auto")
-    room, shown, is_track = Room(), _Shown(), len(lessons) > 1
+    room, shown, is_track = Room(), _Shown(start), len(lessons) > 1
     with single_keys(), contextlib.suppress(LeftError):
         for number, lesson in enumerate(lessons, 1):
             way_on = ""
@@ -208,8 +250,9 @@ def _present(name: str, data: Path | None, *, light: bool, large: bool) -> int:
 
 @dataclass(slots=True)
 class _Shown:
-    """The results of presented lessons. `code` is the exit code of the last dashboard."""
+    """Where presented lessons begin, and their results. `code` is the exit code of the last dashboard."""
 
+    start: int | None = None
     answers: list[Answer] = field(default_factory=list)
     errors: dict[str, Exception] = field(default_factory=dict)
     code: int = 0
@@ -219,7 +262,7 @@ def _present_in_terminal(
     lesson: Lesson, data: Path | None, room: Room, shown: _Shown, way_on: str
 ) -> None:
     try:
-        _take(lesson, room, data, shown.answers)
+        _take(lesson, room, data, shown.answers, shown.start)
     except CommandError as error:
         if not way_on:
             raise
@@ -233,17 +276,21 @@ def _present_on_dashboard(
     lesson: Lesson, data: Path | None, shown: _Shown, way_on: str, *, light: bool, large: bool
 ) -> None:
     """Show a lesson as slides. Raises `LeftError` unless the presenter goes on from the last one."""
+    from dashboard.course.progress import left_at, note_slide
     from dashboard.course.terminal import LeftError
     from dashboard.screen.slide_show import SlideShow
 
     question = "its nodes will stop, and their data will be removed"
+    start, reached = shown.start or left_at(lesson) or 1, partial(note_slide, lesson)
     with (
-        _lab(lesson, data) as lab,
-        SlideShow(lesson, lab, way_on=way_on) as slides,
+        _lab(lesson, data, start) as lab,
+        SlideShow(lesson, lab, way_on=way_on, start=start, reached=reached) as slides,
         live_controller(
             lab.cluster.run_dir, slides=slides, leave_question=question, large=large
         ) as controller,
     ):
+        if start > 1 and shown.start is None:
+            controller.say(f"you left this lesson at slide {start}; J lists all slides")
         shown.code = run_app(controller, look_of(light=light, data_dir=lab.cluster.spec.data_dir))
     shown.answers += slides.answers
     if slides.error is not None:
@@ -253,11 +300,12 @@ def _present_on_dashboard(
 
 
 @contextlib.contextmanager
-def _lab(lesson: Lesson, data: Path | None) -> Iterator[Lab]:
+def _lab(lesson: Lesson, data: Path | None, start: int) -> Iterator[Lab]:
     """Give a lab that is gone afterwards, also if the terminal is closed."""
     from cluster.bench.harness import running
     from dashboard.cli.measure.execution import scratch
     from dashboard.course.lab import DISK_BYTES, Lab
+    from dashboard.course.restore import origin
 
     _require(lesson)
     before = signal.signal(signal.SIGHUP, signal.default_int_handler)
@@ -265,7 +313,11 @@ def _lab(lesson: Lesson, data: Path | None) -> Iterator[Lab]:
         with (
             scratch(data) as directory,
             running(directory, DISK_BYTES, note),
-            Lab(directory, lesson.cluster) as lab,
+            Lab(
+                directory,
+                origin(lesson, start)[1] if start > 1 else lesson.cluster,
+                hurried=start > 1,
+            ) as lab,
         ):
             if (load := os.getloadavg()[0]) > 2 * (os.cpu_count() or 1):
                 note(f"this machine is busy (load {load:.0f}): times and speeds will vary a lot")

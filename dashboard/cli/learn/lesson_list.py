@@ -11,12 +11,8 @@ from cluster.system.exits import CommandError
 from dashboard.cli.common.output import note, print_json
 from dashboard.course.catalogue import find, find_all, is_finished, next_of, numbers, tracks
 from dashboard.course.lesson import Lesson, load
+from dashboard.course.progress import finished
 from dashboard.course.terminal import Learner
-
-
-def finished() -> frozenset[str]:
-    """Return the names of the lessons and parts that the learner has finished."""
-    return frozenset()
 
 
 def lessons_of(where: str) -> list[Lesson]:

@@ -13,14 +13,14 @@ from cluster.chaos import scenario
 from cluster.kinds.built_in.demo.tour import load_tour
 from cluster.system.exits import CommandError, Exit, WaitTimeoutError
 from dashboard.cli.main import main
-from dashboard.course import experiments, log_experiments
+from dashboard.course import experiments, log_experiments, progress
 from dashboard.course.catalogue import course, find
 from dashboard.course.lab import Lab
-from dashboard.course.lesson import Lesson, Step, load, number_of
+from dashboard.course.lesson import Lesson, Part, Step, load, number_of
 from dashboard.course.player import Answer, play
+from dashboard.course.predictions import prediction_of
 from dashboard.course.raft_experiments import part_of
 from dashboard.course.statements import corrections
-from dashboard.course.terminal import prediction_of
 from dashboard.presenter.view import SLIDE_LINES
 from dashboard.screen.slide_show import SlideShow
 from tests.dashboard.course.slides import await_hint
@@ -149,13 +149,16 @@ def test_a_false_statement_is_corrected_and_a_true_one_is_not(false: str, true: 
 
 
 def test_an_explanation_with_a_false_statement_is_never_shown() -> None:
-    def wait_for(condition):
+    def wait_for(condition, timeout_s):
         if not condition(FRAME):
             raise WaitTimeoutError("not in time")
 
     lesson, audience = Lesson("T", "P", "E", (Step(then="So [[n2 leads]]."),)), Mock()
+    lab = SimpleNamespace(
+        wait_for=wait_for, is_used=False, is_disturbed=False, shape=None, check_interrupt=Mock()
+    )
     with pytest.raises(CommandError, match="would say that n2 leads, but n1 leads"):
-        list(play(lesson, SimpleNamespace(wait_for=wait_for), audience))
+        list(play(lesson, lab, audience))
     assert "n2 leads" not in str(audience.say.call_args_list)
 
 
@@ -176,6 +179,52 @@ def test_a_prediction_is_a_number_or_a_choice() -> None:
     assert [prediction_of(text, step) for text in ("2", "N", "ye", "yes", "4")] == [
         "yellow", "no", None, "yes", None,
     ]  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("typed", "unit", "number"),
+    [
+        ("5 s", "s", "5"), ("5s", "ms", "5,000"), ("500 ms", "s", "0.5"), ("2 days", "hours", "48"),
+        ("1 second", "s", "1"), ("4,5", "", "4.5"), ("0,125 s", "ms", "125"), ("4,500", "", "4,500"),
+        ("10 000", "writes/s", "10000"), ("about 20K/s", "writes/s", "20k"), ("3x", "times", "3"),
+        ("5 MB", "MB", "5"), ("2 GB/s", "MB/s", "2,000"), ("1 disk", "disks", "1"),
+        ("5 MB", "ms", None), ("5 m", "s", None), ("4,5,6", "", None), ("3 4", "", None), ("-1", "", None),
+    ],
+)  # fmt: skip
+def test_a_number_is_read_with_its_unit_and_a_decimal_comma(typed, unit, number) -> None:
+    assert prediction_of(typed, Step(number="(.)", unit=unit)) == number
+
+
+def test_a_left_lesson_continues_until_it_is_finished_or_edited(home) -> None:
+    steps = (
+        Step(say="a", part=Part("one", "1")),
+        Step(say="b"),
+        Step(say="c", part=Part("two", "2")),
+    )
+    lesson = Lesson("T", "P", "E", steps, name="mine")
+    assert progress.left_at(lesson) is None
+    for slide in (1, 2, 3):
+        progress.note_slide(lesson, slide)
+    assert (progress.left_at(lesson), progress.finished()) == (3, {"one"})
+    assert progress.left_at(Lesson("T", "P", "E", steps[::-1], name="mine")) is None
+    progress.note_slide(lesson, lesson.slides)
+    assert (progress.left_at(lesson), progress.finished()) == (None, {"one", "mine"})
+    progress.note_slide(lesson, 2)
+    assert (progress.left_at(lesson), progress.finished()) == (2, {"one", "mine"})
+
+
+def test_a_lesson_lists_its_slides_and_begins_at_any(tmp_path: Path, capsys, home) -> None:
+    path = lesson_file(tmp_path, 'say = "First."\n[[step]]\nsay = "Second."')
+    assert main(["lesson", path, "--slides"]) == 0
+    assert capsys.readouterr().out == (
+        " 1  First.\n 2  Second.\n 3  What production systems do\n 4  Exercise\n"
+    )
+    assert main(["lesson", path, "--from", "2", "--data", str(tmp_path)]) == 0
+    assert capsys.readouterr().out.split()[:2] == ["T", "Second."]
+    assert main(["lesson", path, "--from", "5"]) == Exit.USAGE
+    assert "has 4 slides" in capsys.readouterr().err
+    assert main(["lesson", "raft", "--from", "2"]) == Exit.USAGE
+    assert progress.finished() == set(), "nobody has taken it"
 
 
 @pytest.mark.parametrize(

@@ -3,7 +3,6 @@
 import re
 from contextlib import closing
 from dataclasses import replace
-from itertools import count
 
 import pytest
 
@@ -74,7 +73,7 @@ def test_a_class_sees_each_step_on_the_stage_and_no_term_too_early(tmp_path):
     """It mostly waits for slow timers."""
     words = [*RAFTDECK, "lesson", "from-zero", "--present", "--data", str(tmp_path)]
     openings = [" ".join(re.sub(r"[\[\]]", "", step.say).split()[:5]) for step in LESSON.step]
-    screens, steps = [], 1
+    screens, steps, label = [], 1, "0"
 
     def is_plain():
         """A screen may be half painted: with the next step's terms, but not yet its text."""
@@ -84,12 +83,15 @@ def test_a_class_sees_each_step_on_the_stage_and_no_term_too_early(tmp_path):
         return not early(text, steps)
 
     with closing(Terminal(words, size=(80, 24))) as terminal:
-        for number in count(1):
+        while True:
             for _ in range(2):  # the first match may still have the hint of the slide before
-                hint = terminal.await_text(rf"· {number} +(n: next|the end) *\n", 600)[1]
+                found = terminal.await_text(
+                    rf"· (?!{label} )(\d+[a-z]?) +(n: next|the end) *\n", 600
+                )
                 terminal.pump(0.2)
             terminal.await_that(is_plain, "a screen without later terms")
             screens.append(terminal.text)
+            label, hint = found.groups()
             if hint == "the end":
                 break
             terminal.press("n")

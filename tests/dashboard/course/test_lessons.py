@@ -132,14 +132,15 @@ def test_a_caption_agrees_with_the_frame_beside_it(tmp_path: Path, monkeypatch) 
         assert await_screen(2)[:3] == ("T · 1", "n: next", (("Now n2 leads.", "text"),))
         lab.cluster.node.lead("n1")
         slide = await_screen(1)
-        assert slide.title == "Not true at this moment: n1 leads"
+        assert slide.title == "Now n1 leads; this text is from before"
         assert slide.lines == (("Now n2 leads.", "dim"),)
         screen.press("n")
-        assert await_screen(3).title == "T · 2"
+        assert await_screen(3).title == "T · 1b"
         monkeypatch.setattr("dashboard.course.lab.PATIENCE_S", 0.1)
         screen.press("n")
-        await_hint(show, "the end")
-        assert "would say that n1 is down, but n1 runs" in str(show.error)
+        await_hint(show, "n: next")
+        text = "".join(text for text, _ in show.slide.lines)
+        assert "That went wrong: the lesson would say that n1 is down, but n1 runs" in text
         assert not any("Now" in text for text, _ in show.slide.lines)
 
 
@@ -165,7 +166,7 @@ def test_a_presenter_goes_through_a_lesson_and_back(name: str, data: Path) -> No
     with on_terminal(data, name, "--present") as terminal:
         # A row that is half painted can still have the old hint. The lesson ignores such an early key.
         while terminal.await_text(r"(n: next|the end) *\n", 300)[1] != "the end":
-            terminal.await_that(lambda: "Not true" not in terminal.text, "a true caption")
+            terminal.await_that(lambda: "is from before" not in terminal.text, "a true caption")
             terminal.press("n")
             terminal.pump(1)
         terminal.press("b")
@@ -325,7 +326,7 @@ def test_a_lesson_that_ends_in_an_experiment_leaves_nothing(tmp_path, data, end:
     path = small(tmp_path, SMALL + '[[step]]\ndo = ["load --seconds 600"]\n')
     is_presented = end == "presenter quits"
     with on_terminal(data, path, *(["--present"] if is_presented else ["--auto"])) as terminal:
-        for number in (1, 2) if is_presented else ():
+        for number in ("1", "1b") if is_presented else ():
             terminal.await_text(rf"· {number} .*n: next")
             terminal.press("n")
         terminal.await_text(r"raftdeck load")

@@ -1,6 +1,8 @@
 """A long command of a lesson can be pasted into a shell, and into the lesson's own prompt."""
 
+import shlex
 import subprocess
+from pathlib import Path
 from types import SimpleNamespace
 
 from dashboard.course.terminal import Learner
@@ -26,5 +28,7 @@ def test_the_prompt_of_an_exercise_reads_a_wrapped_command_as_one(capsys, monkey
     learner.say(f"    {COMMAND}")
     rows = iter(capsys.readouterr().out.splitlines())
     monkeypatch.setattr("builtins.input", lambda _: next(rows))
-    learner.exercise(SimpleNamespace(hand_over=ran.append))
-    assert ran == [COMMAND]
+    learner.exercise(
+        SimpleNamespace(hand_over=ran.append, directory=Path(), own_file=lambda _: None)
+    )
+    assert ran == [shlex.split(COMMAND.removeprefix("raftdeck "))]

@@ -1,0 +1,64 @@
+"""Reads a prediction as people type it: "5 s", "4,5", "about 20k", or the beginning of a choice. Pure."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from dashboard.course.lesson import Step, number_of
+from wal.common.quantities import refuse_thousands
+
+_TYPED: Final = re.compile(r"(?:about|[~≈])? ?([\d.,][\d.,_ ]*)(?:([kKM])\b)? ?(.*?)\.?")
+_SCALES: Final = (
+    {
+        "us µs microseconds": 1e-6, "ms milliseconds": 1e-3, "s sec secs seconds": 1,
+        "min mins minutes": 60, "h hrs hours": 3_600, "d days": 86_400,
+    },
+    {"b bytes": 1, "kb": 1e3, "mb": 1e6, "gb": 1e9, "kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30},
+    {"kb/s": 1e3, "mb/s": 1e6, "gb/s": 1e9},
+)  # fmt: skip
+"""Units that can be converted into each other."""
+
+
+def prediction_of(typed: str, step: Step) -> str | None:
+    """Return the choice that a learner means, or the number in the step's unit; None if that is not clear."""
+    if step.number:
+        return _number(" ".join(typed.split()), step.unit)
+    numbered = {str(number): choice for number, choice in enumerate(step.answers, 1)}
+    begun = [choice for choice in step.answers if choice.lower().startswith(typed.lower())]
+    if typed in step.answers:
+        return typed
+    return numbered.get(typed) or (begun[0] if len(begun) == 1 else None)
+
+
+def _number(typed: str, unit: str) -> str | None:
+    found = _TYPED.fullmatch(typed)
+    if found is None:
+        return None
+    digits = re.sub(r"(?<=\d)[ _](?=\d{3}\b)", "", found[1].strip())
+    try:
+        refuse_thousands(digits)
+    except ValueError:  # the learner is asked again
+        return None
+    if re.fullmatch(r"0?,\d+|\d+,\d{1,2}", digits):  # a decimal comma
+        digits = digits.replace(",", ".")
+    digits += (found[2] or "").replace("K", "k")
+    value, factor = number_of(digits), _factor(found[3].lower(), unit.lower())
+    if value is None or factor is None:
+        return None
+    return digits if factor == 1 else f"{value * factor:,.9f}".rstrip("0").rstrip(".")
+
+
+def _factor(typed: str, unit: str) -> float | None:
+    """Return how many of the step's unit one typed unit is; None if it measures something else."""
+    if typed in ("", unit, unit.removesuffix("s"), *unit.split()[:1]):
+        return 1
+    if typed in ("x", "×", "times") and unit in ("", "times"):
+        return 1
+    if unit.endswith("/s") and typed in ("/s", "per second", unit.removesuffix("/s")):
+        return 1
+    for scale in _SCALES:
+        sizes = {name: size for names, size in scale.items() for name in names.split()}
+        if unit in sizes and (size := sizes.get(typed) or sizes.get(f"{typed}s")):
+            return size / sizes[unit]
+    return None
