@@ -59,6 +59,7 @@ def _factor(typed: str, unit: str) -> float | None:
         return 1
     for scale in _SCALES:
         sizes = {name: size for names, size in scale.items() for name in names.split()}
-        if unit in sizes and (size := sizes.get(typed) or sizes.get(f"{typed}s")):
+        plural = f"{typed}s" if len(typed) > 2 else typed  # "m" is not "ms"
+        if unit in sizes and (size := sizes.get(typed) or sizes.get(plural)):
             return size / sizes[unit]
     return None

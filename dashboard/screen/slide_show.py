@@ -114,7 +114,7 @@ class SlideShow(Closing):
         with self._changed:
             hints = {"working": self._progress or "working …", "waiting": "n: next"}
             if self._lab.is_disturbed:
-                hints["waiting"] = "n: next, restored"
+                hints["waiting"] = "n: restore, go on"
             is_last = self._at == len(self._pages) - 1
             hint = hints.get(self._state, self._way_on or "the end") if is_last else "n: next"
             page = self._pages[self._at]

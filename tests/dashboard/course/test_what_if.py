@@ -57,7 +57,7 @@ class Presenter:
 
     def settled(self):
         """Wait until the show waits, and its caption is true. Return the slide."""
-        self.until(lambda: re.match("n: next|the end", self.show.slide.hint))
+        self.until(lambda: re.match("n: |the end", self.show.slide.hint))
         self.lines += [text for text, _ in self.show.slide.lines]
         assert self.show.error is None, "\n".join(self.lines)
         return self.show.slide
