@@ -15,8 +15,9 @@ from pathlib import Path
 from typing import Final
 
 from node.disk import channel, tree
+from node.disk.entries import Needs
 from node.disk.panel import DoubtError
-from node.disk.records import DATA_KINDS, NO_INODE, RESIZE_KINDS, Ended, Inode, Note, Stored
+from node.disk.records import DATA_KINDS, NO_INODE, PAGE, RESIZE_KINDS, Ended, Inode, Note, Stored
 
 NOTES_BYTES_MAX: Final = 64 << 20
 """Memory for notes. Beyond any of these bounds the oldest changes reach the disk, as they may at any time."""
@@ -32,6 +33,8 @@ SLACK_BYTES: Final = 1 << 20
 """The file is rewritten when it is larger than twice the notes' memory, plus this."""
 DYING_S: Final = 10.0
 """How long a killed program may need to finish its last call."""
+FIRST_MODEL: Final = "first-model"
+"""If the side directory has this file when a journal begins, the rules of `node.disk.first_model` apply."""
 _FORMAT: Final = b"raftdeck disk journal 1 "
 
 
@@ -59,6 +62,8 @@ class Notes:
         """Changes of data, oldest first."""
         self.names: deque[Note] = deque()
         self.newest: Note | None = None
+        self.has_first_model = False
+        """See `FIRST_MODEL`."""
         self._resizes: deque[Note] = deque()
         """The truncations and allocations that are not yet on ext4."""
         self.memory_bytes = self.unsynced_bytes = self.removed_bytes = self.names_on_ext4 = 0
@@ -125,15 +130,30 @@ class Notes:
             notes.extendleft(reversed(spared))
             if not notes:
                 self.files.pop(inode, None)
-        has_new_length = any(note.operation.growth for note in done)
-        self._store_on_ext4(max(stored.names, stored.on_ext4, stored.data if has_new_length else 0))
+        resized = max((note.operation.number for note in done if note.operation.growth), default=0)
+        if resized and self.has_first_model:
+            resized = stored.data
+        self._store_on_ext4(max(stored.names, stored.on_ext4, resized))
         while self.names and self.names[0].operation.number <= stored.names:
             done.append(self.names.popleft())
+        if stored.directory != NO_INODE:
+            done += self._store_directory(stored.directory, stored.data)
         for note in done:
             self._count(note, -1)
             if note is self.newest:
                 self.newest = None
         return done
+
+    def _store_directory(self, directory: Inode, number: int) -> list[Note]:
+        done, rest, needs = list[Note](), deque[Note](), Needs(directory)
+        for note in reversed(self.names):
+            if note.operation.number <= number and needs.includes(note):
+                needs.add(note)
+                done.append(note)
+            else:
+                rest.appendleft(note)
+        self.names = rest
+        return done[::-1]
 
     def _store_on_ext4(self, number: int) -> None:
         """Commit ext4's own journal, which holds names and lengths in one order, up to an operation."""
@@ -149,16 +169,30 @@ class Notes:
                 note.is_on_ext4 = True
 
     def flushed_by(self, name: Note) -> list[Note]:
-        """Return the data that ext4 stores before a change of a name: that of a file which replaces another."""
-        if name.operation.kind not in ("rename", "exchange") or name.removed == NO_INODE:
+        """Return the changes whose length ext4 stores before a change of a name (its option `auto_da_alloc`).
+
+        It starts to write a file that replaces another, if blocks are still to be allocated. It does not wait.
+        """
+        change = name.operation
+        if change.kind not in ("rename", "exchange") or name.removed == NO_INODE:
             return []
-        notes = self.files.get(name.operation.inode, ())
-        return [note for note in notes if note.operation.number < name.operation.number]
+        notes = [x for x in self.files.get(change.inode, ()) if x.operation.number < change.number]
+        if self.has_first_model:
+            return notes
+        if change.kind == "exchange" or any(x.operation.kind == "allocate" for x in notes):
+            return []
+        return notes if any(map(_begins_a_page, notes)) else []
+
+
+def _begins_a_page(note: Note) -> bool:
+    change = note.operation
+    return change.kind == "write" and change.growth > -note.length % PAGE
 
 
 def read_notes(root: Path, side: Path) -> Notes:
     """Read the journal. No change may be running, except the last call of a killed program. Raises `DoubtError`."""
     notes, path, header = Notes(), side / "journal", _header()
+    notes.has_first_model = (side / FIRST_MODEL).exists()
     try:
         content = bytearray(path.read_bytes())
     except FileNotFoundError:
@@ -202,6 +236,7 @@ class Journal:
 
     def __init__(self, side: Path, notes: Notes) -> None:
         self.notes = notes
+        notes.has_first_model = (side / FIRST_MODEL).exists()
         self._side = side
         self._descriptor = self._size = -1
         self._rewrite()

@@ -29,7 +29,7 @@ _PATH_MAX: Final = 4096
 _LINKS_MAX: Final = 40
 _VECTORS_MAX: Final = 1024
 _WRITE_BYTES_MAX: Final = 0x7FFF_F000
-_RWF_SYNCS, _RWF_APPEND, _RWF_NOAPPEND = 2 | 4, 16, 32
+_RWF_SYNCS, _RWF_SYNC, _RWF_APPEND, _RWF_NOAPPEND = 2 | 4, 4, 16, 32
 _KEEP_SIZE, _PUNCH_HOLE, _ZERO_RANGE = 1, 2, 16
 _RENAME_EXCHANGE, _AT_REMOVEDIR, _RESOLVE_IN_ROOT, _PROT_WRITE = 2, 0x200, 0x10, 2
 _MS_ASYNC, _MAP_ANONYMOUS = 1, 0x20
@@ -109,7 +109,7 @@ class Reader:
     def _other(self, thread: int, name: str, arguments: Arguments) -> Call | None:
         match name:
             case "fsync" | "fdatasync":
-                return self._sync(thread, arguments[0])
+                return self._sync(thread, name, arguments[0])
             case "sync" | "syncfs":
                 if name == "syncfs" and not self._is_our_file_system(thread, arguments[0]):
                     return None
@@ -182,6 +182,7 @@ class Reader:
             offset, size = _span(thread, name, arguments, position)
             extra = arguments[5] if name == "pwritev2" else 0
             operation.is_synchronous |= bool(extra & _RWF_SYNCS)
+            operation.is_data_only = flags & os.O_SYNC != os.O_SYNC and not extra & _RWF_SYNC
             if (flags & O_APPEND and not extra & _RWF_NOAPPEND) or extra & _RWF_APPEND:
                 offset = length
         if not size or offset + size >= 1 << 63:
@@ -225,7 +226,7 @@ class Reader:
 
     # ---- syncs -------------------------------------------------------------------------------
 
-    def _sync(self, thread: int, descriptor: int) -> Call | None:
+    def _sync(self, thread: int, name: str, descriptor: int) -> Call | None:
         handle = _handle(thread, descriptor)
         status = os.stat(handle)
         try:
@@ -238,6 +239,7 @@ class Reader:
         if not (self._is_inside(path) or self._is_noted(inode) or self._is_named(inode)):
             return None
         operation = Operation("dir-sync" if is_directory else "sync", self._relative(path), inode)
+        operation.is_data_only = name == "fdatasync"
         is_open = not _position_and_flags(thread, descriptor)[1] & O_PATH
         return Call(operation, files=(inode,), is_skippable=is_open)
 
@@ -271,6 +273,7 @@ class Reader:
             return None
         path = inside[0] if inside else paths[files[0][1]]
         operation = Operation("sync", self._relative(path), files[0], is_mapped=True)
+        operation.is_data_only = True
         if len(paths) == 1 and files[0] in self._mapped:
             operation.offset = min(part.start for part in parts)
             operation.size = max(part.end for part in parts) - operation.offset

@@ -8,8 +8,9 @@ import stat
 import tempfile
 from pathlib import Path
 
-from node.disk import journal, tree
+from node.disk import first_model, journal, tree
 from node.disk.journal import Notes
+from node.disk.losses import Losses
 from node.disk.outcomes import Lost, Model, Outcome, Unsynced
 from node.disk.panel import DoubtError, Panel
 from node.disk.records import Inode, Stored, inode_of
@@ -51,21 +52,20 @@ class Pending(Unsynced):
             return self._undo(self.complete(outcome), _files(opened, self.root, self._removed))
 
     def _undo(self, outcome: Outcome, files: dict[Inode, list[Path]]) -> Lost:
-        torn: dict[int, list[int]] = {}
-        for number, sector in outcome.torn:
-            torn.setdefault(number, []).append(sector)
-        short, dropped = dict(outcome.short), set(outcome.dropped)
-        touched = {*dropped, *torn, *short}
+        losses = Losses(outcome)
+        if self.notes.has_first_model:
+            first_model.tear_last_sectors(self.notes, losses)
         for inode, paths in files.items():
             notes = self.notes.files.get(self._originals.get(inode, inode), ())
-            if any(note.operation.number in touched for note in notes):
-                undo_data(paths[0], notes, dropped, torn, short)
-        names = [note for note in self.notes.names if note.operation.number in dropped]
-        directory = Names(self.root, self._removed, self._originals)
-        while names and directory.undo(names[-1]):  # an unseen change survives with all before it
-            names.pop()
-        dropped -= {note.operation.number for note in names}
-        return self.count(outcome._replace(dropped=frozenset(dropped)))
+            if any(note.operation.number in losses for note in notes):
+                undo_data(paths[0], notes, losses)
+        names = [note for note in self.notes.names if note.operation.number in outcome.dropped]
+        with contextlib.closing(Names(self.root, self._removed, self._originals)) as directory:
+            # An unseen change survives with all before it.
+            while names and directory.undo(names[-1]):
+                names.pop()
+        dropped = outcome.dropped - {note.operation.number for note in names}
+        return self.count(outcome._replace(dropped=dropped))
 
 
 def _files(opened: contextlib.ExitStack, *tops: Path) -> dict[Inode, list[Path]]:

@@ -27,9 +27,9 @@ from node.disk.records import (
     Inode,
     Note,
     Operation,
-    Stored,
     inode_of,
 )
+from node.disk.syncs import stored_by
 from node.disk.untested import Untested
 
 
@@ -110,25 +110,9 @@ class Recorder:
     def synced(self, call: Call) -> int:
         """Discard what a sync covers: the changes before its start. Return the written bytes among them."""
         operation, before = call.operation, self._notes.unsynced_bytes
-        files, names = call.files or (operation.inode,), 0
-        on_ext4 = operation.number if operation.kind == "dir-sync" else 0
-        if operation.kind == "sync-all":
-            files, names = tuple(self._notes.files), operation.number
-        for note in reversed(self._notes.names):
-            name = note.operation
-            if names or (note.is_on_ext4 and operation.kind != "dir-sync"):
-                break
-            if name.number > operation.number:
-                continue
-            if operation.inode in note.directories:
-                names = name.number
-            elif not on_ext4 and (name.inode in files or _leads_to(name, operation.path)):
-                on_ext4 = name.number
-            if name.kind in ("create", "mkdir") and name.inode == operation.inode:
-                break  # in older notes, this inode is that of a removed directory
-        if names or on_ext4 or any(inode in self._notes.files for inode in files):
-            spared = _spared(operation, self._notes.files.get(operation.inode, ()))
-            self._journal.append(Stored(files, operation.number, names, on_ext4, spared=spared))
+        if stored := stored_by(self._notes, operation, call.files or (operation.inode,)):
+            stored.spared = _spared(operation, self._notes.files.get(operation.inode, ()))
+            self._journal.append(stored)
         self._publish()
         return before - self._notes.unsynced_bytes
 
@@ -227,8 +211,3 @@ def _spared(sync: Operation, notes: Sequence[Note]) -> frozenset[int]:
         if change.offset + change.size <= sync.offset or change.offset >= sync.offset + sync.size:
             spared.add(change.number)
     return frozenset(spared)
-
-
-def _leads_to(name: Operation, path: str) -> bool:
-    """Tell whether a change has made a directory above a path."""
-    return path.startswith(name.path + "/")

@@ -9,6 +9,8 @@ import msgspec
 
 SECTOR: Final = 512
 """A disk writes so many bytes atomically."""
+PAGE: Final = 4096
+"""The kernel writes files back in pieces of this size, which is also that of ext4's blocks."""
 
 Inode = tuple[int, int]
 """A device, and the number of an inode on it."""
@@ -51,6 +53,8 @@ class Operation(msgspec.Struct):
     """Rises in the order in which operations run. With threads, it differs from run to run."""
     is_mapped: bool = False
     """write: it stands for stores into a mapping, which a comparison has found; no hook sees it. sync: an `msync`."""
+    is_data_only: bool = False
+    """It syncs as `fdatasync` does: the data and the length, and no other metadata."""
 
     @property
     def is_store(self) -> bool:
@@ -117,7 +121,7 @@ class Note(msgspec.Struct):
     removed_metadata: Metadata | None = None
     """Name: for the comeback "new"."""
     is_on_ext4: bool = False
-    """Whether it has reached the disk in the ext4-like model."""
+    """Whether it has reached the disk in the ext4-like model. Of a write, only the new length has."""
     has_undo: bool = True
     """Name: if not, the change is stored when it succeeds, and all earlier ones with it."""
 
@@ -150,6 +154,8 @@ class Stored(msgspec.Struct):
     """For names and truncations, in the ext4-like model only."""
     spared: frozenset[int] = frozenset()
     """The overwrites that `data` leaves out, because they are outside the range of an `msync`."""
+    directory: Inode = NO_INODE
+    """The changes of its names up to `data` are stored too, with the earlier changes that they need."""
 
 
 class Seize(msgspec.Struct):

@@ -144,8 +144,14 @@ class Cause:
         yield from (Row("missing", "missing", x.call) for x in self.missing if x.after == operation)
 
     def _named(self, operation: Operation) -> str:
-        is_torn = operation.number in self._damaged - self._outcome.dropped
-        return f"part of {in_words(operation)}" if is_torn else in_words(operation)
+        number, outcome = operation.number, self._outcome
+        if number in outcome.dropped and any(number == x for x, _ in outcome.zeroed):
+            return f"the length of {in_words(operation)} (its zeros are there)"
+        if number not in self._damaged - outcome.dropped:
+            return in_words(operation)
+        if all((number, n) in outcome.torn for n in self._cut.pending.sectors(operation)):
+            return f"{in_words(operation)} (zeros in its place)"
+        return f"part of {in_words(operation)}"
 
     def _listed(self, shown: Sequence[Operation], count: int, others: str) -> str:
         names = [self._named(one) for one in shown]
@@ -156,7 +162,7 @@ class Cause:
         """A sync is missing only if something depended on a lost change: a later change, or a printed line."""
         names = [one for one in self.lost if one.kind not in DATA_KINDS]
         found: dict[str, MissingSync] = {}
-        # Names reach the disk in order, so the later ones were only lost with the first.
+        # The outcome is the smallest one, so the later names were only lost with the first.
         for one in (*(x for x in self.lost if x.kind in DATA_KINDS), *names[:1]):
             if before := self._dependent(one):
                 for path in self._cut.pending.missing_syncs(one):

@@ -9,7 +9,7 @@ from typing import Final
 
 from node.disk.outcomes import Model, Outcome
 from node.disk.pending import Pending
-from node.disk.records import DATA_KINDS, SECTOR, Operation
+from node.disk.records import DATA_KINDS, PAGE, SECTOR, Operation
 
 _SINGLES_MAX: Final = 8
 """So many changes, and so many files, are lost alone: the newest half, and a drawn half."""
@@ -51,12 +51,25 @@ def _wishes(pending: Pending, draws: random.Random) -> Iterator[Proposal]:
     for index in _some(len(files), draws):
         yield partial(_without, [one for one in contents if one.inode == files[index]])
     for write in [one for one in reversed(contents) if one.kind == "write"][:_TORN_MAX]:
-        sectors = pending.sectors(write)
-        if len(sectors) > 1:
-            kept = sectors[len(sectors) // 2] * SECTOR - write.offset
-            yield partial(Outcome, short=frozenset({(write.number, kept)}))
-        for sector in {*sectors[-1:], *sectors[:1]}:
-            yield partial(Outcome, torn=frozenset({(write.number, sector)}))
+        yield from _parts_of(write, pending.sectors(write))
+    for shrink in [one for one in reversed(contents) if one.growth < 0][:_TORN_MAX]:
+        if shrink.size % PAGE:
+            rest = range(shrink.size // SECTOR, -(-shrink.size // PAGE) * PAGE // SECTOR)
+            zeroed = frozenset((shrink.number, sector) for sector in rest)
+            yield partial(Outcome, frozenset({shrink.number}), zeroed=zeroed)
+
+
+def _parts_of(write: Operation, sectors: range) -> Iterator[Proposal]:
+    """Yield the ways to store a part of one write: its beginning, all but one sector, or only its length."""
+    ends = [sectors[len(sectors) // 2] * SECTOR] if len(sectors) > 1 else []
+    if write.growth:
+        end = write.offset + write.size
+        ends += [(end - 1) // PAGE * PAGE, end - write.growth]
+        yield lambda: Outcome(torn=frozenset((write.number, sector) for sector in sectors))
+    for stop in dict.fromkeys(stop for stop in ends if stop > write.offset):
+        yield partial(Outcome, short=frozenset({(write.number, stop - write.offset)}))
+    for sector in {*sectors[-1:], *sectors[:1]}:
+        yield partial(Outcome, torn=frozenset({(write.number, sector)}))
 
 
 def _some(count: int, draws: random.Random) -> Sequence[int]:
@@ -87,6 +100,7 @@ def smaller(pending: Pending, outcome: Outcome) -> Iterator[Outcome]:
                 dropped=outcome.dropped - saved,
                 torn=frozenset(one for one in outcome.torn if one[0] not in saved),
                 short=frozenset(one for one in outcome.short if one[0] not in saved),
+                zeroed=frozenset(one for one in outcome.zeroed if one[0] not in saved),
             )
             rest = pending.complete(rest, model)
             is_allowed = model == "strict" or not pending.needs_strict(rest)

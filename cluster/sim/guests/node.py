@@ -41,7 +41,7 @@ _STDERR_BYTES: Final = 16 << 10
 
 OWN_FILES_SPARED: Final = (
     "the power cuts of this schedule have no effect on the files in $RAFTDECK_NODE_DIR, so a missing fsync goes"
-    ' unnoticed; to test them, add "own_files": "ext4" to its plan'
+    ' unnoticed; to test them, add "own_files": "ext4" and "own_files_version": 2 to its plan'
 )
 
 

@@ -61,6 +61,15 @@ class Watcher:
         """See `Figures`."""
         return self._disk.figures().outside
 
+    def use_version(self, version: int) -> None:
+        """Choose the version of the models. It may change only between two runs."""
+        from node.disk.journal import FIRST_MODEL
+
+        marker = self._disk.side / FIRST_MODEL
+        if marker.exists() != (version == 1):
+            (marker.touch if version == 1 else marker.unlink)()
+            self._disk.forget()
+
     def hold_syncs(self, *, is_on: bool) -> None:
         """Begin or cease to hold the program."""
         self._disk.hook = self._hold if is_on else None
@@ -158,11 +167,12 @@ class OwnFiles:
         """A system call that the watcher has refused in this run, or nothing."""
         return self.watcher.refused_call if self.watcher else ""
 
-    def watch(self, *, stops_at_syncs: bool) -> None:
-        """Have a `watcher` for the next process, if this system allows one."""
+    def watch(self, version: int, *, stops_at_syncs: bool) -> None:
+        """Have a `watcher` for the next process, if this system allows one. See `GuestPlan.own_files_version`."""
         self._refusal = refusal() or ""
         if not self._refusal:
             self.watcher = self.watcher or Watcher(self.path, self._side)
+            self.watcher.use_version(version)
             self.watcher.hold_syncs(is_on=stops_at_syncs)
 
     def cut(self, seed: int | None, model: Model) -> Cut:

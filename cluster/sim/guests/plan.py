@@ -160,6 +160,8 @@ class GuestPlan:
     demands_majority: bool = False
     """Whether a bare majority must make progress, even if no status has shown an election."""
     rings: Rings = "neighbours"
+    own_files_version: Literal[1, 2] = 1
+    """The version of the models of `own_files`. Older schedules have 1, which misses states of a real ext4."""
 
     def __post_init__(self) -> None:
         if (kind := self.traffic.kind) not in GUEST_WORKLOADS:
@@ -270,6 +272,7 @@ def draw_guest_plan(
             infers_roles=True,
             own_files="ext4",
             rings="majority",
+            own_files_version=2,
         )
     except ValueError as error:
         raise UsageError(str(error)) from None

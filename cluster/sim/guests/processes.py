@@ -329,6 +329,7 @@ class Processes:
         self._own_files: dict[int, OwnFiles] = {}
         self._adapter = ADAPTERS[command.adapter] if isinstance(command, AdaptedCommand) else None
         self._cuts_files = self.is_watching = False
+        self._files_version = 1
         self.has_missed_files = False
         """Whether this run needs a watcher and has none, so that it must be repeated.
 
@@ -347,13 +348,13 @@ class Processes:
             self.is_watching, self.has_missed_files = True, False
             while self._running:
                 self._running.popitem()[1].close()
-        self._cuts_files = plan.cuts_files
+        self._cuts_files, self._files_version = plan.cuts_files, plan.own_files_version
 
     def begin_life(self, node: int) -> Process:
         """Return a process that waits for `init`. Raises `MistakeError`."""
         files = self.files_of(node)
         if self.is_watching:
-            files.watch(stops_at_syncs=self._cuts_files)
+            files.watch(self._files_version, stops_at_syncs=self._cuts_files)
         if node in self._running:
             self.resets += 1
         else:

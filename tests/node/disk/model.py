@@ -1,7 +1,7 @@
 """Holds the watcher against a model, on random programs: `python -m tests.node.disk.model FIRST COUNT`.
 
-The model shares nothing with the watcher. It goes forward, and keeps a picture of all names and files after each
-step. It knows for the names, and for each file, the oldest picture that a cut may leave.
+The model shares nothing with the watcher. It goes forward, and keeps a picture of all files after each step, and what
+each step did to the entries of directories. It knows which steps a sync has stored.
 """
 
 import json
@@ -17,7 +17,8 @@ from node.disk.outcomes import Outcome
 from tests.node.disk.rig import contents
 
 STEPS = 36
-SECTOR = 512
+SECTOR, PAGE = 512, 4096
+OTHERS = {"dir": None, "symlink": "nowhere"}
 WRITES = ["write", "pwrite", "writev", "pwritev", "sendfile", "append", "append", "append"] * 2
 SYNCED_WRITES = ["O_DSYNC", "O_SYNC", "RWF_DSYNC", "msync"]
 ROOT = 0
@@ -29,31 +30,50 @@ class Model:
     def __init__(self):
         self.names = {"old": 1, "dir": 2, "dir/older": 3}
         self.kinds = {ROOT: "dir", 1: "file", 2: "dir", 3: "file"}
-        self.files = {1: b"o" * 1300, 3: b"p" * 700}
-        self.pictures = [(dict(self.names), dict(self.files))]
-        self.synced = {"strict": {"names": 0}, "ext4": {"names": 0}}
-        self.name_steps = []  # the step, its directories, its thing, its path
-        self.replacements = []  # the step, and the thing that has replaced another
-        self.resizes = []  # the step, the thing, its new length
-        self.shrinks = []  # likewise
+        self.files = {1: b"o" * 1300, 3: b"p" * 4700}
+        self.first_entries = {(ROOT, "old"): 1, (ROOT, "dir"): 2, (2, "older"): 3}
+        self.pictures = [dict(self.files)]
+        self.synced = {}  # by thing: the step up to which its data is stored
+        self.stored = set()  # the steps whose names are stored
+        self.committed = 0  # the step up to which ext4's journal is stored
+        self.changes = {}  # by step: the entries that it sets, to a thing or to None
+        self.needs = {}  # by step: the earlier ones without which it cannot be stored
+        self.touches = []  # the step, a thing whose inode it changes, and whether fdatasync commits that
+        self.unlinks = []  # the step, and the thing that has lost a name
+        self.flushes = []  # the step, and the thing whose length it stores on ext4
+        self.new_pages = []  # the step, and the thing that got one by a write
+        self.resizes = []  # the step, the thing, its old length, its new length
 
     # ---- what a step does ----
 
     def take(self, verb, *arguments):
         step = len(self.pictures)
         getattr(self, "_" + verb)(step, *arguments)
-        self.pictures.append((dict(self.names), dict(self.files)))
+        self.pictures.append(dict(self.files))
 
-    def _named(self, step, thing, *paths):
-        parents = {self.names.get(str(PurePosixPath(path).parent), ROOT) for path in paths}
-        self.name_steps.append((step, parents, thing, paths[-1]))
+    def _named(self, step, new, removed=None):
+        """`new` has the thing for each path that changes."""
+        paths = {PurePosixPath(path): thing for path, thing in new.items()}
+        entries = {(self.names.get(str(x.parent), ROOT), x.name): paths[x] for x in paths}
+        self.needs[step] = {
+            at
+            for at, earlier in self.changes.items()
+            if earlier.keys() & entries.keys()
+            or removed in {directory for directory, _ in earlier}
+            or (at, removed) in self.unlinks
+        }
+        self.changes[step] = entries
+        self.touches += [(step, thing, False) for thing in new.values() if thing]
+        if removed:
+            self.unlinks.append((step, removed))
 
     def _make(self, step, path, kind):
         thing = self.names[path] = len(self.kinds)
         self.kinds[thing] = kind
         if kind == "file":
             self.files[thing] = b""
-        self._named(step, thing, path)
+        self._named(step, {path: thing})
+        self.touches.append((step, thing, True))
 
     def _create(self, step, path):
         self._make(step, path, "file")
@@ -66,29 +86,35 @@ class Model:
 
     def _link(self, step, source, path):
         self.names[path] = self.names[source]
-        self._named(step, self.names[path], path)
+        self._named(step, {path: self.names[path]})
 
     def _unlink(self, step, path):
-        self._named(step, self.names.pop(path), path)
+        self.touches.append((step, self.names[path], False))
+        self._named(step, {path: None}, self.names.pop(path))
 
     _rmdir = _unlink
 
     def _rename(self, step, source, path):
-        self._named(step, self.names[source], source, path)
-        if path in self.names:
-            self.replacements.append((step, self.names[source]))
+        thing = self.names[source]
+        self._named(step, {source: None, path: thing}, self.names.get(path))
+        is_delayed = any(x == thing and at > self.synced.get(x, 0) for at, x in self.new_pages)
+        if path in self.names and is_delayed:
+            self.flushes.append((step, thing))
         for name in [name for name in self.names if is_within(name, source)]:
             self.names[path + name[len(source) :]] = self.names.pop(name)
 
     def _exchange(self, step, source, path):
-        self._named(step, self.names[source], source, path)
-        self.replacements.append((step, self.names[source]))
         self.names[source], self.names[path] = self.names[path], self.names[source]
+        self._named(step, {name: self.names[name] for name in (source, path)})
 
     def _write(self, step, path, offset, text, how):
         old = self.files[thing := self.names[path]]
         head = old[:offset].ljust(offset, b"\0")
-        self.files[thing] = head + text.encode() + old[offset + len(text) :]
+        new = self.files[thing] = head + text.encode() + old[offset + len(text) :]
+        if len(new) > len(old):
+            self.touches.append((step, thing, True))
+        if rounded(len(new), PAGE) > rounded(len(old), PAGE):
+            self.new_pages.append((step, thing))
         if how in SYNCED_WRITES:
             self._sync(step, path, how)
 
@@ -96,91 +122,128 @@ class Model:
         old = self.files[thing := self.names[path]]
         self.files[thing] = old[:length].ljust(length, b"\0")
         if length != len(old):
-            self.resizes.append((step, thing, length))
-        if length < len(old):
-            self.shrinks.append((step, thing, length))
+            self.resizes.append((step, thing, len(old), length))
+            self.touches.append((step, thing, True))
 
     def _fail(self, step, path):
         pass
 
     def _sync(self, step, path, how):
         thing = self.names.get(path, ROOT)
-        strict, ext4 = self.synced["strict"], self.synced["ext4"]
-        lengths = {len(self.version(thing, at)) for at in range(strict.get(thing, 0), step)}
-        if self.kinds[thing] == "dir" or lengths != {len(self.files[thing])}:
-            ext4["names"] = step
-        strict[thing] = ext4[thing] = step
-        for at, parents, named, name in self.name_steps:
-            if thing in parents:
-                strict["names"] = max(strict["names"], at)
-            if thing in parents or named == thing or (how != "outside" and is_below(path, name)):
-                ext4["names"] = max(ext4["names"], at)
+        self.synced[thing] = step
+        if self.kinds[thing] == "dir":
+            self.committed = step
+        for at, touched, is_vital in self.touches:
+            if touched == thing and (is_vital or how in ("fsync", "outside", "O_SYNC")):
+                self.committed = max(self.committed, at)
+        for at, entries in reversed(self.changes.items()):
+            if at in self.stored or thing in {directory for directory, _ in entries}:
+                self.stored |= {at, *self.needs[at]}
 
     # ---- what a cut may leave ----
 
-    def oldest(self, thing, model, names_at):
-        steps = [self.synced[model].get(thing, 0)]
-        if model == "ext4":
-            steps += [at for at, new in self.replacements if new == thing and at <= names_at]
-        return max(steps)
-
     def version(self, thing, step):
-        return self.pictures[step][1].get(thing, b"")
+        return self.pictures[step].get(thing, b"")
 
-    def content(self, thing, step, model, names_at):
-        first = max(step, self.oldest(thing, model, names_at))
-        content = self.version(thing, first)
-        for at, resized, length in self.resizes if model == "ext4" else ():
-            if resized == thing and first < at <= names_at:
-                content = content[:length].ljust(length, b"\0")
-        return content
+    def tree(self, steps):
+        """Return the thing of each path if the names of these steps are stored."""
+        entries = dict(self.first_entries)
+        for step in sorted(steps):
+            entries |= self.changes[step]
+        found, waiting = {}, [(ROOT, "")]
+        while waiting:
+            directory, prefix = waiting.pop()
+            for (parent, name), thing in entries.items():
+                if parent == directory and thing:
+                    found[prefix + name] = thing
+                    waiting.append((thing, f"{prefix}{name}/"))
+        return found
 
-    def state(self, step, model):
-        """Return the directory if all up to a step has reached the disk, and of the rest only what was synced."""
-        names_at = max(step, self.synced[model]["names"])
+    def up_to(self, step):
+        return {at for at in self.changes if at <= step}
+
+    def _shown(self, steps, content):
         return {
-            name: self.content(thing, step, model, names_at)
-            if self.kinds[thing] == "file"
-            else {"dir": None, "symlink": "nowhere"}[self.kinds[thing]]
-            for name, thing in self.pictures[names_at][0].items()
+            name: content(thing) if self.kinds[thing] == "file" else OTHERS[self.kinds[thing]]
+            for name, thing in self.tree(steps).items()
         }
 
+    def state(self, step):
+        """Return the directory if all up to a step has reached the disk, and of the rest only what was synced."""
+        return self._shown(
+            self.up_to(step) | self.stored,
+            lambda thing: self.version(thing, max(step, self.synced.get(thing, 0))),
+        )
+
+    def least_on_ext4(self):
+        def content(thing):
+            first = self.synced.get(thing, 0)
+            last = self._oldest_length(thing, self.committed)
+            lengths = [len(self.version(thing, step)) for step in range(first, last + 1)]
+            return self.version(thing, first)[: min(lengths)].ljust(lengths[-1], b"\0")
+
+        return self._shown(self.up_to(self.committed), content)
+
+    def _oldest_length(self, thing, names_at):
+        steps = [at for at, x, *_ in self.resizes + self.flushes if x == thing and at <= names_at]
+        return max([self.synced.get(thing, 0), *steps])
+
+    def _strict_choices(self):
+        choices = [set()]
+        for step in self.changes:
+            kept = [steps | {step} for steps in choices if self.needs[step] <= steps]
+            choices = kept if step in self.stored else choices + kept
+        return choices
+
     def allows(self, found, model):
-        for at in range(self.synced[model]["names"], len(self.pictures)):
-            names = self.pictures[at][0]
+        if model == "ext4":
+            choices = [(self.up_to(at), at) for at in range(self.committed, len(self.pictures))]
+        else:
+            choices = [(steps, None) for steps in self._strict_choices()]
+        for steps, at in choices:
+            names = self.tree(steps)
             if names.keys() == found.keys() and all(
-                self._allows_thing(thing, found[name], model, at) for name, thing in names.items()
+                self._allows_thing(thing, found[name], at) for name, thing in names.items()
             ):
                 return True
         return False
 
-    def _allows_thing(self, thing, found, model, names_at):
+    def _allows_thing(self, thing, found, names_at):
+        """`names_at` is where ext4's journal ends, or None in the strict model."""
         if self.kinds[thing] != "file" or not isinstance(found, bytes):
-            return found == {"dir": None, "symlink": "nowhere"}.get(self.kinds[thing], False)
-        first = self.oldest(thing, model, names_at)
-        steps = range(first, len(self.pictures))
-        lengths = steps
-        if model == "ext4":  # the length is as old as the names, apart from appends
-            resizes = [at for at, resized, _ in self.resizes if resized == thing and at <= names_at]
-            lengths = range(max([first, *resizes]), max(first, names_at) + 1)
+            return found == OTHERS.get(self.kinds[thing], False)
+        first = self.synced.get(thing, 0)
+        lengths, unit = range(first, len(self.pictures)), SECTOR
+        if names_at is not None:  # the length is as old as the names, apart from appends
+            lengths = range(self._oldest_length(thing, names_at), max(first, names_at) + 1)
+            unit = PAGE
         for step in lengths:
-            before, after = (len(self.version(thing, max(first, at))) for at in (step - 1, step))
-            is_half_appended = before < len(found) < after and len(found) % SECTOR == 0
+            before, after = (
+                len(self.version(thing, max(lengths[0], at))) for at in (step - 1, step)
+            )
+            is_half_appended = before < len(found) < after and len(found) % unit == 0
             if (len(found) == after or is_half_appended) and all(
-                self._allows_sector(thing, found[low : low + SECTOR], low, steps, step)
+                self._allows_sector(thing, found[low : low + SECTOR], low, step)
                 for low in range(0, len(found), SECTOR)
             ):
                 return True
         return False
 
-    def _allows_sector(self, thing, found, low, steps, length_at):
-        """A sector has one of its versions, but nothing that a stored truncation has removed."""
-        for step in steps:
-            cuts = [n for at, cut, n in self.shrinks if cut == thing and step < at <= length_at]
+    def _allows_sector(self, thing, found, low, length_at):
+        """A sector has one of its versions, without what a stored truncation has removed, and before a lost one frees it."""
+        shrinks = [(at, new) for at, x, old, new in self.resizes if x == thing and new < old]
+        for step in range(self.synced.get(thing, 0), len(self.pictures)):
+            if any(length_at < at <= step and rounded(new, PAGE) <= low for at, new in shrinks):
+                break
+            cuts = [new for at, new in shrinks if step < at <= length_at]
             version = self.version(thing, step)[: min(cuts, default=None)]
             if version[low : low + len(found)].ljust(len(found), b"\0") == found:
                 return True
         return False
+
+
+def rounded(length, unit):
+    return length + -length % unit
 
 
 def is_below(path, top):
@@ -206,7 +269,7 @@ def draw_step(draws, model):
     differ, length = model.names[file] != model.names[other], len(model.files[model.names[file]])
     how = draws.choice(WRITES + SYNCED_WRITES)
     offset = length if how == "append" else draws.randrange(length + 300)
-    text = "".join(draws.choices("ABCDEFGHIJKLMNOP", k=draws.choice([5, 200, 1400])))
+    text = "".join(draws.choices("ABCDEFGHIJKLMNOP", k=draws.choice([5, 200, 1400, 4200])))
     if how == "msync":
         offset, text = length // 3, text[: length // 2]
     shorter = draws.choice(["truncate", "ftruncate", "O_TRUNC"])
@@ -214,7 +277,7 @@ def draw_step(draws, model):
     moved = draws.choice(sorted(model.names))
     choices = [
         (16, text and ["write", file, offset, text, how]),
-        (4, ["resize", file, 0 if shorter == "O_TRUNC" else draws.randrange(2000), shorter]),
+        (4, ["resize", file, 0 if shorter == "O_TRUNC" else draws.randrange(6000), shorter]),
         (2, ["sync", file, draws.choice(["fsync", "fdatasync", "outside"])]),
         (1, ["sync", directory, "fsync"]),
         (1, ["fail", file]),
@@ -259,6 +322,7 @@ def draw_wish(draws, pending):
         frozenset(change.number for change in changes if draws.random() < 0.1),
         frozenset(sector for sector in sectors if draws.random() < 0.1),
         frozenset((x.number, draws.randrange(1400)) for x in changes if draws.random() < 0.1),
+        frozenset((x.number, n) for x in changes for n in range(12) if draws.random() < 0.7),
     )
 
 
@@ -267,14 +331,14 @@ def check(seed, home):
     draws = random.Random(seed)
     model, steps = draw_program(draws)
     (home / "root/dir").mkdir(parents=True)
-    for name, content in Model().state(0, "strict").items():
+    for name, content in Model().state(0).items():
         if content is not None:
             (home / "root" / name).write_bytes(content)
     half = draws.randrange(STEPS) if seed % 4 == 1 else 0
     if half:
         run_steps(home, steps[:half])
     disk = run_steps(home, steps[half:])
-    assert contents(disk.root) == model.state(STEPS, "strict"), "the program did something else"
+    assert contents(disk.root) == model.state(STEPS), "the program did something else"
     pending = disk.pending().freeze(home / "frozen") if seed % 2 else disk.pending()
 
     def left_by(outcome):
@@ -285,16 +349,17 @@ def check(seed, home):
 
     numbers = [change.number for change in pending.changes]
     found = [left_by(Outcome(frozenset(numbers[at:]))) for at in range(len(numbers) + 1)]
-    wanted = [model.state(step, "strict") for step in range(STEPS + 1)]
+    wanted = [model.state(step) for step in range(STEPS + 1)]
     assert all(state in wanted for state in found), "a cut leaves a state that never existed"
     assert all(state in found for state in wanted), "no cut leaves a state that is possible"
-    assert left_by(pending.lose_all("ext4")) == model.state(0, "ext4"), "ext4 keeps something else"
+    assert left_by(pending.lose_all("ext4")) == model.least_on_ext4(), "ext4 keeps something else"
     for name in ("strict", "ext4") * 6:
         for outcome in (
             pending.draw(draws.getrandbits(32), name),
             pending.complete(draw_wish(draws, pending), name),
         ):
             assert pending.complete(outcome, name) == outcome, f"{outcome} is not complete"
+            assert pending.complete(outcome) == outcome, f"the strict model lacks {outcome}"
             assert name == "strict" or not pending.needs_strict(outcome)
             kind = "strict" if pending.needs_strict(outcome) else "ext4"
             assert model.allows(left_by(outcome), kind), f"{outcome} is impossible on {kind}"

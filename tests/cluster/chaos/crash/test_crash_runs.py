@@ -85,9 +85,9 @@ def test_a_replacement_with_both_syncs_passes_at_every_cut(raftdeck):
 @pytest.mark.parametrize(
     ("script", "wanted"),
     [
-        (UNSAFE, [("lost", ["."], "ext4"), ("lost", ["tmp"], "strict")]),
+        (UNSAFE, [("lost", ["."], "ext4"), ("lost", ["tmp"], "ext4")]),
         (SAFE.replace("sync .; ", ""), [("lost", ["."], "ext4")]),
-        (SAFE.replace("sync tmp; ", ""), [("lost", ["tmp"], "strict")]),
+        (SAFE.replace("sync tmp; ", ""), [("lost", ["tmp"], "ext4")]),
         ("echo new > f; sync f; echo saved", [("lost", [], "kill")]),
     ],
 )
@@ -97,7 +97,10 @@ def test_each_wrong_replacement_gets_its_own_cause(script, wanted):
 
 @extended
 def test_the_model_ext4_leaves_out_what_only_the_strict_one_allows():
-    assert result_of(SAFE.replace("sync tmp; ", ""), model="ext4").verdict == "pass"
+    script, setup = SAFE.replace("sync .; ", "sync other; "), "echo old > f; mkdir other"
+
+    assert result_of(script, setup=setup, model="ext4").verdict == "pass"
+    assert causes(result_of(script, setup=setup)) == [("lost", ["."], "strict")]
 
 
 @extended
@@ -119,7 +122,7 @@ def test_a_failure_shrinks_to_the_one_file_that_matters():
 
     (problem,) = result_of(script).problems
 
-    assert problem.facts["not_stored"] == ["#8 write 4 bytes to tmp at 0"]
+    assert problem.facts["not_stored"] == ["#8 write 4 bytes to tmp at 0 (zeros in its place)"]
 
 
 @extended
