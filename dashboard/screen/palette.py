@@ -84,11 +84,9 @@ def choose(deck: Controller, entry: Entry) -> None:
 
 
 def _slides(deck: Controller, typed: str) -> list[Entry]:
-    """Match "slide ", "slide 7", or "slide" and words of a slide's beginning."""
-    if deck.slides is None or not typed.lower().startswith("slide "):
-        return []
-    words = typed.lower().split()[1:]
-    if words in (["next"], ["back"]):
+    """Match "slide", "slide 7", or "slide" and words of a slide's beginning."""
+    first, *words = typed.lower().split() or [""]
+    if deck.slides is None or first != "slide" or words in (["next"], ["back"]):
         return []
     return [
         Entry(f"slide {n}", text, partial(go_to_slide, deck, n), words == [str(n)], acts=True)

@@ -263,6 +263,7 @@ class SlideShow(Closing):
                 if self._state != "closing" and self._goal is None:
                     self.error = error
                     self.say(f"The lesson ends here: {error}", "warning")
+                    self.say("J lists the slides, and goes on with any of them.")
 
     def _next_start(self) -> int | None:
         """Wait until the presenter chooses a slide, and clear the pages for it. None: the show closes."""
