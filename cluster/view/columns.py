@@ -76,7 +76,7 @@ def role_notes(frame: ClusterFrame, group: int, standing: Mapping[int, Standing]
     }
 
 
-def votes_note(reading: Reading) -> str:
+def votes_note(reading: Reading, room: int = 80) -> str:
     """Return "1 of 2 votes needed" for a candidate that reports its votes; empty for other nodes."""
     frame, part, group = reading
     state = part.group(group) if part.fresh else None
@@ -84,7 +84,7 @@ def votes_note(reading: Reading) -> str:
         return ""
     own = frame.around(part.node)
     voters = own.deciding(group, state.votes)
-    return votes_needed(len(set(state.votes).intersection(voters)), own.quorum(group))
+    return votes_needed(len(set(state.votes).intersection(voters)), own.quorum(group), room)
 
 
 def _index(name: str) -> Callable[[Reading], int | None]:

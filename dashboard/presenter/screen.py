@@ -93,7 +93,7 @@ def page_rows(picture: Picture, view: View, size: Size, beside: Beside) -> tuple
         "keys": lambda: map_page(picture, view, size, beside.listing),
         "dlog": lambda: dlog_page(picture, view, size),
         "sql": lambda: sql_page(view, size, beside.answer),
-        "help": lambda: help_page(beside.help, size, view.scroll),
+        "help": lambda: help_page(beside.help, size, view.scroll, view.search),
     }
     return pages[view.page]()
 

@@ -201,6 +201,10 @@ class View:
     hides_contents: bool = field(default=False, kw_only=True)
     """Whether the viewer may not read the keys and values in entries."""
     lab: LabView = field(default=LabView(), kw_only=True)
+    explained: tuple[tuple[str, str], ...] = field(default=(), kw_only=True)
+    """The words and signs that were on the screen when the help was opened, with their meanings."""
+    search: str = field(default="", kw_only=True)
+    """The help lists only the lines with these words."""
 
     def __post_init__(self) -> None:
         """Choose the first page, and turn the name of a pane into its page."""

@@ -18,10 +18,11 @@ from cluster.system.kinds.protocol import NodeKind
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.frames import ClusterFrame
 from cluster.view.guests import listed
-from dashboard.presenter.chrome.keys import Help
+from dashboard.presenter.chrome.keys import ELSEWHERE, ON_SCREEN, Help, searched
+from dashboard.presenter.chrome.terms import all_terms, terms_on
 from dashboard.presenter.pages.messages.page import Traffic
-from dashboard.presenter.screen import Beside
-from dashboard.presenter.view import Page, Picture, View
+from dashboard.presenter.screen import Beside, compose, layout, screen_text
+from dashboard.presenter.view import Page, Picture, Size, View
 from dashboard.screen.chord import choices_for
 from dashboard.screen.deck import Part, Request
 from dashboard.screen.dialogs import Dialog, Prompt, Question
@@ -68,6 +69,8 @@ class Controller:
         self.refused: Mapping[str, str] = {}
         """Commands that this dashboard refuses, with the reason."""
         self.dialog: Dialog | None = None
+        self.size = Size(80, 24)
+        """The size of the screen that shows this controller."""
         self.source = source
         self.clock_ms = clock_ms
         self.tour: Tour | None = tour
@@ -179,6 +182,18 @@ class Controller:
             name for name in PAGES if name in known and not self.refusal(PAGES[name].opener)
         )
 
+    def explain(self) -> tuple[tuple[str, str], ...]:
+        """Return the words and signs that are on the screen now, with their meanings."""
+        heights = layout(self.view, self.size)
+        rows = compose(self.picture, self.view, self.size, self.beside, heights._replace(caption=0))
+        is_watched = self.frame is not None and self.frame.has_watched_disks
+        terms = terms_on(self.view.page, screen_text(rows), has_watched_disks=is_watched)
+        tabs = (PAGES[name] for name in self.tabs if heights.tabs and name != self.view.page)
+        return (
+            *((term.label, term.meaning) for term in terms),
+            *((f"{page.title} (tab)", page.opener.help) for page in tabs),
+        )
+
     def _help(self) -> Help:
         found = [
             (title, [(" ".join(key.labels), key.help) for key in self.offered(keys) if key.keys])
@@ -188,7 +203,21 @@ class Controller:
             (f"x {verb.key}", f"{verb.name} {verb.lasts}".strip() + f": {verb.effect}")
             for verb in choices_for(self.faults.keyed, frame=self.frame)
         ]
-        return [*found, ("Faults of the selected node", verbs)]
+        view = self.view
+        sections = [
+            (ON_SCREEN, list(view.explained)),
+            *found,
+            ("Faults of the selected node", verbs),
+        ]
+        if not view.search:
+            return sections
+        others = [(x.label, x.meaning) for x in all_terms() if x[:2] not in view.explained]
+        sections.append((ELSEWHERE, others))
+        for page in PAGES.values():
+            if page.name != view.helped and not self.refusal(page.opener):
+                keys = [(" ".join(x.labels), x.help) for x in self.offered(page.keys) if x.keys]
+                sections.append((f"On the page {page.title}", keys))
+        return searched(sections, view.search)
 
     # ---- time passes -----------------------------------------------------------------------
 

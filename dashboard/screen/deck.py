@@ -58,6 +58,9 @@ class Deck(Protocol):
     def beside(self) -> Beside:
         """What the page shows in addition to the frames."""
 
+    def explain(self) -> tuple[tuple[str, str], ...]:
+        """Return the words and signs that are on the screen now, with their meanings."""
+
     def part(self, kind: type[Part]) -> Part:
         """Return the part that keeps the state of time travel, faults or messages."""
 

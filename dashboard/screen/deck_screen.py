@@ -105,6 +105,7 @@ class DeckScreen(Screen[None], inherit_bindings=False):
 
     def _arrange(self) -> None:
         deck, view, size = self._deck, self._deck.view, Size(*self.app.size)
+        deck.size = size
         if (heights := layout(view, size)) != self._heights:
             self._heights = heights
             for name, height in heights._asdict().items():

@@ -1,51 +1,77 @@
-"""The help: the keys of a page, and the meaning of the signs."""
+"""The help: the words and signs of the screen from which it was opened, then its keys; or what a search finds."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import lru_cache
 from itertools import zip_longest
 from textwrap import wrap
 from typing import Final
 
+from cluster.view.signs import in_ascii
 from dashboard.presenter.text import Row, box, fit
-from dashboard.presenter.view import (
-    Scrolled,
-    Size,
-)
+from dashboard.presenter.view import Scrolled, Size
 
 Help = Sequence[tuple[str, Sequence[tuple[str, str]]]]
-"""Sections with a title. Each lists keys and what they do."""
-SIGNS: Final = (
-    ("▲ ○", "leader, follower (OUSTED: of an older term)"),
-    ("◐ ◌", "candidate, asks for pre-votes"),
-    ("‖ ✖", "frozen by SIGSTOP, no process"),
-    ("↻ ⇣", "starts, gets the log"),
-    ("╳", "cut off, or lost"),
-    ("? –", "silent for its age, unknown"),
-    ("┃ • ▸", "commit, match, next in the log map"),
-)
-_COLUMN: Final = 56
-_LABEL: Final = 10
+"""Sections with a title. Each lists keys, words or signs, and what they do or mean."""
+ON_SCREEN: Final = "On this screen"
+ELSEWHERE: Final = "On other screens"
+_WORDS: Final = (ON_SCREEN, ELSEWHERE)
+_WORDS_COLUMN: Final = 77
+"""All that a screen of 80 columns has beside the scroll bar. A meaning fits into one such line."""
+_KEYS_COLUMN_MIN: Final = 40
+_KEYS_COLUMN: Final = 56
+_WORD_LABEL: Final = 15
+_KEY_LABEL: Final = 10
 
 
-def help_page(sections: Help, size: Size, scroll: int) -> tuple[Row, ...]:
-    """Return the help in as many columns as fit. No explanation is cut."""
-    count = max(1, (size.width - 2) // _COLUMN)
-    width = (size.width - 2) // count
-    columns: list[list[Row]] = [[] for _ in range(count)]
-    for title, keys in (*sections, ("Signs", SIGNS)):
+def searched(sections: Help, words: str) -> Help:
+    """Keep the lines that contain every word. A sign is also found by its ASCII form."""
+
+    def has(word: str, label: str, meaning: str) -> bool:
+        return word.lower() in f"{label} {meaning}".lower() or word in in_ascii(label).split()
+
+    return [
+        (title, [line for line in lines if all(has(word, *line) for word in words.split())])
+        for title, lines in sections
+    ]
+
+
+def help_page(sections: Help, size: Size, scroll: int, search: str = "") -> tuple[Row, ...]:
+    """Return the help. The keys stand beside the words if there is room, and else below. Nothing is cut."""
+    rows = _rows(tuple((title, tuple(lines)) for title, lines in sections if lines), size.width - 2)
+    rows = rows or [((" Nothing is found; / searches again, and esc shows all.", "dim"),)]
+    hidden = max(0, len(rows) - size.height + 2)
+    title = [("Help", "title"), (f" / {search}" if search else ": words, signs and keys", "text")]
+    note = "↓ more · / search" if scroll < hidden else "/ search"
+    return Scrolled(box(title, rows[min(scroll, hidden) :], *size, note), hidden)
+
+
+@lru_cache(maxsize=2)
+def _rows(sections: Help, width: int) -> list[Row]:
+    words = [section for section in sections if section[0] in _WORDS]
+    keys = [section for section in sections if section[0] not in _WORDS]
+    if not (words and keys):
+        return _columns(sections, width, 1 if words else width // _KEYS_COLUMN)
+    if (rest := width - _WORDS_COLUMN) < _KEYS_COLUMN_MIN:
+        return _columns(sections, width, 1)
+    left, right = _columns(words, _WORDS_COLUMN, 1), _columns(keys, rest, rest // _KEYS_COLUMN)
+    return [(*fit(a, _WORDS_COLUMN), *b) for a, b in zip_longest(left, right, fillvalue=())]
+
+
+def _columns(sections: Help, width: int, count: int) -> list[Row]:
+    """Put each section into the shortest column."""
+    columns: list[list[Row]] = [[] for _ in range(max(1, count))]
+    width //= len(columns)
+    for title, lines in sections:
         column = min(columns, key=len)
-        if keys:
-            column += [*([()] if column else []), ((f" {title}", "title"),)]
-        for label, words in keys:
-            lines = wrap(words, max(8, width - _LABEL - 3), break_on_hyphens=False)
-            for sign, line in zip_longest([label], lines, fillvalue=""):
-                column.append(((f"  {sign:<{_LABEL}}", "key2"), (line, "text")))
-    rows = [
+        column += [*([()] if column else []), ((f" {title}", "title"),)]
+        for label, meaning in lines:
+            head = f"  {label} ".ljust(2 + (_WORD_LABEL if title in _WORDS else _KEY_LABEL))
+            parts = wrap(meaning, max(8, width - len(head)), break_on_hyphens=False)
+            for start, part in zip_longest([head], parts, fillvalue=" " * len(head)):
+                column.append(((start, "key2"), (part, "text")))
+    return [
         tuple(span for cell in cells for span in fit(cell, width))
         for cells in zip_longest(*columns, fillvalue=())
     ]
-    hidden = max(0, len(rows) - size.height + 2)
-    return Scrolled(
-        box([("Keys of this page", "title")], rows[min(scroll, hidden) :], *size), hidden
-    )

@@ -184,19 +184,6 @@ def term(seen: Seen) -> Span:
     return str(number), _old(seen)
 
 
-def vote(seen: Seen) -> Span:
-    """The node's vote, or a running candidate's votes out of the quorum.
-
-    The vote is on the disk, as the term is (Raft, Figure 2). So a dead or frozen node keeps it.
-    """
-    state = seen.state
-    if state is None:
-        return UNKNOWN, "dim"
-    if seen.part.fresh and state.role in ("candidate", "pre_candidate"):
-        return f"{len(state.votes)}/{seen.frame.quorum(seen.view.group)}", "candidate"
-    return (seen.frame.names(state.vote) if state.vote else UNKNOWN), _old(seen)
-
-
 def last(seen: Seen) -> Span:
     """The index of the last entry."""
     return scaled(seen.figure("last"), 9), _old(seen)

@@ -3,29 +3,48 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from dashboard.screen.deck import Deck
+from dashboard.screen.dialogs import Prompt
 from dashboard.screen.keys import Key, PageSpec, paging, scroll, up_and_down
 
 
 def _toggle(deck: Deck) -> None:
-    if deck.view.page == "help":
-        deck.view = replace(deck.view, page=deck.view.helped, scroll=0)
+    view = deck.view
+    if view.page == "help":
+        deck.view = replace(view, page=view.helped, scroll=0, search="")
     else:
-        deck.view = replace(deck.view, helped=deck.view.page)
+        deck.view = replace(view, helped=view.page, explained=deck.explain(), search="")
         deck.turn_to("help")
 
 
+def _search(deck: Deck, words: str) -> None:
+    deck.view = replace(deck.view, search=words, scroll=0)
+
+
+def _ask(deck: Deck) -> None:
+    deck.dialog = Prompt("Search the help", deck.view.search, partial(_search, deck), "fsync")
+
+
+def _back(deck: Deck) -> None:
+    if deck.view.search:
+        _search(deck, "")
+    else:
+        _toggle(deck)
+
+
 _KEYS: Final = (
-    Key("escape backspace", "back", "back to the page", _toggle, "back"),
+    Key("escape backspace", "back", "clear the search, then back to the page", _back, "back"),
+    Key("slash", "search", "search the words, signs and keys of all pages", _ask, "search"),
     *up_and_down("line", scroll),
     *paging(scroll),
 )
 PAGE: Final = PageSpec(
     "help",
     "Help",
-    Key("question_mark", "help", "keys of this page, and back", _toggle, "help"),
+    Key("question_mark", "help", "words, signs and keys of this screen, and back", _toggle, "help"),
     _KEYS,
     has_tab=lambda _: False,
 )

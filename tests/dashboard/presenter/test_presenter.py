@@ -61,7 +61,7 @@ def test_every_pane_fills_its_place_at_every_size(nodes):
 
 
 TITLES = {
-    "help": "Keys of this page",
+    "help": "words, signs and keys",
     "main": "Commit index",
     "overview": "Nodes ",
     "node": "Node n",

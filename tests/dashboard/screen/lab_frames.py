@@ -19,7 +19,9 @@ def go_on(
     if event:
         events += (Event(100 + len(events), last.unix_ms + 1, "user", event[0], None, event[1]),)
     nodes = tuple(
-        replace(part, rates=replace(part.rates, writes_per_s=writes * (part.node == 2)))
+        replace(
+            part, rates=part.rates and replace(part.rates, writes_per_s=writes * (part.node == 2))
+        )
         for part in last.nodes
     )
     load = LoadFigures(p50_ms=64_000 / writes, p99_ms=400, lost=lost, writers=writing, acked=acked)

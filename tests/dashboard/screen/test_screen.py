@@ -224,9 +224,9 @@ def test_a_dashboard_that_was_stopped_gives_the_terminal_back_and_paints_all_aga
     screen.await_that(lambda: "a shell wrote" not in screen.text, "the repair")
     screen.await_that(lambda: len(rows_of(screen)) == 3, "a row per node")
     screen.press("?")
-    screen.await_text("Keys of this page")
+    screen.await_text("words, signs and keys")
     screen.press("?")
-    screen.await_that(lambda: "Keys of this page" not in screen.text, "the way back")
+    screen.await_that(lambda: "words, signs and keys" not in screen.text, "the way back")
     screen.resize(80, 24)
     screen.await_that(
         lambda: re.fullmatch("╭─ Leader .*Written to (disk|logs) ─*╮", screen.text.splitlines()[2]),
@@ -248,7 +248,7 @@ def test_ctrl_z_gives_the_shell_its_terminal_and_fg_brings_the_dashboard_back(cl
         lambda: "LEADER" in screen.text and "Stopped" not in screen.text, "the repair"
     )
     screen.press("?")
-    screen.await_text("Keys of this page")
+    screen.await_text("words, signs and keys")
     assert screen.raw.count(ALTERNATE_ON) == 2, "each further start of the screen discards keys"
     screen.press("q")
     screen.await_that(screen.restored, "the terminal as it was")
@@ -280,7 +280,7 @@ def test_ctrl_z_does_not_hang_a_terminal_without_a_shell(cluster, terminal):
     screen.press("\x1a")
     screen.await_that(lambda: screen.raw.count(ALTERNATE_ON) > 1, "the way back")
     screen.press("?")
-    screen.await_text("Keys of this page")
+    screen.await_text("words, signs and keys")
     leave(screen)
 
 

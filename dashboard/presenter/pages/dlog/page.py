@@ -13,6 +13,7 @@ from cluster.view.brokers import NO_LEADER
 from cluster.view.frames import ClusterFrame
 from cluster.view.signs import UNKNOWN
 from cluster.view.tables import missing_brokers
+from dashboard.presenter.chrome.terms import DLOG_LEGEND
 from dashboard.presenter.pages.dlog.kafka import partitions_box
 from dashboard.presenter.parts.panels import Column, advice, byte_size, labelled, table
 from dashboard.presenter.text import Row, Span, box, clip, scaled
@@ -28,12 +29,6 @@ _COLUMNS: Final = (
     Column("still possible", "left"), Column("node set", "left", optional=True, width_max=24),
     Column("sealed epochs", "left", optional=True, width_max=24),
 )  # fmt: skip
-_LEGEND: Final = (
-    ("released", "the offset up to which readers get records"),
-    ("N/W/R", "copies of a record / needed to write / needed to read"),
-    ("repaired", "records that the node has copied from others"),
-    ("unchecked", "records of which it may still need a copy"),
-)
 _NARROW: Final = 100
 
 
@@ -178,8 +173,11 @@ def _storage(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
             for other in nodes
         )
         rows.append(((f" {frame.names(node):<4} {figures} ", "text" if own else "cut"), *cells))
-    if len(rows) + len(_LEGEND) + 3 <= size.height:
-        rows += [(), *labelled([(word, (text, "dim")) for word, text in _LEGEND], size.width - 2)]
+    if len(rows) + len(DLOG_LEGEND) + 3 <= size.height:
+        rows += [
+            (),
+            *labelled([(word, (text, "dim")) for word, text in DLOG_LEGEND], size.width - 2),
+        ]
     words = (
         f"  █ row and column share up to {most:,}; copysets: {len(copysets)}" if copysets else ""
     )

@@ -9,11 +9,12 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
+from cluster.view.columns import votes_note
 from cluster.view.frames import ClusterFrame
 from cluster.view.nodes import NodeFrame
 from cluster.view.signs import UNKNOWN
 from dashboard.presenter.pages.ring.logs import BOX_ROWS_MAX, Log, box_rows, grid_for, index_row
-from dashboard.presenter.pages.ring.ring import standing_of, timer_level, votes_of
+from dashboard.presenter.pages.ring.ring import standing_of, timer_level
 from dashboard.presenter.parts import cells
 from dashboard.presenter.text import Row, fit, width_of
 from dashboard.presenter.view import View, nodes_shown
@@ -68,9 +69,9 @@ def _title(seen: cells.Seen, label: Sequence[Row], rows: int, width: int) -> lis
     name, state = label
     if note := standing_of(seen).note:
         name += ((f" ({note})", "warn"),)
-    if votes_of(seen, 0) and not seen.view.hides("vote"):
+    if votes_note(seen.reading) and not seen.view.hides("vote"):
         room = width - width_of(state[:-1] if rows > 1 else (*name, *state[:-1]))
-        state = *state[:-1], (votes_of(seen, room), "candidate")
+        state = *state[:-1], (votes_note(seen.reading, room), "candidate")
     if rows > 1:
         return [name, state]
     return [(*name, *state) if width_of((*name, *state)) <= width else name]
@@ -98,9 +99,10 @@ def _label(seen: cells.Seen, *, has_role: bool, is_wordy: bool, has_timer: bool)
     state: Row = ()
     if has_role and not view.hides("term"):
         state += (" term " if is_wordy else " t", "dim"), cells.term(seen)
-    vote, style = cells.vote(seen)
-    if vote == UNKNOWN or view.hides("vote"):
+    vote, style = cells.voted_for(seen)
+    votes = votes_note(seen.reading, 0)
+    if (vote == UNKNOWN and not votes) or view.hides("vote"):
         return [name, (*state, (" " * (9 if is_wordy else 4), "dim"))]
-    if votes := votes_of(seen, 0):
+    if votes:
         return [name, (*state, ("  " if is_wordy else " ", "dim"), (votes, "candidate"))]
     return [name, (*state, ("  vote " if is_wordy else " ✓", "dim"), (vote, style))]

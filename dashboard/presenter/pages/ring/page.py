@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
+from cluster.view.columns import votes_note
 from cluster.view.frames import ClusterFrame
 from cluster.view.signs import MEANINGS
 from dashboard.presenter.chrome.footer import caption_rows
@@ -17,7 +18,7 @@ from dashboard.presenter.pages.messages.page import Traffic
 from dashboard.presenter.pages.ring import flights as flying
 from dashboard.presenter.pages.ring.log_pane import WIDE_FROM, has_logs, log_rows, places
 from dashboard.presenter.pages.ring.news import PANE_ROWS, news_rows
-from dashboard.presenter.pages.ring.ring import Legend, ring_rows, seats_of, standing_of, votes_of
+from dashboard.presenter.pages.ring.ring import Legend, ring_rows, seats_of, standing_of
 from dashboard.presenter.pages.ring.seats import CLIENT, Seats
 from dashboard.presenter.parts import cells
 from dashboard.presenter.parts.bars import side_by_side
@@ -165,11 +166,11 @@ def _pace(frame: ClusterFrame, view: View, flights: flying.Flights, traffic: Tra
 
 def _votes(seen: Iterable[cells.Seen]) -> list[Row]:
     """Tell in whole words how far the best candidate has come. Its card has only the numbers."""
-    candidates = [one for one in seen if votes_of(one, 0) and not one.view.hides("vote")]
+    candidates = [one for one in seen if votes_note(one.reading) and not one.view.hides("vote")]
     if not candidates:
         return []
     best = max(candidates, key=lambda one: len(one.state.votes) if one.state else 0)
-    return [((f"{cells.name(best)[0]}: {votes_of(best, WIDE_FROM)}", "candidate"),)]
+    return [((f"{cells.name(best)[0]}: {votes_note(best.reading)}", "candidate"),)]
 
 
 def _role_meanings(seen: Iterable[cells.Seen]) -> list[Row]:

@@ -11,11 +11,12 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import combinations
 from typing import Final
 
+from cluster.view.columns import votes_note
 from cluster.view.faults import HOLD
 from cluster.view.frames import ClusterFrame
 from cluster.view.guests import listed
 from cluster.view.parts import is_plain
-from cluster.view.signs import RUNNING, Standing, has_roles, votes_needed
+from cluster.view.signs import RUNNING, Standing, has_roles
 from dashboard.presenter.pages.messages import followed_write
 from dashboard.presenter.pages.ring.flights import (
     DROPPED_AT,
@@ -161,14 +162,6 @@ def _draw_note(sketch: Sketch, seen: cells.Seen, area: Area, size: Size) -> None
                 return
 
 
-def votes_of(seen: cells.Seen, room: int) -> str:
-    """Say how many votes a candidate has and needs; empty for any other node."""
-    state = seen.state
-    if state is None or not seen.part.fresh or not state.role.endswith("candidate"):
-        return ""
-    return votes_needed(len(state.votes), seen.frame.quorum(seen.view.group), room)
-
-
 def timer_level(seen: cells.Seen) -> str:
     """Return what is left of a node's election timer, in one cell; empty if it does not run."""
     share = _timer_share(seen)
@@ -188,7 +181,7 @@ def _timer(seen: cells.Seen, width: int, flat: Span) -> Row:
         return (flat,) * width
     seconds, is_slow = seen.state.timer_ns / 1e9, cells.is_slow(seen.frame)
     note = f" {seconds:.1f}s" * is_slow, "dim"
-    if votes := votes_of(seen, 0):
+    if votes := votes_note(seen.reading, 0):
         note = f" {votes}", "candidate"
     room = width - len(note[0])
     filled = math.ceil(share * room)

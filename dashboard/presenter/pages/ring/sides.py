@@ -8,8 +8,9 @@ A point is half a cell, which is about square.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterator, Mapping, Sequence, Set
+from collections.abc import Collection, Iterator, Sequence, Set
 from functools import lru_cache
+from statistics import fmean
 from typing import Final, NamedTuple
 
 from dashboard.presenter.pages.ring.seats import seats_for
@@ -62,26 +63,27 @@ def backdrop(
     owners = _owners(size, [[seats.areas[n] for n in nodes if n in side.nodes] for side in sides])
     home = {node: at for at, side in enumerate(sides) for node in side.nodes}
     passable = {frozenset((home[a], home[b])) for a, b in one_way}
-    cells = [
-        [_cell(owners, sides, passable, x, y) for x in range(size.width)]
-        for y in range(size.height)
-    ]
-    wall = {(x, y) for y, row in enumerate(cells) for x, c in enumerate(row) if c[0] != " "}
+    cells = [[(" ", sides[at].ground) for at in row] for row in owners[::2]]
+    wall = _wall(owners, sides, passable)
+    for (x, y), span in wall.items():
+        cells[y][x] = span
     taken = set(wall)
     cards = {cell for area in seats.areas.values() for cell in _around(area)}
     for at, side in enumerate(sides):
         links = (path for link, path in seats.paths.items() if {*link} <= {*side.nodes})
-        free = {(x, y // 2) for (x, y), owner in owners.items() if owner == at}
+        free = {
+            (x, y) for y, row in enumerate(owners[::2]) for x, own in enumerate(row) if own == at
+        }
         free -= {*wall, *cards, *(cell_of(dot) for path in links for dot in path)}
         own = [seats.areas[node] for node in side.nodes]
-        for (x, y), letter in _label(side.labels, free, wall, own).items():
+        for (x, y), letter in _label(side.labels, free, wall.keys(), own).items():
             cells[y][x] = letter, f"{side.ground} strong"
             taken.add((x, y))
     return Backdrop(cells, frozenset(taken))
 
 
-def _owners(size: Size, sides: Sequence[Sequence[Area]]) -> dict[tuple[int, int], int]:
-    """Return the number of the nearest side for each point."""
+def _owners(size: Size, sides: Sequence[Sequence[Area]]) -> list[list[int]]:
+    """Return the number of the nearest side for each point, by row and column."""
     outlines = []
     for cards in sides:
         centres = [_centre(card) for card in cards]
@@ -91,11 +93,17 @@ def _owners(size: Size, sides: Sequence[Sequence[Area]]) -> dict[tuple[int, int]
         to_cards = (_to_card(point, card) for card in sides[side])
         return min(*to_cards, *(_to_line(point, *ends) for ends in outlines[side]))
 
-    return {
-        (x, y): min((distance((x + 0.5, y + 0.5), at), at) for at in range(len(sides)))[1]
-        for y in range(2 * size.height)
-        for x in range(size.width)
-    }
+    owners: list[list[int]] = []
+    for y in range(2 * size.height):
+        row: list[int] = []
+        while len(row) < size.width:
+            point = len(row) + 0.5, y + 0.5
+            (near, side), (far, _), *_ = sorted(
+                (distance(point, at), at) for at in range(len(sides))
+            )
+            row += [side] * (1 + int((far - near) / 2))  # a step shortens its lead by at most 2
+        owners.append(row[: size.width])
+    return owners
 
 
 def _centre(area: Area) -> Point:
@@ -114,26 +122,23 @@ def _to_line(point: Point, start: Point, end: Point) -> float:
     return math.hypot(x - share * dx, y - share * dy)
 
 
-def _cell(
-    owners: Mapping[tuple[int, int], int],
-    sides: Sequence[Side],
-    passable: Collection[frozenset[int]],
-    x: int,
-    row: int,
-) -> Span:
-    """A point belongs to the wall if one of its neighbours is on another side."""
-    upper, lower = (
-        frozenset(
-            owners.get(point, owners[x, y])
-            for point in ((x, y), (x - 1, y), (x + 1, y), (x, y - 1), (x, y + 1))
-        )
-        for y in (2 * row, 2 * row + 1)
-    )
-    sign = " ▀▄█"[(len(upper) > 1) + 2 * (len(lower) > 1)]
-    ground = sides[owners[x, 2 * row + (sign == "▀")]].ground
-    if upper | lower in passable:
-        sign = ONE_WAY_WALL[0]
-    return sign, ground if sign == " " else f"{ground} {WALL[1]}"
+def _wall(
+    owners: Sequence[Sequence[int]], sides: Sequence[Side], passable: Collection[frozenset[int]]
+) -> dict[Cell, Span]:
+    """Return the cells of the wall. It has the points whose neighbour is on another side."""
+    points: dict[tuple[int, int], frozenset[int]] = {}
+    for y, (row, below) in enumerate(zip(owners, [*owners[1:], owners[-1]], strict=True)):
+        for x, (own, right, lower) in enumerate(zip(row, [*row[1:], row[-1]], below, strict=True)):
+            if own != right:
+                points[x, y] = points[x + 1, y] = frozenset((own, right))
+            if own != lower:
+                points[x, y] = points[x, y + 1] = frozenset((own, lower))
+    cells: dict[Cell, Span] = {}
+    for (x, y), between in points.items():
+        is_whole = (x, y ^ 1) in points
+        sign = ONE_WAY_WALL[0] if between in passable else WALL[0] if is_whole else "▀▄"[y % 2]
+        cells[x, y // 2] = sign, f"{sides[owners[y ^ 1][x]].ground} {WALL[1]}"
+    return cells
 
 
 def _around(area: Area) -> Iterator[Cell]:
@@ -146,18 +151,19 @@ def _label(
     forms: Sequence[str], free: Set[Cell], wall: Set[Cell], cards: Sequence[Area]
 ) -> dict[Cell, str]:
     """Return the letters of the first form that has room: clear of the wall, and then near the cards."""
+    middle = [fmean(along) for along in zip(*map(_centre, cards), strict=True)]
     near = {(x + dx, y + dy) for x, y in wall for dx in range(-2, 3) for dy in (-1, 0, 1)}
 
     def cost(place: Area) -> tuple[int, float]:
-        crowded = sum((place.x + at, place.y) in near for at in range(place.width))
-        return crowded, sum(math.dist(_centre(place), _centre(card)) for card in cards)
+        ends = place.x, place.x + place.width // 2, place.x + place.width - 1
+        crowded = sum((x, place.y) in near for x in ends)
+        return crowded, math.dist(_centre(place), middle)
 
+    room: dict[Cell, int] = {}
+    for x, y in sorted(free, reverse=True):
+        room[x, y] = 1 + room.get((x + 1, y), 0)
     for text in forms:
-        places = [
-            Area(x, y, len(text), 1)
-            for x, y in sorted(free)
-            if all((x + at, y) in free for at in range(len(text)))
-        ]
+        places = [Area(x, y, len(text), 1) for (x, y), cells in room.items() if cells >= len(text)]
         if places:
             x, y, _, _ = min(places, key=cost)
             return {(x + at, y): letter for at, letter in enumerate(text)}

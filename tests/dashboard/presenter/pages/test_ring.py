@@ -63,8 +63,9 @@ def test_each_node_has_its_role_and_term_where_a_click_finds_it(nodes, size):
 @pytest.mark.long("extended")
 @pytest.mark.parametrize("nodes", [2, 5, 8, 15, 25])
 def test_no_size_is_exceeded(nodes):
-    picture = scene(nodes, "net deaf n1")
+    linked, walled = scene(nodes, "net deaf n1 --peer n2"), scene(nodes, "net deaf n1")
     for size in (Size(w, h) for w in (8, 15, 16, 27, 40, 61, 100, 301) for h in range(1, 40, 2)):
+        picture = walled if size.height % 6 == 1 and size.height < 20 else linked
         rows = ring_page(picture, VIEW, size, Traffic())
         assert len(rows) <= size.height
         assert all(width_of(row) <= size.width for row in rows)

@@ -1,0 +1,312 @@
+"""The words and signs of the screens, each with its meaning in one line. The help lists those that are shown.
+
+Columns of nodes, states of nodes and knobs are defined where they are declared, and only collected here.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Final, NamedTuple
+
+from cluster.knobs.table import KNOBS
+from cluster.view.columns import COLUMNS, DISK_RATE, PID, WAL_RATE
+from cluster.view.signs import MEANINGS
+from dashboard.presenter.view import Page
+
+
+class Term(NamedTuple):
+    """A word, or signs with spaces between them, as the screen has it."""
+
+    label: str
+    meaning: str
+    pattern: str = ""
+    """Its other forms, as a regular expression."""
+
+    def finder(self) -> re.Pattern[str]:
+        """Return what finds it on a screen. A word in capitals is found only in capitals."""
+        forms = [self.pattern] if self.pattern else []
+        if re.search(r"[A-Za-z]", self.label):
+            case = "" if self.label.isupper() else "i"
+            forms.append(rf"(?<!\w)(?{case}:{re.escape(self.label)})s?(?!\w)")
+        elif not self.pattern:
+            forms += map(re.escape, self.label.split())
+        return re.compile("|".join(forms), re.MULTILINE)
+
+
+# fmt: off
+_HEADER: Final = (
+    Term("LIVE", "the screen shows the present; space pauses it"),
+    Term("PAUSED", "the screen shows the past; G returns to the present"),
+    Term("REPLAY", "the screen shows a recording"),
+    Term("STALE", "no report has arrived for a while: the picture is old", "NO FRAMES"),
+    Term("ENDED", "the cluster has stopped; this was its last state", "CLUSTER DOWN"),
+    Term("READ-ONLY", "this dashboard cannot change the cluster"),
+    Term("NO REC", "nothing is recorded, so only a few seconds are kept"),
+    Term("NOT DURABLE", "not synced to disk, so a power cut can lose it", "not (yet )?durable"),
+    Term("LOG STOPPED", "a distributed log takes no records; D says why"),
+    Term("may fail", "so many more nodes can fail before writes stop", "(NONE )?MAY FAIL"),
+    Term("NO QUORUM", "no majority works together: nothing can be committed", r"NO QUORUM \d+/\d+"),
+    Term("inferred", "guessed from the program's messages"),
+)
+_RAFT: Final = (
+    Term("▲ leader", "the one node that takes writes and sends them to the others", r"▲|(?i:\bleader(less)?\b)"),
+    Term("○ follower", "a node that stores what the leader sends", r"○|(?i:\bfollowers?\b)"),
+    Term("◐ candidate", "a node that asks for votes to become the leader", r"◐|\bCANDIDATE\b"),
+    Term("◌", "a candidate that first asks whether it could win"),
+    Term("term", "a number that rises with each election", r"\bt\d+\b"),
+    Term("election", "the nodes choose a leader, by the votes of a majority", r"\belected\b"),
+    Term("vote", "each node has one in a term; a leader needs a majority", r"\bvoted\b"),
+    Term("votes needed", "a candidate has the first number, and needs the second", r"\d+ of \d+ votes"),
+    Term("voters", "the nodes whose votes count"),
+    Term("quorum", "the nodes that a decision needs: a majority of the voters"),
+    Term("entry", "one item of the log, such as a client's write", r"(?i:\bentries\b)"),
+    Term("log", "the ordered entries, of which each node has a copy"),
+    Term("index", "the place of an entry in the log"),
+    Term("commit index", "a majority has stored the log up to this entry"),
+    Term("committed", "stored by a majority, and so never lost", r"(?i:\bcommits?\b)"),
+    Term("applied", "executed on the node's keys, after the commit"),
+    Term("heartbeat", "the leader's regular sign of life", r"\bbeats\b"),
+    Term("snapshot", "a copy of the state that replaces the start of the log"),
+    Term("group", "one Raft with its own leader and log; , and . choose one", r"\bRaft\b"),
+    Term("quiet", "an idle group stops its heartbeats and timers", r"\bquiescent\b"),
+    Term("cut off", "it has no links to and from a majority", "CUT OFF"),
+    Term("catching up", "it is writing entries that it has lacked for a while"),
+)
+_DISK: Final = (
+    Term("fsync", "the call that makes written data survive a power cut", r"\bsync(s|ed)?\b"),
+    Term("entries per fsync", "fsync batching: how many entries share one fsync"),
+    Term("WAL", "write-ahead log: the files in which a node keeps its log", r"Write-ahead log|\bwal\b"),
+    Term("MB/s", "millions of bytes per second"),
+    Term("group commit", "writes that wait at the same time share one fsync"),
+    Term("naive", "each write has an fsync of its own"),
+    Term("amplification", "bytes written to files for each byte of the user's", r"(?<=\d)×"),
+    Term("user", "the keys and values that clients wrote, counted once"),
+    Term("median", "half of the times are shorter", r"\bp50\b"),
+    Term("p99", "99 of 100 times are shorter"),
+    Term("acknowledged", "the client was told that its write is safe"),
+    Term("latency", "the time from a request to its answer"),
+    Term("engine", "the store in which a node keeps its keys"),
+)
+_SIGNS: Final = (
+    Term("▸", "the selected node or row; the arrow keys move it"),
+    Term("✖", "the process has ended: killed, stopped or crashed", "✖|KILLED|STOPPED|CRASHED"),
+    Term("‖", "frozen: the process is paused, as by SIGSTOP", "‖|SIGSTOP"),
+    Term(PID.title, PID.definition),
+    Term("SIGKILL", "the signal that ends a process without warning"),
+    Term("↻", "the process starts", "↻|STARTING"),
+    Term("⇣", "the node lacks a part of the log, and is getting it"),
+    Term("?", "the node runs, but does not answer", r"(?<!\w)\? "),
+    Term("!", "a fault; u undoes the newest", "! "),
+    Term("◆", "a change of settings, or your mark", "◆|(?<= )┊(?=[ ▁-█])"),
+    Term("•", "another event, such as a refused vote"),
+    Term("✓", "a fault has ended"),
+    Term("–", "unknown; a dim value is an old one"),
+    Term("→", "what followed, or a setting's new value"),
+    Term("┃", "the node knows that the entries before it are committed"),
+    Term("├─●┤", "the timeline, with its events; ● is the shown moment", "├.*●.*┤ +\\d+:"),
+    Term("load", "writes that the cluster makes itself; W starts and stops it"),
+)
+_CHART: Final = Term("▁▄█", "a chart over time; the newest value is on the right", "[▁-█]")
+_LOG_MAP: Final = (
+    Term("digit", "the last digit of an entry's term"),
+    Term("░", "entries that are only in the snapshot"),
+    Term("←", "the log goes on further to the left"),
+    Term("• ▸", "in a log: where the leader knows it to match, and goes on", r"(?<=[\d┃])[•▸]"),
+)
+_MESSAGES: Final = (
+    Term("held", "messages and timers wait: s makes a step, > goes on", r"HOLD|‖ held|┄‖"),
+    Term("─> ┄>", "a message has arrived, or is under way", "─>|<─|┄"),
+    Term("Append", "the leader sends entries, and the follower replies", "AppendReply"),
+    Term("PreVote", "would you vote for me? It raises no term", "PreVoteReply"),
+    Term("VoteReply", "a vote is granted or refused"),
+    Term("NodeBeat", "one heartbeat for all idle groups of a node"),
+    Term("timer", "when it expires, the node starts an election"),
+)
+DLOG_LEGEND: Final = (
+    ("released", "the offset up to which readers get records"),
+    ("N/W/R", "copies of a record / needed to write / needed to read"),
+    ("repaired", "records that the node has copied from others"),
+    ("unchecked", "records of which it may still need a copy"),
+)
+"""The page shows these too, where it has room."""
+_OF_PAGES: Final[Mapping[Page, tuple[Term, ...]]] = {
+    "main": (
+        Term("reaches", "the leader, and the voters that get its entries"),
+        Term("+N/s", "the entries that were committed in the last second", r"\+[\d,.kM]+/s"),
+        Term("last N s", "each node's MB/s in that time; bright while it led", r"last \d+ s"),
+        Term("writes/s", "writes that were acknowledged to clients in one second"),
+        _CHART,
+        Term("━", "a bar for the number to its left"),
+        Term("╌", "the node was down or frozen at that time"),
+        *_LOG_MAP,
+    ),
+    "ring": (
+        Term("█", "a wall: no message passes between the sides", "[▀▄█]{2}|█ cut"),
+        Term("░", "a wall that messages pass in only one direction"),
+        Term("MAJORITY", "enough voters run on this side to elect and to commit", "(?<!NO )MAJORITY:"),
+        Term("NO MAJORITY", "this side can neither elect nor commit"),
+        Term("╳", "a cut link, or a message that was lost"),
+        Term("► ◄ ▼", "messages pass this link only in the arrow's direction"),
+        Term("⠤⠤", "a link between two nodes, or to the clients", "[⠁-⣿]"),
+        Term("━━ ▅", "what is left of the node's election timer", "[━▁-▇]"),
+        Term("●", "a heartbeat"),
+        Term("•", "the reply to a heartbeat"),
+        Term("■", "the leader sends entries"),
+        Term("✓", "a follower has stored the entries; ✓n1 is a vote for n1"),
+        Term("pre? vote?", "a request for a pre-vote or a vote", r"\b(pre|vote)\?"),
+        Term("read?", "before a read, the leader asks whether it still leads"),
+        Term("×", "a message is dropped"),
+        Term("→", "the direction of a message, or what followed an event", "[→↘↓↙↖↑↗]"),
+        Term("box", "one entry, with its term; dashed or ( ) until committed", "[┌┊╌]"),
+        Term("x←3", "an entry that gives the key x the value 3", r"\S←"),
+        Term("no-op", "the empty entry with which a leader begins its term"),
+        Term("session", "an entry that registers a client, so retries count once"),
+        Term("…", "entries that do not fit; those that differ are shown"),
+        Term("sampled", "too many to follow: each link shows one recent message"),
+        Term("clients", "bright lines lead to the nodes that answer them"),
+        *_MESSAGES,
+    ),
+    "messages": (
+        Term("●", "the sender of a message; time runs downwards"),
+        Term("╳", "the message was dropped or lost"),
+        Term("•··•", "many routine messages in one line; enter shows each", "•"),
+        Term("■", "the node syncs its log"),
+        Term("✓", "a request is accepted, or an entry is committed"),
+        Term("✖", "a request is refused, or a node's process has ended"),
+        Term("→", "from the sender to the receiver"),
+        Term("█▎", "what is left of the node's election timer", "[█-▏]"),
+        *_MESSAGES,
+    ),
+    "lab": (
+        _CHART,
+        Term("knob", "a setting of the running cluster; ← and → change it"),
+        Term("before", "the figure before the last change of a knob"),
+        Term("cut the power", "all nodes lose what they have not synced, and start again"),
+        Term("natural", "the default policy: a batch has what came during an fsync"),
+        Term("factor", "now divided by before, if the difference is not just noise"),
+        Term("bottleneck", "what keeps the cluster from writing faster"),
+        Term("sweep", "measures a knob's values by turns, and draws the curve"),
+        *(Term(knob.label, knob.help) for knob in KNOBS.values()),
+    ),
+    "node": (
+        _CHART,
+        Term("?", "nothing was ever heard on this link", r"(?<!\w)\? "),
+        Term("durable", "synced to disk, so that it survives a power cut"),
+        Term("campaigns", "the elections that this node has begun", "PreVotes"),
+        Term("timeout", "without a leader for so long, a node starts an election"),
+        Term("stalls", "times at which the node's loop did not run"),
+        Term("shared stalls", "stalls of the leader's disk while the others stalled too"),
+        Term("loop lag", "how late the node's loop runs"),
+        Term("segment", "one file of the log; a spare one is prepared for later"),
+        Term("recycled", "old segments that were used again"),
+        Term("torn tail", "a half-written end of the log, removed at the start"),
+        Term("match", "the leader knows that the follower has the log up to here"),
+        Term("next", "the entry that the leader sends next"),
+        Term("replicate", "the leader sends entries without waiting for replies"),
+        Term("probe", "the leader searches where the follower's log matches"),
+        Term("lane", "one of the node's sockets, by the kind of its traffic", r"\b(fast|admin)\b"),
+        Term("frames", "messages on the network"),
+        Term("malformed", "messages that could not be decoded"),
+        Term("foreign", "messages of another cluster"),
+        Term("acks", "answers to clients"),
+        Term("round trip", "the time from a heartbeat to its reply"),
+        Term("■", "the node itself, in the table of links"),
+        Term("╳", "nothing was heard on this link for over a second"),
+        Term("watchers", "clients that wait for changes of keys"),
+        Term("leases", "timers with whose end their keys are deleted"),
+        Term("█▎", "a bar for the share to its right", "[▉-▏]"),
+        *_LOG_MAP,
+    ),
+    "wal": (
+        Term("frame", "one record of the file: a head, and its payload"),
+        Term("BATCH", "a frame of Raft's entries; 100+20 is 20 from index 100 on"),
+        Term("CRC", "a checksum, by which damage is noticed"),
+        Term("✓", "the frame is intact"),
+        Term("─┘ fsync", "a sync ended here; the frames above shared it"),
+        Term("follows", "the newest frame stays selected"),
+        Term("segment", "one file of the log; its uid tells it from an earlier use", r"\buid\b"),
+        Term("sequence", "the number of the frame, so that none is missed"),
+        Term("durable position", "how far the log was synced at this write"),
+        Term("magic", "fixed bytes by which a frame is recognised", "RDB1"),
+        Term("payload", "the content that follows the head"),
+    ),
+    "groups": (Term("uncommitted", "entries of the leader that no majority has stored yet"), Term("sharded", "the keys are divided among several groups")),
+    "keys": (
+        Term("revision", "a number that rises with each change of a key"),
+        Term("watchers", "clients that wait for changes of keys"),
+        Term("lease", "a timer with whose end its keys are deleted"),
+    ),
+    "dlog": (
+        Term("partition", "one ordered part of a distributed log"),
+        Term("leader", "the partition's sequencer, which orders its records"),
+        Term("epoch", "rises whenever a partition gets a new sequencer"),
+        Term("seal", "to end an epoch, so that it takes no more records", r"\bsealed\b"),
+        Term("record", "one item of a distributed log"),
+        Term("offset", "the place of a record in its partition"),
+        Term("pending", "records that are not released yet"),
+        Term("node set", "the nodes that may store the partition's records"),
+        Term("copyset", "the nodes that store one record"),
+        Term("░▓█", "how many records two nodes have in common", "[░▓█]"),
+        Term("consumer group", "readers that share a log and remember their offsets"),
+        Term("generation", "rises whenever the members of a group change"),
+        Term("fenced", "Kafka's clients are no longer sent to this broker"),
+        *(Term(*pair) for pair in DLOG_LEGEND),
+    ),
+    "sql": (Term("telemetry", "the log of the cluster's own metrics and events"),),
+}
+# fmt: on
+
+
+def _state(word: str) -> Term:
+    """A state stands in capitals in place of a role, or as a note beside one. Elsewhere, its word means more."""
+    if word in ("FROZEN", "SILENT"):
+        return Term(word, MEANINGS[word])
+    note = word.lower()
+    beside = rf"(?:(?<=follower )|(?<=leader )|(?<=CANDIDATE )|(?<=[╰╭] )){note}"
+    return Term(f"({note})", MEANINGS[word], rf"{word}|{beside}|{note}(?=: )")
+
+
+_COMMON: Final = (
+    *_HEADER,
+    *_RAFT,
+    *(_state(word) for word in MEANINGS if word != "CANDIDATE"),
+    *_DISK,
+    *_SIGNS,
+)
+_TITLES: Final = re.compile(r"^(.*)\n(\W*node +(?:part +)?role .*)$", re.MULTILINE)
+
+
+def terms_on(page: Page, text: str, *, has_watched_disks: bool = False) -> list[Term]:
+    """Return the terms in the text of a screen, in the order of reading. A page's own meaning of one wins."""
+    found: dict[str, tuple[int, Term]] = {}
+    for term in (*_COMMON, *_OF_PAGES.get(page, ())):
+        if match := term.finder().search(text):
+            found[term.label] = match.start(), term
+    for at, term in _columns_on(page, text, has_watched_disks=has_watched_disks):
+        label = f"{term.label} (column)" if term.label in found else term.label
+        found[label] = at, term._replace(label=label)
+    return [term for _, term in sorted(found.values())]
+
+
+def _columns_on(page: Page, text: str, *, has_watched_disks: bool) -> Iterator[tuple[int, Term]]:
+    """Find the columns among the titles of the table of nodes. Their words mean other things elsewhere."""
+    if (titles := _TITLES.search(text)) is None:
+        return
+    has_two_lines = page != "main" or " term " in titles[2]
+    for column in COLUMNS:
+        title = column.lines if has_two_lines and column.lines else column.title
+        upper, _, lower = title.rpartition("\n")
+        is_other = column is (WAL_RATE if has_watched_disks else DISK_RATE)
+        pattern = rf"(?<!\S){re.escape(lower)}(?!\S| \d)"
+        if (match := re.search(pattern, titles[2])) and upper in titles[1] and not is_other:
+            words = "|".join(rf"{re.escape(line)}(?!\w)" for line in title.split("\n"))
+            term = Term(title.replace("\n", " "), column.definition, words)
+            yield titles.start(2) + match.start(), term
+
+
+def all_terms() -> list[Term]:
+    """Return the terms of all pages, for a search."""
+    of_pages = (term for terms in _OF_PAGES.values() for term in terms)
+    of_columns = (Term(column.title, column.definition) for column in COLUMNS)
+    return list({term[:2]: term for term in (*_COMMON, *of_columns, *of_pages)}.values())
