@@ -170,6 +170,7 @@ class Ports(msgspec.Struct, frozen=True):
 def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports) -> MultiRaft:
     """Create every group from the recovered log. Nothing is applied or sent yet."""
     contacts: dict[NodeId, int] = {}
+    arrivals: dict[NodeId, int] = {}
     shared = Shared(
         compression=BatchCompression(member.compression, ports.clock.now_ns),
         meter=WriteMeter(ports.clock.now_ns),
@@ -184,6 +185,7 @@ def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports
         config = member.core_config(group)
         builder = batch_builder(group, as_first_of_term(noop) if group < member.groups else noop)
         core = Core(config, found.hard_state, log, builder, now, contacts=contacts)
+        core.arrivals = arrivals
         if found.hard_state.term:
             core.promise(now)
         elif member.hurries and member.realistic and member.election_ms_min > ELECTION_MS[0]:
@@ -198,6 +200,7 @@ def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports
     node = MultiRaft(
         groups, ports.store, ports.transport, ports.clock, contacts, is_crossing=ports.is_crossing
     )
+    node.pulse.arrivals = arrivals
     if ports.snapshots is not None:
         needs = CompactionPorts(ports.store, ports.snapshots, ports.clock)
         node.compactor = Compactor(node.groups, needs, member.compaction)

@@ -66,6 +66,8 @@ class Pulse:
     def __init__(self, config: CoreConfig, contacts: dict[NodeId, int]) -> None:
         """Take the configuration of any group (all have the same), and the contact times of the cores."""
         self.contacts = contacts
+        self.arrivals: dict[NodeId, int] = {}
+        """When each peer's last frame came. Pauses, holds and our own stalls move only `contacts`."""
         self.quiescent: dict[GroupId, GroupRuntime] = {}
         self.timeouts = timeouts_in_force(config, 0)
         self.stalls = Stalls()
@@ -115,7 +117,7 @@ class Pulse:
     def heard(self, node: NodeId, now: int) -> bool:
         """Note a frame from a peer. Tell whether the peer returns after a silence."""
         silent = now - self.contacts.get(node, NEVER) > self.timeouts.high
-        self.contacts[node] = now
+        self.contacts[node] = self.arrivals[node] = now
         self._forgiven.discard(node)
         if silent:
             self._questions.pop(node, None)

@@ -37,6 +37,8 @@ from node.config import BADGER
 from node.system.family import children_of
 from wal.common.system.clock import monotonic_ns, time_ns
 
+LAST_STEP: Final = "final checks"
+"""What the events name as the cause when a run heals and restarts nodes at its end."""
 STRIKE_S: Final = 3.0
 """How long the end waits for a fault that has not struck yet."""
 
@@ -59,7 +61,8 @@ def play(run: Run, inspector: Inspector) -> None:
         ending = "The clients cannot go on"
     inspector.say(f"{ending}. The last requests and the checks follow.")
     if clients is None:
-        heal_all(cluster)
+        with cluster.as_step(LAST_STEP):
+            heal_all(cluster)
         run.start_workload().await_writes()
     run.finish()
 
@@ -145,6 +148,10 @@ class Run(Closing):
 
     def finish(self) -> None:
         """End all faults and the workload, and make the checks that need the cluster."""
+        with self._cluster.as_step(LAST_STEP):
+            self._finish()
+
+    def _finish(self) -> None:
         self._await_strikes()
         recovery = self._recover()
         self._evidence.found.append(recovery)

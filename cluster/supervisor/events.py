@@ -30,6 +30,8 @@ class EventLog:
         self._events: deque[Event] = deque(maxlen=EVENTS_KEPT_MAX)
         self._steps: dict[int, str] = {}
         self._sequence = 0
+        self.is_shutting_down = False
+        """From then on, the supervisor itself stops the nodes. It does not know who has sent it the signal."""
 
     @property
     def sequence(self) -> int:
@@ -70,6 +72,8 @@ class EventLog:
         unix_ms = time.time_ns() // 1_000_000
         if ago_s and self._events:
             unix_ms = max(unix_ms - int(ago_s * 1000), self._events[-1].unix_ms)
+        if self.is_shutting_down:
+            cause = "system"
         if cause == "user" and node is not None:
             step = step or self._steps.get(node, "")
         event = Event(

@@ -137,6 +137,7 @@ class _Pending:
     client: bytes
     number: int
     operation: Operation
+    verb: str
 
 
 class Supervisor:
@@ -229,7 +230,7 @@ class Supervisor:
             if doubt := forget_earlier_run(self._spec.node_dir(node)):
                 text = f"the files of {self._spec.names(node)} are in doubt: {doubt}"
                 self._operations.events.add("doubt", text, cause="system", node=node)
-            self._operations.begin(node)
+            self._operations.begin(node, "system")
         if self._spec.names.zero and not self._spec.on:
             self._link_name(self._spec.names.zero)
 
@@ -348,7 +349,7 @@ class Supervisor:
             self._reap(process)
         if self._hosts is not None and self._leaving is None:
             for node in self._hosts.returned():
-                self._operations.begin(node)
+                self._operations.begin(node, "system")
         for companion in self._companions:
             companion.step()
 
@@ -459,7 +460,9 @@ class Supervisor:
             case "frame" if not args.get("fresh"):
                 payload = self._observer.frame(os.getpid()).encode()
             case other:
-                return self._begin(client, request.number, self._operation(other, args))
+                return self._begin(
+                    _Pending(client, request.number, self._operation(other, args), other)
+                )
         return self._answer(client, Reply(request.number, True, payload))
 
     def _operation(self, verb: str, args: Mapping[str, Any]) -> Operation:
@@ -532,12 +535,12 @@ class Supervisor:
     def _encoded_frame(self) -> Operation:
         return (yield from self._operations.fresh_frame()).encode()
 
-    def _begin(self, client: bytes, number: int, operation: Operation) -> None:
+    def _begin(self, pending: _Pending) -> None:
         if self._leaving is not None:
             raise NoClusterError("the cluster is going down")
         if len(self._pending) >= OPERATIONS_MAX:
             raise OperationFailedError(f"{OPERATIONS_MAX} operations are in progress; try again")
-        self._pending.append(_Pending(client, number, operation))
+        self._pending.append(pending)
 
     def _refuse(self, client: bytes, number: int, error: CommandError) -> None:
         self._refused += 1
@@ -567,19 +570,29 @@ class Supervisor:
         """Begin to stop the cluster. Running operations are given up."""
         if self._leaving is not None:
             return
-        self._events.add("down", f"cluster is shutting down: {why}", cause="user")
+        self._events.is_shutting_down = True
+        self._events.add("down", f"cluster is shutting down: {why}", cause="system")
         for pending in self._pending:
             pending.operation.close()
-            error = NoClusterError(
-                "the cluster is going down; the command may have begun, and a change of members"
-                " or settings that has begun continues at the next start"
-            )
+            error = NoClusterError(f"the cluster is going down; {self._aftermath(pending.verb)}")
             self._refuse(pending.client, pending.number, error)
         self._pending.clear()
         self._faults.close()
         self._tuning.close()
         self._lifelines.clear()
         self._leaving = self._operations.stop_all()
+
+    def _aftermath(self, verb: str) -> str:
+        """Say what the next start does about a command that is given up. It knows only what `Members` has stored."""
+        members = "a change of members that has begun continues at the next start"
+        if verb != "tune":
+            return f"the command may have begun, and {members}"
+        stored = self._members.spec
+        engine = f" with the engine {stored.engine}, and" if stored.kind.runs_raft else ""
+        return (
+            f"this change is given up. The next start is{engine} without the other knobs that"
+            f" you have turned, so repeat the command then. Only {members}"
+        )
 
     def _step_leaving(self) -> bool:
         if self._leaving is None:

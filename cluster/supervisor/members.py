@@ -289,7 +289,7 @@ class Members:
     def _report(self, node: int, hindrance: str) -> None:
         if hindrance != self._hindrances.get(node):
             self._hindrances[node] = hindrance
-            self._operations.events.add("hindered", hindrance, cause="user", node=node or None)
+            self._operations.events.add("hindered", hindrance, cause="system", node=node or None)
 
     def _retire(self, node: int) -> Operation:
         """Stop a node and forget it."""

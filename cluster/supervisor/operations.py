@@ -41,6 +41,7 @@ from cluster.system.kinds.names import load_code
 from cluster.system.names import NUMBERED
 from cluster.system.paths import DATA_LOCK_FILE, FileLock
 from cluster.system.sizes import load_allowance_s
+from cluster.view.events import Cause
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.selectors import NoPartitionLeaderError, Selection, refuse_coordinators, select
 from node.exits import NodeExit
@@ -316,7 +317,7 @@ class Operations:
             self.observer.poll(started_at)
         return (yield from self.supervision.await_start(node, self.observer))
 
-    def spawn(self, node: int) -> None:
+    def spawn(self, node: int, cause: Cause = "user") -> None:
         """Start the process of a node. The caller has checked that the node is not running."""
         process, data_dir = self.processes[node], self.spec.data_dir
         if not FileLock.is_held(data_dir / DATA_LOCK_FILE):  # this supervisor holds it if it exists
@@ -336,12 +337,12 @@ class Operations:
         again = f", start {process.starts}" if process.starts > 1 else ""
         where = f"on {process.home.host}" if process.home.host else f"pid {process.pid}"
         text = f"{self.spec.names(node)} started ({where}{again})"
-        self.events.add("started", text, cause="user", node=node)
+        self.events.add("started", text, cause=cause, node=node)
 
-    def begin(self, node: int) -> None:
+    def begin(self, node: int, cause: Cause = "user") -> None:
         """Start a node for the first time. If that fails, the node counts as crashed, with the reason."""
         try:
-            self.spawn(node)
+            self.spawn(node, cause)
         except CommandError as error:
             self.processes[node].fail_to_start(str(error))
             self.events.add("crashed", str(error), cause="system", node=node)

@@ -91,13 +91,31 @@ def _index(name: str) -> Callable[[Reading], int | None]:
     return lambda x: x.part.figure(name, x.group)
 
 
+def _led_index(name: str) -> Callable[[Reading], int | None]:
+    """A follower learns its commit index from its leader. If it reports a higher one, the leader's status is older."""
+
+    def of(reading: Reading) -> int | None:
+        frame, part, group = reading
+        own, state = part.figure(name, group), part.group(group)
+        if own is None or state is None or state.role != "leader" or not part.fresh:
+            return own
+        learned = (
+            other.figure("commit", group) or 0
+            for other in frame.around(part.node).nodes
+            if (x := other.group(group)) and (x.leader, x.term) == (part.node, state.term)
+        )
+        return max([own, *learned])
+
+    return of
+
+
 def _behind(reading: Reading) -> int | None:
     frame, part, group = reading
-    if (own := part.figure("commit", group)) is None:
+    if (own := COMMIT.of(reading)) is None:
         return None
     if part.server and part.node in frame.leaders():
-        return 0  # a follower may have been asked later
-    return (commit_index(frame.around(part.node), group) or 0) - own
+        return 0  # a follower may have been asked later, and need not name its leader
+    return (commit_index(frame.around(part.node), group) or 0) - int(own)
 
 
 def _rate(of: Callable[[NodeRates], float | None]) -> Callable[[Reading], float | None]:
@@ -109,7 +127,11 @@ def _resident_mb(reading: Reading) -> float | None:
     return None if size is None else size / 1e6
 
 
-_WRITTEN: Final = _rate(lambda x: x.shown_bytes_per_s)
+def _megabytes(value: float) -> str:
+    return megabytes(value * 1e6)
+
+
+_WRITTEN: Final = _rate(lambda x: x.shown_bytes_per_s / 1e6)
 
 # fmt: off
 NODE: Final = Column("node", "the name that commands take", header="NODE")
@@ -119,12 +141,12 @@ PROCESS: Final = Column("process", "the state of its process, according to the k
 PID: Final = Column("pid", "the id of its process", lambda x: x.part.process.pid, "PID")
 TERM: Final = Column("term", "the newest term that it knows", _index("term"), "TERM")
 VOTE: Final = Column("vote", "the node that it voted for in this term")
-LAST: Final = Column("last", "the index of the last entry in its log", _index("last"), lines="last\nindex")
-COMMIT: Final = Column("commit", "the last entry that it knows to be committed", _index("commit"), "COMMIT", "commit\nindex")
+LAST: Final = Column("last", "the index of the last entry in its log", _led_index("last"), lines="last\nindex")
+COMMIT: Final = Column("commit", "the last entry that it knows to be committed", _led_index("commit"), "COMMIT", "commit\nindex")
 APPLIED: Final = Column("applied", "the last entry that it has applied", _index("applied"), "APPLIED")
 BEHIND: Final = Column("behind", "the highest commit index of all nodes, minus its own", _behind, "BEHIND", "entries\nbehind")
 TIME_BEHIND: Final = Column("time behind", "how long ago the group passed its commit index", lines="time\nbehind")
-WAL_RATE: Final = Column("MB/s", "megabytes that it wrote to its logs in the last second", _WRITTEN, "MB/S", "WAL\nMB/s", megabytes)
+WAL_RATE: Final = Column("MB/s", "megabytes that it wrote to its logs in the last second", _WRITTEN, "MB/S", "WAL\nMB/s", _megabytes)
 PER_FSYNC: Final = Column(
     "entries/fsync", "entries and records that shared one fsync of its logs",
     _rate(lambda x: x.shown_entries_per_fsync), "ENT/FSYNC", "entries\n/fsync", short_number,
@@ -137,7 +159,7 @@ CPU: Final = Column("CPU %", "the share of one core that its process uses", lamb
 MEMORY: Final = Column("RSS MB", "the resident memory of its process", _resident_mb, "RSS MB", "RSS\nMB")
 TIMER: Final = Column("timer", "the time left until it starts an election", lines="election\ntimer")
 CLOCK: Final = Column("clock", "how far faults have moved its clock")
-DISK_RATE: Final = Column("MB/s", "megabytes that it wrote to its files in the last second", _WRITTEN, "MB/S", "disk\nMB/s", megabytes)
+DISK_RATE: Final = Column("MB/s", "megabytes that it wrote to its files in the last second", _WRITTEN, "MB/S", "disk\nMB/s", _megabytes)
 FSYNC_MEDIAN: Final = Column("ms", "the median time of an fsync")
 BYTES_PER_FSYNC: Final = Column("B/fsync", "the bytes that it wrote, divided by its fsyncs", lines="bytes\n/fsync")
 UNSYNCED: Final = Column("unsynced", "the written bytes that a power cut would lose now", lines="bytes\nunsynced")

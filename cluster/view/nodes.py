@@ -183,10 +183,10 @@ class NodeFrame:
         return self.group(group) or next(earlier, None)
 
     def silence_ms(self, peer: int) -> float | None:
-        """Return for how long this node had not heard a peer; infinity: never. None if unknown."""
+        """Return for how long this node had waited in vain for a peer; infinity: never. None if unknown."""
         for link in self.snapshot.links if self.snapshot else ():
             if link.node == peer:
-                return inf if link.heard_ago_ns < 0 else link.heard_ago_ns / 1e6
+                return inf if link.heard_ago_ns < 0 else link.overdue_ns / 1e6
         return None
 
     def timer_share(self, group: int = 0) -> float | None:

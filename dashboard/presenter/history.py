@@ -118,6 +118,8 @@ class Lag(NamedTuple):
 
     ms: int
     at_least: bool
+    surely_ms: int = 0
+    """It is no less than this. On a busy machine, frames are rare and `ms` may be far too much."""
 
 
 def sample_of(frame: ClusterFrame) -> Sample:
@@ -241,9 +243,10 @@ class History:
         if place == end:
             return None
         told_ms = unix_ms - self._samples[end - 1].age_ms
+        surely_ms = told_ms - self._samples[place].told_ms
         if place == 0:
-            return Lag(told_ms - self._samples[0].told_ms, True)
-        return Lag(told_ms - self._samples[place - 1].told_ms, False)
+            return Lag(surely_ms, True, surely_ms)
+        return Lag(told_ms - self._samples[place - 1].told_ms, False, surely_ms)
 
     def commit_rate(self, group: int, unix_ms: int) -> float | None:
         """Return a group's commits per second over the last second; None if unknown."""

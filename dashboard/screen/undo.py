@@ -168,7 +168,7 @@ class UndoList:
             undo = f"   u: {'end it' if opposite.ends_faults else opposite.name}"
         if action.name == "disk-powercut" and len(nodes) > 2:  # the fault's event has the details
             return f"{action.name}: {len(nodes)} nodes lost power{undo}"
-        notes = " ".join(result.notes)
+        notes = "; ".join(line for note in result.notes for line in note.splitlines())
         if len(result.nodes) > 2:  # a note for each node would cover the page
             notes = clip(notes, NOTES_CELLS_MAX)
         return f"{outcome(result, names)}{undo}   {notes}".rstrip()

@@ -109,6 +109,7 @@ def lose_leader(state: State, reason: Reason, now: int, after_ns: int | None = N
         return
     if after_ns is None:
         heard_at = heard_of(state, state.leader) if state.quiescent else state.heard_at
+        heard_at = min(heard_at, state.arrivals.get(state.leader, heard_at))
         after_ns = 0 if heard_at == NEVER else max(0, now - heard_at)
     state.cause = Cause(reason, state.leader, now, after_ns)
     state.leader = NO_NODE

@@ -59,6 +59,8 @@ class State:
         date. Without it, this group never becomes quiescent.
         """
         self.config, self.build, self.contacts = config, build, contacts
+        self.arrivals: Mapping[NodeId, int] = {}
+        """When each node's last message really came; `contacts` excuses some silences. No rule reads this."""
 
         # Persistent state. A torn write may have kept an entry but lost the record of its term. Nothing
         # depended on that record yet, so the node takes the term from the log and has no vote in it.

@@ -105,15 +105,17 @@ def links(
     pulse: Pulse, now: int, *, crossing: Callable[[int], tuple[int, ...]] = lambda _: ()
 ) -> tuple[LinkSnapshot, ...]:
     """Return what is known about the connection to each peer."""
-    return tuple(
-        LinkSnapshot(
-            peer,
-            max(0, now - pulse.contacts[peer]) if peer in pulse.contacts else -1,
-            -1 if (took := pulse.round_trip(peer, now)) is None else took,
-            crossing=crossing(peer),
+    found = []
+    for peer in pulse.peers:
+        heard_ago_ns, excused_ns = -1, 0
+        if (contact := pulse.contacts.get(peer)) is not None:
+            arrival = min(contact, pulse.arrivals.get(peer, contact))
+            heard_ago_ns, excused_ns = max(0, now - arrival), contact - arrival
+        rtt_ns = -1 if (took := pulse.round_trip(peer, now)) is None else took
+        found.append(
+            LinkSnapshot(peer, heard_ago_ns, rtt_ns, crossing=crossing(peer), excused_ns=excused_ns)
         )
-        for peer in pulse.peers
-    )
+    return tuple(found)
 
 
 def row_key(group: GroupRuntime) -> tuple[int, ...] | None:

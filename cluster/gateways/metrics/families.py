@@ -58,7 +58,7 @@ OMITTED: Final = Family("raftdeck_omitted_groups", "gauge", f"Groups without met
 LEADERLESS: Final = Family("raftdeck_leaderless_groups", "gauge", "Groups that no answering node leads, including the omitted ones.")
 FAULTS: Final = Family("raftdeck_faults", "gauge", "Injected faults that are active.")
 STOPPED: Final = Family("raftdeck_dlog_stopped_partitions", "gauge", "Partitions of distributed logs that do not accept records now.")
-SYNCS: Final = Family("raftdeck_wal_sync_duration_seconds", "histogram", "Time of a write to the log with its sync.")
+SYNCS: Final = Family("raftdeck_wal_sync_duration_seconds", "histogram", "Time of a write to Raft's log with its sync.")
 
 ETCD_HAS_LEADER: Final = Family("etcd_server_has_leader", "gauge", "1 if the node knows a leader.")
 ETCD_IS_LEADER: Final = Family("etcd_server_is_leader", "gauge", "1 if the node leads.")

@@ -53,7 +53,7 @@ def link_cell(frame: ClusterFrame, node: int, peer: int) -> Span:
     due = _talks(frame, node) or _talks(frame, peer)
     if link.heard_ago_ns < 0:
         return ("?", "warn") if due else ("·", "dim")
-    if link.heard_ago_ns > _silent_ms(frame) * 1e6:
+    if link.overdue_ns > _silent_ms(frame) * 1e6:
         return ("╳", "cut") if due else ("·", "dim")
     if link.rtt_ns < 0:
         return "ok", "text"
@@ -186,7 +186,7 @@ def _direction(
     values: list[tuple[str, Span | str]] = [("state", (_in_words(frame, there, text), style))]
     values += [*faults, ("last heard", heard)]
     if frame.kind.reports_latency:
-        is_old = link.rtt_ns >= 0 and link.heard_ago_ns > _silent_ms(frame) * 1e6
+        is_old = link.rtt_ns >= 0 and link.overdue_ns > _silent_ms(frame) * 1e6
         values.append(("round trip", f"was {rtt}" if is_old else rtt))
     state = part.group(group)
     if peer := next((p for p in state.peers if p.node == there), None) if state else None:

@@ -84,7 +84,7 @@ class Seen(NamedTuple):
         """Whether the node has lacked committed entries for longer than replication takes."""
         if self.state is None or self.lag is None or self.state.last >= self.committed:
             return False
-        return self.lag.ms > LAGGING_MS + self.late_ms
+        return self.lag.surely_ms > LAGGING_MS + self.late_ms
 
 
 def seen_by_node(picture: Picture, frame: ClusterFrame, view: View) -> dict[int, Seen]:
@@ -186,12 +186,12 @@ def term(seen: Seen) -> Span:
 
 def last(seen: Seen) -> Span:
     """The index of the last entry."""
-    return scaled(seen.figure("last"), 9), _old(seen)
+    return scaled(columns.LAST.of(seen.reading), 9), _old(seen)
 
 
 def commit(seen: Seen) -> Span:
     """The commit index that the node knows."""
-    return scaled(seen.figure("commit"), 9), _old(seen)
+    return scaled(columns.COMMIT.of(seen.reading), 9), _old(seen)
 
 
 def behind(seen: Seen) -> Span:
@@ -206,7 +206,7 @@ def behind_time(seen: Seen) -> Span:
     """How long ago the leader committed this node's next entry: at most, or with > at least."""
     if seen.state is None or not seen.part.knows("commit") or (seen.late_ms and not seen.lags):
         return UNKNOWN, "dim"
-    if seen.state.commit >= seen.committed:
+    if not columns.BEHIND.of(seen.reading):
         return "0", _old(seen)
     lag = seen.lag
     if lag is None:

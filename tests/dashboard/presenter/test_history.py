@@ -10,10 +10,10 @@ def test_lag_in_ms_is_when_the_leader_passed_what_the_follower_has():
         return Sample(ms, ((1, 7, commit),))
 
     history = History(sample(1000 + 100 * n, 10 * n) for n in range(10))
-    assert history.lag(55, 0, 1900) == Lag(400, False), "passed between 1500 and 1600"
+    assert history.lag(55, 0, 1900) == Lag(400, False, 300), "passed between 1500 and 1600"
     assert history.lag(90, 0, 1900) is None, "nobody is known to be ahead"
-    assert history.lag(-1, 0, 1900) == Lag(900, True), "older than what is kept"
-    assert history.lag(20, 0, 1400) == Lag(200, False), "as of an earlier moment"
+    assert history.lag(-1, 0, 1900) == Lag(900, True, 900), "older than what is kept"
+    assert history.lag(20, 0, 1400) == Lag(200, False, 100), "as of an earlier moment"
 
 
 def test_rates_need_two_samples_and_forget_a_silence():

@@ -247,6 +247,16 @@ def test_the_notice_of_a_power_cut_takes_one_row(rig):
     assert rig.controller.view.notice == "disk-powercut: 7 nodes lost power   u: start"
 
 
+def test_the_notes_of_a_verb_do_not_run_together(rig):
+    go_on(rig, power_loss=True)
+    rig.runner.hold = True
+    rig.press("c", "y")
+    notes = "n2 skipped: killed", "n1: in mid-write\nn1: 3 files"
+    rig.runner.held[0].set_result(ActionResult("kill", "all", (1,), {"n1": "killed"}, notes))
+    go_on(rig)
+    assert rig.controller.view.notice.endswith("n2 skipped: killed; n1: in mid-write; n1: 3 files")
+
+
 def test_a_title_that_is_too_long_keeps_the_newest_change(rig):
     for text in ("nodes: 3 → 7", "value size: 1 MiB → 1 KiB", "sync policy: group → off"):
         go_on(rig, event=(TUNED, text))

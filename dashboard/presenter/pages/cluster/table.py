@@ -182,7 +182,7 @@ def _rates(seen: Seen, shown: Mapping[Column, int], bars: _Bars) -> list[Span]:
         return [(f"  {state} for {age}", "down"), (why, "dim")]
     if votes := columns.votes_note(seen.reading):
         return [(f"  {votes}", "candidate")]
-    tops = {columns.PER_FSYNC: bars.per_fsync, columns.WAL_RATE: bars.bytes_per_s}
+    tops = {columns.PER_FSYNC: bars.per_fsync, columns.WAL_RATE: bars.bytes_per_s / 1e6}
     spans: list[Span] = []
     for column, wide in shown.items():
         spans.append(_cell(seen, column, wide))

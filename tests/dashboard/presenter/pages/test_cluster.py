@@ -83,6 +83,16 @@ def test_a_node_that_is_far_behind_and_writes_is_catching_up():
     assert screen_text(rows).count("catching up") == 1
 
 
+def test_rare_frames_do_not_make_a_follower_seem_to_catch_up():
+    assert "catching up" not in screen_text(screen([
+        frame_of(ms, [
+            node_of(1, 3, ms, commit=commit - 64, last=commit - 64),
+            node_of(2, 3, ms, role="leader", commit=commit, last=commit),
+        ])
+        for ms, commit in ((0, 1_000), (900, 2_000))
+    ]))  # fmt: skip
+
+
 def test_a_leader_in_a_minority_is_an_alarm_at_once():
     links = tuple(link for a in (1, 2) for b in (3, 4, 5) for link in ((a, b), (b, a)))
     cut = FaultTruth(
