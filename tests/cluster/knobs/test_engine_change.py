@@ -165,3 +165,16 @@ def test_up_after_a_killed_supervisor_brings_all_nodes_to_one_engine(tmp_path, o
     succeeds("check", data)
     with running(stored) as cluster:
         assert_whole(cluster, stored.engine)
+
+
+def test_a_change_that_down_interrupts_names_the_engine_of_the_next_start(tmp_path):
+    data = tmp_path / "data"
+    with running(ClusterSpec("eng", data)) as cluster:
+        first = starts(cluster)
+        words = [*RAFTDECK, "tune", "--cluster", data, "--engine", "lmdb"]
+        with subprocess.Popen(words, stderr=subprocess.PIPE, text=True) as command:
+            frame = cluster.wait_for(lambda x: [y.process.starts for y in x.nodes] != first, 120)
+            os.kill(frame.supervisor_pid, signal.SIGTERM)
+            said = command.communicate(timeout=120)[1]
+    if command.returncode:  # a fast change may have ended before the signal
+        assert f"The next start is with the engine {load_spec(data).engine}," in said

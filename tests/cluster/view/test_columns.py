@@ -29,7 +29,8 @@ def test_status_has_three_roles_and_notes_beside_them(scene, words):
 
 def test_a_leader_with_an_older_status_is_not_behind_its_followers():
     frame = frame_of(
-        0, [node_of(1, 3, 0, commit=12_099), node_of(2, 3, 0, role="leader", commit=12_035)]
+        0,
+        [node_of(1, 3, 0, leader=2, commit=12_099), node_of(2, 3, 0, role="leader", commit=12_035)],
     )
     reading = Reading(frame, frame.node(2))
     assert (columns.COMMIT.of(reading), columns.BEHIND.of(reading)) == (12_099, 0)

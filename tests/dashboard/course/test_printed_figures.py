@@ -62,7 +62,7 @@ def test_a_printed_time_gives_way_when_the_presenter_changes_something(kind, sho
 
 
 def test_a_load_of_keys_that_has_just_begun_is_being_measured():
-    assert "a write's time: – (measuring …)" in laboratory((), knobs=Knobs(load=True))
+    assert "│ – measuring …" in laboratory((), knobs=Knobs(load=True))
 
 
 def test_the_disks_show_the_rates_by_which_the_caption_has_counted():

@@ -141,7 +141,7 @@ def test_neither_palette_nor_mouse_turns_a_knob_where_keys_cannot(options, why):
     assert why in rig.controller.view.notice
 
 
-@pytest.mark.parametrize("size", [Size(80, 20), Size(80, 14), Size(120, 32), Size(50, 20)])
+@pytest.mark.parametrize("size", [Size(80, 20), Size(80, 14), Size(120, 32), Size(50, 21)])
 def test_a_click_hits_what_is_drawn(rig, size):
     deck = rig.controller
     for label, sign in (("writers", "←"), ("value size", "→"), ("rate", "unlimited")):

@@ -39,6 +39,6 @@ def test_the_class_sees_each_delay_in_its_own_part(tmp_path):
             turn_to(terminal, command)
             ms = terminal.await_text(r"Measured: ([\d.]+) ms")[1]
             assert float(ms) >= least_ms
-            terminal.await_text(rf"a write's \S+ ms:.* {part} {ms} ")
+            terminal.await_text(rf"A write's \S+ ms .*\n.* {part} {ms} ")
         terminal.press("qy")
         assert terminal.ends() == 0, terminal.said

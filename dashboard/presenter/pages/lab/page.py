@@ -4,7 +4,7 @@ knobs   figures     before and after the last change; a sweep takes this place a
         chart       one figure over the last minute, with a mark at each change;
                     under a load of records, each node's disk
 nodes   changes     only if there is room
-time                where the time of a write goes
+time                where the time of a write goes; on a wide page it is beside the chart
 state               the policy in force, and the lost writes
 help                about the selected knob
 """
@@ -12,7 +12,7 @@ help                about the selected knob
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, Literal
 
 from cluster.knobs.table import KNOBS
 from cluster.view.frames import ClusterFrame
@@ -37,13 +37,19 @@ from dashboard.presenter.pages.lab.effects import (
     verdict,
 )
 from dashboard.presenter.pages.lab.sweep import sweep_rows
-from dashboard.presenter.pages.lab.write_time import time_rows
+from dashboard.presenter.pages.lab.write_time import (
+    LOW_ROWS,
+    TALL_MIN,
+    is_traced,
+    time_panel,
+    time_rows,
+)
 from dashboard.presenter.parts import cells
 from dashboard.presenter.parts.bars import column, merged, nice_ceiling, side_by_side, sparkline
 from dashboard.presenter.parts.nodes import brief_rows, fault_spans
 from dashboard.presenter.parts.throughput import WINDOW_MS, time_axis
 from dashboard.presenter.text import Row, Span, box, clip, cut, fit, scaled, spread, width_of
-from dashboard.presenter.view import Measured, Picture, Size, View, nodes_shown
+from dashboard.presenter.view import Picture, Size, View, nodes_shown
 
 _FIGURES_WIDTH_MIN: Final = 47
 _LABEL_CELLS: Final = max(len(figure.label) for figure in FIGURES)
@@ -52,14 +58,21 @@ _ROOMY: Final = 18
 """From this height on, the figures have column titles."""
 _HELP_FROM: Final = 20
 """The row of help gives way to a notice, so that no knob moves below the mouse."""
-_TIME_FROM: Final = len(FIGURES) + 6
+_TIME_FROM: Final = len(FIGURES) + 4 + LOW_ROWS
+_TIME_BESIDE_FROM: Final = Size(116, 19)
+"""From this size on, the chart leaves room for the panel of a write's time."""
 _LOWER_ROWS: Final = range(5, 11)
 """Possible heights of the nodes and the changes."""
 
 
 def panel_size(size: Size, frame: ClusterFrame | None = None) -> Size:
     """Return the size of the knobs, which are in the upper left corner of the page."""
-    height = size.height - 1 - (size.height >= _HELP_FROM) - len(_time_rows(frame, size))
+    height = (
+        size.height
+        - 1
+        - (size.height >= _HELP_FROM)
+        - LOW_ROWS * (_time_place(frame, size) == "below")
+    )
     if size.width < knobs.WIDTH_MIN + _FIGURES_WIDTH_MIN:
         return Size(size.width, min(knobs.height_of(frame), max(3, height - len(FIGURES) - 4)))
     if (spare := height - knobs.height_of(frame)) >= _LOWER_ROWS[0]:
@@ -79,17 +92,16 @@ def lab_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         return brief_rows(picture, view, size)
     panel, changes = panel_size(size, frame), as_measured(changes_of(picture.events), view.slide)
     rows, width = knobs.knob_rows(frame, view, panel), size.width - panel.width
-    times = _time_rows(frame, size, printed(picture.events, view.slide))
+    place, measured = _time_place(frame, size), printed(picture.events, view.slide)
+    times = time_rows(frame, size.width, measured) if place == "below" else ()
     bottom = [*times, _state_row(frame, view, size.width)]
     if size.height >= _HELP_FROM:
         bottom.append(((" ", "text"), knobs.explanation(frame, knobs.selected(frame, view))))
     room = size.height - len(bottom)
     if not width:
-        rows += _effect_rows(
-            picture, view, changes, Size(size.width, room - len(rows)), size.height
-        )
+        rows += _effect_rows(picture, view, changes, Size(size.width, room - len(rows)), size)
     else:
-        effects = _effect_rows(picture, view, changes, Size(width, len(rows)), size.height)
+        effects = _effect_rows(picture, view, changes, Size(width, len(rows)), size)
         rows = side_by_side(rows, _filled(effects, Size(width, len(rows))))
         if (height := room - len(rows)) > 0:
             nodes = _node_rows(picture, frame, view, Size(panel.width, height))
@@ -98,20 +110,25 @@ def lab_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
 
 
 def _effect_rows(
-    picture: Picture, view: View, changes: Sequence[Change], size: Size, page_height: int
+    picture: Picture, view: View, changes: Sequence[Change], size: Size, page: Size
 ) -> tuple[Row, ...]:
     """Return a sweep, or else the figures above the chart or the disks, as far as they fit."""
     frame = picture.frame
     assert frame is not None
     if frame.sweep:
         return sweep_rows(frame.sweep, view, size)
-    *figures, note, edge = _figure_rows(picture, view, changes, Size(size.width, page_height))
+    *figures, note, edge = _figure_rows(picture, view, changes, Size(size.width, page.height))
     has_disks = shows_disks(frame, view)
     if has_disks:  # they are what this load is about, so the lower figures give way
         del figures[max(2, size.height - len(frame.nodes) - 3) :]
     room = Size(size.width, size.height - len(figures) - 1)
     if room.height < 4:
         return *figures, note, edge
+    if _time_place(frame, page) == "beside":
+        height, left = room.height - 1, size.width - TALL_MIN.width
+        chart = _chart_rows(picture, view, changes, Size(left, height))
+        time = time_panel(frame, Size(TALL_MIN.width, height), printed(picture.events, view.slide))
+        return *figures, note, edge, *side_by_side(chart, time)
     upper, *pane = (
         disk_rows(frame, room, printed(picture.events, view.slide))
         if has_disks
@@ -121,13 +138,14 @@ def _effect_rows(
     return *figures, note, joint, *pane
 
 
-def _time_rows(
-    frame: ClusterFrame | None, size: Size, measured: Measured | None = None
-) -> tuple[Row, ...]:
-    """They give way to a sweep's curve and to the disks, and to the figures on a very low page."""
+def _time_place(frame: ClusterFrame | None, size: Size) -> Literal["beside", "below", "nowhere"]:
+    """The panel gives way to a sweep's curve and to the disks, and to the figures on a very low page."""
     if frame is None or frame.sweep or (frame.knobs and frame.knobs.writes_records):
-        return ()
-    return time_rows(frame, size.width, measured) if size.height >= _TIME_FROM else ()
+        return "nowhere"
+    if not is_traced(frame) or size.height < _TIME_FROM:
+        return "nowhere"
+    is_large = size.width >= _TIME_BESIDE_FROM.width and size.height >= _TIME_BESIDE_FROM.height
+    return "beside" if is_large else "below"
 
 
 def _filled(rows: Sequence[Row], size: Size) -> tuple[Row, ...]:

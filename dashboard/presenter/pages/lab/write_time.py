@@ -1,4 +1,8 @@
-"""Where a write's time goes, in two rows of the laboratory: the four parts, and the bottleneck."""
+"""The laboratory's panel about a write's time: the four parts, and the bottleneck.
+
+Beside the chart, each part has a bar and a line that explains it. A narrow page has one bar for all of them, in a low
+panel of the full width.
+"""
 
 from __future__ import annotations
 
@@ -8,46 +12,91 @@ from typing import Final
 from cluster.view.frames import ClusterFrame
 from cluster.view.signs import UNKNOWN
 from cluster.view.write_time import WriteTime, milliseconds
-from dashboard.presenter.text import Row, Span, fit, width_of
-from dashboard.presenter.view import Measured
+from dashboard.presenter.parts.bars import meter
+from dashboard.presenter.text import Row, Span, box, fit, width_of
+from dashboard.presenter.view import Measured, Size
 
+LOW_ROWS: Final = 3
+TALL_MIN: Final = Size(43, 6)
+"""The longest bottleneck fits into the edge, and each part has a row."""
 _LOOKS: Final = (("░", "dim"), ("█", "bar"), ("═", "mark"), ("▓", "warn"))
 """The sign and the style of each part. The signs tell them apart without colours."""
-_BAR_CELLS: Final = range(8, 61)
-_VERDICT_CELLS: Final = 50
+_MEANINGS: Final = (
+    "behind others, or filling a batch",
+    "being written and synced",
+    "on a link, or in a socket",
+    "running, or waiting for a core",
+)
+_LEGEND_CELLS: Final = 54
+"""The room for the four values. It is fixed, so that the bar keeps its length."""
+_BAR_CELLS_MIN: Final = 8
+
+
+def is_traced(frame: ClusterFrame) -> bool:
+    """Tell whether the parts can be known: only raftdeck's own nodes trace their writes."""
+    return not frame.kind.lacks("clients")
 
 
 def time_rows(frame: ClusterFrame, width: int, measured: Measured | None = None) -> tuple[Row, ...]:
-    """Return two rows; none for nodes that are not raftdeck's own, which cannot be traced."""
-    if frame.kind.lacks("clients"):
-        return ()
+    """Return the low panel; no rows if the nodes cannot be traced."""
+    return time_panel(frame, Size(width, LOW_ROWS), measured) if is_traced(frame) else ()
+
+
+def time_panel(
+    frame: ClusterFrame, size: Size, measured: Measured | None = None
+) -> tuple[Row, ...]:
+    """Return the panel in exactly `size`. A lesson's `measured` figures replace the present ones."""
     printed = measured.write_time if measured else None
     if (time := printed or frame.write_time) is None:
-        return fit(_unknown(frame), width), fit((), width)
-    bar_cells = min(width - _VERDICT_CELLS, _BAR_CELLS[-1])
-    has_bar = bar_cells in _BAR_CELLS
-    head: list[Span] = [(" a write's ", "dim"), (f"{milliseconds(time.latency_ms)} ms", "strong")]
-    head.append((":" if time.at_client else " at the leader:", "dim"))
-    parts: list[Span] = []
-    for (name, ms), (sign, style) in zip(time.parts.items(), _LOOKS, strict=True):
-        parts += [(f" {sign} " if has_bar else " ", style), (f"{name} ", "text")]
-        parts.append((milliseconds(ms), "strong"))
-    parts += [] if has_bar else [(" ms", "dim")]
-    verdict: list[Span] = [(" bottleneck: ", "dim"), (time.verdict, "strong")]
-    first = [*head, *parts] if width_of([*head, *parts]) <= width else parts
-    return fit(first, width), fit([*_bar(time, bar_cells), *verdict] if has_bar else verdict, width)
+        return box([("A write's time", "title")], [((f" {UNKNOWN} {_why(frame)}", "dim"),)], *size)
+    title: list[Span] = [
+        ("A write's ", "title"),
+        (f"{milliseconds(time.latency_ms)} ms", "strong"),
+        (f" at the {'client' if time.at_client else 'leader'}", "dim"),
+    ]
+    inner = Size(size.width - 2, size.height - 2)
+    rows = (
+        _each_part(time, inner)
+        if size.height >= TALL_MIN.height
+        else [_all_parts(time, inner.width)]
+    )
+    *upper, _ = box(title, rows, *size)
+    edge = [("╰", "frame"), (" bottleneck: ", "dim"), (f"{time.verdict} ", "strong")]
+    line = ("─" * (size.width - width_of(edge) - 1), "frame")
+    return (*upper, (*fit([*edge, line], size.width - 1), ("╯", "frame")))
 
 
-def _unknown(frame: ClusterFrame) -> list[Span]:
-    has_writes = any(part.rates and part.rates.writes_per_s for part in frame.nodes)
-    why = "measured for writes of keys" if has_writes else "no writes"
+def _why(frame: ClusterFrame) -> str:
     if frame.knobs and frame.knobs.load and not frame.knobs.writes_records:
-        why = "measuring …"
-    return [(f" a write's time: {UNKNOWN} ({why})", "dim")]
+        return "measuring …"
+    has_writes = any(part.rates and part.rates.writes_per_s for part in frame.nodes)
+    return "measured for writes of keys" if has_writes else "no writes"
 
 
-def _bar(time: WriteTime, cells: int) -> list[Span]:
+def _each_part(time: WriteTime, room: Size) -> list[Row]:
+    rows: list[Row] = []
+    whole = sum(time.parts.values()) or 1
+    for (name, ms), meaning in zip(time.parts.items(), _MEANINGS, strict=True):
+        rows.append((
+            (f" {name:<7}", "text"), (f"{milliseconds(ms):>5} ms ", "strong"),
+            *meter(ms / whole, room.width - 24, "bar"), (f"{100 * ms / whole:4.0f} %", "text"),
+        ))  # fmt: skip
+        if room.height >= 2 * len(_MEANINGS):
+            rows.append(((f"   {meaning}", "dim"),))
+    return rows
+
+
+def _all_parts(time: WriteTime, width: int) -> Row:
+    cells = width - _LEGEND_CELLS - 1
+    has_bar = cells >= _BAR_CELLS_MIN
+    legend: list[Span] = []
+    for (name, ms), (sign, style) in zip(time.parts.items(), _LOOKS, strict=True):
+        legend += [(f" {sign} " if has_bar else " ", style), (f"{name} ", "text")]
+        legend.append((milliseconds(ms), "strong"))
+    if not has_bar:
+        return tuple(legend)
     sums = [0, *accumulate(time.parts.values())]
     ends = [round(cells * done / (sums[-1] or 1)) for done in sums]
     shares = zip(_LOOKS, ends, ends[1:], strict=False)
-    return [(" ", "text"), *((sign * (end - start), style) for (sign, style), start, end in shares)]
+    bar = ((sign * (end - start), style) for (sign, style), start, end in shares)
+    return (*fit([*legend, (" ms", "dim")], _LEGEND_CELLS), *bar)
