@@ -51,16 +51,20 @@ def demand_of(question: Question) -> Demand:
     except (PermissionError, BlockingIOError, FileNotFoundError):  # its mode, a lease, a close
         return Demand()
     try:
-        written, taken = list(written_parts(descriptor)), 512 * os.fstat(descriptor).st_blocks
+        status = os.fstat(descriptor)
+        taken = 512 * status.st_blocks // BLOCK * BLOCK
+        is_dense = taken >= status.st_size
+        written = [range(taken)] if is_dense else list(written_parts(descriptor))
     finally:
         os.close(descriptor)
-    reserved = max(0, taken - sum(map(len, written))) // BLOCK * BLOCK
+    reserved = max(0, taken - sum(map(len, written)))
     mode, offset, size = question.allocation or (0, operation.offset, operation.size)
     if operation.kind == "truncate":
         beyond = _overlap(written, rounded(size), 1 << 63)
-        return Demand(freed=beyond + reserved if operation.growth < 0 else 0)
+        return Demand(freed=beyond + reserved if operation.growth <= 0 else 0)
     if mode & _PUNCH_HOLE:
-        return Demand(freed=_overlap(written, rounded(offset), (offset + size) // BLOCK * BLOCK))
+        end = rounded(end) if (end := offset + size) >= status.st_size else end - end % BLOCK
+        return Demand(freed=_overlap(written, rounded(offset), end))
     holes = []
     for hole in _holes(written, offset - offset % BLOCK, rounded(offset + size)):
         # Linux shows reserved blocks as holes, and not every file system says where they are.

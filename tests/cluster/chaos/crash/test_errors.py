@@ -1,0 +1,268 @@
+"""A full disk and an error at every operation, and the rule that judges a program without a check."""
+
+import itertools
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from cluster.chaos.crash import errors
+from cluster.chaos.crash.blame import Remedy
+from cluster.chaos.crash.context import Context
+from cluster.chaos.crash.replay import Replay
+from cluster.chaos.crash.rule import Content, Rule
+from cluster.deck import VerdictError, crash_test
+from cluster.system.exits import UsageError
+from node.disk.support import refusal
+from tests.cluster.chaos.crash import savers
+from tests.support.commands import RAFTDECK, call_raftdeck
+from tests.support.suites import EXTENDED, core_in_ci
+
+pytestmark = pytest.mark.process
+outside_ci = pytest.mark.long("programs")
+
+OLD = "echo old > f"
+CARELESS = "seq 4000 > t; sync t; mv t f; sync ."
+BOTH = ["full", "error"]
+
+
+@pytest.fixture(autouse=True)
+def _in_a_directory_of_its_own(tmp_path, monkeypatch):
+    if reason := refusal():
+        pytest.skip(reason)
+    monkeypatch.chdir(tmp_path)
+
+
+def result_of(command, faults=BOTH, setup=OLD, **options):
+    if hasattr(savers, str(command)):
+        command = [sys.executable, "-IS", savers.__file__, command]
+    try:
+        return crash_test(command, faults=faults, setup=setup, seed=1, **options)
+    except VerdictError as error:
+        return error.result
+
+
+def causes(result):
+    assert result.verdict == "fail", result
+    return [(x.judge, *map(Remedy, x.facts["remedies"])) for x in result.problems]
+
+
+def doubt(result):
+    assert result.verdict == "unknown", result
+    return " ".join(one.reason for one in result.problems)
+
+
+def test_a_script_that_goes_on_after_a_full_disk_cuts_the_file_off():
+    (problem,) = result_of("seq 4000 > t; mv t f", "full").problems
+
+    assert problem.reason.startswith("the disk fills up at #2 write")
+    assert problem.lines[0].endswith("it had 4 bytes before, and should have 18,893 afterwards")
+    assert problem.facts["exit_code"] == 0
+    assert Path(problem.facts["directory"], "f").stat().st_size < 18893
+
+
+RIGHT = ["replace", "retrying", "rewriting", "caching", "threaded", "reserving", "unnamed"]
+
+
+@outside_ci
+@pytest.mark.parametrize("name", core_in_ci(RIGHT, ["caching"]))
+def test_a_right_program_passes_all_faults_without_a_check(name):
+    result = result_of(name, ["powercut", *BOTH])
+
+    assert result.verdict == "pass", result
+    covered = result.document()["crash_test"]
+    assert covered["complete"]
+    assert min(covered["cuts"], covered["full"]["struck"], covered["error"]["struck"]) >= 2
+
+
+WRONG = {
+    "in_place": ("full", [("lost", Remedy.NEW_FILE)], "replace"),
+    "removing_first": ("error", [("lost", Remedy.NEW_FILE)], "replace"),
+    "short_sighted": ("full", [("lost", Remedy.WRITE_REST)], "replace"),
+    "syncing_twice": ("error", [("lost", Remedy.NO_RETRY)], "rewriting"),
+    "silent": ("full", [("untrue success", Remedy.STOP)], "replace"),
+    "stubborn": ("full", [("hangs", Remedy.GIVE_UP)], "retrying"),
+    CARELESS: ("full", [("lost", Remedy.STOP)], f"set -e; {CARELESS}"),
+    "seq 4000 > f; true": ("full", [("lost", Remedy.STOP, Remedy.NEW_FILE)], f"set -e; {CARELESS}"),
+}
+
+
+@outside_ci
+@pytest.mark.parametrize("name", core_in_ci(list(WRONG), ["syncing_twice", "in_place", "silent"]))
+def test_a_wrong_program_gets_a_remedy_that_works(name):
+    fault, wanted, mended = WRONG[name]
+
+    assert causes(result_of(name, fault, time_limit_s=30)) == wanted
+    assert result_of(mended, fault).verdict == "pass"
+
+
+@outside_ci
+def test_a_change_of_two_files_needs_one_rename():
+    def are_equal(directory, _):
+        return (directory / "now/a").read_text() == (directory / "now/b").read_text()
+
+    options = {"setup": "mkdir 1; echo 1 | tee 1/a > 1/b; ln -s 1 now", "check": are_equal}
+    two = "set -e; for x in a b; do echo 2 > t; mv t now/$x; done"
+    one = "set -e; mkdir 2; echo 2 > 2/a; echo 2 > 2/b; ln -s 2 t; mv -T t now"
+
+    assert causes(result_of(two, "error", **options)) == [("lost", Remedy.ONE_STEP)]
+    assert result_of(one, "error", **options).verdict == "pass"
+
+
+@outside_ci
+def test_a_program_that_is_only_slow_after_an_error_passes_with_more_time():
+    script = "seq 9 > t || { sleep 5; exit 1; }; mv t f"
+
+    assert "raise --time-limit" in str(result_of(script, "full", time_limit_s=20))
+    assert result_of(script, "full", time_limit_s=200).verdict == "pass"
+
+
+@outside_ci
+def test_a_program_that_complains_without_end_is_a_hang():
+    result = result_of("seq 9 > t || exec yes >&2; mv t f", "full", time_limit_s=6000)
+
+    assert causes(result) == [("hangs", Remedy.GIVE_UP)]
+
+
+@EXTENDED
+def test_gzip_loses_its_input_in_a_power_cut_without_a_check():
+    result = result_of(["gzip", "f"], "powercut", "seq 1000 > f")
+
+    assert "f is missing, and " in result.problems[0].lines[1]
+    assert "Logs and databases need --check" in " ".join(result.notes)
+
+
+@EXTENDED
+def test_a_fault_that_never_strikes_is_no_evidence():
+    overwrite = "printf new | dd of=f conv=notrunc bs=1 seek=70000"
+    result = result_of(overwrite, "full", "head -c 200000 /dev/zero > f")
+
+    assert "never needed a new block" in doubt(result)
+    assert result.document()["crash_test"]["full"] == {
+        "runs_possible": 3, "runs": 3, "struck": 0, "failed": 0, "complete": True,
+    }  # fmt: skip
+
+
+@outside_ci
+@pytest.mark.parametrize(
+    ("command", "reason"),
+    [
+        ("seq 4000 > other; true", "changes no file of the setup"),
+        ("cat f", "changed nothing"),
+        ("rm f; exit 3", "exited with 3 without any fault"),
+        ("sleep 600", "had not ended after"),
+    ],
+)
+def test_a_program_that_the_rule_cannot_judge_is_unknown(command, reason):
+    assert reason in doubt(result_of(command, ["powercut", *BOTH], time_limit_s=10))
+
+
+@outside_ci
+@pytest.mark.parametrize("calm_runs", core_in_ci([0, 2], [2]))
+def test_a_program_whose_results_vary_needs_a_check(calm_runs):
+    count = 'echo >> "$RAFTDECK_CWD/runs"; n=$(wc -l < "$RAFTDECK_CWD/runs")'
+    script = f"set -e; {count}; echo $((n > {calm_runs} ? n : 0)) > t; sync t; mv t f"
+
+    with pytest.raises(UsageError, match=r"leave different contents in f, .* name a check"):
+        result_of(script, "error")
+
+
+@outside_ci
+def test_a_check_that_fails_by_itself_accuses_nobody():
+    calls = itertools.count()
+
+    assert "not reliable" in doubt(result_of("replace", check=lambda *_: next(calls) != 2))
+
+
+@outside_ci
+def test_a_function_gets_the_exit_code_if_it_asks_for_it():
+    codes = set()
+
+    result_of("replace", ["powercut", "full"], check=lambda *_, exit_code: codes.add(exit_code))
+
+    assert codes == {None, 0, 1}
+
+
+@outside_ci
+def test_a_short_time_reaches_the_one_rename_among_many_writes(monkeypatch):
+    runs = lambda context: context.record.sweeps["error"].runs / 12  # noqa: E731
+    monkeypatch.setattr(Context, "share", property(runs))
+    script = "for n in $(seq 100); do echo $n >> t || exit; done; rm f; mv t f"
+
+    result = result_of(script, "error")
+
+    assert "rename t to f" in result.problems[0].reason
+    assert "in 12 of 103 runs, with rare kinds of operations first" in " ".join(result.notes)
+    assert not result.document()["crash_test"]["complete"]
+
+
+@outside_ci
+def test_the_search_ends_after_many_failures(monkeypatch):
+    monkeypatch.setattr(errors, "FAILURES_MAX", 2)
+
+    assert "ends early after failures" in " ".join(result_of(CARELESS, "error").notes)
+
+
+@EXTENDED
+def test_the_command_replays_its_input_and_leaves_what_repeats_a_failure(monkeypatch):
+    check = 'test "$RAFTDECK_EXIT_CODE" != 0 || grep -qx new f || exit 7'
+    words = ["--json", "--fault", "full", "--setup", OLD, "--check", check]
+
+    ran = subprocess.run(
+        [*RAFTDECK, "crash-test", *words, "sh", "-c", "cat > t && mv t f; true"],
+        input="new\n", capture_output=True, text=True, check=False,
+    )  # fmt: skip
+
+    assert ran.returncode == 1, ran.stderr
+    assert all(len(line) <= 80 or "raftdeck-runs/" in line for line in ran.stderr.splitlines())
+    (document,) = json.loads(ran.stdout)["runs"]
+    report = Path(document["report"])
+    assert "ENOSPC" in report.read_text()
+    assert call_raftdeck("check", report.parent).returncode == 1
+    failure = next(one for one in document["checks"] if one["verdict"] == "fail")
+    assert (failure["fault"], subprocess.call(["sh", "-c", failure["repeat"]])) == ("full", 7)
+    assert "--fault full" in (report.parent / "repro.sh").read_text()
+
+
+def test_a_pipe_that_never_ends_is_replayed_from_its_beginning():
+    source, far = os.pipe()
+    replay = Replay(source)
+    os.write(far, b"one")
+    with replay.opened() as first:
+        assert os.read(first, 9) == b"one"
+    os.write(far, b"two")
+    os.close(far)
+    with replay.opened() as second, open(second, "rb", closefd=False) as file:
+        assert file.read() == b"onetwo"
+    os.close(source)
+
+
+def files(text):
+    pairs = (word.split("=") for word in text.split())
+    return {name: Content(len(content), content.encode()) for name, content in pairs}
+
+
+@pytest.mark.parametrize(
+    ("after", "found", "damaged", "undone"),
+    [
+        ("f=new g=g", "f=old g=g junk=x", "", "f"),
+        ("f=new g=g", "f=new g=g", "", ""),
+        ("f=new g=g", "f=ne g=", "fg", "fg"),
+        ("f=new g=g", "g=g", "f", "f"),
+        ("f=new g=g lock=", "g=g lock=", "f", "f"),
+        ("f=new g=g f~=old", "g=g f~=old", "", "f"),
+        ("f=new g=g cache=abc", "f=new g=g cache=a", "", ""),
+        ("g=g f.gz=zip", "g=g f.gz=zip", "", ""),
+        ("g=g f.gz=zip", "g=g f.gz=z", "f", ""),
+        ("g=g f.gz=zip", "f=old g=g f.gz=z", "", "f"),
+        ("g=g", "g=g", "", ""),
+    ],
+)
+def test_the_rule_accepts_only_whole_files(after, found, damaged, undone):
+    rule = Rule(files("f=old g=g"), files(after))
+
+    assert "".join(rule.damage(files(found))) == damaged
+    assert "".join(rule.undone(files(found))) == undone
