@@ -9,10 +9,11 @@ from typing import Any, Final
 
 from cluster.chaos.crash.cause import in_words
 from cluster.chaos.crash.context import quoted
+from cluster.chaos.crash.judge import Ruling
 from cluster.chaos.crash.record import Row
 from cluster.chaos.crash.trials import Trial
 from node.disk.accident import Step
-from node.disk.records import DATA_KINDS, SYNC_KINDS
+from node.disk.records import DATA_KINDS, SYNC_KINDS, Operation
 
 _NAMED_MAX: Final = 2
 _CONTEXT: Final = 100
@@ -26,6 +27,7 @@ class Remedy(Enum):
     WRITE_REST = "a write can store a part and return its count: check that, and write the rest"
     NO_RETRY = "a failed sync may drop the data, and a second one does not store it: stop, or write the data again"
     STOP = "stop at the first error, and exit with a code other than 0 (in a script: set -e)"
+    KEEP_OLD = "after an error, leave the old file alone: do not replace it with an incomplete one"
     NEW_FILE = "write a new file and sync it; only then rename it over the old one, or remove that"
     ONE_STEP = "the change has several steps: let one rename complete it, or repair the files at the next start"
 
@@ -33,33 +35,45 @@ class Remedy(Enum):
 class Blame:
     """The explanation of one failed run."""
 
-    def __init__(self, trial: Trial, files: Collection[str]) -> None:
-        """`files` are those of the setup that may be the damaged ones."""
+    def __init__(self, trial: Trial, ruling: Ruling) -> None:
         assert trial.began is not None
         self._trial, self._struck = trial, trial.struck
         self._first = trial.steps[trial.began].operation
-        at = self._struck[0].operation.number
-        later = (step for step in trial.steps[at:] if not step.error)
+        first, last = self._struck[0].operation.number, self._struck[-1].operation.number
+        ran = [step.operation for step in trial.steps if not step.error]
+        self._in_place = next((x for x in ran if x.number <= last and _destroys(x, ruling)), None)
+        later = [] if self._in_place else [x for x in ran if x.number > first]
         # `mv` tries a rename twice.
-        self._went_on = list({str(x.operation): x for x in later if _harms(x, files)}.values())
-        earlier = (step for step in trial.steps[:at] if not step.error)
-        self._in_place = next((step for step in earlier if _destroys(step, files)), None)
+        self._went_on = list({str(x): x for x in later if _harms(x, ruling.files)}.values())
         self._is_synced_again = any(
-            step.operation.kind == "sync" and step.operation.inode == self._first.inode
-            for step in trial.steps[at:]
+            x.number > first and x.kind == "sync" and x.inode == self._first.inode for x in ran
         )
         self.remedies = tuple(self._remedies())
+
+    @property
+    def _is_full(self) -> bool:
+        return self._trial.target is not None and self._trial.target.fault == "full"
+
+    @property
+    def needs_rival(self) -> bool:
+        """Whether the program had freed space before the disk filled up, so that somebody else has taken it."""
+        freeing = self._in_place
+        return bool(
+            self._is_full and freeing and freeing.growth < 0 and freeing.number < self._first.number
+        )
 
     def _remedies(self) -> Iterator[Remedy]:
         trial = self._trial
         if trial.exit_code is None:
             yield Remedy.GIVE_UP
             return
-        carries_on = trial.exit_code == 0 or (self._went_on and not self._in_place)
+        carries_on = trial.exit_code == 0 or self._went_on
         if carries_on and not any(step.error for step in self._struck):
             yield Remedy.WRITE_REST
+        elif carries_on and trial.has_dropped and self._is_synced_again:
+            yield Remedy.NO_RETRY
         elif carries_on:
-            yield Remedy.NO_RETRY if trial.has_dropped and self._is_synced_again else Remedy.STOP
+            yield Remedy.KEEP_OLD if trial.exit_code else Remedy.STOP
         if self._in_place:
             yield Remedy.NEW_FILE
         elif not carries_on:
@@ -67,8 +81,8 @@ class Blame:
 
     def reason(self) -> str:
         """Return the fault, and where it began."""
-        target, first = self._trial.target, in_words(self._first)
-        if target is not None and target.fault == "full":
+        first = in_words(self._first)
+        if self._is_full:
             return f"the disk fills up at {first}"
         return f"I/O error at {first}" + (
             ", which drops its data" if self._trial.has_dropped else ""
@@ -78,10 +92,12 @@ class Blame:
         """Yield what the program saw and did."""
         trial = self._trial
         if self._in_place:
-            yield f"changed in place: {in_words(self._in_place.operation)}"
+            yield f"changed in place: {in_words(self._in_place)}"
+        if self.needs_rival:
+            yield "This needs another process that takes the space which that has freed."
         yield f"failed: {_listed([_with_fate(step) for step in self._struck])}"
         if self._went_on:
-            yield f"went on with: {_listed([in_words(step.operation) for step in self._went_on])}"
+            yield f"went on with: {_listed([in_words(one) for one in self._went_on])}"
         yield f"the program {trial.ending}"
         yield from quoted(trial.output)
         yield from (f"remedy: {remedy.value}" for remedy in self.remedies)
@@ -110,19 +126,20 @@ class Blame:
         return [*rows, Row("printed", "end", f"the program {self._trial.ending}")]
 
 
-def _harms(step: Step, files: Collection[str]) -> bool:
+def _harms(operation: Operation, files: Collection[str]) -> bool:
     """Tell whether a step changes a file of the setup."""
-    operation = step.operation
     return operation.kind not in SYNC_KINDS and (
         operation.path in files or operation.source in files
     )
 
 
-def _destroys(step: Step, files: Collection[str]) -> bool:
+def _destroys(operation: Operation, ruling: Ruling) -> bool:
     """Tell whether a step gives up the old content of a file, other than by replacing it whole."""
-    operation = step.operation
-    is_in_place = operation.kind in DATA_KINDS or operation.kind == "unlink"
-    return operation.source in files or (is_in_place and operation.path in files)
+    is_emptied = operation.kind == "unlink" or (operation.kind == "truncate" and not operation.size)
+    is_changed = operation.kind in DATA_KINDS and ruling.is_by_rule  # logs and databases may do so
+    return operation.source in ruling.files or (
+        operation.path in ruling.files and (is_emptied or is_changed)
+    )
 
 
 def _fate(step: Step) -> str:

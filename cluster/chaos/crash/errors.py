@@ -63,7 +63,7 @@ class Errors:
         context.found += self._judge_failures() or [self._passed()]
         title = f"Runs with {self._name} at each operation"
         context.record.timelines[title] = list(self._overview())
-        context.notes.append(self._coverage())
+        context.notes += [self._coverage(), *(self._gaps() if self._fault == "full" else ())]
 
     @property
     def _has_hung(self) -> bool:
@@ -105,7 +105,7 @@ class Errors:
             return True
         sweep.failed += 1
         shutil.copyfile(self._trials.errors, place / ERRORS)
-        failure = _Failure(trial, ruling, Blame(trial, ruling.files), place)
+        failure = _Failure(trial, ruling, Blame(trial, ruling), place)
         key = ruling.name, failure.blame.remedies
         best, *others = sorted(filter(None, [self._failures.get(key), failure]), key=_order)
         self._failures[key] = best
@@ -164,8 +164,18 @@ class Errors:
                 f" rare kinds of operations first; {why}"
             )
         if spared := sweep.runs - sweep.struck:
-            text += f"; no call failed in {spared:,} of the {sweep.runs:,} runs"
+            runs = "1 run does" if spared == 1 else f"{spared:,} runs do"
+            text += f"; {runs} not count, because no call failed"
         return text
+
+    def _gaps(self) -> Iterator[str]:
+        """Yield what a real full disk could refuse, but this one does not."""
+        trial = self._judge.undisturbed
+        if trial.figures.mapped_files:
+            yield "Stores through mmap never fail here. On a full disk, one into a hole gets SIGBUS."
+        writes = (step.operation for step in trial.steps if step.operation.kind == "write")
+        if opaque := next((one for one in writes if not one.size), None):
+            yield f"A splice into {printable(opaque.path)} never fails here: its size is unknown."
 
     def _overview(self) -> Iterator[Row]:
         steps = self._judge.undisturbed.steps
@@ -184,7 +194,8 @@ class Errors:
 
 
 def _order(failure: _Failure) -> tuple[object, ...]:
-    """The least is the best to show: the worst harm, from a fault that strikes at once and early."""
+    """The least is the best to show: the worst harm, from a simple fault that strikes at once and early."""
     trial = failure.trial
     first = trial.struck[0].operation.number
-    return failure.ruling.rank, first - 1 != trial.began, trial.has_dropped, first
+    is_rare = failure.blame.needs_rival or trial.has_dropped
+    return failure.ruling.rank, is_rare, first - 1 != trial.began, first

@@ -40,6 +40,7 @@ class Ruling(NamedTuple):
     lines: list[str]
     files: Collection[str] = ()
     """The files of the setup that may be the damaged ones."""
+    is_by_rule: bool = False
 
     @property
     def rank(self) -> int:
@@ -117,9 +118,9 @@ class Judge:
         if self.rule is not None:
             found = contents(self._context.scratch.directory)
             if wrong := self.rule.damage(found):
-                return Ruling(Answer.LOST.value, list(shown(wrong)), wrong)
+                return Ruling(Answer.LOST.value, list(shown(wrong)), wrong, is_by_rule=True)
             if trial.exit_code == 0 and (wrong := self.rule.undone(found)):
-                return Ruling(UNTRUE, list(shown(wrong)), wrong)
+                return Ruling(UNTRUE, list(shown(wrong)), wrong, is_by_rule=True)
             return None
         checked = self._checker(trial.exit_code).run(trial.printed, self._check_s)
         if checked.answer is Answer.PASSED:

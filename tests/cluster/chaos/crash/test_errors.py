@@ -85,6 +85,16 @@ WRONG = {
     "syncing_twice": ("error", [("lost", Remedy.NO_RETRY)], "rewriting"),
     "silent": ("full", [("untrue success", Remedy.STOP)], "replace"),
     "stubborn": ("full", [("hangs", Remedy.GIVE_UP)], "retrying"),
+    "seq 4000 > t; s=$?; mv t f; exit $s": (
+        "full",
+        [("lost", Remedy.KEEP_OLD)],
+        "set -e; seq 4000 > t; mv t f",
+    ),
+    "echo > swap; seq 4000 > f": (
+        "full",
+        [("lost", Remedy.NEW_FILE)],
+        "echo > swap; seq 4000 > t && mv t f",
+    ),
     CARELESS: ("full", [("lost", Remedy.STOP)], f"set -e; {CARELESS}"),
     "seq 4000 > f; true": ("full", [("lost", Remedy.STOP, Remedy.NEW_FILE)], f"set -e; {CARELESS}"),
 }
@@ -97,6 +107,23 @@ def test_a_wrong_program_gets_a_remedy_that_works(name):
 
     assert causes(result_of(name, fault, time_limit_s=30)) == wanted
     assert result_of(mended, fault).verdict == "pass"
+
+
+@outside_ci
+@pytest.mark.parametrize(("lines", "needs_rival"), [(9, True), (4000, False)])
+def test_a_failure_says_if_it_needs_the_freed_space_to_be_taken(lines, needs_rival):
+    (problem,) = result_of(f"seq {lines} > f", "full").problems
+
+    assert ("needs another process" in " ".join(problem.lines)) == needs_rival
+
+
+@outside_ci
+def test_a_log_that_keeps_a_torn_record_is_not_told_to_use_a_new_file():
+    options = {"setup": "seq 1000 > f", "check": "test -z $(tail -c 1 f)"}
+    repairing = options | {"check": f"test -z $(tail -c 1 f) || sed -i '$d' f; {options['check']}"}
+
+    assert causes(result_of("seq 4000 >> f", "full", **options)) == [("lost", Remedy.ONE_STEP)]
+    assert result_of("seq 4000 >> f", "full", **repairing).verdict == "pass"
 
 
 @outside_ci
