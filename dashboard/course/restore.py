@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import contextlib
 import re
-import time
 from collections import deque
 from typing import Final
 
@@ -38,7 +37,11 @@ _MEASURING: Final = frozenset({
     "reference", "slow_write", "spread", "tuning",
 })  # fmt: skip
 """Experiments that leave nothing behind for a later step."""
-_LOOKING: Final = re.compile(r"(kv get|check|messages|logs|leader|faults|ledger verify|tune --sweep)\b|(status|tune)$")  # fmt: skip
+_LOOKING: Final = re.compile(
+    r"(kv get|check|messages|logs|leader|faults|ledger verify|tune --sweep)\b|(status|tune)$"
+    r"|(bench|test|crash-test|sim|dlog lab)\b(?!.* --out\b)"
+)
+"""Commands of which a later step needs nothing."""
 _WAITING: Final = re.compile(r"status --wait (\S+)(?: --timeout \d+)?")
 
 
@@ -149,8 +152,6 @@ class _Replay:
             return
         lab.check_interrupt()
         lab.cluster.act(command.verb.name, command.selector, seed=None, **command.options)
-        if command.verb.name == "disk-lie":
-            time.sleep(SENT_S)  # it has an effect only on later writes
 
 
 def _is_short(step: Step) -> bool:
