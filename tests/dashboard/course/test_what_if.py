@@ -100,9 +100,9 @@ def presenting(lesson, directory, start=1):
         yield Presenter(show, deck, lab)
 
 
-def play_with_meddling(lesson, directory, share, start=1):
+def play_with_meddling(lesson, directory, share):
     draws = random.Random(f"{SEED} {lesson.name}")
-    with presenting(lesson, directory, start) as presenter:
+    with presenting(lesson, directory) as presenter:
         show, deck, lab = presenter.show, presenter.deck, presenter.lab
         seen = set()
         while (slide := presenter.settled()).hint != "the end":
@@ -114,7 +114,7 @@ def play_with_meddling(lesson, directory, share, start=1):
                     presenter.meddle(draws)
             deck.press("n")
         text = "\n".join(presenter.lines)
-        asked = sum(bool(step.ask) for step in lesson.step[start - 1 :])
+        asked = sum(bool(step.ask) for step in lesson.step)
         assert [answer.is_expected for answer in show.answers] == [True] * asked, text
         assert "Exercise" in text
         return text
@@ -123,8 +123,7 @@ def play_with_meddling(lesson, directory, share, start=1):
 @pytest.mark.long("manual")
 @pytest.mark.parametrize("name", LIVE)
 def test_a_lesson_reaches_its_end_despite_random_keys_and_faults(name, tmp_path):
-    text = play_with_meddling(LIVE[name], tmp_path, share=0.5)
-    print(text)
+    print(play_with_meddling(LIVE[name], tmp_path, share=0.5))
 
 
 @pytest.mark.long("manual")
