@@ -136,7 +136,8 @@ class DeckScreen(Screen[None], inherit_bindings=False):
         deck, bound = self._deck, super().active_bindings
         keys = [key for key in deck.offered(deck.keys) if key.keys and self._word(key)]
         room, shown = self.app.size.width, []
-        for key in sorted(keys, key=lambda key: key.command not in _ALWAYS):
+        in_tabs = {PAGES[name].opener.command for name in deck.tabs}  # so they can wait for room
+        for key in sorted(keys, key=lambda x: (x.command not in _ALWAYS, x.command in in_tabs)):
             if (cells := len(key.labels[0] + self._word(key)) + 3) <= room:
                 room -= cells
                 shown.append(key)

@@ -64,7 +64,7 @@ _RAFT: Final = (
     Term("log", "the ordered entries, of which each node has a copy"),
     Term("index", "the place of an entry in the log"),
     Term("commit index", "a majority has stored the log up to this entry"),
-    Term("committed", "stored by a majority, and so never lost", r"(?i:\bcommits?\b)"),
+    Term("committed", "stored by a majority, and so never lost", r"(?i:\bcommits?\b(?! index| +behind))"),
     Term("applied", "executed on the node's keys, after the commit"),
     Term("heartbeat", "the leader's regular sign of life", r"\bbeats\b"),
     Term("snapshot", "a copy of the state that replaces the start of the log"),
@@ -75,7 +75,7 @@ _RAFT: Final = (
 )
 _DISK: Final = (
     Term("fsync", "the call that makes written data survive a power cut", r"\bsync(s|ed)?\b"),
-    Term("entries per fsync", "fsync batching: how many entries share one fsync"),
+    Term("per fsync", "fsync batching: how many entries share one fsync"),
     Term("WAL", "write-ahead log: the files in which a node keeps its log", r"Write-ahead log|\bwal\b"),
     Term("MB/s", "millions of bytes per second"),
     Term("group commit", "writes that wait at the same time share one fsync"),

@@ -122,7 +122,7 @@ def test_a_wide_screen_has_the_keys_beside_the_words(rig):
 @pytest.mark.parametrize(
     ("words", "found"),
     [
-        ("FSYNC share", ["On this screen", "entries per fsync fsync batching"]),
+        ("FSYNC share", ["On this screen", "per fsync      fsync batching"]),
         ("epoch", ["On other screens", "epoch          rises"]),
         ("^", ["▲ leader"]),
         ("duplicate", ["On the page Messages", "Y         duplicate"]),

@@ -74,9 +74,9 @@ def backdrop(
         free = {
             (x, y) for y, row in enumerate(owners[::2]) for x, own in enumerate(row) if own == at
         }
-        free -= {*wall, *cards, *(cell_of(dot) for path in links for dot in path)}
+        lines = {*wall, *(cell_of(dot) for path in links for dot in path)}
         own = [seats.areas[node] for node in side.nodes]
-        for (x, y), letter in _label(side.labels, free, wall.keys(), own).items():
+        for (x, y), letter in _label(side.labels, free - lines - cards, lines, own).items():
             cells[y][x] = letter, f"{side.ground} strong"
             taken.add((x, y))
     return Backdrop(cells, frozenset(taken))
@@ -148,11 +148,11 @@ def _around(area: Area) -> Iterator[Cell]:
 
 
 def _label(
-    forms: Sequence[str], free: Set[Cell], wall: Set[Cell], cards: Sequence[Area]
+    forms: Sequence[str], free: Set[Cell], lines: Set[Cell], cards: Sequence[Area]
 ) -> dict[Cell, str]:
-    """Return the letters of the first form that has room: clear of the wall, and then near the cards."""
+    """Return the letters of the first form that has room: clear of walls and links, and then near the cards."""
     middle = [fmean(along) for along in zip(*map(_centre, cards), strict=True)]
-    near = {(x + dx, y + dy) for x, y in wall for dx in range(-2, 3) for dy in (-1, 0, 1)}
+    near = {(x + dx, y + dy) for x, y in lines for dx in range(-2, 3) for dy in (-1, 0, 1)}
 
     def cost(place: Area) -> tuple[int, float]:
         ends = place.x, place.x + place.width // 2, place.x + place.width - 1
