@@ -14,6 +14,7 @@ from node.disk.losses import Losses
 from node.disk.outcomes import Lost, Model, Outcome, Unsynced
 from node.disk.panel import DoubtError, Panel
 from node.disk.records import Inode, Stored, inode_of
+from node.disk.reuse import Sharing, Shelf
 from node.disk.undo import Names, undo_data
 from node.disk.untested import Untested
 
@@ -29,20 +30,33 @@ class Pending(Unsynced):
         """The directory with all changes."""
         self._removed, self._originals = removed, originals
 
-    def freeze(self, destination: Path) -> Pending:
-        """Return the same on a copy in a new directory, which stays valid until the caller removes it."""
+    def freeze(self, destination: Path, sharing: Sharing | None = None) -> Pending:
+        """Return the same on a copy in a new directory, which stays valid until the caller removes it.
+
+        With `sharing`, it has files in common with earlier copies, so use `copy` on it, and never `apply`.
+        """
         destination.mkdir()
         destination = destination.resolve()
-        return self._copied(destination / "root", destination / "removed")
+        return self._copied(destination / "root", destination / "removed", sharing)
 
-    def copy(self, outcome: Outcome, destination: Path) -> Lost:
-        """Make a new directory with what a cut with this outcome would leave. Raises OSError."""
+    def copy(self, outcome: Outcome, destination: Path, shelf: Shelf | None = None) -> Lost:
+        """Make a new directory with what a cut with this outcome would leave. Raises OSError.
+
+        A frozen object can take large files from a `shelf`, whose `clear` then removes the directory.
+        """
         destination = destination.parent.resolve() / destination.name
         with tempfile.TemporaryDirectory(dir=destination.parent, prefix=".removed-") as scratch:
-            return self._copied(destination, Path(scratch, "removed")).apply(outcome)
+            copied = self._copied(destination, removed := Path(scratch, "removed"), shelf)
+            if shelf is None:
+                return copied.apply(outcome)
+            shelf.stamp()
+            lost = copied.apply(outcome)
+            shelf.clear(removed)
+            return lost
 
-    def _copied(self, root: Path, removed: Path) -> Pending:
-        copied = tree.copy({self.root: root, self._removed: removed})
+    def _copied(self, root: Path, removed: Path, reuse: Sharing | Shelf | None) -> Pending:
+        places = {self.root: root, self._removed: removed}
+        copied = tree.copy(places, tree.copy_file if reuse is None else reuse.copy_file)
         originals = {new: self._originals.get(old, old) for new, old in copied.items()}
         return Pending(self.notes, root, removed, originals)
 

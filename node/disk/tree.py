@@ -8,7 +8,8 @@ import fcntl
 import os
 import stat
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from itertools import zip_longest
 from pathlib import Path
 from typing import Final
 
@@ -18,6 +19,9 @@ _FS_IOC_GETVERSION: Final = 0x8008_7601
 BLOCK_BYTES: Final = 1 << 16
 """Files are read in such steps."""
 _ZEROS: Final = bytes(BLOCK_BYTES)
+
+CopyFile = Callable[[Path, os.stat_result, Path], None]
+"""Gives a new path the content of a regular file, whose path and status come first."""
 
 
 class CopyError(OSError):
@@ -128,9 +132,9 @@ def set_metadata(path: Path, wanted: Metadata) -> None:
             for name in found.keys() - wanted.attributes.keys():  # an inherited ACL
                 os.removexattr(path, name, follow_symlinks=False)
             # "user." comes before "system.", because an ACL can take away the right to write.
-            for name, content in sorted(wanted.attributes.items(), reverse=True):
-                if found.get(name) != content:
-                    os.setxattr(path, name, content, follow_symlinks=False)
+            for name, value in sorted(wanted.attributes.items(), reverse=True):
+                if found.get(name) != value:
+                    os.setxattr(path, name, value, follow_symlinks=False)
         if not stat.S_ISLNK(wanted.mode) and path.lstat().st_mode != wanted.mode:
             path.chmod(stat.S_IMODE(wanted.mode))
         os.utime(path, ns=wanted.times_ns, follow_symlinks=False)
@@ -139,7 +143,16 @@ def set_metadata(path: Path, wanted: Metadata) -> None:
         raise CopyError(error.errno, reason) from None
 
 
-def copy(destinations: Mapping[Path, Path]) -> dict[Inode, Inode]:
+def copy_file(path: Path, status: os.stat_result, new: Path) -> None:
+    """Copy the content of a regular file, with its holes."""
+    with permitted(path, os.R_OK), path.open("rb", 0) as source, new.open("xb") as target:
+        for at, block in blocks(source.fileno(), 0, status.st_size):
+            target.seek(at)
+            target.write(block)
+        target.truncate(status.st_size)
+
+
+def copy(destinations: Mapping[Path, Path], copy_file: CopyFile = copy_file) -> dict[Inode, Inode]:
     """Copy directories with their links, holes and `Metadata`. Return the original of each new inode.
 
     Raises `CopyError` if a true copy is not possible, and OSError.
@@ -154,7 +167,7 @@ def copy(destinations: Mapping[Path, Path]) -> dict[Inode, Inode]:
                     os.link(copies[inode], new, follow_symlinks=False)
                     continue
                 made.append((new, metadata_of(path, status)))
-                _copy_content(path, new, status)
+                _copy_content(path, new, status, copy_file)
                 copies[inode], originals[inode_at(new)] = new, inode
         except PermissionError as error:
             reason = f"{new.name} cannot be copied: {error.strerror}"
@@ -164,7 +177,7 @@ def copy(destinations: Mapping[Path, Path]) -> dict[Inode, Inode]:
     return originals
 
 
-def _copy_content(path: Path, new: Path, status: os.stat_result) -> None:
+def _copy_content(path: Path, new: Path, status: os.stat_result, copy_file: CopyFile) -> None:
     if stat.S_ISLNK(status.st_mode):
         new.symlink_to(os.readlink(path))
     elif stat.S_ISDIR(status.st_mode):
@@ -172,11 +185,21 @@ def _copy_content(path: Path, new: Path, status: os.stat_result) -> None:
     elif not stat.S_ISREG(status.st_mode):
         os.mknod(new, status.st_mode, status.st_rdev)
     else:
-        with permitted(path, os.R_OK), path.open("rb", 0) as source, new.open("xb") as target:
-            for at, block in blocks(source.fileno(), 0, status.st_size):
-                target.seek(at)
-                target.write(block)
-            target.truncate(status.st_size)
+        copy_file(path, status, new)
+
+
+def content(path: Path) -> Iterator[tuple[int, bytes]]:
+    """Yield the `blocks` of a whole file, and then its size with no bytes."""
+    with permitted(path, os.R_OK):
+        file = path.open("rb", 0)
+    with file:
+        yield from blocks(file.fileno(), 0, size := os.fstat(file.fileno()).st_size)
+    yield size, b""
+
+
+def have_equal_contents(one: Path, other: Path) -> bool:
+    """Compare two regular files. Raises OSError."""
+    return all(ours == theirs for ours, theirs in zip_longest(content(one), content(other)))
 
 
 def blocks(descriptor: int, start: int, end: int) -> Iterator[tuple[int, bytes]]:

@@ -59,6 +59,9 @@ WRONG = {
         "program must be": lambda x: rd.LocalCluster.launch(x.cluster.spec, "./echo.py"),
         "use LocalCluster.launch": lambda x: rd.LocalCluster(x.cluster.spec),
         "condition must be": lambda x: x.cluster.wait_for(True),
+        "condition: expected a plain function": lambda x: x.cluster.wait_for(
+            lambda _: map(bool, [0])
+        ),
         "timeout_s must be": lambda x: x.cluster.wait_ready("5s"),
         "seed must be": lambda x: rd.Deck("out", seed=None),
         "workload must be a str": lambda x: enter(rd.Deck("out").cluster(workload=3)),

@@ -34,7 +34,8 @@ from cluster.chaos.crash.context import (
 from cluster.chaos.crash.record import Kept
 from cluster.chaos.crash.recording import PRINTED_BYTES_MAX, Cut, Recorder, Recording
 from cluster.chaos.crash.scratch import last_lines, last_lines_of
-from cluster.chaos.crash.search import Failure, Search, State
+from cluster.chaos.crash.search import Failure, Search
+from cluster.chaos.crash.states import State
 from cluster.check.verdict import Finding, Verdict
 from cluster.system.exits import UsageError
 from cluster.system.text import printable
@@ -221,11 +222,11 @@ class PowerCuts:
         if record.is_complete:
             yield "covered: a cut before each disk operation, and one at the end"
         elif is_done:
-            yield "covered: a seeded sample of the cuts, and the one at the end"
+            yield f"covered: a seeded sample of the cuts, with {_kinds(recording, search)}"
         elif search.failures:
             yield "covered: only a part, because the search ends early after failures"
         else:
-            yield "covered: a seeded sample of the states, until --time-limit"
+            yield f"covered: a seeded sample until --time-limit, with {_kinds(recording, search)}"
         if recording.has_left_children:
             yield "raftdeck killed what the program left running."
         if (
@@ -244,3 +245,10 @@ class PowerCuts:
 def _may_need_refused_call(recording: Recording) -> str:
     """Return the call that the watcher refused to a program which then ended with an error, or nothing."""
     return recording.figures.refused_call if recording.exit_code and recording.figures else ""
+
+
+def _kinds(recording: Recording, search: Search) -> str:
+    tried = {cut.kind for cut in recording.cuts[:-1] if cut.position in search.answers}
+    if len(tried) == recording.kinds:
+        return "every kind of step"
+    return f"{len(tried):,} of {recording.kinds:,} kinds of step"

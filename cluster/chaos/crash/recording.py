@@ -1,11 +1,13 @@
-"""Runs the program once, and freezes the directory before a seeded sample of its disk operations.
+"""Runs the program once, and freezes the directory before its disk operations, or before a seeded sample of them.
 
-The number of operations is unknown until the end. So each cut draws a rank, and the lowest ranks stay: all cuts
-of a short program, and an even sample of a long one.
+The number of operations is unknown until the end. So each cut draws a rank, and when there are too many, the kind of
+step with the most cuts gives up its highest rank. All cuts of a short program stay. Of a long one, the rare steps stay,
+and an even sample of each common kind.
 """
 
 from __future__ import annotations
 
+import bisect
 import contextlib
 import os
 import random
@@ -13,31 +15,36 @@ import shutil
 import subprocess
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from cluster.chaos.crash.plan import Plan
-from cluster.chaos.crash.scratch import Scratch, fingerprint, size_of
+from cluster.chaos.crash.scratch import Scratch, fingerprint, own_size_of, size_of
+from cluster.chaos.crash.steps import Kinds
 from cluster.system.exits import UsageError
 from node.disk.disk import Disk
 from node.disk.panel import Figures
 from node.disk.pending import Pending
 from node.disk.records import Operation
+from node.disk.reuse import Sharing
 from node.disk.tree import remove
 
-CUTS_MAX: Final = 500
+CUTS_MAX: Final = 50_000
+_CUTS_PER_S: Final = 200
+"""Of the time limit. Even the fastest check gets through fewer, because each cut has several outcomes."""
 FROZEN_BYTES_MAX: Final = 2 << 30
-"""For all frozen copies together; at most a quarter of the free space."""
+"""For all frozen copies together, besides the newest; at most a quarter of the free space."""
 PRINTED_BYTES_MAX: Final = 64 << 20
 """A program that prints more is stopped."""
 TRACED_MAX: Final = 500_000
 """Operations that are kept to explain a failure, about 100 MB."""
 _MEMORY_WEIGHT: Final = 8
 """So the notes of all copies take at most 256 MiB of memory."""
-_COPYING_SHARE: Final = 0.4
-"""Of the program's time. Beyond it, cuts are left out, so that a program with large files gets on."""
+_COPYING_SHARES: Final = ((1, 0.8), (16, 0.4), (CUTS_MAX, 0.15))
+"""Until a kind has so many cuts, copying may take this share of the program's time. Beyond it, cuts are left out, so
+that a program with large files gets on, and time remains for the first cut of a new kind."""
 _COPYING_S_FREE: Final = 0.1
 """The share of the time limit for which copying is free."""
 _LINGER_S: Final = 2.0
@@ -56,7 +63,8 @@ class Cut(NamedTuple):
     printed: int
     """How many bytes of the output the check gets."""
     pending: Pending
-    rank: float = 0.0
+    kind: Hashable = None
+    """That of the step, from `steps.Kinds`."""
 
 
 class Traced(NamedTuple):
@@ -75,6 +83,8 @@ class Recording:
     failed: set[int] = field(default_factory=set)
     """The numbers of the traced calls that changed no name, as the first rename of `mv` onto a file."""
     operations: int = 0
+    kinds: int = 0
+    """Of steps, also those that got no cut."""
     printed: bytearray = field(default_factory=bytearray)
     exit_code: int | None = None
     """None if raftdeck stopped the program."""
@@ -89,6 +99,15 @@ class Recording:
         return bool(self.operations or self.cuts[-1].pending.changes)
 
 
+@dataclass(slots=True)
+class _Sample:
+    """The cuts of one kind of step, by their ranks."""
+
+    cuts: list[tuple[float, Cut]] = field(default_factory=list)
+    rank_max: float = 1.0
+    steps: int = 0
+
+
 class Recorder:
     """The hook of the watcher, and the loop that waits for the program."""
 
@@ -96,9 +115,11 @@ class Recorder:
         self._plan, self._scratch, self._disk = plan, scratch, disk
         self._ranks = random.Random(seed)
         self._recording = Recording()
-        self._sizes: dict[int, int] = {}
-        self._bytes_max = min(FROZEN_BYTES_MAX, shutil.disk_usage(scratch.base).free // 4)
-        self._rank_max, self._copying_s = 1.0, 0.0
+        self._kinds, self._samples = Kinds(), dict[Hashable, _Sample]()
+        self._sharing = Sharing()
+        self._cuts_max = min(CUTS_MAX, _CUTS_PER_S * plan.limit_s)
+        self._space = shutil.disk_usage(scratch.base).free // 4
+        self._count, self._bytes, self._copying_s = 0, 0, 0.0
         self._began = time.monotonic()
         self._output, self._reading = -1, threading.Lock()
         self._whole_lines = 0
@@ -118,8 +139,11 @@ class Recorder:
             self._wait(process, show)
         printed = self._whole_lines if recording.exit_code is None else len(recording.printed)
         self._note_failure()
-        last = self._disk.pending().freeze(self._scratch.base / "end")
+        last = self._frozen(self._scratch.base / "end")
         recording.figures = self._disk.figures()  # `pending` can add a reason
+        cuts = (cut for sample in self._samples.values() for _, cut in sample.cuts)
+        recording.kinds = len(self._samples)
+        recording.cuts = sorted(cuts, key=lambda cut: cut.position)
         recording.cuts.append(Cut(recording.operations, None, printed, last))
         return recording
 
@@ -173,14 +197,22 @@ class Recorder:
         recording.operations += 1
         if position < TRACED_MAX:
             recording.trace.append(Traced(operation, printed))
-        allowed_s = _COPYING_S_FREE * self._plan.limit_s + _COPYING_SHARE * (began - self._began)
+        kind = self._kinds.of_next(operation)
+        sample = self._samples.setdefault(kind, _Sample())
+        sample.steps += 1
         has_all_output = len(recording.printed) <= PRINTED_BYTES_MAX
-        if rank < self._rank_max and self._copying_s < allowed_s and has_all_output:
+        if rank < sample.rank_max and self._has_time_for(sample) and has_all_output:
             if frozen := self._freeze(position):
-                recording.cuts.append(Cut(position, operation, printed, frozen, rank))
-                self._thin_out()
+                self._make_room(size_of(self._place_of(position)))
+                cut = Cut(position, operation, printed, frozen, kind)
+                bisect.insort(sample.cuts, (rank, cut), key=lambda ranked: ranked[0])
             self._copying_s += time.monotonic() - began
         recording.last_operation_s = time.monotonic() - self._began
+
+    def _has_time_for(self, sample: _Sample) -> bool:
+        share = next((x for count, x in _COPYING_SHARES if len(sample.cuts) < count), 0)
+        elapsed_s = time.monotonic() - self._began
+        return self._copying_s < _COPYING_S_FREE * self._plan.limit_s + share * elapsed_s
 
     def _note_failure(self) -> None:
         """Look at the names of the previous operation, which has ended."""
@@ -192,21 +224,32 @@ class Recorder:
         if last.kind in (_REMOVALS if exists else _CREATIONS):
             recording.failed.add(last.number)
 
+    def _place_of(self, position: int) -> Path:
+        return self._scratch.base / f"cut-{position}"
+
+    def _frozen(self, place: Path) -> Pending:
+        pending, figures = self._disk.pending(), self._disk.figures()
+        self._sharing.trusts_stamps = not (figures.mapped_files or figures.written_back)
+        return pending.freeze(place, self._sharing)
+
     def _freeze(self, position: int) -> Pending | None:
         """Return None if another thread stored into a mapped file meanwhile: that copy never existed."""
-        place = self._scratch.base / f"cut-{position}"
-        frozen = self._disk.pending().freeze(place)
+        frozen = self._frozen(place := self._place_of(position))
         is_mapped = self._disk.figures().mapped_files
         if is_mapped and fingerprint(frozen.root) != fingerprint(self._scratch.directory):
             remove(place)
             return None
-        self._sizes[position] = size_of(place) + _MEMORY_WEIGHT * frozen.notes.memory_bytes
+        self._count += 1
+        self._bytes += own_size_of(place) + _MEMORY_WEIGHT * frozen.notes.memory_bytes
         return frozen
 
-    def _thin_out(self) -> None:
-        cuts, sizes = self._recording.cuts, self._sizes
-        while len(cuts) > CUTS_MAX or (len(cuts) > 1 and sum(sizes.values()) > self._bytes_max):
-            dropped = cuts.pop(max(range(len(cuts)), key=lambda index: cuts[index].rank))
-            self._rank_max = dropped.rank
-            del sizes[dropped.position]
-            remove(self._scratch.base / f"cut-{dropped.position}")
+    def _make_room(self, newest_bytes: int) -> None:
+        """Drop older cuts until the bounds hold. The newest stays, because the next one shares its files."""
+        bytes_max = min(FROZEN_BYTES_MAX + newest_bytes, self._space)
+        while self._count > 1 and (self._count > self._cuts_max or self._bytes > bytes_max):
+            sample = max(self._samples.values(), key=lambda one: (len(one.cuts), one.steps))
+            sample.rank_max, cut = sample.cuts.pop()
+            place = self._place_of(cut.position)
+            self._count -= 1
+            self._bytes -= own_size_of(place) + _MEMORY_WEIGHT * cut.pending.notes.memory_bytes
+            remove(place)

@@ -13,6 +13,8 @@ import stat
 import subprocess
 import sys
 import tempfile
+from collections import Counter
+from collections.abc import Callable
 from multiprocessing import Pipe
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -118,7 +120,18 @@ def _readable(output: bytes) -> list[str]:
     return [printable(line)[:_LINE_CHARACTERS_MAX] for line in lines]
 
 
-def fingerprint(directory: Path) -> bytes:
+def content_digest(path: Path, _: os.stat_result) -> bytes:
+    """Return a hash of a regular file's content."""
+    digest = hashlib.sha256()
+    for at, block in tree.content(path):
+        digest.update(b"%d bytes at %d:" % (len(block), at))
+        digest.update(block)
+    return digest.digest()
+
+
+def fingerprint(
+    directory: Path, digest_of: Callable[[Path, os.stat_result], bytes] = content_digest
+) -> bytes:
     """Return a hash of the names, links, contents and metadata in a tree, without the times."""
     digest, first_names = hashlib.sha256(), dict[int, str]()
     for path, status in tree.walk(directory):
@@ -129,14 +142,20 @@ def fingerprint(directory: Path) -> bytes:
         looks = name, first, target, found.mode, found.owner, sorted(found.attributes.items())
         digest.update(ascii(looks).encode())
         if stat.S_ISREG(status.st_mode):
-            with tree.permitted(path, os.R_OK), path.open("rb") as file:
-                digest.update(b"%d bytes" % status.st_size)
-                for at, block in tree.blocks(file.fileno(), 0, status.st_size):
-                    digest.update(b"at %d:" % at)
-                    digest.update(block)
+            digest.update(digest_of(path, status))
     return digest.digest()
 
 
 def size_of(directory: Path) -> int:
     """Return the bytes that a tree takes on the disk."""
     return sum(512 * status.st_blocks for _, status in tree.walk(directory))
+
+
+def own_size_of(directory: Path) -> int:
+    """Return the bytes that the removal of a tree frees: without the files that also have a name elsewhere."""
+    names, size = Counter[int](), 0
+    for _, status in tree.walk(directory):
+        names[status.st_ino] += 1
+        if stat.S_ISDIR(status.st_mode) or names[status.st_ino] == status.st_nlink:
+            size += 512 * status.st_blocks
+    return size

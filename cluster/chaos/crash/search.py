@@ -1,36 +1,32 @@
 """Checks the states that the cuts can leave, and finds the smallest failure of each kind.
 
-It goes in rounds, with one more outcome for every cut, so a time limit leaves an even sample. A failure counts
+The kinds of step take turns, and so do the cuts of one kind, each with one outcome at a time. So a rare step gets all
+its outcomes early, and a time limit leaves an even sample of the common ones. A failure counts
 only if it repeats, while a state without a cut passes in between.
 """
 
 from __future__ import annotations
 
-import random
 import time
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from cluster.chaos.crash.checker import Answer, Checked, Checker
 from cluster.chaos.crash.outcomes import damaged, proposed, smaller
 from cluster.chaos.crash.recording import Cut
-from cluster.chaos.crash.scratch import Scratch, fingerprint, size_of
+from cluster.chaos.crash.scratch import Scratch
+from cluster.chaos.crash.states import Builder, Key, State
+from cluster.chaos.crash.steps import by_kind, in_turns
 from node.disk.outcomes import Model, Outcome
 from node.disk.records import DATA_KINDS
-from node.disk.tree import remove
 
 FAILURES_MAX: Final = 50
 """The search ends after so many failed states."""
+_OUTCOMES_AFTER_FAILURE: Final = 1_000
+"""So long it looks for other causes, once the verdict is certain."""
 CONFIRMATIONS: Final = 4
 """A check that fails at random gets through these rounds with a chance of at most 4 ** -4."""
-
-
-class State(NamedTuple):
-    """What one cut has left."""
-
-    cut: Cut
-    outcome: Outcome
 
 
 class Failure(NamedTuple):
@@ -60,14 +56,34 @@ class Failure(NamedTuple):
         return self.needs_strict, is_torn, self.size, cut.position, len(damaged(outcome))
 
 
+class _Queue:
+    """The states of all cuts, in the order of their turns. The end of the program comes first."""
+
+    def __init__(self, cuts: Sequence[Cut], model: Model, seed: int) -> None:
+        self._model, self._seed, self._count = model, seed, len(cuts)
+        self.share_done = 0.0
+        self.closed: set[int] = set()
+        """The positions of the cuts that need no further outcome."""
+        kinds = [[len(cuts) - 1], *by_kind((cut.kind for cut in cuts[:-1]), seed)]
+        self.states = in_turns(in_turns(self._of(cuts[x]) for x in kind) for kind in kinds)
+
+    def _of(self, cut: Cut) -> Iterator[State]:
+        proposals, seen = proposed(cut.pending, self._model, self._seed + cut.position), set[int]()
+        for proposal in proposals:
+            self.share_done += 1 / (len(proposals) * self._count)
+            if cut.position not in self.closed and hash(outcome := proposal()) not in seen:
+                seen.add(hash(outcome))
+                yield State(cut, outcome)
+
+
 class Search:
     """Builds states in the scratch directory, and remembers what the check said about each."""
 
     def __init__(self, scratch: Scratch, checker: Checker, printed: bytes, limit_s: float) -> None:
         """`limit_s` is the time for one check."""
-        self._scratch, self.checker, self._printed = scratch, checker, printed
+        self._builder, self.checker, self._printed = Builder(scratch, {}), checker, printed
         self.limit_s = limit_s
-        self._known: dict[tuple[bytes, int], Checked] = {}
+        self._known: dict[Key, Checked] = {}
         self.has_lost_something = False
         self.failures: list[Failure] = []
         self.answers: dict[int, Counter[Answer]] = {}
@@ -80,45 +96,34 @@ class Search:
 
     def build(self, state: State) -> bytes:
         """Put a state into the scratch directory. Return what the check gets on stdin."""
-        remove(self._scratch.directory)
-        state.cut.pending.copy(state.outcome, self._scratch.directory)
+        self._builder.build(state)
         return self._printed[: state.cut.printed]
 
     def check(self, state: State) -> Failure:
         """Check a state, unless an equal one was checked. The answer may also be `PASSED`."""
-        printed = self.build(state)
-        key = fingerprint(self._scratch.directory), len(printed)
-        size = size_of(self._scratch.directory)
+        key, size = self._builder.build(state)
         if key not in self._known:
-            self._known[key] = self.checker.run(printed, self.limit_s)
+            self._known[key] = self.checker.run(self._printed[: state.cut.printed], self.limit_s)
         return Failure(state, self._known[key], size)
 
     def explore(
         self, cuts: Sequence[Cut], model: Model, seed: int, goes_on: Callable[[float], bool]
     ) -> bool:
         """Check states while `goes_on(share_done)` says so. Return whether all were checked."""
-        order = list(cuts[:-1])
-        random.Random(seed).shuffle(order)
-        waiting = deque(
-            (x, proposed(x.pending, model, seed + x.position)) for x in [cuts[-1], *order]
-        )
-        total, done, seen = sum(len(rest) for _, rest in waiting), 0, set[int]()
-        while waiting:
-            if len(self.failures) >= FAILURES_MAX or not goes_on(done / total):
+        queue, after_failure = _Queue(cuts, model, seed), 0
+        for state in queue.states:
+            after_failure += bool(self.failures)
+            is_enough = (
+                len(self.failures) >= FAILURES_MAX or after_failure > _OUTCOMES_AFTER_FAILURE
+            )
+            if is_enough or not goes_on(queue.share_done):
                 return False
-            cut, rest = waiting.popleft()
-            outcome, done = rest.pop(0)(), done + 1
-            if (key := hash((cut.position, outcome))) not in seen:
-                seen.add(key)
-                found = self._visit(State(cut, outcome))
-                if found.checked.answer is Answer.HANGS:
-                    return False
-                # If the cut fails without any loss, its other outcomes can only hide that cause.
-                if found.checked.answer is not Answer.PASSED and not damaged(found.state.outcome):
-                    done += len(rest)
-                    continue
-            if rest:
-                waiting.append((cut, rest))
+            found = self._visit(state)
+            if found.checked.answer is Answer.HANGS:
+                return False
+            # If the cut fails without any loss, its other outcomes can only hide that cause.
+            if found.checked.answer is not Answer.PASSED and not damaged(found.state.outcome):
+                queue.closed.add(state.cut.position)
         return True
 
     def _visit(self, state: State) -> Failure:

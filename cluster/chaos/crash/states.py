@@ -1,0 +1,58 @@
+"""Builds what a cut has left in a scratch directory, and tells equal states apart."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from cluster.chaos.crash.recording import Cut
+from cluster.chaos.crash.scratch import Scratch, content_digest, fingerprint, size_of
+from node.disk.outcomes import Outcome
+from node.disk.records import Inode
+from node.disk.reuse import Shelf
+
+_SHELF_BYTES_MAX: Final = 512 << 20
+"""For the copies that one builder keeps besides those in use; at most a 32nd of the free space."""
+
+Key = tuple[bytes, int]
+"""Equal for states that a check cannot tell apart: the fingerprint, and the length of the output."""
+
+
+class State(NamedTuple):
+    """What one cut has left."""
+
+    cut: Cut
+    outcome: Outcome
+
+
+class Built(NamedTuple):
+    """The identity of a state, and the size of its directory."""
+
+    key: Key
+    size: int
+
+
+class Builder:
+    """Owns the directory of one `Scratch`. A large file is copied and hashed once for each of its versions."""
+
+    def __init__(self, scratch: Scratch, digests: dict[Inode, bytes]) -> None:
+        """`digests` has those of the frozen files, and several builders can share it."""
+        self._directory, self._digests = scratch.directory, digests
+        bytes_max = min(_SHELF_BYTES_MAX, shutil.disk_usage(scratch.base).free // 32)
+        self._shelf = Shelf(scratch.base / "shelf", bytes_max)
+
+    def build(self, state: State) -> Built:
+        """Replace the directory by a state."""
+        self._shelf.clear(self._directory)
+        state.cut.pending.copy(state.outcome, self._directory, self._shelf)
+        key = fingerprint(self._directory, self._digest), state.cut.printed
+        return Built(key, size_of(self._directory))
+
+    def _digest(self, path: Path, status: os.stat_result) -> bytes:
+        if (source := self._shelf.source_of(path, status)) is None:
+            return content_digest(path, status)
+        if source not in self._digests:
+            self._digests[source] = content_digest(path, status)
+        return self._digests[source]
