@@ -31,6 +31,8 @@ REMOVED_BYTES_MAX: Final = 256 << 20
 """Space for removed files."""
 SLACK_BYTES: Final = 1 << 20
 """The file is rewritten when it is larger than twice the notes' memory, plus this."""
+HOOK_SLACK_BYTES: Final = 8 << 10
+"""The same while a hook may read the whole file at each operation."""
 DYING_S: Final = 10.0
 """How long a killed program may need to finish its last call."""
 FIRST_MODEL: Final = "first-model"
@@ -237,6 +239,7 @@ class Journal:
     def __init__(self, side: Path, notes: Notes) -> None:
         self.notes = notes
         notes.has_first_model = (side / FIRST_MODEL).exists()
+        self.slack_bytes = SLACK_BYTES
         self._side = side
         self._descriptor = self._size = -1
         self._rewrite()
@@ -261,7 +264,7 @@ class Journal:
         for note in discarded:
             if note.comeback == "saved":
                 self._release(note)
-        if self._size > 2 * self.notes.memory_bytes + SLACK_BYTES:
+        if self._size > 2 * self.notes.memory_bytes + self.slack_bytes:
             self._rewrite()
         return discarded
 

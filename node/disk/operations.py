@@ -98,6 +98,11 @@ class Reader:
         try:
             if name in _WRITTEN:
                 return self._data(thread, name, arguments)
+            if name in ("bind", "connect"):
+                if self._outside.lists_uses:
+                    address = _memory(thread, arguments[1], min(arguments[2] & 0xFFFF, 128))
+                    self._outside.addressed(address)
+                return None
             if name in _NAMED:
                 return self._name(thread, name, arguments)
             return self._other(thread, name, arguments)

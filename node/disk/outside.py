@@ -5,6 +5,8 @@ from a write-ahead log. What does is their use: a file is data if one life of th
 reads it. So the watcher lists the outside files that get written, and asks inotify about them in the next life. It
 does not stop the program for reads, which would be far too slow. Pid files, locks and caches are read back too, and
 are known by their names.
+
+On request it also lists all *uses* of what other programs could share: outside files, ports and named sockets.
 """
 
 from __future__ import annotations
@@ -14,6 +16,7 @@ import ctypes
 import errno
 import os
 import re
+import socket
 import struct
 from collections.abc import Callable
 from pathlib import Path
@@ -31,9 +34,35 @@ _NO_DATA: Final = re.compile(
     | [./](pid|lock|lck|LOCK)$ | \.(pyc|so|jar|jsa|class)$""",
     re.VERBOSE,
 )
+_USES: Final = "uses"
+_MADE_FOR_SHARING: Final = re.compile(
+    r"^/(proc|sys)/|^/dev/log$|/(__pycache__|\.cache|node-compile-cache|hsperfdata_[^/]+|nscd|userdb)/"
+)
 _IN_ACCESS: Final = 1
 _IN_ONESHOT: Final = 0x8000_0000
 _EVENT: Final = struct.Struct("iIII")
+
+
+def _paths_in(file: Path) -> list[str]:
+    try:
+        return list(map(os.fsdecode, file.read_bytes().split(b"\0")[:-1]))
+    except FileNotFoundError:
+        return []
+
+
+def written(side: Path) -> list[str]:
+    """Return the outside files that the program has written and left, without caches, locks and pid files."""
+    return list(filter(os.path.isfile, _paths_in(side / LIST)))
+
+
+def ask_for_uses(side: Path) -> None:
+    """Let the next watcher of this side directory list the uses."""
+    (side / _USES).touch()
+
+
+def uses(side: Path) -> set[str]:
+    """Return the paths that the program has written outside, and its addresses, such as "port 80"."""
+    return set(_paths_in(side / _USES))
 
 
 class Outside:
@@ -44,10 +73,9 @@ class Outside:
     ) -> None:
         """`on_data` gets the path of each file that is data, and `on_open` a descriptor that calls for `poll`."""
         self._list, self._on_data, self._on_open = side / LIST, on_data, on_open
-        self._written: dict[str, None] = {}
-        with contextlib.suppress(FileNotFoundError):  # the first life
-            paths = self._list.read_bytes().split(b"\0")[:-1]
-            self._written = dict.fromkeys(map(os.fsdecode, paths))
+        self._written = dict.fromkeys(_paths_in(self._list))
+        self._uses, self._used = side / _USES, set[str]()
+        self.lists_uses = self._uses.exists()
         self._outputs: set[str] = set()
         self._earlier: dict[str, int] = {}
         """The files of earlier lives, with the numbers of their watches."""
@@ -87,6 +115,7 @@ class Outside:
 
     def written(self, path: str) -> None:
         """Note a regular file that is about to change."""
+        self._note_use(path)
         if path in self._written or path in self._outputs or _NO_DATA.search(path):
             return
         self._written[path] = None
@@ -96,6 +125,22 @@ class Outside:
         else:
             with self._list.open("ab") as file:
                 file.write(os.fsencode(path) + b"\0")
+
+    def addressed(self, address: bytes) -> None:
+        """Note the `sockaddr` of a `bind` or a `connect`. Port 0 and a relative path are private."""
+        family, rest = struct.unpack_from("H", address.ljust(2))[0], address[2:]
+        if family in (socket.AF_INET, socket.AF_INET6) and (port := int.from_bytes(rest[:2])):
+            self._note_use(f"port {port}")
+        elif family == socket.AF_UNIX and rest.startswith(b"/"):
+            self._note_use(os.fsdecode(rest.partition(b"\0")[0]))
+        elif family == socket.AF_UNIX and rest.startswith(b"\0"):
+            self._note_use("the socket " + os.fsdecode(rest.rstrip(b"\0").replace(b"\0", b"@")))
+
+    def _note_use(self, name: str) -> None:
+        if self.lists_uses and name not in self._used and not _MADE_FOR_SHARING.search(name):
+            self._used.add(name)
+            with self._uses.open("ab") as file:
+                file.write(os.fsencode(name) + b"\0")
 
     def emptied(self, path: str) -> None:
         """Note a file that is about to lose all that earlier lives wrote."""

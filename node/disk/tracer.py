@@ -28,7 +28,7 @@ from msgspec.structs import replace
 
 from node.disk import channel, ptrace, short
 from node.disk.calls import ASYNCHRONOUS, FOREIGN, Mode, numbers
-from node.disk.journal import Journal, Notes, read_notes
+from node.disk.journal import HOOK_SLACK_BYTES, Journal, Notes, read_notes
 from node.disk.mappings import FILES_MAX, Mappings
 from node.disk.operations import Arguments, Call, Reader
 from node.disk.outside import Outside
@@ -347,6 +347,7 @@ class Tracer:
         self._mappings.sweep(self._threads)
         held.call.operation.number = self._number
         if self._words[Word.HAS_HOOK]:
+            self._journal.slack_bytes = HOOK_SLACK_BYTES
             self._ask(held, "hook", self._run)
         else:
             self._run(held)

@@ -171,12 +171,15 @@ class Cause:
 
     def _dependent(self, lost: Operation) -> str | None:
         printed = {x.operation.number: x.printed for x in self._trace}
-        start = printed.get(lost.number, self._cut.printed)
-        later = [one for one in self.stored if one.number > lost.number]
+        upto = self._cut.printed if self._failure.needs_last_lines else self._cut.printed_earlier
+        start = printed.get(lost.number, upto)
+        partial = (self._damaged - self._outcome.dropped) | {x for x, _ in self._outcome.zeroed}
+        visible = [*self.stored, *(one for one in self.lost if one.number in partial)]
+        later = sorted((x for x in visible if x.number > lost.number), key=lambda x: x.number)
         renames = (x for x in later if x.kind in ("rename", "link") and x.inode == lost.inode)
         others = (x for x in later if x.kind != "write" or x.inode != lost.inode)
         step = next(renames, None) or next(others, None)
-        end = printed.get(step.number if step else -1, self._cut.printed)
+        end = printed.get(step.number if step else -1, upto)
         if lost.is_mapped and end > start:  # some of these lines may be older than the store
             if step is not None:
                 return f"#{step.number}, or a line that acknowledges it"
@@ -189,8 +192,6 @@ class Cause:
             return f"#{step.number}"
         if peer := self._found_with(lost):
             return f"the store #{peer.number}"
-        if self._cut.before is None and self._recording.exit_code is not None:
-            return "the end"
         return f"#{later[0].number}" if later else None
 
     def _found_with(self, lost: Operation) -> Operation | None:

@@ -93,6 +93,11 @@ class Checker:
         self._check = scratch.scripts.in_line(check) if isinstance(check, str) else check
         self._scratch = scratch
 
+    @property
+    def line(self) -> str | None:
+        """The line of the shell, as it runs; None for a function."""
+        return self._check if isinstance(self._check, str) else None
+
     def run(self, printed: bytes, limit_s: float) -> Checked:
         """Run the check. The time limit cannot end a function."""
         began = time.monotonic()

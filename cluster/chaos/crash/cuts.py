@@ -95,6 +95,7 @@ class PowerCuts:
         record.cuts_possible = recording.operations + 1
         ending = self._judge_program(recording)
         self._found.append(ending)
+        self._notes += _outside(recording.outside)
         if not recording.has_changes or _may_need_refused_call(recording):
             return
         search = Search(self._scratch, checker, printed, self._plan.limit_s)
@@ -178,7 +179,8 @@ class PowerCuts:
             number, place = self._context.new_failure()
             kept = self._keep(search, failure, place)
             if answer is Answer.HANGS:
-                advice = "If a hang is a failure, begin the check with: timeout 10"
+                seconds = round(search.limit_s / 3, 1)
+                advice = f"If a hang is a failure, use: timeout {seconds:g} sh -c 'YOUR CHECK'"
                 reason = f"it {failure.checked.ending}, after a {cause.reason()}"
                 finding = Finding(CHECK, Verdict.UNKNOWN, reason, [advice, str(kept)], kept.facts())
             else:
@@ -227,6 +229,10 @@ class PowerCuts:
             yield "covered: only a part, because the search ends early after failures"
         else:
             yield f"covered: a seeded sample until --time-limit, with {_kinds(recording, search)}"
+        if search.why_alone:
+            yield f"Checks ran one at a time, because {search.why_alone}."
+        elif search.lanes_used > 1:
+            yield f"Up to {search.lanes_used} checks ran at a time."
         if recording.has_left_children:
             yield "raftdeck killed what the program left running."
         if (
@@ -252,3 +258,12 @@ def _kinds(recording: Recording, search: Search) -> str:
     if len(tried) == recording.kinds:
         return "every kind of step"
     return f"{len(tried):,} of {recording.kinds:,} kinds of step"
+
+
+def _outside(paths: list[str]) -> Iterator[str]:
+    if paths:
+        others = f" and {len(paths) - 1:,} more" if paths[1:] else ""
+        yield (
+            f"The program wrote {printable(paths[0])}{others} outside its working directory, where"
+            " no cut reaches. To test such a file, give the program a relative path for it."
+        )

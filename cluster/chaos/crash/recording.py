@@ -24,6 +24,7 @@ from cluster.chaos.crash.plan import Plan
 from cluster.chaos.crash.scratch import Scratch, fingerprint, own_size_of, size_of
 from cluster.chaos.crash.steps import Kinds
 from cluster.system.exits import UsageError
+from node.disk import outside
 from node.disk.disk import Disk
 from node.disk.panel import Figures
 from node.disk.pending import Pending
@@ -65,6 +66,8 @@ class Cut(NamedTuple):
     pending: Pending
     kind: Hashable = None
     """That of the step, from `steps.Kinds`."""
+    printed_earlier: int = 0
+    """As `printed`, but before the previous operation."""
 
 
 class Traced(NamedTuple):
@@ -92,6 +95,8 @@ class Recording:
     last_operation_s: float = 0.0
     has_left_children: bool = False
     figures: Figures | None = None
+    outside: list[str] = field(default_factory=list)
+    """The files that it has written outside the directory, and left there."""
 
     @property
     def has_changes(self) -> bool:
@@ -122,7 +127,7 @@ class Recorder:
         self._count, self._bytes, self._copying_s = 0, 0, 0.0
         self._began = time.monotonic()
         self._output, self._reading = -1, threading.Lock()
-        self._whole_lines = 0
+        self._whole_lines = self._printed_earlier = 0
 
     def run(self, errors: Path, show: Callable[[int], None]) -> Recording:
         """Run the program for at most half of the time limit. Raises `UsageError` and `DoubtError`."""
@@ -142,9 +147,12 @@ class Recorder:
         last = self._frozen(self._scratch.base / "end")
         recording.figures = self._disk.figures()  # `pending` can add a reason
         cuts = (cut for sample in self._samples.values() for _, cut in sample.cuts)
+        recording.outside = outside.written(self._disk.side)
         recording.kinds = len(self._samples)
         recording.cuts = sorted(cuts, key=lambda cut: cut.position)
-        recording.cuts.append(Cut(recording.operations, None, printed, last))
+        recording.cuts.append(
+            Cut(recording.operations, None, printed, last, None, self._printed_earlier)
+        )
         return recording
 
     def _start(self, stdout: int, errors: Path) -> subprocess.Popen[bytes]:
@@ -193,6 +201,7 @@ class Recorder:
     def _before(self, operation: Operation) -> None:
         recording, printed, rank = self._recording, self._read(), self._ranks.random()
         position, began = recording.operations, time.monotonic()
+        earlier, self._printed_earlier = self._printed_earlier, printed
         self._note_failure()
         recording.operations += 1
         if position < TRACED_MAX:
@@ -204,7 +213,7 @@ class Recorder:
         if rank < sample.rank_max and self._has_time_for(sample) and has_all_output:
             if frozen := self._freeze(position):
                 self._make_room(size_of(self._place_of(position)))
-                cut = Cut(position, operation, printed, frozen, kind)
+                cut = Cut(position, operation, printed, frozen, kind, earlier)
                 bisect.insort(sample.cuts, (rank, cut), key=lambda ranked: ranked[0])
             self._copying_s += time.monotonic() - began
         recording.last_operation_s = time.monotonic() - self._began

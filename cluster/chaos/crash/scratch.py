@@ -7,6 +7,7 @@ check survives into the next, and the directory disappears even if raftdeck is k
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import os
 import stat
@@ -80,17 +81,30 @@ class Scratch(Closing):
 
     def run(self, line: str, stdin: bytes, limit_s: float) -> Ran:
         """Run a line of the shell in the directory, and end what it leaves running."""
+        self.start(line, stdin, limit_s)
+        return self.finish()
+
+    def start(self, line: str, stdin: bytes, limit_s: float) -> None:
+        """Begin a `run`. `fileno` becomes readable when the line has ended."""
         given, output = self.base / "stdin", self.base / "output"
         given.write_bytes(stdin)
         output.write_bytes(b"")
         command = ["/bin/sh", "-c", _REDIRECTED, "sh", str(self.directory), line]
         command += [str(given), str(output)]
-        try:
+        with contextlib.suppress(OSError):  # `finish` reports it
             self._channel.send(Start(command, {**os.environ, **self.variables()}, 0, limit_s))
+
+    def fileno(self) -> int:
+        """Return the descriptor of the channel to the keeper."""
+        return self._channel.fileno()
+
+    def finish(self) -> Ran:
+        """Wait for the line that was started."""
+        try:
             ending, _ = self._channel.recv(), self._channel.recv()
         except (EOFError, OSError):
             raise UnfitEnvironmentError("the process that runs the checks was killed") from None
-        return Ran(ending, last_lines_of(output))
+        return Ran(ending, last_lines_of(self.base / "output"))
 
     def close(self) -> None:
         """End all processes, and remove the files."""

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import os
 import shutil
+import stat
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from cluster.chaos.crash.recording import Cut
 from cluster.chaos.crash.scratch import Scratch, content_digest, fingerprint, size_of
+from node.disk import tree
 from node.disk.outcomes import Outcome
 from node.disk.records import Inode
 from node.disk.reuse import Shelf
@@ -42,13 +44,32 @@ class Builder:
         self._directory, self._digests = scratch.directory, digests
         bytes_max = min(_SHELF_BYTES_MAX, shutil.disk_usage(scratch.base).free // 32)
         self._shelf = Shelf(scratch.base / "shelf", bytes_max)
+        self._searched: set[tuple[Inode | None, bytes]] = set()
 
     def build(self, state: State) -> Built:
         """Replace the directory by a state."""
-        self._shelf.clear(self._directory)
+        self.clear()
         state.cut.pending.copy(state.outcome, self._directory, self._shelf)
         key = fingerprint(self._directory, self._digest), state.cut.printed
         return Built(key, size_of(self._directory))
+
+    def clear(self) -> None:
+        """Remove the directory."""
+        self._shelf.clear(self._directory)
+
+    def holds(self, text: bytes) -> bool:
+        """Tell whether a text occurs in a name, a symbolic link or a file of the directory."""
+        for path, status in tree.walk(self._directory):
+            target = os.readlink(path) if stat.S_ISLNK(status.st_mode) else ""
+            if text in os.fsencode(f"{path.name}/{target}"):
+                return True
+            if stat.S_ISREG(status.st_mode):
+                source = self._shelf.source_of(path, status)
+                if source is None or (source, text) not in self._searched:
+                    if _is_in_file(text, path):
+                        return True
+                    self._searched.add((source, text))
+        return False
 
     def _digest(self, path: Path, status: os.stat_result) -> bytes:
         if (source := self._shelf.source_of(path, status)) is None:
@@ -56,3 +77,12 @@ class Builder:
         if source not in self._digests:
             self._digests[source] = content_digest(path, status)
         return self._digests[source]
+
+
+def _is_in_file(text: bytes, path: Path) -> bool:
+    window = b""
+    for _, block in tree.content(path):
+        window = window[-len(text) :] + block
+        if text in window:
+            return True
+    return False

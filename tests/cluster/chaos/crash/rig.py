@@ -1,0 +1,30 @@
+"""Runs a crash test for its result, whatever the verdict."""
+
+import sys
+
+import pytest
+
+from cluster.deck import VerdictError, crash_test
+from node.disk.support import refusal
+
+
+@pytest.fixture(autouse=True)
+def working_directory(tmp_path, monkeypatch):
+    if reason := refusal():
+        pytest.skip(reason)
+    monkeypatch.chdir(tmp_path)
+
+
+def result_of(command, check, setup="echo old > f", seed=1, **options):
+    try:
+        return crash_test(command, check=check, setup=setup, seed=seed, **options)
+    except VerdictError as error:
+        return error.result
+
+
+def python(source):
+    return [sys.executable, "-S", "-c", source]
+
+
+def text_of(result):
+    return " ".join(str(result).split())
