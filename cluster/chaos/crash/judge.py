@@ -127,9 +127,9 @@ class Judge:
             return None
         lines = [f"the check {checked.ending}", *quoted(checked.lines)]
         if checked.answer is Answer.HANGS:
-            return Ruling(
-                CHECK, [*lines, "If a hang is a failure, begin the check with: timeout 10"]
-            )
+            seconds = round(self._check_s / 3, 1)
+            advice = f"If a hang is a failure, use: timeout {seconds:g} sh -c 'YOUR CHECK'"
+            return Ruling(CHECK, [*lines, advice])
         return Ruling(checked.answer.value, lines, self._before)
 
     def doubt(

@@ -13,7 +13,7 @@ from typing import Final
 
 from cluster.chaos.command.plan import check_command
 from cluster.chaos.crash.checker import Checker, set_up
-from cluster.chaos.crash.context import Context, Progress
+from cluster.chaos.crash.context import ERRORS, Context, Progress
 from cluster.chaos.crash.cuts import CUTS, PowerCuts
 from cluster.chaos.crash.errors import Errors
 from cluster.chaos.crash.judge import Judge
@@ -123,8 +123,12 @@ class _CrashTest:
         self._save_recipe()
 
     def _doubt(self, reason: str) -> None:
+        """Only the failures of an earlier fault stay: their runs had no such doubt."""
         subject = CUTS if self._plan.faults == ("powercut",) else "the faults"
-        self._found[:] = [Finding(subject, Verdict.UNKNOWN, reason)]
+        failed = [
+            one for one in self._found if one.verdict is Verdict.FAIL and "fault" in one.facts
+        ]
+        self._found[:] = [*failed, Finding(subject, Verdict.UNKNOWN, reason)]
 
     def _try_faults(self, words: list[str]) -> None:
         """Power cuts come last, because their search can use any time that the others leave."""
@@ -141,6 +145,7 @@ class _CrashTest:
                 Errors(self._context(plan.faults[done:]), fault, trials, judge).run()
         check = plan.check or (judge.rule if program.verdict is Verdict.PASS else None)
         if "powercut" in plan.faults and check is not None:
+            (self._directory / ERRORS).unlink()
             if program.verdict is Verdict.PASS:
                 self._found.remove(program)  # power cuts judge the program again
             with stdin.opened() as descriptor:
