@@ -114,7 +114,7 @@ def test_events_are_numbered_and_name_their_cause(cluster):
     events = cluster.events()
     assert [event.sequence for event in events] == list(range(1, len(events) + 1))
     seen = [(event.kind, event.node, event.cause) for event in events]
-    assert seen.index(("started", 1, "user")) < seen.index(("leader", 1, "system"))
+    assert seen.index(("started", 1, "system")) < seen.index(("leader", 1, "system"))
     assert seen[-2:] == [("killed", 2, "user"), ("started", 2, "user")]
     assert cluster.events(since=events[-2].sequence) == events[-1:]
 

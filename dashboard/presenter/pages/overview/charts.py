@@ -109,7 +109,7 @@ def entries_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         return box(title, rows, size.width, size.height)
     syncs, window = _recent_syncs(picture)
     if snapshot.dlog and snapshot.dlog.fsyncs:  # the log of the records has no such histogram
-        title = [("Raft entries per fsync", "title")]
+        title = [("Raft entries/fsync", "title")]
     title.append((f" of {name} {window}", "dim"))
     buckets = syncs[snapshot.node].entries
     bands = _bands(buckets, height) if any(buckets) else []
