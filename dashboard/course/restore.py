@@ -20,6 +20,7 @@ from cluster.chaos.scenario import parse_command
 from cluster.client.types import ClientError
 from cluster.system.exits import CommandError, WaitTimeoutError
 from cluster.view.conditions import parse_conditions
+from cluster.view.faults import HOLD
 from cluster.view.frames import ClusterFrame
 from dashboard.course.experiments import call
 from dashboard.course.lab import PATIENCE_S, Lab, LessonCluster
@@ -151,7 +152,13 @@ class _Replay:
             lab.must(line)
             return
         lab.check_interrupt()
+        # At full speed, a node that starts would campaign before its leader has connected.
+        holds = lab.is_hurried and command.verb.name == "start" and not lab.cluster.frame().held()
+        if holds:
+            lab.cluster.act(HOLD, "all")
         lab.cluster.act(command.verb.name, command.selector, seed=None, **command.options)
+        if holds:
+            lab.cluster.act("net-release", "all")
 
 
 def _is_short(step: Step) -> bool:

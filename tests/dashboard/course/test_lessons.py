@@ -365,3 +365,35 @@ def test_a_failover_that_takes_long_election_timeouts_is_no_outage(tmp_path, hom
     with Lab(tmp_path, LessonCluster(3, election_ms_min=3_000, election_ms_max=6_000)) as lab:
         *_, last = outage(lab, "net deaf leader --for 1h")
     assert last.endswith("leads now")
+
+
+@pytest.mark.long("manual")
+def test_a_left_lesson_continues_and_its_exercise_keeps_the_learners_files(
+    tmp_path, data, monkeypatch
+):
+    (own := tmp_path / "own").mkdir()
+    monkeypatch.chdir(own)
+    text = HEAD.replace('"Try it."', '"Try it.\\n\\n    lesson --copy gossip"')
+    steps = '[[step]]\nsay = "First."\ndo = ["lesson --copy quorums"]\n[[step]]\nsay = "Second."\n'
+    path = small(tmp_path, text + steps)
+    with on_terminal(data, path) as terminal:
+        for wanted, typed in [(r"First[\s\S]*continue", ""), (r"Second[\s\S]*continue", "q")]:
+            terminal.await_text(wanted)
+            terminal.press(typed + "\n")
+        assert terminal.ends() == 0
+    with on_terminal(data, path) as terminal:
+        for wanted, typed in [
+            (r"left this lesson at slide 2[\s\S]*Second[\s\S]*continue", ""),
+            (r"Others do the same[\s\S]*continue", ""),
+            (r"raftdeck>", "\x1b[A"),
+            (r"its lesson: .*\nraftdeck>", "lesson ./quorum_node.py"),
+            (r"quorum_node.py is a file of the lesson[\s\S]*raftdeck>", ""),
+        ]:
+            terminal.await_text(wanted)
+            terminal.press(typed + "\n")
+        assert terminal.ends() == 0
+    assert [file.name for file in own.iterdir()] == ["gossip_node.py"]
+    with on_terminal(data, path) as terminal:
+        terminal.await_text(r"First\.[\s\S]*continue")
+        terminal.press("q\n")
+        assert terminal.ends() == 0
