@@ -14,7 +14,7 @@ from node.disk import contents, first_model
 from node.disk.entries import with_dependents
 from node.disk.journal import Notes
 from node.disk.losses import Losses, Model, Outcome, written_sectors
-from node.disk.records import DATA_KINDS, SECTOR, Operation
+from node.disk.records import DATA_KINDS, SECTOR, Inode, Operation
 from wal.faults.draws import Stream
 
 __all__ = ["Lost", "Model", "Outcome", "Unsynced"]
@@ -106,16 +106,20 @@ class Unsynced:
     def _adapt_to_ext4(self, wishes: Losses) -> None:
         """Let ext4's journal end at the first lost name or truncation. It holds no later name, and no later length."""
         is_over = False
+        frozen = set[
+            Inode
+        ]()  # these have lost a truncation, so their appends can land inside the old length
         for note in self._oldest_first:
             change = note.operation
             if note.is_on_ext4:
                 wishes.keep_metadata(change)
             elif change.kind == "write":
-                if is_over and change.growth and change.number not in wishes.dropped:
+                if is_over and change.growth and change.inode not in frozen:
                     wishes.lose_length(note)
             elif is_over or change.number in wishes.dropped:
                 is_over = True
                 wishes.dropped.add(change.number)
+                frozen.update([change.inode] if change.kind in DATA_KINDS else [])
             else:
                 for flushed in self.notes.flushed_by(note):
                     wishes.keep_metadata(flushed.operation)

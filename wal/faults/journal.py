@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from enum import Enum
 
 from wal.faults.draws import Stream
-from wal.faults.power_cut import SECTOR_BYTES, sectors_of, surviving_content
+from wal.faults.power_cut import SECTOR_BYTES, ended_early, sectors_of, surviving_content
 from wal.filesystem import File
 
 
@@ -122,7 +122,7 @@ def tear_file(inode: Inode, draws: Stream) -> tuple[int, int]:
     touched = sectors_of((min(pair), max(pair)) for pair in ends)
     if below is None or not touched:
         return len(touched), 0
-    remains = surviving_content(touched, old, inode.size, draws)
+    remains = ended_early(surviving_content(touched, old, inode.size, draws), old, draws)
     places = [sector * SECTOR_BYTES for sector in remains.sectors]
     content = [(place, inode.read(SECTOR_BYTES, place)) for place in places]
     if remains.size != old:

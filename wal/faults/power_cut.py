@@ -4,7 +4,9 @@ They follow the assumptions of docs/explanation/durability.md:
 
 - Changes of names reach the disk in order: all of them, the first ones, or none.
 - Any of a file's unsynced sectors may reach the disk.
-- A file has either the length of its last sync or its present one.
+- A file has either the length of its last sync or its present one. On ext4, a file that grows can also end in between.
+  The disks of real processes try that too (`ended_early`). The simulator's do not, because that would change what
+  every stored seed stands for.
 
 Synced data never changes. `wal.faults.memory_disk` and `wal.faults.power_loss` apply these rules.
 """
@@ -60,6 +62,14 @@ def surviving_content(sectors: Sequence[int], old: int, new: int, draws: Stream)
     else:
         kept = [sector for sector in sectors if draws.bits() & 1]
     return Remains(new if draws.bits() & 1 else old, kept)
+
+
+def ended_early(remains: Remains, old: int, draws: Stream) -> Remains:
+    """Draw whether a file that has grown from `old` bytes keeps only a part of its new length."""
+    if remains.size <= old + 1 or draws.below(3):
+        return remains
+    size = draws.between(old + 1, remains.size - 1)
+    return Remains(size, [sector for sector in remains.sectors if sector * SECTOR_BYTES < size])
 
 
 def sectors_of(ranges: Iterable[tuple[int, int]]) -> list[int]:

@@ -18,13 +18,16 @@ from cluster.sim.world.plan_file import decode_as, encode_plan
 from cluster.sim.world.schedule import FaultKind
 from node.disk.support import refusal
 from tests.cluster.sim.adapted import NODES, under_adapter
+from tests.support.paths import ROOT
 from wal.common.quantities import MS, SECOND
 
 pytestmark = pytest.mark.process
 slow, guard = pytest.mark.long("simulator"), pytest.mark.long("extended")
 TRAFFIC = Traffic(kind="g-set", rate=20, concurrency=1, settle_s=1)
 CUT = GuestFault(0, SECOND // 2, FaultKind.POWER, "all", 10 * MS, nodes=(1,))
-PLAN = GuestPlan(1, 1, TRAFFIC, SECOND, faults=(CUT,), kills="always", own_files="ext4")
+PLAN = GuestPlan(
+    1, 1, TRAFFIC, SECOND, faults=(CUT,), kills="always", own_files="ext4", own_files_version=2
+)
 
 
 @pytest.fixture(autouse=True)
@@ -60,6 +63,24 @@ def test_a_cut_loses_unsynced_appends_and_a_kill_or_an_older_schedule_does_not()
     assert first.failure.finding
     assert losses(first)[0].endswith("writes, without a sync of set")
     assert (again.digest, losses(again)) == (first.digest, losses(first))
+
+
+RELEASED = json.loads((ROOT / "tests/releases/own-files-schedules.json").read_text())
+"""Schedules that the release 3b16d369 has written, with what their runs did there."""
+
+
+@pytest.mark.parametrize(
+    "stored", [pytest.param(x, marks=guard if n == 0 else slow) for n, x in enumerate(RELEASED)]
+)
+def test_a_released_schedule_replays_unchanged_beside_a_new_one(stored):
+    plan = decode_as(GuestPlan, json.dumps(stored["schedule"]))
+    plans = (replace(plan, own_files_version=2), plan)
+    with store(stored["program"]) as processes:
+        new, old = (run_guest(x, processes, journal=True) for x in plans)
+    assert (bool(old.failure), losses(old)) == (stored["fails"], stored["losses"])
+    if old.failure:  # a run without a failure now goes on, to demand a write after the faults
+        assert old.digest == stored["digest"]
+    assert losses(new) != losses(old)
 
 
 @pytest.mark.parametrize(
@@ -125,6 +146,7 @@ def test_a_program_that_never_syncs_gets_cuts_only_on_request():
         ("stores.py append waiting", "ext4"),
         ("stores.py rename directory", "ext4"),
         ("stores.py rename sync directory", "ext4"),
+        ("stores.py rename sync", "ext4"),
         ("stores.py rename sync", "strict"),
         ("stores.py overwrite", "ext4"),
         ("stores.py database sync", "ext4"),

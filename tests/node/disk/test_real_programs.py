@@ -222,7 +222,7 @@ def create(disk, database):
         (lmdb, ["strict", "strict", "ext4"]),
         (lmdb_with_a_writable_map, ["strict"]),
         (postgresql, ["strict", "strict", "ext4"]),
-        (valkey, ["ext4"]),  # see the last test
+        (valkey, ["ext4"]),
     ],
 )
 def test_a_database_with_safe_settings_keeps_every_acknowledged_row(database, models, disk):
@@ -233,6 +233,8 @@ def test_a_database_with_safe_settings_keeps_every_acknowledged_row(database, mo
         acknowledged = live_once(
             disk, database, True, acknowledged, cutter(disk, seed, model, losses)
         )
+        for log in disk.root.rglob("*.incr.aof"):  # Valkey's; see the last test
+            os.truncate(log, len(log.read_bytes().partition(b"\0")[0]))
     live_once(disk, database, True, acknowledged, None)
     effective = sum(map(any, losses))
     print(f"{acknowledged} rows; {effective} of {len(losses)} cuts lost unsynced changes")
@@ -255,7 +257,7 @@ def test_a_database_with_unsafe_settings_loses_acknowledged_rows(database, seed,
 
 
 def test_valkey_does_not_start_with_zeros_at_the_end_of_its_log(disk):
-    """Valkey's issue 1148. Only the strict model leaves zeros in an append."""
+    """Valkey's issue 1148. Its log can end with zeros, also on ext4."""
     create(disk, valkey)
     with valkey(disk, True) as (_, put):
         assert put(1)
@@ -264,8 +266,8 @@ def test_valkey_does_not_start_with_zeros_at_the_end_of_its_log(disk):
     disk.hook = None
     pending = disk.pending()
     append = pending.changes[-1]
-    outcome = Outcome(torn=frozenset({(append.number, pending.sectors(append)[0])}))
-    assert pending.needs_strict(outcome)
+    outcome = Outcome(torn=frozenset((append.number, n) for n in pending.sectors(append)))
+    assert not pending.needs_strict(outcome)
     pending.apply(outcome)
     with pytest.raises(NoStartError):
         live_once(disk, valkey, True, 1, None)

@@ -112,7 +112,8 @@ class Log:
             path = Path(tempfile.gettempdir(), f"items-{PORT}.db")
         self.file = path.open("a+b", buffering=1 << 16)
         self.file.seek(0)
-        whole = [line for line in self.file if line.endswith(b"\n")]
+        stored = self.file.read().partition(b"\0")[0]  # a power cut can leave zeros in an append
+        whole = [line for line in stored.splitlines(keepends=True) if line.endswith(b"\n")]
         self.file.truncate(sum(map(len, whole)))
         self.sync()
         sync_directory()

@@ -183,6 +183,18 @@ def test_a_torn_cut_keeps_what_was_synced_and_whole_sectors_of_the_rest(disk: Di
     assert {0, sectors - 1} < kept, "all, nothing, and parts"
 
 
+def test_a_torn_cut_of_a_real_process_can_end_a_file_inside_its_appends(tmp_path: Path) -> None:
+    disk, lengths = PowerLossMode(tmp_path), set()
+    for seed in range(30):
+        write(disk, str(seed), b"o" * 100)
+        disk.fs.open(f"{disk.root}/{seed}").pwritev([b"n" * 5000], 100)
+        disk.cut(seed)
+        found = read(disk, str(seed))
+        assert found.startswith(b"o" * 100)
+        lengths.add(len(found))
+    assert {100, 5100} < lengths <= set(range(100, 5101))
+
+
 # --- any steps --------------------------------------------------------------------------
 
 NAMES = ("a", "b", "c")
@@ -313,7 +325,9 @@ def test_a_torn_cut_leaves_old_or_new_sectors_and_a_prefix_of_the_names(
     if not any(step[0] in ("rename", "unlink") for step in steps):
         for name, content in found.items():
             parts = (before.get(name, b""), synced.get(name, b""), seen[name])
-            assert len(content) in map(len, parts)
+            assert len(content) in map(len, parts) or min(map(len, parts)) < len(content) < len(
+                seen[name]
+            )
             for start in range(0, len(content), SECTOR_BYTES):
                 piece = content[start : start + SECTOR_BYTES]
                 allowed = [part[start : start + len(piece)] for part in parts]

@@ -7,7 +7,9 @@ from pathlib import Path
 
 path = Path(os.environ["RAFTDECK_NODE_DIR"], "journal")
 with path.open("a") as journal:
-    elements = [json.loads(line) for line in path.read_text().splitlines()]
+    stored = path.read_text().partition("\0")[0]  # a power cut can leave zeros, or half a line
+    journal.truncate(stored.rfind("\n") + 1)
+    elements = [json.loads(line) for line in stored.split("\n")[:-1]]
     for line in sys.stdin:
         message = json.loads(line)
         body = message["body"]

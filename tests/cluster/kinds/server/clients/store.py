@@ -108,7 +108,9 @@ class Server(socketserver.ThreadingTCPServer):
 if __name__ == "__main__":
     FILE = os.open("log", os.O_WRONLY | os.O_CREAT | os.O_APPEND)
     os.fsync(os.open(".", os.O_RDONLY))
-    for stored in Path("log").read_text().split("\n")[:-1]:
+    whole = Path("log").read_bytes().partition(b"\0")[0]  # a power cut can leave zeros in an append
+    os.ftruncate(FILE, whole.rfind(b"\n") + 1)
+    for stored in whole.split(b"\n")[:-1]:
         log.append((0, json.loads(stored)))
         apply(log[-1][1])
     if not IS_PRIMARY:

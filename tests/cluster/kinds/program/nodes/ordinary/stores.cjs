@@ -3,7 +3,8 @@ const fs = require("node:fs");
 
 const without = process.argv.slice(2);
 const path = `${process.env.RAFTDECK_NODE_DIR}/set`;
-const whole = fs.readFileSync(path, { encoding: "utf8", flag: "a+" }).replace(/[^\n]*$/, "");
+const stored = fs.readFileSync(path, { encoding: "utf8", flag: "a+" });
+const whole = stored.split("\0")[0].replace(/[^\n]*$/, "");
 fs.truncateSync(path, whole.length);
 const elements = whole.split("\n").slice(0, -1).map(Number);
 

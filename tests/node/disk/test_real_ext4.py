@@ -1,0 +1,89 @@
+"""The ext4-like model agrees with a real kernel: it has every state that ext4 leaves, and ext4 shows its rules."""
+
+import itertools
+import os
+
+import pytest
+
+from node.disk.support import refusal
+from tests.node.disk.real_ext4 import machine
+from tests.node.disk.real_ext4.programs import RULES, random_program
+from tests.node.disk.real_ext4.witness import Watched
+
+pytestmark = [pytest.mark.process, pytest.mark.long("kernel"), pytest.mark.timeout(1800)]
+
+FIRST_SEED = int(os.environ.get("TEST_FIRST_SEED", "1"))
+PROGRAMS_PER_BOOT = 60
+TRIES = 6
+"""Some rules need a commit to overtake a write, or the right sectors to tear."""
+
+
+@pytest.fixture(scope="module")
+def runner(tmp_path_factory):
+    if reason := refusal() or machine.missing():
+        pytest.skip(f"no real ext4 can be tried: {reason}")
+    return machine.build(tmp_path_factory.mktemp("runner"))
+
+
+@pytest.fixture(scope="module")
+def seen(runner, tmp_path_factory):
+    """The states that the program of each rule has left."""
+    programs = [rule.steps for rule in RULES.values() for _ in range(TRIES)]
+    states = iter(machine.real_states(tmp_path_factory.mktemp("rules"), runner, programs))
+    return {name: [x for _ in range(TRIES) for x in next(states)] for name in RULES}
+
+
+def shown(state):
+    def runs(content):
+        return " ".join(
+            f"{len(list(x))}×{chr(k) if k else 0}" for k, x in itertools.groupby(content)
+        )
+
+    return {path: runs(content) for path, content in sorted(state.items()) if content is not None}
+
+
+def lacking(home, runner, steps, states, version=2):
+    watched = Watched(home, runner, steps, version)
+    return [(syncs, shown(state)) for syncs, state in states if not watched.allows(syncs, state)]
+
+
+@pytest.mark.parametrize("boot", range(2))
+def test_the_model_has_every_state_that_ext4_leaves_of_random_programs(boot, runner, tmp_path):
+    first = FIRST_SEED + boot * PROGRAMS_PER_BOOT
+    programs = {seed: random_program(seed) for seed in range(first, first + PROGRAMS_PER_BOOT)}
+    states = machine.real_states(tmp_path, runner, list(programs.values()))
+
+    wrong = {}
+    for (seed, steps), found in zip(programs.items(), states, strict=True):
+        assert found
+        if lacks := lacking(tmp_path / f"seed-{seed}", runner, steps, found):
+            wrong[seed] = lacks
+            print(f"seed {seed}", *steps, "the model lacks, after so many syncs:", *lacks, sep="\n")
+    print(f"{len(programs)} programs have left {sum(map(len, states))} states")
+    assert not list(wrong)
+    assert sum(map(len, states)) > 5 * len(programs)
+
+
+@pytest.mark.parametrize("name", RULES)
+def test_ext4_shows_a_rule_of_the_model(name, seen, runner, tmp_path):
+    rule = RULES[name]
+    assert any(
+        syncs == rule.syncs and all(state.get(path) == x for path, x in rule.leaves.items())
+        and all(path not in state for path, x in rule.leaves.items() if x is None)
+        for syncs, state in seen[name]
+    ), [(syncs, shown(state)) for syncs, state in seen[name]]  # fmt: skip
+    assert not lacking(tmp_path, runner, rule.steps, seen[name])
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "a header overtakes a greater length",
+        "an append into the last block leaves zeros",
+        "a rename over a file leaves zeros",
+        "the zeros of a truncation overtake its length",
+        "fdatasync does not store a rename",
+    ],
+)
+def test_ext4_contradicts_the_first_version_of_the_model(name, seen, runner, tmp_path):
+    assert lacking(tmp_path, runner, RULES[name].steps, seen[name], version=1)
