@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -12,6 +12,7 @@ from cluster.chaos.crash.plan import Plan
 from cluster.chaos.crash.record import CrashRecord
 from cluster.chaos.crash.scratch import Scratch
 from cluster.check.verdict import Finding
+from cluster.system.text import printable
 
 PROGRAM: Final = "the program"
 CHECK: Final = "the check"
@@ -60,3 +61,13 @@ class Context:
 def quoted(output: list[str]) -> list[str]:
     """Return the lines of a command's output for a finding."""
     return [f"| {line}" for line in output]
+
+
+def outside_notes(paths: list[str]) -> Iterator[str]:
+    """Yield a note if the program has left files outside its directory."""
+    if paths:
+        others = f" and {len(paths) - 1:,} more" if paths[1:] else ""
+        yield (
+            f"The program wrote {printable(paths[0])}{others} outside its working directory, where"
+            " no fault reaches. To test such a file, give the program a relative path for it."
+        )

@@ -29,6 +29,7 @@ from cluster.chaos.crash.context import (
     PROGRAM,
     Context,
     Progress,
+    outside_notes,
     quoted,
 )
 from cluster.chaos.crash.record import Kept
@@ -95,7 +96,7 @@ class PowerCuts:
         record.cuts_possible = recording.operations + 1
         ending = self._judge_program(recording)
         self._found.append(ending)
-        self._notes += _outside(recording.outside)
+        self._notes += outside_notes(recording.outside)
         if not recording.has_changes or _may_need_refused_call(recording):
             return
         search = Search(self._scratch, checker, printed, self._plan.limit_s)
@@ -258,12 +259,3 @@ def _kinds(recording: Recording, search: Search) -> str:
     if len(tried) == recording.kinds:
         return "every kind of step"
     return f"{len(tried):,} of {recording.kinds:,} kinds of step"
-
-
-def _outside(paths: list[str]) -> Iterator[str]:
-    if paths:
-        others = f" and {len(paths) - 1:,} more" if paths[1:] else ""
-        yield (
-            f"The program wrote {printable(paths[0])}{others} outside its working directory, where"
-            " no cut reaches. To test such a file, give the program a relative path for it."
-        )

@@ -17,6 +17,7 @@ from cluster.chaos.crash.blame import Blame
 from cluster.chaos.crash.cause import ROWS_MAX, in_words
 from cluster.chaos.crash.context import CAUSES_MAX, CHECK, ERRORS, Context, Progress
 from cluster.chaos.crash.judge import Judge, Ruling
+from cluster.chaos.crash.plan import EXIT_VARIABLE
 from cluster.chaos.crash.record import FAULT_NAMES, Kept, Row
 from cluster.chaos.crash.steps import rare_first
 from cluster.chaos.crash.trials import Trial, Trials
@@ -50,6 +51,7 @@ class Errors:
         """The first one of each cause."""
         self._results: dict[int, list[bool | None]] = {}
         """By the index of the step: whether each run has passed; None if the fault never struck."""
+        self._has_silent_success = False
 
     def run(self) -> None:
         """Add the findings to the context. Raises `UsageError`, `DoubtError` and `CopyError`."""
@@ -64,6 +66,11 @@ class Errors:
         title = f"Runs with {self._name} at each operation"
         context.record.timelines[title] = list(self._overview())
         context.notes += [self._coverage(), *(self._gaps() if self._fault == "full" else ())]
+        if self._has_silent_success and self._judge.rule is None and not sweep.failed:
+            context.notes.append(
+                "After some failed calls, the program printed nothing and exited with 0. Only a"
+                f" check that looks at ${EXIT_VARIABLE} can tell whether that success was true."
+            )
 
     @property
     def _has_hung(self) -> bool:
@@ -99,10 +106,14 @@ class Errors:
         sweep.struck += 1
         place = scratch.base / f"{self._fault}-{sweep.runs}"
         place.mkdir()
-        tree.copy({scratch.directory: place / "directory"})  # a check may change the directory
+        if self._judge.rule is None:  # a check may change the directory
+            tree.copy({scratch.directory: place / "directory"})
         if (ruling := self._judge.rule_on(trial)) is None:
             tree.remove(place)
+            self._has_silent_success |= trial.exit_code == 0 and not trial.printed
             return True
+        if self._judge.rule is not None:
+            tree.copy({scratch.directory: place / "directory"})
         sweep.failed += 1
         shutil.copyfile(self._trials.errors, place / ERRORS)
         failure = _Failure(trial, ruling, Blame(trial, ruling), place)

@@ -16,6 +16,7 @@ from cluster.chaos.crash.context import (
     PROGRAM,
     Context,
     Progress,
+    outside_notes,
     quoted,
 )
 from cluster.chaos.crash.plan import with_exit_code
@@ -81,6 +82,8 @@ class Judge:
         context.record.exit_code, context.record.operations = trial.exit_code, len(trial.steps)
         (context.directory / OUTPUT).write_bytes(trial.printed)
         (context.directory / ERRORS).write_bytes(self._trials.errors.read_bytes())
+        if "powercut" not in plan.faults:  # they have the same note
+            context.notes += outside_notes(self._trials.outside)
         if problem := _unfit(trial):
             lines = [*quoted(trial.output), *([ELSEWHERE] if trial.exit_code else [])]
             return Finding(PROGRAM, Verdict.UNKNOWN, problem, lines)

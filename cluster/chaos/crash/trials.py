@@ -19,16 +19,19 @@ from cluster.chaos.crash.replay import Replay
 from cluster.chaos.crash.scratch import Scratch, last_lines, last_lines_of
 from cluster.system.closing import Closing
 from cluster.system.exits import UsageError
-from node.disk import tree
+from node.disk import outside, tree
 from node.disk.accident import Accident, Step, Target
 from node.disk.disk import Disk
 from node.disk.panel import DoubtError, Figures
+from node.disk.reuse import Shelf
 from node.disk.space import written_parts
 from node.system.waiting import READABLE, poller
 from wal.common.system.files import allocate
 
 _LINGER_S: Final = 2.0
 """After the program's end, its children may run until they have left the disk alone for so long."""
+_SHELF_BYTES_MAX: Final = 512 << 20
+"""For large files of the setup that a run has left unchanged, so that the next one needs no copy."""
 _TICK_S: Final = 0.01
 
 
@@ -77,7 +80,13 @@ class Trials(Closing):
         self._disk = Disk(scratch.directory, scratch.base / "trial-side", mode="fast")
         self.original = scratch.base / "original"
         """What the setup has made."""
+        self._shelf = Shelf(scratch.base / "trial-shelf", _SHELF_BYTES_MAX)
         scratch.directory.rename(self.original)
+
+    @property
+    def outside(self) -> list[str]:
+        """The files that the runs so far have written outside the directory, and left there."""
+        return outside.written(self._disk.side)
 
     def close(self) -> None:
         """End the program, and put the setup's files back."""
@@ -88,9 +97,11 @@ class Trials(Closing):
 
     def restore(self, state: Path) -> None:
         """Make the scratch directory a copy of another one."""
-        tree.remove(self._scratch.directory)
-        tree.copy({state: self._scratch.directory})
-        _reserve(state, self._scratch.directory)
+        directory, shelf = self._scratch.directory, self._shelf
+        shelf.clear(directory)
+        tree.copy({state: directory}, shelf.copy_file if state == self.original else tree.copy_file)
+        _reserve(state, directory)
+        shelf.stamp()
 
     def run(self, target: Target | None, limit_s: float, tick: Callable[[], None]) -> Trial:
         """Run the program, and leave its files in the scratch directory. Raises `UsageError` and `DoubtError`."""

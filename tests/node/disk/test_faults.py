@@ -55,6 +55,13 @@ def test_a_full_disk_refuses_what_grows_and_the_refused_call_changes_nothing(dis
 
 
 @EXTENDED
+def test_a_vectored_write_that_fits_in_part_returns_its_count(disk):
+    disk.board.set(DiskFault("full", LONG_MS, quota=5000))
+    assert run(disk, "print(os.writev(os.open('f', 1), [b'a' * 3000, b'b' * 6000]))") == "4096\n"
+    assert (disk.root / "f").read_bytes() == b"a" * 3000 + b"b" * 1096
+
+
+@EXTENDED
 def test_a_write_that_fits_in_part_returns_its_count_and_the_rest_fails(disk):
     disk.board.set(DiskFault("full", LONG_MS, quota=5000))
     output = run(disk, """

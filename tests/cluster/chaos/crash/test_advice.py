@@ -31,7 +31,21 @@ def random_program(draws):
         new = f"{draws.choice(directories)}/n{at}".removeprefix("./")
         size = draws.choice([10, 1200])
         match draws.choice(
-            ["create", "create", "write", "write", "append", "append", "truncate", "rename", "rename", "unlink", "link", "mkdir", "sync"]
+            [
+                "create",
+                "create",
+                "write",
+                "write",
+                "append",
+                "append",
+                "truncate",
+                "rename",
+                "rename",
+                "unlink",
+                "link",
+                "mkdir",
+                "sync",
+            ]
         ):
             case "create":
                 lines.append(f"open({new!r}, O_CREAT)")
@@ -184,7 +198,7 @@ def test_flushed_lines_reveal_the_loss_that_late_output_hides():
     [
         pytest.param(
             'echo started >> log; echo new > "$RAFTDECK_CWD/f"; echo 1 > "$RAFTDECK_CWD/t"; rm "$RAFTDECK_CWD/t"',
-            "/f outside its working directory, where no cut reaches",
+            "/f outside its working directory, where no fault reaches",
             "echo started >> log; echo new > f",
             marks=extended,
         ),

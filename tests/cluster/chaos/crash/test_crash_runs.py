@@ -395,11 +395,13 @@ def test_the_command_finds_the_users_scripts_and_leaves_what_repeats_a_failure(h
 
 @extended
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
-@pytest.mark.parametrize("where", ["program", "check"])
+@pytest.mark.parametrize("where", ["program", "check", "program after an error"])
 def test_nothing_is_left_when_raftdeck_is_ended(home, number, where):
     daemon = """setsid sh -c 'echo $$ > "$RAFTDECK_CWD/pid"; exec sleep 600' & sleep 600"""
     program, check = (daemon, "true") if where == "program" else ("true", daemon)
     command = [*RAFTDECK, "crash-test", "--check", check, "sh", "-c", program]
+    if where == "program after an error":
+        command[-5:] = ["--fault", "error", "sh", "-c", f"mkdir d || {{ {daemon}; }}"]
 
     with (
         (home / "errors").open("w") as errors,
@@ -415,5 +417,6 @@ def test_nothing_is_left_when_raftdeck_is_ended(home, number, where):
 
     assert process.returncode == (130 if number == signal.SIGINT else -number)
     if number == signal.SIGINT:
-        assert "stopped without a verdict (the program " in (home / "errors").read_text()
+        doing = "an I/O error: " if "error" in where else "the program "
+        assert f"stopped without a verdict ({doing}" in (home / "errors").read_text()
     assert wait_until(lambda: not left.is_running() or left.status() == psutil.STATUS_ZOMBIE)

@@ -9,13 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from cluster.chaos.crash import errors
+from cluster.chaos.crash import errors, judge
 from cluster.chaos.crash.blame import Remedy
 from cluster.chaos.crash.context import Context
 from cluster.chaos.crash.replay import Replay
 from cluster.chaos.crash.rule import Content, Rule
 from cluster.deck import VerdictError, crash_test
 from cluster.system.exits import UsageError
+from node.disk import tree
 from node.disk.support import refusal
 from tests.cluster.chaos.crash import savers
 from tests.support.commands import RAFTDECK, call_raftdeck
@@ -211,6 +212,46 @@ def test_a_function_gets_the_exit_code_if_it_asks_for_it():
     result_of("replace", ["powercut", "full"], check=lambda *_, exit_code: codes.add(exit_code))
 
     assert codes == {None, 0, 1}
+
+
+@outside_ci
+def test_a_check_that_cannot_see_an_untrue_success_gets_a_note_that_helps():
+    assert "$RAFTDECK_EXIT_CODE" in " ".join(result_of("silent", check="test -s f").notes)
+    check = 'test "$RAFTDECK_EXIT_CODE" != 0 || grep -q new f'
+
+    assert causes(result_of("silent", "full", check=check)) == [("lost", Remedy.STOP)]
+
+
+@outside_ci
+def test_a_check_that_hangs_is_unknown_and_fails_with_the_advised_timeout(monkeypatch):
+    monkeypatch.setattr(judge, "CHECK_S_MIN", 3)
+    check = "test -s f || sleep 600"
+
+    result = result_of("seq 9 > f", "full", check=check)
+
+    assert "the check did not end" in str(result)
+    assert result.verdict == "unknown"
+    advice = result.problems[0].lines[1].partition("use: ")[2].replace("YOUR CHECK", check)
+    assert result_of("seq 9 > f", "full", check=advice).verdict == "fail"
+
+
+@outside_ci
+def test_a_file_outside_the_directory_gets_a_note():
+    result = result_of('set -e; seq 9 > t; mv t f; seq 9 > "$RAFTDECK_CWD/data"', "full")
+
+    assert "/data outside its working directory" in " ".join(result.notes)
+
+
+@outside_ci
+def test_a_large_file_is_copied_again_only_after_a_run_has_changed_it(monkeypatch):
+    copied, copy_file = [], tree.copy_file
+    monkeypatch.setattr(tree, "copy_file", lambda *x: (copied.append(x[0].name), copy_file(*x)))
+    setup = f"{OLD}; seq 300000 | tee large > changed"
+
+    result = result_of("set -e; seq 9 > t; mv t f; echo >> changed", "error", setup)
+
+    assert result.verdict == "pass"
+    assert (copied.count("large"), copied.count("changed") > 1) == (1, True)
 
 
 @outside_ci
