@@ -80,10 +80,16 @@ class Sharing:
         if old is None or old.stamp != _stamp(status):
             return False
         with contextlib.suppress(OSError):  # the copy is gone, or has too many links
-            if (old.is_settled and self.trusts_stamps) or tree.have_equal_contents(path, old.copy):
+            if (old.is_settled and self.trusts_stamps) or _are_equal(path, old.copy):
                 os.link(old.copy, new)
                 return True
         return False
+
+
+def _are_equal(one: Path, other: Path) -> bool:
+    ours, theirs = (tree.metadata_of(path, path.lstat()) for path in (one, other))
+    theirs.times_ns = ours.times_ns  # reading has changed `atime`
+    return ours == theirs and tree.have_equal_contents(one, other)
 
 
 class _Lent(NamedTuple):

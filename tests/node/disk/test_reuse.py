@@ -96,3 +96,14 @@ def test_a_file_is_lent_again_only_if_the_check_has_left_it_alone(top, copies, c
     assert lent.read_text() == source.read_text() == "old"
     assert (lent.stat().st_mode, lent.stat().st_nlink) == (source.stat().st_mode, 1)
     assert len(copies) == count
+
+
+def test_a_new_mode_within_one_tick_of_the_clock_leaves_the_earlier_copy_alone(top, monkeypatch):
+    monkeypatch.setattr(reuse, "_is_settled", lambda _: False)
+    monkeypatch.setattr(reuse, "_stamp", lambda _: (0, 0, 0))
+    sharing = Sharing()
+    for mode in (0o600, 0o700):
+        (top / "source/f").chmod(mode)
+        tree.copy({top / "source": top / str(mode)}, sharing.copy_file)
+
+    assert (top / str(0o600) / "f").stat().st_mode & 0o777 == 0o600
