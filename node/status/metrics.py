@@ -111,7 +111,7 @@ CATALOGUE: Final[tuple[MetricSpec, ...]] = (
     MetricSpec("raft_lost_after_ns", "gauge", "How long the lost leader had been silent or unable to lead.", "group", "lost_after_ns", _GROUP, unknown=0),
     MetricSpec("raft_led_at_ns", "gauge", "Uptime at which the node became the leader (leader only).", "group", "led_at_ns", _GROUP, unknown=-1),
     MetricSpec("link_silence_ns", "gauge", "Time since the last message from the peer.", "link", "heard_ago_ns", _LINK, unknown=-1),
-    MetricSpec("link_excused_silence_ns", "gauge", "Silence that is no sign of a failure, such as the pause that a dozing peer has announced.", "link", "excused_ns", _LINK),
+    MetricSpec("link_excused_silence_ns", "gauge", "Silence that does not indicate a failure, such as the pause that a dozing peer has announced.", "link", "excused_ns", _LINK),
     MetricSpec("link_round_trip_ns", "gauge", "Latest round-trip time to the peer, including the peer's processing time.", "link", "rtt_ns", _LINK, unknown=-1),
     MetricSpec("raft_peer_match_index", "gauge", "Last index known durable on the peer (leader only).", "peer", "match", _PEER),
     MetricSpec("raft_peer_next_index", "gauge", "Next index to send to the peer (leader only).", "peer", "next", _PEER),
@@ -215,7 +215,7 @@ class LinkSnapshot:
     crossing: tuple[int, ...] = field(default=(), kw_only=True)
     """The groups whose Appends are crossing a narrow link to the peer, which confirms their pieces."""
     excused_ns: int = field(default=0, kw_only=True)
-    """How much silence is no sign of a failure: the peer dozes, messages are held, or this node has stalled."""
+    """How much silence does not indicate a failure: the peer dozes, messages are held, or this node has stalled."""
 
     @property
     def overdue_ns(self) -> int:

@@ -28,6 +28,7 @@ from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import Size, View
 from node.system.counters import cpu_seconds, written_bytes
 from tests.dashboard.scenes import picture_of
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
 
@@ -53,11 +54,10 @@ def cluster(tmp_path):
 
 
 def until(look, is_met):
-    deadline = time.monotonic() + WAIT_S
-    while not is_met(found := look()):
-        assert time.monotonic() < deadline, found
-        time.sleep(0.05)
-    return found
+    """Return the first result of `look` that meets a condition."""
+    seen = []
+    assert wait_until(lambda: seen.append(look()) or is_met(seen[-1]), WAIT_S), seen[-1]
+    return seen[-1]
 
 
 def now_ms():
