@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import os
-import stat
 import subprocess
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -99,8 +99,8 @@ class Trials(Closing):
         """Make the scratch directory a copy of another one."""
         directory, shelf = self._scratch.directory, self._shelf
         shelf.clear(directory)
-        tree.copy({state: directory}, shelf.copy_file if state == self.original else tree.copy_file)
-        _reserve(state, directory)
+        copy = shelf.copy_file if state == self.original else tree.copy_file
+        tree.copy({state: directory}, partial(_copy_with_blocks, copy))
         shelf.stamp()
 
     def run(self, target: Target | None, limit_s: float, tick: Callable[[], None]) -> Trial:
@@ -176,17 +176,13 @@ class Trials(Closing):
             tick()
 
 
-def _reserve(original: Path, copy: Path) -> None:
+def _copy_with_blocks(copy: tree.CopyFile, path: Path, status: os.stat_result, new: Path) -> None:
     """A copy has holes for zeros. Give it the blocks of its original, or an overwrite would need space."""
-    for path, status in tree.walk(original):
-        new = copy / path.relative_to(original)
-        if stat.S_ISREG(status.st_mode) and new.lstat().st_blocks < status.st_blocks:
-            is_dense = 512 * status.st_blocks >= status.st_size
-            with (
-                tree.permitted(path, os.R_OK), path.open("rb", buffering=0) as source,
-                tree.permitted(new, os.W_OK), open(os.open(new, os.O_WRONLY), "wb") as target,
-            ):  # fmt: skip
-                for part in [range(status.st_size)] if is_dense else written_parts(source.fileno()):
-                    if size := min(part.stop, status.st_size) - part.start:
-                        allocate(target.fileno(), part.start, size)
-            os.utime(new, ns=(status.st_atime_ns, status.st_mtime_ns))
+    copy(path, status, new)
+    if new.lstat().st_blocks >= status.st_blocks:
+        return
+    is_dense = 512 * status.st_blocks >= status.st_size
+    with tree.permitted(path, os.R_OK), path.open("rb", 0) as source, new.open("r+b") as target:
+        for part in [range(status.st_size)] if is_dense else written_parts(source.fileno()):
+            if size := min(part.stop, status.st_size) - part.start:
+                allocate(target.fileno(), part.start, size)

@@ -295,6 +295,21 @@ def test_the_command_replays_its_input_and_leaves_what_repeats_a_failure(monkeyp
     assert "--fault full" in (report.parent / "repro.sh").read_text()
 
 
+@outside_ci
+def test_a_user_can_test_files_and_directories_without_permissions():
+    user = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] if os.geteuid() == 0 else []
+    setup = f"{OLD}; mkdir d; head -c 99999 /dev/zero > d/z; chmod 0 d/z d"
+    script = "umask 333; seq 4000 > t || exit; sync t || sync t; mv -f t f"
+    words = ["--fault", "error", "--setup", setup, "sh", "-c", script]
+
+    ran = subprocess.run(
+        [*user, *RAFTDECK, "crash-test", *words],
+        stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False,
+    )  # fmt: skip
+
+    assert "which drops its data" in ran.stdout, ran.stderr
+
+
 def test_a_pipe_that_never_ends_is_replayed_from_its_beginning():
     source, far = os.pipe()
     replay = Replay(source)
