@@ -245,7 +245,7 @@ def settings() -> Iterator[str]:
 def keys() -> Iterator[str]:
     """Yield the paragraphs of keys.md."""
     yield "# Keys of the dashboard"
-    yield "`?` shows the keys of the page that you are on. [dashboard.md](../how-to/dashboard.md) explains the pages."
+    yield "`?` explains the screen that you are on, and lists its keys. [dashboard.md](../how-to/dashboard.md) explains the pages."
     yield "The keys of the first sections work on every page. A key has one meaning; the arrows, `j`, `k`, `pgup`, `pgdn`, `tab`, `enter` and `/` apply to what the open page lists."
     alike: dict[object, list[PageSpec]] = {}
     for page in keymap.PAGES.values():

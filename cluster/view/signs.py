@@ -93,6 +93,11 @@ class Standing(NamedTuple):
         """Sign and role, without the note."""
         return f"{self.sign} {self.role}"
 
+    @property
+    def noted(self) -> str:
+        """Sign, role and note."""
+        return f"{self.title} {self.note}".rstrip()
+
 
 _ROLE_OF_SIGN: Final = {
     "▲": "LEADER", "○": "follower", "⇣": "follower", "◐": "CANDIDATE", "◌": "CANDIDATE",

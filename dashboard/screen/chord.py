@@ -114,7 +114,7 @@ def chord_view(frame: ClusterFrame, node: int, group: int, actions: Sequence[Act
     state = part.group(group)
     term = f" term {state.term}" if state is not None and part.fresh and part.knows("term") else ""
     of = f" of {name}" if (name := part_of(frame, node)) else ""
-    target = f"{frame.names(node)}{of} {standing}{term}{pid}"
+    target = f"{frame.names(node)}{of} {standing.noted}{term}{pid}"
     choices = [
         replace(choice, effect=f"splits {selector_for(action, frame, node)} from the other nodes")
         if action.name == PARTITION

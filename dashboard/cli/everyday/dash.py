@@ -58,7 +58,7 @@ def dash(
 ) -> int:
     """Watch a running cluster, cause faults, and step back in time.
 
-    `?` shows the keys. The cluster continues when you leave the dashboard or close the terminal.
+    `?` explains the screen and its keys. The cluster continues when you leave the dashboard or close the terminal.
     """
     require_terminal("raftdeck status" if replay is None else "raftdeck replay RUN")
     if replay is not None:

@@ -110,12 +110,13 @@ _SIGNS: Final = (
 _CHART: Final = Term("▁▄█", "a chart over time; the newest value is on the right", "[▁-█]")
 _LOG_MAP: Final = (
     Term("digit", "the last digit of an entry's term"),
-    Term("░", "entries that are only in the snapshot"),
+    Term("░", "entries that are only in the snapshot", r"░+(?=[\d┃·])"),
+    Term("▓░", "what is left of the node's election timer", r"▓|░(?= )"),
     Term("←", "the log goes on further to the left"),
     Term("• ▸", "in a log: where the leader knows it to match, and goes on", r"(?<=[\d┃])[•▸]"),
 )
 _MESSAGES: Final = (
-    Term("held", "messages and timers wait: s makes a step, > goes on", r"HOLD|‖ held|┄‖"),
+    Term("held", "messages wait for you: s makes a step, > goes on", r"HOLD|‖ held|┄‖"),
     Term("─> ┄>", "a message has arrived, or is under way", "─>|<─|┄"),
     Term("Append", "the leader sends entries, and the follower replies", "AppendReply"),
     Term("PreVote", "would you vote for me? It raises no term", "PreVoteReply"),
@@ -129,7 +130,11 @@ DLOG_LEGEND: Final = (
     ("repaired", "records that the node has copied from others"),
     ("unchecked", "records of which it may still need a copy"),
 )
-"""The page shows these too, where it has room."""
+WRITE_PARTS: Final = {
+    "queue": "behind others, or filling a batch", "fsync": "being written and synced",
+    "network": "on a link, or in a socket", "CPU": "running, or waiting for a core",
+}
+"""The pages show these two tables too, where they have room."""
 _OF_PAGES: Final[Mapping[Page, tuple[Term, ...]]] = {
     "main": (
         Term("reaches", "the leader, and the voters that get its entries"),
@@ -185,6 +190,9 @@ _OF_PAGES: Final[Mapping[Page, tuple[Term, ...]]] = {
         Term("cut the power", "all nodes lose what they have not synced, and start again"),
         Term("natural", "the default policy: a batch has what came during an fsync"),
         Term("factor", "now divided by before, if the difference is not just noise"),
+        *(Term(f"{name} time", f"part of a write's time: {words}", rf"\b{name} +[\d.]+") for name, words in WRITE_PARTS.items()),
+        Term("░ █ ═ ▓", "the shares of the parts of a write's time", "[░▓═]"),
+        Term("━", "a part's share of a write's time"),
         Term("bottleneck", "what keeps the cluster from writing faster"),
         Term("sweep", "measures a knob's values by turns, and draws the curve"),
         *(Term(knob.label, knob.help) for knob in KNOBS.values()),
@@ -263,7 +271,7 @@ def _state(word: str) -> Term:
     if word in ("FROZEN", "SILENT"):
         return Term(word, MEANINGS[word])
     note = word.lower()
-    beside = rf"(?:(?<=follower )|(?<=leader )|(?<=CANDIDATE )|(?<=[╰╭] )){note}"
+    beside = rf"(?:follower|leader|CANDIDATE|[╰╭]) +{note}"
     return Term(f"({note})", MEANINGS[word], rf"{word}|{beside}|{note}(?=: )")
 
 

@@ -133,7 +133,7 @@ def link_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     roles, boxes = standings(frame, view.group), []
     for (here, there), side, width in zip(pairs, sides, widths, strict=True):
         title: list[Span] = [(f"How {frame.names(here)} hears {frame.names(there)}  ", "title")]
-        title.append((f"{frame.names(here)} {roles[here]}", roles[here].style))
+        title.append((f"{frame.names(here)} {roles[here].title}", roles[here].style))
         boxes.append(box(title, side, width, max(2, size.height - len(matrix))))
     return (*matrix, *side_by_side(*boxes))
 

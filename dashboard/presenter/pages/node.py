@@ -60,7 +60,7 @@ def node_page(
     standing = standings(frame, view.group)[part.node]
     title: list[Span] = [
         (f"Node {frame.names(part.node)} ", "title"),
-        (f"{standing.title} {standing.note}".rstrip(), standing.style),
+        (standing.noted, standing.style),
     ]
     if node_files is None or node_files.node != part.node:
         node_files = NodeFiles(part.node)
@@ -152,8 +152,9 @@ def _raft(part: NodeFrame, frame: ClusterFrame, group: int) -> Values:
     state, names = part.last_group(group), frame.names
     if state is None:
         return [("state", f"{UNKNOWN} no {'report' if frame.kind.runs_raft else 'status message'}")]
+    role = "candidate (pre-vote)" if state.role == "pre_candidate" else state.role
     known = [
-        ("role", state.role.replace("_", "-") + " (quiescent)" * state.quiescent),
+        ("role", role + " (quiescent)" * state.quiescent),
         ("term", str(state.term)),
         ("voted for", names(state.vote) if state.vote else UNKNOWN),
         ("leader", names(state.leader) if state.leader else UNKNOWN),

@@ -145,7 +145,7 @@ def brief_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
 
 def _brief(seen: Seen, cell: int) -> str:
     """Return a node's sign, number and word, and a slow timer as one bar that shrinks."""
-    sign, word = seen.standing.sign, seen.standing.word
+    sign, word = seen.standing.sign, seen.standing.note or seen.standing.role
     share = seen.part.timer_share(seen.view.group) if is_slow(seen.frame) else None
     bar = "" if share is None else BLOCKS[round(share * (len(BLOCKS) - 1))]
     if cell >= WORD_CELLS:

@@ -229,7 +229,7 @@ async def visit_widgets(app):
         ("m", "y: yes"),
         ("n:", "the first screen"),
         ("\r/", "accepts"),
-        ("\r?", "Keys of"),
+        ("\r?", "On this screen"),
     ):
         await send(app, keys)
         yield await until(app, words)

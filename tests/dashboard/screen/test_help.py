@@ -16,6 +16,7 @@ from node.dlog.status import DlogSnapshot, PartitionSnapshot
 from tests.dashboard.presenter.page_data import BESIDE
 from tests.dashboard.presenter.pages.test_messages import election
 from tests.dashboard.presenter.pages.test_ring import scene
+from tests.dashboard.presenter.pages.test_write_time import TIME
 from tests.dashboard.rig import Rig
 from tests.dashboard.screen.lab_frames import go_on, screen
 
@@ -23,18 +24,18 @@ SMALL, MIDDLE = Size(80, 24), Size(120, 36)
 FRAMES = set("─│╭╮╰╯├┤┬┴═║╔╗╚╝┐└┘╎·…↑↓←→≤")
 """Borders, separators, the arrow keys, and mathematics."""
 _EVERYDAY = """
-active after ago all and answer answered are arrived as asks at base begins body by byte bytes calls can cell
-changed changes client cluster column command copied copies copy core could count cpu cut dash data demo detach
-details disk distributed does down dropped each end ends event events exit expected fault files fixed flags for
-force from frozen full get granted has header healthy heard hears here histogram host how idle in includes is it its
-kb kept keys kib killed kind known last leads left length life links longest loss lost may mb measured measuring
-memory messages microscope mine more ms need needed needs net network never next no nobody node nodes none not now
-of off ok on one only or others out overview overwrites own partition paused peer per possible prepared present
-process raftdeck rare read readers received refused replies report reported reports requests reserved restart
-returns role row running second see select sent set setting several shows side silent since size slow spare speed
-start started starts state still stored terminal that the them this threads time times to together total turns under
-unlimited up use values version view was way whether which while win with write writes written wrote yet you your
-zeros
+active after ago all and answer answered are arrived as asks at base batch begins behind being body but by byte
+bytes calls can cell changed changes client cluster column command copied copies copy core could count cpu cut dash
+data demo detach details disk distributed does down dropped each end ends event events exit expected fault files
+filling fixed flags for force from frozen full get granted has header healthy heard hears here histogram host how
+idle in includes is it its kb kept keys kib killed kind known last leads left length life link links longest loss
+lost may mb measured measuring memory messages microscope mine more ms need needed needs net network never next no
+nobody node nodes none not now of off ok on one only or others out overview overwrites own partition paused peer per
+possible prepared present process queue raftdeck rare read readers received refused replies report reported reports
+requests reserved restart returns role row running runs second see select sent set setting several shows side silent
+since size slow socket spare speed start started starting starts state still stored terminal that the them this
+threads time times to together total turns under unlimited up use values version view waiting was way whether which
+while win with write writes written wrote yet you your zeros
 """
 EVERYDAY = frozenset(_EVERYDAY.split())
 """Words that need no explanation. A new word on a screen belongs here, or into `chrome/terms.py`."""
@@ -52,7 +53,11 @@ def busy(name):
     nodes = [replace(x, snapshot=x.snapshot and replace(x.snapshot, dlog=log)) for x in last.nodes]
     faults = scene(5, "net partition n4,n5").frame.faults * (name == "partition")
     rig.source.extend(
-        [replace(last, unix_ms=last.unix_ms + 100, nodes=tuple(nodes), faults=faults)]
+        [
+            replace(
+                last, unix_ms=last.unix_ms + 100, nodes=tuple(nodes), faults=faults, write_time=TIME
+            )
+        ]
     )
     rig.run()
     election(rig)
@@ -71,7 +76,7 @@ def unexplained(page, text):
 
 
 @pytest.mark.long("extended")
-@pytest.mark.parametrize("name", ["partition", "frozen", "minority"])
+@pytest.mark.parametrize("name", ["partition", "frozen", "minority", "election"])
 def test_each_word_and_sign_of_each_screen_is_in_its_help_or_is_everyday_english(name):
     deck, missing = busy(name).controller, {}
     for page in sorted({*PAGES, "link", "overview"} - {"help", "sql"}):

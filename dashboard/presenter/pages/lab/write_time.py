@@ -12,6 +12,7 @@ from typing import Final
 from cluster.view.frames import ClusterFrame
 from cluster.view.signs import UNKNOWN
 from cluster.view.write_time import WriteTime, milliseconds
+from dashboard.presenter.chrome.terms import WRITE_PARTS
 from dashboard.presenter.parts.bars import meter
 from dashboard.presenter.text import Row, Span, box, fit, width_of
 from dashboard.presenter.view import Measured, Size
@@ -21,12 +22,6 @@ TALL_MIN: Final = Size(43, 6)
 """The longest bottleneck fits into the edge, and each part has a row."""
 _LOOKS: Final = (("░", "dim"), ("█", "bar"), ("═", "mark"), ("▓", "warn"))
 """The sign and the style of each part. The signs tell them apart without colours."""
-_MEANINGS: Final = (
-    "behind others, or filling a batch",
-    "being written and synced",
-    "on a link, or in a socket",
-    "running, or waiting for a core",
-)
 _LEGEND_CELLS: Final = 54
 """The room for the four values. It is fixed, so that the bar keeps its length."""
 _BAR_CELLS_MIN: Final = 8
@@ -76,12 +71,12 @@ def _why(frame: ClusterFrame) -> str:
 def _each_part(time: WriteTime, room: Size) -> list[Row]:
     rows: list[Row] = []
     whole = sum(time.parts.values()) or 1
-    for (name, ms), meaning in zip(time.parts.items(), _MEANINGS, strict=True):
+    for (name, ms), meaning in zip(time.parts.items(), WRITE_PARTS.values(), strict=True):
         rows.append((
             (f" {name:<7}", "text"), (f"{milliseconds(ms):>5} ms ", "strong"),
             *meter(ms / whole, room.width - 24, "bar"), (f"{100 * ms / whole:4.0f} %", "text"),
         ))  # fmt: skip
-        if room.height >= 2 * len(_MEANINGS):
+        if room.height >= 2 * len(WRITE_PARTS):
             rows.append(((f"   {meaning}", "dim"),))
     return rows
 
