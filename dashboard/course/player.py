@@ -166,10 +166,14 @@ class _Run:
         that fails gets a second try on a restored cluster.
         """
         self._may_repeat = self.audience.is_attended and self.lab.shape is not None
-        while why := self._trouble(number):
-            self.audience.say(f"{why} We restore the cluster, and repeat this step.", "warning")
-            self.audience.pause()
-            self.is_in_step = False
+        try:
+            while why := self._trouble(number):
+                self.audience.say(f"{why} We restore the cluster, and repeat this step.", "warning")
+                self.audience.pause()
+                self.is_in_step = False
+        except (Exception, KeyboardInterrupt):
+            yield from self._answers  # no second try replaces it, so it counts
+            raise
         yield from self._answers
 
     def _trouble(self, number: int) -> str:

@@ -204,6 +204,7 @@ FAILING = HEAD + '[cluster]\nnodes = 1\n[[step]]\ndo = ["kv get nothing"]\n'
 def test_a_clicker_alone_gets_through_a_track_although_a_lesson_fails(tmp_path, data) -> None:
     with presenting(tmp_path, data, FAILING, NO_CLUSTER, SMALL) as terminal:
         for wanted, key, clusters in [
+            (r"n: next[\s\S]*That went wrong", PAGE_DOWN, 1),
             (r"n: next lesson[\s\S]*The lesson ends here", PAGE_DOWN, 1),
             (r"Lesson 2 of 3[\s\S]*How many\?\s*q: quit", PAGE_DOWN, 0),
             (r"Measured: \d\.\s*q: quit", RIGHT, 0),
@@ -255,6 +256,7 @@ REFUSED = {
     ("losing-the-quorum", "kv put colour blue --timeout 2"): Exit.NO_QUORUM,
     ("partitions", "kv put colour blue --timeout 2"): Exit.NO_QUORUM,
     ("lying-disk", "node start all"): Exit.FAILED,
+    ("quorums", "sim run --bin ./quorum_node.py -n 3 --nemesis delay -- --wait"): Exit.FAILED,
     ("replace-a-file", LESSONS["replace-a-file"].exercise.splitlines()[-1].strip()): Exit.FAILED,
 }
 """The commands of exercises that are meant to fail, with their exit codes. All others succeed."""
