@@ -93,8 +93,8 @@ class Blame:
         trial = self._trial
         if self._in_place:
             yield f"changed in place: {in_words(self._in_place)}"
-        if self.needs_rival:
-            yield "This needs another process that takes the space which that has freed."
+        if self._in_place and self.needs_rival:
+            yield f"This needs another process to take the space that #{self._in_place.number} freed."
         yield f"failed: {_listed([_with_fate(step) for step in self._struck])}"
         if self._went_on:
             yield f"went on with: {_listed([in_words(one) for one in self._went_on])}"
