@@ -237,18 +237,24 @@ class Lab(Closing):
             raise failure(line, child.returncode, errors.strip().rpartition("\n")[2])
         return output
 
-    def hand_over(self, words: list[str]) -> int:
+    def hand_over(self, line: str, say: Callable[[str], object] = lambda _: None) -> int:
         """Run a command that the learner has typed, on the terminal and in the learner's directory.
 
-        Ctrl-C ends only this command.
+        `say` is told of each path that means a file of the lab. Ctrl-C ends only this command.
         """
-        with self._process(words, Path(), None, None) as child:
+        words = _words(line, Path(), self.directory)
+        own = {word: path for word in words if (path := self._own_file(word))}
+        for word in own:
+            say(f"{word} is a file of the lesson, which removes it at its end")
+        with self._process(
+            [str(own.get(word, word)) for word in words], Path(), None, None
+        ) as child:
             while child.returncode is None:
                 with contextlib.suppress(KeyboardInterrupt):  # the child got it too
                     child.wait()
         return child.returncode
 
-    def own_file(self, word: str) -> Path | None:
+    def _own_file(self, word: str) -> Path | None:
         """Return the lab's file for a relative path that the learner's directory lacks."""
         is_path = ("/" in word or "." in word) and not os.path.isabs(word) and ".." not in word
         is_ours = is_path and not os.path.exists(word) and os.path.exists(self.directory / word)
@@ -257,7 +263,7 @@ class Lab(Closing):
     def _started(
         self, line: str, output: int, errors: int = subprocess.STDOUT
     ) -> contextlib.AbstractContextManager[subprocess.Popen[str]]:
-        return self._process(words_of(line, self.directory), self.directory, output, errors)
+        return self._process(_words(line, self.directory), self.directory, output, errors)
 
     @contextlib.contextmanager
     def _process(
@@ -286,7 +292,7 @@ class Lab(Closing):
                 _end(child)
 
 
-def words_of(line: str, *directories: Path) -> list[str]:
+def _words(line: str, *directories: Path) -> list[str]:
     """Split a command. A `*` matches the files of the first directory that has any. Raises ValueError."""
 
     def matching(pattern: str) -> list[str]:

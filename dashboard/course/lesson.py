@@ -73,8 +73,6 @@ class Step(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     then: str = ""
     before: tuple[str, ...] = ()
     """Commands that bring the cluster into the state which `say` describes."""
-    replay: tuple[str, ...] | None = None
-    """Commands that stand for `do` and `show` when the state of a later step is restored (`restore.py`)."""
     proof: tuple[str, ...] = ()
     """Patterns for what `then` says has happened. If the output lacks one, the lesson fails."""
     messages: str = ""
@@ -91,6 +89,8 @@ class Step(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """Whether the answer comes from the simulator, and so must not be called measured."""
     part: Part | None = None
     """The part that begins with this step."""
+    replay: tuple[str, ...] | None = None
+    """Commands that stand for `do` and `show` when the state of a later step is restored (`restore.py`)."""
 
     def measured(self, output: str) -> str | None:
         """Return the answer that the output gives: a choice, or a number as it is printed."""

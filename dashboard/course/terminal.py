@@ -14,7 +14,7 @@ from typing import Final
 import click
 
 from cluster.view.frames import ClusterFrame
-from dashboard.course.lab import Lab, words_of
+from dashboard.course.lab import Lab
 from dashboard.course.lesson import Step
 from dashboard.course.player import Tone
 from dashboard.course.predictions import prediction_of
@@ -193,14 +193,9 @@ class Learner:
             while line.endswith("\\"):
                 line = line[:-1] + self.read("> ")
             try:
-                words = words_of("--help" if line == "help" else line, Path(), lab.directory)
+                lab.hand_over("--help" if line == "help" else line, click.echo)
             except ValueError as error:  # a quotation mark is missing
                 click.echo(f"Error: {error}", err=True)
-                continue
-            own = {word: path for word in words if (path := lab.own_file(word))}
-            for word in own:
-                click.echo(f"{word} is a file of the lesson, which removes it at its end", err=True)
-            lab.hand_over([str(own.get(word, word)) for word in words])
         _set_history([])
         click.echo()
 

@@ -1,8 +1,6 @@
 """A long command of a lesson can be pasted into a shell, and into the lesson's own prompt."""
 
-import shlex
 import subprocess
-from pathlib import Path
 from types import SimpleNamespace
 
 from dashboard.course.terminal import Learner
@@ -28,7 +26,5 @@ def test_the_prompt_of_an_exercise_reads_a_wrapped_command_as_one(capsys, monkey
     learner.say(f"    {COMMAND}")
     rows = iter(capsys.readouterr().out.splitlines())
     monkeypatch.setattr("builtins.input", lambda _: next(rows))
-    learner.exercise(
-        SimpleNamespace(hand_over=ran.append, directory=Path(), own_file=lambda _: None)
-    )
-    assert ran == [shlex.split(COMMAND.removeprefix("raftdeck "))]
+    learner.exercise(SimpleNamespace(hand_over=lambda line, _: ran.append(line)))
+    assert ran == [COMMAND]
