@@ -174,7 +174,7 @@ def test_no_descriptor_is_left_behind(wary: Rig) -> None:
 
 
 def test_torn_cuts_keep_all_nothing_and_parts(tmp_path: Path) -> None:
-    kept = set()
+    kept, lengths = set(), set()
     for seed in range(40):
         rig = Rig(Path(tempfile.mkdtemp(dir=tmp_path)), power_loss=True)
         file = rig.fs.open(rig.path("a"), create=True)
@@ -183,8 +183,9 @@ def test_torn_cuts_keep_all_nothing_and_parts(tmp_path: Path) -> None:
         assert rig.cache is not None
         torn = rig.cache.tear(seed)
         assert torn.sectors == 8
-        assert rig.disk.open_read(rig.path("a")).size() in (0, 8 * SECTOR_BYTES)
+        lengths.add(rig.disk.open_read(rig.path("a")).size())
         kept.add(torn.sectors_kept)
+    assert {0, 8 * SECTOR_BYTES} < lengths <= set(range(8 * SECTOR_BYTES + 1))
     assert {0, 8} < kept
     assert len(kept) >= 5
 

@@ -223,8 +223,7 @@ def draw_guest_plan(
     stretch = stream.pick((1,) * 11 + (4,))  # for programs whose timeouts take seconds
     style = stream.pick(("mixed",) * 6 + ("succession",) * 6 + ("stale",) * 3 + ("backlog",))
     rate = (60 if style == "backlog" else stream.pick((4, 8, 8, 16))) / stretch
-    keys = stream.pick((2, 6, 12))
-    name = workload if isinstance(workload, str) else workload.kind
+    keys, name = stream.pick((2, 6, 12)), workload if isinstance(workload, str) else workload.kind
     swarm, clients, burst_ns = Stream(seed, "swarm"), nodes, 0
     if (is_swarm := swarm.chance(500)) and name == "lin-kv":
         style = swarm.pick(_SWARM_STYLES)

@@ -68,7 +68,7 @@ MISTAKES = {
         "",
     ),
     "O_APPEND is ignored": ("operations", "flags & O_APPEND and", "False and"),
-    "O_TRUNC is ignored": ("operations", "if flags & O_TRUNC and call", "if False and call"),
+    "O_TRUNC is ignored": ("operations", "0) if flags & O_TRUNC else None", "0) if False else None"),
     "only the first vector counts": ("operations", "[1::2])", "[1:2])"),
     "a failed call counts": ("recorder", "has_failed = result < 0 or", "has_failed = False and"),
     "a sync of a file stores all files": (

@@ -183,18 +183,6 @@ def test_a_torn_cut_keeps_what_was_synced_and_whole_sectors_of_the_rest(disk: Di
     assert {0, sectors - 1} < kept, "all, nothing, and parts"
 
 
-def test_a_torn_cut_of_a_real_process_can_end_a_file_inside_its_appends(tmp_path: Path) -> None:
-    disk, lengths = PowerLossMode(tmp_path), set()
-    for seed in range(30):
-        write(disk, str(seed), b"o" * 100)
-        disk.fs.open(f"{disk.root}/{seed}").pwritev([b"n" * 5000], 100)
-        disk.cut(seed)
-        found = read(disk, str(seed))
-        assert found.startswith(b"o" * 100)
-        lengths.add(len(found))
-    assert {100, 5100} < lengths <= set(range(100, 5101))
-
-
 # --- any steps --------------------------------------------------------------------------
 
 NAMES = ("a", "b", "c")
