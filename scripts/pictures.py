@@ -72,7 +72,7 @@ SHOTS: Final = {
     "ring": Shot(
         {"nodes": 5, "slow": True},
         (("ring", 3), ("lead n1", 8), ("net partition n1,n2 --for 60s", 0)),
-        until=r"(?s)(?=.*CANDIDATE)(?=.*vote\?)",
+        until=r"(?s)(?=.*◐)(?=.*vote\?)",
         size=(100, 28),
     ),
     "laboratory": Shot(

@@ -16,7 +16,7 @@ from textual.widgets import Footer, Tab, Tabs
 from dashboard.presenter.chrome.footer import caption_rows, moment_at, timeline_row
 from dashboard.presenter.chrome.header import header_row
 from dashboard.presenter.screen import Layout, layout, page_rows
-from dashboard.presenter.text import plain
+from dashboard.presenter.text import Row, plain
 from dashboard.presenter.view import Page, Scrolled, Size
 from dashboard.screen.canvas import Canvas
 from dashboard.screen.controller import Controller
@@ -60,9 +60,7 @@ class DeckScreen(Screen[None], inherit_bindings=False):
         super().__init__()
         self._deck = deck
         self._pressed_row: int | None = None
-        self.page = Canvas(
-            lambda size: page_rows(deck.picture, deck.view, size, deck.beside), "page"
-        )
+        self.page = Canvas(self._page_rows, "page")
         self._header = Canvas(
             lambda size: (header_row(deck.picture, deck.view, size.width),), "header"
         )
@@ -74,6 +72,13 @@ class DeckScreen(Screen[None], inherit_bindings=False):
         self._tabs = PageTabs(*tabs, active=deck.view.page, id="tabs")
         self._heights: Layout | None = None
         self._bars_for: object = None
+
+    def _page_rows(self, size: Size) -> tuple[Row, ...]:
+        """Draw for the planned height. The widget gets it a moment later, and the picture would twitch."""
+        deck, height = self._deck, self._heights.page if self._heights else 0
+        return page_rows(
+            deck.picture, deck.view, Size(size.width, height or size.height), deck.beside
+        )
 
     def compose(self) -> ComposeResult:
         """Make the parts, which have the names of `Layout` as their ids."""

@@ -256,27 +256,32 @@ def _draw_flights(
     numbers = {frame.names(part.node): part.node for part in frame.nodes}
     # A sample can be older than a fault, and must not seem to pass it. Retries would hide its shape.
     dead = {part.node for part in frame.nodes if not part.fresh}
-    closed = _cut_links(frame) | {link for link in seats.paths if dead.intersection(link)}
+    cut = _cut_links(frame)
+    closed = cut | {link for link in seats.paths if dead.intersection(link)}
 
     def seat(name: str) -> int:
         is_client = name == followed_write.CLIENT or re.fullmatch(r"c\d+", name)
         return CLIENT if is_client else numbers.get(name, -1)
 
-    for record, share in flights:
+    for record, flown in flights:
         link = seat(record.sender), seat(record.receiver)
         if link not in seats.paths or (is_sample and link in closed):
             continue
         if link[0] in dead and record.fate == "under way":  # it waits within its frozen sender
             continue
         path, ((text, style), meaning) = seats.paths[link], token(record)
-        if record.failed and share >= DROPPED_AT:
+        if record.failed and flown >= DROPPED_AT:
             text, style = "×", "cut"
         elif not meaning:
             arrow = _arrow(path)
             text = arrow + text if arrow in "↙←↖" else text + arrow
         if record.fate == "held":
             text = f"‖{text}"
-        beside = ((x, y + dy) for dy in BESIDE_DOTS for x, y in _near(path, share))
+        offsets: Sequence[int] = BESIDE_DOTS
+        share = flown
+        if link in cut and record.fate != "delivered" and (own := sketch.before_wall(path)):
+            path, share, offsets = own, min(1, flown / DROPPED_AT), (0,)
+        beside = ((x, y + dy) for dy in offsets for x, y in _near(path, share))
         if not sketch.label(beside, ((text, style),)):
             sketch.label(_near(path, share), ((token(record)[0][0][:1], style),))
         if record.fate != "held" and not record.failed:

@@ -79,7 +79,7 @@ def backdrop(
         for (x, y), letter in _label(side.labels, free - lines - cards, lines, own).items():
             cells[y][x] = letter, f"{side.ground} strong"
             taken.add((x, y))
-    return Backdrop(cells, frozenset(taken))
+    return Backdrop(cells, frozenset(taken), frozenset(wall))
 
 
 def _owners(size: Size, sides: Sequence[Sequence[Area]]) -> list[list[int]]:
@@ -153,6 +153,7 @@ def _label(
     """Return the letters of the first form that has room: clear of walls and links, and then near the cards."""
     middle = [fmean(along) for along in zip(*map(_centre, cards), strict=True)]
     near = {(x + dx, y + dy) for x, y in lines for dx in range(-2, 3) for dy in (-1, 0, 1)}
+    near |= {(x, y + dy) for card in cards for x, y in _around(card) for dy in (-1, 1)}  # for notes
 
     def cost(place: Area) -> tuple[int, float]:
         ends = place.x, place.x + place.width // 2, place.x + place.width - 1

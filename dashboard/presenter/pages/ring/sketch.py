@@ -42,6 +42,7 @@ class Backdrop(NamedTuple):
 
     cells: Sequence[Sequence[Span]]
     taken: frozenset[tuple[int, int]]
+    wall: frozenset[tuple[int, int]]
 
 
 def cell_of(dot: Dot) -> tuple[int, int]:
@@ -65,6 +66,7 @@ class Sketch:
     def __init__(self, size: Size, backdrop: Backdrop | None = None) -> None:
         self._size = size
         self._ground = backdrop.cells if backdrop else None
+        self._wall = backdrop.wall if backdrop else frozenset()
         blank = [[(" ", "text")] * size.width] * size.height
         self._cells: list[list[Span]] = [list(row) for row in self._ground or blank]
         self._written: set[tuple[int, int]] = set(backdrop.taken if backdrop else ())
@@ -79,6 +81,11 @@ class Sketch:
                 sign, before = self._cells[row][column]
                 code = ord(sign) if before == name and sign != " " else BRAILLE
                 self._cells[row][column] = chr(code | _BITS[x & 1][y & 3]), name
+
+    def before_wall(self, path: Sequence[Dot]) -> Sequence[Dot]:
+        """Return a path as far as the wall; nothing if it meets none."""
+        at = next((at for at, dot in enumerate(path) if cell_of(dot) in self._wall), None)
+        return () if at is None else path[: max(1, at)]
 
     def write(self, x: int, y: int, row: Row) -> None:
         """Write from a cell on. What lies outside is left out."""

@@ -14,7 +14,7 @@ from dashboard.presenter.pages.ring.flights import are_fast, in_real_time, sampl
 from dashboard.presenter.pages.ring.page import node_at, ring_page
 from dashboard.presenter.pages.ring.sides import backdrop
 from dashboard.presenter.screen import screen_text
-from dashboard.presenter.text import width_of
+from dashboard.presenter.text import cut, width_of
 from dashboard.presenter.view import Size, View
 from tests.dashboard.scenes import frames_of, picture_of
 
@@ -122,6 +122,23 @@ def test_a_wall_encloses_each_side_also_in_ascii(nodes, fault, sides):
     assert ("░" in text) == ("deaf" in fault)
     minorities = sum(2 * len(side) <= nodes for side in sides)
     assert (text.count("MAJORITY"), text.count("NO MAJORITY")) == (len(sides), minorities)
+
+
+@pytest.mark.parametrize("fate", ["under way", "dropped"])
+def test_a_message_stops_on_its_own_side_of_the_wall(fate):
+    picture = scene(5, "net partition n1,n2")
+    picture = replace(picture, frame=replace(picture.frame, knobs=Knobs(slow=True)))
+    for sender, receiver, ground in (("n3", "n1", "majority"), ("n2", "n4", "minority")):
+        record = message(picture.now_ms - 480, fate=fate, sender=sender, receiver=receiver)
+        rows = ring_page(picture, VIEW, LARGE, Traffic(records=[record]))
+        ((x, y),) = (
+            (width_of(row[:at]), y)
+            for y, row in enumerate(rows[:-8])
+            for at, (text, _) in enumerate(row)
+            if "vote?" in text or text == "×"
+        )
+        below = cut(ring_page(picture, VIEW, LARGE, Traffic())[y], x, x + 1)
+        assert below[0][1].split()[0] == ground
 
 
 def test_a_side_counts_only_the_nodes_that_run():
