@@ -185,7 +185,7 @@ def test_torn_cuts_keep_all_nothing_and_parts(tmp_path: Path) -> None:
         assert torn.sectors == 8
         lengths.add(rig.disk.open_read(rig.path("a")).size())
         kept.add(torn.sectors_kept)
-    assert {0, 8 * SECTOR_BYTES} < lengths <= set(range(8 * SECTOR_BYTES + 1))
+    assert {0, 8 * SECTOR_BYTES} < lengths <= set(range(0, 9 * SECTOR_BYTES, SECTOR_BYTES))
     assert {0, 8} < kept
     assert len(kept) >= 5
 

@@ -65,11 +65,12 @@ def surviving_content(sectors: Sequence[int], old: int, new: int, draws: Stream)
 
 
 def ended_early(remains: Remains, old: int, draws: Stream) -> Remains:
-    """Draw whether a file that has grown from `old` bytes keeps only a part of its new length."""
-    if remains.size <= old + 1 or draws.below(3):
+    """Draw whether a file that has grown from `old` bytes ends at a sector before its new length."""
+    ends = range(old // SECTOR_BYTES + 1, -(-remains.size // SECTOR_BYTES))
+    if not ends or draws.below(3):
         return remains
-    size = draws.between(old + 1, remains.size - 1)
-    return Remains(size, [sector for sector in remains.sectors if sector * SECTOR_BYTES < size])
+    end = draws.pick(ends)
+    return Remains(end * SECTOR_BYTES, [sector for sector in remains.sectors if sector < end])
 
 
 def sectors_of(ranges: Iterable[tuple[int, int]]) -> list[int]:
