@@ -166,7 +166,8 @@ class Cause:
         for one in (*(x for x in self.lost if x.kind in DATA_KINDS), *names[:1]):
             if before := self._dependent(one):
                 for path in self._cut.pending.missing_syncs(one):
-                    found[path] = MissingSync(path, one, before)
+                    if not (one.is_store and path in found):  # a later store may follow the line
+                        found[path] = MissingSync(path, one, before)
         return list(found.values())
 
     def _dependent(self, lost: Operation) -> str | None:

@@ -240,6 +240,7 @@ class PowerCuts:
             recording.printed.count(b"\n") > 1
             and recording.trace
             and not recording.trace[-1].printed
+            and not any(change.is_store for change in recording.cuts[-1].pending.changes)
         ):
             yield (
                 "All output came after the last disk operation. If a line acknowledges a write,"

@@ -64,7 +64,8 @@ class Failure(NamedTuple):
         """The least is the best to show."""
         cut, outcome = self.state
         is_torn = bool(outcome.torn or outcome.short)
-        return self.needs_strict, is_torn, self.size, cut.position, len(damaged(outcome))
+        lost = len(damaged(outcome))  # without any, a kill repeats the failure
+        return self.needs_strict, bool(lost), is_torn, self.size, cut.position, lost
 
 
 class _Queue:
