@@ -19,7 +19,7 @@ OTHERS = {
     "clients": "Go and Java programs with third-party libraries, which `scripts/servers go java` provides",
     "badger": "the engine badger, also in the tests that CI runs with the other engines; the first build downloads Go modules",
     "server-scenarios": "scenarios and classic mistakes on real servers",
-    "findings": "the published findings, on the servers on PATH and with the libraries of the python3 there",
+    "findings": "the published findings, on the servers and tools on PATH and with the libraries of the python3 there; it downloads redb and Badger",
     "verdicts": "five runs each of wrong and right servers, small stand-ins and those of the findings",
     "simulator": "large campaigns, planted bugs, crash points, models of Raft and of the log",
     "scenarios": "every story, scenario and engine; a fault at each step of a transaction or the archiver; wrong guests, 20 seeds of each stage",
