@@ -6,7 +6,9 @@ import shlex
 import subprocess
 import time
 import traceback
+from collections.abc import Callable
 from enum import StrEnum
+from functools import wraps
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -69,6 +71,21 @@ def _advice(code: int | None, scratch: Scratch) -> str:
 def explained(problem: str, output: list[str], advice: str) -> str:
     """Return the text of an error with the output of a command."""
     return "\n".join([problem, *(f"  | {line}" for line in output), advice])
+
+
+def reading_exit_codes(check: Callable[..., object]) -> Callable[..., object]:
+    """Return a check whose integers are exit codes if its first result, on undamaged files, is 0."""
+    first: list[object] = []
+
+    @wraps(check)
+    def read(*arguments: object, **options: object) -> object:
+        result = check(*arguments, **options)
+        first[:] = first or [result]
+        if type(result) is int and type(first[0]) is int and first[0] == 0:
+            return subprocess.CompletedProcess((), result)
+        return result
+
+    return read
 
 
 def _meaning(result: object) -> tuple[Answer, str]:

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.chaos.command.plan import check_command
-from cluster.chaos.crash.checker import Checker, set_up
+from cluster.chaos.crash.checker import Checker, reading_exit_codes, set_up
 from cluster.chaos.crash.context import ERRORS, Context, Progress
 from cluster.chaos.crash.cuts import CUTS, PowerCuts
 from cluster.chaos.crash.errors import Errors
@@ -89,6 +89,8 @@ class _CrashTest:
             sweeps={fault: Sweep() for fault in plan.faults if fault != "powercut"},
             rule=RULE if plan.check is None else "",
         )
+        if callable(plan.check):
+            self._plan = replace(plan, check=reading_exit_codes(plan.check))
         deeds = " and ".join(_DEEDS[fault] for fault in plan.faults).replace(
             " and ", ", ", len(plan.faults) - 2
         )

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.chaos.crash.checker import Answer, Checker, set_up
+from cluster.chaos.crash.checker import Answer, Checker, reading_exit_codes, set_up
 from cluster.chaos.crash.scratch import Scratch, last_lines_of
 
 
@@ -37,6 +37,19 @@ def test_none_and_true_values_pass(result):
 )
 def test_every_other_false_value_and_a_failed_process_mean_lost(result):
     assert answer_to(result) is Answer.LOST
+
+
+@pytest.mark.parametrize(
+    ("results", "wanted"),
+    [
+        ([0, 0, 1], [Answer.PASSED, Answer.PASSED, Answer.LOST]),
+        ([5, 1, 0], [Answer.PASSED, Answer.PASSED, Answer.LOST]),
+        ([0, False], [Answer.PASSED, Answer.LOST]),
+    ],
+)
+def test_a_check_that_begins_with_0_returns_exit_codes(results, wanted):
+    check = reading_exit_codes(iter(results).__next__)
+    assert [answer_to(check()) for _ in results] == wanted
 
 
 async def answers():
