@@ -52,7 +52,7 @@ def _vote(frame: ClusterFrame, part: NodeFrame | None) -> str:
 def _follows(_: ClusterFrame, part: NodeFrame | None) -> str:
     assert part is not None
     state = part.group() if part.fresh else None
-    return f"n{part.node} is {'a' if state and state.role == 'follower' else 'no'} follower"
+    return f"n{part.node} is {'a' if state and state.role == 'follower' else 'not a'} follower"
 
 
 _FORMS: Final[Mapping[str, Callable[[ClusterFrame, NodeFrame | None], str]]] = {
@@ -61,12 +61,12 @@ _FORMS: Final[Mapping[str, Callable[[ClusterFrame, NodeFrame | None], str]]] = {
     r"n(\d+)'s log ends in term \d+": _log_end,
     r"n(\d+) has (?:not )?committed its last entry": _commit,
     r"n(\d+) is (?:a|no) voter": _vote,
-    r"n(\d+) is (?:a|no) follower": _follows,
+    r"n(\d+) is (?:not )?a follower": _follows,
 }
 EXAMPLES: Final = (
     "n1 leads", "nobody leads", "n1 runs", "n1 is frozen", "n1 is down",
     "n1's log ends in term 2", "n1 has (not) committed its last entry", "n1 is a voter", "n1 is no voter",
-    "n1 is a follower", "n1 is no follower",
+    "n1 is (not) a follower",
 )  # fmt: skip
 
 

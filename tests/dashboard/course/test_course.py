@@ -141,7 +141,7 @@ FRAME = frame_of(
         ("n3 runs", "n3 is down"),
         ("n1's log ends in term 1", "n1's log ends in term 3"),
         ("n1 has committed its last entry", "n1 has not committed its last entry"),
-        ("n1 is a follower", "n1 is no follower"),
+        ("n1 is a follower", "n1 is not a follower"),
         ("n4 is a voter", "n4 is no voter"),
     ],
 )

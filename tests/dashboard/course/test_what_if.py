@@ -20,6 +20,7 @@ from dashboard.course.lesson import Lesson, Step, load
 from dashboard.course.restore import origin
 from dashboard.screen import palette
 from dashboard.screen.slide_show import SlideShow
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.process
 
@@ -47,13 +48,11 @@ class Presenter:
         self.lines = []
 
     def until(self, condition, seconds=600):
-        deadline = time.monotonic() + seconds
-        while True:
+        def is_met():
             self.deck.collect()
-            if condition():
-                return
-            assert time.monotonic() < deadline, (self.deck.view.slide, self.lines)
-            time.sleep(0.05)
+            return condition()
+
+        assert wait_until(is_met, seconds), (self.deck.view.slide, self.lines)
 
     def settled(self):
         """Wait until the show waits, and its caption is true. Return the slide."""
