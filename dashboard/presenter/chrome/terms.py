@@ -221,7 +221,7 @@ _OF_PAGES: Final[Mapping[Page, tuple[Term, ...]]] = {
         Term("round trip", "the time from a heartbeat to its reply"),
         Term("■", "the node itself, in the table of links"),
         Term("╳", "nothing was heard on this link for over a second"),
-        Term("watchers", "clients that wait for changes of keys"),
+        Term("watches", "subscriptions of clients to the changes of keys"),
         Term("leases", "timers with whose end their keys are deleted"),
         Term("█▎", "a bar for the share to its right", "[▉-▏]"),
         *_LOG_MAP,
@@ -242,7 +242,7 @@ _OF_PAGES: Final[Mapping[Page, tuple[Term, ...]]] = {
     "groups": (Term("uncommitted", "entries of the leader that no majority has stored yet"), Term("sharded", "the keys are divided among several groups")),
     "keys": (
         Term("revision", "a number that rises with each change of a key"),
-        Term("watchers", "clients that wait for changes of keys"),
+        Term("watches", "subscriptions of clients to the changes of keys"),
         Term("lease", "a timer with whose end its keys are deleted"),
     ),
     "dlog": (

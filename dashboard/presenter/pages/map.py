@@ -145,7 +145,7 @@ def _copies(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
     """Draw the figures that the nodes report. Only an engine on disk has a write amplification."""
     parts, roles = nodes_shown(frame, view, size.height - 3), standings(frame, view.group)
     engine = next((own.engine for part in frame.nodes if (own := _reported_map(part))), UNKNOWN)
-    titles = ["keys", "size", "revision", "watchers", "leases"]
+    titles = ["keys", "size", "revision", "watches", "leases"]
     extras = ["write amplification", "revisions kept", "engine received", "engine wrote"]
     columns = [Column("node", "left"), *map(Column, titles)]
     columns += [
@@ -157,7 +157,7 @@ def _copies(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
         figures = {
             title: (text, "text" if part.fresh else "dim")
             for title, text in texts.items()
-            if part.fresh or title != "watchers"
+            if part.fresh or title != "watches"
         }
         name = f"{frame.names(part.node):<3} {roles[part.node].sign}", roles[part.node].style
         lines.append([name, *(figures.get(one.title, (UNKNOWN, "dim")) for one in columns[1:])])
@@ -176,7 +176,7 @@ def _figures(own: MapSnapshot) -> dict[str, str]:
         "keys": scaled(own.keys, 10),
         "size": byte_size(own.item_bytes),
         "revision": scaled(own.revision, 10),
-        "watchers": count(own.watchers),
+        "watches": count(own.watchers),
         "leases": count(own.leases),
         "write amplification": amplification(own) if own.user_bytes else UNKNOWN,
         "revisions kept": count(own.revision - max(0, own.oldest - 1)),

@@ -279,7 +279,7 @@ def map_summary(frame: ClusterFrame) -> str:
     leader = frame.leader()
     own = (leader and _map_of(frame.node(leader))) or maps[0]
     watchers = sum(one.watchers for one in maps)
-    text = f"[d] keys {scaled(own.keys, 7)} · watchers {watchers:,} · leases {own.leases:,}"
+    text = f"[d] keys {scaled(own.keys, 7)} · watches {watchers:,} · leases {own.leases:,}"
     return (
         f"{text} · {own.engine} writes {cells.amplification(own)} so far"
         if own.user_bytes

@@ -206,7 +206,7 @@ def test_a_node_that_a_fault_mutes_does_not_count_and_its_links_show_it():
     assert link_cell(frame, 2, 1)[0] == "CUT" != link_cell(frame, 1, 2)[0]
 
 
-def test_keys_watchers_leases_and_amplification_are_shown():
+def test_keys_watches_leases_and_amplification_are_shown():
     picture, own = (
         picture_of(frames_of("healthy", 3)),
         MapSnapshot("lmdb", 1_234, 9_000, 7, 2, 1_000, 8_400),
@@ -220,5 +220,5 @@ def test_keys_watchers_leases_and_amplification_are_shown():
         screen_text(compose(picture, view, Size(80, 24), Beside()))
         for view in (View(page="overview"), View(page="keys"))
     )
-    assert f"keys 1,234 · watchers {2 * len(nodes)} · leases 7 · lmdb writes 8.4x" in main
+    assert f"keys 1,234 · watches {2 * len(nodes)} · leases 7 · lmdb writes 8.4x" in main
     assert re.search(r"n1 +○ +1,234 .* 2 +7 .* 8.4x", page)
