@@ -4,10 +4,15 @@ from __future__ import annotations
 
 from typing import Any
 
+from cluster.view.write_time import WriteTime
 from dashboard.presenter.pages.node import NodeFiles, ThreadTime
 from dashboard.presenter.pages.wal import FrameSight, WalSight
 from dashboard.presenter.screen import Beside
 
+TIME = WriteTime(
+    queue_ms=1_250, fsync_ms=4.3, network_ms=0.21, cpu_ms=0.93, batch_wait_ms=0, latency_ms=1_255,
+    bottleneck="fsync", samples=90, at_client=True,
+)  # fmt: skip
 DOSSIER = NodeFiles(
     2, (ThreadTime("raftdeck-n2", 12_340), ThreadTime("wal", 900)),
     (("wal/00000003.wal", 64 << 20),), ("n2: elected in term 7",), "data/n2",

@@ -13,10 +13,8 @@ from dashboard.presenter.screen import compose, screen_text
 from dashboard.presenter.view import Size
 from dashboard.screen.keymap import PAGES
 from node.dlog.status import DlogSnapshot, PartitionSnapshot
-from tests.dashboard.presenter.page_data import BESIDE
-from tests.dashboard.presenter.pages.test_messages import election
-from tests.dashboard.presenter.pages.test_ring import scene
-from tests.dashboard.presenter.pages.test_write_time import TIME
+from tests.dashboard.log_scenes import election, scene
+from tests.dashboard.presenter.page_data import BESIDE, TIME
 from tests.dashboard.rig import Rig
 from tests.dashboard.screen.lab_frames import go_on, screen
 

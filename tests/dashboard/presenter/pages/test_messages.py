@@ -10,69 +10,19 @@ import pytest
 
 from cluster.view.faults import FaultTruth
 from cluster.view.messages import GAP, MessageRecord
-from cluster.view.raft_messages import describe
 from dashboard.presenter.pages.messages.followed_write import Write, progress
 from dashboard.presenter.pages.messages.sequence import label, lines_of
 from dashboard.presenter.screen import compose, screen_text
 from dashboard.presenter.text import plain, width_of
 from dashboard.presenter.view import Size, Slide, View
 from dashboard.sources.messages import FAMILY_MAX, newest
+from tests.dashboard.log_scenes import STALE, Script, election
 from tests.dashboard.pilot import run, shown
 from tests.dashboard.scenes import commit_at
 from tests.support.frames import frame_of, node_frame
 
 GOLDEN = Path(__file__).parents[1] / "goldens" / "messages.txt"
 SMALL, MIDDLE = Size(80, 24), Size(120, 36)
-STALE = "your log ends in term 6, mine in 7"
-
-
-class Script:
-    """Records that begin five seconds before a rig's newest frame."""
-
-    def __init__(self, rig):
-        self.at_us = (rig.now_ms - 5_000) * 1000
-        self.records = rig.source.records = []
-
-    def add(self, kind, sender, receiver=0, *, about=None, **fields):
-        self.at_us += 100
-        family, summary = describe(kind, fields)
-        number = len(self.records) + 1
-        values = {"fate": "delivered", "ended_us": self.at_us + 500_000} if receiver else {}
-        self.records.append(
-            MessageRecord(
-                sequence=number, at_us=self.at_us, kind=kind, sender=f"n{sender}", summary=summary,
-                receiver=f"n{receiver}" if receiver else "", fields=fields, family=family,
-                id=f"n{sender}.{number}", **values | (about or {}),
-            )
-        )  # fmt: skip
-
-    def wait(self):
-        self.at_us += 500_000
-
-
-def election(rig):
-    """n2 wins, although the last node refuses. Then one append is dropped, and the others are held."""
-    script, nodes = Script(rig), len(rig.frames[-1].nodes)
-    others = [node for node in range(1, nodes + 1) if node != 2]
-    for _ in range(3):
-        script.add("Heartbeat", 1, nodes, term=6, commit=9)
-    script.wait()
-    script.add("timeout", 2, term=6)
-    for node in others:
-        script.add("Vote", 2, node, term=7, last_index=9, last_term=6)
-    script.wait()
-    for node in others[:-1]:
-        script.add("sync", node, entries=0, term=7, vote=2)
-        script.add("VoteReply", node, 2, term=7, granted=True)
-    script.add("VoteReply", nodes, 2, about={"reason": STALE}, term=7, granted=False)
-    script.wait()
-    script.add("elected", 2, term=7)
-    append = {"term": 7, "prev_index": 9, "prev_term": 6, "entries": 1, "commit": 9}
-    script.add("Append", 2, nodes, about={"fate": "dropped", "fault": "net loss"}, **append)
-    for node in others[:2]:
-        script.add("Append", 2, node, about={"fate": "held", "ended_us": None}, **append)
-    rig.press("M")
-    return script
 
 
 def rows_of(rig, size=MIDDLE):

@@ -5,8 +5,6 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.chaos.scenario import parse_command
-from cluster.faults.fault import ActiveFault
 from cluster.view.knobs import Knobs
 from cluster.view.messages import HEARTBEATS, MessageRecord
 from dashboard.presenter.pages.messages.page import Traffic
@@ -16,21 +14,9 @@ from dashboard.presenter.pages.ring.sides import backdrop
 from dashboard.presenter.screen import screen_text
 from dashboard.presenter.text import cut, width_of
 from dashboard.presenter.view import Size, View
-from tests.dashboard.scenes import frames_of, picture_of
+from tests.dashboard.log_scenes import scene
 
 VIEW, SMALL, LARGE = View(page="ring"), Size(80, 20), Size(120, 32)
-
-
-def scene(nodes=5, fault="", name="healthy"):
-    picture = picture_of(frames_of(name, nodes, step_ms=14_000))
-    if not fault:
-        return picture
-    command = parse_command(fault)
-    hit = tuple(int(name[1:]) for name in command.selector.split(","))
-    truth = ActiveFault(1, command.verb, hit, command.options, 7, 0, 0).truth(
-        range(1, nodes + 1), 1
-    )
-    return replace(picture, frame=replace(picture.frame, faults=(truth,)))
 
 
 def drawn(picture, size=SMALL, records=(), **options):

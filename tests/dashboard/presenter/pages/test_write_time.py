@@ -7,20 +7,16 @@ import pytest
 
 from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import Knobs
-from cluster.view.write_time import WriteTime
 from dashboard.presenter.pages.lab.page import lab_page
 from dashboard.presenter.pages.lab.write_time import time_rows
 from dashboard.presenter.text import ascii_row, plain, width_of
 from dashboard.presenter.view import Size, View
 from node.status.metrics import MapSnapshot
+from tests.dashboard.presenter.page_data import TIME
 from tests.dashboard.scenes import picture_of
 from tests.support.frames import frame_of, node_frame
 
 FRAME = frame_of(node_frame(1, role="leader"))
-TIME = WriteTime(
-    queue_ms=1_250, fsync_ms=4.3, network_ms=0.21, cpu_ms=0.93, batch_wait_ms=0, latency_ms=1_255,
-    bottleneck="fsync", samples=90, at_client=True,
-)  # fmt: skip
 
 
 @pytest.mark.parametrize("width", [45, 60, 80, 120])
