@@ -12,6 +12,7 @@ import re
 import stat
 import struct
 from collections.abc import Callable, Sequence
+from itertools import filterfalse
 from typing import Final, NamedTuple
 
 from node.disk import tree
@@ -307,6 +308,8 @@ class Reader:
             return call if call and call.length else None
         if flags & O_CREAT and self._is_inside(path):
             return Call(Operation("create", self._relative(path)))
+        if flags & O_CREAT:
+            self._outside.named(path)
         return None
 
     def _name(self, thread: int, name: str, arguments: Arguments) -> Call | None:
@@ -315,6 +318,8 @@ class Reader:
             kind = "rmdir"
         path = _place(thread, _CWD if directory is None else arguments[directory], arguments[text])
         if not self._is_inside(path):
+            if kind != "mkdir" or not os.path.lexists(path):  # `mkdir -p` tries every parent
+                self._outside.named(path)
             return None
         status = tree.status_at(path)
         if (status is not None) != (kind in ("unlink", "rmdir")):
@@ -333,6 +338,8 @@ class Reader:
             raise DoubtError("the program renames the watched directory itself")
         if not self._is_inside(paths[1]) and os.path.isfile(paths[0]):
             self._outside.written(paths[1])
+        for path in filterfalse(self._is_inside, paths):
+            self._outside.named(path)
         inode = tree.inode_at(paths[0])
         if not any(map(self._is_inside, paths)) or inode in (NO_INODE, tree.inode_at(paths[1])):
             return None

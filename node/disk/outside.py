@@ -6,7 +6,7 @@ reads it. So the watcher lists the outside files that get written, and asks inot
 does not stop the program for reads, which would be far too slow. Pid files, locks and caches are read back too, and
 are known by their names.
 
-On request it also lists all *uses* of what other programs could share: outside files, ports and named sockets.
+On request it also lists all *uses* of what other programs could share: outside files and names, ports and named sockets.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ def ask_for_uses(side: Path) -> None:
 
 
 def uses(side: Path) -> set[str]:
-    """Return the paths that the program has written outside, and its addresses, such as "port 80"."""
+    """Return the paths that the program has written, made or removed outside, and its addresses, such as "port 80"."""
     return set(_paths_in(side / _USES))
 
 
@@ -125,6 +125,10 @@ class Outside:
         else:
             with self._list.open("ab") as file:
                 file.write(os.fsencode(path) + b"\0")
+
+    def named(self, path: str) -> None:
+        """Note a name that is about to be made or removed. A link or an empty file can connect programs too."""
+        self._note_use(path)
 
     def addressed(self, address: bytes) -> None:
         """Note the `sockaddr` of a `bind` or a `connect`. Port 0 and a relative path are private."""

@@ -145,7 +145,7 @@ class Search:
             return is_done
         self.lanes_used, self.why_alone = 1, "they disturbed each other"
         self._known = {key: x for key, x in self._known.items() if key not in lanes.passed}
-        self.failures, self.answers, self.has_lost_something = [], {}, False
+        self.answers, self.has_lost_something = {}, False  # failures were found alone, and stay
         queue = _Queue(cuts, model, seed)
         return self._explore(queue, queue.states, goes_on)
 

@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from cluster.chaos.crash import lanes, recording, search
+from cluster.chaos.crash import cuts, lanes, recording, search
 from node.disk import tree
 from node.disk.reuse import LARGE_BYTES
 from tests.cluster.chaos.crash.rig import python, result_of, text_of, working_directory  # noqa: F401
@@ -92,6 +92,8 @@ def test_checks_in_parallel_find_the_failure_and_show_it_at_the_programs_path(tm
     ("script", "check", "reason"),
     [
         (SAFE, 'cp f "$RAFTDECK_CWD/out"; test -s "$RAFTDECK_CWD/out"', "each of them uses /"),
+        (SAFE, 'ln -sfn "$PWD" "$RAFTDECK_CWD/at"; test -s "$RAFTDECK_CWD/at/f"', "/at."),
+        (SAFE, 'e=$RAFTDECK_CWD/e; cat f 2>"$e"; test ! -s "$e" && rm -f "$e"', "/e."),
         (
             SAFE,
             f"{sys.executable} -Sc \"import socket; socket.create_server(('127.0.0.1', PORT))\"",
@@ -125,3 +127,24 @@ def test_checks_that_share_something_run_alone_and_a_right_program_passes(script
     assert result.verdict == "pass", result
     assert result.evidence.crash.is_complete
     assert reason in text_of(result).partition("Checks ran one at a time, because")[2]
+
+
+@slow
+@pytest.mark.usefixtures("two_lanes")
+def test_a_failure_stays_when_the_results_of_parallel_checks_are_discarded(monkeypatch):
+    searches = []
+
+    def is_disturbed(self, _):  # after the first failure, and just as the time runs out
+        searches[:] = [self] * bool(self.failures)
+        return bool(searches)
+
+    def goes_on(_, one, __):
+        return not searches or not one.has_lost_something
+
+    monkeypatch.setattr(search.Search, "_is_disturbed", is_disturbed)
+    monkeypatch.setattr(cuts.PowerCuts, "_goes_on", goes_on)
+
+    result = result_of(f"{SAFE}; mv f g; mv g f; sync .; {SAFE}", "test -s f", seed=2)
+
+    assert "disturbed each other" in text_of(result)
+    assert result.verdict == "fail"
