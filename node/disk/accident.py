@@ -100,9 +100,9 @@ class Accident:
     def end(self) -> None:
         """Complete the fault, when the program has ended."""
         if (dropped := self._dropped) is not None:
-            self._dropped, self.has_dropped = None, bool(dropped)
+            self._dropped = None
             try:
-                dropped.evict()
+                self.has_dropped = dropped.evict(self._root)
             finally:
                 dropped.close()
 

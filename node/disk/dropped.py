@@ -12,6 +12,7 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
+from node.disk import tree
 from node.disk.records import SECTOR, Note, Operation, inode_of
 from node.disk.space import BLOCK
 
@@ -31,10 +32,6 @@ class Dropped:
         if os.access(self._path, os.R_OK):
             with self._path.open("rb", buffering=0) as file:
                 self._undo(file.fileno(), notes)
-
-    def __bool__(self) -> bool:
-        """Tell whether any page is only in the cache."""
-        return bool(self._stored)
 
     def _undo(self, descriptor: int, notes: Sequence[Note]) -> None:
         floor = 1 << 63  # a later truncation has ended all data above this
@@ -67,11 +64,17 @@ class Dropped:
         elif operation.kind == "truncate" and operation.growth < 0:
             self._stored = {at: x for at, x in self._stored.items() if at + BLOCK <= operation.size}
 
-    def evict(self) -> None:
-        """Let the old data return. The program must have ended."""
+    def evict(self, root: Path) -> bool:
+        """Let the old data return, and tell whether any has. The program must have ended.
+
+        A file that has a name outside `root` is somebody else's, and stays as it is.
+        """
         if not self._stored:
-            return
+            return False
         status = os.fstat(self._descriptor)
+        names = sum(inode_of(found) == self._inode for _, found in tree.walk(root))
+        if names < status.st_nlink:
+            return False
         self._path.chmod(status.st_mode | 0o600)
         with self._path.open("r+b", buffering=0) as file:
             for at, stored in self._stored.items():
@@ -80,6 +83,7 @@ class Dropped:
                     os.pwrite(file.fileno(), stored.ljust(BLOCK, b"\0")[: len(cached)], at)
         self._path.chmod(status.st_mode)
         os.utime(self._path, ns=(status.st_atime_ns, status.st_mtime_ns))
+        return True
 
     def close(self) -> None:
         """Release the file."""

@@ -152,6 +152,23 @@ def test_a_failed_sync_drops_the_pages_that_are_not_written_again(name, disk):
 
 
 @EXTENDED
+@pytest.mark.parametrize("call", ["link", "rename"])
+def test_a_failed_sync_drops_nothing_of_a_file_with_a_name_outside(call, disk):
+    accident = Accident(disk, Target("drop", "sync", 0))
+    disk.let_decide(accident.decide)
+
+    run(disk, f"""
+        file = os.open("f", os.O_RDWR | os.O_CREAT)
+        os.write(file, b"new"); ctypes.CDLL(None).fsync(file)
+        os.{call}("f", "../theirs")
+    """)  # fmt: skip
+    accident.end()
+
+    assert (disk.root.parent / "theirs").read_bytes() == b"new"
+    assert not accident.has_dropped
+
+
+@EXTENDED
 def test_a_short_vectored_write_leaves_the_programs_vectors_as_they_were(disk):
     disk.let_decide(Accident(disk, Target("full", "write", 0)).decide)
 
