@@ -1,6 +1,7 @@
 """The check for a test that names none: each file of the setup is wholly old or wholly new.
 
 Files that the program creates are not judged, because they may be caches or logs. They only excuse a missing file.
+A file that the program keeps needs a backup among them for that, because a log does not replace it.
 """
 
 from __future__ import annotations
@@ -18,8 +19,8 @@ from node.disk import tree
 
 RULE: Final = (
     "Each file of the setup must be wholly as before, or wholly as after an undisturbed run."
-    " After an error and exit code 0, it must be the latter. It may be missing only if the"
-    " new files of that run are whole. Logs and databases need --check."
+    " After an error and exit code 0, it must be the latter. It may be missing only if its"
+    " backup or all new files of that run are whole. Logs and databases need --check."
 )
 DIFFERENT: Final = "Undisturbed runs differ, so name a check, as in: --check ./verify.sh"
 _NAMED_MAX: Final = 3
@@ -76,14 +77,28 @@ class Rule:
         sentences = {}
         for name, old in self._before.items():
             one, new = found.get(name), self._after.get(name)
+            if one is None and new is not None and old.size and self._has_copy(old, found):
+                continue
             if one is None and broken:
                 other = _state(broken[0], found.get(broken[0]), self._new[broken[0]])
                 sentences[name] = f"{printable(name)} is missing, and {other}"
-            elif one is None and new is not None and not any(x.size for x in self._new.values()):
+            elif one is None and new is not None and not self._has_namesake(name):
                 sentences[name] = f"{printable(name)} is missing"
             elif one is not None and one not in (old, new):
                 sentences[name] = _neither(name, one, old, new)
         return sentences
+
+    def _has_copy(self, old: Content, found: Mapping[str, Content]) -> bool:
+        """Tell whether the program leaves a backup, and has made it. Its name may hold the time."""
+        return all(
+            any(one == old != self._before.get(name) for name, one in files.items())
+            for files in (self._after, found)
+        )
+
+    def _has_namesake(self, name: str) -> bool:
+        """Tell whether a new file may be a backup in another format, as `f.1.gz` is for `f`."""
+        names = (Path(other).name for other, one in self._new.items() if one.size)
+        return any(other.startswith(f"{Path(name).name}.") for other in names)
 
     def undone(self, found: Mapping[str, Content]) -> dict[str, str]:
         """Return a sentence for each file that is not as a program which reports success must leave it."""
