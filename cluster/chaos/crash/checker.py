@@ -22,7 +22,8 @@ from cluster.system.exits import UsageError
 from cluster.system.text import printable
 
 ELSEWHERE: Final = (
-    f"Commands run in a scratch directory; ${HOME_VARIABLE} names your working directory."
+    "Commands run in a scratch directory. To use a file of your own, copy it:"
+    f" --setup 'cp \"${HOME_VARIABLE}/FILE\" .'"
 )
 
 _SHELL_ADVICE: Final[dict[int | None, str]] = {
@@ -74,16 +75,21 @@ def explained(problem: str, output: list[str], advice: str) -> str:
 
 
 def reading_exit_codes(check: Callable[..., object]) -> Callable[..., object]:
-    """Return a check whose integers are exit codes if its first result, on undamaged files, is 0."""
+    """Return a check that learns from its first result, which is for undamaged files.
+
+    If that is 0, its integers are exit codes. A check that reports by raising may also return an empty value, as
+    `subprocess.check_output` does. So that passes if it is the first result.
+    """
     first: list[object] = []
 
     @wraps(check)
     def read(*arguments: object, **options: object) -> object:
         result = check(*arguments, **options)
-        first[:] = first or [result]
-        if type(result) is int and type(first[0]) is int and first[0] == 0:
+        is_plain = type(result) in (int, str, bytes, list, tuple, dict, set)
+        first[:] = first or [result if is_plain else None]
+        if type(result) is int and first == [0]:
             return subprocess.CompletedProcess((), result)
-        return result
+        return None if is_plain and not result and result == first[0] else result
 
     return read
 
@@ -128,7 +134,8 @@ class Checker:
             return Checked(answer, text, lines, time.monotonic() - began, advice)
         if isinstance(self._check, Rule):
             lines = list(shown(self._check.damage(contents(self._scratch.directory))))
-            answer, text = (Answer.LOST, "found damage") if lines else (Answer.PASSED, "passed")
+            answer = Answer.LOST if lines else Answer.PASSED
+            text = "of the default rule failed" if lines else "of the default rule passed"
             return Checked(answer, text, lines, time.monotonic() - began, DIFFERENT)
         lines = []
         try:

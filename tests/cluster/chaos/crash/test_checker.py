@@ -45,9 +45,13 @@ def test_every_other_false_value_and_a_failed_process_mean_lost(result):
         ([0, 0, 1], [Answer.PASSED, Answer.PASSED, Answer.LOST]),
         ([5, 1, 0], [Answer.PASSED, Answer.PASSED, Answer.LOST]),
         ([0, False], [Answer.PASSED, Answer.LOST]),
+        ([0, 1], [Answer.PASSED, Answer.LOST]),
+        ([b"", b"", 0], [Answer.PASSED, Answer.PASSED, Answer.LOST]),  # subprocess.check_output
+        ([{}, {"a": 1}, {}], [Answer.PASSED] * 3),  # json.loads
+        ([False, False], [Answer.LOST] * 2),
     ],
 )
-def test_a_check_that_begins_with_0_returns_exit_codes(results, wanted):
+def test_a_check_may_begin_with_0_or_an_empty_value(results, wanted):
     check = reading_exit_codes(iter(results).__next__)
     assert [answer_to(check()) for _ in results] == wanted
 
