@@ -22,6 +22,9 @@ CAUSES_MAX: Final = 3
 CHECK_S_MIN: Final = 30.0
 """A check hangs if it takes this long, and `CHECK_FACTOR` times as long as without a fault."""
 CHECK_FACTOR: Final = 10
+ACCEPT_START: Final = "It must accept the state after the setup, when nothing has been printed."
+ACCEPT_END: Final = "It must accept the final state, with all output on stdin."
+LEFT_CHILDREN: Final = "raftdeck killed what the program left running."
 
 
 class Progress(NamedTuple):
@@ -61,6 +64,16 @@ class Context:
 def quoted(output: list[str]) -> list[str]:
     """Return the lines of a command's output for a finding."""
     return [f"| {line}" for line in output]
+
+
+def hang_advice(limit_s: float) -> str:
+    """Return how a check that took all of its time can fail instead."""
+    return f"If a hang is a failure, use: timeout {round(limit_s / 3, 1):g} sh -c 'YOUR CHECK'"
+
+
+def after_refusal(call: str) -> str:
+    """Return the end of a sentence on how the program has ended."""
+    return f"after raftdeck refused {call}; let it use ordinary writes and syncs"
 
 
 def outside_notes(paths: list[str]) -> Iterator[str]:

@@ -21,14 +21,19 @@ from cluster.chaos.command.transcript import OUTPUT
 from cluster.chaos.crash.cause import Cause, overview
 from cluster.chaos.crash.checker import ELSEWHERE, Answer, Checked, Checker, explained
 from cluster.chaos.crash.context import (
+    ACCEPT_END,
+    ACCEPT_START,
     CAUSES_MAX,
     CHECK,
     CHECK_FACTOR,
     CHECK_S_MIN,
     ERRORS,
+    LEFT_CHILDREN,
     PROGRAM,
     Context,
     Progress,
+    after_refusal,
+    hang_advice,
     outside_notes,
     quoted,
 )
@@ -80,8 +85,7 @@ class PowerCuts:
         aside.rename(directory)
         if checked.answer is not Answer.PASSED:
             problem = f"the check {checked.ending} without any cut, before the program ran"
-            rule = "It must accept the state after the setup, when nothing has been printed."
-            advice = checked.advice or rule
+            advice = checked.advice or ACCEPT_START
             raise UsageError(explained(problem, checked.lines, f"{advice}\n{ELSEWHERE}"))
 
     def _show_program(self, operations: int) -> None:
@@ -105,9 +109,7 @@ class PowerCuts:
         if checked.answer is not Answer.PASSED:
             problem = f"the check {checked.ending} without any cut, after the program ran"
             if recording.exit_code == 0:
-                advice = (
-                    checked.advice or "It must accept the final state, with all output on stdin."
-                )
+                advice = checked.advice or ACCEPT_END
                 raise UsageError(explained(problem, checked.lines, f"{advice}\n{ELSEWHERE}"))
             problem = f"it {checked.ending} on what the program left; let the program end well"
             self._found.append(Finding(CHECK, Verdict.UNKNOWN, problem, quoted(checked.lines)))
@@ -137,7 +139,7 @@ class PowerCuts:
         if code:
             reason = f"it {judges.describe(Ending(0, code))}"
             if call := _may_need_refused_call(recording):
-                reason += f" after raftdeck refused {call}; let it use ordinary writes and syncs"
+                reason += f" {after_refusal(call)}"
                 return Finding(PROGRAM, Verdict.UNKNOWN, reason, quoted(output[-4:]))
             return Finding(PROGRAM, Verdict.UNKNOWN, reason, [*quoted(output[-4:]), ELSEWHERE])
         if len(recording.printed) > PRINTED_BYTES_MAX:
@@ -180,8 +182,7 @@ class PowerCuts:
             number, place = self._context.new_failure()
             kept = self._keep(search, failure, place)
             if answer is Answer.HANGS:
-                seconds = round(search.limit_s / 3, 1)
-                advice = f"If a hang is a failure, use: timeout {seconds:g} sh -c 'YOUR CHECK'"
+                advice = hang_advice(search.limit_s)
                 reason = f"it {failure.checked.ending}, after a {cause.reason()}"
                 finding = Finding(CHECK, Verdict.UNKNOWN, reason, [advice, str(kept)], kept.facts())
             else:
@@ -235,7 +236,7 @@ class PowerCuts:
         elif search.lanes_used > 1:
             yield f"Up to {search.lanes_used} checks ran at a time."
         if recording.has_left_children:
-            yield "raftdeck killed what the program left running."
+            yield LEFT_CHILDREN
         if (
             recording.printed.count(b"\n") > 1
             and recording.trace

@@ -65,7 +65,7 @@ class Errors:
         context.found += self._judge_failures() or [self._passed()]
         title = f"Runs with {self._name} at each operation"
         context.record.timelines[title] = list(self._overview())
-        context.notes += [self._coverage(), *(self._gaps() if self._fault == "full" else ())]
+        context.notes += [self._coverage(), *self._gaps()]
         if self._has_silent_success and self._judge.rule is None and not sweep.failed:
             context.notes.append(
                 "After some failed calls, the program printed nothing and exited with 0. Only a"
@@ -180,8 +180,12 @@ class Errors:
         return text
 
     def _gaps(self) -> Iterator[str]:
-        """Yield what a real full disk could refuse, but this one does not."""
+        """Yield what a real disk could do to this program, but this fault does not."""
         trial = self._judge.undisturbed
+        if self._fault == "error":
+            if trial.figures.mapped_files:
+                yield "A failed sync never drops stores through mmap here, although Linux may."
+            return
         if trial.figures.mapped_files:
             yield "Stores through mmap never fail here. On a full disk, one into a hole gets SIGBUS."
         writes = (step.operation for step in trial.steps if step.operation.kind == "write")

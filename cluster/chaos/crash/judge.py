@@ -9,14 +9,18 @@ from typing import Final, NamedTuple
 from cluster.chaos.command.transcript import OUTPUT
 from cluster.chaos.crash.checker import ELSEWHERE, Answer, Checked, Checker, explained
 from cluster.chaos.crash.context import (
+    ACCEPT_END,
+    ACCEPT_START,
     CHECK,
     CHECK_FACTOR,
     CHECK_S_MIN,
     ERRORS,
+    LEFT_CHILDREN,
     PROGRAM,
     Context,
     Progress,
-    outside_notes,
+    after_refusal,
+    hang_advice,
     quoted,
 )
 from cluster.chaos.crash.plan import with_exit_code
@@ -74,16 +78,15 @@ class Judge:
         context, plan, directory = self._context, self._plan, self._context.scratch.directory
         if plan.check is not None:
             self._trials.restore(self._trials.original)
-            advice = "It must accept the state after the setup, when nothing has been printed."
-            self._demand(self._checker(None).run(b"", plan.limit_s), "before", advice)
+            self._demand(self._checker(None).run(b"", plan.limit_s), "before", ACCEPT_START)
         context.scratch.scripts.check(plan.command)
         trial = self.undisturbed = self._trials.run(None, plan.limit_s / 2, self._show)
         self.hang_s = max(HANG_S_MIN, HANG_FACTOR * trial.seconds, plan.limit_s / HANG_FACTOR)
         context.record.exit_code, context.record.operations = trial.exit_code, len(trial.steps)
         (context.directory / OUTPUT).write_bytes(trial.printed)
         (context.directory / ERRORS).write_bytes(self._trials.errors.read_bytes())
-        if "powercut" not in plan.faults:  # they have the same note
-            context.notes += outside_notes(self._trials.outside)
+        if trial.has_left_children:
+            context.notes.append(LEFT_CHILDREN)
         if problem := _unfit(trial):
             lines = [*quoted(trial.output), *([ELSEWHERE] if trial.exit_code else [])]
             return Finding(PROGRAM, Verdict.UNKNOWN, problem, lines)
@@ -95,7 +98,7 @@ class Judge:
         directory.rename(self._end)
         self._trials.restore(self._end)
         checked = self._checker(0).run(trial.printed, plan.limit_s)
-        self._demand(checked, "after", "It must accept the final state, with all output on stdin.")
+        self._demand(checked, "after", ACCEPT_END)
         self._check_s = min(plan.limit_s, max(CHECK_S_MIN, CHECK_FACTOR * checked.seconds))
         return Finding(PROGRAM, Verdict.PASS, "it exited with 0")
 
@@ -130,9 +133,7 @@ class Judge:
             return None
         lines = [f"the check {checked.ending}", *quoted(checked.lines)]
         if checked.answer is Answer.HANGS:
-            seconds = round(self._check_s / 3, 1)
-            advice = f"If a hang is a failure, use: timeout {seconds:g} sh -c 'YOUR CHECK'"
-            return Ruling(CHECK, [*lines, advice])
+            return Ruling(CHECK, [*lines, hang_advice(self._check_s)])
         return Ruling(checked.answer.value, lines, self._before)
 
     def doubt(
@@ -185,9 +186,7 @@ def _unfit(trial: Trial) -> str:
             " ends can have only power cuts, with --check"
         )
     if trial.exit_code and (call := trial.figures.refused_call):
-        return (
-            f"it {trial.ending} after raftdeck refused {call}; let it use ordinary writes and syncs"
-        )
+        return f"it {trial.ending} {after_refusal(call)}"
     if trial.exit_code:
         return f"it {trial.ending} without any fault"
     if not trial.steps and not trial.figures.mapped_files:

@@ -21,9 +21,9 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from cluster.chaos.crash.plan import Plan
+from cluster.chaos.crash.program import LINGER_S, TICK_S, start_program
 from cluster.chaos.crash.scratch import Scratch, fingerprint, own_size_of, size_of
 from cluster.chaos.crash.steps import Kinds
-from cluster.system.exits import UsageError
 from node.disk import outside
 from node.disk.disk import Disk
 from node.disk.panel import Figures
@@ -48,9 +48,6 @@ _COPYING_SHARES: Final = ((1, 0.8), (16, 0.4), (CUTS_MAX, 0.15))
 that a program with large files gets on, and time remains for the first cut of a new kind."""
 _COPYING_S_FREE: Final = 0.1
 """The share of the time limit for which copying is free."""
-_LINGER_S: Final = 2.0
-"""After the program's end, its children may run until they have left the disk alone for so long."""
-_TICK_S: Final = 0.01
 _REMOVALS: Final = ("rename", "unlink", "rmdir")
 _CREATIONS: Final = ("create", "mkdir", "link", "symlink")
 
@@ -131,13 +128,15 @@ class Recorder:
 
     def run(self, errors: Path, show: Callable[[int], None]) -> Recording:
         """Run the program for at most half of the time limit. Raises `UsageError` and `DoubtError`."""
-        recording = self._recording
+        recording, words = self._recording, self._scratch.scripts.in_words(self._plan.command)
         self._disk.hook = self._before
         self._output, far = os.pipe()
         os.set_blocking(self._output, False)
         with contextlib.ExitStack() as stack:  # it runs from the last line to the first
             stack.callback(os.close, self._output)
-            process = self._start(far, errors)
+            process = start_program(
+                self._disk, self._scratch, words, stdin=self._plan.stdin, stdout=far, errors=errors
+            )
             stack.callback(self._read)
             stack.callback(process.wait)
             stack.callback(self._disk.kill)
@@ -155,22 +154,6 @@ class Recorder:
         )
         return recording
 
-    def _start(self, stdout: int, errors: Path) -> subprocess.Popen[bytes]:
-        command, stdin = self._scratch.scripts.in_words(self._plan.command), self._plan.stdin
-        try:
-            with errors.open("ab") as stderr:
-                return self._disk.start(
-                    command, cwd=self._scratch.directory, stdout=stdout, stderr=stderr,
-                    stdin=subprocess.DEVNULL if stdin is None else stdin,
-                    env={**os.environ, **self._scratch.variables()}, process_group=0,
-                )  # fmt: skip
-        except OSError as error:
-            advice = "check its path, its permissions and its #! line"
-            text = f"{self._plan.command[0]} could not start: {error.strerror}; {advice}"
-            raise UsageError(text) from None
-        finally:
-            os.close(stdout)
-
     def _wait(self, process: subprocess.Popen[bytes], show: Callable[[int], None]) -> None:
         recording, ended_s = self._recording, 0.0
         while process.poll() is None or self._disk.is_running:
@@ -179,13 +162,13 @@ class Recorder:
             show(recording.operations)
             now_s = recording.seconds = time.monotonic() - self._began
             ended_s = now_s if process.returncode is None else ended_s
-            is_idle = now_s > max(ended_s, recording.last_operation_s) + _LINGER_S
+            is_idle = now_s > max(ended_s, recording.last_operation_s) + LINGER_S
             is_over = now_s > self._plan.limit_s / 2 or len(recording.printed) > PRINTED_BYTES_MAX
             if is_idle or is_over:
                 recording.has_left_children = process.returncode is not None
                 break
             if len(recording.printed) == known:  # else the program may be waiting for the pipe
-                time.sleep(_TICK_S)
+                time.sleep(TICK_S)
         recording.exit_code = process.returncode
 
     def _read(self) -> int:

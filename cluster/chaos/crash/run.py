@@ -13,7 +13,7 @@ from typing import Final
 
 from cluster.chaos.command.plan import check_command
 from cluster.chaos.crash.checker import Checker, reading_exit_codes, set_up
-from cluster.chaos.crash.context import ERRORS, Context, Progress
+from cluster.chaos.crash.context import ERRORS, Context, Progress, outside_notes
 from cluster.chaos.crash.cuts import CUTS, PowerCuts
 from cluster.chaos.crash.errors import Errors
 from cluster.chaos.crash.judge import Judge
@@ -142,6 +142,7 @@ class _CrashTest:
         with Trials(words, scratch, stdin) as trials:
             judge = Judge(self._context(), trials)
             self._found.append(program := judge.prepare())
+            outside = trials.outside
             others = [fault for fault in plan.faults if fault != "powercut"]
             for done, fault in enumerate(others if program.verdict is Verdict.PASS else []):
                 Errors(self._context(plan.faults[done:]), fault, trials, judge).run()
@@ -154,6 +155,8 @@ class _CrashTest:
                 context = self._context(["powercut"])
                 context.plan = replace(context.plan, stdin=descriptor)
                 self._cut_power(context, check)
+        else:  # power cuts have the same note
+            self._notes += outside_notes(outside)
         if judge.is_idle and all(one.verdict is Verdict.PASS for one in self._found):
             reason = (
                 "the program changes no file of the setup, and new files are not judged; make the"

@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import os
+import shutil
 import stat
 import subprocess
 import sys
@@ -28,6 +29,7 @@ from cluster.system.exits import UnfitEnvironmentError
 from cluster.system.scripts import Scripts
 from cluster.system.text import printable
 from node.disk import tree
+from node.disk.reuse import Shelf
 
 HOME_VARIABLE: Final = "RAFTDECK_CWD"
 _REDIRECTED: Final = 'cd "$1" && exec /bin/sh -c "$2" <"$3" >>"$4" 2>&1'
@@ -36,6 +38,8 @@ _STACK_BYTES: Final = 1 << 20
 """An error is found if the stack after it is shorter."""
 _TAIL_LINES: Final = 3
 _LINE_CHARACTERS_MAX: Final = 200
+_SHELF_BYTES_MAX: Final = 512 << 20
+"""For the copies that one shelf keeps besides those in use; at most a 32nd of the free space."""
 
 
 class Ran(NamedTuple):
@@ -78,6 +82,11 @@ class Scratch(Closing):
         if self.scripts.runs_java:
             changed["CLASSPATH"] = self.scripts.class_path(os.environ.get("CLASSPATH", "."))
         return changed
+
+    def new_shelf(self, name: str) -> Shelf:
+        """Return a place that keeps the large unchanged files between two states of the directory."""
+        free = shutil.disk_usage(self.base).free
+        return Shelf(self.base / name, min(_SHELF_BYTES_MAX, free // 32))
 
     def run(self, line: str, stdin: bytes, limit_s: float) -> Ran:
         """Run a line of the shell in the directory, and end what it leaves running."""

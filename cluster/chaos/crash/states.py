@@ -3,20 +3,15 @@
 from __future__ import annotations
 
 import os
-import shutil
 import stat
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from cluster.chaos.crash.recording import Cut
 from cluster.chaos.crash.scratch import Scratch, content_digest, fingerprint, size_of
 from node.disk import tree
 from node.disk.outcomes import Outcome
 from node.disk.records import Inode
-from node.disk.reuse import Shelf
-
-_SHELF_BYTES_MAX: Final = 512 << 20
-"""For the copies that one builder keeps besides those in use; at most a 32nd of the free space."""
 
 Key = tuple[bytes, int]
 """Equal for states that a check cannot tell apart: the fingerprint, and the length of the output."""
@@ -42,8 +37,7 @@ class Builder:
     def __init__(self, scratch: Scratch, digests: dict[Inode, bytes]) -> None:
         """`digests` has those of the frozen files, and several builders can share it."""
         self._directory, self._digests = scratch.directory, digests
-        bytes_max = min(_SHELF_BYTES_MAX, shutil.disk_usage(scratch.base).free // 32)
-        self._shelf = Shelf(scratch.base / "shelf", bytes_max)
+        self._shelf = scratch.new_shelf("shelf")
         self._searched: set[tuple[Inode | None, bytes]] = set()
 
     def build(self, state: State) -> Built:

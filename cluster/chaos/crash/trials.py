@@ -10,29 +10,21 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Final
 
 from cluster.chaos.command.judges import describe
 from cluster.chaos.command.orders import Ending
+from cluster.chaos.crash.program import LINGER_S, TICK_S, start_program
 from cluster.chaos.crash.recording import PRINTED_BYTES_MAX
 from cluster.chaos.crash.replay import Replay
 from cluster.chaos.crash.scratch import Scratch, last_lines, last_lines_of
 from cluster.system.closing import Closing
-from cluster.system.exits import UsageError
 from node.disk import outside, tree
 from node.disk.accident import Accident, Step, Target
 from node.disk.disk import Disk
 from node.disk.panel import DoubtError, Figures
-from node.disk.reuse import Shelf
 from node.disk.space import written_parts
 from node.system.waiting import READABLE, poller
 from wal.common.system.files import allocate
-
-_LINGER_S: Final = 2.0
-"""After the program's end, its children may run until they have left the disk alone for so long."""
-_SHELF_BYTES_MAX: Final = 512 << 20
-"""For large files of the setup that a run has left unchanged, so that the next one needs no copy."""
-_TICK_S: Final = 0.01
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +43,7 @@ class Trial:
     errors: list[str]
     """The gist of its error output."""
     figures: Figures
+    has_left_children: bool
 
     @property
     def struck(self) -> list[Step]:
@@ -80,7 +73,7 @@ class Trials(Closing):
         self._disk = Disk(scratch.directory, scratch.base / "trial-side", mode="fast")
         self.original = scratch.base / "original"
         """What the setup has made."""
-        self._shelf = Shelf(scratch.base / "trial-shelf", _SHELF_BYTES_MAX)
+        self._shelf = scratch.new_shelf("trial-shelf")
         scratch.directory.rename(self.original)
 
     @property
@@ -107,6 +100,7 @@ class Trials(Closing):
         """Run the program, and leave its files in the scratch directory. Raises `UsageError` and `DoubtError`."""
         disk = self._disk
         self.restore(self.original)
+        self.errors.write_bytes(b"")
         disk.forget()
         accident = Accident(disk, target)
         disk.let_decide(accident.decide)
@@ -114,39 +108,27 @@ class Trials(Closing):
             stack.callback(accident.end)
             output, far = os.pipe()
             stack.callback(os.close, output)
-            process = self._start(stack.enter_context(self._stdin.opened()), far)
+            stdin = stack.enter_context(self._stdin.opened())
+            process = start_program(
+                disk, self._scratch, self._command, stdin=stdin, stdout=far, errors=self.errors
+            )
             stack.callback(process.wait)
             stack.callback(self._end_all)
             began = time.monotonic()
             printed = self._wait(process, output, began + limit_s, tick)
             code, seconds = process.returncode, time.monotonic() - began
+            has_left_children = code is not None and disk.is_running
         if doubt := (figures := disk.figures()).doubt:
             raise DoubtError(doubt)
         return Trial(
             target, accident.steps, accident.began, accident.has_dropped, code, seconds, printed,
-            last_lines_of(self.errors), figures,
+            last_lines_of(self.errors), figures, has_left_children,
         )  # fmt: skip
 
     def _end_all(self) -> None:
         """An idle watcher serves the next run, which saves most of the time of a short one."""
         if self._disk.is_running or self._disk.watcher_pid is None:
             self._disk.kill()
-
-    def _start(self, stdin: int | None, stdout: int) -> subprocess.Popen[bytes]:
-        try:
-            self.errors.write_bytes(b"")
-            with self.errors.open("ab") as stderr:
-                return self._disk.start(
-                    self._command, cwd=self._scratch.directory, stdout=stdout, stderr=stderr,
-                    stdin=subprocess.DEVNULL if stdin is None else stdin,
-                    env={**os.environ, **self._scratch.variables()}, process_group=0,
-                )  # fmt: skip
-        except OSError as error:
-            advice = "check its path, its permissions and its #! line"
-            text = f"{self._command[0]} could not start: {error.strerror}; {advice}"
-            raise UsageError(text) from None
-        finally:
-            os.close(stdout)
 
     def _wait(
         self,
@@ -161,7 +143,7 @@ class Trials(Closing):
         operations, active = -1, time.monotonic()
         while True:
             has_ended = process.poll() is not None and not self._disk.is_running
-            if is_ready := bool(waiting.poll(0 if has_ended else 1000 * _TICK_S)):
+            if is_ready := bool(waiting.poll(0 if has_ended else 1000 * TICK_S)):
                 printed += (block := os.read(output, 1 << 20))
                 if not block:
                     waiting.unregister(output)
@@ -171,7 +153,7 @@ class Trials(Closing):
             is_flooding = len(printed) + self.errors.stat().st_size > PRINTED_BYTES_MAX
             if (has_ended and not is_ready) or is_flooding:
                 return bytes(printed)
-            if not has_ended and now > min(deadline, active + _LINGER_S):
+            if not has_ended and now > min(deadline, active + LINGER_S):
                 return bytes(printed)
             tick()
 

@@ -235,11 +235,27 @@ def test_a_check_that_hangs_is_unknown_and_fails_with_the_advised_timeout(monkey
     assert result_of("seq 9 > f", "full", check=advice).verdict == "fail"
 
 
-@outside_ci
-def test_a_file_outside_the_directory_gets_a_note():
-    result = result_of('set -e; seq 9 > t; mv t f; seq 9 > "$RAFTDECK_CWD/data"', "full")
+OUTSIDE = 'seq 9 > "$RAFTDECK_CWD/data"', "/data outside its working directory"
+REPLACE = "set -e; seq 9 > t; mv t f"
+MAP = (
+    "import mmap, os; memory = mmap.mmap(os.open('f', os.O_RDWR), 0); memory[0] = 1; memory.flush()"
+)
 
-    assert "/data outside its working directory" in " ".join(result.notes)
+
+@outside_ci
+@pytest.mark.parametrize(
+    ("fault", "script", "note"),
+    [
+        ("full", f"{REPLACE}; {OUTSIDE[0]}", OUTSIDE[1]),
+        ("powercut", *OUTSIDE),
+        ("full", f"{REPLACE}; sleep 600 &", "killed what the program left running"),
+        ("full", [sys.executable, "-ISc", MAP], "Stores through mmap never fail"),
+        ("error", [sys.executable, "-ISc", MAP], "never drops stores through mmap"),
+    ],
+    ids=["outside", "only-outside", "child", "mapped-full", "mapped-error"],
+)
+def test_what_no_fault_has_reached_gets_one_note(fault, script, note):
+    assert " ".join(result_of(script, fault).notes).count(note) == 1
 
 
 @outside_ci
