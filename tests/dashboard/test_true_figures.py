@@ -30,7 +30,7 @@ from node.system.counters import cpu_seconds, written_bytes
 from tests.dashboard.scenes import picture_of
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
+pytestmark = pytest.mark.process
 
 WAIT_S = 60
 VALUE_BYTES = 16_384
@@ -242,7 +242,13 @@ def check_cpu(frames, first, last):
         assert min(shown) - 4 <= mean <= max(shown) + 4
 
 
-@pytest.mark.parametrize("load_type", KNOBS["load_type"].steps)
+@pytest.mark.parametrize(
+    "load_type",
+    [  # records go through both logs of a node
+        pytest.param(kind, marks=pytest.mark.long("extended" if kind == "records" else "scale"))
+        for kind in KNOBS["load_type"].steps
+    ],
+)
 def test_under_a_load_all_figures_agree_with_each_other_and_with_the_kernel(cluster, load_type):
     frames = []
     with closing(cluster.stream()) as stream:
@@ -286,6 +292,7 @@ def dozes(frame):
     return all(link.excused_ns > 500_000_000 for link in links)
 
 
+@pytest.mark.long("extended")
 def test_while_the_cluster_dozes_its_times_are_those_of_an_outside_clock(cluster):
     frame = until(cluster.last_frame, dozes)
     leader = frame.node(frame.leader())

@@ -71,7 +71,7 @@ def test_a_wrong_name_gets_a_hint(capsys):
     assert "raft is a track, not one lesson" in capsys.readouterr().err
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long("manual")
 def test_a_printed_part_is_the_same_lesson(tmp_path):
     for part in (part for path in find_all("all") for part in load(path).parts):
         (tmp_path / "mine.toml").write_bytes(source_of(part.name))
@@ -93,7 +93,7 @@ def test_each_track_shows_its_next_lesson_and_all_parts_finish_a_lesson(capsys, 
     assert [row["next"] for row in rows] == [*following(), None]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long("manual")
 def test_a_list_has_the_order_of_its_track_or_lesson_and_fits_80_columns(capsys, done):
     def names(where):
         lines = listed(capsys, where, "--list").splitlines()

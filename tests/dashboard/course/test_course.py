@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
@@ -13,9 +13,9 @@ from cluster.chaos import scenario
 from cluster.kinds.built_in.demo.tour import load_tour
 from cluster.system.exits import CommandError, Exit, WaitTimeoutError
 from dashboard.cli.main import main
-from dashboard.course import experiments, log_experiments, progress
+from dashboard.course import experiments, log_experiments, progress, restore
 from dashboard.course.catalogue import course, find
-from dashboard.course.lab import Lab
+from dashboard.course.lab import Lab, LessonCluster
 from dashboard.course.lesson import Lesson, Part, Step, load, number_of
 from dashboard.course.player import Answer, play
 from dashboard.course.predictions import prediction_of
@@ -219,6 +219,42 @@ def test_a_left_lesson_continues_until_it_is_finished_or_edited(home) -> None:
     assert (progress.left_at(lesson), progress.finished()) == (None, {"one", "mine"})
     progress.note_slide(lesson, 2)
     assert (progress.left_at(lesson), progress.finished()) == (2, {"one", "mine"})
+    progress.note_slide(lesson, lesson.slides - 1)
+    assert "two" not in progress.finished(), "a jump over a part does not finish it"
+
+
+def test_a_slide_inherits_its_state_from_the_nearest_part_or_cluster() -> None:
+    first, second = LessonCluster(nodes=1), LessonCluster(nodes=5)
+    steps = (
+        Step(),
+        Step(),
+        Step(part=Part("a", "A")),
+        Step(cluster=second),
+        Step(part=Part("b", "B")),
+    )
+    lesson = Lesson("T", "P", "E", steps, cluster=first)
+    assert [restore.origin(lesson, number) for number in range(1, lesson.slides + 1)] == [
+        (1, first), (1, first), (3, first), (4, second), (5, second), (5, second), (5, second),
+    ]  # fmt: skip
+
+
+def test_a_replay_leaves_out_only_experiments_that_exist() -> None:
+    assert experiments.EXPERIMENTS.keys() >= restore._MEASURING
+
+
+def test_the_exercise_finds_a_file_of_the_lesson_unless_the_learner_has_one(tmp_path, monkeypatch):
+    own, said = tmp_path / "own", []
+    own.mkdir()
+    monkeypatch.chdir(own)
+    (own / "both.py").touch()
+    with Lab(tmp_path) as lab, monkeypatch.context() as patch:
+        for name in ("both.py", "lessons.py"):
+            (tmp_path / name).touch()
+        patch.setattr("subprocess.Popen", started := MagicMock())
+        lab.hand_over("check both.py lessons.py new.py", said.append)
+    assert started.call_args.args[0][-3:] == ["both.py", str(tmp_path / "lessons.py"), "new.py"]
+    assert started.call_args.kwargs["cwd"].resolve() == own
+    assert [text.split()[0] for text in said] == ["lessons.py"]
 
 
 def test_a_lesson_lists_its_slides_and_begins_at_any(tmp_path: Path, capsys, home) -> None:

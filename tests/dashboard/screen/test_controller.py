@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.faults.actions import ACTIONS, Action
+from cluster.faults.actions import ACTIONS, Action, ActionResult
 from cluster.view.events import Event
 from cluster.view.frames import ProcessState
 from dashboard.presenter.chrome.keys import help_page
@@ -567,3 +567,13 @@ def test_the_microscope_says_that_the_files_are_on_another_host(rig):
     picture = replace(rig.controller.picture, frame=replace(frame, nodes=nodes))
     rows = microscope_page(picture, rig.controller.view, Size(80, 10), None)
     assert "on the hosts of Ray" in plain(rows[1])
+
+
+def test_the_notes_of_a_step_do_not_run_together(rig):
+    rig.runner.hold = True
+    rig.press("s")
+    notes = ("n2 skipped: killed", "n3 starts an election")
+    for future in rig.runner.held:
+        future.set_result(ActionResult("net-step", "all", (3,), {}, notes=notes))
+    rig.controller.collect()
+    assert "n2 skipped: killed; n3 starts an election" in rig.controller.view.notice
