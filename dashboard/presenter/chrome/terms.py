@@ -45,7 +45,7 @@ _HEADER: Final = (
     Term("NO REC", "nothing is recorded, so only a few seconds are kept"),
     Term("NOT DURABLE", "not synced to disk, so a power cut can lose it", "not (yet )?durable"),
     Term("LOG STOPPED", "a distributed log takes no records; D says why"),
-    Term("may fail", "so many more nodes can fail before writes stop", "(NONE )?MAY FAIL"),
+    Term("may fail", "how many more nodes can fail before writes stop", "(NONE )?MAY FAIL"),
     Term("NO QUORUM", "no majority works together: nothing can be committed", r"NO QUORUM \d+/\d+"),
     Term("inferred", "guessed from the program's messages"),
 )
