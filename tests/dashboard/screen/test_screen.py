@@ -328,5 +328,6 @@ def compare_screen(cluster: LocalCluster, terminal) -> None:
         assert term == facts.hard_states[-1][0]
         last = max(base + count - 1 for (_, base), (count, _) in facts.batches.items())
         assert commit == last, f"n{node}: the screen says {commit}, the log {last}"
-        mib = float(next(word for word in rows[node] if re.fullmatch(r"[\d.]+M", word))[:-1])
-        assert mib == pytest.approx(resident[node] / (1 << 20), rel=0.25)
+        traffic = max(at for at, word in enumerate(rows[node]) if "/" in word)
+        megabytes = float(rows[node][traffic + 2])  # the CPU's column is between them
+        assert megabytes == pytest.approx(resident[node] / 1e6, rel=0.25)
