@@ -8,7 +8,7 @@ import pytest
 from node.disk import mappings
 from node.disk.outcomes import Lost
 from tests.node.disk.rig import contents, run, running, watched
-from tests.support.suites import EXTENDED
+from tests.support.suites import EXTENDED, core_in_ci
 
 pytestmark = pytest.mark.process
 
@@ -98,8 +98,11 @@ PROGRAMS = {
 }  # fmt: skip
 
 
-@EXTENDED
-@pytest.mark.parametrize("case", PROGRAMS)
+IN_CI = ["munmap and fsync", "a range", "MS_ASYNC", "a write over a synced store", "mremap"]
+
+
+@pytest.mark.long("simulator")
+@pytest.mark.parametrize("case", core_in_ci(PROGRAMS, IN_CI))
 def test_a_cut_leaves_exactly_what_was_synced(disk, case):
     source, left = PROGRAMS[case]
     run(disk, source)
@@ -141,8 +144,8 @@ count(os.fork() and 1 + bool(os.fork()))
 """
 
 
-@EXTENDED
-@pytest.mark.parametrize("seed", [None, 1])
+@pytest.mark.long("simulator")
+@pytest.mark.parametrize("seed", core_in_ci([None, 1], [None]))
 def test_processes_that_store_during_the_comparison_keep_what_each_has_synced(disk, seed):
     with running(disk, MAPPED + RACERS) as child:
         lines = [child.stdout.readline() for _ in range(30)]

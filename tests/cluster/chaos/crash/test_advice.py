@@ -7,6 +7,7 @@ import pytest
 
 from cluster.chaos.crash import cuts
 from tests.cluster.chaos.crash.rig import python, result_of, text_of, working_directory  # noqa: F401
+from tests.support.suites import core_in_ci
 
 pytestmark = pytest.mark.process
 extended = pytest.mark.long("extended")
@@ -99,9 +100,8 @@ def state_of(directory, printed):
     return printed, *((str(x.relative_to(directory)), x.is_dir() or x.read_bytes()) for x in files)
 
 
-@pytest.mark.parametrize(
-    "seed", [pytest.param(x, marks=slow if x else extended) for x in range(40)]
-)
+@slow
+@pytest.mark.parametrize("seed", range(40))
 def test_the_named_syncs_make_a_state_impossible_if_any_syncs_can(seed):
     draws, model = random.Random(seed), "ext4" if seed % 4 == 3 else "strict"
     lines, states = random_program(draws), []
@@ -131,8 +131,10 @@ def test_the_named_syncs_make_a_state_impossible_if_any_syncs_can(seed):
     pytest.fail(f"{lines}\n{result}")
 
 
-@extended
-@pytest.mark.parametrize("then", ["", "print('saved')", "mkdir('x')"])
+@slow
+@pytest.mark.parametrize(
+    "then", core_in_ci(["", "print('saved')", "mkdir('x')"], ["print('saved')"])
+)
 def test_no_sync_is_advised_for_a_write_that_must_not_tear(then):
     def is_uniform(directory, _):
         return len(set((directory / "f").read_bytes())) == 1

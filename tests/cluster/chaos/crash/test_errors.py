@@ -12,13 +12,13 @@ import pytest
 from cluster.chaos.crash import errors, judge
 from cluster.chaos.crash.blame import Remedy
 from cluster.chaos.crash.context import Context
+from cluster.chaos.crash.plan import with_exit_code
 from cluster.chaos.crash.replay import Replay
-from cluster.chaos.crash.rule import Content, Rule
-from cluster.deck import VerdictError, crash_test
+from cluster.chaos.crash.rule import Content, Rule, contents
 from cluster.system.exits import UsageError
 from node.disk import tree
-from node.disk.support import refusal
-from tests.cluster.chaos.crash import savers
+from tests.cluster.chaos.crash import rig, savers
+from tests.cluster.chaos.crash.rig import working_directory  # noqa: F401
 from tests.support.commands import RAFTDECK, call_raftdeck
 from tests.support.suites import EXTENDED, core_in_ci
 
@@ -30,20 +30,10 @@ CARELESS = "seq 4000 > t; sync t; mv t f; sync ."
 BOTH = ["full", "error"]
 
 
-@pytest.fixture(autouse=True)
-def _in_a_directory_of_its_own(tmp_path, monkeypatch):
-    if reason := refusal():
-        pytest.skip(reason)
-    monkeypatch.chdir(tmp_path)
-
-
-def result_of(command, faults=BOTH, setup=OLD, **options):
+def result_of(command, faults=BOTH, setup=OLD, check=None, **options):
     if hasattr(savers, str(command)):
         command = [sys.executable, "-IS", savers.__file__, command]
-    try:
-        return crash_test(command, faults=faults, setup=setup, seed=1, **options)
-    except VerdictError as error:
-        return error.result
+    return rig.result_of(command, check, setup, faults=faults, **options)
 
 
 def causes(result):
@@ -57,8 +47,10 @@ def doubt(result):
 
 
 def test_a_script_that_goes_on_after_a_full_disk_cuts_the_file_off():
-    (problem,) = result_of("seq 4000 > t; mv t f", "full").problems
+    result = result_of("seq 4000 > t; mv t f", "full")
 
+    (problem,) = result.problems
+    assert "Logs and databases need --check" in " ".join(result.notes)
     assert problem.reason.startswith("the disk fills up at #2 write")
     assert problem.lines[0].endswith("it had 4 bytes before, and should have 18,893 afterwards")
     assert problem.facts["exit_code"] == 0
@@ -102,12 +94,19 @@ WRONG = {
 
 
 @outside_ci
-@pytest.mark.parametrize("name", core_in_ci(list(WRONG), ["syncing_twice", "in_place", "silent"]))
+@pytest.mark.parametrize("name", core_in_ci(list(WRONG), ["syncing_twice"]))
 def test_a_wrong_program_gets_a_remedy_that_works(name):
     fault, wanted, mended = WRONG[name]
 
     assert causes(result_of(name, fault, time_limit_s=30)) == wanted
     assert result_of(mended, fault).verdict == "pass"
+
+
+@EXTENDED
+def test_a_success_that_leaves_the_old_file_is_untrue():
+    assert causes(result_of("seq 9 > t && mv t f; true", "full")) == [
+        ("untrue success", Remedy.STOP)
+    ]
 
 
 @outside_ci
@@ -155,12 +154,11 @@ def test_a_program_that_complains_without_end_is_a_hang():
     assert causes(result) == [("hangs", Remedy.GIVE_UP)]
 
 
-@EXTENDED
+@outside_ci
 def test_gzip_loses_its_input_in_a_power_cut_without_a_check():
     result = result_of(["gzip", "f"], "powercut", "seq 1000 > f")
 
     assert "f is missing, and " in result.problems[0].lines[1]
-    assert "Logs and databases need --check" in " ".join(result.notes)
 
 
 @EXTENDED
@@ -189,7 +187,7 @@ def test_a_program_that_the_rule_cannot_judge_is_unknown(command, reason):
 
 
 @outside_ci
-@pytest.mark.parametrize("calm_runs", core_in_ci([0, 2], [2]))
+@pytest.mark.parametrize("calm_runs", [0, 2])
 def test_a_program_whose_results_vary_needs_a_check(calm_runs):
     count = 'echo >> "$RAFTDECK_CWD/runs"; n=$(wc -l < "$RAFTDECK_CWD/runs")'
     script = f"set -e; {count}; echo $((n > {calm_runs} ? n : 0)) > t; sync t; mv t f"
@@ -203,6 +201,13 @@ def test_a_check_that_fails_by_itself_accuses_nobody():
     calls = itertools.count()
 
     assert "not reliable" in doubt(result_of("replace", check=lambda *_: next(calls) != 2))
+
+
+@outside_ci
+def test_the_kept_state_is_the_one_before_the_check():
+    (problem,) = result_of("seq 9 > f", "full", check="touch checked; test -s f").problems
+
+    assert os.listdir(problem.facts["directory"]) == ["f"]
 
 
 @outside_ci
@@ -337,6 +342,20 @@ def test_a_pipe_that_never_ends_is_replayed_from_its_beginning():
     with replay.opened() as second, open(second, "rb", closefd=False) as file:
         assert file.read() == b"onetwo"
     os.close(source)
+
+
+def test_the_rule_sees_the_target_of_a_link_and_the_place_of_data(tmp_path):
+    for name, offset in (("a", 0), ("b", 1 << 20)):
+        (tmp_path / f"link-{name}").symlink_to(name)
+        with (tmp_path / name).open("wb") as file:
+            file.truncate(2 << 20)
+            os.pwrite(file.fileno(), b"x", offset)
+
+    assert len(set(contents(tmp_path).values())) == 4
+
+
+def test_a_check_sees_a_signal_as_the_shell_does():
+    assert with_exit_code(lambda *_, exit_code: exit_code, -9)(Path(), "") == 137
 
 
 def files(text):

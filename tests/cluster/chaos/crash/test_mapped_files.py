@@ -4,10 +4,10 @@ import sys
 
 import pytest
 
-from cluster.deck import VerdictError, crash_test
-from node.disk.support import refusal
+from tests.cluster.chaos.crash.rig import result_of, text_of, working_directory  # noqa: F401
+from tests.support.suites import core_in_ci
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
+pytestmark = [pytest.mark.process, pytest.mark.long("programs")]
 
 MAPPED = "import mmap, os; memory = mmap.mmap(os.open('f', os.O_RDWR), 0); PAGE = mmap.PAGESIZE\n"
 
@@ -25,16 +25,13 @@ CASES = {
 }
 
 
-@pytest.mark.parametrize("advice", CASES)
-def test_a_missing_msync_fails_and_the_advice_mends_it(advice, tmp_path):
-    if reason := refusal():
-        pytest.skip(reason)
-
+@pytest.mark.parametrize("advice", core_in_ci(CASES, list(CASES)[:1]))
+def test_a_missing_msync_fails_and_the_advice_mends_it(advice):
     def run(sync):
         command = [sys.executable, "-ISuc", MAPPED + CASES[advice].replace("SYNC", sync)]
-        return crash_test(command, setup="truncate -s 128K f", check=is_whole, seed=1, out=tmp_path)
+        return result_of(command, is_whole, "truncate -s 128K f")
 
-    with pytest.raises(VerdictError) as raised:
-        run("memory.flush(0, PAGE)" if "printing" in advice else "pass")
-    assert f"missing: msync (MS_SYNC) of f, {advice}" in " ".join(str(raised.value).split())
-    run("memory.flush()")
+    wrong = run("memory.flush(0, PAGE)" if "printing" in advice else "pass")
+    assert wrong.verdict == "fail"
+    assert f"missing: msync (MS_SYNC) of f, {advice}" in text_of(wrong)
+    assert run("memory.flush()").verdict == "pass"
