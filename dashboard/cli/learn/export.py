@@ -136,6 +136,10 @@ def _write_film(path: Path, film: Film, options: dict[str, Any]) -> None:
 def _screens(film: Film, options: dict[str, Any]) -> list[tuple[Row, ...]]:
     """Return the screen at `--at`, or those from there to `--until`. What was before is in the charts."""
     run, at_ms, until_ms = options["run"], _clock("at", options), _clock("until", options)
+    if until_ms is not None and until_ms <= (at_ms or 0):
+        raise CommandError(
+            Exit.USAGE, "--until must be later than --at; it is a moment, not a duration"
+        )
     with open_recording(run) as recording:
         span = recording.span()
         if span is None:

@@ -217,7 +217,7 @@ def test_an_animated_picture_has_the_screen_of_each_of_its_moments(data_dir, tmp
 @pytest.mark.parametrize(
     ("options", "error"),
     [
-        ("--svg - --at 2:10 --until 2:05", "nothing is recorded between"),
+        ("--svg - --at 2:10 --until 2:05", "must be later than --at"),
         ("--svg - --at 9:00 --until 9:05", "nothing is recorded between"),
         ("--svg - --until noon", "--until 'noon'"),
         ("--svg - --until 2:14 --hz 30", "at most 100 screens"),
