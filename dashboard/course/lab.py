@@ -89,6 +89,8 @@ class Lab(Closing):
         """Whether the cluster may differ from what the lesson has made of it."""
         self.is_used = False
         """Whether a lesson has begun to work with the cluster."""
+        self.is_restoring = False
+        """Whether the player is making the state that a slide needs on a new cluster."""
         self._places = 0
         self._child: subprocess.Popen[str] | None = None
         self._is_interrupted = False
@@ -142,6 +144,15 @@ class Lab(Closing):
         self.check_interrupt()
         if shape is not None:
             self._start(shape, hurried=hurried)
+
+    @contextlib.contextmanager
+    def restoring(self) -> Iterator[None]:
+        """Set `is_restoring` for a block."""
+        self.is_restoring = True
+        try:
+            yield
+        finally:
+            self.is_restoring = False
 
     @contextlib.contextmanager
     def left_alone(self) -> Iterator[None]:

@@ -206,10 +206,12 @@ class _Run:
         step = self.lesson.step[number - 1] if number <= len(self.lesson.step) else Step()
         if step.cluster is not None and self.is_in_step:
             audience.progress("starting again …")
-            lab.start_again(step.cluster)
+            with lab.restoring():
+                lab.start_again(step.cluster)
         elif lab.is_disturbed or not self.is_in_step:
             audience.progress(f"preparing slide {number} …")
-            restore(self.lesson, number, lab)
+            with lab.restoring():
+                restore(self.lesson, number, lab)
             self.is_in_step = True
             return
         lab.is_used = True

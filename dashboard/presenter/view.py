@@ -117,6 +117,10 @@ class Slide(NamedTuple):
     """The figures that the captions of its step have given. The laboratory shows the same ones."""
     since_ms: int = 0
     """When its step began. The stage tells no message that had ended before."""
+    total: int = 0
+    """How many slides the lesson has, if the title ends with this slide's number."""
+    is_restoring: bool = False
+    """Whether the lesson is making its cluster anew. Nodes that stop are then no failure."""
 
 
 class MessageView(NamedTuple):

@@ -133,9 +133,10 @@ def _outlook(frame: ClusterFrame, node: int, group: int) -> str:
     others = set(frame.connected(group, without=node))
     voters = frame.deciding(group, others)
     needed, left = quorum_size(len(voters)), len(others.intersection(voters))
+    counts = f"{left} of {len(voters)} take part, {needed} {'is' if needed == 1 else 'are'} needed"
     if node not in reachable:
-        return f"{frame.names(node)} takes no part now: {left} of {len(voters)} do, {needed} are needed"
-    words = f"without {frame.names(node)}: {left} of {len(voters)} take part, {needed} are needed"
+        return f"{frame.names(node)} is out already: {counts}"
+    words = f"without {frame.names(node)}: {counts}"
     if left < needed:
         return f"{words}: NO QUORUM"
     falls = ", and an election" if frame.leader(group) == node else ""

@@ -27,6 +27,7 @@ from dashboard.course.terminal import choices, folded, paragraphs
 from dashboard.presenter.view import SLIDE_LINES, Measured, Slide
 
 WIDTH_MAX: Final = 118
+RESTORING: Final = "A new cluster is brought to where this slide begins."
 _STYLES: Final[dict[Tone, str]] = {
     "text": "text", "heading": "title", "question": "warn", "answer": "leader", "warning": "bad",
 }  # fmt: skip
@@ -124,8 +125,11 @@ class SlideShow(Closing):
             if not lines and (previous := self._pages[self._at - 1]).has_question:
                 lines = tuple((text, "dim") for text, _ in previous.lines)
             is_late = frame is not None and 0 < page.stated_ms - frame.unix_ms < LAG_MS
-            if frame and not is_late and (truth := corrections(sorted(page.stated), frame)):
-                title = f"Now {', '.join(truth)}; this text is from before"
+            total, is_restoring = self._lesson.slides, is_last and self._lab.is_restoring
+            if is_restoring:
+                lines = ((RESTORING, "dim"),)
+            elif frame and not is_late and (truth := corrections(sorted(page.stated), frame)):
+                title, total = f"Now {', '.join(truth)}; this text is from before", 0
                 lines = tuple((text, "dim") for text, _ in lines)
             step = page.step
             usual = self._lesson.page
@@ -136,8 +140,9 @@ class SlideShow(Closing):
             is_large = step.logs or unknown is not None
             measured, begun_ms = page.measured, page.begun_ms
             return Slide(
-                title, hint, lines, is_large, shown, step.messages, unknown, measured, begun_ms
-            )
+                title, hint, lines, is_large, shown, step.messages, unknown, measured, begun_ms,
+                total, is_restoring,
+            )  # fmt: skip
 
     def turn(self, step: int) -> int | None:
         """See `Slides.turn`."""

@@ -6,7 +6,7 @@ import contextlib
 import os
 import signal
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict, dataclass, field
 from functools import partial
 from pathlib import Path
@@ -198,7 +198,12 @@ def _take(
         )
     learner.progress("starting …" if lesson.cluster else "")
     reached = partial(note_slide, lesson) if learner.is_attended else lambda _: None
-    with _lab(lesson, data, start or 1) as lab:
+
+    def warn(text: str) -> None:
+        learner.progress("")
+        note(text)
+
+    with _lab(lesson, data, start or 1, warn) as lab:
         if lesson.unknown_after(0) is not None and lesson.cluster is not None:
             learner.say(
                 f"To see the picture move, add --present: raftdeck lesson {lesson.name} --present"
@@ -280,7 +285,7 @@ def _present_on_dashboard(
     from dashboard.course.terminal import LeftError
     from dashboard.screen.slide_show import SlideShow
 
-    question = "its nodes will stop, and their data will be removed"
+    question = "its data will be removed, but your place in the lesson is kept"
     start, reached = shown.start or left_at(lesson) or 1, partial(note_slide, lesson)
     with (
         _lab(lesson, data, start) as lab,
@@ -300,7 +305,9 @@ def _present_on_dashboard(
 
 
 @contextlib.contextmanager
-def _lab(lesson: Lesson, data: Path | None, start: int) -> Iterator[Lab]:
+def _lab(
+    lesson: Lesson, data: Path | None, start: int, warn: Callable[[str], None] = note
+) -> Iterator[Lab]:
     """Give a lab that is gone afterwards, also if the terminal is closed."""
     from cluster.bench.harness import running
     from dashboard.cli.measure.execution import scratch
@@ -312,7 +319,7 @@ def _lab(lesson: Lesson, data: Path | None, start: int) -> Iterator[Lab]:
     try:
         with (
             scratch(data) as directory,
-            running(directory, DISK_BYTES, note),
+            running(directory, DISK_BYTES, warn),
             Lab(
                 directory,
                 origin(lesson, start)[1] if start > 1 else lesson.cluster,
@@ -320,7 +327,7 @@ def _lab(lesson: Lesson, data: Path | None, start: int) -> Iterator[Lab]:
             ) as lab,
         ):
             if (load := os.getloadavg()[0]) > 2 * (os.cpu_count() or 1):
-                note(f"this machine is busy (load {load:.0f}): times and speeds will vary a lot")
+                warn(f"this machine is busy (load {load:.0f}): times and speeds will vary a lot")
             yield lab
     finally:
         signal.signal(signal.SIGHUP, before)

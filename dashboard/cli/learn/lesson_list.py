@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any
+from typing import Any, Final
 
 import click
 
@@ -13,6 +13,8 @@ from dashboard.course.catalogue import find, find_all, is_finished, next_of, num
 from dashboard.course.lesson import Lesson, load
 from dashboard.course.progress import finished
 from dashboard.course.terminal import Learner
+
+_STAR: Final = "* has a cluster, so --present shows it on the dashboard"
 
 
 def lessons_of(where: str) -> list[Lesson]:
@@ -29,6 +31,7 @@ def show_tracks() -> None:
         click.secho(f"{name:<14}{track.title} ({count} of {len(lessons)} done)", bold=True)
         if following := next_of(lessons, done):
             click.echo(f"  next: {_row(following)}")
+    click.echo(_STAR)
 
 
 def show_lessons(where: str) -> None:
@@ -43,7 +46,7 @@ def show_lessons(where: str) -> None:
             for part in lesson.parts if len(lessons) == 1 and where != "all" else ():
                 mark = "done" if {lesson.name, part.name} & done else ""
                 click.echo(f"  {mark:<8}{part.name:<19}{part.minutes:>2} min  {part.title}")
-    note("* has a cluster, so --present shows it on the dashboard")
+    note(_STAR)
 
 
 def _row(lesson: Lesson) -> str:

@@ -19,7 +19,10 @@ def caption_rows(view: View, width: int) -> tuple[Row, ...]:
     slide = view.slide
     if slide is None and not (view.caption or view.notice or view.demo):
         return ()
-    words = [(f" {view.notice or (slide.title if slide else view.caption)}", "caption")]
+    title = slide.title if slide else view.caption
+    if slide and slide.total:
+        title += f" of {slide.total}"
+    words = [(f" {view.notice or title}", "caption")]
     hint = [(f" {clip(slide.hint, width // 3)} ", "caption")] if slide else []
     first, *others = wrapped(words, width - width_of(hint), 1)
     rows = [spread(first, hint, width, "caption")]

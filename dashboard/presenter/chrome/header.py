@@ -33,6 +33,9 @@ def header_row(picture: Picture, view: View, width: int) -> Row:
     """Return the header. If the picture is not current, it says why in place of the cluster's health."""
     frame = picture.frame
     name = frame.name if frame else "raftdeck"
+    if view.mode == "live" and view.slide and view.slide.is_restoring:
+        words = "please wait: the lesson starts a new cluster"
+        return fit([(f" {name} ", "name"), (f" {words}", "head")], width, "head")
     left: list[Span] = [(f" {name} ", "name"), mode_span(picture, view)]
     if frame and frame.knobs and not frame.knobs.is_durable:
         left += [(" ", "head"), (" NOT DURABLE ", "bad")]

@@ -19,7 +19,7 @@ from dashboard.course.lab import Lab, LessonCluster
 from dashboard.course.lesson import Lesson, Step, load
 from dashboard.course.restore import origin
 from dashboard.screen import palette
-from dashboard.screen.slide_show import SlideShow
+from dashboard.screen.slide_show import RESTORING, SlideShow
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.process
@@ -161,6 +161,7 @@ def test_a_held_election_survives_a_key_a_command_from_outside_and_a_jump(tmp_pa
         deck.press("n")
         assert ("n1 leads.", "text") in presenter.settled().lines
         presenter.type("slide 2")
+        presenter.until(lambda: show.slide.is_restoring and show.slide.lines[0][0] == RESTORING, 60)
         assert presenter.settled().title == "T · 2"
         with closing(LocalCluster(lab.cluster.run_dir)) as other:
             other.act("net-drop", "n1")

@@ -25,7 +25,7 @@ from dashboard.presenter.text import (
     scaled_bytes,
     width_of,
 )
-from dashboard.presenter.view import PAGES, Size, View
+from dashboard.presenter.view import PAGES, Size, Slide, View
 from dashboard.screen.themes import names_of, style_of
 from node.status.metrics import LinkSnapshot, MapSnapshot
 from tests.dashboard.presenter.page_data import BESIDE
@@ -222,3 +222,13 @@ def test_keys_watches_leases_and_amplification_are_shown():
     )
     assert f"keys 1,234 · watches {2 * len(nodes)} · leases 7 · lmdb writes 8.4x" in main
     assert re.search(r"n1 +○ +1,234 .* 2 +7 .* 8.4x", page)
+
+
+def test_a_lesson_that_restores_its_cluster_reports_no_failure():
+    picture = picture_of(frames_of("healthy", 3, end_ms=1_000))
+    gone = replace(picture, problem="the supervisor is gone: the cluster is down")
+    view = View().with_slide(Slide("T · 9", "", (), total=16, is_restoring=True))
+    text = screen_text(compose(gone, view, Size(80, 24), Beside()))
+    assert "the lesson starts a new cluster" in text
+    assert "T · 9 of 16" in text
+    assert not re.search("ENDED|supervisor|CLUSTER DOWN", text)

@@ -70,8 +70,10 @@ def tile_rows(
             tiles, seen.get(leader or view.selected) or next(iter(seen.values()))
         )
     if picture.problem:
+        is_planned = view.slide is not None and view.slide.is_restoring
+        state = (UNKNOWN, "dim") if is_planned else ("CLUSTER DOWN", "alarm")
         tiles = (
-            _Tile(tiles[0].titles, ("CLUSTER DOWN", "alarm"), "last state below"),
+            _Tile(tiles[0].titles, state, "last state below"),
             *(_Tile(tile.titles, (UNKNOWN, "dim"), "") for tile in tiles[1:]),
         )
     sizes = (Size(width, size.height) for width in widths)

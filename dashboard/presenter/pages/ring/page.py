@@ -221,7 +221,7 @@ def _spelled(signs: Mapping[str, tuple[str, str]]) -> list[Row]:
 
 def _flowed(items: Iterable[Row], note: str, width: int) -> list[Row]:
     """Fill rows with the meanings, each into the first that has room. The first row ends with the note."""
-    rooms = [width - len(note) - 2, *[width] * (LEGEND_ROWS - 1)]
+    rooms = [width - len(note) - 3, *[width] * (LEGEND_ROWS - 1)]
     rows: list[Row] = [()] * LEGEND_ROWS
     for item in items:
         longer = [(*row, ("  " if row else " ", "dim"), *item) for row in rows]
