@@ -96,6 +96,8 @@ class _Lent(NamedTuple):
     source: Path
     source_inode: Inode
     stamp: Stamp | None = None
+    blocks: int = 0
+    """With equal contents, more of them would spare the next run a full disk."""
 
 
 class Shelf:
@@ -129,7 +131,8 @@ class Shelf:
         while self._new:
             path, lent = self._new.pop()
             with contextlib.suppress(PermissionError):  # its directory is closed to its owner
-                self._lent[inode_of(path.lstat())] = lent._replace(stamp=self._stamp_of(path))
+                status, stamp = path.lstat(), self._stamp_of(path)
+                self._lent[inode_of(status)] = lent._replace(stamp=stamp, blocks=status.st_blocks)
         while len(self._kept) > 1 and sum(self._kept.values()) > self._bytes_max:
             del self._kept[oldest := next(iter(self._kept))]
             self._path_of(oldest).unlink()
@@ -140,7 +143,7 @@ class Shelf:
         if lent is None or not stat.S_ISREG(status.st_mode):
             return None
         if lent.stamp != _stamp(status):
-            if not tree.have_equal_contents(path, lent.source):
+            if status.st_blocks != lent.blocks or not tree.have_equal_contents(path, lent.source):
                 return None
             lent = lent._replace(stamp=self._stamp_of(path))
         self._lent[inode_of(status)] = lent

@@ -98,6 +98,20 @@ def test_a_file_is_lent_again_only_if_the_check_has_left_it_alone(top, copies, c
     assert len(copies) == count
 
 
+def test_blocks_that_one_run_has_reserved_are_not_lent_to_the_next(top):
+    os.truncate(top / "source/f", 1 << 20)
+    shelf, taken = Shelf(top / "shelf", 1 << 30), []
+    for _ in range(2):
+        tree.copy({top / "source": top / "dir"}, shelf.copy_file)
+        shelf.stamp()
+        taken.append((top / "dir/f").stat().st_blocks)
+        with (top / "dir/f").open("r+b") as file:
+            os.posix_fallocate(file.fileno(), 0, 1 << 20)
+        shelf.clear(top / "dir")
+
+    assert taken[0] == taken[1]
+
+
 def test_a_new_mode_within_one_tick_of_the_clock_leaves_the_earlier_copy_alone(top, monkeypatch):
     monkeypatch.setattr(reuse, "_is_settled", lambda _: False)
     monkeypatch.setattr(reuse, "_stamp", lambda _: (0, 0, 0))
