@@ -26,6 +26,7 @@ from cluster.system.text import printable
 from node.disk import tree
 from node.disk.accident import Target, can_fail
 from node.disk.records import Kind
+from node.disk.untested import Untested
 
 FAILURES_MAX: Final = 50
 """The search ends after so many failed runs."""
@@ -182,6 +183,8 @@ class Errors:
     def _gaps(self) -> Iterator[str]:
         """Yield what a real disk could do to this program, but this fault does not."""
         trial = self._judge.undisturbed
+        if moved := next((x for x in trial.steps if x.operation.source.startswith("/")), None):
+            yield printable(Untested.MOVED_IN.value.format(moved.operation.path)) + "."
         if self._fault == "error":
             if trial.figures.mapped_files:
                 yield "A failed sync never drops stores through mmap here, although Linux may."

@@ -390,3 +390,10 @@ def test_the_rule_accepts_only_whole_files(after, found, damaged, undone):
 
     assert "".join(rule.damage(files(found))) == damaged
     assert "".join(rule.undone(files(found))) == undone
+
+
+@outside_ci
+def test_the_result_names_a_file_that_was_written_outside_and_moved_in():
+    result = result_of("seq 4000 > ../t; mv ../t f", "error")
+
+    assert "f came from outside the directory" in " ".join(result.notes)
