@@ -69,7 +69,7 @@ def unexplained(page, text):
     rest = "".join(" " if at in covered else sign for at, sign in enumerate(text))
     # Cut words, and the letters of a hex dump.
     rest = re.sub(r"\w+…|(?i:\w*(abcdefg|hijk|pqrs)\w*)", "", rest)
-    words = re.findall(r"(?<![\w.])(?![0-9a-f]{2}\b)[a-z]{2,}|[^\x00-\x7f]", rest.lower())
+    words = re.findall(r"(?<![\w.])(?![0-9a-f]{2}\b)[a-z]{2,}|\bp\d\d\b|[^\x00-\x7f]", rest.lower())
     return set(words) - EVERYDAY - FRAMES
 
 
