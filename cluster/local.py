@@ -94,6 +94,8 @@ ACT_TIMEOUT_S: Final = 210.0
 DOWN_TIMEOUT_S: Final = 90.0
 LOOK_S: Final = 0.05
 """Longest pause between two frames of a wait. Each frame costs every node a reply of about 0.2 ms."""
+STEP_VARIABLE: Final = "RAFTDECK_STEP"
+"""A lesson sets it for the commands of its script. They record it as their cause (`LocalCluster.as_step`)."""
 _DAMAGED: Final = (NodeExit.CORRUPT_LOG, NodeExit.DATA_DIR_UNUSABLE, None)
 """After these exit codes, another start would fail in the same way. None: no process could be started."""
 

@@ -46,7 +46,7 @@ class Room(Learner):
         self.say(step.ask + ("" if step.number else f"\n\n  {choices(step)}"), "question")
         self.pause()
 
-    def exercise(self, lab: Lab, text: str = "") -> None:
+    def exercise(self, lab: Lab, text: str = "", earlier: str = "") -> None:
         """Say where the exercise can be done, because a presentation has no prompt."""
         self.say("To try it, take this lesson without --present. It then ends with a prompt.")
 

@@ -23,7 +23,7 @@ from msgspec.structs import asdict
 from cluster.client.api import Client, timeout_for
 from cluster.client.future import ClientFuture
 from cluster.load.probe import KeyProbe
-from cluster.local import LocalCluster, end_cluster_of
+from cluster.local import STEP_VARIABLE, LocalCluster, end_cluster_of
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import module_environment
 from cluster.supervisor.control import Control
@@ -39,6 +39,8 @@ PATIENCE_S: Final = 30.0
 SOURCE: Final = "source"
 """If the lab has a directory of this name, commands run the copy of raftdeck that is in it."""
 CLUSTER: Final = "cluster"
+STEP: Final = "lesson"
+"""The cause of the events that a lesson makes. Only those of a person are "by you"."""
 COLUMNS: Final = 78
 """The width of a command's tables. They must also fit on a slide."""
 DISK_BYTES: Final = 1 << 30
@@ -110,6 +112,7 @@ class Lab(Closing):
         settings["slow"] = shape.slow and not hurried
         spec = ClusterSpec(self.name, self.directory / CLUSTER, **settings)
         self.cluster: LocalCluster = self._running.enter_context(LocalCluster.launch(spec))
+        self._running.enter_context(self.cluster.as_step(STEP))
         self.cluster.wait_ready(PATIENCE_S)
         endpoints = replace(self.cluster.endpoints(), slow=shape.slow)
         self.client: Client = self._running.enter_context(Client(endpoints, timeout_for(endpoints)))
@@ -187,6 +190,11 @@ class Lab(Closing):
             if run.holder and Path(run.holder.data_dir).is_relative_to(self.directory):
                 with contextlib.suppress(CommandError):  # it has just ended
                     end_cluster_of(Path(run.holder.data_dir))
+
+    @property
+    def source(self) -> Path | None:
+        """The copy of raftdeck that commands run, if the lesson has made one."""
+        return path if (path := self.directory / SOURCE).is_dir() else None
 
     def place(self) -> Path:
         """Return the path for a new directory."""
@@ -288,7 +296,7 @@ class Lab(Closing):
             "XDG_STATE_HOME": str(self.directory),
         }
         if output is not None:
-            environment["COLUMNS"] = str(COLUMNS)
+            environment |= {"COLUMNS": str(COLUMNS), STEP_VARIABLE: STEP}
         with subprocess.Popen(
             [sys.executable, "-P", "-m", "dashboard.cli.main", *words],
             cwd=directory, env=environment, text=True, errors="replace",

@@ -51,7 +51,8 @@ def _number(typed: str, unit: str) -> str | None:
 
 def _factor(typed: str, unit: str) -> float | None:
     """Return how many of the step's unit one typed unit is; None if it measures something else."""
-    if typed in ("", unit, unit.removesuffix("s"), *unit.split()[:1]):
+    singular = unit.removesuffix("s") if len(unit) > 2 else unit
+    if typed in ("", unit, singular, *unit.split()[:1]):
         return 1
     if typed in ("x", "×", "times") and unit in ("", "times"):
         return 1

@@ -48,8 +48,11 @@ def note_slide(lesson: Lesson, slide: int) -> None:
     draft = path.with_suffix(f".{os.getpid()}")
     with contextlib.suppress(OSError):  # a bookmark must not end a class
         path.parent.mkdir(parents=True, exist_ok=True)
-        draft.write_bytes(msgspec.json.encode(places))
-        draft.replace(path)
+        try:
+            draft.write_bytes(msgspec.json.encode(places))
+            draft.replace(path)
+        finally:
+            draft.unlink(missing_ok=True)
 
 
 def _checksum(lesson: Lesson, slide: int) -> int:
@@ -64,5 +67,5 @@ def _path() -> Path:
 def _read() -> dict[str, _Place]:
     try:
         return msgspec.json.decode(_path().read_bytes(), type=dict[str, _Place])
-    except (OSError, msgspec.DecodeError):  # the lessons then begin at their first slide
+    except (OSError, ValueError, msgspec.DecodeError, RecursionError):  # lessons begin at slide 1
         return {}

@@ -178,17 +178,25 @@ class Learner:
             self.read("Enter: continue · q: quit> ")
             click.echo("\x1b[A\x1b[K", nl=False)
 
-    def exercise(self, lab: Lab, text: str = "") -> None:
-        """Run the commands that the learner types, until an empty line. ↑ recalls those of the exercise's `text`."""
+    def exercise(self, lab: Lab, text: str = "", earlier: str = "") -> None:
+        """Run the commands that the learner types, until an empty line.
+
+        ↑ recalls those of the exercise's `text`. If it has none, ↑ recalls those of the `earlier` texts.
+        """
         if not self._waits:
             return
         offered = re.findall(r"^    (\S.*)", text, re.MULTILINE)
+        offered = offered or re.findall(r"^    raftdeck (.*)", earlier, re.MULTILINE)
         _set_history(offered)
         recall = "↑ recalls the commands above. " if offered else ""
         self.say(
             f"Type commands of raftdeck here; help lists them. {recall}They run in {Path.cwd()}."
             " An empty line ends the lesson."
         )
+        if lab.source:
+            self.say(
+                f"They use this copy of raftdeck, which the lesson removes at its end:\n\n  {lab.source}"
+            )
         while line := self.read("raftdeck> "):
             while line.endswith("\\"):
                 line = line[:-1] + self.read("> ")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -18,10 +19,12 @@ ASK_S: Final = 2.0
 
 def attach(cluster: str | None) -> LocalCluster:
     """Connect to the cluster that `--cluster` names; closed when the verb ends."""
-    from cluster.local import LocalCluster
+    from cluster.local import STEP_VARIABLE, LocalCluster
 
     found = LocalCluster.attach(cluster)
-    click.get_current_context().call_on_close(found.close)
+    context = click.get_current_context()
+    context.call_on_close(found.close)
+    context.with_resource(found.as_step(os.environ.get(STEP_VARIABLE, "")))
     return found
 
 

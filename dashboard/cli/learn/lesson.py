@@ -216,7 +216,7 @@ def _take(
             )
         for answer in play(lesson, lab, learner, start or 1, reached):
             answers.append(answer)
-        learner.exercise(lab, lesson.exercise)
+        learner.exercise(lab, lesson.exercise, "\n".join(step.say for step in lesson.step))
 
 
 def _present(name: str, data: Path | None, start: int | None, *, light: bool, large: bool) -> int:

@@ -196,11 +196,27 @@ def test_a_prediction_is_a_number_or_a_choice() -> None:
         ("1 second", "s", "1"), ("4,5", "", "4.5"), ("0,125 s", "ms", "125"), ("4,500", "", "4,500"),
         ("10 000", "writes/s", "10000"), ("about 20K/s", "writes/s", "20k"), ("3x", "times", "3"),
         ("5 MB", "MB", "5"), ("2 GB/s", "MB/s", "2,000"), ("1 disk", "disks", "1"),
-        ("5 MB", "ms", None), ("5 m", "s", None), ("4,5,6", "", None), ("3 4", "", None), ("-1", "", None),
+        ("5 MB", "ms", None), ("5 m", "s", None), ("5 m", "ms", None), ("4,5,6", "", None), ("3 4", "", None), ("-1", "", None),
     ],
 )  # fmt: skip
 def test_a_number_is_read_with_its_unit_and_a_decimal_comma(typed, unit, number) -> None:
     assert prediction_of(typed, Step(number="(.)", unit=unit)) == number
+
+
+@pytest.mark.parametrize(
+    "content",
+    [b"", bytes(9), b"[]", b'{"\xff": {}}', b'{"a": {"b": ' + b"[" * 99_999, None],
+    ids=["empty", "zeros", "list", "not-text", "deep", "directory"],
+)
+def test_a_damaged_progress_file_ends_no_lesson(content, tmp_path, monkeypatch) -> None:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    (path := tmp_path / "raftdeck" / "lessons.json").parent.mkdir()
+    path.mkdir() if content is None else path.write_bytes(content)
+    lesson = Lesson("T", "P", "E", (Step(say="a"), Step(say="b")), name="mine")
+    assert progress.left_at(lesson) is None
+    progress.note_slide(lesson, 2)
+    assert progress.left_at(lesson) == (None if content is None else 2)
+    assert list(path.parent.iterdir()) == [path]
 
 
 def test_a_left_lesson_continues_until_it_is_finished_or_edited(home) -> None:

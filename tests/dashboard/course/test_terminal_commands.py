@@ -3,6 +3,7 @@
 import subprocess
 from types import SimpleNamespace
 
+from dashboard.course.lab import Lab
 from dashboard.course.terminal import Learner
 
 COMMAND = """printf '<%s>' --setup 'echo old > f' --check "test -s  'f'" -- sh -c 'echo new > tmp; mv tmp f'"""
@@ -26,5 +27,16 @@ def test_the_prompt_of_an_exercise_reads_a_wrapped_command_as_one(capsys, monkey
     learner.say(f"    {COMMAND}")
     rows = iter(capsys.readouterr().out.splitlines())
     monkeypatch.setattr("builtins.input", lambda _: next(rows))
-    learner.exercise(SimpleNamespace(hand_over=lambda line, _: ran.append(line)))
+    learner.exercise(SimpleNamespace(hand_over=lambda line, _: ran.append(line), source=None))
     assert ran == [COMMAND]
+
+
+def test_the_prompt_names_what_a_learner_who_continues_has_not_seen(capsys, monkeypatch, tmp_path):
+    monkeypatch.setenv("COLUMNS", "97")
+    monkeypatch.setattr("builtins.input", lambda _: "")
+    monkeypatch.setattr("dashboard.course.terminal._set_history", (recalled := []).extend)
+    (tmp_path / "source").mkdir()
+    with Lab(tmp_path) as lab:
+        Learner(waits=True).exercise(lab, "Try it.", "Type:\n\n    raftdeck test x\n    a table")
+    assert recalled == ["test x"]
+    assert str(tmp_path / "source") in "".join(capsys.readouterr().out.split())

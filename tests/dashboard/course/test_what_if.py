@@ -200,3 +200,13 @@ def test_a_write_that_nobody_noticed_gets_a_second_try(tmp_path):
             presenter.deck.press("n")
         assert "That went wrong: this result is unusual" in " ".join(presenter.lines)
         assert [answer.measured for answer in presenter.show.answers] == ["on"]
+
+
+@pytest.mark.long("manual")
+def test_only_the_faults_of_a_person_are_by_you(tmp_path):
+    with Lab(tmp_path, LessonCluster(nodes=3, writer=False)) as lab:
+        lab.must("node kill n1")
+        lab.cluster.act("kill", "n2")
+        lab.hand_over("node kill n3")
+        killed = [event for event in lab.cluster.events() if event.kind == "killed"]
+    assert [event.by for event in killed] == ["step lesson", "step lesson", "you"]
