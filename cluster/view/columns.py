@@ -134,7 +134,7 @@ def _megabytes(value: float) -> str:
 _WRITTEN: Final = _rate(lambda x: x.shown_bytes_per_s / 1e6)
 
 # fmt: off
-NODE: Final = Column("node", "the name that commands take", header="NODE")
+NODE: Final = Column("node", "a member of the cluster; commands take this name", header="NODE")
 PART: Final = Column("part", "the part of the recipe that the node belongs to", header="PART")
 ROLE: Final = Column("role", "leader, follower or candidate, with a note if needed", header="ROLE")
 PROCESS: Final = Column("process", "the state of its process, according to the kernel", header="PROCESS")

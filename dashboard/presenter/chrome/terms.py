@@ -91,7 +91,7 @@ _DISK: Final = (
 _SIGNS: Final = (
     Term("▸", "the selected node or row; the arrow keys move it"),
     Term("✖", "the process has ended: killed, stopped or crashed", "✖|KILLED|STOPPED|CRASHED"),
-    Term("‖", "frozen: the process is paused, as by SIGSTOP", "‖|SIGSTOP"),
+    Term("‖", "a frozen process (SIGSTOP), or a message that is held", "‖|SIGSTOP"),
     Term(PID.title, PID.definition),
     Term("SIGKILL", "the signal that ends a process without warning"),
     Term("↻", "the process starts", "↻|STARTING"),

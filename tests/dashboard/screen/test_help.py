@@ -110,6 +110,11 @@ def test_a_sign_has_the_meaning_of_its_page():
     assert ["wall" in meaning for meaning in meanings] == [False, True]
 
 
+def test_the_sign_of_a_held_message_is_not_explained_as_a_frozen_process_alone():
+    meanings = {term.label: term.meaning for term in terms_on("ring", "‖vote?↘")}
+    assert "held" in meanings["‖"]
+
+
 def test_each_meaning_fits_one_line_of_a_small_screen():
     long = [x.label for x in all_terms() if max(15, len(x.label) + 1) + len(x.meaning) > 75]
     assert {*long} <= {knob.label for knob in KNOBS.values()}, (
