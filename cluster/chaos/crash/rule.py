@@ -6,13 +6,13 @@ A file that the program keeps needs a backup among them for that, because a log 
 
 from __future__ import annotations
 
-import hashlib
 import os
 import stat
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from cluster.chaos.crash.scratch import content_digest
 from cluster.system.exits import UsageError
 from cluster.system.text import printable
 from node.disk import tree
@@ -37,16 +37,13 @@ def contents(top: Path) -> dict[str, Content]:
     """Return all files and symbolic links below a directory, by their relative names."""
     found = {}
     for path, status in tree.walk(top):
-        digest = hashlib.sha256()
         if stat.S_ISLNK(status.st_mode):
-            digest.update(b"link to " + os.fsencode(path.readlink()))
+            digest = b"link to " + os.fsencode(path.readlink())
         elif stat.S_ISREG(status.st_mode):
-            with tree.permitted(path, os.R_OK), path.open("rb") as file:
-                for at, block in tree.blocks(file.fileno(), 0, status.st_size):
-                    digest.update(b"at %d:" % at + block)
+            digest = content_digest(path, status)
         else:
             continue
-        found[str(path.relative_to(top))] = Content(status.st_size, digest.digest())
+        found[str(path.relative_to(top))] = Content(status.st_size, digest)
     return found
 
 
