@@ -452,7 +452,8 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
 
         A change that would stop a distributed log is refused, unless `logs` is "stop".
         """
-        done = self._control.request("add", {"count": count, "logs": logs}, ACT_TIMEOUT_S)
+        args = {"count": count, "logs": logs, "step": self._step}
+        done = self._control.request("add", args, ACT_TIMEOUT_S)
         return tuple(done["added"])
 
     def tune(

@@ -52,6 +52,10 @@ class EventLog:
             for node in credited:
                 self._steps.pop(node, None)
 
+    def step_of(self, node: int) -> str:
+        """Return the step that is credited with a node's events now; empty if none is."""
+        return self._steps.get(node, "")
+
     def add(
         self,
         kind: str,
@@ -75,7 +79,7 @@ class EventLog:
         if self.is_shutting_down:
             cause = "system"
         if cause == "user" and node is not None:
-            step = step or self._steps.get(node, "")
+            step = step or self.step_of(node)
         event = Event(
             self._sequence, unix_ms, cause, kind, node, shortened(text, TEXT_BYTES_MAX),
             effect=shortened(effect, TEXT_BYTES_MAX), step=step, group=group,

@@ -15,7 +15,7 @@ launcher in the foreground dies. A detached supervisor keeps running after its l
 Control (ROUTER, the layouts of `node/lanes/admin`): `hello`, `spec`, `frame {fresh}`, `events {since}`,
 `faults {since}`, `messages {since, watch_ms, fresh}`, `started {pid}` (from a companion),
 `tune {options, unsafe, restart, step}`, `load {figures, audits, stop}` (from the cluster's own load),
-`guests`, `add {count, logs}`, `act {action, selector, seed, step, options}`, `mark {text, effect, step}`. The answer to a refused
+`guests`, `add {count, logs, step}`, `act {action, selector, seed, step, options}`, `mark {text, effect, step}`. The answer to a refused
 request has the payload `{exit, text}`. Any request may name the pid of its `supervisor`, and another one refuses it. The supervisor counts the requests that it serves, refuses, or
 cannot decode (`malformed`); `hello` returns these numbers. It publishes frames on an XPUB socket, see
 `cluster.supervisor.observe.publisher`.
@@ -476,7 +476,7 @@ class Supervisor:
             case "add":
                 count = integer(args, "count", None)
                 logs = text({"logs": "protect", **args}, "logs")
-                return self._members.add(1 if count is None else count, logs=logs)
+                return self._members.add(1 if count is None else count, logs=logs, step=step(args))
             case "end_fault":
                 return self._faults.end(integer(args, "number", None))
             case "frame":

@@ -75,6 +75,8 @@ class Members:
         self._begun: set[int] = set()
         """The groups whose first voters this supervisor has named."""
         self._retiring: dict[int, Operation] = {}
+        self._removed_by: dict[int, str] = {}
+        """The step that has asked a node to leave; empty for a person."""
         self._hindrances: dict[int, str] = {}
         """Why a node could not leave, or (0) the change could not end, as last reported."""
         operations.further |= {"remove": self.leave, "replace": self.replace}
@@ -85,14 +87,14 @@ class Members:
 
     # --- commands ---------------------------------------------------------------------
 
-    def add(self, count: int, *, logs: str = "protect") -> Operation:
+    def add(self, count: int, *, logs: str = "protect", step: str = "") -> Operation:
         """Add new nodes, and wait until they vote."""
         if count < 1:
             raise UsageError(f"count must be at least 1, not {count}")
         options = {"logs": OPTIONS["logs"].read(logs)}
         yield from self._operations.replayed()
         self.check(count, (), options)
-        new = self.change(count, ())
+        new = self.change(count, (), step)
         yield from self.until_settled(f"{_names(new)} started")
         return {"added": list(new), "removed": []}
 
@@ -120,9 +122,15 @@ class Members:
         frame = self._operations.observer.newest_frame(os.getpid())
         return "".join(f"; WARNING: {line}" for line in [*troubles(frame), *crowded_hosts(frame)])
 
-    def change(self, count: int, leaving: tuple[int, ...]) -> tuple[int, ...]:
-        """Write down the wish and start the new nodes. Return their numbers."""
+    def change(self, count: int, leaving: tuple[int, ...], step: str = "") -> tuple[int, ...]:
+        """Write down the wish and start the new nodes. Return their numbers.
+
+        `step` is the cause of the change's events. By default it is the one that acts on the leaving nodes.
+        """
         self._check(count, leaving)
+        events = self._operations.events
+        step = step or max(map(events.step_of, leaving), default="")
+        self._removed_by |= dict.fromkeys(leaving, step)
         spec = self.spec
         last = max(spec.last_node, *spec.node_ids)
         new = tuple(range(last + 1, last + 1 + count))
@@ -134,9 +142,10 @@ class Members:
                 last_node=last + count,
             )
         )
-        for node in new:
-            self._create(self.spec, node)
-            self._operations.begin(node)
+        with events.credited(new, step):
+            for node in new:
+                self._create(self.spec, node)
+                self._operations.begin(node)
         self._settled = False
         self._departures.begin()
         return new
@@ -296,14 +305,17 @@ class Members:
         process, until = self._operations.processes[node], time.monotonic() + LINGER_S
         while self.spec.etcd and process.state is ProcessState.RUNNING and time.monotonic() < until:
             yield
-        yield from self._operations.stop(node)
+        step = self._removed_by.get(node, "")
+        with self._operations.events.credited([node], step):
+            yield from self._operations.stop(node)
         members = tuple(each for each in self.spec.node_ids if each != node)
         leaving = tuple(each for each in self.spec.leaving if each != node)
         self._write(replace(self.spec, members=members, leaving=leaving))
         self._remove(node)
         self._departures.forget([node])
+        self._removed_by.pop(node, None)
         text = f"n{node} left the cluster"
-        self._operations.events.add("removed", text, cause="user", node=node)
+        self._operations.events.add("removed", text, cause="user", node=node, step=step)
 
     def store_engine(self, engine: str) -> None:
         """Make an engine the one with which the cluster starts again. Raises `CommandError`."""

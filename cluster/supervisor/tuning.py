@@ -221,7 +221,7 @@ class Tuning:
         if fixed := ["engine"] if is_new_engine else _fixed_changes(self._operations.spec, spec):
             _check_restart(frame, fixed, args)
         if after.nodes != before.nodes:
-            self._members.change(*self._checked_resize(frame, after.nodes))
+            self._members.change(*self._checked_resize(frame, after.nodes), by)
         is_new = spec != self._operations.spec or after.sync_ms != before.sync_ms
         is_new |= after.slow != before.slow
         is_repeated = bool(self._deliveries) and any(KNOBS[x].part == "log" for x in changes)

@@ -143,13 +143,17 @@ def with_news(cluster: LocalCluster, change: Callable[[LocalCluster], T]) -> T:
 
     The change goes on if this is interrupted.
     """
+    from cluster.local import STEP_VARIABLE
     from cluster.view.tables import headline, obstacles
 
     done: queue.Queue[T | BaseException] = queue.Queue()
 
     def run() -> None:
         try:
-            with type(cluster).attach(str(cluster.spec.data_dir)) as own:
+            with (
+                type(cluster).attach(str(cluster.spec.data_dir)) as own,
+                own.as_step(os.environ.get(STEP_VARIABLE, "")),
+            ):
                 done.put(change(own))
         except BaseException as error:
             done.put(error)

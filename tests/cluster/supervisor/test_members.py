@@ -133,7 +133,7 @@ def test_a_node_joins_only_if_the_logs_go_on_or_may_stop(verb, given, monkeypatc
     )
     members = Members(spec, operations, None, None)
     changes = []
-    members.change = lambda *change: changes.append(change) or (6,)
+    members.change = lambda count, leaving, step="": changes.append((count, leaving)) or (6,)
     fault = Running(1, ACTIONS_BY_NAME["churn"], (1, 4, 5), given, 0, time.monotonic_ns(), 0)
     faults = SimpleNamespace(
         members=members, operations=operations, announced=lambda _, procedure: procedure

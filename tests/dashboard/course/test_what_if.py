@@ -210,3 +210,13 @@ def test_only_the_faults_of_a_person_are_by_you(tmp_path):
         lab.hand_over("node kill n3")
         killed = [event for event in lab.cluster.events() if event.kind == "killed"]
     assert [event.by for event in killed] == ["step lesson", "step lesson", "you"]
+
+
+@pytest.mark.long("manual")
+def test_a_lessons_changes_of_members_are_not_by_you(tmp_path):
+    with Lab(tmp_path, LessonCluster(nodes=1, writer=False)) as lab:
+        for line in ("node add", "node replace n2", "tune --nodes 1"):
+            lab.must(line)
+        events = lab.cluster.events()
+    assert [event.kind for event in events].count("removed") == 2
+    assert [event.text for event in events if event.by == "you"] == []
