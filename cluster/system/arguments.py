@@ -3,9 +3,7 @@
 Each accepts whatever can do the job, such as numpy's numbers or a wrapper around a client.
 """
 
-import inspect
-from collections.abc import AsyncIterator, Awaitable, Generator
-from concurrent.futures import Future
+from collections.abc import AsyncIterator, Awaitable, Coroutine, Generator
 from typing import Any
 
 from wal.arguments import wrong_type
@@ -45,9 +43,12 @@ def check_function(name: str, value: object) -> None:
 
 def check_finished(name: str, result: object) -> None:
     """Raise TypeError if a user's function has returned work that is still to do. Such an object is always true."""
-    if inspect.iscoroutine(result):
+    if isinstance(result, Coroutine):
         result.close()  # or Python warns that it was never awaited
-    if isinstance(result, (Awaitable, AsyncIterator, Generator, map, filter, Future)):
+    is_future = hasattr(
+        type(result), "add_done_callback"
+    )  # importing its class would slow each command
+    if is_future or isinstance(result, (Awaitable, AsyncIterator, Generator, map, filter)):
         raise TypeError(
             f"{name}: expected a plain function that does its work before it returns,"
             f" but it returned an object of type {type(result).__name__}"

@@ -208,7 +208,7 @@ def test_closing_finishes_what_is_queued_and_what_is_written() -> None:
 
 def test_a_bug_on_either_thread_ends_all_waits() -> None:
     for broken in ("pwritev", "datasync"):
-        with pipelined() as rig, pytest.MonkeyPatch.context() as patch:
+        with pytest.MonkeyPatch.context() as patch, pipelined() as rig:  # the threads end first
             patch.setattr(threading, "excepthook", lambda arguments: None)
 
             def fail(operation: str, path: str, broken: str = broken) -> None:
