@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+import resource
 import shlex
 import subprocess
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from enum import StrEnum
 from functools import wraps
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from cluster.chaos.command.judges import describe
 from cluster.chaos.command.orders import Ending
@@ -75,23 +76,46 @@ def explained(problem: str, output: list[str], advice: str) -> str:
 
 
 def reading_exit_codes(check: Callable[..., object]) -> Callable[..., object]:
-    """Return a check that learns from its first result, which is for undamaged files.
+    """Return a check that learns from its first two results, which are for the undamaged start and end.
 
-    If that is 0, its integers are exit codes. A check that reports by raising may also return an empty value, as
-    `subprocess.check_output` does. So that passes if it is the first result.
+    If both are 0, or the first is and the check runs a process, its integers are exit codes. A check that reports by
+    raising may also return what it has read. So an empty value passes if it is one of these results.
     """
-    first: list[object] = []
+    calls, has_codes = 0, False
+    usual: set[type] = set()
 
     @wraps(check)
     def read(*arguments: object, **options: object) -> object:
+        nonlocal calls, has_codes
+        calls += 1
+        children = resource.getrusage(resource.RUSAGE_CHILDREN)
         result = check(*arguments, **options)
-        is_plain = type(result) in (int, str, bytes, list, tuple, dict, set)
-        first[:] = first or [result if is_plain else None]
-        if type(result) is int and first == [0]:
+        is_empty = _is_empty(result)
+        if calls <= 2 and is_empty:
+            usual.add(type(result))
+        if calls == 1:
+            has_codes = int in usual
+        elif calls == 2 and type(result) is int and result:
+            has_codes &= children != resource.getrusage(resource.RUSAGE_CHILDREN)
+        if has_codes and type(result) is int:
             return subprocess.CompletedProcess((), result)
-        return None if is_plain and not result and result == first[0] else result
+        return None if is_empty and type(result) in usual else result
 
     return read
+
+
+def _is_empty(result: object) -> bool:
+    is_data = type(result) in (int, float) or isinstance(result, Sequence | Mapping | set)
+    return is_data and not result
+
+
+def _is_array_of_data(result: Any) -> bool:
+    """Tell whether an array or a table, as of NumPy or pandas, holds more than the truth values of a comparison."""
+    if hasattr(result, "columns"):
+        kinds = getattr(result, "dtypes", [])
+    else:
+        kinds = [getattr(result, "dtype", bool)]
+    return any("bool" not in str(kind).lower() for kind in kinds)
 
 
 def _meaning(result: object) -> tuple[Answer, str]:
@@ -104,6 +128,8 @@ def _meaning(result: object) -> tuple[Answer, str]:
         if result is None or result:
             return Answer.PASSED, "returned"
     except (TypeError, ValueError) as error:  # an array
+        if _is_array_of_data(result):
+            return Answer.PASSED, "returned"
         raise TypeError(f"check: its result is neither true nor false: {error}") from None
     return Answer.LOST, f"returned {printable(repr(result)):.60}"
 

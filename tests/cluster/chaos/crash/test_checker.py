@@ -4,6 +4,7 @@ import asyncio
 import concurrent.futures
 import shutil
 import subprocess
+from collections import OrderedDict
 from types import SimpleNamespace
 
 import pytest
@@ -46,7 +47,10 @@ def test_every_other_false_value_and_a_failed_process_mean_lost(result):
         ([0, 0, 1], [Answer.PASSED, Answer.PASSED, Answer.LOST]),
         ([5, 1, 0], [Answer.PASSED, Answer.PASSED, Answer.LOST]),
         ([0, False], [Answer.PASSED, Answer.LOST]),
-        ([0, 1], [Answer.PASSED, Answer.LOST]),
+        ([0, 1, 0, 2], [Answer.PASSED] * 4),  # a counter
+        ([[1], [], [], 0], [*[Answer.PASSED] * 3, Answer.LOST]),  # a queue that is drained
+        ([[1], [2], []], [Answer.PASSED, Answer.PASSED, Answer.LOST]),
+        ([0.0, OrderedDict(), 0.0], [Answer.PASSED] * 3),
         ([b"", b"", 0], [Answer.PASSED, Answer.PASSED, Answer.LOST]),  # subprocess.check_output
         ([{}, {"a": 1}, {}], [Answer.PASSED] * 3),  # json.loads
         ([False, False], [Answer.LOST] * 2),
@@ -55,6 +59,12 @@ def test_every_other_false_value_and_a_failed_process_mean_lost(result):
 def test_a_check_may_begin_with_0_or_an_empty_value(results, wanted):
     check = reading_exit_codes(iter(results).__next__)
     assert [answer_to(check()) for _ in results] == wanted
+
+
+def test_an_exit_code_fails_also_for_the_final_state():
+    check = reading_exit_codes(lambda code: subprocess.call(["sh", "-c", f"exit {code}"]))
+
+    assert [answer_to(check(code)) for code in (0, 1)] == [Answer.PASSED, Answer.LOST]
 
 
 async def answers():
@@ -76,6 +86,19 @@ def test_a_check_or_a_setup_that_returns_before_its_work_is_refused(make):
         answer_to(make())
     with pytest.raises(TypeError, match="setup: expected a plain function"):
         set_up(lambda _: make(), SimpleNamespace(directory=None), 1)
+
+
+@pytest.mark.parametrize(
+    ("data", "comparison"),
+    [
+        ({"dtype": "float64"}, {"dtype": "bool"}),
+        ({"columns": "ab", "dtypes": ["bool", "int64"]}, {"columns": "a", "dtypes": ["boolean"]}),
+    ],
+)
+def test_an_array_or_a_table_passes_unless_it_is_a_comparison(data, comparison):
+    assert answer_to(type("Array", (Truth,), data)(1, 2)) is Answer.PASSED
+    with pytest.raises(TypeError, match="neither true nor false"):
+        answer_to(type("Array", (Truth,), comparison)(True, False))
 
 
 def test_an_array_is_refused():
