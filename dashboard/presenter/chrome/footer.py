@@ -12,8 +12,9 @@ from dashboard.presenter.view import SLIDE_LINES, Picture, View
 
 
 def caption_rows(view: View, width: int) -> tuple[Row, ...]:
-    """Return the words that explain what happens, or the slide of a lesson. A notice comes first.
+    """Return the words that explain what happens, or the slide of a lesson.
 
+    A notice takes the free rows of a slide. If there are none, it takes the place of the title.
     A narrow window gets more rows, and loses no word.
     """
     slide = view.slide
@@ -22,15 +23,20 @@ def caption_rows(view: View, width: int) -> tuple[Row, ...]:
     title = slide.title if slide else view.caption
     if slide and slide.total:
         title += f" of {slide.total}"
-    words = [(f" {view.notice or title}", "caption")]
+    body = [fit(row, width) for row in _slide_rows(slide.lines, width)] if slide else []
+    is_below = bool(slide and view.notice) and len(body) < SLIDE_LINES
+    words = [(f" {title if is_below else view.notice or title}", "caption")]
     hint = [(f" {clip(slide.hint, width // 3)} ", "caption")] if slide else []
     first, *others = wrapped(words, width - width_of(hint), 1)
-    rows = [spread(first, hint, width, "caption")]
-    rows += [fit([(text, "caption") for text, _ in row], width, "caption") for row in others]
+    rows = [spread(first, hint, width, "caption"), *_filled(others, width)]
     if slide is None:
         return tuple(rows)
-    body = [fit(row, width) for row in _slide_rows(slide.lines, width)]
-    return (*rows, *body, *[fit([], width)] * (SLIDE_LINES - len(body)))
+    below = _filled(wrapped([(f" {view.notice}", "caption")], width, 1), width) if is_below else []
+    return (*rows, *body, *[fit([], width)] * (SLIDE_LINES - len(body) - len(below)), *below)
+
+
+def _filled(rows: Sequence[Row], width: int) -> list[Row]:
+    return [fit([(text, "caption") for text, _ in row], width, "caption") for row in rows]
 
 
 def _slide_rows(lines: Sequence[tuple[str, str]], width: int) -> list[Row]:

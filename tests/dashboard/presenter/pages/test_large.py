@@ -171,6 +171,16 @@ def test_a_window_that_shrinks_cuts_no_caption(width):
         assert len(re.findall(r"^ word", text, re.MULTILINE)) <= len(said) // (width - 8) + 1
 
 
+def test_a_notice_takes_the_free_rows_of_a_slide_and_leaves_its_title():
+    said = " ".join(f"word{number}" for number in range(20))
+    slide = SLIDE._replace(title="Elections", lines=(("One line.", "text"),))
+
+    text = text_of(nodes_of(3), Size(80, 24), slide=slide, notice=said)
+
+    assert said in words(text)
+    assert text.index("Elections") < text.index("One line.") < text.index("word0")
+
+
 @pytest.mark.parametrize("system", [ColorSystem.STANDARD, ColorSystem.EIGHT_BIT])
 @pytest.mark.parametrize("theme", THEMES)
 def test_terms_differ_from_each_other_and_from_text_with_few_colours(theme, system):
