@@ -24,6 +24,10 @@ RULE: Final = (
 )
 DIFFERENT: Final = "Undisturbed runs differ, so name a check, as in: --check ./verify.sh"
 _NAMED_MAX: Final = 3
+_PACKED: Final = (
+    ".gz", ".bz2", ".xz", ".zst", ".lz4", ".lz", ".lzma", ".br", ".Z",
+    ".zip", ".7z", ".tar", ".tgz", ".gpg", ".age", ".enc",
+)  # fmt: skip
 
 
 class Content(NamedTuple):
@@ -95,7 +99,22 @@ class Rule:
     def _has_namesake(self, name: str) -> bool:
         """Tell whether a new file may be a backup in another format, as `f.1.gz` is for `f`."""
         names = (Path(other).name for other, one in self._new.items() if one.size)
-        return any(other.startswith(f"{Path(name).name}.") for other in names)
+        return any(x.startswith(f"{Path(name).name}.") and x.endswith(_PACKED) for x in names)
+
+    def gaps(self) -> Iterator[str]:
+        """Yield a note if the data of a removed file may have gone into another file of the setup."""
+        before, after = self._before, self._after
+        copies = set(self._new.values())
+        removed = [
+            x for x, old in before.items() if x not in after and old.size and old not in copies
+        ]
+        changed = [x for x, old in before.items() if after.get(x, old) != old]
+        if removed and changed:
+            gone, other = printable(removed[0]), printable(changed[0])
+            yield (
+                f"The program removes {gone} and changes {other}. The rule judges each file alone, so it"
+                f" accepts a missing {gone} beside the old {other}. If that loses data, use --check."
+            )
 
     def undone(self, found: Mapping[str, Content]) -> dict[str, str]:
         """Return a sentence for each file that is not as a program which reports success must leave it."""

@@ -20,7 +20,7 @@ from cluster.chaos.crash.judge import Judge
 from cluster.chaos.crash.plan import Check, Fault, Plan, describe, with_exit_code
 from cluster.chaos.crash.record import CrashRecord, Sweep
 from cluster.chaos.crash.replay import Replay
-from cluster.chaos.crash.rule import RULE
+from cluster.chaos.crash.rule import RULE, Rule
 from cluster.chaos.crash.scratch import Scratch
 from cluster.chaos.crash.trials import Trials
 from cluster.chaos.evidence import Evidence, new_directory
@@ -80,6 +80,8 @@ class _CrashTest:
         self._plan, self._seed, self._scratch = plan, seed, scratch
         self._directory, self._show = directory, show
         self._began = time.monotonic()
+        self._rule: Rule | None = None
+        """The rule, once it has files to judge."""
         self._record = CrashRecord(
             list(map(printable, plan.command)),
             describe(plan.setup),
@@ -119,7 +121,8 @@ class _CrashTest:
                 raise
             self._doubt(f"raftdeck cannot make a true copy of the directory: {error.strerror}")
         self._notes[:] = dict.fromkeys(self._notes)
-        self._notes += [f"rule: {RULE}"] if plan.check is None else []
+        if self._rule is not None and self._record.strikes:
+            self._notes += [*self._rule.gaps(), f"rule: {RULE}"]
         self._evidence.seconds = self._elapsed_s
         self._evidence.save(self._directory)
         self._save_recipe()
@@ -142,7 +145,7 @@ class _CrashTest:
         with Trials(words, scratch, stdin) as trials:
             judge = Judge(self._context(), trials)
             self._found.append(program := judge.prepare())
-            outside = trials.outside
+            outside, self._rule = trials.outside, judge.rule
             others = [fault for fault in plan.faults if fault != "powercut"]
             for done, fault in enumerate(others if program.verdict is Verdict.PASS else []):
                 Errors(self._context(plan.faults[done:]), fault, trials, judge).run()
@@ -163,6 +166,7 @@ class _CrashTest:
                 " files that it replaces with --setup, or name a check with --check"
             )
             self._found.append(Finding("the rule", Verdict.UNKNOWN, reason))
+            self._rule = None
 
     def _cut_power(self, context: Context, check: Check) -> None:
         PowerCuts(context).run(Checker(with_exit_code(check, None), self._scratch))

@@ -183,7 +183,18 @@ def test_a_fault_that_never_strikes_is_no_evidence():
     ],
 )
 def test_a_program_that_the_rule_cannot_judge_is_unknown(command, reason):
-    assert reason in doubt(result_of(command, ["powercut", *BOTH], time_limit_s=10))
+    result = result_of(command, ["powercut", *BOTH], time_limit_s=10)
+
+    assert reason in doubt(result)
+    assert not any(note.startswith("rule:") for note in result.notes)
+
+
+@outside_ci
+def test_a_result_says_that_the_rule_cannot_follow_data_into_another_file():
+    script = "set -e; cat a b > t; sync t; rm a; mv t b; sync ."
+    result = result_of(script, "error", "echo 1 > a; echo 2 > b")
+
+    assert "removes a and changes b" in " ".join(result.notes)
 
 
 @outside_ci
@@ -364,6 +375,13 @@ def files(text):
 
 
 @pytest.mark.parametrize(
+    ("after", "has_gap"), [("b=12", True), ("b=2", False), ("a=3 b=4", False), ("b=3 c=1", False)]
+)
+def test_the_rule_has_a_gap_where_a_removed_file_may_have_moved_into_another(after, has_gap):
+    assert bool(list(Rule(files("a=1 b=2 lock="), files(after)).gaps())) == has_gap
+
+
+@pytest.mark.parametrize(
     ("after", "found", "damaged", "undone"),
     [
         ("f=new g=g", "f=old g=g junk=x", "", "f"),
@@ -373,6 +391,7 @@ def files(text):
         ("f=new g=g lock=", "g=g lock=", "f", "f"),
         ("f=new g=g f~=old", "g=g f~=old", "", "f"),
         ("f=new g=g version=1", "g=g version=1", "f", "f"),
+        ("f=new g=g f.sha256=1", "g=g f.sha256=1", "f", "f"),
         ("f=new g=g", "g=g f~=old", "f", "f"),
         ("f=new g=g old/monday=old log=1", "g=g old/tuesday=old log=2", "", "f"),
         ("f=new g=g f~=old", "g=g f~=ol", "f", "f"),
