@@ -100,7 +100,7 @@ SHOTS: Final = {
     "messages": Shot(
         {"nodes": 3, "slow": True, "pre_vote": False},
         (("messages", 3), ("lead n1", 8), ("node kill n1", 2)),
-        until=r"(?s).*granted.*leads.*AppendReply",
+        until=r"(?s).*granted.*leads(&#160;|\s)term(&#160;|\s)[2-9].*AppendReply",
         size=(100, 24),
     ),
     "wal": Shot(
