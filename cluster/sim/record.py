@@ -28,7 +28,7 @@ from cluster.view.events import Cause, Event
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.messages import MessageRecord, merged
 from cluster.view.nodes import NodeFrame, ProcessTruth
-from cluster.view.rates import HISTORY_MAX, Seen, rates_of, remember
+from cluster.view.rates import HISTORY_MAX, Seen, parting_rates, rates_of, remember
 from node.raft.messages import Message
 from node.raft.types import GroupId, NodeId, Role
 from node.status.metrics import NodeSnapshot
@@ -182,7 +182,10 @@ def frame_of_node(node: SimNode, life: Life, at_ns: int) -> NodeFrame:
             return NodeFrame(node.node, truth)
         last = life.history[-1].snapshot
         rest = replace(last, groups=(), links=())
-        return NodeFrame(node.node, truth, last_groups=last.groups, last_snapshot=rest)
+        parting = parting_rates(life.history, at_ns / 1e9)
+        return NodeFrame(
+            node.node, truth, last_groups=last.groups, last_snapshot=rest, parting_rates=parting
+        )
     now = node.clock.now_ns()
     uptime_ns = (at_ns // MS - life.since_ms) * MS
     snapshot = NodeSnapshot(

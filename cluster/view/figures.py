@@ -45,9 +45,10 @@ class Figures(NamedTuple):
 
 
 def figures_of(frame: ClusterFrame) -> Figures:
-    """Add up the nodes that run and answer."""
+    """Add up the nodes that run and answer. The writes that a lost leader has acknowledged count too."""
     parts = [part for part in frame.nodes if part.fresh]
     rates = [part.rates for part in parts if part.rates]
+    answered = [*rates, *(part.parting_rates for part in frame.nodes if part.parting_rates)]
     logs = [p.rates for p in parts if p.rates and p.knows("wal") and not lacks_wal(p, frame.kind)]
     timed = [
         writes
@@ -56,10 +57,10 @@ def figures_of(frame: ClusterFrame) -> Figures:
         if (writes := part.snapshot.writes) and writes.p50_ns
     ]
     figures = Figures(
-        writes_per_s=_sum(rate.writes_per_s for rate in rates),
+        writes_per_s=_sum(rate.writes_per_s for rate in answered),
         p50_ms=max((writes.p50_ns / 1e6 for writes in timed), default=None),
         p99_ms=max((writes.p99_ns / 1e6 for writes in timed), default=None),
-        user_bytes_per_s=_sum(rate.user_bytes_per_s for rate in rates),
+        user_bytes_per_s=_sum(rate.user_bytes_per_s for rate in answered),
         wal_bytes_per_s=_sum(rate.log_bytes_per_s for rate in logs),
         all_bytes_per_s=_sum(rate.file_bytes_per_s for rate in rates),
         machine=frame.machine,

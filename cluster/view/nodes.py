@@ -117,6 +117,8 @@ class NodeFrame:
     """With a real server: the `ServerSnapshot.known` of `last_groups`."""
     last_snapshot: NodeSnapshot | None = field(default=None, kw_only=True)
     """The rest of that report. It tells what a dead node has on its disk."""
+    parting_rates: NodeRates | None = field(default=None, kw_only=True)
+    """For a second after it has died or frozen: what it did in that part of the last second in which it ran."""
 
     @property
     def reported(self) -> NodeSnapshot | None:

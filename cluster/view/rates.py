@@ -60,8 +60,16 @@ def rates_of(history: Sequence[Seen]) -> NodeRates | None:
     )
 
 
-def _in_window(history: Sequence[Seen]) -> NodeRates | None:
-    first, (now_s, new) = history[0], history[-1]
+def parting_rates(history: Sequence[Seen], now_s: float) -> NodeRates | None:
+    """Return what a node that has died or frozen did in the window that ends now; None if nothing."""
+    if not history or history[-1].at_s <= now_s - RATE_WINDOW_S or history[-1].snapshot.server:
+        return None
+    return _in_window(history, max(now_s, history[-1].at_s))
+
+
+def _in_window(history: Sequence[Seen], end_s: float | None = None) -> NodeRates | None:
+    first, new = history[0], history[-1].snapshot
+    now_s = history[-1].at_s if end_s is None else end_s
     start_s = now_s - RATE_WINDOW_S
     if first.at_s > start_s:
         uptime_s = first.snapshot.uptime_ns / 1e9

@@ -30,7 +30,7 @@ from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.nodes import NodeFrame
 from cluster.view.obstacles import Obstacle
 from cluster.view.progress import ProgressWatch
-from cluster.view.rates import HISTORY_MAX, Seen, rates_of, remember
+from cluster.view.rates import HISTORY_MAX, Seen, parting_rates, rates_of, remember
 from cluster.view.signs import INFERRED, in_term
 from node.lanes.admin import REPORT_NUMBER, AdminPool, Reply
 from node.status.metrics import GroupSnapshot, NodeSnapshot, WalSnapshot
@@ -65,6 +65,8 @@ class Observer:
         self._events = events
         self._history: dict[int, deque[Seen]] = {}
         self._last: dict[int, NodeSnapshot] = {}
+        self._parting: dict[int, tuple[Seen, ...]] = {}
+        """The history of each node when it last ended or froze."""
         """The newest status of each node. It outlives its process."""
         self._views: dict[int, StatusView] = {}
         self._outstanding: dict[int, tuple[int, float]] = {}
@@ -111,6 +113,7 @@ class Observer:
         self.forget(node)
         self._obstacles.pop(node, None)
         self._last.pop(node, None)
+        self._parting.pop(node, None)
         del self._history[node], self._views[node], self._states[node]
 
     def groups_of(self, node: int) -> tuple[GroupSnapshot, ...]:
@@ -206,6 +209,7 @@ class Observer:
     def lost(self, node: int) -> str:
         """A node ended or froze. Return the effect on the leaders, as text."""
         history = self._history[node]
+        self._parting[node] = tuple(history)
         self._vacancies.lost(node, time.monotonic())
         if not (state := self._processes[node].state).alive:
             self.controller.ended(node, state, time.monotonic())
@@ -412,16 +416,27 @@ class Observer:
 
     def _node(self, node: int, now: float, as_of_s: float) -> NodeFrame:
         process, history = self._processes[node], self._history[node]
+        is_running = process.state is ProcessState.RUNNING
+        parting = (
+            None if is_running else parting_rates(self._parting.get(node, ()), min(now, as_of_s))
+        )
         if not process.alive or not history:
             if (last := self._last.get(node)) is None:
                 return NodeFrame(node, process.truth())
             known = last.server.known if last.server else None
             rest = replace(last, groups=(), links=())
             return NodeFrame(
-                node, process.truth(), last_groups=last.groups, last_known=known, last_snapshot=rest
+                node,
+                process.truth(),
+                last_groups=last.groups,
+                last_known=known,
+                last_snapshot=rest,
+                parting_rates=parting,
             )
         seen = [each for each in history if each.at_s <= as_of_s] or history
         newest = seen[-1]
         age_ms = int((now - newest.at_s) * 1000)
-        rates = rates_of(seen) if process.state is ProcessState.RUNNING else None
-        return NodeFrame(node, process.truth(), newest.snapshot, age_ms, rates)
+        rates = rates_of(seen) if is_running else None
+        return NodeFrame(
+            node, process.truth(), newest.snapshot, age_ms, rates, parting_rates=parting
+        )

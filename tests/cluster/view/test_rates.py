@@ -6,7 +6,7 @@ from collections import deque
 
 import pytest
 
-from cluster.view.rates import HISTORY_MAX, Seen, rates_of, remember
+from cluster.view.rates import HISTORY_MAX, Seen, parting_rates, rates_of, remember
 from node.status.metrics import LaneSnapshot, NodeSnapshot, TrafficSnapshot, WalSnapshot
 
 
@@ -37,6 +37,13 @@ def test_a_restarted_node_has_rates_from_its_first_report_on() -> None:
     assert [rates_of(history[:n]).wal_bytes_per_s for n in (1, 2, 3)] == [30e6, 30e6, 0]
     assert rates_of(history[:1]).entries_per_fsync == 2_000
     assert rates_of([caught_up(60)]) is None, "the mean of a minute is not the rate of now"
+
+
+def test_what_a_node_did_before_it_died_counts_until_it_leaves_the_window() -> None:
+    history = [seen_at(step / 10) for step in range(10, 31)]
+    found = [parting_rates(history, now_s) for now_s in (2.9, 3, 3.25, 3.9, 4)]
+    assert [rates and rates.fsyncs_per_s for rates in found] == [100, 100, 75, 10, None]
+    assert parting_rates((), 3) is None
 
 
 def test_the_newest_answer_is_always_kept() -> None:
