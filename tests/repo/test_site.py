@@ -1,10 +1,12 @@
-"""The manual as a static site. The page contribute.md builds the whole of it in CI."""
+"""The manual as a static site."""
 
 import re
 import subprocess
 import sys
 
 import pytest
+
+from tests.support.paths import ROOT
 
 
 def site_of(root, guide):
@@ -39,3 +41,12 @@ def test_a_broken_link_fails_the_build(tmp_path):
     assert ended.returncode == 1
     assert re.findall(r"no-\w+", ended.stderr) == ["no-picture", "no-page", "no-heading"]
     assert not (tmp_path / "site").exists()
+
+
+@pytest.mark.long("pages")
+def test_the_whole_manual_builds_without_a_broken_link(tmp_path):
+    command = [sys.executable, "-m", "scripts._site", tmp_path]
+    ended = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert (ended.returncode, ended.stderr) == (0, "")
+    pages = sorted(page.relative_to(ROOT).with_suffix("") for page in ROOT.glob("docs/**/*.md"))
+    assert [page for page in pages if not (tmp_path / f"{page}.html").exists()] == []

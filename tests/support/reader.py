@@ -25,7 +25,7 @@ MARKS = r"[\^oxrv,?s](?: [\^oxrv,?s]){4}"
 OTHER_PROGRAMS = re.compile(
     r"(?:^|\| )(kcat|memcached|nats-server|etcdctl|sqlite3|curl|promtool|openssl|kube[\w-]+) "
 )
-COPIED = ("cluster", "node", "wal", "dashboard", "scripts", "tests", "docs")
+COPIED = ("cluster", "node", "wal", "dashboard", "scripts", "tests", "docs", ".github")
 
 
 def pattern_of(lines: list[str]) -> str:
