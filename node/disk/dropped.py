@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from node.disk import tree
+from node.disk.calls import O_PATH
 from node.disk.records import SECTOR, Note, Operation, inode_of
 from node.disk.space import BLOCK
 
@@ -22,7 +23,7 @@ class Dropped:
 
     def __init__(self, handle: str, notes: Sequence[Note]) -> None:
         """Take a path to the file, and its unsynced changes. No operation may run."""
-        self._descriptor = os.open(handle, os.O_PATH)  # it follows the file through renames
+        self._descriptor = os.open(handle, O_PATH)  # it follows the file through renames
         self._path = Path(f"/proc/self/fd/{self._descriptor}")
         self._inode = inode_of(os.fstat(self._descriptor))
         self._stored: dict[int, bytes] = {}
