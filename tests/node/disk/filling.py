@@ -56,7 +56,13 @@ def on_file(verb, file, offset=0, size=0):
         with open(f"../{SOURCE}", "rb") as source:
             if verb == "sendfile":
                 return os.sendfile(file, source.fileno(), 0, size)
-            return os.copy_file_range(source.fileno(), file, size)
+            libc = ctypes.CDLL(None, use_errno=True)  # conda-forge's Python lacks this call
+            count = libc.copy_file_range(
+                source.fileno(), None, file, None, ctypes.c_size_t(size), 0
+            )
+            if count < 0:
+                raise OSError(ctypes.get_errno(), verb)
+            return count
     return os.write(file, content)
 
 
