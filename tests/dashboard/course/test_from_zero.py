@@ -86,7 +86,7 @@ def test_a_class_sees_each_step_on_the_stage_and_no_term_too_early(tmp_path):
         while True:
             for _ in range(2):  # the first match may still have the hint of the slide before
                 found = terminal.await_text(
-                    rf"· (?!{label} )(\d+[a-z]?) +(n: next|the end) *\n", 600
+                    rf"· (?!{label} )(\d+[a-z]?) of \d+ +(n: next|the end) *\n", 600
                 )
                 terminal.pump(0.2)
             terminal.await_that(is_plain, "a screen without later terms")

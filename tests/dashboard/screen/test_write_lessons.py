@@ -9,11 +9,11 @@ pytestmark = [pytest.mark.process, pytest.mark.long("manual"), pytest.mark.timeo
 
 def turn_to(terminal, command):
     """Go on to the result of a command. The caption has its line long before the slide is complete."""
-    shown = terminal.await_text(r"· (\d+[a-z]?) +n: next *\n", 400)[1]
+    shown = terminal.await_text(r"· (\d+[a-z]?) of \d+ +n: next *\n", 400)[1]
     while f"$ raftdeck {command}" not in terminal.text:
         terminal.press("n")
         for _ in range(2):  # a half painted row has the new number, and still the old hint
-            found = terminal.await_text(rf"· (?!{shown} )(\d+[a-z]?) +n: next *\n", 400)
+            found = terminal.await_text(rf"· (?!{shown} )(\d+[a-z]?) of \d+ +n: next *\n", 400)
             terminal.pump(0.2)
         shown = found[1]
 
