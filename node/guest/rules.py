@@ -12,7 +12,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from typing import Final
+from enum import StrEnum
+from typing import Final, Self
 
 import msgspec
 
@@ -28,17 +29,96 @@ TERMS_MAX: Final = 16_000
 """Terms that are remembered, with about 1 KB each."""
 _COMPARED_MAX: Final = 64
 """A leader is compared with so many older terms."""
-_HINTS: Final = {
-    ONE_VOTE: "Grant a vote only if you have voted for nobody else in this term. A candidate has voted for itself.",
-    TERM_RISES: "Take the term of a message only if it is newer. Send statuses in the order of the changes.",
-    COMMIT_RISES: "A late message, or a new leader, can bring an older commit index. Keep the higher one.",
-    ENTRIES_KEPT: "Remove entries only if one conflicts with the leader's, because a message can be a late copy."
-    " Refuse the entries of an older term's leader. Commit by counting only an entry of your own term.",
-    LEADER_COMPLETE: "Vote only for a log that is at least as new as yours. Commit by counting only an entry"
-    " of your own term, which a majority has stored, synced and confirmed.",
-    CATCH_UP: "A follower learns the commit index from the leader's messages, also from heartbeats."
-    " Send a status whenever it changes.",
-}
+
+
+class Rule(StrEnum):
+    """The rules of Raft, for the checks of statuses and the audit of messages.
+
+    A row has the rule as a user reads it, with its section of the Raft paper; how a program keeps it; and the
+    checks of statuses that its breach can fail.
+    """
+
+    hint: str
+    checks: tuple[str, ...]
+
+    def __new__(cls, text: str, hint: str = "", *checks: str) -> Self:
+        """Make a row. Its value is its text."""
+        rule = str.__new__(cls, text)
+        rule._value_, rule.hint, rule.checks = text, hint, checks
+        return rule
+
+    @classmethod
+    def behind(cls, check: str) -> list[Rule]:
+        """Return the rules whose breach can fail a check."""
+        return [rule for rule in cls if check in rule.checks]
+
+    TERM_RISES = (
+        "A node takes the term of a message only if it is newer (section 5.1).",
+        "Take the term of a message only if it is newer. Send statuses in the order of the changes.",
+        TERM_RISES,
+    )
+    NEWER_TERM = "A node that sees a newer term takes it, and becomes a follower (section 5.1)."
+    NEW_TERM = "A candidate begins a new term, and votes for itself in it (section 5.2)."
+    ONE_VOTE = (
+        "A node votes once per term, and a candidate has voted for itself (section 5.2).",
+        "Grant a vote only if you have voted for nobody else in this term. A candidate has voted for itself.",
+        ONE_VOTE,
+    )
+    VOTE_LOG = (
+        "A node votes only for a log that is at least as new as its own: compare the terms of the last entries first, and then the lengths (section 5.4.1).",
+        "Vote only for a log that is at least as new as yours.",
+        LEADER_COMPLETE,
+    )
+    ELECTED = "A candidate leads only after a majority of different nodes has granted it a vote in its present term (section 5.2)."
+    PREVIOUS = "A follower takes entries only if its entry before them has the term that the leader names (section 5.3)."
+    TAKES = "A follower takes the entries that continue its log, and keeps them (section 5.3)."
+    KEEPS = (
+        "A follower removes entries only if one conflicts with the leader's (section 5.3).",
+        "Remove entries only if one conflicts with the leader's, because a message can be a late copy.",
+        ENTRIES_KEPT,
+    )
+    OLDER_TERM = (
+        "A node refuses a request whose term is older than its own (section 5.1).",
+        "Refuse the entries of an older term's leader.",
+        ENTRIES_KEPT,
+    )
+    REPLACES = "A follower replaces an entry whose term differs from the leader's (section 5.3)."
+    OWN_TERM = (
+        "A leader counts copies only for an entry of its own term (section 5.4.2).",
+        "Commit by counting only an entry of your own term.",
+        ENTRIES_KEPT,
+        LEADER_COMPLETE,
+    )
+    COMMITTED = (
+        "A leader commits an entry only after a majority has confirmed it in the leader's present term (section 5.3).",
+        "A majority must have stored, synced and confirmed it.",
+        LEADER_COMPLETE,
+    )
+    FOLLOWER_COMMIT = "A follower commits up to the leader's commit index, and only entries that are known to match the leader's (Figure 2)."
+    LEARNS_COMMIT = (
+        "A follower takes the commit index from each message of its leader (Figure 2).",
+        "A follower learns the commit index from the leader's messages, also from heartbeats. Send a status whenever it changes.",
+        CATCH_UP,
+    )
+    COMMIT_RISES = (
+        "A node keeps the higher commit index if a message brings a lower one (Figure 2).",
+        "A late message, or a new leader, can bring an older commit index. Keep the higher one.",
+        COMMIT_RISES,
+    )
+    ANSWER = "A node acknowledges a write only after its entry is committed (section 5.3)."
+    EXECUTES = "Every node executes each committed entry once, in the order of the log, and with the same result (section 5.3)."
+    OWN_ENTRY = "A request gets the result of its own entry, and not of another one that has taken its index (section 8)."
+    ONCE = "A request takes effect once, and its retries get the same answer (Raft thesis, section 6.3)."
+    READ = "A node answers a read only after a majority has confirmed its leader (section 8)."
+    READ_OWN_TERM = "A new leader serves reads only after it has committed an entry of its own term (section 8)."
+    TERM_STORED = "A node stores its term, and reads it back after a restart (Figure 2)."
+    VOTE_STORED = (
+        "A node stores its vote, and reads it back after a restart (Figure 2).",
+        "",
+        VOTES_KEPT,
+    )
+    LOG_STORED = "A node stores its entries, and reads them back after a restart (Figure 2)."
+    SYNCED = "A node relies on what it has stored only after the sync has ended (Figure 2)."
 
 
 class Claim(msgspec.Struct, frozen=True):
@@ -73,7 +153,7 @@ class Breach(msgspec.Struct, frozen=True):
     @property
     def advice(self) -> str:
         """How a program keeps the rule; empty if a breach has too many causes."""
-        return _HINTS.get(self.rule, "")
+        return " ".join(rule.hint for rule in Rule.behind(self.rule))
 
     def __str__(self) -> str:
         return f"{self.text}\nhint: {self.advice}" if self.advice else self.text

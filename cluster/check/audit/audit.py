@@ -9,7 +9,8 @@ from cluster.check.audit.elections import Elections
 from cluster.check.audit.letters import NO_ENTRY, Letter, Purpose
 from cluster.check.audit.members import Member, Write
 from cluster.check.audit.replication import Replication
-from cluster.check.audit.rules import Findings, Rule
+from cluster.check.audit.rules import Findings
+from node.guest.rules import Rule
 from node.guest.services import ErrorCode
 from node.guest.wire import RAFTDECK, WAL, is_client
 from wal.common.quantities import MS

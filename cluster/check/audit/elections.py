@@ -9,7 +9,8 @@ from typing import Final
 from cluster.check.audit.letters import Letter, Purpose, clock
 from cluster.check.audit.members import Member, Promise, Receipt, Tip
 from cluster.check.audit.replication import explain_loss
-from cluster.check.audit.rules import Findings, Rule
+from cluster.check.audit.rules import Findings
+from node.guest.rules import Rule
 
 _QUOTED_MAX: Final = 4
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from cluster.check.audit.letters import NO_ENTRY, Letter, clock
-from cluster.check.audit.rules import Rule
+from node.guest.rules import Rule
 from wal.common.quantities import SECOND
 
 _OPEN_NS: Final = 5 * SECOND

@@ -9,7 +9,8 @@ from typing import Final, NamedTuple
 
 from cluster.check.audit.letters import NO_ENTRY, Letter, Purpose, clock
 from cluster.check.audit.members import Cut, Entry, Member, Receipt, Tip
-from cluster.check.audit.rules import Findings, Rule
+from cluster.check.audit.rules import Findings
+from node.guest.rules import Rule
 
 _QUOTED_MAX: Final = 3
 _UNSEEN_MAX: Final = 1_000_000

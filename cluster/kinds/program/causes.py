@@ -12,24 +12,14 @@ from cluster.chaos.evidence import Evidence
 from cluster.chaos.profiles import Cause
 from cluster.check.audit.audit import Audit
 from cluster.check.audit.letters import Letter, Purpose, Reader, clock
-from cluster.check.audit.rules import Offence, Rule, conclusion, first_cause
+from cluster.check.audit.rules import Offence, conclusion, first_cause
 from cluster.recording.reader import Recording
 from cluster.system.exits import CommandError
 from cluster.view.messages import GAP, MessageRecord, named
-from node.guest.rules import COMMIT_RISES, ONE_VOTE, TERM_RISES, VOTES_KEPT
+from node.guest.rules import Rule
 from node.guest.wire import guest_numbers
 from wal.common.quantities import MS, SECOND
 
-_OF_STATUS: Final = {
-    ONE_VOTE: Rule.ONE_VOTE,
-    VOTES_KEPT: Rule.VOTE_STORED,
-    TERM_RISES: Rule.TERM_RISES,
-    COMMIT_RISES: Rule.COMMIT_RISES,
-}
-"""The breaches of statuses that have only one cause."""
-_ONCE: Final = (
-    "A request takes effect once, and its retries get the same answer (Raft thesis, section 6.3)."
-)
 _BY_ABSENCE: Final = (
     Rule.ELECTED, Rule.NEWER_TERM, Rule.OLDER_TERM, Rule.COMMITTED, Rule.OWN_TERM,
     Rule.FOLLOWER_COMMIT, Rule.ANSWER, Rule.READ,
@@ -62,13 +52,13 @@ def explain(evidence: Evidence, data_dir: Path) -> Cause | None:
             "the recorded messages prove no broken rule",
         )
     cause = first_cause(offences)
-    proven = next((x for x in evidence.reported.breaches if x.rule in _OF_STATUS), None)
+    proven = next((x for x in evidence.reported.breaches if len(Rule.behind(x.rule)) == 1), None)
     if proven and (not cause or len(cause.rules) > 1):
         why = f"at {evidence.at(proven.at_ms):.3f} s, the statuses show that {proven.text}"
-        return Cause(why, _OF_STATUS[proven.rule].value, is_one_rule=True)
+        return Cause(why, Rule.behind(proven.rule)[0].value, is_one_rule=True)
     if cause is None and any(one.facts.get("is_repeated") for one in evidence.found):
         why = "a node did not recognize a request that it had executed before"
-        return Cause(why, _ONCE, is_one_rule=True, needs_hint=True)
+        return Cause(why, Rule.ONCE.value, is_one_rule=True, needs_hint=True)
     if cause is None:
         return Cause(f"unknown; {missing}", conclusion(()), is_one_rule=False)
     first, *more = cause.text.splitlines()

@@ -10,7 +10,6 @@ from typing import Any, Final
 
 from cluster.chaos.workloads.catalog import short_name
 from cluster.check.audit.letters import clock
-from cluster.check.audit.rules import Rule
 from cluster.sim.guests.causes import Causes
 from cluster.sim.guests.inquiry import Inquiry
 from cluster.sim.guests.narrator import LATE_NS, Narrator, Sentence, Weight, fields_of
@@ -18,7 +17,7 @@ from cluster.sim.guests.outcome import GuestOutcome, Sent, Step
 from cluster.sim.guests.plan import GuestPlan
 from cluster.system.names import NodeNames
 from cluster.system.text import printable
-from node.guest.rules import ONE_LEADER, ONE_VOTE, TERM_RISES, VOTES_KEPT
+from node.guest.rules import ONE_LEADER, ONE_VOTE, TERM_RISES, VOTES_KEPT, Rule
 
 LOGS: Final = ("stderr", "net-send", "net-recv")
 SENTENCES_MAX: Final = 14

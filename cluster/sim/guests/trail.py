@@ -9,9 +9,9 @@ from typing import Final
 
 from cluster.check.audit.letters import Letter, clock
 from cluster.check.audit.members import Tip
-from cluster.check.audit.rules import Rule
 from cluster.sim.guests.inquiry import Inquiry
 from cluster.sim.guests.narrator import listed
+from node.guest.rules import Rule
 from node.guest.wire import is_client
 
 _KINDS_MAX: Final = 4

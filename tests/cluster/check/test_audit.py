@@ -6,7 +6,8 @@ import pytest
 
 from cluster.check.audit.audit import Audit
 from cluster.check.audit.letters import Reader
-from cluster.check.audit.rules import NO_RULE, Rule, conclusion
+from cluster.check.audit.rules import NO_RULE, conclusion
+from node.guest.rules import Rule
 from wal.common.quantities import MS
 
 NAMES = ("n0", "n1", "n2")

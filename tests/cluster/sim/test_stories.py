@@ -7,7 +7,6 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.check.audit.rules import Rule
 from cluster.check.verdict import Finding, Verdict
 from cluster.sim.guests import world
 from cluster.sim.guests.causes import beyond_maelstrom
@@ -17,6 +16,7 @@ from cluster.sim.guests.plan import GuestFault, draw_guest_plan
 from cluster.sim.guests.processes import Processes, command_for
 from cluster.sim.guests.story import short_story
 from cluster.sim.world.schedule import FaultKind
+from node.guest.rules import Rule
 from node.guest.wire import guest_numbers
 from tests.planted.disguises import disguise
 from tests.planted.own_raft_bugs import MISTAKES, edited

@@ -11,14 +11,14 @@ from cluster.chaos.judges import judge_evidence
 from cluster.chaos.player import Player
 from cluster.chaos.report import junit, page
 from cluster.chaos.runner import run_scenario
-from cluster.check.audit.rules import NO_RULE, Offence, Rule, first_cause
+from cluster.check.audit.rules import NO_RULE, Offence, first_cause
 from cluster.check.budget import Budget
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.kinds.program.directed import NO_STATUS
 from cluster.system.exits import UsageError
 from cluster.view.guests import GuestReport
 from dashboard.course.own_raft import FULL
-from node.guest.rules import ENTRIES_KEPT, ONE_VOTE, Breach
+from node.guest.rules import ENTRIES_KEPT, ONE_VOTE, Breach, Rule
 from tests.planted.own_raft_bugs import MISTAKES, edited
 
 
