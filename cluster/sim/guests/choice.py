@@ -15,7 +15,7 @@ from typing import Final
 
 from msgspec.structs import asdict, replace
 
-from cluster.sim.guests.adapters.runtimes import ADAPTERS, AdaptedCommand
+from cluster.sim.guests.adapters.runtimes import ADAPTERS, AdaptedCommand, ObstacleError
 from cluster.sim.guests.own_files import OwnFiles
 from cluster.sim.guests.processes import Done, NotOptedInError, Process
 from node.guest.addresses import INIT_CLIENT, INIT_ID
@@ -44,6 +44,7 @@ def adapted(command: Command, say: Callable[[str], object]) -> Command:
             wrapped = _if_needed(command, given, say) if adapter.is_optional else given
             if wrapped is None:
                 break
+            given.wrapped()  # an obstacle is the only thing to say
             say(f"the program runs on virtual time through the adapter for {name}")
             for warning in adapter.warnings(command.arguments):
                 say(f"warning: {warning}")
@@ -69,12 +70,13 @@ def _if_needed(
         return None if _sends_done(command, math.inf) else wrapped
     except MistakeError as mistake:
         # A strict parser rejects the fields `now` and `seed`, which an adapter removes.
-        return wrapped if mistake.kind in ("crash", "init") and _answers_init(wrapped) else None
+        is_strict = mistake.kind in ("crash", "init") and _answers_init(command, wrapped)
+        return wrapped if is_strict else None
 
 
-def _sends_done(command: Command, opt_in_s: float) -> bool:
+def _sends_done(command: Command, opt_in_s: float, init: bytes = _INIT) -> bool:
     with contextlib.suppress(NotOptedInError), _started(command, opt_in_s) as process:
-        process.step(_INIT)
+        process.step(init)
         return True
     return False
 
@@ -82,7 +84,7 @@ def _sends_done(command: Command, opt_in_s: float) -> bool:
 def _adapters_last_done(wrapped: Command) -> Done | None:
     """Run until the time limit. Return None if the program sends its own `done`, or the adapter cannot run it."""
     with (
-        contextlib.suppress(MistakeError, NotOptedInError),
+        contextlib.suppress(MistakeError, NotOptedInError, ObstacleError),
         _started(wrapped, variables=_PROBE) as process,
     ):
         _, done = process.step(_INIT)
@@ -93,9 +95,14 @@ def _adapters_last_done(wrapped: Command) -> Done | None:
     return None
 
 
-def _answers_init(wrapped: Command) -> bool:
-    with contextlib.suppress(MistakeError), _started(wrapped) as process:
-        return bool(process.step(_INIT)[0])
+def _answers_init(command: Command, wrapped: Command) -> bool:
+    with contextlib.suppress(MistakeError):
+        try:
+            with _started(wrapped) as process:
+                return bool(process.step(_INIT)[0])
+        except ObstacleError:  # the program is not to blame if it answers as on real time
+            plain = _INIT.replace(b',"seed":1', b"").replace(b',"now":0', b"")
+            return not _sends_done(command, OPT_IN_S, plain)
     return False
 
 

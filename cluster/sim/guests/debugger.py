@@ -58,6 +58,7 @@ class DebuggedProcesses(Processes):
 
     def _start(self, node: int, variables: Mapping[str, str] | None = None) -> Process:
         variables = {"PYTHONBREAKPOINT": os.environ.get("PYTHONBREAKPOINT", f"{_HOOK}.stop")}
+        variables["RAFTDECK_DEBUGGED"] = "1"  # a native program then does not fork
         waits_by_itself = node == self._attached and ADAPTERS["Node.js"].wrap(
             self.command.arguments
         )

@@ -40,8 +40,8 @@ from node.system.orphans import GroupGuard
 from node.system.waiting import READABLE, WRITABLE, poller
 
 HOW_TO_OPT_IN: Final = """\
-raftdeck has adapters for Python, Node.js and WASI, but not for a native binary or a wrapper script.
-Give --bin the script or its interpreter, or compile to WASI. For Go:
+raftdeck has adapters for Python, Node.js, Rust, C, C++ and WASI, but not for other runtimes or a wrapper script.
+Give --bin the program that the script starts, or compile to WASI. For Go:
   GOOS=wasip1 GOARCH=wasm go build -o node.wasm .
 Any other program can opt in by itself.
 In the simulator, every message has the field "now" beside "body": the time in ms. If it is there:

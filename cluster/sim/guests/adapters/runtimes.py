@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import signal
 import sysconfig
 from collections.abc import Callable, Iterable
@@ -16,6 +17,8 @@ from pathlib import Path
 from typing import Final
 
 from cluster.kinds.program.wasm import wasm_command, wasm_warnings
+from cluster.sim.guests.adapters.native.binaries import native_command, native_obstacle
+from cluster.system.exits import UsageError
 from node.guest.program import Command
 
 REFUSAL: Final = b"raftdeck cannot simulate this: "
@@ -41,6 +44,12 @@ class Adapter:
     """Whether a reset drops the program's open files, with their buffers and locks, as a kill does."""
     interrupt: int = 0
     """The signal at which it kills a life in the middle of a step, and sends `done`; 0 if there is none."""
+    obstacle: Callable[[Words], str] = lambda _: ""
+    """Prepare the adapter on this host, and return why it cannot start the program, or nothing."""
+
+
+class ObstacleError(UsageError):
+    """A program needs an adapter that cannot start it."""
 
 
 class AdaptedCommand(Command, frozen=True):
@@ -51,7 +60,12 @@ class AdaptedCommand(Command, frozen=True):
     """Whether the program is known to poll in a loop, so that no life has to find that out again."""
 
     def wrapped(self) -> Command:
-        """Return what to start on this host."""
+        """Return what to start on this host. Raises `ObstacleError`."""
+        if why := ADAPTERS[self.adapter].obstacle(self.arguments):
+            raise ObstacleError(
+                f"{shlex.join(self.arguments)} does not run on virtual time: {why}\n"
+                "`raftdeck test` runs it on real time. It can also opt in by itself: raftdeck docs adapters"
+            )
         arguments = ADAPTERS[self.adapter].wrap(self.arguments) or self.arguments
         return Command(arguments, self.directory, self.python_path, self.init_timeout_s)
 
@@ -101,5 +115,8 @@ ADAPTERS: Final[dict[str, Adapter]] = {
     "Python": Adapter(_python, closes_files=True, interrupt=signal.SIGUSR2),
     "Node.js": Adapter(_nodejs),
     "WASI": Adapter(wasm_command, is_optional=False, warnings=wasm_warnings, closes_files=True),
+    "Rust, C and C++": Adapter(
+        native_command, closes_files=True, interrupt=signal.SIGUSR2, obstacle=native_obstacle
+    ),
 }
 """By the name of the runtime."""
