@@ -115,6 +115,10 @@ class Door:
             lambda: Passage(self), sock=listener, backlog=BACKLOG
         )
 
+    async def adopt(self, connection: socket.socket) -> None:
+        """Take a connection that was made elsewhere, as if it had been accepted."""
+        await asyncio.get_running_loop().connect_accepted_socket(lambda: Passage(self), connection)
+
     async def open(self, port: int) -> int:
         """Listen on a port (0: any), and return it. Raises OSError."""
         checksum.load()  # later, clients may have taken the descriptors that an import needs

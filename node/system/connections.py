@@ -16,7 +16,9 @@ from typing import Final, Literal, NamedTuple
 _SOCK_DIAG, _BY_FAMILY, _DUMP, _DONE, _ERROR = 4, 20, 0x301, 3, 2
 _HEADER: Final = struct.Struct("=IHHII")
 _NOT_TIME_WAIT: Final = 0xFFF & ~(1 << 6)
-_ESTABLISHED: Final = 1 << 1
+_ESTABLISHED, _SYN_SENT, _LISTEN = 1 << 1, 1 << 2, 1 << 10
+_MAPPED: Final = bytes(10) + b"\xff\xff"
+"""What precedes an IPv4 address in an IPv6 socket."""
 _SHOW_PEER, _PEER = 4, 2
 
 Transport = Literal["TCP", "UDP", "Unix"]
@@ -35,6 +37,43 @@ class SocketOwners(NamedTuple):
 
     pids: dict[OpenSocket, int]
     has_others: bool
+
+
+class Dialer(NamedTuple):
+    """A TCP socket whose `connect` has got no answer yet."""
+
+    inode: int
+    host: str
+    port: int
+
+
+def dialers(host: str, port: int) -> list[Dialer]:
+    """Return the sockets that wait for an answer from an IPv4 address. Only Linux tells. Raises OSError."""
+    found = []
+    for family, row in _rows(socket.IPPROTO_TCP, _SYN_SENT):
+        local, remote, *ends = struct.unpack_from("!HH16s16s", row, 4)
+        source, target = (
+            x[:4] if family == socket.AF_INET else x.removeprefix(_MAPPED) for x in ends
+        )
+        if (target, remote) == (socket.inet_aton(host), port) and len(source) == len(target):
+            found.append(Dialer(_inode(row), socket.inet_ntoa(source), local))
+    return found
+
+
+def listening_ports() -> set[int]:
+    """Return the TCP ports with a listener: all on Linux, elsewhere those of our descendants. Raises OSError."""
+    with contextlib.suppress(OSError):
+        return {
+            struct.unpack_from("!H", row, 4)[0] for _, row in _rows(socket.IPPROTO_TCP, _LISTEN)
+        }
+    import psutil
+
+    ports: set[int] = set()
+    for child in psutil.Process().children(recursive=True):
+        with contextlib.suppress(psutil.Error):  # it has ended
+            sockets = child.net_connections("tcp")
+            ports |= {one.laddr.port for one in sockets if one.status == psutil.CONN_LISTEN}
+    return ports
 
 
 def socket_owners(pids: Collection[int], transport: Transport) -> SocketOwners:
@@ -82,12 +121,21 @@ def _inodes(pid: int) -> Iterator[int]:
 
 
 def _internet(transport: Transport) -> Iterator[tuple[int, int, int]]:
-    """Read each `inet_diag_msg`. Java uses IPv6 sockets for IPv4 too."""
     protocol = socket.IPPROTO_TCP if transport == "TCP" else socket.IPPROTO_UDP
+    for _, row in _rows(protocol, _NOT_TIME_WAIT):
+        local, remote = struct.unpack_from("!HH", row, 4)
+        yield _inode(row), local, remote
+
+
+def _rows(protocol: int, states: int) -> Iterator[tuple[int, bytes]]:
+    """Yield each `inet_diag_msg` with its family. Java uses IPv6 sockets for IPv4 too."""
     for family in (socket.AF_INET, socket.AF_INET6):
-        for row in _dump(struct.pack("=BBxxI48x", family, protocol, _NOT_TIME_WAIT)):
-            local, remote = struct.unpack_from("!HH", row, 4)
-            yield struct.unpack_from("=I", row, 68)[0], local, remote
+        for row in _dump(struct.pack("=BBxxI48x", family, protocol, states)):
+            yield family, row
+
+
+def _inode(row: bytes) -> int:
+    return int(struct.unpack_from("=I", row, 68)[0])
 
 
 def _unix() -> Iterator[tuple[int, int, int]]:

@@ -46,6 +46,25 @@ def temporary_endpoint(prefix: str) -> Iterator[str]:
             yield f"ipc://{directory}/socket"
 
 
+def open_before_accept_s(connection: socket.socket) -> float:
+    """Return how long the caller has kept a connection open that was just accepted. Only Linux tells; else 0."""
+    import socket
+    import struct
+
+    if not _IS_LINUX or (option := getattr(socket, "TCP_INFO", None)) is None:
+        return 0.0
+    times = struct.Struct(
+        "44xI8xI"
+    )  # ms since it was made (nothing was sent), and since its last packet
+    try:
+        age_ms, silent_ms = times.unpack(
+            connection.getsockopt(socket.IPPROTO_TCP, option, times.size)
+        )
+    except (OSError, struct.error):
+        return 0.0
+    return float(age_ms - silent_ms if peer_has_closed(connection) else age_ms) / 1000
+
+
 def peer_has_closed(connection: socket.socket) -> bool:
     """Tell whether the other side has closed a non-blocking TCP connection.
 

@@ -8,7 +8,11 @@ Servers store each other's addresses, so the numbers stay the same from one `up`
 from __future__ import annotations
 
 import contextlib
+import errno
+import fcntl
+import os
 import socket
+import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain
@@ -22,7 +26,7 @@ from cluster.spec import ClusterSpec
 from cluster.system.endpoints import HOST
 from cluster.system.exits import UnfitEnvironmentError, UsageError
 from cluster.system.parts import part_named
-from cluster.system.paths import LAYOUT_FILE
+from cluster.system.paths import LAYOUT_FILE, make_private, run_root
 from cluster.system.suggestions import choices
 from node.identity import write_atomically
 
@@ -113,15 +117,14 @@ def reserved_layout(
 def _reserve(
     held: contextlib.ExitStack, node: str, numbers: Iterable[int], advice: str = _ADVICE
 ) -> int:
-    """Return the first free TCP port, and hold the UDP port of the same number as its lock.
-
-    Holding the TCP port itself would keep out a server that does not set SO_REUSEADDR.
-    """
+    """Return the first port that is free for TCP and UDP, and hold its lock."""
     problem = f"no port is free for {node}"
     for number in numbers:
         with contextlib.ExitStack() as undo:
             try:
-                undo.enter_context(socket.socket(type=socket.SOCK_DGRAM)).bind((HOST, number))
+                undo.enter_context(_locked(number))
+                with socket.socket(type=socket.SOCK_DGRAM) as trial:
+                    trial.bind((HOST, number))
                 check_free(number)
             except OSError as error:
                 problem = f"port {number} for {node}: {error.strerror}"
@@ -129,6 +132,29 @@ def _reserve(
             held.push(undo.pop_all())
             return number
     raise UnfitEnvironmentError(f"{problem}; {advice}")
+
+
+@contextlib.contextmanager
+def _locked(number: int) -> Iterator[None]:
+    """Keep other clusters from choosing a port, until the process ends. Raises OSError.
+
+    The lock is not the port itself, because the server must be able to bind that, for TCP and for UDP.
+    """
+    if sys.platform == "linux":  # an abstract name holds for all users, and leaves no file
+        with socket.socket(socket.AF_UNIX) as name:
+            name.bind(f"\0raftdeck-port-{number}")
+            yield
+    else:
+        make_private(root := run_root({}))
+        with (root / f".port-{number}").open("a") as file:
+            try:
+                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                raise OSError(errno.EADDRINUSE, os.strerror(errno.EADDRINUSE)) from None
+            try:
+                yield
+            finally:
+                Path(file.name).unlink(missing_ok=True)
 
 
 def check_free(number: int) -> None:

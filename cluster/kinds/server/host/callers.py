@@ -100,7 +100,8 @@ class Callers:
         sockets, before = socket_owners(own, "UDP").pids, self._udp_ports
         self._udp_ports = {one.local for one, pid in sockets.items() if pid and not one.remote}
         return [
-            f"n{self._node} listens on UDP port {port}, which no proxy can cut"
+            f"n{self._node} listens on UDP port {port}, which no proxy can cut;"
+            ' write network = "packets" in the recipe'
             for port in sorted(self._udp_ports & before)
         ]
 

@@ -24,6 +24,16 @@ class Links:
         self._run_dir, self._node = run_dir, node
         self._rules: dict[Link, list[Rule]] = {}
 
+    @property
+    def has_cuts(self) -> bool:
+        """Whether any link is cut now."""
+        return any(brake.is_closed for brake in self.brakes.values())
+
+    def cut_with(self, other: int) -> Brake | None:
+        """Return the cut that stops a `connect` of another node. Its handshake needs both directions."""
+        both = map(self.brakes.get, ((other, self._node), (self._node, other)))
+        return next((brake for brake in both if brake and brake.is_closed), None)
+
     def follow(self, rules: Iterable[Rule], now: int) -> int:
         """Set the brakes for this time. Return when they change next (monotonic ns), or `FOREVER`."""
         before, self._rules, changes, standing = self._rules, {}, [FOREVER], set()

@@ -7,7 +7,11 @@ it. Under a fault, a connection waits until its caller is known, so nothing slip
 `raftdeck run` expects its first client, which must not be mistaken for a node.
 
 A stream cannot lose bytes. So a cut holds them back and delivers them when it heals, as TCP's retransmission
-would. A connection that begins during a cut reaches the server only afterwards, if its caller still waits.
+would. A `connect` hangs during a cut (`entrances`).
+
+It succeeds all the same on a system without gates, and at a node that was frozen before the cut. The server then
+sees the connection only after the cut. A caller that waits for an answer times out, as it would have in `connect`.
+But one that hangs up at once has taken the success as its answer, so the cut proves nothing.
 """
 
 from __future__ import annotations
@@ -15,7 +19,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import signal
-import socket
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
@@ -24,20 +27,13 @@ from typing import Any, Final
 
 from cluster.faults.client_rules import ClientRule, read_client_rules
 from cluster.kinds.server.host.callers import CLIENT, Callers, Survey
+from cluster.kinds.server.host.entrances import Entrances, Ports
+from cluster.kinds.server.host.gate import can_shut, leave_gate
 from cluster.kinds.server.host.links import Links
 from cluster.kinds.server.host.relay import Relay
 from cluster.kinds.server.layout import Layout
-from cluster.proxy.door import (
-    BACKLOG,
-    QUEUED_BYTES_MAX,
-    Brake,
-    Door,
-    Passage,
-    has_hung_up,
-    reset,
-)
+from cluster.proxy.door import QUEUED_BYTES_MAX, Brake, Door, Passage, has_hung_up, reset
 from cluster.proxy.faults import PortFaults
-from cluster.system.endpoints import HOST
 from node.config import NodeConfig
 from node.console import say
 from node.fault_rules import read_rules
@@ -45,6 +41,7 @@ from node.lanes.admin import Verb
 from node.raft.types import FOREVER
 from node.status.metrics import NodeSnapshot
 from node.status.server import ServerSnapshot
+from node.system.sockets import open_before_accept_s
 
 SURVEY_S: Final = 2.0
 SURVEY_S_UNDER_FAULT: Final = 0.25
@@ -54,8 +51,8 @@ STRANDED_MAX: Final = 64
 """Connections that began during a cut, or that their callers gave up during a cut or hang. Beyond this, the
 oldest are reset. With `QUEUED_BYTES_MAX` and one read each, retries take at most 80 MiB in a direction."""
 BYPASSES_MAX: Final = 16
-_KNOCK_S: Final = 0.02
-"""How often a closed door tries whether the server listens."""
+_PATIENT_S: Final = 0.1
+"""A caller that keeps a connection open for so long waits for an answer."""
 _GONE: Final = -1
 """The caller had closed its socket before the survey."""
 _WAIT: Final = Brake(is_closed=True)
@@ -65,8 +62,7 @@ _WAIT: Final = Brake(is_closed=True)
 class _Call:
     """What is known about a connection."""
 
-    ports: tuple[int, int]
-    """The caller's and the door's."""
+    ports: Ports
     caller: int | None = None
     resets: list[ClientRule] = field(default_factory=list)
     """They strike if the caller turns out to be a client."""
@@ -78,8 +74,6 @@ class Proxy:
     def __init__(self, config: NodeConfig, layout: Layout, api: str) -> None:
         """`api` is what the server speaks; empty if raftdeck does not know it."""
         self.verbs: dict[str, Verb] = {"rules": self._on_rules, "settled": self._on_settled}
-        self.failure: OSError | None = None
-        """Another program has taken a port before its door opened. The node must end."""
         self._node, self._run_dir = node, run_dir = int(config.node), config.run_dir
         self._ports = layout[node]
         inner = {pair.inner: name for name, pair in self._ports.items()}
@@ -90,30 +84,31 @@ class Proxy:
         self._doors = {
             port: Door(self._faults, partial(Relay, port), steer=self._steer) for port in inner
         }
-        self._closed: dict[int, socket.socket] = {}
-        """By inner port: the sockets of the doors that do not listen yet."""
         self._calls: dict[Passage, _Call] = {}
         self._bypasses: list[str] = []
         self._wants_survey = asyncio.Event()
+        self._entrances = Entrances(self._links, self._wants_survey.set, awaits_first_call=not api)
         self._orders = self._orders_surveyed = 0
         self._timer: asyncio.TimerHandle | None = None
         self._tasks: list[asyncio.Task[None]] = []
 
+    @property
+    def failure(self) -> OSError | None:
+        """See `Entrances.failure`."""
+        return self._entrances.failure
+
     async def open(self) -> None:
         """Take the ports. Each refuses connections until the server listens behind it. Raises OSError."""
         self._loop = asyncio.get_running_loop()
-        for pair in self._ports.values():
-            # asyncio sets TCP_NODELAY only if the protocol is named.
-            listener = self._closed[pair.inner] = socket.socket(proto=socket.IPPROTO_TCP)
-            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            listener.bind((HOST, pair.outer))
+        self._entrances.open(self._ports.values(), self._doors)
         signal.signal(signal.SIGCONT, self._on_thaw)
         self._read_rules()
-        self._tasks += map(asyncio.create_task, (self._await_server(), self._keep_surveying()))
+        self._entrances.open_doors()
+        self._tasks += map(asyncio.create_task, (self._entrances.keep(), self._keep_surveying()))
 
     def report(self, snapshot: NodeSnapshot, now_ns: int) -> NodeSnapshot:
         """Add the proofs and the bypasses to a status."""
-        self._open_doors()  # a server that is reported as ready must be reachable
+        self._entrances.open_doors()  # a server that is reported as ready must be reachable
         for task in self._tasks:
             if task.done():
                 task.result()  # the loop would hide a crash
@@ -121,24 +116,6 @@ class Proxy:
         if self.failure is not None:
             server = replace(server, ready=False, problem=str(self.failure))
         return replace(snapshot, strikes=tuple(self._links.strikes.items()), server=server)
-
-    async def _await_server(self) -> None:
-        began = time.monotonic()
-        while self._closed:  # perhaps for ever: a node need not use all of its ports
-            await asyncio.sleep(min(SURVEY_S, max(_KNOCK_S, (time.monotonic() - began) / 100)))
-            self._open_doors()
-
-    def _open_doors(self) -> None:
-        for port in [port for port in self._closed if _is_listening(port)]:
-            listener = self._closed.pop(port)
-            try:
-                listener.listen(BACKLOG)
-            except OSError as error:  # on Linux, binding alone keeps nobody out
-                problem = f"port {listener.getsockname()[1]}: {error.strerror}"
-                self.failure = OSError(f"{problem}; end the program that uses it")
-                listener.close()
-                continue
-            self._tasks.append(self._loop.create_task(self._doors[port].serve(listener)))
 
     # --- the rules ---------------------------------------------------------------------------
 
@@ -170,6 +147,7 @@ class Proxy:
         if next_ns != FOREVER:
             self._timer = self._loop.call_later((next_ns - now) / 1e9, self._read_rules)
         self._faults.replace(read_client_rules(self._run_dir))  # the doors steer all connections
+        self._entrances.follow_links()
 
     def _note_reset(self, rule: ClientRule) -> None:
         for call in self._calls.values():
@@ -177,9 +155,7 @@ class Proxy:
                 call.resets.append(rule)
 
     def _steer(self, passage: Passage) -> None:
-        if (call := self._calls.get(passage)) is None:
-            caller, door = map(passage.get_extra_info, ("peername", "sockname"))
-            call = self._calls[passage] = _Call((caller[1] if caller else 0, door[1]))
+        call = self._calls.get(passage) or self._note_call(passage)
         brakes = self._links.brakes
         needs_caller = brakes or self._faults.rules or not self._faults.first_client.has_come()
         if call.caller is None and needs_caller:
@@ -196,16 +172,45 @@ class Proxy:
         else:
             self._treat_as_node(passage, call.caller)
 
+    def _note_call(self, passage: Passage) -> _Call:
+        caller, door, link = map(passage.get_extra_info, ("peername", "sockname", "socket"))
+        ports, joining = (caller[1] if caller else 0, door[1]), self._entrances.joining
+        call = self._calls[passage] = _Call(ports, joining.get(ports))
+        if can_shut():
+            leave_gate(link)
+        if self._links.has_cuts and ports not in joining:
+            cut_off = {
+                node for link in self._links.brakes for node in link if self._links.cut_with(node)
+            }
+            if (left_s := _PATIENT_S - open_before_accept_s(link)) > 0:
+                self._loop.call_later(left_s, self._check_crossing, passage, call, cut_off)
+        return call
+
+    def _check_crossing(self, passage: Passage, call: _Call, cut_off: set[int]) -> None:
+        """Report a `connect` that has succeeded during a cut, if its caller has not waited for an answer."""
+        if call.caller in (None, _GONE, *cut_off) and has_hung_up(passage):
+            text = (
+                f"a connect to n{self._node} succeeded during a cut, and its caller waited for no"
+                ' answer; on Linux, network = "packets" in the recipe stops every connect'
+            )
+            self._add_bypasses([text])
+
+    def _add_bypasses(self, texts: list[str]) -> None:
+        self._bypasses = list(dict.fromkeys(self._bypasses + texts))[:BYPASSES_MAX]
+
     def _treat_as_node(self, passage: Passage, caller: int) -> None:
-        inbound = self._links.brakes.get((caller, self._node))
         if not passage.is_admitted:
-            if passage.inbound.brake is not _WAIT and has_hung_up(passage):
+            if passage.inbound.brake not in (_WAIT, None) and has_hung_up(passage):
                 reset(passage)  # across a real cut, it would never have connected
-            elif not (inbound and inbound.is_closed):
+            elif cut := self._links.cut_with(caller):
+                if passage.inbound.brake is not cut:
+                    cut.count()
+                passage.set_brakes(cut, cut)
+                return
+            else:
                 passage.admit()
-            elif passage.inbound.brake is not inbound:
-                inbound.count()
-        passage.set_brakes(inbound, self._links.brakes.get((self._node, caller)))
+        brakes = self._links.brakes
+        passage.set_brakes(brakes.get((caller, self._node)), brakes.get((self._node, caller)))
 
     # --- the surveys -------------------------------------------------------------------------
 
@@ -223,6 +228,7 @@ class Proxy:
             self._wants_survey.clear()
             routine_s = now + min(now - began, SURVEY_S_MAX)
             unknown = [one for one, call in self._calls.items() if call.caller in (None, _GONE)]
+            strangers = self._entrances.strangers()
             if beyond_tcp := orders != self._orders_surveyed or now >= thorough_s:
                 thorough_s = now + SURVEY_S
             try:
@@ -233,10 +239,13 @@ class Proxy:
                 self._wants_survey.set()
                 continue
             self._take(survey, unknown)
+            for ports, one in strangers.items():
+                one.caller = survey.callers.get(ports, _GONE)
+            self._entrances.let_in()
             self._orders_surveyed = orders
 
     def _take(self, survey: Survey, unknown: list[Passage]) -> None:
-        self._bypasses = list(dict.fromkeys(self._bypasses + survey.bypasses))[:BYPASSES_MAX]
+        self._add_bypasses(survey.bypasses)
         for passage in filter(self._is_open, unknown):
             call = self._calls[passage]
             is_gone = survey.lists_clients or has_hung_up(passage)
@@ -259,11 +268,3 @@ def _is_stranded(passage: Passage) -> bool:
     if not passage.is_admitted or (inbound.is_stalled and inbound.size >= QUEUED_BYTES_MAX):
         return True
     return (inbound.is_stalled or outbound.is_stalled) and has_hung_up(passage)
-
-
-def _is_listening(port: int) -> bool:
-    with contextlib.suppress(OSError), socket.socket() as probe:
-        probe.settimeout(_KNOCK_S)
-        probe.connect((HOST, port))
-        return bool(probe.getsockname()[1] != port)  # TCP can connect a socket to itself
-    return False

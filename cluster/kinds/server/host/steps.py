@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import socket
 import subprocess
 import tempfile
 from collections.abc import Awaitable, Callable, Iterable
@@ -19,11 +18,11 @@ from typing import IO, Final, Literal
 from cluster.kinds.server.host.programs import Programs, ServerError, describe_end
 from cluster.kinds.server.placeholders import Filler
 from cluster.kinds.server.recipe import FIRST, Command
-from cluster.system.endpoints import HOST
 from cluster.system.names import NUMBERED
 from cluster.system.parts import part_named
 from node.config import NodeConfig
 from node.identity import write_atomically
+from node.system.connections import listening_ports
 
 SET_UP_FILE: Final = "SET_UP"
 """In the node's directory, once every `[[setup]]` has succeeded."""
@@ -110,7 +109,8 @@ class Steps:
         `is_ready` also opens the proxy's doors to the ports that listen, so that whoever is told can connect.
         """
         if self._recipe.init or self._recipe.after or self._filler.server.parts[1:]:
-            await _until(lambda: any(_listens(x.inner) for x in self._filler.ports.values()))
+            ports = {pair.inner for pair in self._filler.ports.values()}
+            await _until(lambda: not ports.isdisjoint(listening_ports()))
             is_ready()
             self._mark("listens", self._config.node).touch()
             await asyncio.gather(self._initialize(), self._tell_ready(is_ready))
@@ -168,12 +168,6 @@ class Steps:
 async def _until(holds: Callable[[], bool]) -> None:
     while not holds():
         await asyncio.sleep(_LOOK_S)
-
-
-def _listens(port: int) -> bool:
-    with socket.socket() as knock:
-        knock.settimeout(_LOOK_S)
-        return knock.connect_ex((HOST, port)) == 0
 
 
 def _tail(file: IO[bytes], size: int) -> str:

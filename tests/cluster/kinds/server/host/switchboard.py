@@ -5,6 +5,8 @@ via PORT       connect to a port, and relay both ways
 drop PORT N    make N connections that send `echo dropped` and close at once
 break          send some bytes, then reset
 open KIND      listen on something that the recipe does not name, and answer with its address
+knock PORT     connect to a port and close; answer with `ok` or the name of the error
+once PORT      listen on a port, answer with `ok`, and then with what the first caller sends
 daemon PORT    as `via`, from a child in a session of its own
 """
 
@@ -70,6 +72,17 @@ def serve(link):
                 for _ in range(int(count)):
                     with connect(address) as onward:
                         onward.sendall(b"echo dropped\n.")
+            case ["knock", address]:
+                try:
+                    connect(address).close()
+                    link.sendall(b"ok")
+                except OSError as error:
+                    link.sendall(type(error).__name__.encode())
+            case ["once", port]:
+                with socket.create_server((HOST, int(port))) as server:
+                    link.sendall(b"ok")
+                    with server.accept()[0] as first:
+                        link.sendall(first.recv(100))
             case ["break"]:
                 link.sendall(b"half")
                 link.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))

@@ -49,8 +49,13 @@ class Board:
     def client(self, node, name="any"):
         return self.dial(self.door(node), f"echo {name}")
 
-    def peer(self, caller, node, name="any", how="via"):
-        return self.dial(self.inner(caller), f"{how} {self.door(node)}", f"echo {name}")
+    def peer(self, caller, node, name="any", how="via", timeout_s=WAIT_S):
+        link = self.dial(self.inner(caller), f"{how} {self.door(node)}", f"echo {name}")
+        link.settimeout(timeout_s)
+        return link
+
+    def knock(self, caller, node):
+        return self.dial(self.inner(caller), f"knock {self.door(node)}")
 
     def got(self, node, name):
         path = self.cluster.spec.node_dir(node) / "files" / name
@@ -61,7 +66,7 @@ class Board:
 
     def fault(self):
         self.cluster.frame()
-        return [one for one in self.cluster.faults() if one.action != "kill"][-1]
+        return [one for one in self.cluster.faults() if one.action not in ("kill", "pause")][-1]
 
     def await_strikes(self, least):
         until(lambda: self.fault().strikes >= least)
@@ -145,18 +150,71 @@ def test_each_shape_holds_exactly_its_links_and_spares_clients(board):
         assert board.fault().proof == f"TCP reads and connections hit: {len(held)}"
 
 
-def test_a_one_way_cut_holds_one_direction_of_old_and_new_connections(board):
+def test_a_one_way_cut_holds_one_direction_of_old_connections_and_all_of_new_ones(board):
     outgoing, incoming = warm(board.peer(1, 2, "out")), warm(board.peer(2, 1, "in"))
     board.begin("net-mute", "n1")
     links = outgoing, incoming, board.peer(1, 2, "new", "daemon"), board.peer(2, 1, "new")
     for link in links:
         link.sendall(b"?")
-    until(lambda: (board.got(1, "in"), board.got(1, "new")) == (b"!?", b"?"))
-    board.await_strikes(5)
-    assert (board.got(2, "out"), board.got(2, "new")) == (b"!", None)
+    until(lambda: board.got(1, "in") == b"!?")
+    board.await_strikes(4)
+    assert (board.got(2, "out"), board.got(1, "new"), board.got(2, "new")) == (b"!", None, None)
     assert all(map(is_silent, links))
     board.heal()
     assert {link.recv(1) for link in links} == {b"?"}
+
+
+@pytest.mark.linux
+def test_a_connect_hangs_across_a_cut_and_succeeds_for_all_others(board):
+    board.begin("net-cut", "n1", peer="n2")
+    held = board.knock(1, 2)
+    board.await_strikes(1)
+    for _ in range(20):
+        assert [read(board.knock(caller, 2)) for caller in (2, 3)] == [b"ok"] * 2
+        warm(board.client(2))
+    assert is_silent(held)
+    board.heal()
+    assert read(held) == b"ok"
+    assert board.fault().proof == "TCP reads and connections hit: 1"
+
+
+def test_a_cut_is_unknown_if_a_bare_connect_has_crossed_it_to_a_frozen_node(board):
+    board.cluster.node.pause("n2")
+    board.begin("net-isolate", "n1")
+    assert read(board.knock(1, 2)) == b"ok"
+    board.cluster.node.resume("n2")
+    until(lambda: "a connect to n2 succeeded during a cut" in board.fault().proof)
+    assert board.fault().proof.startswith("unknown:")
+
+
+@pytest.mark.linux
+def test_a_cut_counts_if_a_caller_has_waited_in_vain_at_a_frozen_node(board):
+    board.cluster.node.pause("n2")
+    board.begin("net-isolate", "n1")
+    with board.peer(1, 2, timeout_s=1) as link, pytest.raises(TimeoutError):
+        link.recv(1)
+    board.peer(1, 2)
+    board.cluster.node.resume("n2")
+    board.await_strikes(1)
+    with pytest.raises(TimeoutError):  # longer than the proxy takes to judge a caller
+        warm(board.peer(1, 2, timeout_s=1))
+    board.heal()
+    assert board.fault().proof.startswith("TCP reads")
+
+
+@pytest.mark.linux
+def test_the_first_call_at_a_port_that_was_just_opened_reaches_the_server(board):
+    for node, ports in board.layout.items():
+        server = board.dial(board.inner(node), f"once {ports['unused'].inner}")
+        assert server.recv(2) == b"ok"
+        board.dial(ports["unused"].outer, "state")
+        assert read(server) == b"state\n"
+
+
+def test_a_server_can_use_udp_on_its_ports(board):
+    for number in board.layout[1]["data"]:
+        with socket.socket(type=socket.SOCK_DGRAM) as gossip:
+            gossip.bind(("127.0.0.1", number))
 
 
 def test_a_cut_that_began_while_a_node_was_frozen_or_dead_holds_afterwards(board):
@@ -266,8 +324,10 @@ def test_memory_and_descriptors_are_bounded_during_a_cut(board):
     for action in ("net-isolate", "net-deaf"):
         assert board.got(2, "dropped") is None
         board.heal()
+        board.cluster.node.pause("n2")  # a running proxy would let the first connect hang
         board.begin(action, "n1")
         read(board.dial(board.inner(1), f"drop {board.door(2)} {6 * STRANDED_MAX}"))
+        board.cluster.node.resume("n2")
         warm(board.client(2))
         until(lambda: host.num_fds() <= descriptors + 2 * STRANDED_MAX + 4)
     board.heal()
