@@ -22,6 +22,8 @@ The clock stands still after so many readings, so a loop that waits sees the sam
 _NEARLY_S: Final = 0.5
 LOOP_POLLS: Final = 32
 """From then on, time passes after so many polls without output."""
+LOOKS_MAX: Final = 1000
+"""So many looks at locks, queues and threads without a wait or output are ordinary work. Further ones are polls."""
 PAUSE_MS_MAX: Final = 8
 """It passes by a quarter of the time since the last message, and so a deadline is noticed at most this late."""
 CHUNK_BYTES: Final = 64 << 10
@@ -39,7 +41,7 @@ class Lockstep:
 
     def __init__(self) -> None:
         self.inbox, self.outbox = bytearray(), bytearray()
-        self.now_ms = self.clock_ns = self.polls = self.steps = self._active_ms = 0
+        self.now_ms = self.clock_ns = self.polls = self.looks = self.steps = self._active_ms = 0
         self._polls_max = LOOP_POLLS if "RAFTDECK_POLLS" in os.environ else POLLS_MAX
         self._name, self._parent, self._phase_ns = b"", -1, 0
 
@@ -78,7 +80,7 @@ class Lockstep:
     def send(self, chunk: bytes) -> int:
         """Collect output, so that the simulator wakes only once in a step."""
         self.outbox += chunk
-        self.polls, self._active_ms = 0, self.now_ms
+        self.polls, self.looks, self._active_ms = 0, 0, self.now_ms
         if len(self.outbox) > CHUNK_BYTES or (_IS_WATCHED and self.outbox.startswith(b"{")):
             self.flush()
         return len(chunk)
@@ -112,7 +114,7 @@ class Lockstep:
             write(self._parent, line)
             _exit(0)
         message, _, now = line.rpartition(b',"now":')
-        self.now_ms, self.polls, self.steps = int(now[:-2]), 0, self.steps + 1
+        self.now_ms, self.polls, self.looks, self.steps = int(now[:-2]), 0, 0, self.steps + 1
         setitimer(signal.ITIMER_PROF, LONG_STEP_S)
         self.clock_ns = max(self.clock_ns, self.now_ms * MS + self._phase_ns)
         if not message.startswith(b'{"src":"raftdeck"'):

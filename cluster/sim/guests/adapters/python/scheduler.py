@@ -8,7 +8,7 @@ import sys
 from collections import deque
 from typing import Any, Final, NoReturn
 
-from cluster.sim.guests.adapters.python.lockstep import MS, lockstep
+from cluster.sim.guests.adapters.python.lockstep import LOOKS_MAX, MS, lockstep
 from cluster.sim.guests.adapters.python.patching import Function
 from cluster.sim.guests.adapters.python.refusals import THREADS, refuse
 
@@ -19,13 +19,19 @@ class Call:
     def __init__(self, seconds: float = 0) -> None:
         self.seconds = seconds
         self.callback: Function | None = None
-        self.args: tuple[Any, ...] = ()
+        self.args: Any = None
         self.number = -1
 
     def __bool__(self) -> bool:
+        """Tell whether it is pending or runs. gevent's locks must not schedule a second call until then."""
+        return self.args is not None
+
+    @property
+    def pending(self) -> bool:
+        """Whether it has yet to begin."""
         return self.callback is not None
 
-    pending = active = property(__bool__)
+    active = pending
 
     def start(self, callback: Function, *args: Any, **_: object) -> None:
         """Start it as a timer."""
@@ -34,7 +40,7 @@ class Call:
 
     def stop(self, *_: object) -> None:
         """Cancel it."""
-        self.callback, self.args, self.number = None, (), -1
+        self.callback, self.args, self.number = None, None, -1
 
     def __enter__(self) -> Call:
         return self
@@ -112,6 +118,32 @@ class Scheduler:
             if test is not None and (test, wake) in self.conditions:
                 self.conditions.remove((test, wake))
 
+    def park(self, waiters: deque[Call], seconds: float | None) -> bool:
+        """Block a thread until `wake_first` wakes it. Return False after `seconds`."""
+        call, timer = Call(), Call(seconds or 0)
+        call.callback, call.args = self.gevent.getcurrent().switch, (True,)
+        if seconds is not None:
+            timer.start(call.callback, False)
+        waiters.append(call)
+        try:
+            return bool(self.gevent.get_hub().switch())
+        finally:
+            if call.pending and call in waiters:
+                waiters.remove(call)
+            call.stop()
+            timer.stop()
+
+    def wake_first(self, waiters: deque[Call]) -> None:
+        """Run a parked thread until it waits again. Only a scheduled call may do that."""
+        self._call(waiters.popleft())
+
+    def look(self) -> None:
+        """Count a look at a lock, a queue or a thread. After very many, they are the polls of a loop."""
+        lockstep.looks += 1
+        if lockstep.looks > LOOKS_MAX:
+            lockstep.polls += 1
+            self.pause_loop()
+
     def pause_loop(self) -> None:
         """If the program polls in a loop, let the other threads run, and wait for the next step."""
         if not (pause_ms := lockstep.pause_ms()):
@@ -155,7 +187,11 @@ class Scheduler:
     def _call(self, call: Call) -> None:
         callback, call.callback = call.callback, None
         if callback is not None:
-            callback(*call.args)
+            try:
+                callback(*call.args)
+            finally:
+                if not call.pending:  # a timer may have been started again
+                    call.args = None
 
 
 scheduler: Final = Scheduler()

@@ -13,6 +13,7 @@ from cluster.sim.guests.adapters.python.lockstep import lockstep
 from cluster.sim.guests.adapters.python.patching import Function, patch, stand_in
 from cluster.sim.guests.adapters.python.refusals import THREADS, refuse
 from cluster.sim.guests.adapters.python.scheduler import scheduler
+from cluster.sim.guests.adapters.python.waits import replace_waits
 
 
 def replace_threads(packages: str) -> None:
@@ -28,9 +29,9 @@ def replace_threads(packages: str) -> None:
     else:
         gevent.config.loop = [lambda **_: scheduler]
         gevent.config.track_greenlet_tree = False
-        gevent.monkey.patch_thread()
-        gevent.monkey.patch_queue()
+        gevent.monkey.patch_thread(Event=False)
         scheduler.gevent = gevent
+        replace_waits()
     sys.path.pop()
     _count_polls_of_queues()
 

@@ -1,0 +1,79 @@
+"""Threads under the adapter for Python wait as real ones do. Each program also runs without the adapter."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.sim.adapted import run_source
+
+pytestmark = pytest.mark.process
+slow = pytest.mark.long("simulator")
+BEGIN = """import asyncio, os, queue, signal, sys, threading, time
+def start(job, *args):
+    (thread := threading.Thread(target=job, args=args, daemon=True)).start()
+    return thread
+"""
+TWO_WAITERS = """
+lock, order = threading.Lock(), []
+def hold(number):
+    with lock:
+        if not number: time.sleep(0.05)
+        order.append(number)
+for thread in [start(hold, number) for number in range(4)]: thread.join()
+assert sorted(order) == [0, 1, 2, 3]"""
+OTHERS = {
+    "a signal is not invented": """
+event = threading.Event()
+other = start(event.wait); time.sleep(0.02)
+event.set(); event.clear()
+assert not event.wait(0.02)""",
+    "a queue has its mutex": """
+q = queue.Queue(); q.put(1)
+with q.mutex: q.queue.clear()
+assert q.empty() and q.maxsize == 0""",
+    "a queue has another order": """
+class Stack(queue.Queue):
+    def _put(self, item): self.queue.appendleft(item)
+q = Stack(); q.put(1); q.put(2)
+assert q.get() == 2
+q.task_done()""",
+    "a loop tries a lock": """
+lock = threading.Lock(); lock.acquire()
+threading.Timer(0.02, lock.release).start()
+while not lock.acquire(blocking=False): pass""",
+    "a loop looks at an event": """
+event = threading.Event()
+threading.Timer(0.02, event.set).start()
+while not event.is_set(): pass""",
+    "a loop reads the clock under a lock": """
+lock, news = threading.Lock(), []
+def tell():
+    time.sleep(0.02)
+    with lock: news.append(1)
+start(tell); end = time.time() + 20
+while not news:
+    with lock: assert min(time.time() for _ in range(50)) < end""",
+}
+
+
+@pytest.fixture(autouse=True)
+def _in_own_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def assert_reaches_its_end(source):
+    run = run_source("x.py", f"{BEGIN}{source}\nos._exit(4)")
+    assert "exited with code 4" in (run.unknown or run.failure.text)
+    assert subprocess.run([sys.executable, Path("x.py")], check=False).returncode == 4
+
+
+def test_several_threads_wait_for_one_lock():
+    assert_reaches_its_end(TWO_WAITERS)
+
+
+@slow
+@pytest.mark.parametrize("name", OTHERS)
+def test_a_program_ends_as_on_real_time(name):
+    assert_reaches_its_end(OTHERS[name])
