@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Annotated, Final, Literal
 
 import msgspec
@@ -26,6 +26,8 @@ class _Status(msgspec.Struct):
     applied: _Count | None = None
     leader: str | None = None
     vote: str | msgspec.UnsetType | None = msgspec.UNSET
+    voters: frozenset[str] | None = None
+    old_voters: frozenset[str] | None = None
 
 
 _STATUSES: Final = msgspec.json.Decoder(_Status)
@@ -39,6 +41,8 @@ class Role:
         self.vote: int | None = None
         """In the term of `status`: 0 for nobody, and None if the guest has not said."""
         self._node, self._numbers = node, numbers
+        self._voters: tuple[int, ...] | None = None
+        self._old_voters: tuple[int, ...] | None = None
         self._elections = 0
         self._led_at_ns = -1
 
@@ -46,8 +50,11 @@ class Role:
         """Take a status message, and tell whether role, term or vote have changed. Raises `MistakeError`."""
         try:
             status = _STATUSES.decode(message.body)
-            if unknown := {status.leader, status.vote} - {None, msgspec.UNSET, *self._numbers}:
-                raise ValueError(f"there is no node {unknown.pop()!r:.40}")
+            named = {status.leader, status.vote, *(status.voters or ()), *(status.old_voters or ())}
+            if unknown := named - {None, msgspec.UNSET, *self._numbers}:
+                raise ValueError(f"there is no node {min(map(str, unknown))!r:.40}")
+            if status.old_voters and not status.voters:
+                raise ValueError("old_voters needs voters")
         except (ValueError, msgspec.DecodeError) as error:
             raise MistakeError(
                 "status",
@@ -55,6 +62,9 @@ class Role:
                 " needs the type status, a role (leader, candidate or follower) and a term",
             ) from None
         before, voted, self.status = self.status, self.vote, status
+        if status.voters is not None:
+            self._voters = self._numbered(status.voters)
+            self._old_voters = self._numbered(status.old_voters) if status.old_voters else None
         if status.vote is not msgspec.UNSET:
             self.vote = self._numbers.get(status.vote or "", 0)
         elif before is not None and before.term != status.term:
@@ -65,14 +75,18 @@ class Role:
         self._led_at_ns = uptime_ns if status.role == "leader" else -1
         return True
 
+    def _numbered(self, names: Iterable[str]) -> tuple[int, ...]:
+        return tuple(sorted(map(self._numbers.__getitem__, names)))
+
     def claim(self, life: int, at_ms: int) -> Claim:
         """Return the last status for `Rules.take`."""
         status = self.status
         assert status is not None
         commit = None if status.commit is msgspec.UNSET else status.commit
         return Claim(
-            self._node, life, at_ms, status.role, status.term, self.vote, commit, status.last
-        )
+            self._node, life, at_ms, status.role, status.term, self.vote, commit, status.last,
+            applied=status.applied, voters=self._voters, old_voters=self._old_voters,
+        )  # fmt: skip
 
     def group(self) -> GroupSnapshot | None:
         """Return the guest's row for the node table; None before its first status."""
@@ -94,6 +108,7 @@ class Role:
             durable=last,
             elections=self._elections,
             led_at_ns=self._led_at_ns,
-            voters=tuple(sorted(self._numbers.values())),
+            voters=self._numbered(self._numbers) if self._voters is None else self._voters,
+            outgoing=self._old_voters or (),
             settled=True,
         )

@@ -6,11 +6,12 @@ The supervisor and the simulator both use it. It demands only what every correct
 - A node may report what it has not yet synced, so nothing of one life is demanded of the next.
 - A node may learn late that it has won an old term, so a leader is compared only with older terms.
 - A field that a status lacks is unknown, and not 0.
+- A node may use new voters from their append or from their commit, so voters are compared only where both agree.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final, Self
@@ -25,10 +26,13 @@ COMMIT_RISES: Final = "the commit index never falls"
 ENTRIES_KEPT: Final = "committed entries are kept"
 LEADER_COMPLETE: Final = "a leader has all commits"
 CATCH_UP: Final = "followers catch up"
+SAME_VOTERS: Final = "the log decides the voters"
 TERMS_MAX: Final = 16_000
 """Terms that are remembered, with about 1 KB each."""
 _COMPARED_MAX: Final = 64
 """A leader is compared with so many older terms."""
+_SETTLED_MAX: Final = 1000
+"""The voters of so many indexes are remembered."""
 
 
 class Rule(StrEnum):
@@ -119,9 +123,25 @@ class Rule(StrEnum):
     )
     LOG_STORED = "A node stores its entries, and reads them back after a restart (Figure 2)."
     SYNCED = "A node relies on what it has stored only after the sync has ended (Figure 2)."
+    VOTERS = (
+        "A node uses the voters of the newest change in its log, or else those of its snapshot (Raft thesis, section 4.1).",
+        "Take the voters from the newest change in the log, or else from the snapshot: also after a restart,"
+        " after entries were removed, and after a snapshot was installed. A snapshot has the voters of its own index.",
+        SAME_VOTERS,
+    )
 
 
-class Claim(msgspec.Struct, frozen=True):
+class _Keywords(msgspec.Struct, frozen=True, kw_only=True):
+    """The keyword-only fields of `Claim`. msgspec can declare them only in a base class."""
+
+    applied: int | None = None
+    voters: tuple[int, ...] | None = None
+    """Sorted. Empty if the node knows none yet."""
+    old_voters: tuple[int, ...] | None = None
+    """The outgoing voters of a joint change."""
+
+
+class Claim(_Keywords, frozen=True):
     """One status. None: the node has not said. `life` is another number after each start of the node."""
 
     node: int
@@ -133,6 +153,12 @@ class Claim(msgspec.Struct, frozen=True):
     """0 for nobody."""
     commit: int | None = None
     last: int | None = None
+
+    def electorates(self, nodes: int) -> tuple[tuple[int, ...], ...]:
+        """Return the sets of nodes of which this node needs a majority each. Without `voters`, all nodes vote."""
+        if self.voters is None:
+            return (tuple(range(1, nodes + 1)),)
+        return tuple(filter(None, (self.voters, self.old_voters)))
 
     def falls_below(self, before: Claim) -> bool:
         """Tell whether the commit index or the end of the log is lower than in an earlier status."""
@@ -177,13 +203,22 @@ class Rules:
         self.latest: dict[int, Claim] = {}
         self.led_commit = 0
         """What the newest leader has committed while it led; 0 if it has reported no such progress."""
+        self.electorates: set[tuple[int, ...]] = set()
+        """Each set of voters that a status has named."""
         self._nodes, self._name = nodes, name
+        self._settled: dict[int, Claim] = {}
+        """By index, the first status with voters whose whole log was applied there."""
         self._terms: dict[int, _Term] = {}
         self._led_term = -1
         self._commits: dict[int, int] = {}
         """The highest commit index of each node in its present life."""
         self._is_log_lost = False
         """Raft promises nothing about entries once a node has returned without its log."""
+
+    @property
+    def has_changed_voters(self) -> bool:
+        """Whether the statuses have named more than one set of voters."""
+        return len(self.electorates) > 1
 
     def take(self, claim: Claim) -> None:
         """Check one status, and add to `breaches`."""
@@ -192,6 +227,8 @@ class Rules:
                 del self._terms[next(iter(self._terms))]
             term = self._terms[claim.term] = _Term()
         before, self.latest[claim.node] = self.latest.get(claim.node), claim
+        if claim.voters:
+            self.electorates.update(claim.electorates(self._nodes))
         if claim.role == "leader":
             self._check_leader(claim, term)
         self._check_vote(claim, term)
@@ -205,6 +242,29 @@ class Rules:
                 term.committed = claim
                 for later in self._between(claim.term + 1, self._led_term + 1):
                     self._check_complete(later.won, claim, claim)
+            if claim.voters and claim.applied == claim.commit == claim.last:
+                self._check_voters(claim.commit, claim)
+
+    @property
+    def _may_lose_commits(self) -> bool:
+        """A single voter may report a commit before its sync, because it needs no message for it."""
+        is_alone = self._nodes == 1 or any(len(voters) == 1 for voters in self.electorates)
+        return self._is_log_lost or is_alone
+
+    def _check_voters(self, index: int, claim: Claim) -> None:
+        first = self._settled.setdefault(index, claim)
+        if len(self._settled) > _SETTLED_MAX:
+            del self._settled[next(iter(self._settled))]
+        is_same = (first.voters, first.old_voters) == (claim.voters, claim.old_voters)
+        if not (is_same or self._may_lose_commits):
+            text = (
+                f"with the log committed and applied up to its last entry {index}, {self._name(first.node)}"
+                f" had the voters {self._voters(first)}, but {self._name(claim.node)} has {self._voters(claim)}"
+            )
+            self._add(SAME_VOTERS, text, claim)
+
+    def _voters(self, claim: Claim) -> str:
+        return " with ".join(",".join(self._names(each)) for each in claim.electorates(self._nodes))
 
     def _check_leader(self, claim: Claim, term: _Term) -> None:
         if term.won is None:
@@ -229,7 +289,8 @@ class Rules:
             return
         if (claim.node, won.node) in term.votes:
             term.forgetful.add(claim.node)
-            if self._nodes - len(term.forgetful) <= self._nodes // 2:
+            sides = won.electorates(self._nodes)
+            if sides and not any(has_majority(set(each) - term.forgetful, each) for each in sides):
                 text = (
                     f"{','.join(self._names(term.forgetful))} forgot a vote for {self._name(won.node)}, the"
                     f" leader of term {claim.term}, so a second leader could be elected in that term"
@@ -259,14 +320,11 @@ class Rules:
             self._add(COMMIT_RISES, text, claim)
 
     def _check_complete(self, won: Claim | None, committed: Claim | None, claim: Claim) -> None:
-        """Raft §5.4. A leader in Paxos fetches entries after it has won, so `vote` must show that this is Raft.
-
-        A single node may report a commit before its sync, because it needs no message for it.
-        """
+        """Raft §5.4. A leader in Paxos fetches entries after it has won, so `vote` must show that this is Raft."""
         if won is None or committed is None or won.last is None or won.vote is None:
             return
         has_entries = max(won.last, won.commit or 0) >= (committed.commit or 0)
-        if not (has_entries or self._is_log_lost or self._nodes == 1):
+        if not (has_entries or self._may_lose_commits):
             text = (
                 f"{self._name(won.node)} won term {won.term} with a log that ends at entry {won.last}, but"
                 f" {self._name(committed.node)} had committed entry {committed.commit} in term {committed.term}"
@@ -284,13 +342,28 @@ class Rules:
         self.breaches.setdefault(rule, Breach(rule, text, claim.at_ms))
 
 
+def has_majority(nodes: Collection[int], voters: Collection[int]) -> bool:
+    """Tell whether these nodes include more than half of the voters."""
+    return 2 * sum(voter in nodes for voter in voters) > len(voters)
+
+
+def newest_voters(latest: Iterable[Claim]) -> tuple[int, ...] | None:
+    """Return the voters of the node that has committed most; None if no node names any."""
+    known = (one for one in latest if one.voters)
+    newest = max(known, key=lambda x: (x.commit or 0, x.role == "leader", x.term), default=None)
+    return newest.voters if newest else None
+
+
 def lagging(latest: Iterable[Claim], commit: int, name: Callable[[int], str]) -> Breach | None:
-    """Return a breach if a node has not reached `commit`. The caller has given it time in a calm network.
+    """Return a breach if a voter has not reached `commit`. The caller has given it time in a calm network.
 
     Pass the lower of `Rules.led_commit` before and after that time, because a new leader may know less.
     """
-    for one in latest:
-        if one.commit is not None and one.commit < commit:
+    claims = list(latest)
+    voters = newest_voters(claims)
+    for one in claims:
+        is_voter = voters is None or one.node in voters
+        if is_voter and one.commit is not None and one.commit < commit:
             text = f"the leader has committed entry {commit}, but the commit index of {name(one.node)} stays at {one.commit}"
             return Breach(CATCH_UP, text, one.at_ms)
     return None

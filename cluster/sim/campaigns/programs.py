@@ -55,7 +55,7 @@ class GuestProfile:
     nodes: int | None = None
     nemesis: tuple[str, ...] | None = None
     flags: tuple[str, ...] = ()
-    """The options that stand for the four fields above, and for the last two."""
+    """The options that stand for the four fields above, and for the last three."""
     reuse: bool = True
     """Whether the program's offer to reset itself is taken."""
     fail_fast: bool = True
@@ -63,12 +63,14 @@ class GuestProfile:
     """In percent."""
     majority: bool = False
     """See `GuestPlan.demands_majority`."""
+    ordered_links: bool = False
 
     def plan(self, seed: int) -> GuestPlan:
         """Draw the plan of a seed. Raises `UsageError`."""
         draw = partial(
-            draw_guest_plan, nodes=self.nodes, nemesis=self.nemesis, clock_drift=self.clock_drift
-        )
+            draw_guest_plan, nodes=self.nodes, nemesis=self.nemesis, clock_drift=self.clock_drift,
+            ordered_links=self.ordered_links,
+        )  # fmt: skip
         plan = draw(seed, self.workload)
         if self.traffic:
             plan = draw(seed, msgspec.structs.replace(plan.traffic, **self.traffic))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
@@ -18,7 +18,7 @@ from cluster.sim.guests.plan import ALL_TYPES, CHANGES, HEALING, MOMENTS, NEMESI
 from cluster.sim.world.network import Network
 from cluster.sim.world.outages import Outages, victims_of
 from cluster.sim.world.schedule import DEATHS, FaultKind
-from node.guest.rules import Claim
+from node.guest.rules import Claim, has_majority, newest_voters
 from node.raft.types import NodeId
 from wal.common.quantities import SECOND
 from wal.faults.draws import Stream
@@ -90,7 +90,10 @@ class GuestFaults:
         if (fault := next((x for x in run.plan.faults if x.after == HEALING), None)) is None:
             return False
         leader = next(iter(self.leaders()), None) if fault.victims == "leader" else None
-        run.absent = victims = self._victims(replace(fault, victims="minority"), leader)
+        victims = self._victims(replace(fault, victims="minority"), leader)
+        if not (victims := self._dispensable(victims, is_chosen=bool(fault.nodes))):
+            return False
+        run.absent = victims
         self._end_faults()
         self._record("majority", replace(fault, nodes=victims))
         self._outages.begin(fault, victims, lambda *_: None)
@@ -98,6 +101,22 @@ class GuestFaults:
             if node not in victims:
                 self._outages.heal_node(node)
         return True
+
+    def _dispensable(self, wanted: Sequence[NodeId], *, is_chosen: bool) -> tuple[NodeId, ...]:
+        """Return at most as many nodes, without which every set of voters so far still has a majority.
+
+        A node may return to older voters when it restarts, or when its log is cut back.
+        """
+        rules, absent = self._run.rules, list[NodeId]()
+        order = [*wanted]
+        if not is_chosen and (voters := newest_voters(rules.latest.values())):
+            order += [node for node in self.nodes if node not in wanted]
+            order.sort(key=lambda node: node not in voters)
+        for node in order:
+            present = set(self.nodes) - {node, *absent}
+            if all(has_majority(present, each) for each in rules.electorates):
+                absent.append(node)
+        return tuple(absent[: len(wanted)])
 
     def heal(self) -> None:
         """End all faults, and say which kinds the program was spared."""

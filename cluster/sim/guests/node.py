@@ -156,7 +156,7 @@ class GuestNode:
         """See `Receiver`."""
         if not self.up:
             sent.dropped = f"{self.name} is down"
-        elif self.paused or origin in self._closed:
+        elif self.paused or origin in self._closed or self._would_overtake(origin):
             self._held.append((sent, origin))
         else:
             if origin == "client":
@@ -164,6 +164,11 @@ class GuestNode:
             elif sent.sender not in (0, self.node):
                 count(self._run.outcome.exercised.messages, sent.kind)
             self._step(sent)
+
+    def _would_overtake(self, origin: str) -> bool:
+        """Tell whether messages of an ordered link still wait for `_release`."""
+        is_ordered = origin == "peer" and self._run.plan.links.in_order
+        return is_ordered and any(held == origin for _, held in self._held)
 
     def blame(self, mistake: MistakeError) -> NoReturn:
         """End the run with a mistake of this node, in the words of a run on real time."""

@@ -212,10 +212,12 @@ def draw_guest_plan(
     nodes: int | None = None,
     nemesis: Collection[str] | None = None,
     clock_drift: int = 0,
+    ordered_links: bool = False,
 ) -> GuestPlan:
     """Draw the plan of a seed. Without `nemesis`, it has the faults that fit. Raises `UsageError`.
 
-    Each node's clock runs up to `clock_drift` percent too fast or too slow.
+    Each node's clock runs up to `clock_drift` percent too fast or too slow. With `ordered_links`, a link
+    delivers in order and at most once.
     """
     stream = Stream(seed, "guest plan")
     drawn_nodes = stream.pick((3, 3, 3, 3, 3, 4, 5, 5))
@@ -230,7 +232,7 @@ def draw_guest_plan(
         rate = (100 if style == "diverged" else swarm.pick((4, 8, 16, 40))) / stretch
         clients = max(nodes, 10 if style == "diverged" else swarm.pick((0, 6)))
         burst_ns = swarm.pick((0, 100, 100, 400)) * MS
-    kinds = _kinds_for(name, nodes, nemesis)
+    kinds = _kinds_for(name, nodes, nemesis, is_ordered=ordered_links)
     can_rival = name == "lin-kv" and nodes >= 3 and FaultKind.BRIDGE in kinds and not is_swarm
     if can_rival and Stream(seed, "rivals").chance(250):
         style, rate, burst_ns = "rivals", 16 / stretch, 100 * MS
@@ -258,7 +260,7 @@ def draw_guest_plan(
             nodes=nodes,
             traffic=workload,
             safety_ns=safety_ns,
-            links=LinkProfile(MS, stream.pick((2, 10, 25)) * MS, 20 * MS),
+            links=LinkProfile(MS, stream.pick((2, 10, 25)) * MS, 20 * MS, in_order=ordered_links),
             faults=tuple(replace(fault, number=at) for at, fault in enumerate(faults + drifts)),
             disk=DiskTimes(sync_spread=stream.pick((1, 5, 20)) * MS),
             torn=stream.chance(300),
@@ -295,10 +297,15 @@ def with_majority(plan: GuestPlan, nemesis: Collection[str] | None) -> GuestPlan
     return replace(plan, demands_majority=True)
 
 
-def _kinds_for(workload: str, nodes: int, nemesis: Collection[str] | None) -> list[FaultKind]:
+def _kinds_for(
+    workload: str, nodes: int, nemesis: Collection[str] | None, *, is_ordered: bool
+) -> list[FaultKind]:
     able = _WITHOUT_LINKS if nodes == 1 else tuple(NEMESES)
     if nemesis is None:
-        nemesis = [name for name in able if name != "duplicate" or workload in _IDEMPOTENT]
+        has_copies = workload in _IDEMPOTENT and not is_ordered
+        nemesis = [name for name in able if name != "duplicate" or has_copies]
+    elif is_ordered and "duplicate" in nemesis:
+        raise UsageError("--ordered-links delivers a message at most once; leave out duplicate")
     for name in nemesis:
         if name not in NEMESES:
             raise UsageError(f"--nemesis: there is no {name!r}{choices(name, NEMESES)}")

@@ -34,7 +34,7 @@ _REQUESTS: Final = {
     " --max-writes-per-key --retries --availability --settle",
 }
 _SIMULATED: Final = {
-    "Your own node": "--bin --workload --nodes --nemesis --clock-drift --majority",
+    "Your own node": "--bin --workload --nodes --nemesis --clock-drift --majority --ordered-links",
     **_REQUESTS,
 }
 

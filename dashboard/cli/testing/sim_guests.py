@@ -32,7 +32,9 @@ _TRAFFIC: Final = (
     "rate", "concurrency", "topology", "consistency_models", "key_count", "max_txn_length", "max_writes_per_key",
     "retries",
 )  # fmt: skip
-_OF_PLAN: Final = ("workload", "nodes", "nemesis", "clock_drift", "majority", *_TRAFFIC)
+_OF_PLAN: Final = (
+    "workload", "nodes", "nemesis", "clock_drift", "majority", "ordered_links", *_TRAFFIC,
+)  # fmt: skip
 _OF_OWN_NODE: Final = {
     "profile": "choose the cluster with --workload, --nodes and --nemesis",
     "crash_points": "seeds have kills and power cuts anyway",
@@ -71,6 +73,7 @@ program_options: Final = all_of(
     _option("--nemesis", metavar="LIST", help="With --bin: only these faults, separated by commas: partition, kill, pause, delay, loss, duplicate, one-way, powercut; or none. [all that fit the workload]"),
     _option("--clock-drift", type=int, metavar="PERCENT", help="With --bin: each node's clock runs up to this percentage too fast or too slow; at most 90. [0]"),
     _option("--majority", is_flag=True, help="With --bin: fail if a bare majority of the nodes makes no progress. [only if a status shows elections]"),
+    _option("--ordered-links", is_flag=True, help="With --bin: each link delivers its messages in order and at most once, as TCP does. Faults can still lose them."),
     _option("--rate", type=click.FloatRange(0, 1000, min_open=True), metavar="N", help=_AS_IN_TEST),
     *(_option(flag, help=_AS_IN_TEST) for flag in ("--concurrency", "--topology", "--consistency-models")),
     *(_option(flag, type=click.IntRange(1), metavar="N", help=_AS_IN_TEST) for flag in ("--key-count", "--max-txn-length", "--max-writes-per-key")),
@@ -121,6 +124,7 @@ def profile_of(options: Mapping[str, Any]) -> GuestProfile | None:
         tuple(flags),
         clock_drift=options["clock_drift"] or 0,
         majority=options["majority"],
+        ordered_links=options["ordered_links"],
     )
     return replace(profile, command=adapted(profile.command, note))
 

@@ -63,3 +63,43 @@ def test_a_single_node_may_report_a_commit_before_its_sync():
 def test_the_rules_of_the_log_hold_only_for_lin_kv():
     fall = rules.Breach(rules.COMMIT_RISES, "", 0)
     assert (fall.applies_to("lin-kv"), fall.applies_to("kafka")) == (True, False)
+
+
+def settled(node, index, voters, **fields):
+    return says(
+        node, 1, **{"commit": index, "last": index, "applied": index} | fields, voters=voters
+    )
+
+
+def test_two_nodes_with_the_same_applied_log_must_have_the_same_voters():
+    assert broken(settled(1, 4, (1, 2)), settled(2, 4, (1, 2, 3))) == [rules.SAME_VOTERS]
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        settled(2, 5, (1, 2, 3)),
+        settled(2, 4, (1, 2, 3), last=5),
+        settled(2, 4, (1, 2, 3), applied=3),
+        settled(2, 4, (1, 2, 3), applied=None),
+        settled(2, 4, ()),
+    ],
+)
+def test_voters_may_differ_unless_the_same_whole_log_is_applied(other):
+    assert broken(settled(1, 4, (1, 2)), other) == []
+
+
+@pytest.mark.parametrize(
+    ("forgetful", "old_voters", "found"),
+    [((2, 3), None, [rules.VOTES_KEPT]), ((3, 4, 5), None, []), ((2, 3), (1, 4, 5), [])],
+)
+def test_forgotten_votes_count_among_the_voters(forgetful, old_voters, found):
+    won = says(1, 1, "leader", vote=1, voters=(1, 2, 3), old_voters=old_voters)
+    votes = [says(node, 1, vote=vote) for node in forgetful for vote in (1, 0)]
+    assert broken(won, *votes, nodes=5) == found
+
+
+def test_only_the_voters_of_the_newest_log_must_catch_up():
+    leader, removed = says(1, 1, "leader", commit=9, voters=(1, 2)), settled(3, 2, (1, 2, 3))
+    assert rules.lagging([removed, leader], 9, NUMBERED) is None
+    assert "n2 stays at 2" in rules.lagging([leader, settled(2, 2, (1,))], 9, NUMBERED).text
