@@ -14,7 +14,7 @@ from pathlib import Path
 import click
 
 from cluster.chaos.scenario import load, names
-from cluster.chaos.workloads import BUILT_IN_WORKLOADS, GUEST_WORKLOADS
+from cluster.chaos.workloads import BUILT_IN_WORKLOADS, CLIENT_WORKLOADS, GUEST_WORKLOADS
 from cluster.faults.actions import ACTIONS, ACTIONS_BY_COMMAND, Action
 from cluster.faults.options import OPTIONS
 from cluster.knobs.table import KNOBS
@@ -188,6 +188,7 @@ def workloads() -> Iterator[str]:
     for title, requests, catalog in (
         ("For raftdeck's own nodes", "requests", BUILT_IN_WORKLOADS),
         ("For your own node", "requests, and fields of the reply", GUEST_WORKLOADS),
+        ("Only for your own client", "requests, and fields of the reply", CLIENT_WORKLOADS),
     ):
         yield f"## {title}"
         rows = [

@@ -22,7 +22,7 @@ from cluster.chaos.player import STEP_TIMEOUT_S
 from cluster.chaos.readers import Readers
 from cluster.chaos.scheduler import Phase, Scheduler, recorder_for
 from cluster.chaos.traffic import options_of
-from cluster.chaos.workloads import WORKLOADS
+from cluster.chaos.workloads import workloads_for
 from cluster.chaos.workloads.base import POLL_S, Client, Delivery, Pause, Workload, drive
 from cluster.chaos.workloads.messages import MessageWorkload
 from cluster.check.recorder import HistoryRecorder
@@ -76,9 +76,10 @@ class Clients(Closing):
         recorder = recorder_for(options, stream, lambda: monotonic_ns() - began_ns, shape)
         self._attempts = recorder.attempts if isinstance(recorder, AttemptRecorder) else []
         try:
-            self._workload = workload = WORKLOADS[options.workload](options, recorder)
+            workload = workloads_for(options.api)[options.workload](options, recorder)
         except WorkloadError as error:
             raise UsageError(str(error)) from None
+        self._workload = workload
         workload.delivery = transport.delivery
         self.scheduler = Scheduler(evidence, workload, self.now)
         self._readers: Readers | None = None

@@ -29,7 +29,7 @@ _NEMESES: Final = {
 }  # fmt: skip
 """By verb, the kind of nemesis that draws it, if that has another name."""
 _BY_HAND: Final = ("net-hold", "net-deliver", "net-drop", "net-copy", "net-step")
-_ONSET_S: Final = 0.2
+ONSET_S: Final = 0.2
 """A write that begins this soon after a fault may still have come before its effect."""
 
 
@@ -140,7 +140,7 @@ class Exposure:
         begin_s, end_s = self.span(fault)
         inside = {self.names(node) for node in fault.nodes}
         outside = (x for x in self.writes if x.node not in inside)
-        acked_s = min((x.ended_s for x in outside if x.began_s > begin_s + _ONSET_S), default=end_s)
+        acked_s = min((x.ended_s for x in outside if x.began_s > begin_s + ONSET_S), default=end_s)
         lines = [self._at[node] for node in self.running(fault, self.served & set(fault.nodes))]
         asked_s = min(one.next_s(acked_s) for one in lines or [self._anywhere])
         return asked_s if asked_s < end_s else math.inf

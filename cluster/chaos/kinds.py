@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING, Final, Literal
 
-from cluster.chaos.workloads import BUILT_IN_WORKLOADS, GUEST_WORKLOADS
+from cluster.chaos.workloads import BUILT_IN_WORKLOADS, CLIENT_WORKLOADS, GUEST_WORKLOADS
 
 SECONDS_MAX: Final = 3_600
 """At the default rate that makes a million operations. The judges need 2 GB for them."""
@@ -17,8 +17,10 @@ OF_LINKS: Final = ("partition", "delay", "loss", "duplicate", "one-way")
 if TYPE_CHECKING:
     WorkloadKind = str
     GuestKind = str
+    ClientKind = str
 else:  # the files in `workloads` decide
     WorkloadKind = Literal[*BUILT_IN_WORKLOADS]
     GuestKind = Literal[*GUEST_WORKLOADS]
+    ClientKind = Literal[*CLIENT_WORKLOADS]
 WorkloadName = str
 """One of those, or the path of a user's Python file."""

@@ -6,7 +6,7 @@ from typing import Final
 
 from cluster.chaos.request import TestRequest
 from cluster.chaos.scenario import Scenario, ScenarioCluster, Traffic
-from cluster.chaos.workloads import GUEST_WORKLOADS
+from cluster.chaos.workloads import CLIENT_WORKLOADS, GUEST_WORKLOADS, WORKLOADS
 from cluster.chaos.workloads.catalog import short_name
 from cluster.system.exits import UsageError
 
@@ -25,6 +25,8 @@ class Planner:
         """Return the scenario of `raftdeck test` if it names none."""
         if (workload := request.overrides.kind) in GUEST_WORKLOADS:
             raise UsageError(f"the workload {workload} needs your own node; name it with --bin")
+        if workload in CLIENT_WORKLOADS and workload not in WORKLOADS:
+            raise UsageError(f"the workload {workload} needs --server and --client")
         raise UsageError("name a scenario, a file, or all; see: raftdeck test --list")
 
     def adapt(self, scenario: Scenario, _request: TestRequest, /) -> Scenario:

@@ -30,8 +30,8 @@ from cluster.chaos.kinds import SECONDS_MAX as SECONDS_MAX  # noqa: PLC0414
 from cluster.chaos.kinds import GuestKind as GuestKind  # noqa: PLC0414
 from cluster.chaos.kinds import WorkloadKind as WorkloadKind  # noqa: PLC0414
 from cluster.chaos.nemesis import draw_faults, sample_command
-from cluster.chaos.workloads import GUEST_WORKLOADS, WORKLOADS
-from cluster.chaos.workloads.catalog import located
+from cluster.chaos.workloads import CLIENT_WORKLOADS, GUEST_WORKLOADS, WORKLOADS, workloads_for
+from cluster.chaos.workloads.catalog import CLIENT_API, located
 from cluster.faults.actions import ACTIONS_BY_COMMAND, Action
 from cluster.faults.guests import check_fits
 from cluster.faults.options import OPTIONS, SELECTING, Options
@@ -86,6 +86,8 @@ _KEYS_OF_KINDS: Final = {
     "invariants": ("availability_min",),
 }  # fmt: skip
 """By table, the keys that work only where a kind of node declares them."""
+_OF_OWN_STORE: Final = frozenset(("keys", "skew", "value_bytes", "input", "api"))
+"""With one of these keys, `lock` and `bank` are the workloads for raftdeck's own clients."""
 
 
 class _Table(Struct, frozen=True, forbid_unknown_fields=True):
@@ -138,8 +140,11 @@ class Traffic(_Table, frozen=True):
     ] = (100,)
     input: str = ""
     """The directory or file of the kind `files`; empty: Python's standard library."""
-    api: Literal["raftdeck", "etcd", "kafka"] = "raftdeck"
-    """With "etcd" or "kafka", the clients use the ports of that API, so the faults of clients hit them."""
+    api: Literal["raftdeck", "etcd", "kafka", "client"] = "raftdeck"
+    """With "etcd" or "kafka", the clients use the ports of that API, so the faults of clients hit them.
+
+    "client" chooses the lock, queue or bank of a user's client. `--client` sets it.
+    """
     timeout_s: Annotated[float, Meta(gt=0, le=600)] | None = None
     """Of a request. Without it, the workload decides."""
     settle_s: Annotated[float, Meta(ge=0, le=600)] = 10
@@ -242,9 +247,8 @@ class Scenario(_Table, frozen=True):
         """The kind of node that its workload is for. Every other difference follows from this choice."""
         usual = "program" if self.has_guests else "server" if self.cluster.server else "built_in"
         kind = load_kind(self.cluster.kind or usual)
-        return (
-            kind.with_client if kind.with_client and self.workload.kind in GUEST_WORKLOADS else kind
-        )
+        has_client = self.workload.kind in GUEST_WORKLOADS or self.workload.api == CLIENT_API
+        return kind.with_client if kind.with_client and has_client else kind
 
     @property
     def has_guests(self) -> bool:
@@ -435,7 +439,10 @@ def load(where: str | Path, *, server: str = "") -> Scenario:
         kind = located(as_choice(scenario.workload.kind, WORKLOADS), path.parent)
         shape = replace(scenario.cluster, engine=as_choice(scenario.cluster.engine, ENGINES))
         scenario = replace(scenario, cluster=shape, workload=replace(scenario.workload, kind=kind))
-        if server and scenario.has_guests:
+        is_for_client = server and kind in CLIENT_WORKLOADS and path.parent != SCENARIOS
+        if is_for_client and _OF_OWN_STORE.isdisjoint(scenario.chosen("workload")):
+            scenario = replace(scenario, workload=replace(scenario.workload, api=CLIENT_API))
+        if server and (scenario.has_guests or scenario.workload.api == CLIENT_API):
             scenario = replace(scenario, cluster=replace(scenario.cluster, server=server))
         if scenario.has_guests and "concurrency" not in document["workload"]:
             traffic = replace(scenario.workload, concurrency=scenario.cluster.nodes)
@@ -479,9 +486,7 @@ def as_toml(scenario: Scenario) -> str:
 def check(scenario: Scenario) -> None:
     """Check what the types cannot say. Raises `CommandError` (usage)."""
     shape, workload = scenario.cluster, scenario.workload
-    if workload.kind not in WORKLOADS:
-        valid = choices(workload.kind, sorted(WORKLOADS))
-        raise _wrong(f"workload.kind: there is no {workload.kind!r}{valid}, or a .py file")
+    _check_workload_name(workload, shape.server)
     _check_kind_of_nodes(scenario)
     for kind in scenario.nemesis.faults:
         if kind in OF_LINKS and shape.nodes < 2:
@@ -528,8 +533,19 @@ def check(scenario: Scenario) -> None:
         load_code(further)(scenario)
 
 
+def _check_workload_name(traffic: Traffic, server: str) -> None:
+    kind, known = traffic.kind, workloads_for(traffic.api)
+    is_served = server if traffic.api == CLIENT_API else kind in known
+    if kind in CLIENT_WORKLOADS and not is_served:
+        raise _wrong(f"the workload {kind} needs --server and --client")
+    if kind not in known:
+        raise _wrong(
+            f"workload.kind: there is no {kind!r}{choices(kind, sorted(known))}, or a .py file"
+        )
+
+
 def _check_workload(traffic: Traffic, groups: int) -> None:
-    workload = WORKLOADS[traffic.kind]
+    workload = workloads_for(traffic.api)[traffic.kind]
     if traffic.retries and traffic.kind != "lin-kv":
         raise _wrong(f"the clients of {traffic.kind} cannot retry; use the workload lin-kv")
     if workload.needs_one_group and groups > 1:
@@ -548,7 +564,9 @@ def _check_kind_of_nodes(scenario: Scenario) -> None:
     if scenario.stage and not (workload == "lin-kv" and scenario.has_guests):
         raise _wrong("stage = true needs the workload lin-kv, with --bin")
     for table, keys in _KEYS_OF_KINDS.items():
-        chosen = scenario.chosen(table)
+        chosen = scenario.chosen(
+            table, without=["api"] if scenario.workload.api == CLIENT_API else []
+        )
         if key := next((x for x in keys if x in chosen and x not in kind.scenario_keys), None):
             needs = next(x.words.nodes for x in shipped_kinds() if key in x.scenario_keys)
             raise _wrong(

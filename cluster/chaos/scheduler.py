@@ -14,7 +14,7 @@ from typing import Final, TextIO
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.last_reads import LAST_READS
 from cluster.chaos.player import STEP_TIMEOUT_S
-from cluster.chaos.workloads import WORKLOADS
+from cluster.chaos.workloads import workloads_for
 from cluster.chaos.workloads.base import (
     POLL_S,
     Client,
@@ -44,7 +44,8 @@ def recorder_for(
     shape: type[HistoryRecorder] = HistoryRecorder,
 ) -> HistoryRecorder:
     """Return a recorder whose first line tells `raftdeck check` how to judge the history."""
-    level = options.consistency.value if WORKLOADS[options.workload].levels else None
+    levels = workloads_for(options.api)[options.workload].levels
+    level = options.consistency.value if levels else None
     return shape(stream, clock, options.model, consistency=level)
 
 
@@ -59,7 +60,9 @@ class Scheduler:
         self._evidence = evidence
         self.traffic = evidence.scenario.workload
         self._workload = workload
-        self._now = now
+        self._now = workload.now = now
+        workload.settle_s = self.traffic.settle_s
+        self._turns = 0
         self._gaps = Random(f"{evidence.seed}/gaps")
         self._due: float | None = None
         self._starts: dict[str, int] = {}
@@ -245,13 +248,16 @@ class Scheduler:
         due = self._next_turn(self._now())
         while not self._is_stopped:
             yield from self.set_up(client)
+            if self._workload.rests(client):
+                yield Pause(POLL_S)
+                continue
             began, writes = self._now(), client.writes
             if began >= due or (self.writes_min and self._workload.writes < self.writes_min):
                 self._evidence.sent = (self._evidence.sent or 0) + 1
                 yield from self._workload.operate(client)
             if client.writes > writes:
                 self.newest_write = max(self.newest_write, began)
-            if began >= due:
+            if began >= due and not self._workload.rests(client):
                 due = self._next_turn(self._evidence.seconds or self._now())  # none after the end
             if (left_s := due - self._now()) > 0:
                 yield Pause(min(POLL_S, left_s))
@@ -264,7 +270,11 @@ class Scheduler:
         due = now if self._due is None else self._due
         missed = max(0, int((now - pace.backlog_s - due) * rate))
         self._evidence.unsent += missed
-        self._due = due + (missed + self._gaps.uniform(1 - pace.jitter, 1 + pace.jitter)) / rate
+        gap = self._gaps.uniform(1 - pace.jitter, 1 + pace.jitter)
+        self._turns += 1
+        self._due = (
+            due + (missed + (0 if self._turns % pace.together else gap * pace.together)) / rate
+        )
         return self._due
 
     def _read_finally(self, client: Client) -> Exchange:

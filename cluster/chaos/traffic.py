@@ -13,7 +13,7 @@ _TRANSACTIONS: Final = ("txn-list-append", "txn-rw-register")
 _USED_BY: Final = {
     "input": ("files",),
     "topology": ("broadcast",),
-    "key_count": ("lin-kv", "kafka", *_TRANSACTIONS),
+    "key_count": ("lin-kv", "kafka", "lock", *_TRANSACTIONS),
     "max_txn_length": _TRANSACTIONS,
     "max_writes_per_key": ("kafka", *_TRANSACTIONS),
 }

@@ -14,8 +14,9 @@ from cluster.check.data_types.cycles import Consistency
 from cluster.check.data_types.eventual import check_eventual_counter, check_eventual_set
 from cluster.check.data_types.list_append import check_list_append
 from cluster.check.data_types.lock import check_locks
+from cluster.check.data_types.mutex import check_mutex
 from cluster.check.data_types.polled_log import check_polled_log
-from cluster.check.data_types.queue import check_queue
+from cluster.check.data_types.queue import check_deliveries, check_queue
 from cluster.check.data_types.rw_register import check_rw_register
 from cluster.check.data_types.set import check_set
 from cluster.check.data_types.watch import check_watches
@@ -152,6 +153,8 @@ JUDGES: Final[Mapping[str, Callable[[History, Rules], Judgement]]] = {
     "kafka": lambda history, _: Judgement([check_polled_log(history)]),
     "echo": lambda history, _: Judgement([check_echo(history)]),
     "unique-ids": lambda history, _: Judgement([check_unique_ids(history)]),
+    "mutex": lambda history, _: Judgement([check_mutex(history)]),
+    "at-least-once": lambda history, _: _each(split_keys(history), check_deliveries),
 }
 
 

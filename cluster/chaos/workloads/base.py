@@ -1,6 +1,6 @@
 """The base class of all workloads.
 
-A workload has no socket, thread or clock. Each operation is a generator that yields requests and is sent their
+A workload has no socket, thread or clock of its own. Each operation is a generator that yields requests and is sent their
 replies, so its driver decides on transport and time. Other clients run only while it waits at a `yield`, so it
 needs no lock.
 """
@@ -54,6 +54,8 @@ class Pace(NamedTuple):
     """The longest pause before the final requests are repeated."""
     has_closed_loop: bool
     """At rate 0, the clients send as fast as they can. Otherwise they send nothing."""
+    together: int = 1
+    """So many operations are due at the same moment, so that they overlap even at a low rate."""
 
 
 class Delivery(NamedTuple):
@@ -119,6 +121,9 @@ class Workload(ABC):
         self.has_restarts = False
         self.has_crashed = False
         """The scheduler keeps these three up to date. A node that has restarted has lost its memory."""
+        self.now: Callable[[], float] = float
+        self.settle_s = 0.0
+        """It also gives its clock, and the time that the nodes get to converge."""
         self.delivery = Delivery()
         self.unsupported: set[str] = set()
         """The kinds of operation that the nodes have said they do not implement."""
@@ -175,6 +180,10 @@ class Workload(ABC):
     @abstractmethod
     def operate(self, client: Client) -> Exchange:
         """Perform one operation, and record it."""
+
+    def rests(self, client: Client) -> bool:
+        """Tell whether a client leaves its turns to the others for now."""
+        return False
 
     def stand_by(self, client: Client) -> Exchange:
         """Spend a short time as a client that takes no turns."""

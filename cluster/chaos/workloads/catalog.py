@@ -10,6 +10,8 @@ from typing import Final, TypeVar
 
 _Class = TypeVar("_Class")
 FOLDERS: Final = ("built_in", "guest")
+CLIENT_API: Final = "client"
+"""The `workload.api` of the workloads in the folder of this name."""
 
 
 def is_file(name: object) -> bool:

@@ -16,6 +16,7 @@ from typing import Any, ClassVar, Final
 
 from cluster.chaos.last_reads import LAST_READS, READS
 from cluster.chaos.workloads.base import POLL_S, Client, Exchange, Pace, Pause, Routine, Workload
+from cluster.chaos.workloads.catalog import CLIENT_API
 from cluster.chaos.workloads.options import Options
 from cluster.check.formats.values import DEPTH_MAX, freeze
 from cluster.check.recorder import HistoryRecorder
@@ -216,7 +217,7 @@ class MessageWorkload(Workload):
             request.body["type"], request.key, freeze(request.argument),
             name=f"{client.name}@{client.node}",
         )  # fmt: skip
-        outcome = self._outcome(request, (yield from self._call(client, request)))
+        outcome = self._answer(client, request, (yield from self._call(client, request)))
         if outcome.error is None:
             self._recorder.ok(process, freeze(outcome.value))
         elif outcome.is_definite or request.is_read:
@@ -225,6 +226,9 @@ class MessageWorkload(Workload):
             self._recorder.info(process, outcome.error)
         return outcome
 
+    def _answer(self, client: Client, request: Request, reply: Body | None) -> Outcome:
+        return self._outcome(request, reply)
+
     def _outcome(self, request: Request, reply: Body | None) -> Outcome:
         return outcome_of(request, reply)
 
@@ -232,3 +236,16 @@ class MessageWorkload(Workload):
         if request["type"] == "txn":
             return any(step[0] != "r" for step in request["txn"])
         return request["type"] not in (*READS, *self.reads, "topology")
+
+
+class ClientWorkload(MessageWorkload):
+    """A workload in `client/`. Its bugs are races, so its operations come in groups."""
+
+    apis = (CLIENT_API,)
+    pace = MessageWorkload.pace._replace(together=3)
+    clients_min: ClassVar[int] = 2
+    """The default concurrency is at least this."""
+
+    def judge_final(self) -> Iterator[Finding]:
+        """See `Workload`. The model's judge demands the final requests."""
+        yield from ()

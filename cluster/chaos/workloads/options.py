@@ -5,12 +5,11 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
-from cluster.chaos.workloads.catalog import FOLDERS, Catalog
+from cluster.chaos.workloads import WORKLOADS, workloads_for
 from cluster.check.data_types.cycles import Consistency
 
-_WORKLOADS: Final[Catalog[Any]] = Catalog(*FOLDERS)  # their base class imports this module
 TOPOLOGIES: Final = ("grid", "line", "total", "tree", "tree2", "tree3", "tree4")
 _DEFAULT_MODELS: Final = (Consistency.STRICT.value,)
 
@@ -46,8 +45,8 @@ class Options:
 
     def __post_init__(self) -> None:
         """Check every setting."""
-        if self.workload not in _WORKLOADS:
-            _one_of("--workload", self.workload, list(_WORKLOADS))
+        if self.workload not in workloads_for(self.api):
+            _one_of("--workload", self.workload, list(workloads_for(self.api)))
         _one_of("--topology", self.topology, TOPOLOGIES)
         if not self.nodes:
             raise ValueError("--node-count 0: a workload needs at least one node")
@@ -60,10 +59,10 @@ class Options:
             self._check_models()
 
     def _check_models(self) -> None:
-        known = [level.value for level in _WORKLOADS[self.workload].levels]
+        known = [level.value for level in workloads_for(self.api)[self.workload].levels]
         for name in self.consistency_models or ("",):
             if name not in known:
-                others = (other for other, workload in _WORKLOADS.items() if workload.levels)
+                others = (other for other, workload in WORKLOADS.items() if workload.levels)
                 choice = f"choose from {', '.join(known)}"
                 raise ValueError(
                     f"--consistency-models: raftdeck cannot judge {name!r} for {self.workload};"
@@ -73,7 +72,7 @@ class Options:
     @property
     def model(self) -> str:
         """The model of `raftdeck check` that judges the history."""
-        return str(_WORKLOADS[self.workload].model)
+        return workloads_for(self.api)[self.workload].model
 
     @property
     def consistency(self) -> Consistency:

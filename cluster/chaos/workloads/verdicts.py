@@ -28,7 +28,8 @@ _REFUSED: Final = (
     error_name(ErrorCode.KEY_DOES_NOT_EXIST),
     error_name(ErrorCode.PRECONDITION_FAILED),
 )
-"""Right answers to a compare-and-set."""
+_CONDITIONAL: Final = ("cas", "transfer")
+"""Those errors are right answers to these requests."""
 
 
 def judge_workload(
@@ -128,7 +129,9 @@ def _replies(history: History) -> Finding:
 
 
 def _is_served(op: Operation) -> bool:
-    return op.status is Status.OK or (op.f == "cas" and (op.error or "").startswith(_REFUSED))
+    return op.status is Status.OK or (
+        op.f in _CONDITIONAL and (op.error or "").startswith(_REFUSED)
+    )
 
 
 def _availability(
@@ -192,6 +195,8 @@ def other_outcomes(history: History, *, has_codes: bool = True) -> str:
 
 def _outcome(op: Operation, *, has_codes: bool) -> str:
     error = (op.error or TIMEOUT).partition(":")[0]
+    if _is_served(op) and op.f == "transfer":
+        return "transfers that found too little money"
     if _is_served(op):
         return (
             "cas refused with error 20 or 22"

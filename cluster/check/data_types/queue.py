@@ -10,6 +10,9 @@ empty. `drain` returns all that are left. The failures are:
 The queue was emptied if, after the last acknowledged enqueue, a drain succeeded or a dequeue found
 nothing (nil, or an error that gives no other reason). A dequeue of unknown outcome that began
 before may have removed one value, and such a drain any number of values.
+
+A queue that delivers at least once may repeat a value, and may hide one until it is due for redelivery. So it
+counts as emptied only if a *final* dequeue found nothing.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from collections import Counter
 from collections.abc import Hashable, Sequence
 from typing import Final
 
-from cluster.check.anomalies import Anomaly, listed
+from cluster.check.anomalies import FINAL, Anomaly, listed
 from cluster.check.history import History, HistoryError, Operation, Status
 from cluster.check.verdict import Finding, Verdict
 
@@ -29,7 +32,16 @@ _EMPTY: Final = ("empty", "exhausted", "nothing")
 
 
 def check_queue(history: History) -> Finding:
-    """Check a queue. Raises HistoryError for an unknown operation."""
+    """Check a queue that delivers each value once. Raises HistoryError for an unknown operation."""
+    return _check(history, may_repeat=False)
+
+
+def check_deliveries(history: History) -> Finding:
+    """Check a queue that delivers each value at least once. Raises HistoryError for an unknown operation."""
+    return _check(history, may_repeat=True)
+
+
+def _check(history: History, *, may_repeat: bool) -> Finding:
     ins: dict[Hashable, list[Operation]] = {}
     """Per value, its enqueues that may have happened."""
     acked: Counter[Hashable] = Counter()
@@ -52,8 +64,12 @@ def check_queue(history: History) -> Finding:
                 last_enqueue = max(last_enqueue, op.ret)
     wrong = [one for value in outs for one in _wrongly_out(value, ins.get(value, []), outs[value])]
     out = Counter({value: len(ops) for value, ops in outs.items()})
+    repeated = sum(one.name == "duplicate" for one in wrong)
     missing = acked - out
     emptied = [op for op in takers if op.call > last_enqueue and _found_it_empty(op)]
+    if may_repeat:
+        wrong = [one for one in wrong if one.name != "duplicate"]
+        emptied = [op for op in emptied if op.argument == FINAL and op.status is Status.OK]
     emptied.sort(key=lambda op: op.ret)
     doubt = _doubt(takers, emptied[0].ret if emptied else None, missing.total())
     for value in missing if doubt is None else ():
@@ -64,6 +80,9 @@ def check_queue(history: History) -> Finding:
         NAME, Verdict.PASS, f"{out.total()} of {acked.total()} acknowledged values were dequeued"
     )
     finding.facts = {"enqueued": acked.total(), "dequeued": out.total(), "left": missing.total()}
+    if may_repeat:
+        finding.facts["repeated"] = repeated
+        finding.reason = f"all {acked.total():,} acknowledged values came out, {repeated:,} of them more than once"
     if wrong:
         return listed(NAME, wrong, finding.facts)
     if missing:

@@ -24,6 +24,8 @@ MEANINGS: Final = {
     "negative-balance": "A transfer took more than its account had.",
     "missing-account": "A read does not show the same accounts as the others.",
     "two-holders": "A client wrote under a lock after a later holder had written.",
+    "double-grant": "The server granted a lock that another client still held.",
+    "old-token": "A holder's fencing token is not above that of an earlier holder.",
     "missing-event": "A watcher was not told of a change in the range that it watched.",
     "wrong-revision": "Each write must have one revision of its own, above all earlier ones.",
     "wrong-previous": "An event names a previous value that its key did not have.",

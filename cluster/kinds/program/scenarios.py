@@ -10,7 +10,7 @@ from cluster.chaos.kinds import GuestKind
 from cluster.chaos.planner import Planner, without_steps
 from cluster.chaos.request import TestRequest
 from cluster.chaos.scenario import Scenario, ScenarioCluster, Traffic, check_commands, parse_send
-from cluster.chaos.workloads import GUEST_WORKLOADS
+from cluster.chaos.workloads import GUEST_WORKLOADS, WORKLOADS
 from cluster.system.exits import UsageError
 from cluster.system.suggestions import choices
 
@@ -27,8 +27,9 @@ class ProgramPlanner(Planner):
         shape = ScenarioCluster(request.overrides.nodes or 5)
         traffic = replace(self.traffic(request, shape.nodes), rate=5)
         if (kind := traffic.kind) not in GUEST_WORKLOADS:
+            needs = "raftdeck's own nodes" if kind in WORKLOADS else "--server and --client"
             raise UsageError(
-                f"the workload {kind} needs raftdeck's own nodes{choices(kind, get_args(GuestKind))}"
+                f"the workload {kind} needs {needs}{choices(kind, get_args(GuestKind))}"
             )
         return without_steps(request.bin[0], shape, traffic)
 

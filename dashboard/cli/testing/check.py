@@ -41,6 +41,8 @@ MODELS = (
     "kafka",
     "echo",
     "unique-ids",
+    "mutex",
+    "at-least-once",
 )
 LEVELS = (
     "read-uncommitted",

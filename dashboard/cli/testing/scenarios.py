@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, get_args
 
 import click
 
+from cluster.chaos.kinds import ClientKind
 from cluster.chaos.request import TestRequest
 from cluster.chaos.scenario import (
     SECONDS_MAX,
@@ -93,8 +94,11 @@ class _Series:
     "--workload",
     "-w",
     "kind",
-    type=NameOrFile((*get_args(WorkloadKind), *get_args(GuestKind))),
-    help="What the clients do; or FILE.py, a workload of your own. broadcast and the workloads after it are for --bin and --client. [without a"
+    type=NameOrFile(
+        tuple(dict.fromkeys(get_args(WorkloadKind) + get_args(GuestKind) + get_args(ClientKind)))
+    ),
+    help="What the clients do; or FILE.py, a workload of your own. broadcast to unique-ids are for --bin and --client;"
+    " --client also has lock, bank and queue. [without a"
     " scenario: lin-kv, or what the methods of the client show]",
 )
 @click.option(

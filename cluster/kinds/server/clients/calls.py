@@ -10,7 +10,7 @@ import json
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
-from cluster.chaos.workloads import GUEST_WORKLOADS
+from cluster.chaos.workloads import CLIENT_WORKLOADS, GUEST_WORKLOADS
 from cluster.chaos.workloads.messages import MALFORMED, Request, outcome_of
 from cluster.kinds.server.clients.program import MANUAL, FoundClient
 from cluster.system.exits import UsageError
@@ -51,6 +51,7 @@ def _transaction(what: str, fits: Callable[[Any], bool]) -> Mapping[str, Call]:
 _READ_SET: Final = Call((), "a list of integers", _are_numbers)
 _COUNTER: Final = {"add": Call(("delta",)), "read": Call((), "an integer")}
 _REGISTER: Final = "an integer or None"
+_GRANT: Final = "True, False or a fencing token"
 CALLS: Final[Mapping[str, Mapping[str, Call]]] = {
     "g-set": {"add": Call(("element",)), "read": _READ_SET},
     "lin-kv": {
@@ -73,6 +74,21 @@ CALLS: Final[Mapping[str, Mapping[str, Call]]] = {
         "read": _READ_SET,
         "topology": Call(("topology",), is_optional=True),
     },
+    "lock": {
+        "acquire": Call(("name", "owner", "seconds"), _GRANT),
+        "release": Call(("name", "owner")),
+    },
+    "queue": {
+        "enqueue": Call(("value",)),
+        "dequeue": Call((), _REGISTER),
+        "ack": Call(("value",), is_optional=True),
+    },
+    "bank": {
+        "transfer": Call(("source", "target", "amount")),
+        "read": Call(
+            (), "the balances, as a list of integers", lambda x: all(map(_is_number, x or ()))
+        ),
+    },
     "unique-ids": {"generate": Call((), "an id")},
     "echo": {"echo": Call(("echo",), "its argument")},
 }
@@ -90,7 +106,7 @@ def check_methods(client: FoundClient, workload: str) -> None:
 
 def workload_for(client: FoundClient, wanted: str | None) -> str:
     """Return the workload that the user wants, or else the one that the methods show. Raises `UsageError`."""
-    if wanted and wanted not in GUEST_WORKLOADS:
+    if wanted and wanted not in GUEST_WORKLOADS and wanted not in CLIENT_WORKLOADS:
         raise UsageError(f"the workload {wanted} is not for a client{choices(wanted, CALLS)}")
     if not wanted and not workloads_of(client):
         why = "its methods fit no workload" if client.python else "name its workload"
@@ -128,7 +144,7 @@ def wrong_answer(workload: str, request: Request, reply: Body, *, is_python: boo
     if call is not None and call.answer and request.result in reply:
         value = reply[str(request.result)]
         # Go writes an empty list as null. In Python, None is a forgotten `return`.
-        is_missing = is_python and value is None and call.answer != _REGISTER
+        is_missing = is_python and value is None and call.answer not in (_REGISTER, _GRANT)
         if (is_python and problem) or is_missing or not (error or call.fits(value)):
             shown = repr(value) if is_python else json.dumps(value)
             return f"`{kind}` returned {shown:.100}; it must return {call.answer}"

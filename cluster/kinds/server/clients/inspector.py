@@ -30,6 +30,10 @@ class ClientInspector(ServerInspector):
         player = super().player()
         if self._transport is not None and self.clients is not None and not self.clients.writes:
             self._transport.note_no_success()
+            if self.evidence.model == "bank":
+                self._transport.problem += (
+                    "\n  `setup` must create two accounts or more, with money"
+                )
         return player
 
     def _report(self, transport: ClientTransport) -> None:

@@ -10,6 +10,7 @@ from typing import Any, Final
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.last_reads import CHANGES_MIN, is_change
 from cluster.chaos.traffic import options_of
+from cluster.chaos.workloads.catalog import CLIENT_API
 from cluster.chaos.workloads.verdicts import judge_workload
 from cluster.check.anomalies import final_reads
 from cluster.check.budget import Budget
@@ -17,6 +18,7 @@ from cluster.check.history import History, Operation, Status
 from cluster.check.judge import Judgement
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.kinds.server.clients.calls import CALLS
+from cluster.kinds.server.clients.chances import with_chances
 
 THE_CLIENT: Final = "the client"
 _OF_FAILED_WRITES: Final = frozenset(("failed-add", "failed-send", "G1a"))
@@ -48,8 +50,10 @@ def judge_history(evidence: Evidence, history: History, budget: Budget) -> Judge
     if (acked := sum(map(is_change, answered))) < CHANGES_MIN:
         reason = f"only {acked} writes were acknowledged; {CHANGES_MIN} are needed for a verdict"
         judgement.findings.append(Finding("enough writes", Verdict.UNKNOWN, reason))
-    if options.workload in CALLS and _shares_nothing(answered):
+    if options.workload in CALLS and (_shares_nothing(answered) or _shows_no_change(answered)):
         return Judgement([Finding(THE_CLIENT, Verdict.UNKNOWN, _NOTHING_READ, topic=Topic.CLIENT)])
+    if options.api == CLIENT_API:
+        return with_chances(judgement, evidence, history)
     for one in (x for x in judgement.findings if x.verdict is Verdict.FAIL):
         if _rests_on_failed_write(one, history):
             one.advice = _TOO_DEFINITE
@@ -120,6 +124,15 @@ def _shares_nothing(answered: Sequence[Operation]) -> bool:
                 if not (is_own and has_neighbours):
                     return False
     return has_reads and bool(own)
+
+
+def _shows_no_change(answered: Sequence[Operation]) -> bool:
+    """Tell whether a queue was always empty, or a bank always had the same balances, in spite of many writes."""
+    kinds = Counter(op.f for op in answered)
+    if kinds["enqueue"] >= CHANGES_MIN and kinds["dequeue"]:
+        return all(op.result is None for op in answered if op.f == "dequeue")
+    is_bank = kinds["transfer"] >= CHANGES_MIN
+    return is_bank and len({op.result for op in answered if op.f == "read"}) == 1
 
 
 def _steps(op: Operation) -> Sequence[Any]:

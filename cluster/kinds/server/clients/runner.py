@@ -149,11 +149,12 @@ class Runner:
             value = self._call(lambda: method(*fields.values()))
         if result is not None:
             return {"type": f"{kind}_ok", result: _plain(value, kind)}
-        if kind == "cas":
+        if kind in ("cas", "transfer"):
             if not isinstance(value, int) or value not in (0, 1):
-                raise MistakeError(f"`cas` returned {value!r:.60}; it must return True or False")
-            return {"type": "cas_ok"} if value else _error(CAS_REFUSED, "")
-        if type(value).__name__ in ("bool", "bool_") and not value:  # also that of NumPy
+                raise MistakeError(f"`{kind}` returned {value!r:.60}; it must return True or False")
+            return {"type": f"{kind}_ok"} if value else _error(CAS_REFUSED, "")
+        is_false = type(value).__name__ in ("bool", "bool_") and not value  # also that of NumPy
+        if is_false and kind != "release":  # its owner need not hold the lock
             raise MistakeError(
                 f"`{kind}` returned False; to say that it failed, raise an exception"
             )

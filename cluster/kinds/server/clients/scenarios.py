@@ -9,8 +9,10 @@ from msgspec.structs import replace
 
 from cluster.chaos.scenario import Scenario, Traffic, parse_command
 from cluster.chaos.traffic import options_of
-from cluster.chaos.workloads import GUEST_WORKLOADS
-from cluster.kinds.server.clients.calls import check_methods, workload_for
+from cluster.chaos.workloads import CLIENT_WORKLOADS, GUEST_WORKLOADS
+from cluster.chaos.workloads.catalog import CLIENT_API
+from cluster.chaos.workloads.messages import ClientWorkload
+from cluster.kinds.server.clients.calls import check_methods, workload_for, workloads_of
 from cluster.kinds.server.clients.program import FoundClient, client_of
 from cluster.kinds.server.fitting import adapted
 from cluster.supervisor.children.processes import NodeProgram
@@ -25,7 +27,11 @@ def traffic_for(program: NodeProgram, workload: str | None, nodes: int) -> Traff
     """Return the default `[workload]` for the client of a server. Raises `UsageError`."""
     client = client_of(program)
     assert client is not None
-    return Traffic(kind=workload_for(client, workload), rate=RATE, concurrency=2 * nodes)
+    traffic = Traffic(kind=workload_for(client, workload), rate=RATE, concurrency=2 * nodes)
+    if (own := CLIENT_WORKLOADS.get(traffic.kind)) is None:
+        return traffic
+    assert issubclass(own, ClientWorkload)
+    return replace(traffic, api=CLIENT_API, concurrency=max(2 * nodes, own.clients_min))
 
 
 def check_scenario(scenario: Scenario, program: NodeProgram, client: FoundClient) -> None:
@@ -53,14 +59,24 @@ def for_client(scenario: Scenario, program: NodeProgram, workload: str | None = 
     """
     assert program.server is not None
     scenario, own = adapted(scenario, "etcd"), scenario.workload
-    if own.kind in GUEST_WORKLOADS:
-        traffic = replace(own, kind=traffic_for(program, workload or own.kind, 1).kind)
+    if own.kind in GUEST_WORKLOADS or _is_kept(own, program, workload):
+        usual = traffic_for(program, workload or own.kind, 1)
+        traffic = replace(own, kind=usual.kind, api=usual.api)
     else:
         traffic = traffic_for(program, workload, scenario.cluster.nodes)
         chosen = scenario.chosen("workload")
         kept = {key: getattr(own, key) for key in ("rate", "concurrency") if key in chosen}
         traffic = replace(traffic, **kept)
-        if chosen.keys() - kept.keys():
+        if chosen.keys() - kept.keys() and (traffic.kind != own.kind or len(chosen) > 1):
             scenario = scenario.noting(f"the workload {traffic.kind} replaces {own.kind}")
     shape = replace(scenario.cluster, server=program.server.name)
     return replace(scenario, cluster=shape, workload=traffic)
+
+
+def _is_kept(own: Traffic, program: NodeProgram, workload: str | None) -> bool:
+    """A scenario with `lock` or `bank` may be meant for raftdeck's own nodes, and then any client can play it."""
+    client = client_of(program)
+    assert client is not None
+    if own.api != CLIENT_API or workload not in (None, own.kind):
+        return False
+    return own.kind == "queue" or not client.python or own.kind in workloads_of(client)

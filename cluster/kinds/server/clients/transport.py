@@ -139,6 +139,8 @@ class ClientTransport(Transport):
             if call is None or not call.is_optional:
                 raise
             self._lacking.add(kind)
+        if kind == "ack":  # the workload must know whether `dequeue` removes the value
+            return error_body(ErrorCode.NOT_SUPPORTED, "")
         if kind == "list_committed_offsets":
             offsets = {key: self._committed[key] for key in sent["keys"] if key in self._committed}
             return {"type": f"{kind}_ok", "offsets": offsets}
