@@ -66,7 +66,7 @@ class Campaign:
     brought: dict[int, Coverage] = field(default_factory=dict)
     """What each of these seeds was the first to cover."""
     undecided: int = 0
-    """Seeds of a user's program in which too little happened for a verdict."""
+    """Seeds of a user's program without a verdict."""
     why_undecided: str = ""
     warnings: list[str] = field(default_factory=list)
     exercised: Exercised = field(default_factory=Exercised)
@@ -76,16 +76,17 @@ class Campaign:
 
     @property
     def verdict(self) -> Verdict:
-        """Unknown if most seeds could not be judged, or if a fault that the user asked for had no effect."""
+        """Unknown if most seeds could not be judged, if an adapter failed, or if a requested fault had no effect."""
         if self.failures:
             return Verdict.FAIL
         is_open = 2 * self.undecided > self.seeds or self.exercised.is_incomplete
+        is_open |= self.exercised.adapter_errors > 0
         return Verdict.UNKNOWN if is_open or self.interrupted else Verdict.PASS
 
     @property
     def undecided_text(self) -> str:
         """How many seeds have no verdict, and why one has none."""
-        return f"{self.undecided} of {self.seeds} seeds had too little activity for a check; for example, {self.why_undecided}"
+        return f"{self.undecided} of {self.seeds} seeds have no verdict; for example, {self.why_undecided}"
 
     def warn(self, warnings: Iterable[str]) -> None:
         """Keep the first few different warnings."""

@@ -141,7 +141,7 @@ def run_task(
             _write(progress, task, total, done)
             saved_s = monotonic()
         on_chunk(total, part.failures)
-        return not (fail_fast and total.failures)
+        return not (fail_fast and (total.failures or total.exercised.adapter_errors))
 
     chunks = takewhile(lambda _: not is_interrupted(), task.chunks())
     left = (chunk for chunk in chunks if chunk.start not in done)

@@ -107,7 +107,8 @@ def checked(profile: GuestProfile, seed: int, say: Callable[[str], object]) -> G
         first = run_guest(replace(plan, seed=seed + 1), processes)
         if PAST_WAKE in first.warnings:  # the end of such a campaign is far away
             say(f"warning: {PAST_WAKE}")
-        if first.failure is not None and first.failure.kind in ("hang", "protocol"):
+        is_cut_short = first.failure is not None and first.failure.kind in ("hang", "protocol")
+        if is_cut_short or first.exercised.adapter_errors:
             return profile
         reused = run_guest(plan, processes)
     fresh = profile.run_fresh(plan)
@@ -144,7 +145,7 @@ def run_seeds(profile: GuestProfile, seeds: Iterable[int]) -> Campaign:
                 campaign.undecided += 1
                 again = profile.options(str(seed), *profile.flags)
                 campaign.why_undecided = f"{run.unknown}\n  raftdeck sim replay {again}"
-            if campaign.failures and profile.fail_fast:
+            if (campaign.failures or run.exercised.adapter_errors) and profile.fail_fast:
                 break
     campaign.cpu_s = sum(os.times()[:4]) - began_s
     return campaign

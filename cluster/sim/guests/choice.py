@@ -17,7 +17,7 @@ from msgspec.structs import asdict, replace
 
 from cluster.sim.guests.adapters.runtimes import ADAPTERS, AdaptedCommand, ObstacleError
 from cluster.sim.guests.own_files import OwnFiles
-from cluster.sim.guests.processes import Done, NotOptedInError, Process
+from cluster.sim.guests.processes import AdapterError, Done, NotOptedInError, Process
 from node.guest.addresses import INIT_CLIENT, INIT_ID
 from node.guest.program import Command
 from node.guest.wire import MistakeError
@@ -100,6 +100,8 @@ def _answers_init(command: Command, wrapped: Command) -> bool:
         try:
             with _started(wrapped) as process:
                 return bool(process.step(_INIT)[0])
+        except AdapterError:  # the run must report this, and not the crash without an adapter
+            return True
         except ObstacleError:  # the program is not to blame if it answers as on real time
             plain = _INIT.replace(b',"seed":1', b"").replace(b',"now":0', b"")
             return not _sends_done(command, OPT_IN_S, plain)

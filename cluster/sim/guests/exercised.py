@@ -30,13 +30,22 @@ class Exercised:
     """How often a status has shown a shorter log than the one before it."""
     majorities: int = 0
     """Runs in which a bare majority has acknowledged a write."""
+    adapter_errors: int = 0
+    """Runs that the adapter could not finish. Each may hide a failure."""
 
     def merge(self, other: Exercised) -> None:
         """Add the counts of other runs."""
         for table in ("messages", "wal", "effects"):
             for name, amount in getattr(other, table).items():
                 count(getattr(self, table), name, amount)
-        for name in ("sent", "restarts", "interrupted", "truncations", "majorities"):
+        for name in (
+            "sent",
+            "restarts",
+            "interrupted",
+            "truncations",
+            "majorities",
+            "adapter_errors",
+        ):
             setattr(self, name, getattr(self, name) + getattr(other, name))
 
     @property

@@ -17,7 +17,7 @@ from cluster.sim.guests.exercised import count
 from cluster.sim.guests.moments import Output, is_wal_operation
 from cluster.sim.guests.outcome import Note, Sent, Step
 from cluster.sim.guests.post import Post
-from cluster.sim.guests.processes import AT_SYNC, Process
+from cluster.sim.guests.processes import AT_SYNC, AdapterError, Process
 from cluster.sim.guests.storage import SimWal
 from cluster.system.text import printable
 from cluster.view.guests import Mistake
@@ -172,6 +172,10 @@ class GuestNode:
 
     def blame(self, mistake: MistakeError) -> NoReturn:
         """End the run with a mistake of this node, in the words of a run on real time."""
+        if isinstance(mistake, AdapterError):
+            self._run.outcome.unknown = f"{self.name} {mistake.text}"
+            self._run.outcome.exercised.adapter_errors += 1
+            raise RunEndedError
         call = self.files.refused_call
         if call and mistake.kind == "crash":
             self._run.outcome.unknown = (

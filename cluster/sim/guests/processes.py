@@ -26,7 +26,13 @@ from typing import Annotated, Final, Self
 import msgspec
 
 from cluster.kinds.program.find import guest_command
-from cluster.sim.guests.adapters.runtimes import ADAPTERS, REFUSAL, UNSENT, AdaptedCommand
+from cluster.sim.guests.adapters.runtimes import (
+    ADAPTER_ERROR,
+    ADAPTERS,
+    REFUSAL,
+    UNSENT,
+    AdaptedCommand,
+)
 from cluster.sim.guests.own_files import OwnFiles, Watcher
 from cluster.sim.guests.plan import GuestPlan
 from cluster.sim.guests.stopwatch import Stopwatch
@@ -71,6 +77,16 @@ _ADAPTED_HANG: Final = (
     " virtual time passes only while the program sleeps, or polls stdin or the clock"
     " (in Go, sleep in the default branch of a select)"
 )
+_ADAPTER_FAILED: Final = (
+    "was stopped by an error in raftdeck's adapter, which says nothing about the program;"
+    " please report it, and use `raftdeck test` meanwhile"
+)
+_UNPREEMPTED: Final = b"\nraftdeck: other threads cannot run. "
+"""The adapter for Python writes it during a long step of a program with several threads."""
+_NO_PREEMPTION: Final = (
+    "has a thread that computed for seconds without waiting. On real time the other threads would go on,"
+    " but the adapter cannot interrupt it; if it waits for them, sleep for 1 ms in its loop"
+)
 
 
 class NotOptedInError(UsageError):
@@ -79,6 +95,16 @@ class NotOptedInError(UsageError):
 
 class RefusedError(NotOptedInError):
     """A program does something that its adapter cannot put on virtual time."""
+
+
+class AdapterError(MistakeError):
+    """The adapter has failed, and not the program. A run that ends so is unknown."""
+
+    def __init__(self, text: str, details: bytes) -> None:
+        """`details` are lines from the adapter."""
+        super().__init__("crash", text)
+        lines = details.decode(errors="replace").strip().splitlines()
+        self.text = "\n".join([f"{text}:", *(f"  {printable(line)}" for line in lines)])
 
 
 class Done(msgspec.Struct, forbid_unknown_fields=True):
@@ -265,6 +291,10 @@ class Process:
             "`raftdeck test` runs it on real time."
         )
 
+    def _adapter_error(self) -> AdapterError | None:
+        _, has_failed, details = self.stderr.partition(ADAPTER_ERROR)
+        return AdapterError(_ADAPTER_FAILED, details) if has_failed and self._adapter else None
+
     def _has_time(self, messages: int) -> bool:
         watch, limit_s = self._stopwatch, self._command.init_timeout_s
         watch.update()
@@ -284,11 +314,13 @@ class Process:
             unsent, _, after = rest.partition(b"\n")
             self.stderr = before + after
             output = self._reader.rest if self._adapter else self.output
-            raise self._refusal() or ended(code, bytes(output) + unsent)
+            raise self._refusal() or self._adapter_error() or ended(code, bytes(output) + unsent)
         is_endless = messages > SENT_MAX or len(self.output) > _OUTPUT_BYTES_MAX
         is_cut_off = self._reader.rest or not self._is_open
         if not is_endless and self._has_time(messages):
             return
+        if self._adapter and _UNPREEMPTED in self.stderr:
+            raise AdapterError(_NO_PREEMPTION, self.stderr.partition(_UNPREEMPTED)[2])
         if self._adapter and not (is_endless or is_cut_off):
             advice = _SENDS.format(messages) if messages > _BUSY_MESSAGES else _ADAPTED_HANG
             raise MistakeError(

@@ -566,11 +566,13 @@ def _summary(campaign: Campaign, first: int) -> str:
     seeds = f"seeds {first} to {first + campaign.seeds - 1}"
     if campaign.interrupted:
         seeds = f"interrupted after {campaign.seeds:,} seed{'s' * (campaign.seeds != 1)}"
+    # Only a status shows the elections of a user's program, so a count of 0 means nothing.
+    elections = f" {campaign.elections:,} elections," if campaign.elections else ""
     return (
         f"{seeds}: {len(campaign.failures)} failed;"
         f" {campaign.operations:,} operations ({campaign.acked:,} acknowledged,"
-        f" {campaign.unknown:,} unknown), {campaign.faults:,} faults, {campaign.elections:,}"
-        f" elections, {campaign.turns:,} turns, {campaign.virtual_ns / 1e9:,.0f} virtual s;"
+        f" {campaign.unknown:,} unknown), {campaign.faults:,} faults,{elections}"
+        f" {campaign.turns:,} turns, {campaign.virtual_ns / 1e9:,.0f} virtual s;"
         f" {campaign.ms_per_seed:.0f} ms of CPU per seed"
     )
 

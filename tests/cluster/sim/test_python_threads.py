@@ -39,6 +39,29 @@ class Stack(queue.Queue):
 q = Stack(); q.put(1); q.put(2)
 assert q.get() == 2
 q.task_done()""",
+    "a thread writes to a pipe": """
+reader, writer = os.pipe()
+threading.Timer(0.02, os.write, [writer, b"x"]).start()
+assert os.read(reader, 1) == b'x'""",
+    "the main thread pauses": """
+threading.Timer(0.02, os._exit, [4]).start()
+signal.pause(); os._exit(5)""",
+    "a job sees no running loop": """
+def has_loop():
+    try: return asyncio.get_running_loop()
+    except RuntimeError: return False
+async def main():
+    assert not await asyncio.to_thread(has_loop) and has_loop()
+asyncio.run(main())""",
+    "a default executor has one worker": """
+from concurrent.futures import ThreadPoolExecutor
+order = []
+def job(seconds): time.sleep(seconds); order.append(seconds)
+async def main():
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+    await asyncio.gather(asyncio.to_thread(job, 0.05), asyncio.to_thread(job, 0))
+asyncio.run(main())
+assert order == [0.05, 0]""",
     "a loop tries a lock": """
 lock = threading.Lock(); lock.acquire()
 threading.Timer(0.02, lock.release).start()

@@ -7,6 +7,7 @@
 // the global objects, and loads all modules again. Where that cannot work, no reset is offered.
 "use strict";
 
+const { AsyncResource } = require("node:async_hooks");
 const crypto = require("node:crypto");
 const fs = require("node:fs");
 const Module = require("node:module");
@@ -24,8 +25,10 @@ const LOOP_POLLS = 32; // from then on, time passes after so many without output
 const BLOCKING_POLLS = 1000; // a loop that makes so many more never returns to the event loop
 const PAUSE_MS_MAX = 8; // time passes by a quarter of the time since the last message, up to this
 const UNSENT = "\nraftdeck: unsent output: "; // see runtimes.py
+const ADAPTER_ERROR = "\nraftdeck: the adapter failed: "; // see runtimes.py
 const UNSENT_BYTES = 4 << 10;
 const LIVES_MAX = 200; // of one process, because Node.js never frees an ES module
+const PORT_TURNS = 2; // of the event loop, until the other port has got a message or closed
 const DELAY_MAX = 2 ** 31 - 1;
 const CHUNK_BYTES = 64 << 10;
 const IS_PROBE = "RAFTDECK_PROBE" in process.env; // see choice.py
@@ -46,6 +49,40 @@ function refuse(why) {
   writeAll(2, `\nraftdeck cannot simulate this: ${why}\n${own.slice(0, 3).join("\n")}`);
   process.removeAllListeners("exit");
   exit(1);
+}
+
+/** End the process with an error that is not the program's. The run then has no verdict. */
+function fail(error) {
+  writeAll(2, `${ADAPTER_ERROR}${String(error.stack).split("\n").slice(0, 4).join("\n")}\n`);
+  process.removeAllListeners("exit");
+  exit(1);
+}
+
+/** The adapter's answers to wrong arguments have a code, as in Node.js. Its other errors are its own. */
+function check(error) {
+  if (!util.types.isNativeError(error) || error.code || isOverflow(error)) return;
+  const origin = /^ +at .*:\d+:\d+\)?$/m.exec(error.stack)?.[0];
+  if (origin?.includes(__filename)) fail(error);
+}
+
+function isOverflow(error) {
+  return error instanceof RangeError && /call stack|string length/.test(error.message);
+}
+
+/** Return a function that checks each error of the given one, before the program can catch it. */
+function guarded(call) {
+  return function (...args) {
+    try {
+      return call.apply(this, args);
+    } catch (error) {
+      check(error);
+      throw error;
+    }
+  };
+}
+
+function guardAll(functions) {
+  return Object.fromEntries(Object.entries(functions).map(([name, call]) => [name, guarded(call)]));
 }
 
 function refuseEscapes() {
@@ -103,6 +140,15 @@ function flush(last = "") {
 
 /** End this step, and wait for the next. Return its message if that is a new `init`. */
 function nextStep(wake, offersReset = canReset) {
+  try {
+    return exchange(wake, offersReset);
+  } catch (error) {
+    if (isOverflow(error)) throw error;
+    fail(error);
+  }
+}
+
+function exchange(wake, offersReset) {
   const mark = IS_PROBE ? `,"msg_id":${life.pollsMax === LOOP_POLLS ? -2 : -1}` : "";
   const body = `{"type":"done","wake":${wake},"reset":${offersReset}${mark}}`;
   flush(`{"src":"${life.name}","dest":"raftdeck","body":${body}}\n`);
@@ -124,6 +170,7 @@ function nextStep(wake, offersReset = canReset) {
 
 /** Give the waiting program its next event. */
 function advance() {
+  if (life.turns > 0) return void (life.turns -= 1);
   const isDue = () => life.timers[0]?.due <= life.now;
   while (!life.input && !isDue()) {
     if (life.steps === 0 && lives[0] === 1) canReset &&= isRestorable();
@@ -211,9 +258,10 @@ function replaceStreams() {
       take(text);
       done();
     };
-    return Object.assign(new Writable({ write, decodeStrings: false }), { fd });
+    const _handle = { fd, setBlocking: () => 0 }; // programs use it to keep their output whole
+    return Object.assign(new Writable({ write, decodeStrings: false }), { fd, _handle });
   };
-  const stdout = writable(1, collect);
+  const stdout = writable(1, guarded(collect));
   const stderr = writable(2, (text) => writeAll(2, text));
   Object.defineProperties(process, {
     stdin: { get: () => life.stdin },
@@ -231,10 +279,34 @@ function replaceStreams() {
     life.isNonBlocking = Boolean(rest[0] & fs.constants.O_NONBLOCK);
     return 0;
   };
-  fs.readSync = (fd, ...rest) => (fd === 0 ? readStdinSync(...rest) : readSync(fd, ...rest));
+  fs.readSync = guarded((fd, ...rest) =>
+    fd === 0 ? readStdinSync(...rest) : readSync(fd, ...rest),
+  );
   fs.read = new Proxy(read, {
     apply: (_read, _this, args) =>
       args[0] === 0 ? refuse("it reads stdin with fs.read; use process.stdin") : read(...args),
+  });
+}
+
+/** A port with a listener would keep the event loop alive, so that no step ends. */
+function replaceChannels() {
+  const release = (port) => {
+    port.unref();
+    port.ref = () => {};
+    for (const name of ["postMessage", "close"]) {
+      const call = port[name];
+      port[name] = (...args) => {
+        life.turns = PORT_TURNS;
+        return call.apply(port, args);
+      };
+    }
+  };
+  globalThis.MessageChannel = workers.MessageChannel = new Proxy(MessageChannel, {
+    construct: (...args) => {
+      const channel = Reflect.construct(...args);
+      [channel.port1, channel.port2].forEach(release);
+      return channel;
+    },
   });
 }
 
@@ -269,10 +341,14 @@ function setImmediateOrPause(call, ...args) {
 }
 
 /** Return the time in ms. A reading takes 1 µs, because programs use timestamps as unique ids. */
-function readClock() {
+const readClock = guarded(() => {
   pauseBlockingLoop();
   life.micros = Math.min(Math.max(life.micros + 1, life.now * 1000), (life.now + 2) * 1000);
   return life.micros / 1000;
+});
+
+function wrongType(text) {
+  return Object.assign(new TypeError(text), { code: "ERR_INVALID_ARG_TYPE" });
 }
 
 class Timeout {
@@ -283,8 +359,9 @@ class Timeout {
   #hasRef = true;
 
   constructor(callback, delay, args, { repeats }) {
-    if (typeof callback !== "function") throw new TypeError("The callback must be a function");
-    this.#call = () => callback.apply(this, args);
+    if (typeof callback !== "function") throw wrongType("The callback must be a function");
+    const context = new AsyncResource("Timeout"); // AsyncLocalStorage follows it
+    this.#call = () => context.runInAsyncScope(callback, this, ...args);
     this.#delay = delay >= 1 && delay <= DELAY_MAX ? Math.trunc(delay) : 1;
     this.#repeats = repeats;
     this.refresh();
@@ -293,6 +370,7 @@ class Timeout {
   refresh() {
     if (!this.#call) return this;
     this.#remove();
+    this._destroyed = false;
     this.due = life.now + this.#delay;
     life.timers.splice(life.timers.findLastIndex(({ due }) => due <= this.due) + 1, 0, this);
     return this;
@@ -306,13 +384,26 @@ class Timeout {
   fire() {
     if (this.#repeats) this.refresh();
     else this.#remove();
-    this.#call();
+    try {
+      this.#call();
+    } finally {
+      if (!this.#repeats) this._destroyed = this.due <= life.now || !this.#call;
+    }
   }
 
   close() {
     this.#remove();
     this.#call = null;
+    this._destroyed = true;
     return this;
+  }
+
+  [Symbol.dispose ?? Symbol("dispose")]() {
+    this.close();
+  }
+
+  get _idleTimeout() {
+    return this.#call ? this.#delay : -1;
   }
 
   ref() {
@@ -366,14 +457,14 @@ async function* sleepRepeatedly(delay = 1, value, options) {
 }
 
 function replaceTimers() {
-  const functions = {
+  const functions = guardAll({
     setTimeout: (call, delay, ...args) => new Timeout(call, delay, args, { repeats: false }),
     setInterval: (call, delay, ...args) => new Timeout(call, delay, args, { repeats: true }),
     clearTimeout: clearTimer,
     clearInterval: clearTimer,
     setImmediate: setImmediateOrPause,
     clearImmediate: (one) => (one instanceof Timeout ? one.close() : clearImmediate(one)),
-  };
+  });
   const promiseImmediate = timerPromises.setImmediate;
   timerPromises.setImmediate = (value, options) => {
     const pause = countPoll();
@@ -423,10 +514,11 @@ function randomBytes(size) {
 }
 
 function replaceRandomness() {
-  const random = () => randomBytes(6).readUIntLE(0, 6) / 2 ** 48;
+  const random = guarded(() => randomBytes(6).readUIntLE(0, 6) / 2 ** 48);
   const between = (min, max) =>
     max === undefined ? between(0, min) : min + Math.floor(random() * (max - min));
   const fill = (target, offset = 0, size) => {
+    if (target?.byteLength === undefined) throw wrongType("Expected a buffer");
     const unit = target.BYTES_PER_ELEMENT ?? 1;
     const all = Buffer.from(target.buffer ?? target, target.byteOffset, target.byteLength);
     randomBytes(size === undefined ? all.length : size * unit).copy(all, offset * unit);
@@ -445,14 +537,15 @@ function replaceRandomness() {
         ? process.nextTick(args.pop(), null, draw(...args))
         : draw(...args);
   Math.random = random;
-  Object.assign(crypto.webcrypto, { randomUUID, getRandomValues: fill });
-  Object.assign(crypto, {
+  Object.assign(crypto.webcrypto, guardAll({ randomUUID, getRandomValues: fill }));
+  const functions = guardAll({
     randomUUID,
     randomBytes: withCallback((size) => fill(Buffer.alloc(size))),
     randomInt: withCallback(between),
     randomFill: withCallback(fill),
     randomFillSync: fill,
   });
+  Object.assign(crypto, functions);
   const { pid, kill } = process;
   Object.defineProperty(process, "pid", { get: () => life.pid });
   process.kill = (target, signal) => kill(target === life.pid ? pid : target, signal);
@@ -555,6 +648,7 @@ function beginLife(init) {
     active: now, // the time of the last input or output
     isNonBlocking: false,
     steps: 0,
+    turns: 0, // of the event loop, which must pass before the program counts as waiting
     timers: [], // in the order in which they fire
     timerIds: 0,
     cipher: crypto.createCipheriv("aes-256-ctr", key, Buffer.alloc(16)),
@@ -607,12 +701,14 @@ function main() {
     .some((x) => /^(-r|--require|--import|--.*loader)/.test(x));
   replaceStreams();
   if (IS_WATCHED) delaySyncs();
+  replaceChannels();
   replaceTimers();
   replaceClocks();
   replaceRandomness();
   refuseEscapes();
   process.on("beforeExit", () => setImmediate(advance));
   process.on("exit", showUnsent);
+  process.on("uncaughtExceptionMonitor", check);
   process.on("newListener", (event, listener) => {
     // On real time, the open stdin prevents this event.
     if (event === "beforeExit") process.nextTick(() => process.off(event, listener));
@@ -621,4 +717,8 @@ function main() {
   saveGlobals();
 }
 
-if (workers.isMainThread) main();
+try {
+  if (workers.isMainThread) main();
+} catch (error) {
+  fail(error);
+}

@@ -22,6 +22,8 @@ from cluster.system.exits import UsageError
 from node.guest.program import Command
 
 REFUSAL: Final = b"raftdeck cannot simulate this: "
+ADAPTER_ERROR: Final = b"\nraftdeck: the adapter failed: "
+"""An adapter reports an error of its own in the same way, with this. The run then has no verdict."""
 UNSENT: Final = b"\nraftdeck: unsent output: "
 """When the program ends, its adapter writes a line to stderr: this, and what it still holds of the program's stdout,
 with a carriage return for each newline."""

@@ -40,6 +40,7 @@ _STARVED: Final = (
     ' starts such a loop too; skip that call if runtime.GOOS is "wasip1"'
 )
 _UNSENT: Final = b"\nraftdeck: unsent output: "  # see runtimes.py
+_ADAPTER_ERROR: Final = "\nraftdeck: the adapter failed: "  # see runtimes.py
 _UNSENT_BYTES: Final = 4 << 10
 _IS_WATCHED: Final = "RAFTDECK_WATCHED" in os.environ  # see processes.py
 _ROOT_FD, _SCRATCH_FD = 3, 5
@@ -516,8 +517,23 @@ def _load(path: str) -> tuple[wasmtime.Engine, wasmtime.Module]:
     return engine, program
 
 
+def _fail(what: str) -> NoReturn:
+    """End with an error that is not the program's. The run then has no verdict."""
+    _exit(1, f"{_ADAPTER_ERROR}{what}")
+
+
 def main() -> None:
-    """Run one life after another."""
+    """Run one life after another. The program cannot catch an exception of the adapter, so each arrives here."""
+    try:
+        _run_lives()
+    except Exception as error:
+        import traceback
+
+        calls = "".join(traceback.format_tb(error.__traceback__)[-3:])
+        _fail(f"{type(error).__name__}: {error}\n{calls}")
+
+
+def _run_lives() -> None:
     verb, path, *arguments = sys.argv[1:]
     engine, program = _load(path)
     modules = program, wasmtime.Module(engine, _BEFORE), wasmtime.Module(engine, _AFTER)

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import signal
 import time
 from typing import Any, Final
 
+from cluster.sim.guests.adapters.python.errors import guarded
 from cluster.sim.guests.adapters.python.lockstep import MS
-from cluster.sim.guests.adapters.python.patching import Function, patch, stand_in
+from cluster.sim.guests.adapters.python.patching import Function, checked_seconds, patch, stand_in
 from cluster.sim.guests.adapters.python.scheduler import scheduler
 
 EPOCH_NS: Final = 1_700_000_000_000 * MS
@@ -14,16 +16,17 @@ UPTIME_NS: Final = 1_000_000 * MS
 
 
 def replace_clocks() -> None:
-    """Put the modules time and datetime on virtual time."""
+    """Put the modules time and datetime, and `signal.pause`, on virtual time."""
     import datetime as dt
 
     def sleep(seconds: float) -> None:
-        if seconds < 0:
+        if (seconds := checked_seconds(seconds)) < 0:
             raise ValueError("sleep length must be non-negative")
         if not seconds:
             scheduler.pause_loop()
         scheduler.wait(None, seconds)
 
+    @guarded
     def now(cls: Any, tz: dt.tzinfo | None = None) -> Any:
         return cls.fromtimestamp(time.time(), tz)
 
@@ -46,3 +49,4 @@ def replace_clocks() -> None:
         real = getattr(time, name)
         functions[name] = lambda at=None, real=real: real(time.time() if at is None else at)
     patch(time, **functions)
+    patch(signal, pause=lambda: scheduler.wait(None))

@@ -11,14 +11,17 @@ import os
 import signal
 import sys
 import types
+from collections.abc import Iterator
 
 from cluster.sim.guests.adapters.python.clocks import replace_clocks
+from cluster.sim.guests.adapters.python.errors import check, fail_with
 from cluster.sim.guests.adapters.python.files import replace_files
 from cluster.sim.guests.adapters.python.lockstep import DONE, lockstep
 from cluster.sim.guests.adapters.python.patching import Function, patch
 from cluster.sim.guests.adapters.python.randomness import replace_randomness
 from cluster.sim.guests.adapters.python.refusals import OtherLoopError, refuse, watch_program
 from cluster.sim.guests.adapters.python.threads import (
+    has_other_threads,
     join_threads,
     replace_asyncio,
     replace_threads,
@@ -98,9 +101,8 @@ def show_last_output() -> None:
     patch(os, _exit=exit_now)
 
 
-def main() -> None:
-    """Prepare the standard library once, and run the program in each life."""
-    _, packages, *sys.argv = sys.argv
+def prepare(packages: str) -> Function:
+    """Put the standard library on virtual time, and return the function that seeds a life."""
     for name in ("random", "selectors", "threading", "queue"):  # a .pth file may have imported them
         sys.modules.pop(name, None)
     lockstep.take_stdin()
@@ -111,15 +113,33 @@ def main() -> None:
     replace_asyncio()
     for name in ("concurrent.futures.thread", "dataclasses", "pathlib", "secrets"):
         importlib.import_module(name)
+    return seed
+
+
+@contextlib.contextmanager
+def _without_the_program() -> Iterator[None]:
+    try:
+        yield
+    except Exception as error:
+        fail_with(error)
+
+
+def main() -> None:
+    """Prepare the standard library once, and run the program in each life."""
+    _, packages, *sys.argv = sys.argv
+    with _without_the_program():
+        seed = prepare(packages)
     program = load_program()
-    seed(fork_lives())
-    show_last_output()
-    watch_program()
+    with _without_the_program():
+        seed(fork_lives())
+        show_last_output()
+        watch_program(has_other_threads)
     try:
         program()
         join_threads()
     except OtherLoopError as error:
         refuse(str(error), error.location)
-    except Exception:
+    except Exception as error:
+        check(error)
         atexit.register(os._exit, 1)  # errors of gevent's shutdown would bury the traceback
         raise

@@ -10,10 +10,11 @@ from os import _exit, write
 from signal import setitimer
 from typing import Any, Final, NoReturn
 
-from cluster.sim.guests.adapters.python.patching import patch
+from cluster.sim.guests.adapters.python.patching import Function, patch
 
 LONG_STEP_S: Final = 2
 BUSY: Final = "It is busy here:"
+_UNPREEMPTED: Final = "\nraftdeck: other threads cannot run. "  # see processes.py
 SOCKET: Final = "it uses a socket; send all messages through stdin and stdout"
 PROCESS: Final = "it starts another process; do that work in the node's own process"
 ALARM: Final = "it uses a signal as a timer; sleep instead, or wait with a timeout"
@@ -50,7 +51,7 @@ def location() -> str:
     return "".join(traceback.format_list(frames[-3:]))
 
 
-def watch_program() -> None:
+def watch_program(has_other_threads: Function) -> None:
     """Refuse what escapes the simulator, and show on stderr where a long step spends its time."""
 
     def audit(event: str, args: tuple[Any, ...]) -> None:
@@ -59,7 +60,11 @@ def watch_program() -> None:
         if why := REFUSED.get(args[0] if event == "import" else event):
             refuse(why)
 
-    signal.signal(signal.SIGPROF, lambda *_: write(2, f"{BUSY}\n{location()}".encode()))
+    def show_busy(*_: object) -> None:
+        doubt = _UNPREEMPTED if has_other_threads() else ""
+        write(2, f"{doubt}{BUSY}\n{location()}".encode())
+
+    signal.signal(signal.SIGPROF, show_busy)
     setitimer(signal.ITIMER_PROF, LONG_STEP_S)
     patch(signal, alarm=lambda *_: refuse(ALARM), setitimer=lambda *_: refuse(ALARM))
     sys.addaudithook(audit)

@@ -2,18 +2,24 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import itertools
 import sys
 import types
+from collections.abc import Iterator
 from typing import Any
 
+from cluster.sim.guests.adapters.python.errors import guard_gevent
 from cluster.sim.guests.adapters.python.files import Poll
 from cluster.sim.guests.adapters.python.lockstep import lockstep
 from cluster.sim.guests.adapters.python.patching import Function, patch, stand_in
 from cluster.sim.guests.adapters.python.refusals import THREADS, refuse
 from cluster.sim.guests.adapters.python.scheduler import scheduler
 from cluster.sim.guests.adapters.python.waits import replace_waits
+
+_jobs: set[Function] = set()
+"""The unfinished jobs of the default executor."""
 
 
 def replace_threads(packages: str) -> None:
@@ -31,6 +37,7 @@ def replace_threads(packages: str) -> None:
         gevent.config.track_greenlet_tree = False
         gevent.monkey.patch_thread(Event=False)
         scheduler.gevent = gevent
+        guard_gevent(gevent)
         replace_waits()
     sys.path.pop()
     _count_polls_of_queues()
@@ -50,6 +57,13 @@ def _count_polls_of_queues() -> None:
 
     looks = {name: counted(getattr(queue.Queue, name)) for name in ("empty", "get_nowait")}
     patch(queue, Queue=stand_in(queue.Queue, **looks))
+
+
+def has_other_threads() -> bool:
+    """Tell whether real time would go on with another thread, or a job of an executor, while this one computes."""
+    import threading
+
+    return threading.active_count() > 1 or bool(_jobs)
 
 
 def join_threads() -> None:
@@ -73,15 +87,52 @@ def reads_stdin(job: Any) -> bool:
 
 def run_job(future: Any, job: Function) -> None:
     """Run a job of an executor, and wake the event loop that waits for it."""
+    import asyncio
+
     scheduler.is_in_job = not scheduler.gevent
     try:
         settle, result = future.set_result, job()
-    except (Exception, SystemExit) as error:
+    except (Exception, SystemExit, asyncio.CancelledError) as error:
         settle, result = future.set_exception, error
     scheduler.is_in_job = False
     if not future.done():
         settle(result)
         Poll.wakes += 1
+
+
+def _run_in_turn(workers: Any, future: Any, job: Function) -> None:
+    with workers:
+        run_job(future, job)
+    _jobs.remove(job)
+
+
+def _limit_workers(loop_class: Any) -> None:
+    """A program may rely on a default executor that runs one job at a time."""
+    import threading
+
+    def set_default_executor(loop: Any, executor: Any) -> None:
+        real(loop, executor)
+        loop.raftdeck_workers = threading.Semaphore(executor._max_workers)
+
+    real = loop_class.set_default_executor
+    patch(loop_class, set_default_executor=set_default_executor)
+
+
+@contextlib.contextmanager
+def _only_in_this_thread(loop: Any) -> Iterator[None]:
+    """Hide the running loop from the other threads. asyncio knows only the real one."""
+    import asyncio
+
+    import greenlet
+
+    def switched(_: str, threads: tuple[Any, Any]) -> None:
+        asyncio._set_running_loop(loop if threads[1] is own else None)
+
+    own, before = greenlet.getcurrent(), greenlet.settrace(switched)
+    try:
+        yield
+    finally:
+        greenlet.settrace(before)
 
 
 def replace_asyncio() -> None:
@@ -95,7 +146,9 @@ def replace_asyncio() -> None:
             return asyncio.wrap_future(executor.submit(function, *args), loop=loop)
         future, job = loop.create_future(), functools.partial(function, *args)
         if scheduler.gevent:
-            scheduler.gevent.spawn_raw(run_job, future, job)
+            workers = getattr(loop, "raftdeck_workers", contextlib.nullcontext())
+            _jobs.add(job)
+            scheduler.gevent.spawn_raw(_run_in_turn, workers, future, job)
         elif reads_stdin(job):
             scheduler.conditions.append((lockstep.inbox.__len__, lambda _: run_job(future, job)))
         else:
@@ -106,6 +159,11 @@ def replace_asyncio() -> None:
         if vars(alone).setdefault("thread", threading.get_ident()) != threading.get_ident():
             refuse("it runs asyncio loops in two threads; run all coroutines on one loop")
         return run(*args, **more)
+
+    def run_forever(loop: Any) -> None:
+        is_shared = scheduler.gevent and asyncio._get_running_loop() is None
+        with _only_in_this_thread(loop) if is_shared else contextlib.nullcontext():
+            forever(loop)
 
     def number(self: Any) -> Any:
         self.raftdeck_hash = getattr(self, "raftdeck_hash", next(numbers))
@@ -120,5 +178,7 @@ def replace_asyncio() -> None:
     patch(asyncio, as_completed=lambda jobs, **more: completed(list(map(start, jobs)), **more))
     patch(asyncio, run=functools.partial(alone, asyncio.run))
     patch(base, create_future=lambda loop: future(loop=loop), run_in_executor=run_in_executor)
-    for run in (base.run_forever, base.run_until_complete):
-        patch(base, **{run.__name__: lambda *args, run=run, **more: alone(run, *args, **more)})
+    forever, until = base.run_forever, base.run_until_complete
+    patch(base, run_until_complete=lambda loop, future: alone(until, loop, future))
+    patch(base, run_forever=lambda loop: alone(run_forever, loop))
+    _limit_workers(base)

@@ -12,7 +12,7 @@ from collections import deque
 from typing import Any, Final
 
 from cluster.sim.guests.adapters.python.lockstep import lockstep
-from cluster.sim.guests.adapters.python.patching import Function, patch
+from cluster.sim.guests.adapters.python.patching import Function, checked_seconds, patch
 from cluster.sim.guests.adapters.python.scheduler import Call, scheduler
 
 _STARVED_MS: Final = 1000
@@ -27,7 +27,8 @@ def replace_waits() -> None:
     _replace_locks(type(threading.Lock()))
     patch(threading.Event, __init__=Event.__init__, set=Event.set, wait=Event.wait)
     patch(threading.Event, is_set=Event.is_set, clear=Event.clear, _at_fork_reinit=lambda _: None)
-    patch(threading.Thread, is_alive=_looking(threading.Thread.is_alive))
+    thread = threading.Thread  # `patch` also guards the two methods that stay
+    patch(thread, is_alive=_looking(thread.is_alive), start=thread.start, join=thread.join)
     _replace_queues()
 
 
@@ -42,11 +43,12 @@ def _looking(method: Function) -> Function:
 
 
 def _replace_locks(lock: Any) -> None:
-    real_acquire = lock.acquire
+    real_acquire, real_release = lock.acquire, lock.release
 
     def acquire(self: Any, blocking: bool = True, timeout: float = -1) -> bool:
         scheduler.look()
         if not self.counter:
+            timeout = checked_seconds(timeout)
             if is_taken := bool(real_acquire(self, blocking, timeout)):
                 self.overtaken = None
             return is_taken
@@ -54,7 +56,10 @@ def _replace_locks(lock: Any) -> None:
             scheduler.gevent.sleep()
         return bool(real_acquire(self, blocking, timeout))
 
-    patch(lock, acquire=acquire, __enter__=acquire, release=lock.release)
+    def release(self: Any, *_: object) -> None:
+        real_release(self)
+
+    patch(lock, acquire=acquire, __enter__=acquire, release=release, __exit__=release)
     patch(lock, locked=_looking(lock.locked), overtaken=None, is_fair=False)
 
 
@@ -101,7 +106,8 @@ class Event:
         """Wait for the flag."""
         scheduler.look()
         if not self._flag:
-            return scheduler.park(self._waiters, None if timeout is None else max(timeout, 0))
+            seconds = None if timeout is None else checked_seconds(max(timeout, 0))
+            return scheduler.park(self._waiters, seconds)
         return not self._waking.pending or scheduler.park(self._waking.args[0], None)
 
 
@@ -210,5 +216,5 @@ def _replace_queues() -> None:
 
 
 def _check_timeout(timeout: float | None) -> None:
-    if timeout is not None and timeout < 0:
+    if timeout is not None and checked_seconds(timeout) < 0:
         raise ValueError("'timeout' must be a non-negative number")

@@ -1,0 +1,158 @@
+"""An error inside an adapter leaves a run without a verdict. An error of the program fails it."""
+
+import sys
+from pathlib import Path
+
+import pytest
+from wasmtime import wat2wasm
+
+from cluster.sim.guests.choice import adapted
+from cluster.sim.guests.processes import Processes, command_for
+from cluster.sim.guests.world import run_guest
+from cluster.system.exits import Exit
+from tests.cluster.sim.adapted import run_source, short
+from tests.support.commands import call_raftdeck
+
+pytestmark = pytest.mark.process
+guard, slow = pytest.mark.long("extended"), pytest.mark.long("simulator")
+BEGIN = """import os, queue, select, sys, threading, time
+scheduler = sys.modules["cluster.sim.guests.adapters.python.scheduler"].scheduler
+def caught(job):
+    try: job()
+    except BaseException: pass
+def in_thread(job):
+    thread = threading.Thread(target=caught, args=[job]); thread.start(); thread.join()
+"""
+BROKEN_TIMERS = "scheduler._numbers = None\n"
+IN_A_THREAD = f"{BEGIN}{BROKEN_TIMERS}in_thread(lambda: time.sleep(1))"
+BROKEN_GEVENT = """type(scheduler.timer(0)).__bool__ = lambda call: call.pending
+lock = threading.Lock(); lock.acquire()
+def hold():
+    with lock: pass
+for _ in range(2): threading.Thread(target=hold).start()
+time.sleep(1); lock.release(); caught(lambda: time.sleep(1))"""
+BROKEN_ARRAYS = "Array.prototype.findLastIndex = null;"
+
+
+@pytest.fixture(autouse=True)
+def _in_own_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def assert_is_unknown(run, words):
+    assert run.failure is None
+    assert "an error in raftdeck's adapter" in run.unknown
+    assert words in run.unknown
+
+
+def test_an_error_of_the_adapter_is_unknown_although_a_thread_catches_it():
+    assert_is_unknown(run_source("x.py", IN_A_THREAD), "TypeError")
+
+
+@slow
+@pytest.mark.parametrize(
+    ("name", "source", "words"),
+    [
+        ("x.py", f"{BEGIN}{BROKEN_TIMERS}time.sleep(1)", "scheduler.py"),
+        ("x.py", f"{BEGIN}{BROKEN_TIMERS}caught(lambda: threading.Event().wait(1))", "TypeError"),
+        ("x.py", f"{BEGIN}scheduler.conditions = None\ncaught(lambda: time.sleep(1))", "TypeError"),
+        ("x.py", f"{BEGIN}q = queue.Queue(); q._raftdeck = None\ncaught(q.get)", "AttributeError"),
+        (
+            "x.py",
+            BEGIN + BROKEN_GEVENT,
+            "AssertionError",
+        ),
+        ("x.js", f"{BROKEN_ARRAYS} setTimeout(() => {{}}, 1);", "findLastIndex"),
+        ("x.js", f"{BROKEN_ARRAYS} try {{ setTimeout(() => {{}}, 1); }} catch {{}}", "TypeError"),
+        (
+            "x.js",
+            f"setInterval(() => {{}}, 1); {BROKEN_ARRAYS} process.on('uncaughtException', () => {{}});",
+            "TypeError",
+        ),
+    ],
+    ids=["uncaught", "event", "hub", "queue", "gevent", "js", "js-caught", "js-handler"],
+)
+def test_each_error_of_an_adapter_is_unknown(name, source, words):
+    assert_is_unknown(run_source(name, source), words)
+
+
+@guard
+def test_an_error_of_the_adapter_for_wasi_is_unknown():
+    module = """(module
+      (import "wasi_snapshot_preview1" "random_get" (func $random (param i32 i32) (result i32)))
+      (memory (export "memory") 1)
+      (func (export "_start") (drop (call $random (i32.const 65535) (i32.const 8)))))"""
+    Path("x.wasm").write_bytes(wat2wasm(module))
+    with Processes(adapted(command_for(["x.wasm"]), print)) as processes:
+        assert_is_unknown(run_guest(short("echo", 1), processes), "_random")
+
+
+WRONG_CALLS = """
+for call in [
+    lambda: time.sleep(-1), lambda: time.sleep("1"), lambda: time.sleep(float("nan")),
+    lambda: threading.Lock().release(), lambda: threading.Event().wait("1"),
+    lambda: threading.Lock().acquire(False, 1), lambda: threading.local().missing,
+    lambda: queue.Queue().get_nowait(), lambda: queue.Queue().get(timeout=0.1),
+    lambda: queue.Queue().task_done(), lambda: queue.Queue().get(timeout="1"),
+    lambda: os.write(1, "text"), lambda: os.read(999, 1), lambda: open("missing"),
+    lambda: select.select([None], [], [], 0), lambda: select.poll().unregister(9),
+    lambda: threading.current_thread().join(), lambda: threading.current_thread().start(),
+]:
+    try: call()
+    except Exception: continue
+    os._exit(5)
+def deep(): time.time(); deep()
+caught(deep); in_thread(deep)
+threading.Lock().release()"""
+WRONG_CALLS_JS = """
+const { randomBytes, randomFillSync } = require("crypto");
+const deep = () => Date.now() + deep();
+for (const call of [() => setTimeout(1), () => randomBytes(-1), () => randomFillSync(), deep]) {
+  try { call(); } catch { continue; }
+  process.exit(5);
+}
+setTimeout(() => null.field, 5);"""
+
+
+@guard
+@pytest.mark.parametrize(
+    ("name", "source", "words"),
+    [("x.py", BEGIN + WRONG_CALLS, "RuntimeError"), ("x.js", WRONG_CALLS_JS, "null.field")],
+    ids=["py", "js"],
+)
+def test_a_wrong_call_is_an_error_of_the_program(name, source, words):
+    run = run_source(name, source)
+    assert (run.unknown, run.failure.kind) == ("", "no crash")
+    assert "exited with code 1" in run.failure.text
+    assert words in run.failure.text
+
+
+@slow
+def test_a_thread_that_spins_is_unknown_only_if_another_could_run():
+    spin = "import threading\nnews = []\n{}\nwhile not news: pass"
+    run = run_source(
+        "x.py", spin.format("threading.Timer(1, news.append, [1]).start()"), timeout_s=10
+    )
+    assert run.failure is None
+    assert "cannot interrupt" in run.unknown
+    assert "while not news" in run.unknown
+    assert run_source("x.py", spin.format(""), timeout_s=10).failure.kind == "hang"
+
+
+@slow
+def test_a_campaign_ends_as_unknown_at_the_first_error_of_its_adapter():
+    Path("x.py").write_text(
+        "import json, sys, time\n"
+        "for line in sys.stdin:\n"
+        "    m = json.loads(line); body = m['body']\n"
+        "    if body['type'] == 'echo':\n"
+        "        sys.modules['cluster.sim.guests.adapters.python.scheduler'].scheduler._numbers = None\n"
+        "        time.sleep(1)\n"
+        "    reply = {'type': 'init_ok', 'in_reply_to': body['msg_id']}\n"
+        "    print(json.dumps({'src': m['dest'], 'dest': m['src'], 'body': reply}), flush=True)"
+    )
+    flags = "-w", "echo", "-n", "1", "--seeds=50", "--jobs=1"
+    answer = call_raftdeck("sim", "run", *flags, "--bin", sys.executable, "--", "x.py")
+    assert answer.returncode == Exit.UNKNOWN
+    assert "1 of 1 seeds have no verdict; for example, n0 was stopped by an error" in answer.stdout
+    assert "elections" not in answer.stdout
