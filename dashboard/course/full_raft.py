@@ -3,6 +3,7 @@
 
 Read reference_raft.py first. This node adds the following, with the sections of the Raft thesis:
 
+    members (4.1)         voters are added and removed one at a time; the other nodes only copy the log
     snapshots (5.1)       the log is compacted, and a follower that is far behind gets the state
     check-quorum (6.2)    a leader steps down if it does not hear from a majority
     sessions (6.3)        a request that a client sends again takes effect only once
@@ -26,10 +27,11 @@ from typing import Any
 HEARTBEAT_MS = 100
 ELECTION_MS = 300  # an election timeout is drawn between this and twice as much
 READS_MAX = 10_000  # reads that wait at one node
-# These three are tiny, so that short tests reach the code behind them.
+# The next three are tiny, so that short tests reach the code behind them.
 BATCH_MAX = 4  # entries in one message
 SNAPSHOT_EVERY = 8  # applied entries between two snapshots
 TRAILING = 2  # entries that stay although the snapshot covers them, for a slow follower
+CHANGES = ("add_member", "remove_member")
 
 Body = dict[str, Any]
 
@@ -111,15 +113,16 @@ class Node:
     def __init__(self, name: str, names: list[str]) -> None:
         self.name, self.names = name, names
         self.peers = [other for other in names if other != name]
-        self.majority = len(names) // 2 + 1
         # This state is stored.
         self.term = self.commit = 0
         self.vote: str | None = None
         self.log = Log(0, 0, [])
         self.snapshot: Body = {"index": 0, "term": 0, "values": {}, "sessions": {}}
+        self.snapshot["voters"] = names
         # This state begins anew after a crash. Times are in ms.
         self.role = "follower"
         self.leader: str | None = None
+        self.voters = names  # always those at the end of the log
         self.applied = self.round = 0
         self.values: dict[str, Any] = {}
         self.sessions: dict[str, Body] = {}  # for each session, its highest seq and the answer
@@ -173,9 +176,11 @@ class Node:
             getattr(self, f"on_{kind}")(peer, body)
 
     def on_timeout(self) -> None:
-        """A leader sends heartbeats. Any other node begins a pre-vote."""
+        """A leader sends heartbeats. Any other voter begins a pre-vote."""
         if self.role == "leader":
             self.send_heartbeats()
+        elif self.is_removed():
+            self.become("follower")
         else:
             self.become("pre-candidate")
             self.campaign("pre_vote", self.term + 1)
@@ -184,7 +189,8 @@ class Node:
         """Step down if no majority has answered for an election timeout."""
         if self.now < self.checked_at + 2 * ELECTION_MS:
             return
-        if 1 + sum(self.progress[peer].is_active for peer in self.peers) < self.majority:
+        active = {peer for peer in self.peers if self.progress[peer].is_active}
+        if not self.is_majority(active | {self.name}):
             self.become("follower")
         self.checked_at = self.now
         for progress in self.progress.values():
@@ -212,7 +218,7 @@ class Node:
         """Begin the election once a majority would vote for this node."""
         if self.role == "pre-candidate" and body["ok"] and body["term"] == self.term + 1:
             self.votes.add(peer)
-            if len(self.votes) >= self.majority:
+            if self.is_majority(self.votes):
                 self.become("candidate")
                 self.save_vote(self.term + 1, self.name)
                 self.campaign("vote", self.term)
@@ -229,7 +235,7 @@ class Node:
         """Lead once a majority has voted for this node."""
         if self.role == "candidate" and body["ok"]:
             self.votes.add(peer)
-            if len(self.votes) >= self.majority:
+            if self.is_majority(self.votes):
                 self.lead()
 
     def lead(self) -> None:
@@ -336,11 +342,15 @@ class Node:
 
     def advance_commit(self) -> None:
         """Commit the last entry that a majority has, if it is of the current term."""
-        index = sorted(progress.match for progress in self.progress.values())[-self.majority]
+        index = reached([self.progress[voter].match for voter in self.voters])
         if self.log.term(index) == self.term:
             self.commit_until(index)
             while self.postponed:
                 self.on_read_index(*self.postponed.pop())
+
+    def has_own_commit(self) -> bool:
+        """Tell whether an entry of the present term is committed."""
+        return self.log.term(self.commit) == self.term
 
     def commit_until(self, index: int) -> None:
         """Raise the commit index. It is stored, so that a restart can apply the log at once."""
@@ -383,7 +393,7 @@ class Node:
         """Note the commit index, and check with a round of heartbeats that this node still leads."""
         if self.role != "leader":
             return
-        if self.log.term(self.commit) != self.term:  # an earlier leader may have committed more
+        if not self.has_own_commit():  # an earlier leader may have committed more
             self.postponed.append((peer, body))
             return
         self.send_heartbeats()
@@ -393,7 +403,7 @@ class Node:
 
     def confirm_reads(self) -> None:
         """Send the read indexes whose round a majority has answered."""
-        answered = sorted(progress.round for progress in self.progress.values())[-self.majority]
+        answered = reached([self.progress[voter].round for voter in self.voters])
         while self.unconfirmed and self.unconfirmed[0][0] <= answered:
             self.send(*self.unconfirmed.popleft()[1:])
 
@@ -409,13 +419,44 @@ class Node:
                 client, request = self.reads.pop(read)
                 self.answer(client, request, self.execute(request))
 
+    # ---- Members ----
+
+    def is_majority(self, nodes: set[str]) -> bool:
+        """Tell whether these nodes include more than half of the voters."""
+        return 2 * len(nodes.intersection(self.voters)) > len(self.voters)
+
+    def voters_at(self, index: int) -> list[str]:
+        """Return the voters of the newest change up to an index, or else those of the snapshot."""
+        for at in range(index, self.snapshot["index"], -1):
+            if "voters" in self.log.entry(at):
+                return list(self.log.entry(at)["voters"])
+        return list(self.snapshot["voters"])
+
+    def is_removed(self) -> bool:
+        """Tell whether our removal is committed. Until then, the others may need us to lead."""
+        return self.name not in self.voters and self.name not in self.voters_at(self.commit)
+
+    def change_members(self, client: str, request: Body) -> None:
+        """Propose other voters. They differ by one node, so an old and a new majority overlap."""
+        node, is_added = request["node"], request["type"] == "add_member"
+        voters = [x for x in self.names if (is_added if x == node else x in self.voters)]
+        if not self.has_own_commit():  # an earlier leader's change may still commit
+            self.answer(client, request, error(11, "this leader has not committed an entry yet"))
+        elif self.voters != self.voters_at(self.commit):
+            self.answer(client, request, error(11, "another change is in progress"))
+        elif voters in ([], self.voters):
+            self.answer(client, request, error(11, "this would change nothing, or leave no voter"))
+        else:
+            self.propose({"client": client, "request": request, "voters": voters})
+
     # ---- Snapshots ----
 
     def take_snapshot(self) -> None:
-        """Replace the applied entries by a copy of the values and the sessions."""
-        index = self.applied
+        """Replace the applied entries by a copy of the values, the sessions and the voters."""
+        index, voters = self.applied, self.voters_at(self.applied)
         self.snapshot = {"index": index, "term": self.log.term(index), "values": dict(self.values)}
         self.snapshot["sessions"] = dict(self.sessions)
+        self.snapshot["voters"] = voters
         self.log.compact(index - TRAILING)
         self.save_snapshot()
 
@@ -432,9 +473,10 @@ class Node:
         self.accept(peer, self.commit)
 
     def load_snapshot(self) -> None:
-        """Set the key-value store to the snapshot."""
+        """Set the key-value store to the snapshot, and find the voters."""
         self.applied, self.values = self.snapshot["index"], dict(self.snapshot["values"])
         self.sessions = dict(self.snapshot["sessions"])
+        self.voters = self.voters_at(self.log.last)
 
     def save_snapshot(self) -> None:
         """Store all that must survive, and only then drop the older records."""
@@ -455,8 +497,9 @@ class Node:
         self.disk.store(self.hard_state())
 
     def save_entry(self, index: int, entry: Body) -> None:
-        """Put an entry into the log, and store it."""
+        """Put an entry into the log, and store it. A change of the voters counts at once."""
         self.log.put(index, entry)
+        self.voters = self.voters_at(self.log.last)
         self.disk.store({"index": index, "entry": entry})
 
     def restore(self, record: Body) -> None:
@@ -503,10 +546,12 @@ class Node:
             self.disk.synced = self.disk.syncing
         elif src == "wal":
             sys.exit(f"the write-ahead log has failed: {body}")
-        elif body["type"] not in ("read", "write", "cas"):
+        elif body["type"] not in ("read", "write", "cas", *CHANGES):
             self.answer(src, body, error(10, "this node serves only lin-kv"))
         elif body["type"] == "read" and self.leader:
             self.begin_read(self.leader, src, body)
+        elif self.role == "leader" and body["type"] in CHANGES:
+            self.change_members(src, body)
         elif self.role == "leader":
             self.propose({"client": src, "request": body})
         else:
@@ -522,6 +567,8 @@ class Node:
             self.send(*self.outbox.popleft()[1:])
         self.apply()
         self.serve_reads()
+        if self.role == "leader" and self.is_removed():
+            self.become("follower")
         if self.applied >= self.snapshot["index"] + SNAPSHOT_EVERY:
             self.take_snapshot()
         self.disk.sync()
@@ -531,12 +578,15 @@ class Node:
         """Tell raftdeck the state of this node, if it has changed."""
         status: Body = {"type": "status", "role": self.role.removeprefix("pre-")}
         status |= self.hard_state() | {"leader": self.leader, "last": self.log.last}
+        status |= {"applied": self.applied, "voters": self.voters}
         if status != self.status:
             self.status = status
             emit(self.name, "raftdeck", status)
 
     def execute(self, request: Body) -> Body:
         """Apply a read, write or cas to the key-value store, and return the answer."""
+        if request["type"] in CHANGES:  # it has counted since its append
+            return {"type": f"{request['type']}_ok"}
         kind, key = request["type"], json.dumps(request["key"])
         if kind != "write" and key not in self.values:
             return error(20, "no such key")
@@ -546,6 +596,11 @@ class Node:
             return error(22, "the key has another value")
         self.values[key] = request["to" if kind == "cas" else "value"]
         return {"type": f"{kind}_ok"}
+
+
+def reached(numbers: list[int]) -> int:
+    """Return the highest number that a majority of these has reached."""
+    return sorted(numbers)[(len(numbers) - 1) // 2]
 
 
 def error(code: int, text: str) -> Body:
@@ -567,7 +622,7 @@ def load(node: Node, init: Body, page: Body) -> bool:
         emit(node.name, "wal", {"type": "read", "from": node.disk.stored + 1, "msg_id": 1})
         return False
     node.start()
-    node.answer(init["src"], init["body"], {"type": "init_ok"})
+    node.answer(init["src"], init["body"], {"type": "init_ok", "changes_members": True})
     return True
 
 

@@ -5,11 +5,17 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Final
 
+import msgspec
+
 from node.guest.services import SERVICES
 from node.guest.wire import RAFTDECK, WAL, Envelope, Head, MistakeError, is_client
 
 INIT_CLIENT: Final = "c0"
 INIT_ID: Final = 1
+
+
+class _InitReply(msgspec.Struct):
+    changes_members: bool = False
 
 
 def check_src(message: Envelope, head: Head, nodes: Collection[str]) -> None:
@@ -51,3 +57,13 @@ def check_init_reply(message: Envelope, head: Head, *, was_asked: bool = True) -
             f"answered init with {bytes(message.body)[:200].decode(errors='replace')};"
             " reply with the type init_ok, and copy the msg_id of init into in_reply_to",
         )
+
+
+def offers_changes(message: Envelope) -> bool:
+    """Tell whether an `init_ok` offers changes of the members. Raises `MistakeError`."""
+    try:
+        return msgspec.json.decode(message.body, type=_InitReply).changes_members
+    except msgspec.DecodeError:
+        raise MistakeError(
+            "init", "must give changes_members in init_ok as true or false"
+        ) from None

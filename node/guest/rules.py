@@ -27,6 +27,7 @@ ENTRIES_KEPT: Final = "committed entries are kept"
 LEADER_COMPLETE: Final = "a leader has all commits"
 CATCH_UP: Final = "followers catch up"
 SAME_VOTERS: Final = "the log decides the voters"
+CHANGES_KEPT: Final = "changes of members are kept"
 TERMS_MAX: Final = 16_000
 """Terms that are remembered, with about 1 KB each."""
 _COMPARED_MAX: Final = 64
@@ -125,9 +126,13 @@ class Rule(StrEnum):
     SYNCED = "A node relies on what it has stored only after the sync has ended (Figure 2)."
     VOTERS = (
         "A node uses the voters of the newest change in its log, or else those of its snapshot (Raft thesis, section 4.1).",
-        "Take the voters from the newest change in the log, or else from the snapshot: also after a restart,"
-        " after entries were removed, and after a snapshot was installed. A snapshot has the voters of its own index.",
+        "Find the voters again after a restart, after entries were removed, and after a snapshot was installed. A snapshot has the voters of its own index.",
         SAME_VOTERS,
+    )
+    CHANGED = (
+        "A leader acknowledges a change of the members only after its entry is committed (Raft thesis, section 4.1).",
+        "Acknowledge a change only after its commit. Keep the voters in each snapshot, and restore them from it.",
+        CHANGES_KEPT,
     )
 
 

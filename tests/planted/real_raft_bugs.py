@@ -38,7 +38,7 @@ BUGS = {
     # A new leader used its commit index for reads before it had committed an entry of its own term.
     "etcd-7331": Bug(
         "https://github.com/etcd-io/etcd/issues/7331",
-        {"if self.log.term(self.commit) != self.term:": "if False:"},
+        {"if not self.has_own_commit():  # an earlier leader may": "if False:  # it may"},
     ),
     # A node cleared its vote when it began a pre-vote, although its term stayed the same.
     "canonical-196": Bug(

@@ -13,8 +13,9 @@ from cluster.sim.campaigns.campaign import SeedFailure
 from cluster.sim.campaigns.programs import GuestProfile
 from cluster.sim.campaigns.shrink import Search, Shrunk, minimal
 from cluster.sim.guests.outcome import GuestOutcome
-from cluster.sim.guests.plan import HEALING, GuestFault, GuestPlan
+from cluster.sim.guests.plan import GuestPlan
 from cluster.sim.guests.processes import Processes
+from cluster.sim.guests.schedule import HEALING, GuestFault
 from cluster.sim.guests.world import run_guest
 from cluster.sim.world.outages import NOISE
 from cluster.sim.world.schedule import FaultKind

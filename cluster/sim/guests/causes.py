@@ -10,7 +10,8 @@ from cluster.check.audit.rules import Offence, conclusion, first_cause
 from cluster.sim.guests.inquiry import Inquiry
 from cluster.sim.guests.narrator import listed
 from cluster.sim.guests.outcome import GuestOutcome
-from cluster.sim.guests.plan import NEMESIS_OF, GuestPlan
+from cluster.sim.guests.plan import GuestPlan
+from cluster.sim.guests.schedule import NEMESIS_OF
 from cluster.sim.guests.stall import STALLS, Stall
 from cluster.sim.guests.trail import Trail
 from cluster.sim.world.schedule import FaultKind

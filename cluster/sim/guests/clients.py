@@ -155,6 +155,8 @@ class Clients:
             timeout_ns = run.plan.timeout_ns or timeout_ns
             if (client.number + 1, number) in self._skipped:
                 refusal = "the schedule leaves this request out"
+            elif any(start <= self._heap.now < end for start, end in run.plan.lulls):
+                refusal = "the schedule has a lull"
             elif node.up:
                 self.requests.append((client.number + 1, number))
         if self.is_quiet:

@@ -8,8 +8,9 @@ from typing import Final, NoReturn
 
 from cluster.sim.guests.guesses import Guesses
 from cluster.sim.guests.outcome import GuestFailure, GuestOutcome, Note, Sent, Step
-from cluster.sim.guests.plan import GuestFault, GuestPlan
+from cluster.sim.guests.plan import GuestPlan
 from cluster.sim.guests.processes import Processes
+from cluster.sim.guests.schedule import GuestFault
 from cluster.sim.world.heap import EventHeap
 from cluster.view.guests import Mistake
 from node.guest.rules import Claim, Rules
@@ -36,6 +37,8 @@ class Run:
         self.guesses = Guesses(aims=plan.infers_roles, has_journal=journal)
         self.absent: tuple[int, ...] = ()
         """The nodes that stay away while a bare majority must make progress."""
+        self.changes_members = False
+        """Whether a node has offered that in its `init_ok`."""
         self._warned: set[str] = set()
         self._count = 0
 

@@ -66,6 +66,10 @@ class Exercised:
         text = f"--nemesis {','.join(self.idle)} had no effect"
         if not self.is_incomplete:
             return f"{text}, because the nodes sent each other no messages"
+        if "members" in self.idle:
+            return (
+                f"{text}; a program must offer changes_members in init_ok, and acknowledge a change"
+            )
         text += "; each seed uses only some faults, so try more seeds"
         return text + " (forwarded requests are never duplicated)" * ("duplicate" in self.idle)
 

@@ -11,14 +11,25 @@ from typing import Final
 from cluster.sim.guests.clock import TRUE_RATE
 from cluster.sim.guests.context import Run
 from cluster.sim.guests.exercised import count
+from cluster.sim.guests.members import Members
 from cluster.sim.guests.moments import Moments, Output, changes
 from cluster.sim.guests.node import OWN_FILES_SPARED, GuestNode
 from cluster.sim.guests.outcome import Sent
-from cluster.sim.guests.plan import ALL_TYPES, CHANGES, HEALING, MOMENTS, NEMESIS_OF, GuestFault
-from cluster.sim.world.network import Network
+from cluster.sim.guests.post import Post
+from cluster.sim.guests.schedule import (
+    ALL_TYPES,
+    CHANGES,
+    CUT_OFF,
+    HEALING,
+    MOMENTS,
+    NEMESIS_OF,
+    TRANSFERS,
+    VOTERS,
+    GuestFault,
+)
 from cluster.sim.world.outages import Outages, victims_of
 from cluster.sim.world.schedule import DEATHS, FaultKind
-from node.guest.rules import Claim, has_majority, newest_voters
+from node.guest.rules import Claim, newest_voters
 from node.raft.types import NodeId
 from wal.common.quantities import SECOND
 from wal.faults.draws import Stream
@@ -45,12 +56,12 @@ class GuestFaults:
     def __init__(
         self,
         run: Run,
-        network: Network,
+        post: Post,
         nodes: Mapping[NodeId, GuestNode],
         on_life: Callable[[], None],
     ) -> None:
         """`on_life` is called after each start and each death of a node."""
-        self.network, self.nodes, self._on_life = network, nodes, on_life
+        self.network, self.nodes, self._on_life = post.network, nodes, on_life
         self._run = run
         self._outages = Outages(self, run.plan.seed, self.boot, rings=run.plan.rings)
         self._waiting: defaultdict[str, deque[GuestFault]] = defaultdict(deque)
@@ -64,13 +75,14 @@ class GuestFaults:
         """By node, the time of its latest operation of `wal`, and how many it has made at that time."""
         for node in nodes.values():
             node.on_wal_operation = self._count_down
-            if any(fault.after in MOMENTS for fault in run.plan.faults):
+            if any(fault.after in (*MOMENTS, *TRANSFERS) for fault in run.plan.faults):
                 node.on_step = self._see_step
         if self._may_be_silent_raft:
             run.heap.at(_FIRST_ELECTION_NS, self._stop_waiting)
         for fault in run.plan.faults:
-            if fault.after != HEALING:
+            if fault.after != HEALING and fault.kind is not FaultKind.MEMBERS:
                 run.heap.at(fault.at_ns, self._arm, fault)
+        self.members = Members(run, post, self.leaders)
 
     @property
     def has_erased_a_node(self) -> bool:
@@ -83,6 +95,7 @@ class GuestFaults:
             if change == "repair" and not self._run.guesses.aims:
                 self._run.outcome.exercised.truncations += 1
             self._release(change, NodeId(claim.node))
+            self.members.release(change)
 
     def heal_majority(self) -> bool:
         """End all faults, but keep a minority away until `heal`. False if the plan has no such phase."""
@@ -103,18 +116,14 @@ class GuestFaults:
         return True
 
     def _dispensable(self, wanted: Sequence[NodeId], *, is_chosen: bool) -> tuple[NodeId, ...]:
-        """Return at most as many nodes, without which every set of voters so far still has a majority.
-
-        A node may return to older voters when it restarts, or when its log is cut back.
-        """
+        """Return at most as many nodes, without which the voters still have a majority."""
         rules, absent = self._run.rules, list[NodeId]()
         order = [*wanted]
         if not is_chosen and (voters := newest_voters(rules.latest.values())):
             order += [node for node in self.nodes if node not in wanted]
             order.sort(key=lambda node: node not in voters)
         for node in order:
-            present = set(self.nodes) - {node, *absent}
-            if all(has_majority(present, each) for each in rules.electorates):
+            if self.members.can_go_on(set(self.nodes) - {node, *absent}):
                 absent.append(node)
         return tuple(absent[: len(wanted)])
 
@@ -174,6 +183,8 @@ class GuestFaults:
     def _can_show(self, change: str) -> bool:
         """Tell whether the program may ever show a change or a moment."""
         run, claims = self._run, self._run.rules.latest.values()
+        if change in (*TRANSFERS, VOTERS):
+            return True
         if change in MOMENTS:
             is_early = run.heap.now < _FIRST_ELECTION_NS
             return is_early or change in ("rare-send", "rare-receive") or self._uses_wal()
@@ -241,12 +252,16 @@ class GuestFaults:
                 return
             if kind is FaultKind.POWER and not self._has_synced():
                 kind, self._softened = FaultKind.CRASH, self._softened + 1
+        if kind is FaultKind.STAR and len(fault.nodes) == 1:
+            deposed = [node for node in self.leaders()[:1] if node not in fault.nodes]
+            fault = replace(fault, nodes=(*fault.nodes, *deposed))
         fault = replace(fault, kind=kind, at_ns=now, after="", delay_ns=0)
         self._record("fault", fault)
         at_end = partial(run.heap.after, fault.duration_ns)
         at_end(self._end, fault)
         if kind is FaultKind.CUT and set(fault.nodes).intersection(self.leaders()):
             self.on_leader_cut()
+            self.members.release(CUT_OFF)
         if kind is FaultKind.CLOCK_RATE:
             self._set_clocks(fault)
         elif fault.types == ALL_TYPES:  # `Post` performs the others

@@ -6,8 +6,10 @@ messages of each type are moments, and so are the first few times that a node us
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from functools import lru_cache
 from typing import Final
 
 from cluster.sim.guests.context import Run
@@ -23,6 +25,8 @@ _FEW: Final = 4
 """The nth event of a kind is rare with the odds 16 : n²: the fourth in half of the runs, and the fortieth in 1%."""
 _PATTERN_MAX: Final = 4
 """Requests to `wal` that are compared. Without a limit, every size of a batch would be a new pattern."""
+_SNAPSHOT: Final = re.compile("snap|install", re.IGNORECASE)
+_REPLY: Final = re.compile(r"reply|resp|result|(ok|res|ack)$", re.IGNORECASE)
 
 
 class Moments:
@@ -33,7 +37,7 @@ class Moments:
         self._counts = Counter[tuple[str, ...]]()
 
     def of_step(self, cause: Sent | None, output: Output) -> Iterator[str]:
-        """Yield what a step is, in the words of `plan.MOMENTS`. A tick has no cause."""
+        """Yield what a step is, in the words of `schedule.MOMENTS` and `TRANSFERS`. A tick has no cause."""
         source, kind = (cause.src, cause.kind) if cause else ("", "tick")
         writes = [head.kind for message, head in output if is_wal_operation(message, head)]
         sent = {head.kind: None for message, head in output if message.dest in self._run.numbers}
@@ -47,6 +51,10 @@ class Moments:
             yield "sync"
         if "truncate" in writes:
             yield "repair"
+        if any(map(_is_snapshot, sent)):
+            yield "snapshot-send"
+        if cause and cause.sender and _is_snapshot(kind):
+            yield "snapshot-receive"
         if cause and cause.sender and self._is_rare("receive", kind):
             yield "rare-receive"
         if writes and self._is_rare("write", kind, *writes[:_PATTERN_MAX]):
@@ -58,13 +66,18 @@ class Moments:
         return draw(self._run.plan.seed, count, self._run.heap.now) % (_FEW**2 + count**2) < _FEW**2
 
 
+@lru_cache(maxsize=256)
+def _is_snapshot(kind: str) -> bool:
+    return bool(_SNAPSHOT.search(kind)) and not _REPLY.search(kind)
+
+
 def is_wal_operation(message: Envelope, head: Head) -> bool:
     """Tell whether a message changes or syncs the node's log."""
     return message.dest == WAL and head.type != "read"
 
 
 def changes(before: Claim | None, claim: Claim) -> Iterator[str]:
-    """Yield what has happened between two statuses of a node: any of `plan.CHANGES`, and "repair"."""
+    """Yield what has happened between two statuses of a node: any of `schedule.CHANGES`, "repair", "voters"."""
     if before is None or before.life != claim.life:
         before = Claim(claim.node, claim.life, 0, "follower", claim.term, claim.vote, 0, claim.last)
     if claim.role != "follower" and (claim.role, claim.term) != (before.role, before.term):
@@ -78,3 +91,5 @@ def changes(before: Claim | None, claim: Claim) -> Iterator[str]:
         yield "repair"
     if claim.role == "leader" and (claim.commit or 0) > (before.commit or 0):
         yield "commit"
+    if before.voters and claim.voters != before.voters:
+        yield "voters"

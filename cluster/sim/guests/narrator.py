@@ -18,7 +18,8 @@ import msgspec
 from cluster.check.audit.letters import clock, quoted
 from cluster.sim.guests.clock import TRUE_RATE
 from cluster.sim.guests.outcome import GuestOutcome, Note, Sent, Step
-from cluster.sim.guests.plan import ALL_TYPES, HEALING, GuestFault, GuestPlan
+from cluster.sim.guests.plan import GuestPlan
+from cluster.sim.guests.schedule import ALL_TYPES, HEALING, GuestFault
 from cluster.sim.world.network import LOST
 from cluster.sim.world.schedule import FaultKind
 from cluster.system.names import NodeNames
@@ -42,6 +43,8 @@ _FAULTS: Final = {
     FaultKind.CUT_OUT: "No message of {who} reaches the others {until}",
     FaultKind.BRIDGE: "The network is split, and one node reaches both halves, {until}",
     FaultKind.RING: "Each node reaches only {neighbours} neighbours {until}",
+    FaultKind.STAR: "Only the links of {first} work{but}, {until}",
+    FaultKind.MEMBERS: "The leader is asked to {change} {who}",
     FaultKind.SLOW_DISK: "The syncs of {who} are slow {until}",
     FaultKind.CLOCK_RATE: "The clock of {who} runs at {rate:.1%} of true speed {until}",
     FaultKind.LOSS: "{messages} are lost {until}",
@@ -174,6 +177,9 @@ class Narrator:
         is_wide = self._plan.rings == "majority" and self._plan.nodes > 5
         text = _FAULTS[fault.kind].format(
             who=who,
+            first=self._names(note.nodes[0]),
+            but="".join(f", except to {self._names(node)}" for node in note.nodes[1:]),
+            change="add" if fault.amount else "remove",
             are="are" if len(note.nodes) > 1 else "is",
             until="until the others acknowledge a write" if is_last else f"until {end}",
             messages=("Some messages" if fault.types == ALL_TYPES else "Some types of messages")

@@ -21,7 +21,14 @@ from cluster.sim.guests.processes import AT_SYNC, AdapterError, Process
 from cluster.sim.guests.storage import SimWal
 from cluster.system.text import printable
 from cluster.view.guests import Mistake
-from node.guest.addresses import INIT_CLIENT, INIT_ID, check_dest, check_init_reply, check_src
+from node.guest.addresses import (
+    INIT_CLIENT,
+    INIT_ID,
+    check_dest,
+    check_init_reply,
+    check_src,
+    offers_changes,
+)
 from node.guest.flood import FloodWatch
 from node.guest.role import Role
 from node.guest.rules import Claim
@@ -280,6 +287,7 @@ class GuestNode:
             return
         if self._closed and (dest == INIT_CLIENT or head.type == "init_ok"):
             check_init_reply(message, head)
+            run.changes_members |= offers_changes(message)
             sent.arrivals.append(sent.at_ns)
             self._admit("peer", "client")
             return

@@ -8,7 +8,7 @@ import msgspec
 
 from cluster.check.verdict import Finding
 from cluster.sim.guests.exercised import Exercised
-from cluster.sim.guests.plan import GuestFault
+from cluster.sim.guests.schedule import GuestFault
 from node.guest.readings import Reading
 
 

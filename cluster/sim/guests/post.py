@@ -17,7 +17,7 @@ from cluster.sim.guests.context import Run
 from cluster.sim.guests.exercised import count
 from cluster.sim.guests.forwarding import Forwarding
 from cluster.sim.guests.outcome import Sent
-from cluster.sim.guests.plan import ALL_TYPES, NEMESIS_OF, GuestFault
+from cluster.sim.guests.schedule import ALL_TYPES, NEMESIS_OF, GuestFault
 from cluster.sim.world.network import LOST, Link, Network
 from cluster.sim.world.schedule import FaultKind
 from node.guest.services import ErrorCode, Services, error_body
@@ -26,6 +26,8 @@ from node.raft.types import NodeId
 from wal.common.quantities import MS
 from wal.faults.draws import Stream, draw
 
+OPERATOR: Final = "c1000"
+"""The client that changes the members. Its number is above those of any workload."""
 _SLOT_NS: Final = 10 * MS
 _CLIENT_NS: Final = MS // 10
 _RETRY_NS: Final = 200 * MS
@@ -56,6 +58,7 @@ class Post:
         self.network.on_fault = self._note_fault
         self.nodes: Mapping[NodeId, Receiver] = {}
         self.to_client: Callable[[Sent], None] = lambda _: None
+        self.to_operator: Callable[[Sent], None] = lambda _: None
         self.requests: set[str] = set()
         """The types of the clients' requests so far."""
         self.forwarding = Forwarding(run, self.requests)
@@ -123,7 +126,8 @@ class Post:
         if is_client(sent.dest):
             if self._guesses.aims and sent.sender and sent.kind in _ACKNOWLEDGEMENTS:
                 self._guesses.acknowledged(sent.sender)
-            self._heap.after(_CLIENT_NS, self.to_client, sent)
+            receive = self.to_operator if sent.dest == OPERATOR else self.to_client
+            self._heap.after(_CLIENT_NS, receive, sent)
         else:
             self._heap.after(self._latency(node.node), self._serve, node, node.life, sent)
 

@@ -28,7 +28,7 @@ from cluster.sim.guests.plan import GuestPlan
 from cluster.sim.guests.post import Post
 from cluster.sim.guests.processes import Processes
 from node.guest.program import why_silent
-from node.guest.rules import ENTRIES_KEPT, Breach, Claim, lagging
+from node.guest.rules import CHANGES_KEPT, ENTRIES_KEPT, Breach, Claim, Rule, lagging
 from node.guest.wire import LineReader, MistakeError
 from node.raft.types import NodeId
 from wal.common.quantities import MS, SECOND
@@ -70,7 +70,7 @@ class GuestWorld:
         post, numbers = Post(run), map(NodeId, range(1, run.plan.nodes + 1))
         post.nodes = self.nodes = {node: GuestNode(run, post, node, self._see) for node in numbers}
         self.clients = Clients(run, post)
-        self._faults = GuestFaults(run, post.network, self.nodes, self._see_lives)
+        self._faults = GuestFaults(run, post, self.nodes, self._see_lives)
         post.faults, self._faults.on_leader_cut = self._faults.active, self.clients.burst
         self._is_store = self._follows_leaders = run.plan.traffic.kind == "lin-kv"
         run.guesses.on_change = self._see_guess
@@ -102,6 +102,7 @@ class GuestWorld:
         self._finish_phase()
         if self._is_store:
             self._demand_catching_up()
+            self._demand_changes()
         for phase in scheduler.ending(lambda _: None):
             clients.begin(phase)
             self._finish_phase()
@@ -221,6 +222,11 @@ class GuestWorld:
         self._reaches(lambda: breach() is None)
         if (found := breach()) is not None:
             self._run.fail(found.rule, found.text, advice=found.advice)
+
+    def _demand_changes(self) -> None:
+        members = self._faults.members
+        if not self._reaches(lambda: not members.lost_change()):
+            self._run.fail(CHANGES_KEPT, members.lost_change(), advice=Rule.CHANGED.hint)
 
     def _see_lives(self) -> None:
         """The clients set a restarted node up again, and leave a dead leader."""

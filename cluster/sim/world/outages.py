@@ -16,7 +16,7 @@ from wal.faults.draws import Stream
 
 _CUTS = (
     FaultKind.CUT, FaultKind.CUT_IN, FaultKind.CUT_OUT, FaultKind.BRIDGE, FaultKind.RING,
-    FaultKind.RESET,
+    FaultKind.RESET, FaultKind.STAR,
 )  # fmt: skip
 NOISE = (FaultKind.LOSS, FaultKind.DELAY, FaultKind.CORRUPT, FaultKind.LATE, FaultKind.DUPLICATE)
 OUTAGES = (*DEATHS, FaultKind.PAUSE, *_CUTS, *NOISE, FaultKind.SLOW_DISK, FaultKind.STALL_DISK)
@@ -176,6 +176,9 @@ class Outages:
         if fault.kind in (FaultKind.BRIDGE, FaultKind.RING):
             order = Stream(self._seed, "shape", fault.number).shuffled(list(self._world.nodes))
             return ring(order, self._reach) if fault.kind is FaultKind.RING else halves(order[1:])
+        if fault.kind is FaultKind.STAR:
+            nodes, spokes = self._world.nodes, between(victims[:1], others)
+            return tuple((a, b) for a in nodes for b in nodes if a != b and (a, b) not in spokes)
         if fault.kind is FaultKind.CUT_OUT:
             return one_way(victims, others)
         if fault.kind is FaultKind.CUT_IN:

@@ -81,13 +81,16 @@ class FaultKind(Enum):
     """`amount` permille of the frames to and from victims arrive up to `network.LATE_NS_MAX` late."""
     DUPLICATE = "duplicate"
     """`amount` permille of the frames to and from victims arrive twice."""
+    STAR = "star"
+    """Only the links of the first victim work, so no other node can win an election. Further victims are cut off
+    from it too; by default, that is the leader."""
 
 
 Rings = Literal["majority", "neighbours"]
 """Whom a node reaches in a RING: a majority, as with `net ring`, or two neighbours, as in older schedules.
 Up to five nodes, these are the same."""
 
-GUESTS_ONLY = (FaultKind.LATE, FaultKind.DUPLICATE)
+GUESTS_ONLY = (FaultKind.LATE, FaultKind.DUPLICATE, FaultKind.STAR)
 """Only for a user's program. raftdeck's own node gets this noise from its `LinkProfile` and from HOLD."""
 
 CLOCKS = (FaultKind.CLOCK_RATE, FaultKind.CLOCK_JUMP)

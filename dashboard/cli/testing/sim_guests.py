@@ -70,7 +70,7 @@ program_options: Final = all_of(
     _option("--bin", "program", type=click.Path(), metavar="FILE", help="Run this program as each node. Arguments after -- go to it. [raftdeck's own node]"),
     _option("--workload", "-w", type=NameOrFile(get_args(GuestKind)), metavar="NAME|FILE.py", help="With --bin: what the clients do. [lin-kv]"),
     _option("--nodes", "--node-count", "-n", type=click.IntRange(1, GUESTS_MAX), metavar="N", help="With --bin: the number of nodes. [3 to 5]"),
-    _option("--nemesis", metavar="LIST", help="With --bin: only these faults, separated by commas: partition, kill, pause, delay, loss, duplicate, one-way, powercut; or none. [all that fit the workload]"),
+    _option("--nemesis", metavar="LIST", help="With --bin: only these faults, separated by commas: partition, kill, pause, delay, loss, duplicate, one-way, powercut, members; or none. [all that fit the workload]"),
     _option("--clock-drift", type=int, metavar="PERCENT", help="With --bin: each node's clock runs up to this percentage too fast or too slow; at most 90. [0]"),
     _option("--majority", is_flag=True, help="With --bin: fail if a bare majority of the nodes makes no progress. [only if a status shows elections]"),
     _option("--ordered-links", is_flag=True, help="With --bin: each link delivers its messages in order and at most once, as TCP does. Faults can still lose them."),

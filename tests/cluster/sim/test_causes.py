@@ -17,8 +17,9 @@ from cluster.sim.campaigns.programs import GuestProfile
 from cluster.sim.campaigns.shrink import Search
 from cluster.sim.guests.debugger import DebuggedProcesses
 from cluster.sim.guests.outcome import GuestFailure, GuestOutcome, Sent, Step
-from cluster.sim.guests.plan import HEALING, NEMESIS_OF, GuestFault, draw_guest_plan
+from cluster.sim.guests.plan import draw_guest_plan
 from cluster.sim.guests.processes import Processes, command_for
+from cluster.sim.guests.schedule import HEALING, NEMESIS_OF, GuestFault
 from cluster.sim.guests.story import short_story
 from cluster.sim.guests.world import run_guest
 from cluster.sim.world.plan_file import encode_plan
@@ -74,6 +75,7 @@ def test_a_story_names_each_kind_of_fault():
     faults = [
         GuestFault(number, (number + 2) * 500 * MS, kind, "one", 400 * MS, 900, nodes=(1,))
         for number, kind in enumerate(NEMESIS_OF)
+        if kind is not FaultKind.MEMBERS  # the reference node has fixed members
     ]
     faults += [
         GuestFault(50, 0, FaultKind.CRASH, "one", MS, nodes=(2,), operations=1),

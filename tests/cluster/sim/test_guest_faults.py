@@ -14,8 +14,9 @@ from cluster.sim.campaigns.shrink_guests import shrink_guest
 from cluster.sim.guests.clock import NodeClock
 from cluster.sim.guests.node import OWN_FILES_SPARED
 from cluster.sim.guests.outcome import Note, Step
-from cluster.sim.guests.plan import HEALING, MOMENTS, GuestFault, GuestPlan, draw_guest_plan
+from cluster.sim.guests.plan import GuestPlan, draw_guest_plan
 from cluster.sim.guests.processes import Processes, command_for
+from cluster.sim.guests.schedule import HEALING, MOMENTS, GuestFault
 from cluster.sim.guests.storage import SimWal
 from cluster.sim.guests.world import run_guest
 from cluster.sim.world.driver import DiskTimes

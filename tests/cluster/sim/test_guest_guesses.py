@@ -9,8 +9,9 @@ import pytest
 from cluster.chaos.scenario import Traffic
 from cluster.recording.reader import Recording
 from cluster.sim.guests.outcome import Step
-from cluster.sim.guests.plan import GuestFault, GuestPlan, draw_guest_plan
+from cluster.sim.guests.plan import GuestPlan, draw_guest_plan
 from cluster.sim.guests.processes import Processes, command_for
+from cluster.sim.guests.schedule import GuestFault
 from cluster.sim.guests.world import run_guest
 from cluster.sim.record_guests import record_guest_run
 from cluster.sim.world.plan_file import decode_as, encode_plan

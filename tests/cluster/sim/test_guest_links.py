@@ -7,8 +7,9 @@ from dataclasses import replace
 import pytest
 
 from cluster.sim.guests.outcome import Step
-from cluster.sim.guests.plan import GuestFault, draw_guest_plan
+from cluster.sim.guests.plan import draw_guest_plan
 from cluster.sim.guests.processes import Processes, command_for
+from cluster.sim.guests.schedule import GuestFault
 from cluster.sim.guests.world import run_guest
 from cluster.sim.world.schedule import FaultKind
 from cluster.system.exits import UsageError

@@ -14,8 +14,9 @@ from cluster.chaos.scenario import Traffic
 from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.sim.campaigns.programs import GuestProfile, checked
 from cluster.sim.guests.outcome import Step
-from cluster.sim.guests.plan import CHANGES, NEMESES, GuestFault, GuestPlan, draw_guest_plan
+from cluster.sim.guests.plan import GuestPlan, draw_guest_plan
 from cluster.sim.guests.processes import NotOptedInError, Processes, command_for
+from cluster.sim.guests.schedule import CHANGES, NEMESES, GuestFault
 from cluster.sim.guests.storage import SimWal
 from cluster.sim.guests.story import whole_story
 from cluster.sim.guests.world import run_guest

@@ -11,8 +11,9 @@ import pytest
 from cluster.chaos.scenario import Traffic
 from cluster.sim.guests import own_files
 from cluster.sim.guests.outcome import Note
-from cluster.sim.guests.plan import GuestFault, GuestPlan, draw_guest_plan
+from cluster.sim.guests.plan import GuestPlan, draw_guest_plan
 from cluster.sim.guests.processes import Processes
+from cluster.sim.guests.schedule import GuestFault
 from cluster.sim.guests.world import run_guest
 from cluster.sim.world.plan_file import decode_as, encode_plan
 from cluster.sim.world.schedule import FaultKind

@@ -23,8 +23,9 @@ from cluster.recording.reader import Recording
 from cluster.sim.campaigns.grading import grade
 from cluster.sim.campaigns.parallel import Task, run_task
 from cluster.sim.campaigns.programs import GuestProfile, run_seeds
-from cluster.sim.guests.plan import GuestFault, GuestPlan, draw_guest_plan
+from cluster.sim.guests.plan import GuestPlan, draw_guest_plan
 from cluster.sim.guests.processes import Processes, command_for
+from cluster.sim.guests.schedule import GuestFault
 from cluster.sim.guests.world import run_guest
 from cluster.sim.world.plan import draw_plan
 from cluster.sim.world.plan_file import decode_as, encode_plan

@@ -12,8 +12,9 @@ from cluster.sim.guests import world
 from cluster.sim.guests.causes import beyond_maelstrom
 from cluster.sim.guests.inquiry import Inquiry
 from cluster.sim.guests.outcome import GuestFailure, GuestOutcome, Note, Sent, Step
-from cluster.sim.guests.plan import GuestFault, draw_guest_plan
+from cluster.sim.guests.plan import draw_guest_plan
 from cluster.sim.guests.processes import Processes, command_for
+from cluster.sim.guests.schedule import GuestFault
 from cluster.sim.guests.story import short_story
 from cluster.sim.world.schedule import FaultKind
 from node.guest.rules import Rule

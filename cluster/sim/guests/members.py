@@ -1,0 +1,169 @@
+"""Asks a user's Raft to add and remove members, and knows which voters it may have as a result.
+
+A program may use new voters from their append or from their commit, in one step or through joint consensus. A
+request without an answer may take effect at any later time. So everything here is a bound, and not a prediction.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from collections.abc import Callable, Collection, Iterator
+from dataclasses import dataclass, replace
+from typing import Final
+
+import msgspec
+
+from cluster.sim.guests.context import Run
+from cluster.sim.guests.exercised import count
+from cluster.sim.guests.outcome import Sent
+from cluster.sim.guests.post import OPERATOR, Post
+from cluster.sim.guests.schedule import GuestFault
+from cluster.sim.world.schedule import FaultKind
+from node.guest.rules import has_majority, newest_voters
+from node.guest.services import DEFINITE
+from node.guest.wire import envelope_of
+from node.raft.types import NodeId
+from wal.common.quantities import SECOND
+from wal.faults.draws import Stream
+
+REQUESTS: Final = ("remove_member", "add_member")
+"""By the `amount` of a fault."""
+_VOTERS_MIN: Final = 2
+"""Libraries that apply a change at its commit can get stuck if one of two voters is removed."""
+
+
+@dataclass(slots=True)
+class _Change:
+    """A request that was not refused."""
+
+    node: int
+    is_addition: bool
+    sent_ns: int
+    acked_ns: int | None = None
+
+
+class Members:
+    """The faults of the kind `members` in one run."""
+
+    def __init__(self, run: Run, post: Post, leaders: Callable[[], list[NodeId]]) -> None:
+        self._run, self._post, self._leaders = run, post, leaders
+        self._waiting: defaultdict[str, deque[GuestFault]] = defaultdict(deque)
+        self._changes: dict[int, _Change] = {}
+        """By `msg_id`."""
+        self._last_id = 0
+        self._anchor = 0
+        """A voter that stays, so that even requests which pile up never remove the last one."""
+        post.to_operator = self._take_reply
+        for fault in run.plan.faults:
+            if fault.kind is FaultKind.MEMBERS:
+                run.heap.at(fault.at_ns, self._arm, fault)
+
+    def release(self, event: str) -> None:
+        """Send the oldest request that waits for this event, after the other faults that wait for it."""
+        if self._waiting[event]:
+            fault = self._waiting[event].popleft()
+            self._run.heap.after(fault.delay_ns + 2, self._ask, fault)
+
+    def can_go_on(self, present: Collection[int]) -> bool:
+        """Tell whether these nodes are a majority of all voters that a node may still use.
+
+        A node may return to older voters when it restarts, or when its log is cut back. And a node that
+        may have been removed need not help, even if the others do not know of its removal yet.
+        """
+        helpers = [node for node in present if False not in self._outcomes(node)]
+        return all(has_majority(helpers, voters) for voters in self._electorates())
+
+    def lost_change(self) -> str:
+        """Describe an acknowledged change that the newest voters lack; empty if there is none."""
+        voters, name = newest_voters(self._run.rules.latest.values()), self._run.name_of
+        for change in reversed(self._changes.values()):
+            if voters is None or change.acked_ns is None:
+                continue
+            if (change.node in voters) not in self._outcomes(change.node):
+                return (
+                    f"{REQUESTS[change.is_addition]} {name(change.node)} was acknowledged at"
+                    f" {change.acked_ns / SECOND:.3f} s, but the voters are {','.join(sorted(map(name, voters)))}"
+                )
+        return ""
+
+    def _outcomes(self, node: int) -> set[bool]:
+        """Return whether a node is a voter after each of its requests that may be the last to take effect."""
+        own = [change for change in self._changes.values() if change.node == node]
+        newest_ns = max((x.sent_ns for x in own if x.acked_ns is not None), default=0)
+        return {x.is_addition for x in own if x.acked_ns is None or x.acked_ns >= newest_ns}
+
+    def _electorates(self) -> Iterator[Collection[int]]:
+        for voters in self._run.rules.electorates:
+            yield voters
+            for change in self._changes.values():
+                if change.acked_ns is None and (change.node in voters) != change.is_addition:
+                    yield {*voters} ^ {change.node}
+
+    def _arm(self, fault: GuestFault) -> None:
+        if fault.after:
+            self._waiting[fault.after].append(fault)
+        else:
+            self._ask(fault)
+
+    def _ask(self, fault: GuestFault) -> None:
+        run, leader = self._run, next(iter(self._leaders()), None)
+        if leader is None or not run.changes_members or run.heap.now >= run.plan.safety_ns:
+            return
+        claim = run.rules.latest.get(leader)
+        if claim is None or not claim.voters:
+            text = "the program offers changes_members, but its leader's status has no voters"
+            run.warn("members", f"the members were not changed: {text}")
+            return
+        if not fault.nodes:
+            fault = self._choose(fault, leader, claim.voters)
+        if fault.nodes and (fault.amount or claim.voters != fault.nodes):
+            self._send(replace(fault, at_ns=run.heap.now, after="", delay_ns=0), leader)
+
+    def _choose(self, fault: GuestFault, leader: int, voters: Collection[int]) -> GuestFault:
+        """Name the victim. If no node can be added, one is removed instead, and the other way round."""
+        plan = self._run.plan
+        order = Stream(plan.seed, "victims", fault.number).shuffled(list(range(1, plan.nodes + 1)))
+        self._anchor = self._anchor or next(node for node in order if node in voters)
+        outside = [node for node in order if node not in voters]
+        inside = [node for node in order if node in voters and node != self._anchor]
+        can_remove = len(voters) > _VOTERS_MIN
+        if outside and (fault.amount or not can_remove):
+            return replace(fault, amount=1, nodes=(outside[0],))
+        if not can_remove:
+            return fault
+        is_leader = fault.victims == "leader" and leader in inside
+        return replace(fault, amount=0, nodes=(leader if is_leader else inside[0],))
+
+    def _send(self, fault: GuestFault, leader: NodeId) -> None:
+        run, post, (member,) = self._run, self._post, fault.nodes
+        kind, node = REQUESTS[fault.amount], post.nodes[leader]
+        run.note("fault", member, fault=fault)
+        run.outcome.struck += (fault,)
+        self._last_id += 1
+        self._changes[self._last_id] = _Change(member, bool(fault.amount), run.heap.now)
+        post.requests.add(kind)
+        post.forwarding.asked(node.name, OPERATOR, self._last_id)
+        body = {"type": kind, "node": run.name_of(member), "msg_id": self._last_id}
+        node.receive(run.enter(envelope_of(OPERATOR, node.name, body), kind), "client")
+
+    def _take_reply(self, sent: Sent) -> None:
+        """A reply that cannot be read leaves the outcome open."""
+        try:
+            reply = msgspec.json.decode(sent.body, type=_Reply)
+        except msgspec.DecodeError as error:
+            sent.dropped = f"the reply cannot be read: {error}"
+            return
+        sent.arrivals.append(self._run.heap.now)
+        self._post.forwarding.answered(OPERATOR, reply.in_reply_to)
+        if (change := self._changes.get(reply.in_reply_to)) is None or change.acked_ns is not None:
+            return
+        if sent.kind == f"{REQUESTS[change.is_addition]}_ok":
+            change.acked_ns = self._run.heap.now
+            count(self._run.outcome.exercised.effects, "members")
+        elif sent.kind == "error" and reply.code in DEFINITE:
+            del self._changes[reply.in_reply_to]
+
+
+class _Reply(msgspec.Struct):
+    in_reply_to: int
+    code: int | None = None
