@@ -23,6 +23,7 @@ from pathlib import Path
 from random import SystemRandom
 from typing import Any, Final
 
+from cluster.system.declared import DeclaredFault
 from cluster.system.endpoints import APIS, HOST, SERVICE_PORTS, SERVICES, Api, Service
 from cluster.system.exits import (
     CommandError,
@@ -114,6 +115,8 @@ class ClusterSpec(NodeSettings):
     """With `server`: how long it may take to become ready. Its recipe sets this, and `stop_timeout_ms`."""
     parts: tuple[Part, ...] = ()
     """With `server`: the parts of the system. Its recipe sets this."""
+    declared: tuple[DeclaredFault, ...] = ()
+    """With `server`: the faults that its recipe declares."""
     last_voters: tuple[int, ...] = ()
     """The voters after the last complete change, with which a new group for logs begins. Empty: the first nodes.
     Only the supervisor writes this."""
@@ -268,8 +271,9 @@ class ClusterSpec(NodeSettings):
         # Earlier releases refuse this key. They would begin new groups with nodes that have left.
         if not self.last_voters:
             del document["last_voters"]
-        if not self.parts:  # earlier releases refuse this key, and cannot read such a recipe
-            del document["parts"]
+        for name in ("parts", "declared"):
+            if not document[name]:  # earlier releases refuse this key, and such a recipe
+                del document[name]
         if not self.kind_name:
             del document["kind_name"]
         for service, port in SERVICE_PORTS.items():  # earlier releases refuse these keys
@@ -410,10 +414,11 @@ def _typed(document: dict[str, Any]) -> dict[str, Any]:
             typed[name] = _node_numbers(name, typed[name])
     if typed.get("members"):  # in an earlier version, the groups for logs have missed that change
         typed.setdefault("dlog_groups", 0)
-    if "parts" in document:
-        import msgspec
+    for name, kind in (("parts", tuple[Part, ...]), ("declared", tuple[DeclaredFault, ...])):
+        if name in document:
+            import msgspec
 
-        typed["parts"] = msgspec.convert(document["parts"], tuple[Part, ...])
+            typed[name] = msgspec.convert(document[name], kind)
     if "wal" in document:
         typed["wal"] = policy_from(document["wal"])
     return typed

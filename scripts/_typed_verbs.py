@@ -81,6 +81,8 @@ def _literal(option: Option) -> str:
 
 
 def _annotation(option: Option) -> str:
+    if option.flag == "NAME":
+        return "str"
     words = _literal(option)
     by_kind = {"TIME": "Time", "SELECTOR": "Selector", "WORD": words, "WORDS": "Collection[str]"}
     return by_kind.get(option.kind, "str | bytes" if option.kind == "TEXT" else "int | str")

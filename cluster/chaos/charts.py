@@ -11,6 +11,7 @@ from statistics import fmean
 from typing import Final
 
 from cluster.chaos.evidence import CommandRecord
+from cluster.chaos.exposure import nemesis_of
 from cluster.chaos.last_reads import is_change
 from cluster.chaos.result import RunResult
 from cluster.chaos.workloads.messages import without_code
@@ -19,6 +20,7 @@ from cluster.check.report.explanations import Explanation
 from cluster.check.report.setting import FaultSpan, Setting
 from cluster.check.report.timeline import anomaly_lanes, fault_lanes, operation_lanes
 from cluster.faults.actions import ACTIONS_BY_NAME
+from cluster.system.declared import DECLARED
 from cluster.view.axis import (
     BUCKETS_MAX,
     LANE,
@@ -291,6 +293,8 @@ def setting_of_run(result: RunResult) -> Setting:
         begin, text = at(fault.began_unix_ms), without_duration(fault.text)
         end = max(begin, seconds if fault.ended_unix_ms is None else at(fault.ended_unix_ms))
         caption, group = " ".join(text.split()[1:3]), ACTIONS_BY_NAME[fault.action].group
+        if fault.action == DECLARED:
+            caption = f"{nemesis_of(fault)} {evidence.names.join(fault.nodes)}"
         faults.append(FaultSpan(begin, end, text, caption, group, fault.proof, bool(fault.strikes)))
 
     def leaders_at(at_s: float) -> str:

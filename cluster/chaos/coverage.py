@@ -18,12 +18,12 @@ from typing import Any, Final, NamedTuple
 
 from cluster.chaos.attempts import Attempt
 from cluster.chaos.evidence import SIMULATED, Evidence, Scope
-from cluster.chaos.exposure import ENDING, Exposure, has_sides, nemesis_of
+from cluster.chaos.exposure import ENDING, Exposure, has_sides, label_of, nemesis_of
 from cluster.chaos.kinds import OF_LINKS
 from cluster.chaos.own_files import unreached
 from cluster.chaos.scenario import parse_command
 from cluster.check.verdict import Finding, Topic, Verdict
-from cluster.faults.actions import ACTIONS_BY_NAME, Action
+from cluster.faults.actions import Action
 from cluster.knobs.steps import is_tune
 from cluster.view.faults import FaultTruth, without_duration
 from node.system.features import lacking
@@ -122,7 +122,7 @@ def coverage_of(evidence: Evidence, attempts: Sequence[Attempt]) -> Coverage:
             resumed_s = None if refused else resumed_s
     succeeded = Counter(one.kind for one in attempts if one.is_ok)
     return Coverage(
-        faults=dict(Counter(ACTIONS_BY_NAME[one.action].command for one in struck).most_common()),
+        faults=dict(Counter(label_of(one) for one in struck).most_common()),
         splits=len(splits),
         splits_asked=sum(exposure.is_seen(one) and exposure.is_reached(one) for one in splits),
         operations=dict(succeeded.most_common()) if evidence.model else None,
@@ -192,15 +192,19 @@ def _unseen_kind(evidence: Evidence, exposure: Exposure, kind: str) -> Omission:
 
 def unseen_mix(evidence: Evidence, exposure: Exposure) -> list[str]:
     """Return one command for each verb of a small mix that has tested nothing, and that can be played here."""
-    verbs = {parse_command(x).verb.name: x for x in evidence.scenario.mix if not is_tune(x)}
+    commands = {x: parse_command(x) for x in evidence.scenario.mix if not is_tune(x)}
+    verbs = {
+        f"{x.verb.command} {x.options.get('name', '')}".strip(): line
+        for line, x in commands.items()
+    }
     if len(verbs) > MIX_VERBS_MAX:
         return []
     faults = (evidence.faults[number] for number in evidence.optional if number in evidence.faults)
-    seen = {one.action for one in faults if exposure.is_seen(one)}
+    seen = {label_of(one) for one in faults if exposure.is_seen(one)}
     return [
         line
         for name, line in verbs.items()
-        if name not in seen and _is_playable(evidence, ACTIONS_BY_NAME[name])
+        if name not in seen and _is_playable(evidence, commands[line].verb)
     ]
 
 

@@ -16,6 +16,8 @@ from typing import Final
 
 from cluster.chaos.attempts import Attempt
 from cluster.chaos.evidence import SAMPLE_S, Evidence, Scope
+from cluster.faults.actions import ACTIONS_BY_NAME
+from cluster.system.declared import DECLARED
 from cluster.system.names import NodeNames
 from cluster.view.faults import FaultTruth
 
@@ -37,7 +39,15 @@ def nemesis_of(fault: FaultTruth) -> str:
     """Return the kind of nemesis that draws such faults; the name of the verb if none does."""
     if fault.action in ("client-cut", "client-hang") and "--only" in fault.text:
         return "client-one-way"
+    if fault.action == DECLARED:
+        return fault.text.split()[3]
     return _NEMESES.get(fault.action, fault.action)
+
+
+def label_of(fault: FaultTruth) -> str:
+    """Return the command of a fault without nodes and options: "node kill", or "node fault upgrade"."""
+    command = ACTIONS_BY_NAME[fault.action].command
+    return f"{command} {nemesis_of(fault)}" if fault.action == DECLARED else command
 
 
 def has_sides(fault: FaultTruth) -> bool:

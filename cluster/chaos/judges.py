@@ -24,6 +24,7 @@ from cluster.check.formats.detect import read_history
 from cluster.check.history import HistoryError, Status
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.faults.fault import BYPASSED
+from cluster.system.declared import DECLARED
 from cluster.view.events import Event
 from cluster.view.faults import FaultTruth, without_duration
 
@@ -135,7 +136,8 @@ def _faults_struck(evidence: Evidence) -> Finding:
     reason = f"{len(evidence.faults) - len(idle) - len(spared)} of {total} faults took effect"
     reason += f"; {why_spared}" if spared else ""
     lines = [
-        f"no effect: {without_duration(fault.text)}" for fault in (needed or idle)[:_SHOWN_MAX]
+        f"no effect: {without_duration(fault.text)}{_why_idle(fault)}"
+        for fault in (needed or idle)[:_SHOWN_MAX]
     ]
     lines += [f"left out: {line}" for line in evidence.left_out[:_SHOWN_MAX]]
     optional = set(evidence.optional) - {fault.number for fault in spared}
@@ -149,9 +151,16 @@ def _faults_struck(evidence: Evidence) -> Finding:
             lines[0] += profile_of(evidence.scenario).idle_links_note
         longer = "--nemesis-interval" if scenario.nemesis.faults else "its duration"
         advice = f"A fault strikes only what the nodes use meanwhile. Raise {longer} or --rate, or choose other nodes."
+        if (needed or idle) and (needed or idle)[0].action == DECLARED:
+            advice = "Try the fault by hand, with raftdeck up and raftdeck node fault, and correct the recipe."
         reason = f"{reason}; {lines[0]}"
         return Finding("faults struck", Verdict.UNKNOWN, reason, lines[1:], advice=advice)
     return Finding("faults struck", Verdict.PASS, reason, lines)
+
+
+def _why_idle(fault: FaultTruth) -> str:
+    """Only a declared fault knows why it has not struck."""
+    return f" ({fault.proof.removeprefix('no effect; ')})" if fault.action == DECLARED else ""
 
 
 def _unexplained(evidence: Evidence) -> list[Event]:

@@ -1,6 +1,6 @@
 """What both scenarios and the options of `raftdeck up` name. It loads no workload, so that `up` starts early."""
 
-from typing import TYPE_CHECKING, Final, Literal
+from typing import TYPE_CHECKING, Final, Literal, get_args
 
 from cluster.chaos.workloads import BUILT_IN_WORKLOADS, CLIENT_WORKLOADS, GUEST_WORKLOADS
 
@@ -11,6 +11,8 @@ NemesisKind = Literal[
     "partition", "kill", "pause", "delay", "loss", "duplicate", "one-way", "powercut",
     "client-cut", "client-hang", "client-delay", "client-one-way",
 ]  # fmt: skip
+NEMESES: Final[tuple[str, ...]] = get_args(NemesisKind)
+"""Any other word of `--nemesis` names a fault that a recipe declares."""
 OF_LINKS: Final = ("partition", "delay", "loss", "duplicate", "one-way")
 """The kinds of nemesis that need two nodes."""
 

@@ -9,8 +9,9 @@ from collections.abc import Iterator, Sequence
 from itertools import cycle
 from typing import Final
 
-from cluster.chaos.kinds import OF_LINKS, NemesisKind
+from cluster.chaos.kinds import NEMESES, OF_LINKS
 from cluster.faults.options import DIRECTIONS
+from cluster.system.declared import DECLARED
 from cluster.system.kinds.protocol import NodeKind
 from cluster.system.names import NUMBERED, NodeNames
 from node.faults import FOR_MS_MAX
@@ -25,7 +26,7 @@ _LATE_MS: Final = (100, 500, 2_000)
 
 
 def draw_faults(
-    kind: NemesisKind,
+    kind: str,
     nodes: int,
     seed: int,
     *,
@@ -49,7 +50,7 @@ def draw_faults(
 
 
 def draw_turns(
-    kinds: Sequence[NemesisKind],
+    kinds: Sequence[str],
     nodes: int,
     seed: int,
     *,
@@ -77,14 +78,16 @@ def aimed(selector: str, leader: str) -> str:
     return selector if {leader, "all"} & set(drawn) else ",".join([leader, *drawn[1:]])
 
 
-def sample_command(kind: NemesisKind, target: NodeKind) -> str:
+def sample_command(kind: str, target: NodeKind) -> str:
     """Return one command of a kind, to check that it fits. Nodes that have one of its verbs have all."""
     return _command(kind, 3, Stream(0, "nemesis", kind), NUMBERED, target)
 
 
 def _command(
-    kind: NemesisKind, nodes: int, draws: Stream, names: NodeNames, target: NodeKind | None
+    kind: str, nodes: int, draws: Stream, names: NodeNames, target: NodeKind | None
 ) -> str:
+    if kind not in NEMESES:  # one node, because nobody knows how many the fault may strike at once
+        return f"node {DECLARED} random {kind}"
     order = draws.shuffled(range(1, nodes + 1))
 
     def some(*sizes: int) -> str:

@@ -18,7 +18,7 @@ from cluster.chaos.attempts import Attempt
 from cluster.chaos.coverage import drawn, unseen_kinds, unseen_mix
 from cluster.chaos.evidence import SAMPLE_S, Evidence
 from cluster.chaos.exposure import ENDING, Exposure
-from cluster.chaos.kinds import NemesisKind
+from cluster.chaos.kinds import NEMESES
 from cluster.chaos.nemesis import draw_faults
 from cluster.chaos.player import STEP_TIMEOUT_S, Player
 from cluster.chaos.scenario import Step, parse_command
@@ -39,7 +39,7 @@ _FIRST_NUMBER: Final = 1_000_000
 
 
 class _Target(NamedTuple):
-    kind: NemesisKind
+    kind: str
     selector: str
     why: str
 
@@ -123,7 +123,7 @@ class Overtime:
                 yield from self._spared(kind, exposure, faults)
 
     def _spared(
-        self, kind: NemesisKind, exposure: Exposure, faults: Sequence[FaultTruth]
+        self, kind: str, exposure: Exposure, faults: Sequence[FaultTruth]
     ) -> Iterator[_Target]:
         """Yield the roles that never fell behind the other nodes. Without roles, any node may be the leader."""
         evidence = self._evidence
@@ -162,7 +162,7 @@ class Overtime:
         scenario = self._evidence.scenario
         return max(_SHORTEST_S, min(2 * scenario.nemesis.interval_s, scenario.seconds / 4))
 
-    def _strike(self, kind: NemesisKind, selector: str, tries: int) -> Iterator[None]:
+    def _strike(self, kind: str, selector: str, tries: int) -> Iterator[None]:
         """Play a fault until it has done its work. Each further try may last twice as long."""
         evidence, now, number = self._evidence, self.player.now, next(self._numbers)
         yield from self._await_write()
@@ -191,7 +191,7 @@ class Overtime:
         yield from self.player.play_step(step, next(self._numbers))
         yield from self._wait(min(for_ms / 1000, self._longest_s * 2**tries))
 
-    def _command(self, kind: NemesisKind, selector: str, number: int) -> str:
+    def _command(self, kind: str, selector: str, number: int) -> str:
         evidence = self._evidence
         scenario = evidence.scenario
         if selector and kind in _SEPARATING:
@@ -203,7 +203,7 @@ class Overtime:
             )
         )  # fmt: skip
         group, word, some, *options = line.rpartition(" --for ")[0].split()
-        if kind not in (*_SEPARATING, *ENDING):
+        if kind in NEMESES and kind not in (*_SEPARATING, *ENDING):
             selector = "all"  # the drawn nodes may have no traffic
         return " ".join([group, word, selector or some, *options])
 

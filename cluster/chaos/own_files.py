@@ -13,11 +13,13 @@ from typing import Final
 from cluster.chaos.evidence import Evidence
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.faults.fault import DATA_OUTSIDE
+from cluster.system.declared import DECLARED
 from cluster.view.events import Event
 from cluster.view.faults import FaultTruth, without_duration
 from node.exits import PROGRAM_ENDS, NodeExit
 
 POWER_CUTS: Final = "power cuts"
+DECLARED_FAULTS: Final = "declared faults"
 _OF_ERRORS: Final = ("disk-fail", "disk-full", "disk-short", "disk-at")
 _REASONS_MAX: Final = 5
 """A reason names a file, so a long run could have hundreds."""
@@ -48,9 +50,10 @@ def without_accusations(
     `unexplained` are the crashes that no fault accounts for.
     """
     doubted = next((fault for fault in evidence.faults.values() if fault.doubt), None)
+    is_declared = doubted is not None and doubted.action == DECLARED
     if doubted is not None:
         reason = f"`{without_duration(doubted.text)}` proves nothing: {doubted.doubt}"
-        yield Finding(POWER_CUTS, Verdict.UNKNOWN, reason)
+        yield Finding(DECLARED_FAULTS if is_declared else POWER_CUTS, Verdict.UNKNOWN, reason)
     refused = next((x for x in unexplained if x.exit_number == NodeExit.CALL_REFUSED), None)
     if refused is not None:
         yield Finding(POWER_CUTS, Verdict.UNKNOWN, refused.text)
@@ -58,7 +61,9 @@ def without_accusations(
     broken = next(_ended_by_damage(evidence), None)
     for one in findings:
         if one.verdict is Verdict.FAIL and doubted is not None:
-            yield _unknown(one, "a power cut is in doubt")
+            yield _unknown(
+                one, "a declared fault has failed" if is_declared else "a power cut is in doubt"
+            )
         elif one.verdict is Verdict.FAIL and refused is not None:
             yield _unknown(one, "raftdeck refused a system call")
         elif one.verdict is Verdict.FAIL and one.topic is Topic.RECOVERY and broken is not None:

@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from cluster.chaos.client_apis import check_apis
 from cluster.chaos.command import plan as commands
+from cluster.chaos.declared import check_declared
 from cluster.chaos.overrides import overridden, resized
 from cluster.chaos.plan import Plan
 from cluster.chaos.planner import Planner
@@ -71,6 +72,7 @@ def plan_test(request: TestRequest, tell: Callable[[str], None] = lambda _: None
         scenario = for_nodes(scenario, request.program, cluster)
     else:
         scenario = prepared(_draft(request, scenario=_written(request, scenario)), tell)
+    check_declared(scenario, request)
     program, notes = request.program, []
     if not request.is_simulated:
         program = program_for(scenario, request.bin or None) or program

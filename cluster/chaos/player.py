@@ -27,7 +27,14 @@ from cluster.faults.actions import Action, ActionResult
 from cluster.faults.options import SELECTING, Options
 from cluster.knobs.steps import is_tune, parse_tune
 from cluster.knobs.typed import KnobValues
-from cluster.system.exits import CommandError, NoClusterError, OperationFailedError, UsageError
+from cluster.system.declared import DECLARED, is_declared_for
+from cluster.system.exits import (
+    CommandError,
+    InconclusiveError,
+    NoClusterError,
+    OperationFailedError,
+    UsageError,
+)
 from cluster.system.text import printable
 from cluster.view.conditions import parse_conditions
 from cluster.view.frames import ClusterFrame, ProcessState
@@ -156,7 +163,8 @@ class Player:
             except NoClusterError:
                 raise
             except CommandError as error:
-                if isinstance(error, UsageError) or self.now() > deadline:
+                # A declared fault that has failed halfway is inconclusive, and must not run again.
+                if isinstance(error, UsageError | InconclusiveError) or self.now() > deadline:
                     return error
             else:
                 return None
@@ -179,7 +187,9 @@ class Player:
         seed = Stream(self.evidence.seed, "step", number).below(1 << 32)
         given = {**duration, **verb.implied(options), **options}
         if isinstance(step, AimedStep) and (node := self._target(seed) or self._door(verb, seed)):
-            selector = aimed(selector, self.evidence.names(node))
+            declared = self.system.frame().declared if verb.name == DECLARED else ()
+            if not declared or is_declared_for(declared, options["name"], node):
+                selector = aimed(selector, self.evidence.names(node))
         result = self.system.act(verb.name, self._named(selector), seed=seed, **given)
         self._names[step.name] = self.evidence.names.join(result.nodes)
         self._fault = result.fault or self._fault

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from cluster.chaos.kinds import LatencyDist, NemesisKind
+from cluster.chaos.kinds import LatencyDist
 
 if TYPE_CHECKING:
     from cluster.chaos.scenario import Scenario
@@ -43,7 +43,7 @@ class Overrides:
     # Keys of the table invariants.
     availability_min: float | None = None
     # Keys of the table nemesis.
-    faults: tuple[NemesisKind, ...] | None = None
+    faults: tuple[str, ...] | None = None
     interval_s: float | None = None
     on: str | None = None
     peer: str | None = None

@@ -25,7 +25,7 @@ import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from cluster.chaos.kinds import OF_LINKS, LatencyDist, NemesisKind, WorkloadName
+from cluster.chaos.kinds import NEMESES, OF_LINKS, LatencyDist, WorkloadName
 from cluster.chaos.kinds import SECONDS_MAX as SECONDS_MAX  # noqa: PLC0414
 from cluster.chaos.kinds import GuestKind as GuestKind  # noqa: PLC0414
 from cluster.chaos.kinds import WorkloadKind as WorkloadKind  # noqa: PLC0414
@@ -36,6 +36,7 @@ from cluster.faults.actions import ACTIONS_BY_COMMAND, Action
 from cluster.faults.guests import check_fits
 from cluster.faults.options import OPTIONS, SELECTING, Options
 from cluster.knobs.steps import Tune, is_tune, parse_tune
+from cluster.system.declared import DECLARED
 from cluster.system.documents import prepared
 from cluster.system.exits import CommandError, Exit
 from cluster.system.free_names import is_free_for_step, own_document
@@ -172,7 +173,8 @@ class Invariants(_Table, frozen=True):
 class Nemesis(_Table, frozen=True):
     """`[nemesis]`: kinds of faults that begin and end at random (`cluster.chaos.nemesis`)."""
 
-    faults: tuple[NemesisKind, ...] = ()
+    faults: tuple[str, ...] = ()
+    """Those of `NEMESES`, and faults that a recipe declares."""
     interval_s: Annotated[float, Meta(ge=0.1, le=SECONDS_MAX)] = 10
     on: str = ""
     """A selector for the nodes that the faults strike, in place of drawn ones."""
@@ -439,6 +441,8 @@ def load(where: str | Path, *, server: str = "") -> Scenario:
         kind = located(as_choice(scenario.workload.kind, WORKLOADS), path.parent)
         shape = replace(scenario.cluster, engine=as_choice(scenario.cluster.engine, ENGINES))
         scenario = replace(scenario, cluster=shape, workload=replace(scenario.workload, kind=kind))
+        kinds = tuple(as_choice(kind, NEMESES) for kind in scenario.nemesis.faults)
+        scenario = replace(scenario, nemesis=replace(scenario.nemesis, faults=kinds))
         is_for_client = server and kind in CLIENT_WORKLOADS and path.parent != SCENARIOS
         if is_for_client and _OF_OWN_STORE.isdisjoint(scenario.chosen("workload")):
             scenario = replace(scenario, workload=replace(scenario.workload, api=CLIENT_API))
@@ -488,13 +492,7 @@ def check(scenario: Scenario) -> None:
     shape, workload = scenario.cluster, scenario.workload
     _check_workload_name(workload, shape.server)
     _check_kind_of_nodes(scenario)
-    for kind in scenario.nemesis.faults:
-        if kind in OF_LINKS and shape.nodes < 2:
-            raise _wrong(f"the nemesis {kind} needs at least 2 nodes")
-    for key, text in (("on", scenario.nemesis.on), ("peer", scenario.nemesis.peer)):
-        if text and not scenario.nemesis.faults:
-            raise _wrong(f"nemesis.{key} needs kinds of faults; name them with --nemesis")
-        _check_selectors([text] if text else [], ())
+    _check_nemesis(scenario)
     if shape.nodes < shape.nodes_min:
         raise _wrong(f"{scenario.name} needs at least {shape.nodes_min} nodes")
     if shape.engine not in ENGINES:
@@ -544,6 +542,18 @@ def _check_workload_name(traffic: Traffic, server: str) -> None:
         )
 
 
+def _check_nemesis(scenario: Scenario) -> None:
+    for kind in scenario.nemesis.faults:
+        if not re.fullmatch(r"[\w-]{1,32}", kind) or kind.startswith("-"):
+            raise _wrong(f"nemesis.faults: there is no {kind!r}{choices(kind, NEMESES)}")
+        if kind in OF_LINKS and scenario.cluster.nodes < 2:
+            raise _wrong(f"the nemesis {kind} needs at least 2 nodes")
+    for key, text in (("on", scenario.nemesis.on), ("peer", scenario.nemesis.peer)):
+        if text and not scenario.nemesis.faults:
+            raise _wrong(f"nemesis.{key} needs kinds of faults; name them with --nemesis")
+        _check_selectors([text] if text else [], ())
+
+
 def _check_workload(traffic: Traffic, groups: int) -> None:
     workload = workloads_for(traffic.api)[traffic.kind]
     if traffic.retries and traffic.kind != "lin-kv":
@@ -584,7 +594,8 @@ def check_commands(scenario: Scenario) -> None:
     drawn = (sample_command(kind, scenario.kind) for kind in scenario.nemesis.faults)
     for line in (*scenario.faults, *drawn):
         verb, _, options = parse_command(line)
-        check_fits(verb, options, scenario.kind)
+        if verb.name != DECLARED:  # only the plan knows the recipe (`cluster.chaos.declared`)
+            check_fits(verb, options, scenario.kind)
 
 
 def warnings(scenario: Scenario) -> list[str]:

@@ -111,6 +111,7 @@ OPTIONS: Final[Mapping[str, Option]] = {
     "bit": Option("--bit", "N", "Bit in the byte, 0 to 7. [random]", NUMBERS["bit"]),
     "files": Option("--files", "TEXT", "With --server or --bin: only the own files whose path ends like this pattern, such as '*.wal'. [the fullest file; wipe: all]", (1, 1_024)),
     "logs": Option("--logs", "WORD", "If the change would stop a distributed log: protect refuses it, and stop lets it happen. [protect]", words=("protect", "stop")),
+    "name": Option("NAME", "TEXT", "The name of a table [faults.NAME] of the recipe.", (1, 32)),
     "point": Option("POINT", "WORD", "A point of the write path.", words=WORDS["point"]),
     "effect": Option("ACTION", "WORD", "What happens at that point.", words=WORDS["effect"]),
     "requests": Option("KIND", "WORDS", "The kinds of requests, separated by commas.", words=sum(REQUESTS.values(), ())),

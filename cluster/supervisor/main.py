@@ -161,7 +161,9 @@ class Supervisor:
         self._pool = AdminPool(self._context, endpoints)
         self._observer = Observer(spec, self._processes, self._pool, self._events)
         self._ports = ports = Ports(spec, run_dir, self._processes, self._events, starter)
-        self._operations = Operations(spec, self._processes, self._observer, self._events, ports)
+        self._operations = Operations(
+            spec, self._processes, self._observer, self._events, ports, program=program
+        )
         self._members = Members(spec, self._operations, self._add_node, self._remove_node)
         self._faults = Faults(self._operations, self._members, run_dir, PROCEDURES)
         self._abandoned = AbandonedTransactions(
@@ -577,10 +579,10 @@ class Supervisor:
             error = NoClusterError(f"the cluster is going down; {self._aftermath(pending.verb)}")
             self._refuse(pending.client, pending.number, error)
         self._pending.clear()
-        self._faults.close()
+        self._faults.give_up()
         self._tuning.close()
         self._lifelines.clear()
-        self._leaving = self._operations.stop_all()
+        self._leaving = self._faults.end_and_then(self._operations.stop_all())
 
     def _aftermath(self, verb: str) -> str:
         """Say what the next start does about a command that is given up. It knows only what `Members` has stored."""

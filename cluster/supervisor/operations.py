@@ -24,11 +24,12 @@ from cluster.faults.guests import check_fits, states_for
 from cluster.faults.options import SELECTING, Options
 from cluster.spec import KEEPERS_S, ClusterSpec
 from cluster.supervisor.children.ports import Ports
-from cluster.supervisor.children.processes import NodeProcess
+from cluster.supervisor.children.processes import NodeProcess, NodeProgram
 from cluster.supervisor.events import EventLog
 from cluster.supervisor.observe.observer import Observer
 from cluster.supervisor.observe.replay import until_replayed
 from cluster.supervisor.supervision import Supervision
+from cluster.system.declared import DECLARED, declared_named, is_declared_for
 from cluster.system.early_acks import end_early_acks
 from cluster.system.exits import (
     CommandError,
@@ -99,6 +100,8 @@ class Operations:
     """Begins or heals a fault (`cluster.supervisor.inject.faults`)."""
     damaged: set[int] = field(default_factory=set)
     """Nodes whose files a fault has damaged, or is cutting. Only that fault may start or stop them."""
+    program: NodeProgram | None = field(default=None, kw_only=True)
+    """What the nodes run."""
     supervision: Supervision = field(init=False)
     """The part that depends on the kind of node."""
     _busy: set[int] = field(default_factory=set)
@@ -108,6 +111,7 @@ class Operations:
     def __post_init__(self) -> None:
         supervision = load_code(self.spec.kind.code.supervision)
         self.supervision = supervision(self.spec, self.ports.run_dir, self.processes, self.events)
+        self.checks[DECLARED] = self._check_declared
 
     # --- looking ----------------------------------------------------------------------
 
@@ -141,12 +145,27 @@ class Operations:
         while True:
             frame: ClusterFrame = yield from self.fresh_frame()
             able = tuple(n.node for n in frame.nodes if n.process.state in verb.applies_to)
+            able = tuple(node for node in able if self._has(verb, request.options, node))
             try:
                 return frame, select(request.selector, frame, candidates=able, seed=request.seed)
             except NoPartitionLeaderError:
                 if time.monotonic() > deadline:
                     raise
             yield
+
+    def _has(self, verb: Action, options: Options, node: int) -> bool:
+        """Tell whether a node has a verb. In a recipe with parts, each part declares its own faults."""
+        return verb.name != DECLARED or is_declared_for(self.spec.declared, options["name"], node)
+
+    def _check_declared(self, nodes: tuple[int, ...], options: Options) -> None:
+        if lacking := [x for x in nodes if not self._has(ACTIONS_BY_NAME[DECLARED], options, x)]:
+            having = (
+                x for y in declared_named(self.spec.declared, str(options["name"])) for x in y.nodes
+            )
+            names = self.spec.names.join
+            raise UsageError(
+                f"the fault {options['name']} is declared for {names(having)}, but not for {names(lacking)}"
+            )
 
     def act(self, request: ActionRequest) -> Operation:
         """Run a verb on all selected nodes at the same time."""
@@ -162,6 +181,8 @@ class Operations:
             require(verb.command)
         options = verb.checked(request.options)
         check_fits(verb, options, self.spec.kind)
+        if action == DECLARED:
+            declared_named(self.spec.declared, str(options["name"]))
         if not self.spec.kafka:
             for selector in (request.selector, *(options.get(name, "") for name in SELECTING)):
                 refuse_coordinators(str(selector))

@@ -50,7 +50,7 @@ class FaultTruth:
     operation: str = field(default="", kw_only=True)
     """The disk operation that was given with `--on`, such as "write"."""
     doubt: str = field(default="", kw_only=True)
-    """Why a power cut may differ from a real one. A run with such a fault can neither pass nor fail."""
+    """Why a power cut may differ from a real one, or which step of a declared fault has failed. A run with such a fault can neither pass nor fail."""
     is_repairable: bool = field(default=False, kw_only=True)
     """Whether it damaged the own files of a server or program, which may refuse them or start from them."""
     own_files: tuple[CutTruth, ...] = field(default=(), kw_only=True)

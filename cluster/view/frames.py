@@ -17,6 +17,7 @@ from typing import Any, Final
 
 import msgspec
 
+from cluster.system.declared import DeclaredFault
 from cluster.system.kinds.names import kind_of
 from cluster.system.kinds.protocol import NodeKind
 from cluster.system.names import NodeNames
@@ -83,6 +84,8 @@ class ClusterFrame:
     """The name of a kind of node that does not come with raftdeck."""
     parts: tuple[Part, ...] = field(default=(), kw_only=True)
     """The parts of a system of real servers. The leader and the quorum are those of the part that serves clients."""
+    declared: tuple[DeclaredFault, ...] = field(default=(), kw_only=True)
+    """The faults that the recipe of a real server declares."""
 
     @property
     def kind(self) -> NodeKind:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
 from cluster.faults.actions import Action
 from cluster.faults.guests import effect_of
+from cluster.system.declared import DECLARED
 from dashboard.presenter.chrome.fault_menu import ChordView
 from dashboard.presenter.view import UndoStep
 from dashboard.screen.chord import absence, action_for, chord_view, options_for, selector_for
@@ -34,7 +36,8 @@ class Faults:
         """The verbs that this dashboard offers."""
         if "act" not in self._deck.features:
             return ()
-        return verbs_for(self._deck.kind, self.actions)
+        verbs, frame = verbs_for(self._deck.kind, self.actions), self._deck.frame
+        return [verb for verb in verbs if verb.name != DECLARED or (frame and frame.declared)]
 
     @property
     def keyed(self) -> Sequence[Action]:
@@ -89,6 +92,11 @@ class Faults:
         """Run a verb, after a question if nothing undoes it."""
         if why := verb_refusal(action, self._deck.kind):
             self._deck.say(f"{action.name}: {why}")
+        elif action.name == DECLARED and self._lasts(selector):
+            action = replace(action, undone_by=None)
+            text = "The recipe gives this fault no end, so it cannot be undone."
+            run = partial(self.act, action, selector, cause)
+            self._deck.dialog = Question(f"{action.name} {selector}?", text, run)
         elif action.asks:
             words = (effect_of(action, self._deck.kind) or action.help).removesuffix(".")
             self._deck.dialog = Question(
@@ -98,6 +106,11 @@ class Faults:
             )
         else:
             self.act(action, selector, cause)
+
+    def _lasts(self, words: str) -> bool:
+        """Tell whether the words of `node fault` name a fault without an end."""
+        declared = self._deck.frame.declared if self._deck.frame else ()
+        return any(one.name in words.split()[1:2] and not one.has_end for one in declared)
 
     def act(self, action: Action, selector: str, cause: str, *, undoing: bool = False) -> None:
         """Run a verb now. The events show `cause`."""

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, get_args
 from cluster.faults.actions import Action, Group
 from cluster.faults.guests import effect_of
 from cluster.knobs.table import KNOBS
+from cluster.system.declared import DECLARED, is_declared_for
 from cluster.view.narrator import clock_ms
 from dashboard.screen.deck import Deck
 from dashboard.screen.dialogs import Palette
@@ -133,7 +134,7 @@ def _matches(
             entry = Entry(key.command, help, partial(deck.run, key), key.command == text, acts)
             commands.setdefault(key.command, entry)
     found = [*commands.values(), *_with_value(deck, typed), *_verbs(deck, typed, actions)]
-    found += _knobs(deck, typed)
+    found += [*_declared(deck, typed, actions), *_knobs(deck, typed)]
     return sorted(found, key=lambda entry: (not entry.is_typed, not entry.name.startswith(text)))
 
 
@@ -199,6 +200,33 @@ def _verbs(deck: Controller, typed: str, actions: Sequence[Action]) -> list[Entr
         )
         for action in actions
         if f"-{first}" in f"-{action.name}"
+    ]
+
+
+def _declared(deck: Controller, typed: str, actions: Sequence[Action]) -> list[Entry]:
+    """Match the faults of the recipe by their names, as if they were verbs: "upgrade", or "upgrade all"."""
+    action = next((action for action in actions if action.name == DECLARED), None)
+    if action is None or deck.frame is None:
+        return []
+    first, *rest = typed.split() or [""]
+    node = deck.dialog.node if isinstance(deck.dialog, Palette) else deck.view.selected
+    has_selector = bool(rest) and not rest[0].startswith("-")
+    selector, options = (rest[0], rest[1:]) if has_selector else (deck.names(node), rest)
+    faults = {
+        fault.name: fault
+        for fault in deck.frame.declared
+        if (fault.name.startswith(first.lower()) or (first.lower() == DECLARED and not rest))
+        and (has_selector or is_declared_for([fault], fault.name, node))
+    }
+    return [
+        Entry(
+            " ".join([name, selector, *options]),
+            fault.help or "a fault that the recipe declares",
+            partial(_act, deck, action, " ".join([selector, name, *options])),
+            name == first.lower(),
+            acts=True,
+        )
+        for name, fault in faults.items()
     ]
 
 

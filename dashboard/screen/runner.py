@@ -21,6 +21,7 @@ from cluster.faults.actions import Action, ActionResult
 from cluster.knobs.table import KNOBS, Changes
 from cluster.local import LocalCluster
 from cluster.supervisor.control import RESTARTED, supervisor_of
+from cluster.system.declared import DECLARED
 from cluster.system.exits import NoClusterError
 from cluster.view.events import Event
 from cluster.view.knobs import Knobs
@@ -52,7 +53,8 @@ class LiveRunner:
             command = parse_command(f"{action.command} {selector}")
             return cluster.act(action.name, command.selector, seed=None, **command.options)
 
-        return self._aside(act) if action.name in ("remove", "replace") else self._wish(act)
+        is_long = action.name in ("remove", "replace", DECLARED)
+        return self._aside(act) if is_long else self._wish(act)
 
     def end_fault(self, number: int) -> Future[str]:
         """End one fault. The result is its proof."""

@@ -9,9 +9,9 @@ from typing import Final
 
 from cluster.chaos.command.orders import Ending
 from cluster.chaos.evidence import CommandRecord, Evidence
+from cluster.chaos.exposure import label_of
 from cluster.chaos.scenario import Step
 from cluster.check.verdict import Finding, Topic, Verdict
-from cluster.faults.actions import ACTIONS_BY_NAME
 from cluster.view.faults import FaultTruth, without_duration
 
 COMMAND: Final = "the command"
@@ -70,7 +70,7 @@ def judge_faults(
     elif is_random and not needed:
         problem = "before a random fault struck; let it work longer"
     else:
-        counts = Counter(ACTIONS_BY_NAME[fault.action].command for fault in struck)
+        counts = Counter(label_of(fault) for fault in struck)
         met = ", ".join(f"{command} ({count})" for command, count in counts.items())
         return Finding(UNDER_FAULTS, Verdict.PASS, f"the command ran under {met or 'no fault'}")
     ended = f"the command ended {worked_s:.1f} s after it connected"

@@ -20,7 +20,9 @@ NO_MESSAGES: Final = "raftdeck sees the connections of a real server, but not it
 NO_ROLES: Final = "raftdeck knows no leader, because the recipe has no [role] or no node runs"
 SERVER_TIMEOUT_S: Final = 90.0
 """For a step of a scenario. A restart of Kafka takes a new JVM, the end of a session, and perhaps an election."""
-_FIXED_MEMBERS: Final = "a recipe names the members once, so they cannot change"
+_FIXED_MEMBERS: Final = (
+    "a recipe names the members once; to change them, declare a fault in it (node fault)"
+)
 _ONLY_STREAMS: Final = "the proxy sees streams of bytes, not single messages"
 _TITLE: Final = "a real server"
 _SETTINGS: Final = frozenset({
@@ -55,6 +57,7 @@ _ALONE: Final = NodeKind(
         no_leader=NO_ROLES,
     ),
     verbs=OF_PROCESSES | OF_LINKS | OF_WATCHED_DISKS | OF_OWN_FILES | verbs_of(
+        node="fault",
         net="jam delay jitter bandwidth",
         client="cut reset hang delay bandwidth",
     ),
@@ -74,7 +77,7 @@ _ALONE: Final = NodeKind(
         "timeout": "raftdeck cannot reach the timers of a server; isolate the node instead",
         **dict.fromkeys(("descriptors", "memory"), "raftdeck cannot prove from outside that the limit has affected the server"),
         "file-snapshot": "raftdeck does not know which file is a snapshot; use file flip --files PATTERN",
-        "clock": "a server reads the machine's clock; use node pause or node throttle",
+        "clock": "a server reads the machine's clock; use node pause or node throttle, or declare a fault with libfaketime in its recipe",
         **dict.fromkeys(verbs_of(net="loss duplicate replay reorder corrupt hold release deliver drop copy step"), _ONLY_STREAMS),
         **dict.fromkeys(
             verbs_of(client="fail fail-after lose-reply end-watch compact expire-lease expire-token rebalance move-leader expire-transaction"),

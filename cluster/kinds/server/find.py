@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 from msgspec import structs, to_builtins
 
 from cluster.kinds.server import kafka
+from cluster.kinds.server.fault_format import FOUND
 from cluster.kinds.server.placeholders import Server, fill, node_placeholders
 from cluster.kinds.server.recipe import (
     ARGS,
@@ -230,6 +231,7 @@ def spec_for(server: Server, spec: ClusterSpec) -> ClusterSpec:
         spec,
         nodes=size_for(server, spec.nodes),
         parts=parts,
+        declared=server.declared,
         server=server.name,
         etcd=api == "etcd",
         kafka=api == "kafka",
@@ -297,6 +299,8 @@ def _check_placeholders(
                 if (value := os.environ.get(name[4:])) is None:
                     raise _missing(f"{key} needs the variable {name[4:]}, which is not set", recipe)
                 variables[name] = value
+            elif name.startswith(FOUND):  # `check_found` knows where it has a value
+                continue
             elif name == "args":
                 raise ValueError(f"{key}: {ARGS} must be a whole word of a command")
             elif name not in valid and f"${{{name}}}" in template:

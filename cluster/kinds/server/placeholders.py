@@ -11,8 +11,10 @@ from typing import Final, TypeVar
 
 import msgspec
 
+from cluster.kinds.server.fault_format import Start
 from cluster.kinds.server.layout import Layout
 from cluster.kinds.server.recipe import ARGS, PLACEHOLDER, Command, File, Recipe, Words, words_of
+from cluster.system.declared import DeclaredFault
 from cluster.system.endpoints import HOST
 from cluster.system.names import NUMBERED
 from cluster.system.parts import Part, part_named
@@ -25,7 +27,7 @@ _OF_NODES: Final = (
     "replicas_majority", "index", "properties", "setting.kafka_partitions",
 )  # fmt: skip
 
-T = TypeVar("T", bound=Command | File)
+T = TypeVar("T", bound=Command | File | Start)
 
 
 class Server(msgspec.Struct, frozen=True):
@@ -52,6 +54,16 @@ class Server(msgspec.Struct, frozen=True):
     def size(self) -> int | None:
         """The number of nodes, if the recipe fixes it."""
         return sum(len(part.nodes) for part in self.parts) or None
+
+    @property
+    def declared(self) -> tuple[DeclaredFault, ...]:
+        """The faults of the recipe, or of its parts."""
+        owners = zip(self.members or [self], [x.nodes for x in self.parts] or [()], strict=False)
+        return tuple(
+            DeclaredFault(name=name, help=fault.help, has_end=bool(fault.end), nodes=nodes)
+            for owner, nodes in owners
+            for name, fault in owner.recipe.faults.items()
+        )
 
     def of_node(self, node: int) -> Server:
         """Return what one node runs."""
@@ -108,6 +120,10 @@ class Filler:
         if of in ("all", "others"):
             return (node for node in self.layout if of == "all" or node != own)
         return part_named(self.server.parts, of).nodes
+
+    def add(self, found: Mapping[str, str]) -> None:
+        """Give values to further placeholders."""
+        self._values |= found
 
     def own(self, parts: Iterable[T]) -> list[T]:
         """Return the commands or files of this node."""

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Mapping, Sequence
+from typing import ClassVar, Final
 
 from cluster.faults.actions import Action
 from cluster.faults.client_rules import ClientRule, write_client_rules
-from cluster.supervisor.inject.faults import Injector, Running
+from cluster.kinds.server.declared import forget_standing, run_declared
+from cluster.supervisor.inject.faults import Injector, Procedure, Running
 from cluster.supervisor.operations import ANSWER_TIMEOUT_S, Operation, Operations, together
+from cluster.system.declared import DECLARED
 from cluster.system.exits import CommandError
 from cluster.view.frames import ProcessState
 from node.fault_rules import Rule
@@ -23,8 +25,11 @@ _BYPASSES_MAX: Final = 16
 class Proxies(Injector):
     """Gives the proxies their rules, and remembers what went around them."""
 
+    procedures: ClassVar[Mapping[str, Procedure]] = {DECLARED: run_declared}
+
     def __init__(self, operations: Operations) -> None:
         super().__init__(operations)
+        forget_standing(operations)
         self.bypasses: list[str] = []
         """Since the start of the cluster: the recipe stays wrong when a node restarts."""
 

@@ -10,6 +10,16 @@ from typing import Annotated, Any, Final, Literal, TypeVar
 
 import msgspec
 
+from cluster.kinds.server.fault_format import (
+    Call,
+    Fault,
+    Start,
+    call_commands,
+    call_templates,
+    calls_of,
+    check_calls,
+    check_found,
+)
 from cluster.kinds.server.probe_format import Probe, RoleProbe, check_probe, probe_templates
 from cluster.system.documents import prepared
 from cluster.system.endpoints import Api
@@ -86,6 +96,12 @@ class Recipe(msgspec.Struct, frozen=True):
     init: tuple[InitCommand, ...] = ()
     after: tuple[str, ...] = ()
     """What a node waits for before it starts: "first", or the names of parts."""
+    start: tuple[Start, ...] = ()
+    faults: dict[str, Fault] = {}
+
+    def calls(self) -> Iterator[tuple[str, Call]]:
+        """Yield each step and proof of the faults, and each `[[start]]`, with its place."""
+        return calls_of(self.faults, self.start)
 
     def probes(self) -> Iterator[tuple[str, Probe]]:
         """Yield each probe with its key."""
@@ -100,6 +116,7 @@ class Recipe(msgspec.Struct, frozen=True):
         """Yield each command with its key."""
         yield from ((f"{place} command", step.command) for place, step in self.steps())
         yield from ((f"{key}.command", one.command) for key, one in self.probes() if one.command)
+        yield from call_commands(self.calls())
 
     def templates(self) -> Iterator[tuple[str, str]]:
         """Yield each text that may have placeholders, with its key."""
@@ -111,6 +128,7 @@ class Recipe(msgspec.Struct, frozen=True):
         yield from ((f"lists.{name}.each", one.each) for name, one in self.lists.items())
         for key, probe in self.probes():
             yield from probe_templates(key, probe)
+        yield from call_templates(self.calls(), words_of)
 
 
 def words_of(command: Words) -> list[str]:
@@ -145,9 +163,11 @@ def recipe_of(document: dict[str, Any]) -> Recipe:
     """Check the tables of a recipe or of one part, except for their placeholders. Raises ValueError."""
     if "parts" in document:
         raise ValueError("parts: a part cannot have parts of its own")
-    if isinstance(lists := document.get("lists"), dict):
-        for name, table in lists.items():
-            converted(table, NodeList, f"lists.{name}")
+    document = dict(document)
+    for key, kind in (("lists", NodeList), ("faults", Fault)):
+        if isinstance(tables := document.get(key), dict):
+            own = {name: converted(x, kind, f"{key}.{name}") for name, x in tables.items()}
+            document[key] = msgspec.to_builtins(own)
     recipe = converted(document, Recipe, "")
     _check(recipe)
     return recipe
@@ -177,6 +197,9 @@ def _check(recipe: Recipe) -> None:
             raise ValueError(f'run: no command has on = "{nodes}" or "all"')
     for key, command in recipe.commands():
         _check_command(key, command)
+    check_calls(recipe.faults, recipe.start, [x for y in recipe.run for x in words_of(y.command)])
+    uses = ((key, name) for key, text in recipe.templates() for name in names_in(text))
+    check_found(recipe.faults, recipe.start, uses)
     for number, file in enumerate(recipe.file, 1):
         path = PurePosixPath(file.path)
         if path.is_absolute() or not path.parts or ".." in path.parts or names_in(file.path):

@@ -24,6 +24,7 @@ from cluster.faults.client_rules import ClientRule, Tally
 from cluster.faults.fault import DATA_OUTSIDE, ActiveFault
 from cluster.supervisor.members import Members
 from cluster.supervisor.operations import ActionRequest, Operation, Operations, together
+from cluster.system.declared import DECLARED
 from cluster.system.exits import CommandError, OperationFailedError, UnfitEnvironmentError
 from cluster.system.kinds.names import load_code
 from cluster.view.faults import HOLD, FaultTruth
@@ -39,6 +40,8 @@ ENDED_MAX: Final = 500
 """Ended faults that can still be asked for; about 400 bytes each."""
 HEAL_TIMEOUT_S: Final = 110.0
 """Longer than one change of members, and shorter than a caller waits for the answer."""
+LAST_END_S: Final = 20.0
+"""When the cluster goes down, the ends of declared faults get this long."""
 
 
 @dataclass(slots=True)
@@ -211,6 +214,22 @@ class Faults:
             procedure.close()
         self._running.clear()
 
+    def give_up(self) -> None:
+        """As `close`, but let declared faults end: what their commands did outlasts the processes."""
+        for number, (fault, procedure) in list(self._running.items()):
+            fault.healed = True
+            if fault.verb.name != DECLARED:
+                procedure.close()
+                del self._running[number]
+
+    def end_and_then(self, operation: Operation) -> Operation:
+        """After `give_up`, wait a while for the faults that are left, and then run an operation."""
+        deadline = time.monotonic() + LAST_END_S
+        while self._running and time.monotonic() < deadline:
+            yield
+        self.close()
+        return (yield from operation)
+
     def _step(self, number: int) -> None:
         fault, procedure = self._running[number]
         try:
@@ -269,6 +288,10 @@ class Faults:
         return fault.truth(tuple(self.operations.processes), time.monotonic_ns())
 
     # --- for the procedures ----------------------------------------------------------------
+
+    def before(self, fault: Running) -> list[Running]:
+        """Return the faults that were asked for earlier, and have not ended."""
+        return [one for one, _ in self._running.values() if one.number < fault.number]
 
     def count(self, fault: Running) -> None:
         """Take the strikes that the nodes have reported. Each life of a node counts from 0."""

@@ -380,6 +380,7 @@ class Observer:
             guests=self._spec.guests,
             server=self._spec.server,
             parts=self._spec.parts,
+            declared=self._spec.declared,
             kind_name=self._spec.kind_name,
         )
         frame = self.controller.marked(self._progress.marked(frame, int(now * 1000)), now)

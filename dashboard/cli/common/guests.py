@@ -12,10 +12,9 @@ from typing import TYPE_CHECKING, Any, Final, get_args
 
 import click
 
-from cluster.chaos.kinds import SECONDS_MAX, GuestKind, LatencyDist, NemesisKind
+from cluster.chaos.kinds import NEMESES, SECONDS_MAX, GuestKind, LatencyDist
 from cluster.chaos.request import Overrides
 from cluster.system.exits import UsageError
-from cluster.system.suggestions import choices
 from dashboard.cli.common.options import all_of
 from dashboard.cli.common.output import note
 from dashboard.cli.common.spellings import NODE_ARGUMENTS
@@ -72,9 +71,7 @@ def _words(_: click.Context, __: click.Parameter, text: str | None) -> tuple[str
 
 def _nemeses(ctx: click.Context, option: click.Parameter, text: str | None) -> object:
     words = _words(ctx, option, text)
-    for word in words or ():
-        if word not in (*get_args(NemesisKind), "none"):
-            raise click.BadParameter(f"there is no {word!r}{choices(word, get_args(NemesisKind))}")
+    # The plan checks the words, because a recipe may declare further ones.
     return words and tuple(word for word in words if word != "none")
 
 
@@ -98,7 +95,7 @@ workload_option: Final = all_of(
     click.option("--rate", "workload_rate", type=click.IntRange(1, 1_000_000), metavar="N", help="With --workload: operations per second. [10]"),
 )  # fmt: skip
 nemesis_option: Final = all_of(
-    click.option("--nemesis", "faults", callback=_nemeses, metavar="LIST", help=f"Faults that begin and end at random, mostly at the leader, separated by commas: {', '.join(get_args(NemesisKind))}. [none]"),
+    click.option("--nemesis", "faults", callback=_nemeses, metavar="LIST", help=f"Faults that begin and end at random, mostly at the leader, separated by commas: {', '.join(NEMESES)}, or a fault that the recipe declares. [none]"),
     click.option("--nemesis-on", metavar="SELECTOR", help="The nodes that these faults strike, such as app:leader or etcd:random. [drawn]"),
     click.option("--nemesis-peer", metavar="SELECTOR", help="Let the faults of links strike only the links with these nodes, such as etcd:all. [all]"),
 )  # fmt: skip

@@ -16,6 +16,7 @@ from cluster.faults.actions import ACTIONS, ACTIONS_BY_NAME, Action, ActionResul
 from cluster.faults.apis import ERRORS, REQUESTS
 from cluster.faults.options import OPTIONS, Options
 from cluster.faults.outcome import outcome
+from cluster.system.declared import DECLARED
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.hosts import crowded_hosts
 from cluster.view.selectors import describe_selectors
@@ -80,7 +81,10 @@ def _command(action: Action) -> Verb:
         else:
             result = found.act(action.name, selector, seed=seed, **options)
         print_result(result, found.spec.names, as_json=as_json)
-        if action.group != "disk":  # disks tell their own
+        if action.name == DECLARED:
+            if any(one.has_end for one in found.spec.declared if one.name == options["name"]):
+                _note_terms(action, options)
+        elif action.group != "disk":  # disks tell their own
             _note_terms(action, {**action.implied(options), **options})
         elif action.undone_by == "start" and "for_ms" not in options:
             where = f" --cluster {shlex.quote(cluster)}" if cluster else ""
@@ -185,10 +189,11 @@ def explain(action: Action) -> str:
     lists = [
         (f"{OPTIONS[name].flag} {heading}", words)
         for name in action.options
-        if name in action.arguments or name in _BY_API
+        if (name in action.arguments and OPTIONS[name].words) or name in _BY_API
         for heading, words in _BY_API.get(name, {"is one of": OPTIONS[name].words}).items()
     ]
     arguments = "".join(f"\n\n{heading}: {', '.join(words)}" for heading, words in lists)
+    arguments += f"\n\nNAME: {OPTIONS['name'].help}" if action.name == DECLARED else ""
     return (
         f"{action.help}{undo}{arguments}\n\n"
         "\b\n"

@@ -26,10 +26,12 @@ from typing import Any, Final, Protocol
 import msgspec
 import zmq
 
+from cluster.kinds.server.changes import steps_in_force, with_program
 from cluster.kinds.server.host import probes
 from cluster.kinds.server.host.health import Health
 from cluster.kinds.server.host.programs import Programs, ServerError, describe_end
 from cluster.kinds.server.host.proxy import Proxy
+from cluster.kinds.server.host.starts import Starts
 from cluster.kinds.server.host.steps import Steps
 from cluster.kinds.server.layout import check_free, read_layout
 from cluster.kinds.server.placeholders import Filler, Server, own_config
@@ -72,11 +74,14 @@ class Host:
 
     def __init__(self, config: NodeConfig) -> None:
         server = msgspec.convert(json.loads(str(config.entry_options["server"])), Server)
+        changes = steps_in_force(server, config.data_dir.parent, config.node)
+        server = with_program(server, changes)
         self._config, self._recipe = config, server.recipe
         self._layout = read_layout(config.data_dir.parent)
         self._filler = Filler(server, config, self._layout)
         self._programs = Programs(self._filler)
-        self._steps = Steps(config, self._filler, self._programs)
+        self._starts = Starts(config, self._filler, changes)
+        self._steps = Steps(config, self._filler, self._programs, self._starts)
         self._disk = HostDisk(config)
         self._proxy = Proxy(config, self._layout, server.recipe.api or "")
         self._started_ns = time.monotonic_ns()
@@ -112,8 +117,10 @@ class Host:
             self._disk.watch()
         self._open_admin()
         programs.write_files()
-        if await self._steps.prepare(lambda: self._is_stopping, self._first_to_end):
-            steps = self._filler.own(self._recipe.run)
+        if await self._steps.prepare(
+            lambda: self._is_stopping, self._first_to_end, self._disk.start
+        ):
+            steps = self._starts.run_commands()
             running = [programs.start(step, self._disk.start) for step in steps]
             threading.Thread(target=self._read_for_ever, name="reader", daemon=True).start()
             following = asyncio.create_task(self._follow_steps())
@@ -124,6 +131,7 @@ class Host:
                     raise _CallRefusedError(f"{describe_end(ended)}{advice}; {excuse}")
                 raise ServerError(describe_end(ended) + advice)
             following.cancel()
+        self._starts.leave()
         programs.terminate()
         while programs.look():  # the proxy goes on, because a leader hands over before it ends
             await self._await_news()

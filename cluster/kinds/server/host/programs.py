@@ -84,13 +84,7 @@ class Programs:
     ) -> subprocess.Popen[bytes]:
         filler = self._filler
         words = filler.words(command)
-        environment = {name: text for name, text in os.environ.items() if name != "PYTHONPATH"}
-        if filler.server.python_path is not None:
-            environment["PYTHONPATH"] = filler.server.python_path
-        # With a relative entry, a script's `#!/usr/bin/env` would search the data directory.
-        environment["PATH"] = os.pathsep.join(filter(os.path.isabs, os.get_exec_path()))
-        environment["PWD"] = str(filler.directory)
-        environment |= {name: filler.text(text) for name, text in variables.items()}
+        environment = environment_for(filler, variables)
         try:
             with self._lock, new_group() as group:
                 self._guard.guard({group, *self._family.groups()})
@@ -156,6 +150,18 @@ class Programs:
                             f"{process.name()} listens on {one.laddr.ip} port {one.laddr.port},"
                             " which other machines can reach; make it listen on {host}"
                         )
+
+
+def environment_for(filler: Filler, variables: Mapping[str, str]) -> dict[str, str]:
+    """Return the environment of a command of the recipe."""
+    environment = {name: text for name, text in os.environ.items() if name != "PYTHONPATH"}
+    if filler.server.python_path is not None:
+        environment["PYTHONPATH"] = filler.server.python_path
+    # With a relative entry, a script's `#!/usr/bin/env` would search the data directory.
+    environment["PATH"] = os.pathsep.join(filter(os.path.isabs, os.get_exec_path()))
+    environment["PWD"] = str(filler.directory)
+    environment |= {name: filler.text(text) for name, text in variables.items()}
+    return environment
 
 
 def is_loopback(address: str) -> bool:

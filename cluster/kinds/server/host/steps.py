@@ -16,11 +16,13 @@ from pathlib import Path
 from typing import IO, Final, Literal
 
 from cluster.kinds.server.host.programs import Programs, ServerError, describe_end
+from cluster.kinds.server.host.starts import SHOWN_BYTES, Starts
 from cluster.kinds.server.placeholders import Filler
 from cluster.kinds.server.recipe import FIRST, Command
 from cluster.system.names import NUMBERED
 from cluster.system.parts import part_named
 from node.config import NodeConfig
+from node.guest.program import Start
 from node.identity import write_atomically
 from node.system.connections import listening_ports
 
@@ -32,7 +34,6 @@ INIT_FILE: Final = "INIT"
 """In the node's directory: how many of its `[[init]]` have succeeded."""
 RETRY_S: Final = 0.5
 _LOOK_S: Final = 0.05
-_SHOWN_BYTES: Final = 400
 _LOGGED_BYTES: Final = 64 << 10
 
 Child = subprocess.Popen[bytes]
@@ -43,23 +44,28 @@ Stage = Literal["listens", "ready", "done"]
 class Steps:
     """For the event loop of the main thread."""
 
-    def __init__(self, config: NodeConfig, filler: Filler, programs: Programs) -> None:
+    def __init__(
+        self, config: NodeConfig, filler: Filler, programs: Programs, starts: Starts
+    ) -> None:
+        self._starts = starts
         self._config, self._filler, self._programs = config, filler, programs
         self._recipe = filler.server.recipe
         self._inits = filler.own(self._recipe.init)
         self._done = _read_count(config.data_dir / INIT_FILE)
         self._waiting = self._failure = ""
         self._output: IO[bytes] | None = None
-        """Of the `[[init]]` that runs."""
+        """Of the `[[start]]` or `[[init]]` that runs."""
 
     @property
     def problem(self) -> str:
         """Why the node is not ready yet, whatever its probe says; empty if the probe decides."""
-        if self._waiting or self._done >= len(self._inits):
-            return self._waiting
+        if self._waiting and self._output is not None:
+            return f"{self._waiting}: {tail(self._output, SHOWN_BYTES).strip()!r}"
+        if self._waiting or self._starts.waiting or self._done >= len(self._inits):
+            return self._waiting or self._starts.waiting
         if self._failure or self._output is None:
             return self._failure or "it does not listen yet"
-        return f"init {self._number} has not ended: {_tail(self._output, _SHOWN_BYTES).strip()!r}"
+        return f"init {self._number} has not ended: {tail(self._output, SHOWN_BYTES).strip()!r}"
 
     @property
     def _number(self) -> int:
@@ -71,8 +77,12 @@ class Steps:
         self,
         is_stopping: Callable[[], bool],
         first_to_end: Callable[[list[Child]], Awaitable[Child | None]],
+        start: Start,
     ) -> bool:
-        """Wait for other nodes, and run the setup. Return False if a stop came first. Raises `ServerError`."""
+        """Wait for other nodes, and run the setup and the `[[start]]`. Return False if a stop came first.
+
+        `start` watches the files, because a `[[start]]` may repair them. Raises `ServerError` or OSError.
+        """
         while waiting := self._awaited():
             self._waiting = waiting
             if is_stopping():
@@ -89,7 +99,19 @@ class Steps:
                     raise ServerError(f"setup: {describe_end(ended)}")
             write_atomically(mark, "")
             self._waiting = ""
-        return True
+
+        async def capture(place: str, step: Command) -> tuple[Child, str] | None:
+            with tempfile.TemporaryFile(dir=self._config.run_dir) as output:
+                child = self._programs.start(step, start, output=output.fileno())
+                self._waiting, self._output = f"{place} has not ended", output
+                try:
+                    ended = await first_to_end([child])
+                finally:
+                    self._waiting, self._output = "", None
+                _log(text := tail(output, _LOGGED_BYTES))
+                return None if ended is None else (ended, text)
+
+        return await self._starts.prepare(capture, is_stopping, _log)
 
     def _awaited(self) -> str:
         config, first = self._config, min(self._filler.layout)
@@ -115,9 +137,12 @@ class Steps:
             self._mark("listens", self._config.node).touch()
             await asyncio.gather(self._initialize(), self._tell_ready(is_ready))
             self._mark("done", self._config.node).touch()
+        elif self._recipe.start:
+            await self._tell_ready(is_ready)
 
     async def _tell_ready(self, is_ready: Callable[[], bool]) -> None:
         await _until(is_ready)
+        self._starts.note_ready()
         started = self._config.data_dir / STARTED_FILE
         if FIRST in self._recipe.after and not started.exists():
             write_atomically(started, "")
@@ -147,14 +172,13 @@ class Steps:
                 await _until(lambda: child.returncode is not None)  # the host reaps it
             finally:
                 self._output = None
-            text = _tail(output, _LOGGED_BYTES)
-        said = text[-_SHOWN_BYTES:].strip()
+            text = tail(output, _LOGGED_BYTES)
+        said = text[-SHOWN_BYTES:].strip()
         failure = (
             f"init {self._number}: {describe_end(child)}: {said!r}" if child.returncode else ""
         )
-        if text and (not failure or failure != self._failure):
-            with contextlib.suppress(OSError):  # the disk is full
-                os.write(2, f"{text.rstrip()}\n".encode())
+        if not failure or failure != self._failure:
+            _log(text)
         return failure
 
     def _before(self, stage: Stage, nodes: Iterable[int]) -> str:
@@ -165,12 +189,18 @@ class Steps:
         return self._config.run_dir / f"{NUMBERED(node)}.{stage}"
 
 
+def _log(text: str) -> None:
+    if text:
+        with contextlib.suppress(OSError):  # the disk is full
+            os.write(2, f"{text.rstrip()}\n".encode())
+
+
 async def _until(holds: Callable[[], bool]) -> None:
     while not holds():
         await asyncio.sleep(_LOOK_S)
 
 
-def _tail(file: IO[bytes], size: int) -> str:
+def tail(file: IO[bytes], size: int) -> str:
     """Read without moving the position, which the command shares."""
     end = os.fstat(file.fileno()).st_size
     return os.pread(file.fileno(), size, max(0, end - size)).decode(errors="replace")

@@ -1,0 +1,262 @@
+"""The procedure of `node fault`: it runs the steps of a recipe's `[faults.NAME]`, for one node after the other.
+
+The supervisor runs the commands, because the node may be down. They reach the servers as a client does. A failed
+step leaves the cluster in a state that the recipe did not plan, so the run can then neither pass nor fail. A failed
+proof only means that the fault does not count.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import signal
+import subprocess
+import tempfile
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+from cluster.kinds.server.changes import (
+    Change,
+    read_changes,
+    steps_in_force,
+    with_program,
+    write_changes,
+)
+from cluster.kinds.server.fault_format import STARTING, Fault, FaultStep, Proof, judge_output
+from cluster.kinds.server.host.programs import environment_for
+from cluster.kinds.server.host.starts import SHOWN_BYTES
+from cluster.kinds.server.host.steps import RETRY_S, SET_UP_FILE, tail
+from cluster.kinds.server.layout import read_layout
+from cluster.kinds.server.placeholders import FILES, Filler, Server
+from cluster.supervisor.inject.damage import in_thread
+from cluster.supervisor.inject.faults import Faults, Running
+from cluster.supervisor.operations import Operation, Operations, sleep
+from cluster.system.declared import DECLARED
+from cluster.system.exits import CommandError, InconclusiveError, OperationFailedError
+from node.host_disk import forget_unsynced
+from node.raft.types import FOREVER
+from node.system.orphans import GroupGuard, new_group
+from wal.common.system.clock import monotonic
+
+_OUTPUT_BYTES: Final = 1 << 20
+"""Patterns see this much of the end of an output."""
+_KEEP_CODE: Final = 'file=$1; shift; "$@"; echo $? >"$file"'
+"""The supervisor reaps all of its children in one place, so a shell stores the exit code."""
+
+
+class _StepError(Exception):
+    """A step or a proof has failed. The text has the end of the command's output."""
+
+
+def run_declared(faults: Faults, fault: Running) -> Operation:
+    """See `Procedure`."""
+    name = str(fault.given["name"])
+    while earlier := [x for x in faults.before(fault) if x.given.get("name") == name]:
+        if earlier[0].rests and not earlier[0].is_over:
+            raise OperationFailedError(
+                f"{earlier[0].line} still stands, and a declared fault stands only once at a time;"
+                f" end it with: raftdeck node heal {fault.names.join(earlier[0].nodes)}"
+            )
+        yield
+    yield from faults.announced(fault, _play(faults, fault, name))
+
+
+def _play(faults: Faults, fault: Running, name: str) -> Operation:
+    begun: list[_Target] = []
+    problem, fault.until_ns = "", FOREVER
+    for node in fault.nodes:
+        if fault.healed:
+            fault.notes.append(f"{fault.names(node)} was left out, because the fault was ended")
+            continue
+        begun.append(target := _Target(faults.operations, faults.run_dir, node, name))
+        if problem := (yield from _strike(fault, target)):
+            fault.strikes.clear()
+            fault.notes += [] if fault.doubt else [problem]
+            break
+    if not problem and any(target.table.end for target in begun):
+        fault.last_from(fault.now_ns())
+        yield from fault.hold()
+    elif not problem:
+        fault.notes.append("it has no `end`, so its effect lasts")
+    for target in begun:
+        try:
+            yield from target.run("end")
+        except _StepError as error:
+            fault.notes += [str(error)] if fault.doubt else []
+            fault.doubt = fault.doubt or str(error)
+    fault.stands = True  # the list of faults also has one that has failed
+    if problem:
+        fault.error = InconclusiveError(f"{DECLARED} {name}: {problem}")
+
+
+def _strike(fault: Running, target: _Target) -> Operation:
+    """Begin and prove the fault on one node. Return what went wrong, if anything did."""
+    try:
+        yield from target.run("begin")
+    except _StepError as error:
+        fault.doubt = str(error)
+        return fault.doubt
+    try:
+        said = yield from target.call("prove", target.table.prove, is_repeated=True)
+    except _StepError as error:
+        return str(error)
+    fault.struck()
+    fault.notes += [f"{target.node_name}: {said}"] if said else []
+    return ""
+
+
+def forget_standing(operations: Operations) -> None:
+    """At the start of a cluster, drop the faults that its last supervisor could not end, and say so."""
+    spec = operations.spec
+    with contextlib.suppress(CommandError, OSError):  # the nodes read the same file, and report it
+        changes = read_changes(spec.data_dir)
+        for one in (lost := [change for change in changes if change.stands]):
+            text = f"the end of the fault {one.fault} on {spec.names(one.node)} has never run"
+            effect = "the node starts without the fault's program, args and env"
+            operations.events.add("fault", text, cause="system", node=one.node, effect=effect)
+        if lost:
+            write_changes(spec.data_dir, [change for change in changes if not change.stands])
+
+
+class _Target:
+    """One declared fault on one node."""
+
+    def __init__(self, operations: Operations, run_dir: Path, node: int, name: str) -> None:
+        assert operations.program is not None
+        self._server: Server = operations.program.server.of_node(node)
+        self._operations, self._run_dir, self._node, self._name = operations, run_dir, node, name
+        self._spec = operations.spec
+        self._found: dict[str, str] = {}
+        self.table: Fault = self._server.recipe.faults[name]
+        self.node_name = self._spec.names(node)
+
+    def run(self, phase: str) -> Operation:
+        """Run the steps of "begin" or "end". Raises `_StepError`."""
+        place = phase
+        try:
+            if phase == "begin" and self.table.end:
+                self._record(stands=True)
+            for place, step in self.table.steps(phase).items():
+                if step.node:
+                    yield from self._move(place, step)
+                else:
+                    yield from self.call(place, step, is_repeated=step.retry)
+            if phase == "end" and self.table.end:
+                self._record(stands=False)
+        except (CommandError, OSError) as error:
+            raise _StepError(f"{place} on {self.node_name}: {error}") from None
+
+    def _record(self, *, stands: bool, step: str | None = None) -> str:
+        """Store the state of this fault, and return the step that was in force.
+
+        Without a `step`, that one stays in force, unless it belongs to the beginning of a fault that is over.
+        """
+        changes, key = read_changes(self._spec.data_dir), (self._node, self._name)
+        before = next((x.step for x in changes if (x.node, x.fault) == key), "")
+        if step is None:
+            step = before if stands or before.startswith("end") else ""
+        others = [x for x in changes if (x.node, x.fault) != key]
+        own = [Change(*key, step, stands)] if step or stands else []
+        write_changes(self._spec.data_dir, others + own)
+        return before
+
+    def _move(self, place: str, step: FaultStep) -> Operation:
+        operations, node = self._operations, self._node
+        while node in operations.damaged:  # a power cut or a fault of files owns it
+            yield
+        if operations.processes[node].alive:  # somebody may have started it meanwhile
+            yield from operations.kill(node) if step.node == "kill" else operations.stop(node)
+        if step.node == "wipe":
+            operations.damaged.add(node)
+            try:
+                yield from in_thread(_wipe, self._spec.node_dir(node))
+            finally:
+                operations.damaged.discard(node)
+        elif step.node in STARTING:
+            is_changed = step.program or step.args or step.env
+            before = self._record(stands=bool(self.table.end), step=place if is_changed else "")
+            try:
+                yield from operations.start(node)
+            except CommandError:
+                if is_changed and not operations.processes[node].alive:  # `node start` must work
+                    self._record(stands=bool(self.table.end), step=before)
+                raise
+
+    def call(self, place: str, call: Proof, *, is_repeated: bool) -> Operation:
+        """Run a command until it succeeds, or once. Return the line that `expect` matches. Raises `_StepError`."""
+        deadline, failure = monotonic() + call.timeout_s, ""
+        where = f"{place} on {self.node_name}"
+        try:
+            filler = self._filler()
+            words, environment = filler.words(call.command), environment_for(filler, call.env)
+            expected = filler.pattern(call.expect)
+            filler.pattern(call.absent)
+        except KeyError as error:
+            raise _StepError(f"{where}: no earlier command has found {error}") from None
+        except (CommandError, OSError) as error:
+            raise _StepError(f"{where}: {error}") from None
+        program = os.path.basename(words[0])
+        while True:
+            try:
+                code, output = yield from self._execute(words, environment, deadline)
+            except (OSError, ValueError) as error:
+                raise _StepError(f"{where}: {program} cannot be started: {error}") from None
+            said = repr(output[-SHOWN_BYTES:].strip())
+            if code is None:  # the last attempt may have had little time
+                late = f"{program} has not ended after {call.timeout_s:g} s: {said}"
+                raise _StepError(f"{where}: {failure or late}")
+            try:
+                if code:
+                    raise ValueError(f"exited with code {code}")
+                self._found |= judge_output(call, output, filler.pattern)
+            except ValueError as error:
+                failure = f"{program} {error}: {said}"
+            else:
+                return " ".join(x[0].split())[:80] if (x := expected.search(output)) else ""
+            if not is_repeated or monotonic() + RETRY_S > deadline:
+                raise _StepError(f"{where}: {failure}")
+            yield from sleep(RETRY_S)
+
+    def _filler(self) -> Filler:
+        data_dir, node = self._spec.data_dir, self._node
+        server = with_program(self._server, steps_in_force(self._server, data_dir, node))
+        filler = Filler(server, self._spec.node_config(node, self._run_dir), read_layout(data_dir))
+        filler.add(self._found)
+        filler.directory.mkdir(exist_ok=True, mode=0o700)
+        return filler
+
+    def _execute(
+        self, words: list[str], environment: Mapping[str, str], deadline: float
+    ) -> Operation:
+        """Return a command's exit code, None if it is late, and its output. Nothing that it starts outlives it."""
+        with contextlib.ExitStack() as stack:
+            output = stack.enter_context(tempfile.TemporaryFile(dir=self._run_dir))
+            code_file = stack.enter_context(tempfile.NamedTemporaryFile(dir=self._run_dir))
+            guard = stack.enter_context(contextlib.closing(GroupGuard()))
+            with new_group() as group:
+                guard.guard({group})
+                child = subprocess.Popen(
+                    ["/bin/sh", "-c", _KEEP_CODE, "sh", code_file.name, *words],
+                    stdin=subprocess.DEVNULL, stdout=output, stderr=subprocess.STDOUT,
+                    cwd=self._spec.node_dir(self._node) / FILES, env=environment, process_group=group,
+                )  # fmt: skip
+            try:
+                while child.poll() is None and monotonic() < deadline:
+                    yield
+                is_late = child.returncode is None
+            finally:
+                with contextlib.suppress(ProcessLookupError, PermissionError):  # it is empty
+                    os.killpg(group, signal.SIGKILL)
+                child.wait()
+            code = None if is_late else int(code_file.read() or 128 + signal.SIGKILL)
+            return code, tail(output, _OUTPUT_BYTES)
+
+
+def _wipe(node_dir: Path) -> None:
+    """Remove the server's files, so that its `[[setup]]` runs again."""
+    (node_dir / SET_UP_FILE).unlink(missing_ok=True)
+    forget_unsynced(node_dir)
+    if (node_dir / FILES).exists():
+        shutil.rmtree(node_dir / FILES)
