@@ -71,8 +71,8 @@ def judge_evidence(evidence: Evidence, directory: Path, budget: Budget) -> RunRe
     keep_hint_facts(findings)
     result.coverage = coverage_of(evidence, attempts_of(result.history))
     findings[:] = with_coverage(evidence, result.coverage, findings)
-    if evidence.scenario.stage and result.verdict is Verdict.FAIL:
-        result.cause = result.profile.explain(evidence, directory / "data")
+    if result.verdict is Verdict.FAIL:
+        result.cause = result.profile.explain(evidence, findings, directory / "data")
     return result
 
 

@@ -26,7 +26,7 @@ from cluster.view.faults import FaultTruth
 
 
 class Cause(NamedTuple):
-    """Why a stage has failed."""
+    """Why a run has failed. Only a stage has more than the `story`."""
 
     why: str
     rule: str
@@ -35,6 +35,8 @@ class Cause(NamedTuple):
     proof: Sequence[str] = ()
     needs_hint: bool = False
     """Whether the rule is so broad that the step's hint says more."""
+    story: Sequence[str] = ()
+    """What the messages show: a stall, the way of a wrong value, and outside a stage the rule."""
 
 
 def _as_written(scenario: Scenario, *_: object) -> Scenario:
@@ -75,8 +77,8 @@ class Profile:
     """Returns the options that change this program, without secrets."""
     notes: Callable[[Evidence, Sequence[Finding]], list[str]] = lambda *_: []
     """Returns what the verdict leaves out. These lines are also in results.json."""
-    explain: Callable[[Evidence, Path], Cause | None] = lambda *_: None
-    """Gets the data directory of a failed stage. Returns None if the stage could not try any rule."""
+    explain: Callable[[Evidence, Sequence[Finding], Path], Cause | None] = lambda *_: None
+    """Gets the findings and the data directory of a failed run. Returns None if it has nothing to tell."""
     warnings: Callable[[Evidence], list[str]] = lambda _: []
     measures: Callable[[Evidence, Sequence[Finding]], dict[str, Any]] = lambda *_: {}
     """Returns further fields of results.json."""

@@ -74,7 +74,7 @@ def as_text(result: _Run) -> str:
     lines += result.profile.warnings(evidence)
     if measured := result.measures:
         lines += [f"{label}: {text}" for label, text in result.profile.figures(measured).items()]
-    lines += _details(result)
+    lines += [*_details(result), *story(result)]
     if result.problems:
         lines.append(f"report: {result.directory / REPORT}")
     return printable("\n        ".join(lines), keep="\n\t")
@@ -122,6 +122,11 @@ def summary(result: _Run) -> list[str]:
     elif more and first.topic is Topic.CRASH:
         lines.append(f"why:  its output ends with: {more[-1].strip()}")
     return lines
+
+
+def story(result: _Run) -> list[str]:
+    """See `Cause.story`."""
+    return list(result.cause.story) if result.cause else []
 
 
 def scenario_hint(result: _Run) -> str:
@@ -186,6 +191,7 @@ def as_document(result: _Run) -> dict[str, Any]:
         **({"coverage": result.coverage.document()} if result.coverage else {}),
         **({"statement": told} if (told := statement(result)) else {}),
         **({"summary": brief} if (brief := summary(result)) else {}),
+        **({"story": events} if (events := story(result)) else {}),
         **({"notes": notes} if (notes := result.notes) else {}),
         **({"command": client.words, "exit_code": client.exit_code} if client else {}),
         **(evidence.crash.document() if evidence.crash else {}),

@@ -18,7 +18,7 @@ from cluster.chaos.episodes import (
 )
 from cluster.chaos.evidence import EVIDENCE, REPORT, RESULTS, SIMULATED, Evidence
 from cluster.chaos.judges import judge_directory
-from cluster.chaos.rendering import statement
+from cluster.chaos.rendering import statement, story
 from cluster.chaos.result import RunResult
 from cluster.check.anomalies import Failure, explanation
 from cluster.check.budget import Budget
@@ -86,7 +86,7 @@ def page(result: RunResult) -> str:
         scenario=scenario,
         facts=facts,
         figures=_figures(result),
-        summary=printable("\n".join(result.summary), keep="\n"),
+        summary=printable("\n".join([*result.summary, *story(result)]), keep="\n"),
         statement=printable("\n".join(statement(result)), keep="\n"),
         hint=result.hint,
         notes=result.notes,
@@ -139,7 +139,7 @@ def junit(
         ]
         if wrong:
             tag = "failure" if run["verdict"] == "fail" else "error"
-            lines = [*run.get("summary", ()), *wrong]
+            lines = [*run.get("summary", ()), *wrong, *run.get("story", ())]
             ElementTree.SubElement(case, tag, message=wrong[0]).text = "\n".join(lines)
         told = [f"report: {run['report']}", *run.get("statement", ()), *run.get("notes", ())]
         ElementTree.SubElement(case, "system-out").text = "\n".join(told)

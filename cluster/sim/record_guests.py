@@ -19,7 +19,7 @@ import msgspec
 from cluster.chaos.workloads.catalog import short_name
 from cluster.sim.guests.guesses import follow
 from cluster.sim.guests.narrator import LATE_NS, Sentence
-from cluster.sim.guests.outcome import GuestOutcome, Note, Sent, Step
+from cluster.sim.guests.outcome import GuestOutcome, Note
 from cluster.sim.guests.plan import GuestPlan
 from cluster.sim.guests.story import ending, narrate
 from cluster.sim.record import recorder_in, write_frame
@@ -33,6 +33,7 @@ from cluster.view.messages import MessageRecord
 from cluster.view.nodes import NodeFrame, ProcessTruth
 from cluster.view.signs import INFERRED
 from node.guest.guess import Guess
+from node.guest.journal import Sent, Step
 from node.guest.role import Role
 from node.guest.wire import RAFTDECK, WAL, Envelope, MistakeError, guest_numbers
 from node.lanes.ring import excerpt

@@ -123,7 +123,7 @@ def delays_ms(run: GuestOutcome) -> list[list[float]]:
 
     The stable latency of `raftdeck test` knows only what reads have seen. The journal has every arrival.
     """
-    from cluster.sim.guests.outcome import Step
+    from node.guest.journal import Step
 
     learned = defaultdict[int, dict[int, int]](dict)
     for step in run.journal:

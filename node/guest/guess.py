@@ -7,15 +7,11 @@ than what it receives, because a faulty node need not react as Raft demands.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
 
-from node.guest.readings import Meaning, Reader, Reading
+from node.guest.journal import Purpose, Sent
+from node.guest.readings import Reader
 from node.guest.rules import Claim
 from node.status.metrics import GroupSnapshot
-
-_OF_LEADER: Final = (Meaning.APPEND, Meaning.SNAPSHOT)
-_IGNORABLE: Final = (Meaning.PRE_VOTE_REQUEST, Meaning.PRE_VOTE_GRANTED, Meaning.VOTE_REQUEST)
-"""Their term may not have begun, or a node with a living leader ignores it (thesis §4.2.3)."""
 
 
 class Guess:
@@ -31,32 +27,34 @@ class Guess:
         self._matched_in = -1
         """The latest term in which it has confirmed entries."""
 
-    def sent(self, reading: Reading, dest: int) -> None:
-        """Take a message that the node sends to another."""
-        meaning, term = reading.meaning, reading.term
-        if meaning in _OF_LEADER:
-            self._lead(reading)
-        elif meaning is Meaning.VOTE_REQUEST:
+    def sent(self, sent: Sent, dest: int) -> None:
+        """Take a message of Raft that the node sends to another."""
+        purpose, term = sent.purpose, sent.term
+        if sent.is_of_leader:
+            self._lead(sent)
+        elif purpose is Purpose.VOTE and not sent.is_reply:
             self.elections += (self.role, self.term) != ("candidate", term)
             self.role, self.term, self.leader, self.vote = "candidate", term, 0, self._node
-            self._has_campaigned, self.last = True, reading.index or 0
-        elif meaning is Meaning.PRE_VOTE_REQUEST:
+            self._has_campaigned, self.last = True, max(0, sent.index or 0)
+        elif purpose is Purpose.PRE_VOTE and not sent.is_reply:
             # It names the node's term or the next one.
             self._see_term(max(0, term - 1))
             self.role, self.leader, self._has_campaigned = "candidate", 0, True
-        elif meaning is not Meaning.PRE_VOTE_GRANTED:
+        elif not (purpose is Purpose.PRE_VOTE and sent.ok):
             self._see_term(term)
-            if term == self.term and meaning is Meaning.VOTE_GRANTED:
+            if term == self.term and sent.ok and purpose is Purpose.VOTE:
                 self.role, self.vote = "follower", dest
-            elif term == self.term and meaning is Meaning.APPEND_ACCEPTED:
-                self._accept(reading, dest)
+            elif term == self.term and sent.ok:
+                self._accept(sent, dest)
 
-    def received(self, reading: Reading, src: int) -> None:
-        """Take a message of another node, when this one reads it."""
-        if reading.meaning not in _IGNORABLE:
-            self._see_term(reading.term)
-        if reading.meaning in _OF_LEADER and reading.term == self.term and self.role != "leader":
-            self.role, self.leader = "follower", src
+    def received(self, sent: Sent) -> None:
+        """Take such a message of another node, when this one reads it."""
+        # The term of a pre-vote may not have begun, and a node with a living leader ignores candidates (thesis §4.2.3).
+        is_proposed = sent.purpose is Purpose.PRE_VOTE and sent.ok is not False
+        if not (is_proposed or (sent.purpose is Purpose.VOTE and sent.ok is None)):
+            self._see_term(sent.term)
+        if sent.term == self.term and self.role != "leader" and sent.is_of_leader:
+            self.role, self.leader = "follower", sent.sender
 
     def acknowledged(self) -> None:
         """Note a success for a client. It shows a leader's commit before the next append does."""
@@ -92,19 +90,19 @@ class Guess:
         if term > self.term or not self.role:
             self.role, self.term, self.leader, self.vote = "follower", term, 0, None
 
-    def _lead(self, append: Reading) -> None:
+    def _lead(self, append: Sent) -> None:
         """An append of an older term has waited for a sync. Without an election, a node is no leader of Raft."""
         if append.term < self.term or not self._has_campaigned:
             return
         self.role, self.term, self.leader = "leader", append.term, self._node
         self.commit = max(self.commit, append.commit or 0)
-        self.last = max(self.last, self.commit, (append.index or 0) + (append.entries or 0))
+        self.last = max(self.last, self.commit, max(0, append.index or 0) + append.count)
 
-    def _accept(self, reply: Reading, leader: int) -> None:
+    def _accept(self, reply: Sent, leader: int) -> None:
         self.role, self.leader = "follower", leader
         index, append = reply.index, reply.request
         if index is None and append is not None and append.index is not None:
-            index = append.index + (append.entries or 0)
+            index = max(0, append.index) + append.count
         if index is not None:
             self.last = max(index, self.last if self._matched_in == self.term else self.commit)
             self._matched_in = self.term
@@ -121,10 +119,11 @@ class HostGuess:
 
     def sent(self, dest: int, kind: str, body: bytes) -> None:
         """Take a message of the guest to another node."""
-        if reading := self._reader.read(self._node, dest, kind, body):
-            self.guess.sent(reading, dest)
+        self._reader.read(sent := Sent(0, 0, self._node, "", "", kind, body), dest)
+        if sent.purpose:
+            self.guess.sent(sent, dest)
 
     def received(self, src: int, line: bytes) -> None:
         """Take the line of another node to the guest."""
-        if reading := self._reader.read_line(src, self._node, line):
-            self.guess.received(reading, src)
+        if (sent := self._reader.read_line(src, self._node, line)) and sent.purpose:
+            self.guess.received(sent)

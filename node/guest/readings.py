@@ -3,13 +3,10 @@
 Names are split into words, so `prev_log_index`, `PrevLogIndex` and `{"prev": {"log-index": 1}}` are alike. Three
 things say what a message is, in this order: the request that its `in_reply_to` names, the words of its type, and
 its fields. Only a vote request has two terms and an index, but neither entries nor a commit index.
-
-A reading is a guess. It may aim a fault or label a picture, and must never decide a verdict.
 """
 
 from __future__ import annotations
 
-import enum
 import re
 from collections import Counter
 from collections.abc import Iterator, Set
@@ -18,42 +15,10 @@ from types import NoneType
 from typing import Any, Final, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
+from node.guest.journal import NO_ENTRY, Purpose, Sent
 from node.guest.wire import decode_line
-
-
-class Meaning(enum.Enum):
-    """What a message does in Raft. A heartbeat is an append, and the reply to a snapshot is that to an append."""
-
-    PRE_VOTE_REQUEST = "pre-vote request"
-    PRE_VOTE_GRANTED = "pre-vote granted"
-    PRE_VOTE_REFUSED = "pre-vote refused"
-    VOTE_REQUEST = "vote request"
-    VOTE_GRANTED = "vote granted"
-    VOTE_REFUSED = "vote refused"
-    APPEND = "append"
-    APPEND_ACCEPTED = "append accepted"
-    APPEND_REFUSED = "append refused"
-    SNAPSHOT = "snapshot"
-    OTHER = "other"
-    """Any other message that has a term."""
-
-
-class Reading(msgspec.Struct, frozen=True):
-    """One message in the words of Raft. None: the message does not say."""
-
-    meaning: Meaning
-    term: int
-    """A reply without a term has that of its request."""
-    index: int | None = None
-    """The last entry of a candidate or a snapshot, the entry before those of an append, or the one in a reply."""
-    log_term: int | None = None
-    """The term of that entry."""
-    entries: int | None = None
-    """How many an append has."""
-    commit: int | None = None
-    request: Reading | None = None
-    """What a reply answers. Without `in_reply_to`, it is the latest such request, which may be a later one."""
 
 
 def _words(text: str) -> frozenset[str]:
@@ -94,12 +59,8 @@ _JOINED: Final = re.compile(
     "|commit|match|next|prev|pre|last|log|index|idx|term|epoch|id|resp|res|req|ok"
 )
 """The words that are also found without any separator, as in `prevlogindex`."""
-_OUTCOMES: Final = {
-    Meaning.PRE_VOTE_REQUEST: (Meaning.PRE_VOTE_REFUSED, Meaning.PRE_VOTE_GRANTED),
-    Meaning.VOTE_REQUEST: (Meaning.VOTE_REFUSED, Meaning.VOTE_GRANTED),
-    Meaning.APPEND: (Meaning.APPEND_REFUSED, Meaning.APPEND_ACCEPTED),
-    Meaning.SNAPSHOT: (Meaning.APPEND_REFUSED, Meaning.APPEND_ACCEPTED),
-}
+_BEAT: Final = _words("heartbeat beat hb alive")
+_OUTCOME: Final = _YES | _NO | _words("vote voted result status outcome code")
 _DEPTH_MAX: Final = 3
 _FIELDS_MAX: Final = 24
 """A larger object holds data, and is not searched."""
@@ -111,7 +72,6 @@ _MISSES_MAX: Final = 16
 _RETRY_EVERY: Final = 61
 """After `_MISSES_MAX` messages of a type without any meaning, one in so many is read. So gossip costs little."""
 _KINDS_MAX: Final = 256
-_BODIES: Final = msgspec.json.Decoder(dict[str, Any])
 
 _Path = tuple[str, ...]
 
@@ -130,7 +90,9 @@ class _Layout(msgspec.Struct, eq=False):
     pre: int | None
     says_no: bool
     """Whether its name, or a hint for the next attempt, shows a refusal."""
-    request: Meaning | None = None
+    is_vague: bool = False
+    """Whether a field may hold an answer that is not understood, such as `"result": "denied"`."""
+    request: Purpose | None = None
     """The kind of request that it is, or that it answers by its name."""
     is_reply: bool = False
     is_foreign: bool = False
@@ -147,108 +109,116 @@ class Reader:
         """Whether a message has shown that the program is a Raft. Until then, there are no readings."""
         self._misses = Counter[str]()
         self._meaningful: set[str] = set()
-        self._flagged: set[tuple[str, Meaning, bool]] = set()
+        self._flagged: set[tuple[str, Purpose, bool]] = set()
         """The sorts of replies that have had a flag for yes. Go leaves out a flag that is false."""
-        self._answers: dict[_Layout, Meaning] = {}
+        self._answers: dict[_Layout, Purpose] = {}
         """What a reply whose name says nothing has answered the first time, when the network was calm."""
-        self._by_id: dict[tuple[int, int, object], Reading] = {}
-        self._latest: dict[tuple[int, int, Meaning | None], Reading] = {}
+        self._by_id: dict[tuple[int, int, object], Sent] = {}
+        self._latest: dict[tuple[int, int, Purpose | None], Sent] = {}
         """By sender and receiver, the latest request of each kind, and under None that of any kind."""
 
-    def read(self, src: int, dest: int, kind: str, body: bytes) -> Reading | None:
-        """Return what a message from one node to another means; None if it is no message of Raft.
+    def read(self, sent: Sent, dest: int) -> None:
+        """Fill in what a message from one node to another means, if it is one of Raft."""
+        if sent.kind in self._meaningful or self._is_sampled(sent.kind):
+            self._read(sent, dest)
 
-        `kind` is its `Head.kind`.
-        """
-        is_read = kind in self._meaningful or self._is_sampled(kind)
-        return self._read(src, dest, kind, body) if is_read else None
-
-    def read_line(self, src: int, dest: int, line: bytes) -> Reading | None:
-        """As `read`, for a valid line that nobody has decoded."""
+    def read_line(self, src: int, dest: int, line: bytes) -> Sent | None:
+        """As `read`, for a valid line that nobody has decoded. Returns None for a line that it skips."""
         if not (self.is_raft or self._is_sampled("")):
             return None
         message, head = decode_line(line)
-        return self._read(src, dest, head.kind, bytes(message.body))
+        self._read(sent := Sent(0, 0, src, "", "", head.kind, bytes(message.body)), dest)
+        return sent
 
     def _is_sampled(self, kind: str) -> bool:
         kind = kind if kind in self._misses or len(self._misses) < _KINDS_MAX else ""
         misses = self._misses[kind] = self._misses[kind] + 1
         return misses <= _MISSES_MAX or misses % _RETRY_EVERY == 0
 
-    def _read(self, src: int, dest: int, kind: str, body: bytes) -> Reading | None:
-        try:
-            fields = _BODIES.decode(body)
-        except msgspec.DecodeError:  # 1e999, for example
-            return None
+    def _read(self, sent: Sent, dest: int) -> None:
+        fields, src = sent.fields, sent.sender
         layout, values = _parse(fields)
         self.is_raft = self.is_raft or layout.is_plain
         if not self.is_raft:
-            return None
-        answers, asked = fields.get("in_reply_to"), None
+            return
+        answers, named = fields.get("in_reply_to"), None
         if type(answers) in (int, str) and not layout.is_foreign:
-            asked = self._by_id.get((dest, src, answers))
-        if asked is None and layout.term is None and layout.request is None:
-            return None
+            named = self._by_id.get((dest, src, answers))
+        if named is None and layout.term is None and layout.request is None:
+            return
         if len(self._meaningful) < _KINDS_MAX:
-            self._meaningful.add(kind)
-        if asked is None and not layout.is_foreign and (answers or layout.is_reply):
-            return self._reply(kind, layout, values, self._asked(dest, src, layout))
-        if asked is not None or (asked := self._asked_for_vote(dest, src, layout)) is not None:
-            return self._reply(kind, layout, values, asked)
-        if layout.term is None:
-            return None
-        reading = _request(layout, values)
-        if reading.meaning is not Meaning.OTHER:
-            self._remember(src, dest, fields.get("msg_id"), reading)
-        return reading
+            self._meaningful.add(sent.kind)
+        sent.is_vague = layout.is_vague or (named is None and layout.term is None)
+        if named is None and not layout.is_foreign and (answers or layout.is_reply):
+            self._reply(sent, layout, values, self._asked(dest, src, layout))
+        elif (asked := named or self._asked_for_vote(dest, src, layout)) is not None:
+            self._reply(sent, layout, values, asked)
+        elif layout.term is not None:
+            _request(sent, layout, values)
+            if sent.purpose is not Purpose.OTHER:
+                self._remember(sent, dest, fields.get("msg_id"))
 
-    def _remember(self, src: int, dest: int, msg_id: object, request: Reading) -> None:
-        self._latest[src, dest, None] = self._latest[src, dest, request.meaning] = request
+    def _remember(self, sent: Sent, dest: int, msg_id: object) -> None:
+        src, request = sent.sender, replace(sent, body=b"", _fields=None)
+        self._latest[src, dest, None] = self._latest[src, dest, _family(request)] = request
         if type(msg_id) in (int, str):
             if len(self._by_id) >= _REQUESTS_MAX:
                 self._by_id = dict(list(self._by_id.items())[_REQUESTS_MAX // 2 :])
             self._by_id[src, dest, msg_id] = request
 
-    def _asked(self, src: int, dest: int, layout: _Layout) -> Reading | None:
+    def _asked(self, src: int, dest: int, layout: _Layout) -> Sent | None:
         """Return the request that a reply most likely answers, if no `in_reply_to` says it."""
         latest, named = self._latest.get((src, dest, None)), layout.request
         if latest is None:
             return None
         if named is None and len(self._answers) < _KINDS_MAX:
-            named = self._answers.setdefault(layout, latest.meaning)
-        elif (named, latest.meaning) == (Meaning.VOTE_REQUEST, Meaning.PRE_VOTE_REQUEST):
+            named = self._answers.setdefault(layout, _family(latest))
+        elif (named, latest.purpose) == (Purpose.VOTE, Purpose.PRE_VOTE):
             has_own_type = any(words_of(each) & _PRE for each in self._meaningful)
-            named = named if has_own_type else latest.meaning
+            named = named if has_own_type else latest.purpose
         return self._latest.get((src, dest, named))
 
-    def _asked_for_vote(self, src: int, dest: int, layout: _Layout) -> Reading | None:
+    def _asked_for_vote(self, src: int, dest: int, layout: _Layout) -> Sent | None:
         """A message that is only called "vote" is a reply, if the requests have a log's end and it has none."""
-        if layout.request is not Meaning.VOTE_REQUEST or layout.is_plain:
+        if layout.request is not Purpose.VOTE or layout.is_plain:
             return None
-        request = self._latest.get((src, dest, Meaning.VOTE_REQUEST))
+        request = self._latest.get((src, dest, Purpose.VOTE))
         return request if request and request.index is not None else None
 
-    def _reply(
-        self, name: str, layout: _Layout, values: list[Any], request: Reading | None
-    ) -> Reading | None:
-        kind = request.meaning if request else layout.request
+    def _reply(self, sent: Sent, layout: _Layout, values: list[Any], request: Sent | None) -> None:
+        kind = _family(request) if request else layout.request
         term = _at(values, layout.term)
         if term is None and request is not None:
             term = request.term
-        if term is None or kind is None:
-            return None if term is None else Reading(Meaning.OTHER, term)
-        sort = name, kind, request is None or request.index is None
+        if term is None:
+            return
+        sent.term = term
+        if kind is None:
+            sent.purpose = Purpose.OTHER
+            return
+        sort = sent.kind, kind, request is None or request.index is None
         if layout.yes:
-            is_yes = any(values[place] for place in layout.yes)
+            sent.ok = any(values[place] for place in layout.yes)
             if len(self._flagged) < _KINDS_MAX:
                 self._flagged.add(sort)
         elif layout.no is not None:
-            is_yes = not values[layout.no]
+            sent.ok = not values[layout.no]
         else:
             is_older = request is not None and request.term < term
-            is_yes = not (layout.says_no or is_older or sort in self._flagged)
-        meaning, index = _OUTCOMES[kind][is_yes], _at(values, layout.index)
-        return Reading(meaning, term, index, _at(values, layout.log_term), request=request)
+            sent.ok = not (layout.says_no or is_older or sort in self._flagged)
+        sent.index, sent.request = _at(values, layout.index, NO_ENTRY), request
+        sent.purpose = Purpose.APPEND if kind is Purpose.SNAPSHOT else kind
+        if kind is Purpose.APPEND and sent.index is None:
+            if request is not None and sent.fields.get("in_reply_to") is not None:
+                sent.purpose = request.purpose
+            elif words_of(sent.kind) & _BEAT:
+                sent.purpose = Purpose.HEARTBEAT
+
+
+def _family(request: Sent) -> Purpose:
+    """One kind of reply may answer both appends and heartbeats."""
+    assert request.purpose is not None
+    return Purpose.APPEND if request.purpose is Purpose.HEARTBEAT else request.purpose
 
 
 def names_reply(kind: str) -> bool:
@@ -256,49 +226,68 @@ def names_reply(kind: str) -> bool:
     return not _REPLY.isdisjoint(words_of(kind))
 
 
-def _request(layout: _Layout, values: list[Any]) -> Reading:
-    meaning, term = layout.request or Meaning.OTHER, _at(values, layout.term) or 0
-    if meaning is Meaning.OTHER:
-        return Reading(meaning, term)
-    if meaning is Meaning.VOTE_REQUEST and _at(values, layout.pre):
-        meaning = Meaning.PRE_VOTE_REQUEST
-    return Reading(
-        meaning,
-        term,
-        _at(values, layout.index),
-        _at(values, layout.log_term),
-        None if layout.entries is None else len(values[layout.entries] or ()),
-        _at(values, layout.commit),
-    )
+def names_other_work(kind: str) -> bool:
+    """Tell whether the type of a message is that of a client's request, a read, or the like."""
+    return not _NOT_RAFT.isdisjoint(words_of(kind))
 
 
-def _at(values: list[Any], place: int | None) -> int | None:
+def _request(sent: Sent, layout: _Layout, values: list[Any]) -> None:
+    sent.purpose, sent.term = layout.request or Purpose.OTHER, _at(values, layout.term) or 0
+    sent.is_vague = False
+    if sent.purpose is Purpose.OTHER:
+        return
+    sent.index, sent.index_term = _at(values, layout.index, NO_ENTRY), _at(values, layout.log_term)
+    sent.count = 0 if layout.entries is None else len(values[layout.entries] or ())
+    sent.commit = _at(values, layout.commit, NO_ENTRY)
+    if sent.purpose is Purpose.VOTE and _at(values, layout.pre):
+        sent.purpose = Purpose.PRE_VOTE
+    elif sent.purpose is Purpose.APPEND and sent.index is None and not (sent.count or sent.is_cut):
+        sent.purpose = Purpose.HEARTBEAT
+
+
+def _at(values: list[Any], place: int | None, least: int = 0) -> int | None:
     """Some programs call an empty log's last entry -1."""
-    return None if place is None else min(max(values[place], 0), _NUMBER_MAX)
+    return None if place is None else min(max(values[place], least), _NUMBER_MAX)
 
 
-class LogFields(NamedTuple):
-    """What a message says about a log, as it was written. Unlike in a `Reading`, -1 stays -1."""
-
-    position: int | None
-    commit: int | None
-    entries: list[object]
-
-
-def log_fields(fields: dict[str, Any]) -> LogFields:
-    """Return these parts of a body that was read as a message of Raft."""
-    layout, values = _parse(fields)
-    index, commit, entries = (
-        None if place is None else values[place]
-        for place in (layout.index, layout.commit, layout.entries)
-    )
-    return LogFields(index, commit, entries or [])
+def entries_of(append: Sent) -> list[object]:
+    """Return the entries of an append, as far as its body is known."""
+    if not append.count or append.purpose is not Purpose.APPEND:
+        return []
+    layout, values = _parse(append.fields)
+    return [] if layout.entries is None else values[layout.entries]
 
 
-def entry_term(entry: object) -> int | None:
-    """Return the term of one of an append's entries, if a field's name shows it."""
+def terms_of(append: Sent) -> dict[int, int] | None:
+    """Return the terms of an append's entries by their indexes; None unless the message shows them all."""
+    if append.purpose is Purpose.HEARTBEAT:
+        return {}
+    if append.index is None or append.end is None:
+        return None
+    terms = [term for term in map(_entry_term, entries_of(append)) if term is not None]
+    return dict(enumerate(terms, append.index + 1)) if len(terms) == append.count else None
+
+
+def _entry_term(entry: object) -> int | None:
     fields = entry.items() if isinstance(entry, dict) else ()
     return next((x for name, x in fields if type(x) is int and words_of(name) & _TERM), None)
+
+
+def positions_in(reply: Sent) -> list[int]:
+    """Return every number of a reply whose name fits a place in the log."""
+    wanted = _INDEX | _OF_ENTRY | {"next", "durable", "synced", "stored"}
+    return [
+        value
+        for (path, kind), value in zip(*_flattened(reply.fields), strict=True)
+        if kind is int and words_of(path[-1]) & wanted and not words_of(path[-1]) & _TERM
+    ]
+
+
+def marks_of(sent: Sent) -> tuple[frozenset[object], frozenset[_Path]]:
+    """Return what may tell one sort of message from another: its types, and its flags that are true."""
+    shape, values = _flattened(sent.fields)
+    types = frozenset((path, kind) for path, kind in shape if isinstance(kind, str))
+    return types, frozenset(x[0] for x, value in zip(shape, values, strict=True) if value is True)
 
 
 @lru_cache(maxsize=1024)
@@ -312,10 +301,15 @@ def words_of(name: str) -> frozenset[str]:
 
 
 def _parse(fields: dict[str, Any]) -> tuple[_Layout, list[Any]]:
+    shape, values = _flattened(fields)
+    return _layout(tuple(shape)), values
+
+
+def _flattened(fields: dict[str, Any]) -> tuple[list[tuple[_Path, object]], list[Any]]:
     shape: list[tuple[_Path, object]] = []
     values: list[Any] = []
     _flatten(fields, (), shape, values)
-    return _layout(tuple(shape)), values
+    return shape, values
 
 
 def _flatten(
@@ -377,8 +371,12 @@ def _layout(shape: tuple[tuple[_Path, object], ...]) -> _Layout:
         is_foreign=bool(name & _NOT_RAFT),
     )
     flag = first(bool, None, _PRE)
-    if not layout.yes and layout.no is None and flag is not None:
-        layout.yes = (flag,)
+    if not layout.yes and layout.no is None:
+        layout.yes = () if flag is None else (flag,)
+        outcomes = [x for x in rest if x.words & _OUTCOME and not isinstance(x.kind, str)]
+        is_named = flag is None or any(one.place == flag for one in outcomes)
+        is_read = all(one.place in (flag, layout.index) for one in outcomes)
+        layout.is_vague = not (name & _NO or (is_named and is_read))
     if not layout.is_foreign:
         _classify(layout, name, term.words if term else frozenset())
     return layout
@@ -405,12 +403,12 @@ def _classify(layout: _Layout, name: frozenset[str], term: frozenset[str]) -> No
     layout.is_reply = bool(name & _REPLY) or (has_flag and not is_request)
     is_nameless = has_position and not layout.is_reply
     if name & _SNAPSHOT:
-        layout.request = Meaning.SNAPSHOT
+        layout.request = Purpose.SNAPSHOT
     elif name & _VOTE or (is_nameless and not (has_log or name & _APPEND)):
-        layout.request = Meaning.PRE_VOTE_REQUEST if name & _PRE else Meaning.VOTE_REQUEST
+        layout.request = Purpose.PRE_VOTE if name & _PRE else Purpose.VOTE
         layout.is_plain = has_position or bool(name & (_ASK | _CAMPAIGN))
     elif name & _APPEND or is_nameless:
-        layout.request = Meaning.APPEND
+        layout.request = Purpose.APPEND
         # Stores with a fixed primary replicate too, and some of them count views or epochs.
         layout.is_plain = ("term" in term and layout.commit is not None) or (
             has_position and ("view" not in term or bool(name & _APPEND))

@@ -1,11 +1,16 @@
-"""Finds the step at which a user's program broke a rule of Raft, from its messages alone.
+"""Explains the failure of a user's program from the journal of its run, simulated or on real processes.
 
-What a message means is inferred from its names, so the result explains a failure and never decides a verdict.
+What a message means is inferred from its names, so the result never decides a verdict. A step counts as a broken
+rule only if every right Raft forbids it, and the messages prove it.
 
-    letters       a message, and what it seems to mean
-    rules         the rules, and an offence against one
-    members       what the messages so far prove about one node
+    causes        the end of a story: the way of a wrong value, the stall, and the rule
+    trail         the way of a wrong value
+    stall         what repeats while nothing advances
+    inquiry       reads a journal, and passes its messages to the audit
+    dialect       how far the messages of a program can be trusted to mean what they seem to
+    audit         passes each message to the checks
     elections     the checks of terms and votes
     replication   the checks of logs and commits
-    audit         takes the messages of a run in order, and passes them to those checks
+    members       what the messages so far prove about one node
+    findings      the steps that the checks have seen
 """

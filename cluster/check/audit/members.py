@@ -10,7 +10,8 @@ from collections import defaultdict, deque
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from cluster.check.audit.letters import NO_ENTRY, Letter, clock
+from cluster.check.audit.words import clock
+from node.guest.journal import NO_ENTRY, Sent
 from node.guest.rules import Rule
 from wal.common.quantities import SECOND
 
@@ -32,22 +33,24 @@ class Tip(NamedTuple):
 class Receipt(NamedTuple):
     """A request, and the state of the node when it arrived."""
 
-    letter: Letter
+    message: Sent
     at_ns: int
     writes: int
     tip: Tip
     previous: int | None
     """The term of the node's entry at the request's previous index, if that is known."""
+    highest: Sent | None
+    """The node's message with the highest term so far in its life."""
 
 
 class Promise(NamedTuple):
     """A message with which a node vouched for a term, a vote or an entry."""
 
-    letter: Letter
+    message: Sent
     life: int
     writes: int
     """The node's writes to wal until then."""
-    record: Letter | None
+    record: Sent | None
     """The last of them, if it followed the request."""
     is_synced: bool
 
@@ -71,8 +74,8 @@ class Cut(NamedTuple):
 class Write(NamedTuple):
     """A request to wal, and the message that the node had just got."""
 
-    letter: Letter
-    cause: Letter | None
+    message: Sent
+    cause: Sent | None
 
 
 @dataclass(slots=True)
@@ -92,15 +95,24 @@ class Member:
     synced: int = 0
     syncing: deque[int] = field(default_factory=deque)
     """For each sync under way, the number of writes that it covers."""
-    heard: Letter | None = None
+    heard: Sent | None = None
     heard_ns: int = 0
     peer_ns: int = -1
-    """When it last got a message of another node."""
+    """When it last got a message of another node, or of a service that can stand for one."""
+    highest: Sent | None = None
+    """Its message with the highest term in this life."""
+    unread_ns: int = -1
+    """When it last got a message that may be a step of Raft, but is not understood."""
+    has_sent_unread: bool = False
+    forwarded_ns: int = -1
+    """When it last sent a message that may hand a client's request to another node."""
     reported: int | None = None
     """The last entry of its latest status in this life."""
     log: dict[int, Entry] = field(default_factory=dict)
     last: int = 0
     """The highest index in `log`."""
+    spare: int | None = None
+    """From this index on, a leader is known to lack its entries. So it may have removed them, or not."""
     removed: dict[int, int] = field(default_factory=dict)
     """By index, the term of an entry that a leader's entry has replaced."""
     cuts: list[Cut] = field(default_factory=list)
@@ -121,40 +133,52 @@ class Member:
     @property
     def tip(self) -> Tip:
         """The last entry that it is known to have."""
-        return Tip(self.log[self.last].term, self.last) if self.log else Tip(0, NO_ENTRY)
+        last = self.last
+        if self.spare is not None and self.spare <= last:
+            last = max((at for at in self.log if at < self.spare), default=NO_ENTRY)
+        return Tip(self.log[last].term, last) if last in self.log else Tip(0, NO_ENTRY)
+
+    def has_promised_more(self, tip: Tip) -> bool:
+        """Tell whether it has vouched for a newer log. Other entries may still wait for their sync."""
+        end = self.tip.number
+        return any(x.promise and at <= end and Tip(x.term, at) > tip for at, x in self.log.items())
 
     def put(self, index: int, entry: Entry) -> None:
         """Note an entry."""
         self.last = max(self.last, index) if self.log else index
         self.log[index] = entry
+        if self.spare is not None:
+            self.spare = max(self.spare, index + 1)
 
     def cut(self, index: int) -> None:
         """Forget the entries from an index on."""
         self.log = {at: entry for at, entry in self.log.items() if at < index}
         self.last = max(self.log, default=0)
+        if self.spare is not None and index <= self.spare:
+            self.spare = None
 
-    def receive(self, letter: Letter, at_ns: int) -> None:
+    def receive(self, message: Sent, at_ns: int) -> None:
         """Note a request that may get a reply."""
-        waiting = self.open[letter.src]
+        waiting = self.open[message.origin]
         while waiting and waiting[0].at_ns < at_ns - _OPEN_NS:
             waiting.popleft()
-        entry = None if letter.index is None else self.log.get(letter.index)
+        entry = None if message.index is None else self.log.get(message.index)
         previous = None if entry is None else entry.term
-        waiting.append(Receipt(letter, at_ns, len(self.writes), self.tip, previous))
+        waiting.append(Receipt(message, at_ns, len(self.writes), self.tip, previous, self.highest))
 
-    def asked(self, reply: Letter) -> list[Receipt]:
+    def asked(self, reply: Sent) -> list[Receipt]:
         """Return the requests that a reply may answer, oldest first."""
-        found = [x for x in self.open[reply.dest] if x.letter.purpose is reply.purpose]
+        found = [x for x in self.open[reply.dest] if x.message.purpose is reply.purpose]
         if reply.reply_to is not None:
-            return [x for x in found if x.letter.msg_id == reply.reply_to]
+            return [x for x in found if x.message.msg_id == reply.reply_to]
         return found
 
-    def promise(self, letter: Letter, request: Receipt | None) -> Promise:
+    def promise(self, message: Sent, request: Receipt | None) -> Promise:
         """Return the promise of a message that leaves now."""
         count, since = len(self.writes), request.writes if request else 0
-        record = self.writes[-1].letter if count > since else None
+        record = self.writes[-1].message if count > since else None
         needed = min(count, since + 1) if request else count
-        return Promise(letter, self.life, count, record, self.synced >= needed)
+        return Promise(message, self.life, count, record, self.synced >= needed)
 
     def why_lost(self, promise: Promise, stored: Rule) -> tuple[str, tuple[Rule, ...]]:
         """Explain how a restart has taken a promise. `stored` is the rule if no sync was missing."""
@@ -176,7 +200,7 @@ class Member:
     def restart(self, at_ns: int) -> None:
         """Keep only what the node has promised."""
         self.starts.append(at_ns)
-        self.restored, self.reported = 0, None
+        self.restored, self.reported, self.highest = 0, None, None
         self.open.clear()
         self.syncing.clear()
         promised = [index for index, entry in self.log.items() if entry.promise]

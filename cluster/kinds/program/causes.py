@@ -1,23 +1,26 @@
-"""Names the rule behind the failure of a stage, from the recorded messages and the statuses."""
+"""Explains a failure on real processes, from the recorded messages and the statuses."""
 
 from __future__ import annotations
 
 from bisect import bisect
-from collections.abc import Iterable, Sequence
-from itertools import groupby
+from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.profiles import Cause
-from cluster.check.audit.audit import Audit
-from cluster.check.audit.letters import Letter, Purpose, Reader, clock
-from cluster.check.audit.rules import Offence, conclusion, first_cause
+from cluster.check.audit.causes import Causes, Culprits
+from cluster.check.audit.findings import conclusion, first_cause
+from cluster.check.audit.inquiry import Inquiry
+from cluster.check.audit.stall import Stall
+from cluster.check.audit.words import clock
+from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.recording.reader import Recording
 from cluster.system.exits import CommandError
 from cluster.view.messages import GAP, MessageRecord, named
-from node.guest.rules import Rule
-from node.guest.wire import guest_numbers
+from node.guest.journal import Incident, Sent, Step
+from node.guest.rules import CATCH_UP, Rule
+from node.guest.wire import guest_numbers, is_client
 from wal.common.quantities import MS, SECOND
 
 _BY_ABSENCE: Final = (
@@ -25,35 +28,51 @@ _BY_ABSENCE: Final = (
     Rule.FOLLOWER_COMMIT, Rule.ANSWER, Rule.READ,
 )  # fmt: skip
 """The proof of these is that some message did not come, so it needs a complete recording."""
+_OF_STALL: Final = (Topic.SERVICE, Topic.RECOVERY, Topic.STEP)
 _ENDS: Final = ("killed", "crashed", "stopped", "power cut")
 _UNREPORTED_NS: Final = 300 * MS
 """A process that dies takes its last records with it."""
+_STEP_NS: Final = 2 * MS
+"""What a node sends so soon after a message counts as its reaction."""
+_STALL_NS_MIN: Final = SECOND
+_RECORDS_MAX: Final = 100_000
+"""Of a longer run, only so many records before the failure are read."""
 
 
-class _Event(NamedTuple):
-    at_ns: int
-    what: str
-    """One of sent, received, power cut and started."""
-    subject: Letter | str
-
-
-def explain(evidence: Evidence, data_dir: Path) -> Cause | None:
-    """Return which rule a failed stage points to, and why; None if the nodes have sent no status."""
-    if not (evidence.reported.statuses or evidence.reported.breaches):
+def explain(evidence: Evidence, findings: Sequence[Finding], data_dir: Path) -> Cause | None:
+    """Return what the messages of a failed run show; None unless its workload is lin-kv."""
+    if evidence.scenario.workload.kind != "lin-kv":
         return None
+    failed = [one for one in findings if one.verdict is Verdict.FAIL]
+    culprits: Culprits = next((x for one in failed if (x := one.facts.get("culprits"))), [])
+    records, missing = list[MessageRecord](), "the recorded messages prove no broken rule"
     try:
         with Recording.open(data_dir) as recording:
             records = named(recording.messages(), evidence.names)
     except CommandError as error:
-        offences, missing = [], f"the recording cannot be read: {error}"
-    else:
-        offences, missing = (
-            offences_in(evidence, records),
-            "the recorded messages prove no broken rule",
-        )
-    cause = first_cause(offences)
+        missing = f"the recording cannot be read: {error}"
+    if len(records) > _RECORDS_MAX and (ends := [x["ret_ns"] for x in culprits if x["ret_ns"]]):
+        end_ms = evidence.began_unix_ms + (max(ends) + SECOND) // MS
+        records = [x for x in records if x.unix_ms <= end_ms]
+    inquiry = inquire(evidence, records)
+    causes = Causes(inquiry, culprits, _stall(evidence, inquiry, failed))
+    story = causes.stall.lines() if causes.stall else []
+    story += "\n".join(causes.symptoms()).splitlines()
+    if evidence.scenario.stage:
+        cause = _of_stage(evidence, inquiry, missing)
+        return cause and cause._replace(story=story)
+    steps = [f"at {clock(x.at_ns)} s, {x.node} {x}." for x in causes.offences]
+    story += [*"\n".join(x.replace("\n", "\n  ") for x in steps).splitlines(), *causes.rule()]
+    return Cause("", "", is_one_rule=False, story=story)
+
+
+def _of_stage(evidence: Evidence, inquiry: Inquiry, missing: str) -> Cause | None:
+    """Return which rule a failed stage points to, and why; None if the nodes have sent no status."""
+    if not (evidence.reported.statuses or evidence.reported.breaches):
+        return None
+    cause = first_cause(inquiry.offences)
     proven = next((x for x in evidence.reported.breaches if len(Rule.behind(x.rule)) == 1), None)
-    if proven and (not cause or len(cause.rules) > 1):
+    if proven and (not cause or len(cause.rules) > 1 or not cause.is_proven):
         why = f"at {evidence.at(proven.at_ms):.3f} s, the statuses show that {proven.text}"
         return Cause(why, Rule.behind(proven.rule)[0].value, is_one_rule=True)
     if cause is None and any(one.facts.get("is_repeated") for one in evidence.found):
@@ -62,32 +81,53 @@ def explain(evidence: Evidence, data_dir: Path) -> Cause | None:
     if cause is None:
         return Cause(f"unknown; {missing}", conclusion(()), is_one_rule=False)
     first, *more = cause.text.splitlines()
-    why = f"at {clock(cause.at_ns)} s, {cause.node} {first} (inferred from the messages)"
-    return Cause(why, conclusion(cause.rules), len(cause.rules) == 1, more)
+    source = "inferred from the messages" if cause.is_proven else "likely, but not proven"
+    why = f"at {clock(cause.at_ns)} s, {cause.node} {first} ({source})"
+    return Cause(why, conclusion(cause.rules), len(cause.rules) == 1, more, not cause.is_proven)
 
 
-def offences_in(evidence: Evidence, records: Sequence[MessageRecord]) -> list[Offence]:
-    """Audit the records of a run, which have the names that people read.
+def _stall(evidence: Evidence, inquiry: Inquiry, failed: Sequence[Finding]) -> Stall | None:
+    """Return the time after the last fault, if the recording has all of it and no write succeeds in it."""
+    ends_ms = [x.ended_unix_ms for x in evidence.faults.values()]
+    ends_ms += [x.unix_ms for x in evidence.events if x.kind in (*_ENDS[:2], "started")]
+    if None in ends_ms or not any(x.topic in _OF_STALL or x.judge == CATCH_UP for x in failed):
+        return None
+    times = [(x - evidence.began_unix_ms) * MS for x in ends_ms if x]
+    times = [0, *(x for x in times + inquiry.gaps if x < inquiry.end_ns)]
+    last_ns = max(
+        (x.at_ns for x in inquiry.messages if x.kind in ("write_ok", "cas_ok")), default=0
+    )
+    is_lag = any(x.judge == CATCH_UP for x in failed)
+    stall = Stall(inquiry, max(*times, 0 if is_lag else last_ns + 1))
+    writes = (x for x in inquiry.messages if is_client(x.origin) and x.kind in ("write", "cas"))
+    is_tried = any(stall.began_ns <= x.at_ns <= inquiry.end_ns - _STALL_NS_MIN for x in writes)
+    return stall if is_tried or is_lag else None
 
-    Where records are missing, what was known of the nodes may be wrong, so a new audit begins after each gap.
-    """
-    origin_ms, names = evidence.began_unix_ms, guest_numbers(evidence.scenario.cluster.nodes)
-    events = sorted(_events(evidence, records, Reader(names)), key=lambda x: x.at_ns)
+
+def inquire(evidence: Evidence, records: Sequence[MessageRecord]) -> Inquiry:
+    """Make the journal of a run from its records, which have the names that people read, and audit it."""
+    origin_ms, kept = evidence.began_unix_ms, records[-_RECORDS_MAX:]
+    end_ns = (kept[-1].unix_ms - origin_ms) * MS if kept else 0
     ends = sorted((x.unix_ms - origin_ms) * MS for x in evidence.events if x.kind in _ENDS)
-    marked = ((x.unix_ms - origin_ms) * MS for x in records if x.kind == GAP)
+    marked = ((x.unix_ms - origin_ms) * MS for x in kept if x.kind == GAP)
     gaps = [at_ns for at_ns in marked if not _is_near(at_ns, ends)]
+    gaps += [at_ns for x in kept[:1] if (at_ns := (x.unix_ms - origin_ms) * MS) > SECOND]
     for begin_s, end_s in evidence.overloads:
         gaps += range(round(begin_s * SECOND), round(end_s * SECOND) + 1, _UNREPORTED_NS)
-    cut = (x for _, _, x in events if isinstance(x, Letter) and x.is_cut)
-    gaps += (x.at_ns for x in cut if x.purpose is Purpose.OTHER and {x.src, x.dest} <= names.keys())
     gaps.sort()
-    offences = []
-    known = (event for event in events if not _is_near(event.at_ns, gaps))
-    for gaps_before, part in groupby(known, lambda event: bisect(gaps, event.at_ns)):
-        for one in _audited(Audit(names), part):
-            is_complete = not gaps_before and not _is_near(one.at_ns, ends)
-            offences += [one] if is_complete or one.rules[0] not in _BY_ABSENCE else []
-    return offences
+    # Which records are missing around a gap is unknown, so each of them stands between two gaps.
+    steps = list(_steps(evidence, kept))
+    gaps += [x.at_ns for x in steps if _is_near(x.at_ns, gaps)]
+    incidents = [*_incidents(evidence), *(Incident(at_ns, "gap") for at_ns in gaps)]
+    journal = _joined(sorted([*incidents, *steps], key=lambda x: x.at_ns))
+    inquiry = Inquiry(evidence.scenario.cluster.nodes, "lin-kv", journal, end_ns)
+    whole_ns = min(gaps, default=end_ns + SECOND)
+    inquiry.offences = [
+        x
+        for x in inquiry.offences
+        if x.rules[0] not in _BY_ABSENCE or (x.at_ns < whole_ns and not _is_near(x.at_ns, ends))
+    ]
+    return inquiry
 
 
 def _is_near(at_ns: int, times: Sequence[int]) -> bool:
@@ -96,46 +136,61 @@ def _is_near(at_ns: int, times: Sequence[int]) -> bool:
     return first < len(times) and times[first] < at_ns + _UNREPORTED_NS
 
 
-def _audited(audit: Audit, events: Iterable[_Event]) -> list[Offence]:
-    for at_ns, what, subject in events:
-        if isinstance(subject, Letter) and what == "sent":
-            audit.sent(subject)
-        elif isinstance(subject, Letter):
-            audit.received(subject, at_ns)
-        elif what == "started":
-            audit.restarted(subject, at_ns)
-        else:
-            audit.power_failed(subject)
-    return audit.found.offences
-
-
-def _events(evidence: Evidence, records: Sequence[MessageRecord], reader: Reader) -> list[_Event]:
-    origin_ns, events = evidence.began_unix_ms * MS, list[_Event]()
-    originals: dict[tuple[str, str, object], Letter] = {}
+def _steps(evidence: Evidence, records: Sequence[MessageRecord]) -> Iterator[Step]:
+    """Yield a step for each sending and each arrival."""
+    origin_ns, numbers = evidence.began_unix_ms * MS, guest_numbers(evidence.scenario.cluster.nodes)
+    originals: dict[tuple[str, str, object], Sent] = {}
     for record in records:
         fields, at_ns = record.fields, record.at_us * 1000 - origin_ns
         if "json" not in fields:
             continue
-        route = (
-            fields.get("from", record.sender),
-            record.receiver or fields.get("to", record.sender),
-        )
-        key = *route, fields.get("id")
-        letter = originals.get(key) if record.duplicate else None
-        if letter is None:
-            letter = originals[key] = reader.read(
-                at_ns, route, record.kind, fields["json"].encode()
-            )
-            events.append(_Event(at_ns, "received" if "from" in fields else "sent", letter))
-        if record.received_us is not None:
-            events.append(_Event(record.received_us * 1000 - origin_ns, "received", letter))
-    ended = set[int]()
-    for event in evidence.events:
-        if event.node is None:
+        node, body = numbers[record.sender], fields["json"].encode()
+        if "from" in fields:
+            sent = Sent(0, at_ns, 0, fields["from"], record.sender, record.kind, body)
+            yield Step(at_ns, node, 0, sent, b"")
             continue
-        if event.kind == "power cut" or (event.kind == "started" and event.node in ended):
-            at_ns = event.unix_ms * MS - origin_ns
-            events.append(_Event(at_ns, event.kind, evidence.names(event.node)))
+        dest = record.receiver or fields.get("to", record.sender)
+        key = record.sender, dest, fields.get("id")
+        if not (record.duplicate and key in originals):
+            src = fields.get("src", record.sender)
+            originals[key] = Sent(0, at_ns, node, src, dest, record.kind, body)
+            yield Step(at_ns, node, 0, None, b"", sent=[originals[key]])
+        if record.failed:
+            originals[key].dropped = record.fault or record.fate
+        elif record.ended_us is not None and record.receiver:
+            # If its fate is unknown, it may have arrived.
+            arrival_ns = (record.received_us or record.at_us) * 1000 - origin_ns
+            originals[key].arrivals.append(arrival_ns)
+            yield Step(arrival_ns, numbers[dest], 0, originals[key], b"")
+
+
+def _joined(entries: Sequence[Step | Incident]) -> list[Step | Incident]:
+    """Add what a node sends to the step of the message that it has just got."""
+    journal: list[Step | Incident] = []
+    latest: dict[int, Step] = {}
+    for entry in entries:
+        if isinstance(entry, Incident):
+            latest.clear()
+        elif entry.cause:
+            latest[entry.node] = entry
+        elif (step := latest.get(entry.node)) and entry.at_ns - step.at_ns <= _STEP_NS:
+            step.sent += entry.sent
+            continue
+        else:
+            latest.pop(entry.node, None)
+        journal.append(entry)
+    return journal
+
+
+def _incidents(evidence: Evidence) -> Iterator[Incident]:
+    nodes = range(1, evidence.scenario.cluster.nodes + 1)
+    yield from (Incident(-1 << 62, "start", (node,)) for node in nodes)
+    ended = set[int]()
+    for event in (x for x in evidence.events if x.node is not None):
+        at_ns, node = (event.unix_ms - evidence.began_unix_ms) * MS, event.node or 0
+        if event.kind == "power cut":
+            yield Incident(at_ns, "power", (node,))
+        elif event.kind == "started" and node in ended:
+            yield Incident(at_ns, "start", (node,))
         if event.kind in _ENDS:
-            ended.add(event.node)
-    return events
+            ended.add(node)

@@ -16,12 +16,13 @@ import msgspec
 from cluster.sim.campaigns.campaign import Campaign, SeedFailure
 from cluster.sim.campaigns.judges import WorldResult
 from cluster.sim.guests.node import PAST_WAKE
-from cluster.sim.guests.outcome import GuestOutcome, Step
+from cluster.sim.guests.outcome import GuestOutcome
 from cluster.sim.guests.plan import GuestPlan, draw_guest_plan, with_majority
 from cluster.sim.guests.processes import Processes
 from cluster.sim.guests.world import run_guest
 from cluster.system.exits import UsageError
 from cluster.system.names import NodeNames
+from node.guest.journal import Step
 from node.guest.program import Command
 from node.guest.wire import quoted
 

@@ -21,8 +21,8 @@ from cluster.chaos.workloads.guest.lin_kv import LinKv
 from cluster.chaos.workloads.messages import MessageWorkload
 from cluster.chaos.workloads.sessions import HINT, ONCE
 from cluster.sim.guests.context import Run
-from cluster.sim.guests.outcome import Sent
 from cluster.sim.guests.post import Post
+from node.guest.journal import Sent
 from node.guest.services import Body
 from node.guest.wire import envelope_of
 from node.raft.types import NodeId

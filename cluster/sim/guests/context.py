@@ -7,12 +7,13 @@ from functools import partial
 from typing import Final, NoReturn
 
 from cluster.sim.guests.guesses import Guesses
-from cluster.sim.guests.outcome import GuestFailure, GuestOutcome, Note, Sent, Step
+from cluster.sim.guests.outcome import GuestFailure, GuestOutcome, Note
 from cluster.sim.guests.plan import GuestPlan
 from cluster.sim.guests.processes import Processes
 from cluster.sim.guests.schedule import GuestFault
 from cluster.sim.world.heap import EventHeap
 from cluster.view.guests import Mistake
+from node.guest.journal import Sent, Step
 from node.guest.rules import Claim, Rules
 from node.guest.wire import Envelope, guest_name, guest_numbers
 
@@ -34,7 +35,7 @@ class Run:
         self.numbers = guest_numbers(plan.nodes)
         self.name_of = partial(guest_name, nodes=plan.nodes)
         self.rules = Rules(plan.nodes, self.name_of)
-        self.guesses = Guesses(aims=plan.infers_roles, has_journal=journal)
+        self.guesses = Guesses(aims=plan.infers_roles)
         self.absent: tuple[int, ...] = ()
         """The nodes that stay away while a bare majority must make progress."""
         self.changes_members = False
@@ -50,17 +51,13 @@ class Run:
     def enter(
         self, message: Envelope, kind: str, sender: int = 0, step: Step | None = None
     ) -> Sent:
-        """Give a new message its number, and its reading."""
+        """Give a new message its number, and its meaning."""
         self._count += 1
         body = bytes(message.body)
         sent = Sent(self._count, self.heap.now, sender, message.src, message.dest, kind, body, step)
         if step is not None:
             step.sent.append(sent)
-        if (
-            self.guesses.reads
-            and sender
-            and (dest := self.numbers.get(sent.dest, sender)) != sender
-        ):
+        if self.guesses.aims and sender and (dest := self.numbers.get(sent.dest, sender)) != sender:
             self.guesses.sent(sent, dest)
         return sent
 

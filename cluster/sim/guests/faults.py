@@ -14,7 +14,6 @@ from cluster.sim.guests.exercised import count
 from cluster.sim.guests.members import Members
 from cluster.sim.guests.moments import Moments, Output, changes
 from cluster.sim.guests.node import OWN_FILES_SPARED, GuestNode
-from cluster.sim.guests.outcome import Sent
 from cluster.sim.guests.post import Post
 from cluster.sim.guests.schedule import (
     ALL_TYPES,
@@ -29,6 +28,7 @@ from cluster.sim.guests.schedule import (
 )
 from cluster.sim.world.outages import Outages, victims_of
 from cluster.sim.world.schedule import DEATHS, FaultKind
+from node.guest.journal import Sent
 from node.guest.rules import Claim, newest_voters
 from node.raft.types import NodeId
 from wal.common.quantities import SECOND

@@ -11,9 +11,8 @@ from collections import defaultdict
 from typing import Final
 
 from cluster.sim.guests.context import Run
-from cluster.sim.guests.outcome import Sent
 from cluster.sim.guests.plan import SETS
-from node.guest.readings import Meaning
+from node.guest.journal import Sent
 from node.guest.wire import is_client
 
 _FIELD: Final = re.compile(rb'"([^"\\]*)"\s*:')
@@ -86,11 +85,6 @@ class Forwarding:
     def _is_of_leader(self, node: int, sent: Sent) -> bool:
         """An inferred role may be wrong. But entries with their place in the log are no forwarded request."""
         if self._run.guesses.aims:
-            reading = sent.reading
-            return (
-                reading is not None
-                and reading.meaning in (Meaning.APPEND, Meaning.SNAPSHOT)
-                and None not in (reading.index, reading.log_term)
-            )
+            return sent.is_of_leader and sent.tip is not None
         claim = self._run.rules.latest.get(node)
         return claim is not None and claim.role == "leader"

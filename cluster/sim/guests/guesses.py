@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping
 
 from msgspec.structs import replace
 
-from cluster.sim.guests.outcome import Sent, Step
 from node.guest.guess import Guess
+from node.guest.journal import Sent, Step
 from node.guest.readings import Reader
 from node.guest.rules import Claim
 
@@ -15,16 +15,13 @@ from node.guest.rules import Claim
 class Guesses:
     """Reads the messages between the nodes, and keeps a `Guess` for each node in its present life."""
 
-    def __init__(self, *, aims: bool, has_journal: bool) -> None:
+    def __init__(self, *, aims: bool) -> None:
         self.aims = aims
         """Whether the guesses stand in for statuses. The first status ends that."""
-        self.reads = aims or has_journal
-        """Whether messages get a `Sent.reading`. If not, the caller saves the calls."""
         self.latest: dict[int, Claim] = {}
         """As `Rules.latest`, while it `aims`. A node that has shown no role in its life is left out."""
         self.on_change: Callable[[Claim, Claim], None] = lambda *_: None
         """Gets what was inferred of a node before, and what is now."""
-        self._has_journal = has_journal
         self._reader = Reader()
         self._nodes: dict[int, Guess] = {}
 
@@ -35,7 +32,7 @@ class Guesses:
 
     def give_way(self) -> None:
         """Note that the program has sent a status."""
-        self.aims, self.reads = False, self._has_journal
+        self.aims = False
         self.latest.clear()
 
     def begin_life(self, node: int) -> None:
@@ -44,16 +41,16 @@ class Guesses:
         self.latest.pop(node, None)
 
     def sent(self, sent: Sent, dest: int) -> None:
-        """Read a message from one node to another."""
-        sent.reading = reading = self._reader.read(sent.sender, dest, sent.kind, sent.body)
-        if reading is not None and self.aims:
-            self._nodes[sent.sender].sent(reading, dest)
+        """Read a message from one node to another, while it `aims`."""
+        self._reader.read(sent, dest)
+        if sent.purpose:
+            self._nodes[sent.sender].sent(sent, dest)
             self._update(sent.sender)
 
     def received(self, sent: Sent, dest: int) -> None:
-        """Take a message that arrives at a running node."""
-        if sent.reading is not None and self.aims:
-            self._nodes[dest].received(sent.reading, sent.sender)
+        """Take a message of Raft that arrives at a running node."""
+        if self.aims:
+            self._nodes[dest].received(sent)
             self._update(dest)
 
     def acknowledged(self, node: int) -> None:
@@ -71,8 +68,8 @@ class Guesses:
 
 def follow(guess: Guess, step: Step, numbers: Mapping[str, int]) -> None:
     """Give the messages of a step in a journal to the guess of its node."""
-    if step.cause and step.cause.reading:
-        guess.received(step.cause.reading, step.cause.sender)
+    if step.cause and step.cause.purpose:
+        guess.received(step.cause)
     for sent in step.sent:
-        if sent.reading:
-            guess.sent(sent.reading, numbers[sent.dest])
+        if sent.purpose:
+            guess.sent(sent, numbers[sent.dest])

@@ -15,10 +15,10 @@ import msgspec
 
 from cluster.sim.guests.context import Run
 from cluster.sim.guests.exercised import count
-from cluster.sim.guests.outcome import Sent
 from cluster.sim.guests.post import OPERATOR, Post
 from cluster.sim.guests.schedule import GuestFault
 from cluster.sim.world.schedule import FaultKind
+from node.guest.journal import Sent
 from node.guest.rules import has_majority, newest_voters
 from node.guest.services import DEFINITE
 from node.guest.wire import envelope_of

@@ -13,8 +13,8 @@ from functools import lru_cache
 from typing import Final
 
 from cluster.sim.guests.context import Run
-from cluster.sim.guests.outcome import Sent
 from node.guest.addresses import INIT_CLIENT
+from node.guest.journal import Sent
 from node.guest.rules import Claim
 from node.guest.wire import WAL, Envelope, Head
 from wal.faults.draws import draw

@@ -2,28 +2,30 @@
 
 The verbs come from the changes of each node's status. The message that caused a change is quoted in the
 program's own words. A change is *odd* if it undoes something, or if its message is a duplicate or from an older
-term. That is where most mistakes in a Raft first show.
+term. That is where most mistakes in a Raft first show. A right Raft has such changes too, so only the audit
+(`cluster.check.audit`) says that a rule is broken.
 """
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Final
 
 import msgspec
 
-from cluster.check.audit.letters import clock, quoted
+from cluster.check.audit.words import clock, listed, times
 from cluster.sim.guests.clock import TRUE_RATE
-from cluster.sim.guests.outcome import GuestOutcome, Note, Sent, Step
+from cluster.sim.guests.outcome import GuestOutcome, Note
 from cluster.sim.guests.plan import GuestPlan
 from cluster.sim.guests.schedule import ALL_TYPES, HEALING, GuestFault
 from cluster.sim.world.network import LOST
 from cluster.sim.world.schedule import FaultKind
 from cluster.system.names import NodeNames
 from node.guest.addresses import INIT_CLIENT
+from node.guest.journal import Purpose, Sent, Step
 from node.guest.wire import RAFTDECK, WAL, is_client
 from wal.common.quantities import MS
 
@@ -146,7 +148,7 @@ class Narrator:
         """Say what the failed node got. After a panic, Go sleeps for some ms, and so exits on a tick."""
         steps = (x for x in run.journal if isinstance(x, Step) and x.node == last.node)
         recent = [x.cause for x in steps if x.cause and last.at_ns - x.at_ns < _DYING_NS][-1:]
-        causes = ["a tick"] * (last.cause is None) + [f"{x.src}'s {quote(x)}" for x in recent]
+        causes = ["a tick"] * (last.cause is None) + [f"{x.src}'s {x}" for x in recent]
         self._say(last, Weight.ODD, "end", f"gets {', just after '.join(causes)}", *recent)
 
     def _note(self, note: Note) -> None:
@@ -158,15 +160,15 @@ class Narrator:
         text = f"{self._fault(note, fault)} (fault {fault.number}){self._hits(fault)}"
         step = self._nodes[note.nodes[0]].latest if fault.operations else None
         if step and step.sent and step.sent[-1].dest == WAL:
-            request = quote(step.sent[-1])
+            request = str(step.sent[-1])
             text += f".\n{self._names(step.node)} dies just after its {request} to wal"
         for node in note.nodes if fault.kind is FaultKind.POWER else ():
             unsynced = self._nodes[node].unsynced
             early = [x for step in unsynced for x in step.sent if x.dest not in (WAL, RAFTDECK)]
+            # A leader may send entries while it syncs them (thesis §10.2.1), and a pre-vote promises nothing.
+            early = [x for x in early if not (x.is_of_leader or x.purpose is Purpose.PRE_VOTE)]
             for sent in early[-1:]:
-                text += (
-                    f".\n{self._names(node)} has sent {quote(sent)} to {sent.dest} before its sync"
-                )
+                text += f".\n{self._names(node)} has sent {sent} to {sent.dest} before its sync"
         is_quoted = fault.kind in (FaultKind.LATE, FaultKind.DUPLICATE)  # where it matters
         weight = Weight.DETAIL if is_quoted else Weight.NOTABLE
         self.sentences.append(Sentence(note.at_ns, weight, "fault", [], text))
@@ -218,7 +220,7 @@ class Narrator:
         elif cause and cause.src == INIT_CLIENT:
             node.unsynced, node.syncing = [], 0
         elif cause and is_client(cause.src):
-            self._requests[cause.src, str(fields_of(cause).get("msg_id"))] = step
+            self._requests[cause.src, str(cause.fields.get("msg_id"))] = step
         elif cause and (cause.src, cause.kind) == (WAL, "sync_ok"):
             synced, node.unsynced = node.unsynced[: node.syncing], node.unsynced[node.syncing :]
             node.syncing = 0
@@ -243,12 +245,12 @@ class Narrator:
                     step,
                     Weight.ROUTINE,
                     "loss",
-                    f"sends {quote(sent)} to {sent.dest}, but {sent.dropped}",
+                    f"sends {sent} to {sent.dest}, but {sent.dropped}",
                     sent,
                 )
 
     def _answer(self, step: Step, reply: Sent) -> None:
-        fields = fields_of(reply)
+        fields = reply.fields
         asked = self._requests.get((reply.dest, str(fields.get("in_reply_to"))))
         if (
             asked
@@ -256,7 +258,7 @@ class Narrator:
             and request.kind != "topology"
             and fields.get("code") != 11
         ):
-            text = f"answers {request.src}'s {quote(request)} with {quote(reply)}"
+            text = f"answers {request.src}'s {request} with {reply}"
             node = self._nodes[step.node]
             has_peers = node.status.term or (node.heard_ns and self._plan.traffic.kind == "lin-kv")
             if has_peers and (asked is step or node.heard_ns < asked.at_ns):
@@ -278,13 +280,13 @@ class Narrator:
             reasons = [origin] if origin and cause and cause.sender else []
             if topic == "win" and new.term > old.term and origin and not cause and node.heard_ns:
                 self._say(
-                    step, Weight.ODD, topic, f"{text} on a tick, without having been its candidate"
+                    step, Weight.ODD, topic, f"{text} on a tick, without a status as its candidate"
                 ).has_pronoun = True
                 continue
             if new.role == "leader" and topic in ("win", "commit"):
                 reasons, node.heard = self._counted(node, topic, cause), []
             elif topic == "append" and cause and is_client(cause.src):
-                self._say(step, weight, topic, f"{text} for {cause.src}'s {quote(cause)}", cause)
+                self._say(step, weight, topic, f"{text} for {cause.src}'s {cause}", cause)
                 continue
             is_odd = any(self._is_stale(each, old.term) for each in reasons)
             is_odd |= topic != "commit" and any(map(_got_copy, reasons))
@@ -317,7 +319,7 @@ class Narrator:
         return alike[-self._plan.nodes :]
 
     def _term_of(self, sent: Sent) -> int:
-        term = fields_of(sent).get("term")
+        term = sent.fields.get("term")
         return term if type(term) is int else self._terms.get(sent.step, 0)
 
     def _is_stale(self, step: Step, term: int) -> bool:
@@ -328,7 +330,7 @@ class Narrator:
         sent = step.cause
         assert sent is not None
         words = "a second copy of " * _got_copy(step)
-        words += f"{self._names(sent.sender)}'s {quote(sent)}"
+        words += f"{self._names(sent.sender)}'s {sent}"
         if self._is_stale(step, term):
             words += f", which is from term {self._term_of(sent)}"
         if step.at_ns - sent.at_ns > LATE_NS:
@@ -345,7 +347,8 @@ class Narrator:
 
 def _of_role(old: _Status, new: _Status) -> Iterator[tuple[Weight, str, str]]:
     is_new, term = (old.role, old.term) != (new.role, new.term), f"term {new.term}"
-    if new.term < old.term:
+    # In a pre-vote, a candidate may report the term that it asks for.
+    if new.term < old.term - (old.role == "candidate"):
         yield Weight.ODD, "term", f"falls back from term {old.term} to {term}"
     elif is_new and new.role == "leader":
         yield Weight.NOTABLE, "win", f"becomes the leader of {term}"
@@ -353,6 +356,12 @@ def _of_role(old: _Status, new: _Status) -> Iterator[tuple[Weight, str, str]]:
         yield Weight.ROUTINE, "campaign", f"asks for votes in {term}{_with_log(new)}"
     elif new.leader and old.leader not in (None, new.leader) and old.term == new.term:
         yield Weight.ODD, "follow", f"follows {new.leader} instead of {old.leader} in {term}"
+    elif old.vote and new.leader and new.vote == new.leader != old.vote and old.term == new.term:
+        yield (
+            Weight.DETAIL,
+            "follow",
+            f"follows {new.leader} in {term}",
+        )  # some note it as their vote
     elif new.vote and old.vote not in (None, new.vote) and old.term == new.term:
         yield Weight.ODD, "vote", f"changes its vote in {term} from {old.vote} to {new.vote}"
     elif new.vote and (old.vote, old.term) != (new.vote, new.term):
@@ -404,7 +413,7 @@ def _got_copy(step: Step) -> bool:
 
 
 def _says_no(reply: Sent) -> bool:
-    return any(value is False for value in fields_of(reply).values())
+    return any(value is False for value in reply.fields.values())
 
 
 def _with_log(status: _Status) -> str:
@@ -419,27 +428,3 @@ def _statuses(step: Step) -> Iterator[_Status]:
                 yield msgspec.json.decode(sent.body, type=_Status)
             except msgspec.DecodeError:
                 return  # the run has failed with it
-
-
-def fields_of(sent: Sent) -> dict[str, object]:
-    """Return a body; empty if it has a number that is too large."""
-    try:
-        return msgspec.json.decode(sent.body, type=dict[str, object])
-    except msgspec.DecodeError:
-        return {}
-
-
-def quote(sent: Sent) -> str:
-    """Return the type and the fields of a message. Of a long list, only its length remains."""
-    return quoted(sent.kind, fields_of(sent))
-
-
-def times(count: int) -> str:
-    """Return "once", or "1,200 times"."""
-    return "once" if count == 1 else f"{count:,} times"
-
-
-def listed(names: Iterable[str]) -> str:
-    """Return "n1, n2 and n10"."""
-    *first, last = sorted(names, key=lambda name: (len(name), name)) or [""]
-    return f"{', '.join(first)} and {last}" if first else last

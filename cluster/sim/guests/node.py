@@ -15,7 +15,7 @@ from cluster.sim.guests.clock import NodeClock
 from cluster.sim.guests.context import Run, RunEndedError
 from cluster.sim.guests.exercised import count
 from cluster.sim.guests.moments import Output, is_wal_operation
-from cluster.sim.guests.outcome import Note, Sent, Step
+from cluster.sim.guests.outcome import Note
 from cluster.sim.guests.post import Post
 from cluster.sim.guests.processes import AT_SYNC, AdapterError, Process
 from cluster.sim.guests.storage import SimWal
@@ -30,6 +30,7 @@ from node.guest.addresses import (
     offers_changes,
 )
 from node.guest.flood import FloodWatch
+from node.guest.journal import Sent, Step
 from node.guest.role import Role
 from node.guest.rules import Claim
 from node.guest.wire import RAFTDECK, WAL, Envelope, Head, MistakeError, envelope_of, guest_name

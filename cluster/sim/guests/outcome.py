@@ -4,59 +4,17 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-import msgspec
-
 from cluster.check.verdict import Finding
 from cluster.sim.guests.exercised import Exercised
 from cluster.sim.guests.schedule import GuestFault
-from node.guest.readings import Reading
-
-
-class Sent(msgspec.Struct, eq=False):
-    """One message, and what became of it."""
-
-    id: int
-    at_ns: int
-    sender: int
-    """The node that really sent it; 0 for a client or a service."""
-    src: str
-    dest: str
-    kind: str
-    body: bytes
-    step: Step | None = None
-    """The step in which it was sent, if the run keeps a journal."""
-    arrivals: list[int] = []
-    dropped: str = ""
-    """Why it, or a copy of it, did not arrive."""
-    reading: Reading | None = None
-    """What it seems to mean in Raft. With a journal, every message from one node to another is read."""
-
-
-@dataclass(slots=True, eq=False)
-class Step:
-    """One line to a process, and all that the process wrote until it was done."""
-
-    at_ns: int
-    node: int
-    life: int
-    cause: Sent | None = field(repr=False)
-    """None for a tick."""
-    line: bytes
-    output: bytes = b""
-    sent: list[Sent] = field(default_factory=list, repr=False)
-    stderr: str = ""
+from node.guest.journal import Incident, Step
 
 
 @dataclass(frozen=True, slots=True)
-class Note:
+class Note(Incident):
     """An act of the simulator: fault, start, kill, power, pause, resume, majority or healed."""
 
-    at_ns: int
-    kind: str
-    nodes: tuple[int, ...] = ()
     fault: GuestFault | None = None
-    lost: str = ""
-    """power: what the node's own files lost, such as "lost 9 bytes in 1 write, without a sync of journal"."""
 
 
 @dataclass(frozen=True, slots=True)

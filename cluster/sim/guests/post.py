@@ -16,10 +16,10 @@ import msgspec
 from cluster.sim.guests.context import Run
 from cluster.sim.guests.exercised import count
 from cluster.sim.guests.forwarding import Forwarding
-from cluster.sim.guests.outcome import Sent
 from cluster.sim.guests.schedule import ALL_TYPES, NEMESIS_OF, GuestFault
 from cluster.sim.world.network import LOST, Link, Network
 from cluster.sim.world.schedule import FaultKind
+from node.guest.journal import Sent
 from node.guest.services import ErrorCode, Services, error_body
 from node.guest.wire import Envelope, Head, envelope_of, is_client
 from node.raft.types import NodeId
@@ -163,7 +163,7 @@ class Post:
     def _arrive(self, _source: int, target: int, sent: object) -> None:
         assert isinstance(sent, Sent)
         node = self.nodes[NodeId(target)]
-        if sent.reading is not None and node.up and not node.paused:
+        if sent.purpose and node.up and not node.paused:
             self._guesses.received(sent, target)
         node.receive(sent, "peer")
 

@@ -9,14 +9,16 @@ from dataclasses import replace
 from typing import Any, Final
 
 from cluster.chaos.workloads.catalog import short_name
-from cluster.check.audit.letters import clock
-from cluster.sim.guests.causes import Causes
-from cluster.sim.guests.inquiry import Inquiry
-from cluster.sim.guests.narrator import LATE_NS, Narrator, Sentence, Weight, fields_of
-from cluster.sim.guests.outcome import GuestOutcome, Sent, Step
+from cluster.check.audit.causes import Causes
+from cluster.check.audit.inquiry import Inquiry
+from cluster.check.audit.words import clock
+from cluster.sim.guests.causes import causes_of, inquire
+from cluster.sim.guests.narrator import LATE_NS, Narrator, Sentence, Weight
+from cluster.sim.guests.outcome import GuestOutcome
 from cluster.sim.guests.plan import GuestPlan
 from cluster.system.names import NodeNames
 from cluster.system.text import printable
+from node.guest.journal import Sent, Step
 from node.guest.rules import ONE_LEADER, ONE_VOTE, TERM_RISES, VOTES_KEPT, Rule
 
 LOGS: Final = ("stderr", "net-send", "net-recv")
@@ -32,14 +34,15 @@ _INDENT: Final = " " * 12
 
 def short_story(plan: GuestPlan, run: GuestOutcome) -> list[str]:
     """Return the lines of a story. It fits a screen, unless the plan has many faults."""
-    causes = Causes(inquiry := Inquiry(plan, run))
-    sentences = _sentences(inquiry, causes)
+    causes = causes_of(inquiry := inquire(plan, run), run)
+    offences, stall = (causes.offences, causes.stall) if causes else ([], None)
+    sentences = _sentences(plan, run, inquiry, causes)
     if _is_inferred(inquiry):  # the faults explain the losses, and a Raft sends again
         sentences = [each for each in sentences if each.topic != "loss"]
-    if stall := causes.stall:
+    if stall:
         sentences = [x for x in sentences if x.at_ns < stall.began_ns or x.topic in _ALWAYS]
     kept = _chosen(_folded(sentences), run)
-    if [each.rules for each in causes.offences] == [(Rule.READ,)]:  # the answer's sentence says it
+    if [each.rules for each in offences] == [(Rule.READ,)]:  # the answer's sentence says it
         answers = {each.step for each in kept if each.topic == "answer"}
         kept = [each for each in kept if each.topic != "rule" or each.step not in answers]
     told = [(each.at_ns, str(each)) for each in kept]
@@ -49,40 +52,41 @@ def short_story(plan: GuestPlan, run: GuestOutcome) -> list[str]:
     if failure := run.failure:
         is_told = any(each.topic == "answer" and each.weight is Weight.ODD for each in kept)
         text = failure.text.partition("\n")[0] if is_told else failure.text
-        advice = "" if causes.offences else failure.advice  # it lists the rules that may be broken
+        # The advice lists the rules that may be broken.
+        advice = "" if any(each.is_proven for each in offences) else failure.advice
         run = replace(run, failure=replace(failure, text=text, advice=advice))
-    lines = [f"{_title(inquiry)}; the main events:", *rows, ending(run), *causes.lines()]
+    lines = [f"{_title(plan, inquiry)}; the main events:", *rows, ending(run)]
+    lines += [*causes.symptoms(), *causes.rule()] if causes else []
     return printable("\n".join(lines), keep="\n").splitlines()
 
 
 def narrate(plan: GuestPlan, run: GuestOutcome) -> list[Sentence]:
     """Return all sentences of a run, in the order of time."""
-    inquiry = Inquiry(plan, run)
-    return _sentences(inquiry, Causes(inquiry))
+    inquiry = inquire(plan, run)
+    return _sentences(plan, run, inquiry, causes_of(inquiry, run))
 
 
 def _is_inferred(inquiry: Inquiry) -> bool:
     return bool(inquiry.audit.found.deeds) and not inquiry.has_status
 
 
-def _sentences(inquiry: Inquiry, causes: Causes) -> list[Sentence]:
+def _sentences(
+    plan: GuestPlan, run: GuestOutcome, inquiry: Inquiry, causes: Causes | None
+) -> list[Sentence]:
     """Return the narrator's sentences, the broken rules, and without statuses what the messages show."""
-    sentences = Narrator(inquiry.plan, inquiry.run).sentences
-    for node, topic, text, letter in inquiry.audit.found.deeds if _is_inferred(inquiry) else ():
-        weight, step = Weight.NOTABLE if topic == "win" else Weight.ROUTINE, inquiry.step_of(letter)
-        sentence = Sentence(letter.at_ns, weight, topic, [node], text, step, [], letter.term)
+    sentences = Narrator(plan, run).sentences
+    for node, topic, text, message in inquiry.audit.found.deeds if _is_inferred(inquiry) else ():
+        weight, step = Weight.NOTABLE if topic == "win" else Weight.ROUTINE, message.step
+        sentence = Sentence(message.at_ns, weight, topic, [node], text, step, [], message.term)
         sentence.candidate, sentence.has_pronoun = (
-            letter.dest if topic == "vote" else "",
+            message.dest if topic == "vote" else "",
             topic == "append",
         )
         sentences.append(sentence)
-    for at_ns, node, deed, _, letter in causes.offences:
-        text = f"breaks a rule: it {deed}".replace("\n", ".\n").replace(":.\n", ":\n")
-        sentences.append(
-            Sentence(
-                at_ns, Weight.ODD, "rule", [node], text, inquiry.step_of(letter), has_pronoun=True
-            )
-        )
+    sentences += (
+        Sentence(x.at_ns, Weight.ODD, "rule", [x.node], str(x), x.message.step, has_pronoun=True)
+        for x in (causes.offences if causes else ())
+    )
     return sorted(sentences, key=lambda each: each.at_ns)
 
 
@@ -150,10 +154,10 @@ def _delays(sentence: Sentence, names: NodeNames) -> Iterator[tuple[int, str]]:
 def whole_story(plan: GuestPlan, run: GuestOutcome, logs: Collection[str] = ()) -> list[str]:
     """Return the lines of all sentences, and between them what `logs` names of `LOGS`."""
     told: defaultdict[Step | None, list[Sentence]] = defaultdict(list)
-    inquiry = Inquiry(plan, run)
-    for sentence in _sentences(inquiry, Causes(inquiry)):
+    inquiry = inquire(plan, run)
+    for sentence in _sentences(plan, run, inquiry, causes_of(inquiry, run)):
         told[sentence.step].append(sentence)
-    rows, faults = [_title(inquiry)], iter(told[None])
+    rows, faults = [_title(plan, inquiry)], iter(told[None])
     for entry in run.journal:
         if isinstance(entry, Step):
             name = NodeNames(plan.nodes)(entry.node)
@@ -171,8 +175,7 @@ def ending(run: GuestOutcome) -> str:
     return f"unknown: {run.unknown}" if run.unknown else "every check held"
 
 
-def _title(inquiry: Inquiry) -> str:
-    plan = inquiry.plan
+def _title(plan: GuestPlan, inquiry: Inquiry) -> str:
     inferred = " (terms, votes and logs are inferred)" if _is_inferred(inquiry) else ""
     nodes = f"{plan.nodes} node{'s' * (plan.nodes > 1)}"
     return f"{short_name(plan.traffic.kind)} on {nodes}, seed {plan.seed}, in virtual seconds{inferred}"
@@ -221,11 +224,11 @@ def _until_wrong_answer(
         each.weight = Weight.ODD
     if not blamed:
         return sentences
-    keys = [fields_of(each.quoted[0]).get("key") for each in blamed]
+    keys = [each.quoted[0].fields.get("key") for each in blamed]
     return [
         each
         for each in sentences[: sentences.index(blamed[-1]) + 1]
-        if each.topic != "answer" or fields_of(each.quoted[0]).get("key") in keys
+        if each.topic != "answer" or each.quoted[0].fields.get("key") in keys
     ]
 
 

@@ -16,7 +16,7 @@ from cluster.sim.campaigns.parallel import CHUNK, Task, run_task
 from cluster.sim.campaigns.programs import GuestProfile
 from cluster.sim.campaigns.shrink import Search
 from cluster.sim.guests.debugger import DebuggedProcesses
-from cluster.sim.guests.outcome import GuestFailure, GuestOutcome, Sent, Step
+from cluster.sim.guests.outcome import GuestFailure, GuestOutcome
 from cluster.sim.guests.plan import draw_guest_plan
 from cluster.sim.guests.processes import Processes, command_for
 from cluster.sim.guests.schedule import HEALING, NEMESIS_OF, GuestFault
@@ -26,6 +26,7 @@ from cluster.sim.world.plan_file import encode_plan
 from cluster.sim.world.schedule import FaultKind
 from cluster.system.exits import Exit
 from dashboard.course.own_raft import REFERENCE
+from node.guest.journal import Sent, Step
 from tests.support.commands import call_raftdeck
 from wal.common.quantities import MS, SECOND
 

@@ -13,7 +13,7 @@ from cluster.sim.campaigns.programs import GuestProfile
 from cluster.sim.campaigns.shrink_guests import shrink_guest
 from cluster.sim.guests.clock import NodeClock
 from cluster.sim.guests.node import OWN_FILES_SPARED
-from cluster.sim.guests.outcome import Note, Step
+from cluster.sim.guests.outcome import Note
 from cluster.sim.guests.plan import GuestPlan, draw_guest_plan
 from cluster.sim.guests.processes import Processes, command_for
 from cluster.sim.guests.schedule import HEALING, MOMENTS, GuestFault
@@ -24,6 +24,7 @@ from cluster.sim.world.heap import EventHeap
 from cluster.sim.world.plan_file import ScheduleError, decode_as, encode_plan
 from cluster.sim.world.schedule import FaultKind
 from dashboard.course.own_raft import REFERENCE
+from node.guest.journal import Step
 from node.guest.wire import decode_line, envelope_of
 from tests.planted.own_raft_bugs import edited
 from tests.planted.rare_raft_bugs import LEASE, MISTAKES

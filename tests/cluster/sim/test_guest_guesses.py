@@ -8,7 +8,6 @@ import pytest
 
 from cluster.chaos.scenario import Traffic
 from cluster.recording.reader import Recording
-from cluster.sim.guests.outcome import Step
 from cluster.sim.guests.plan import GuestPlan, draw_guest_plan
 from cluster.sim.guests.processes import Processes, command_for
 from cluster.sim.guests.schedule import GuestFault
@@ -18,7 +17,7 @@ from cluster.sim.world.plan_file import decode_as, encode_plan
 from cluster.sim.world.schedule import FaultKind
 from cluster.view.signs import are_roles_inferred
 from dashboard.course.own_raft import REFERENCE
-from node.guest.readings import Meaning
+from node.guest.journal import Purpose, Step
 from node.guest.wire import RAFTDECK
 from tests.planted.disguises import STYLES, disguise
 from tests.planted.own_raft_bugs import edited
@@ -54,7 +53,7 @@ def messages(outcome):
 
 
 def appends(outcome):
-    return [x for x in messages(outcome) if x.reading and x.reading.meaning is Meaning.APPEND]
+    return [x for x in messages(outcome) if x.is_of_leader]
 
 
 @pytest.mark.parametrize(("node", "style"), [("reference", "kebab"), ("full", "pascal")])
@@ -67,14 +66,14 @@ def test_faults_hit_the_inferred_leader_and_its_appends_may_arrive_twice(tmp_pat
     struck, sent = {fault.number: fault for fault in outcome.struck}, appends(outcome)
     assert (struck[0].at_ns, struck[0].nodes) == (sent[0].at_ns + 1, (sent[0].sender,))
     assert struck[1].nodes == ([x.sender for x in sent if x.at_ns < AT_LEADER.at_ns][-1],)
-    assert any(x.reading.entries and b'"key"' in x.body and x.arrivals[1:] for x in sent)
+    assert any(x.count and b'"key"' in x.body and x.arrivals[1:] for x in sent)
 
 
 @extended
 def test_a_fault_meets_a_vote_that_is_the_first_message_of_its_node(tmp_path):
     at_vote = GuestFault(0, 0, FaultKind.PAUSE, "one", 100 * MS, after="vote")
     outcome = run(short(at_vote), stranger(tmp_path, "pascal"))
-    vote = next(x for x in messages(outcome) if x.reading and x.reading.meaning is Meaning.VOTE_GRANTED)  # fmt: skip
+    vote = next(x for x in messages(outcome) if x.purpose is Purpose.VOTE and x.ok)
     assert [(x.at_ns, x.nodes) for x in outcome.struck] == [(vote.at_ns + 1, (vote.sender,))]
 
 
@@ -115,7 +114,7 @@ def test_a_store_with_a_fixed_primary_has_no_leader_and_still_gets_its_faults():
         replace(short(AT_WINNER), safety_ns=3 * SECOND), GUEST_NODES / "primary.py", "wrapped"
     )
     assert (outcome.failure, len(outcome.struck)) == (None, 1)
-    assert not any(sent.reading for sent in messages(outcome))
+    assert not any(sent.purpose for sent in messages(outcome))
 
 
 @extended

@@ -6,7 +6,6 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.sim.guests.outcome import Step
 from cluster.sim.guests.plan import draw_guest_plan
 from cluster.sim.guests.processes import Processes, command_for
 from cluster.sim.guests.schedule import GuestFault
@@ -14,6 +13,7 @@ from cluster.sim.guests.world import run_guest
 from cluster.sim.world.schedule import FaultKind
 from cluster.system.exits import UsageError
 from dashboard.course.own_raft import REFERENCE
+from node.guest.journal import Step
 from wal.common.quantities import MS, SECOND
 
 

@@ -13,7 +13,6 @@ import pytest
 from cluster.chaos.scenario import Traffic
 from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.sim.campaigns.programs import GuestProfile, checked
-from cluster.sim.guests.outcome import Step
 from cluster.sim.guests.plan import GuestPlan, draw_guest_plan
 from cluster.sim.guests.processes import NotOptedInError, Processes, command_for
 from cluster.sim.guests.schedule import CHANGES, NEMESES, GuestFault
@@ -27,6 +26,7 @@ from cluster.sim.world.plan_file import ScheduleError, decode_plan, encode_plan
 from cluster.sim.world.schedule import FaultKind, ScheduledFault
 from cluster.system.exits import UsageError
 from dashboard.course.own_raft import REFERENCE, copy
+from node.guest.journal import Step
 from node.guest.wire import decode_line, envelope_of
 from tests.planted.own_raft_bugs import SEND, edited
 from tests.support.paths import ROOT

@@ -11,9 +11,9 @@ import msgspec
 import pytest
 
 from cluster.sim.guests.choice import adapted
-from cluster.sim.guests.outcome import Step
 from cluster.sim.guests.processes import Processes, command_for
 from cluster.sim.guests.world import run_guest
+from node.guest.journal import Step
 from tests.cluster.sim.adapted import (
     ECHO_JS,
     NODES,

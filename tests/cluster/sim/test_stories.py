@@ -9,14 +9,14 @@ import pytest
 
 from cluster.check.verdict import Finding, Verdict
 from cluster.sim.guests import world
-from cluster.sim.guests.causes import beyond_maelstrom
-from cluster.sim.guests.inquiry import Inquiry
-from cluster.sim.guests.outcome import GuestFailure, GuestOutcome, Note, Sent, Step
+from cluster.sim.guests.causes import beyond_maelstrom, inquire
+from cluster.sim.guests.outcome import GuestFailure, GuestOutcome, Note
 from cluster.sim.guests.plan import draw_guest_plan
 from cluster.sim.guests.processes import Processes, command_for
 from cluster.sim.guests.schedule import GuestFault
 from cluster.sim.guests.story import short_story
 from cluster.sim.world.schedule import FaultKind
+from node.guest.journal import Sent, Step
 from node.guest.rules import Rule
 from node.guest.wire import guest_numbers
 from tests.planted.disguises import disguise
@@ -82,7 +82,7 @@ def test_a_stall_is_told_with_the_step_that_is_missing(tmp_path, monkeypatch, ol
 def test_a_correct_raft_breaks_no_rule(tmp_path, node, style):
     program = disguise(edited({}, tmp_path, node), style)
     for plan, run in runs(program, map(draw_guest_plan, (1, 2))):
-        found = Inquiry(plan, run).audit.found
+        found = inquire(plan, run).audit.found
         assert {"campaign", "vote", "win", "store", "commit"} <= {x.topic for x in found.deeds}
         assert found.offences == []
 

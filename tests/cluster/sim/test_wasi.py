@@ -10,10 +10,10 @@ from wasmtime import wat2wasm
 
 from cluster.sim.campaigns.programs import GuestProfile
 from cluster.sim.guests.choice import adapted
-from cluster.sim.guests.outcome import Step
 from cluster.sim.guests.processes import Processes, command_for
 from cluster.sim.guests.world import run_guest
 from cluster.system.exits import Exit
+from node.guest.journal import Step
 from tests.support.commands import call_raftdeck
 from tests.support.pinned import offline_go
 

@@ -11,7 +11,7 @@ from cluster.chaos.judges import judge_evidence
 from cluster.chaos.player import Player
 from cluster.chaos.report import junit, page
 from cluster.chaos.runner import run_scenario
-from cluster.check.audit.rules import NO_RULE, Offence, first_cause
+from cluster.check.audit.findings import NO_RULE, Offence, first_cause
 from cluster.check.budget import Budget
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.kinds.program.directed import NO_STATUS

@@ -5,7 +5,8 @@ import json
 import pytest
 
 from node.guest.guess import Guess, HostGuess
-from node.guest.readings import Meaning, Reader, entry_term, log_fields
+from node.guest.journal import Purpose, Sent
+from node.guest.readings import Reader, terms_of
 from node.guest.wire import decode_line, envelope_of
 
 ENTRY = {"term": 7, "op": {"type": "write", "key": 1, "value": 2}}
@@ -115,16 +116,17 @@ NO_RAFT = {
 
 def read(reader, src, dest, body):
     message, head = decode_line(envelope_of(f"n{src}", f"n{dest}", body).line())
-    return reader.read(src, dest, head.kind, bytes(message.body))
+    reader.read(sent := Sent(0, 0, src, "", "", head.kind, bytes(message.body)), dest)
+    return sent
 
 
 def played(*messages):
     """Return the guesses of three nodes after these messages, each with its sender and its receiver."""
     reader, guesses = Reader(), {node: Guess(node) for node in (1, 2, 3)}
     for src, dest, body in messages:
-        if reading := read(reader, src, dest, body):
-            guesses[src].sent(reading, dest)
-            guesses[dest].received(reading, src)
+        if (sent := read(reader, src, dest, body)).purpose:
+            guesses[src].sent(sent, dest)
+            guesses[dest].received(sent)
     return guesses
 
 
@@ -132,14 +134,12 @@ def played(*messages):
 def test_an_election_and_an_append_are_read_in_any_style(style):
     reader, links = Reader(), ((1, 2), (2, 1), (2, 1)) * 2
     readings = [read(reader, *link, body) for link, body in zip(links, STYLES[style], strict=True)]
-    assert [one and (one.meaning.value, one.term) for one in readings] == [
-        (meaning, 7)
-        for meaning in ("vote request", "vote granted", "vote refused", "append", "append accepted", "append refused")
+    assert [(one.purpose, one.ok, one.term, one.is_vague) for one in readings] == [
+        (purpose, ok, 7, False) for purpose in (Purpose.VOTE, Purpose.APPEND) for ok in (None, True, False)
     ]  # fmt: skip
     ask, append = readings[0], readings[3]
-    assert (ask.index, ask.log_term) == (append.index, append.log_term) == (12, 5)
-    assert (append.entries, append.commit, readings[4].request) == (1, 9, append)
-    assert [entry_term(x) for x in log_fields(STYLES[style][3]).entries] == [7]
+    assert ask.tip == append.tip == readings[4].request.tip == (5, 12)
+    assert (append.commit, terms_of(append)) == (9, {13: 7})
 
 
 @pytest.mark.parametrize("program", NO_RAFT)
@@ -187,7 +187,8 @@ def test_a_late_reply_belongs_to_the_request_that_it_names():
     reader = Reader()
     for body in (ASK, APPEND):
         read(reader, 1, 2, body)
-    assert read(reader, 2, 1, {"in_reply_to": 1, "ok": True}).meaning is Meaning.VOTE_GRANTED
+    reply = read(reader, 2, 1, {"in_reply_to": 1, "ok": True})
+    assert (reply.purpose, reply.ok) == (Purpose.VOTE, True)
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from cluster.check.audit.letters import Letter
+from node.guest.journal import Sent
 from node.guest.rules import Rule
 
 NO_RULE: Final = "The evidence points to no single rule."
@@ -20,17 +20,24 @@ class Offence(NamedTuple):
     text: str
     """Continues the node's name. Further lines give the evidence."""
     rules: tuple[Rule, ...]
-    letter: Letter
+    message: Sent
+    is_proven: bool = True
+    """If not, it is what such a breach looks like, but a right Raft may do it too."""
+
+    def __str__(self) -> str:
+        """Return the sentences that follow the node's name, without the last full stop."""
+        text = f"{'breaks' if self.is_proven else 'may break'} a rule: it {self.text}"
+        return text.replace("\n", ".\n").replace(":.\n", ":\n")
 
 
 class Deed(NamedTuple):
-    """An ordinary step of Raft, which `letter` shows."""
+    """An ordinary step of Raft, which `message` shows."""
 
     node: str
     topic: str
     """One of campaign, vote, win, append, store and commit."""
     text: str
-    letter: Letter
+    message: Sent
 
 
 @dataclass(slots=True)
@@ -38,17 +45,18 @@ class Findings:
     """What the checks have seen, in the order of time."""
 
     offences: list[Offence] = field(default_factory=list)
-    """The first of each rule."""
+    """The first of each rule, and the first proven one."""
     deeds: list[Deed] = field(default_factory=list)
 
-    def accuse(self, letter: Letter, text: str, *rules: Rule) -> None:
-        """Note that the sender of a message has broken one of these rules."""
-        if all(one.rules != rules for one in self.offences):
-            self.offences.append(Offence(letter.at_ns, letter.src, text, rules, letter))
+    def accuse(self, message: Sent, text: str, *rules: Rule, is_proven: bool = True) -> None:
+        """Note that the sender of a message has broken one of these rules, or seems to."""
+        if all(one.rules != rules or one.is_proven < is_proven for one in self.offences):
+            offence = Offence(message.at_ns, message.origin, text, rules, message, is_proven)
+            self.offences.append(offence)
 
-    def tell(self, letter: Letter, topic: str, text: str) -> None:
+    def tell(self, message: Sent, topic: str, text: str) -> None:
         """Note what the sender of a message has done."""
-        self.deeds.append(Deed(letter.src, topic, text, letter))
+        self.deeds.append(Deed(message.origin, topic, text, message))
 
 
 def conclusion(rules: tuple[Rule, ...]) -> str:
@@ -60,11 +68,13 @@ def conclusion(rules: tuple[Rule, ...]) -> str:
 
 
 def first_cause(offences: Sequence[Offence]) -> Offence | None:
-    """Return the first offence. If that fits several rules, a later one may tell which of them it was."""
+    """Return the first offence. A later one may prove it, or tell which of several rules it was."""
     if not offences:
         return None
     first = offences[0]
     if first.rules == (Rule.ANSWER,):  # a leader answers before it announces a wrong commit
         own = (x for x in offences if x.node == first.node and x.rules == (Rule.COMMITTED,))
-        return next(own, first)
-    return next((x for x in offences if len(x.rules) == 1 and x.rules[0] in first.rules), first)
+        return max([*own, first], key=lambda x: x.is_proven)
+    fitting = [x for x in offences if len(x.rules) == 1 and x.rules[0] in first.rules]
+    alike = [x for x in offences if x.rules == first.rules]
+    return max(fitting or alike, key=lambda x: x.is_proven)
