@@ -240,6 +240,11 @@ class NodeVerbs(Verbs):
         ) -> ActionResult:
             """Flood the whole cluster with writes that change no key."""
 
+        def fault(
+            self, selector: Selector, name: str, *, seconds: Time = ..., seed: int | None = None
+        ) -> ActionResult:
+            """Run a fault that the server's recipe declares, on one node after the other."""
+
         def heal(self, selector: Selector = "all", *, seed: int | None = None) -> ActionResult:
             """End all faults, of any kind, that name these nodes."""
 
