@@ -27,6 +27,7 @@ OTHERS = {
     "manual": "the commands of every page and every lesson",
     "packaging": "the wheel with each Python and extra, data and READMEs of earlier releases, completion, Ray",
     "scale": "soak tests, large states, many nodes and groups, benches",
+    "rust": "programs in Rust, C and C++ on virtual time; the first build downloads crates",
     "kernel": "the model of power cuts against a real ext4 in QEMU",
 }
 

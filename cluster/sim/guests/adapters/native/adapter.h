@@ -84,7 +84,7 @@ bool is_in_this_step(Nanos due);
 Nanos end_of_pause(void);
 void feed_stdin(void);
 void send_output(const char *bytes, size_t size);
-Nanos start_of(clockid_t clock);
+void flush_output(void);
 Nanos read_clock(clockid_t clock);
 Nanos after(const struct timespec *duration);
 Nanos at(clockid_t clock, const struct timespec *moment);

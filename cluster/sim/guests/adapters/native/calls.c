@@ -41,7 +41,8 @@ static const int CAUGHT[] = {
     SYS_pselect6, SYS_epoll_wait, SYS_epoll_pwait, EPOLL_PWAIT2, SYS_timerfd_create, SYS_timerfd_settime,
     SYS_timerfd_gettime, SYS_rt_sigprocmask, SYS_rt_sigaction, SYS_kill, SYS_tgkill, SYS_alarm, SYS_setitimer,
     SYS_timer_create, SYS_socket, SYS_bind, SYS_connect, SYS_clone, CLONE3, SYS_fork, SYS_vfork, SYS_execve,
-    SYS_execveat, IO_URING_SETUP,
+    SYS_execveat, IO_URING_SETUP, SYS_fsync, SYS_fdatasync, SYS_sync, SYS_syncfs, SYS_msync, SYS_pwrite64, SYS_pwritev,
+    SYS_pwritev2,
 };
 
 static Nanos after_ms(int ms) { return ms < 0 ? NEVER : clock_ns + ms * MS; }
@@ -162,6 +163,8 @@ static long decide(const Call *call) {
 
     case SYS_read: case SYS_readv: case SYS_recvfrom: case SYS_recvmsg: return read_file(call);
     case SYS_write: case SYS_writev: case SYS_sendto: case SYS_sendmsg: return write_file(call);
+    case SYS_fsync: case SYS_fdatasync: case SYS_sync: case SYS_syncfs: case SYS_msync:
+    case SYS_pwrite64: case SYS_pwritev: case SYS_pwritev2: flush_output(); return pass(call);
     case SYS_open: return open_file(call, (char *)arg[0]);
     case SYS_openat: return open_file(call, (char *)arg[1]);
     case SYS_close: close_timer(arg[0]); return pass(call);

@@ -43,19 +43,20 @@ static bool may_wait(const Call *call) {
   return !(flags & MSG_DONTWAIT) && !(kernel(SYS_fcntl, call->arg[0], F_GETFL) & O_NONBLOCK);
 }
 
-// The time limit that setsockopt has given one end of a socketpair.
-static Nanos limit_of(int fd, int option) {
+// The kernel rounds such a limit to its own ticks, which differ between machines.
+static void refuse_limit(int fd, int option) {
   struct timeval limit = {0};
   kernel(SYS_getsockopt, fd, SOL_SOCKET, option, &limit, &(socklen_t){sizeof limit});
-  return limit.tv_sec || limit.tv_usec ? after(&(struct timespec){limit.tv_sec, limit.tv_usec * US}) : NEVER;
+  if (limit.tv_sec || limit.tv_usec) refuse("it waits for a socketpair that has a timeout; use poll or a channel");
 }
 
 // Return false if the call must fail with EAGAIN.
 static bool await_file(const Call *call, short event) {
   struct pollfd wanted = {call->arg[0], event, 0};
   if (is_ready(&wanted)) return true;
-  Nanos due = may_wait(call) ? limit_of(wanted.fd, event == POLLIN ? SO_RCVTIMEO : SO_SNDTIMEO) : 0;
-  return wait_until(is_ready, &wanted, due);
+  if (!may_wait(call)) return wait_until(is_ready, &wanted, 0);
+  refuse_limit(wanted.fd, event == POLLIN ? SO_RCVTIMEO : SO_SNDTIMEO);
+  return wait_until(is_ready, &wanted, NEVER);
 }
 
 // Give each buffer of a read or a write to a function, and return their total size.
@@ -103,6 +104,7 @@ long write_file(const Call *call) {
   struct stat file;
   if (kernel(SYS_fstat, call->arg[0], &file)) return pass(call);
   if (is_same(&file, &stdout_status)) return each_buffer(call, send_buffer);
+  if (S_ISREG(file.st_mode) && kernel(SYS_fcntl, call->arg[0], F_GETFL) & O_DSYNC) flush_output();
   if (!is_same(&file, &stderr_status))
     return S_ISFIFO(file.st_mode) || S_ISSOCK(file.st_mode) ? write_pipe(*call) : pass(call);
   shared->waits_for_simulator = true;

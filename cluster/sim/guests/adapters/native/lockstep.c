@@ -20,8 +20,8 @@ Nanos clock_ns;
 bool is_polling;
 
 static int from_simulator = 0, to_simulator = 1, to_stdin;
-static bool is_probe, is_watched;  // see choice.py and processes.py
-static char name[32], init_start[64];
+static bool is_probe;  // see choice.py
+static char name[32];
 static int64_t now_ms, active_ms;
 static Nanos phase_ns;
 static uint64_t turns, randomness;
@@ -47,7 +47,7 @@ void fill_random(void *bytes, size_t size) {
   }
 }
 
-Nanos start_of(clockid_t clock) {
+static Nanos start_of(clockid_t clock) {
   if (clock < 0 || clock == CLOCK_PROCESS_CPUTIME_ID || clock == CLOCK_THREAD_CPUTIME_ID) return 0;
   return clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE || clock == CLOCK_TAI ? EPOCH_NS : UPTIME_NS;
 }
@@ -154,13 +154,20 @@ static void take_streams(void) {
                                                        MAP_PRIVATE | MAP_ANONYMOUS, -1));
 }
 
+// Return whether the line is an `init`, and if so, take the node's name from it. It can differ from life to life.
+static bool takes_name(void) {
+  static const char head[] = "{\"src\":\"c0\",\"dest\":\"", body[] = "\",\"body\":{\"type\":\"init\",";
+  if (strncmp(shared->line, head, sizeof head - 1)) return false;
+  const char *dest = shared->line + sizeof head - 1, *end = dest + strcspn(dest, "\"");
+  if (strncmp(end, body, sizeof body - 1) || !strstr(end, ",\"seed\":")) return false;
+  snprintf(name, sizeof name, "%.*s", (int)(end - dest), dest);
+  return true;
+}
+
 void begin_life(void) {
-  char *line = shared->line, *seed = last_field(",\"seed\":"), *rest, *body = strstr(line, "\"type\":\"init\",");
-  if (!body || sscanf(line, "{\"src\":\"%*[^\"]\",\"dest\":\"%31[^\"]", name) != 1)
-    fail("the first line of the simulator is no init", 0);
-  snprintf(init_start, sizeof init_start, "%.*s", (int)(body - line) + 14, line);
+  if (!takes_name()) fail("the first line of the simulator is no init", 0);
+  char *line = shared->line, *seed = last_field(",\"seed\":"), *rest;
   is_probe = getenv("RAFTDECK_PROBE");
-  is_watched = getenv("RAFTDECK_WATCHED");
   is_polling = getenv("RAFTDECK_POLLS");
   take_streams();
   uint64_t state = strtoull(seed + 8, &rest, 10);
@@ -185,6 +192,11 @@ static size_t size_of_whole_lines(void) {
   return last ? last + 1 - shared->output : 0;
 }
 
+// A power cut can come before a sync. The messages that the program has sent until then must have left.
+void flush_output(void) {
+  if (shared->output[0] == '{') write_output(size_of_whole_lines());
+}
+
 // Collect output, so that the simulator wakes only once in a step.
 void send_output(const char *bytes, size_t size) {
   active_ms = now_ms;
@@ -195,8 +207,7 @@ void send_output(const char *bytes, size_t size) {
     memcpy(shared->output + shared->output_size, bytes, part);
     shared->output_size += part, bytes += part, size -= part;
     shared->messages += ends_line;
-    if (ends_line && (shared->output_size > CHUNK_BYTES || (is_watched && shared->output[0] == '{')))
-      write_output(size_of_whole_lines());
+    if (ends_line && shared->output_size > CHUNK_BYTES) write_output(size_of_whole_lines());
     if (shared->output_size > LINE_BYTES / 2) write_output(shared->output_size);  // the simulator rejects this line
   }
 }
@@ -220,7 +231,7 @@ bool next_step(Nanos wake) {
   static const char tick[] = "{\"src\":\"raftdeck\"";
   send_done(wake);
   if (!read_line()) kernel(SYS_exit_group, 0);
-  shared->has_next_init = !strncmp(shared->line, init_start, strlen(init_start));
+  shared->has_next_init = takes_name();
   if (shared->has_next_init) kernel(SYS_exit_group, 0);
   bool is_message = strncmp(shared->line, tick, sizeof tick - 1);
   take_line(is_message ? shared->line : NULL);

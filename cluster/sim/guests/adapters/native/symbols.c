@@ -10,6 +10,7 @@
 #include <stdarg.h>
 #include <stdlib.h>
 #include <sys/epoll.h>
+#include <threads.h>
 #include <unistd.h>
 
 #define MAIN_STACK_BYTES (8 << 20)
@@ -47,6 +48,12 @@ EXPORTED unsigned _ZNSt13random_device9_M_getvalEv(void) { return arc4random(); 
 
 EXPORTED ssize_t read(int fd, void *bytes, size_t size) { return emulated(SYS_read, fd, bytes, size); }
 EXPORTED ssize_t write(int fd, const void *bytes, size_t size) { return emulated(SYS_write, fd, bytes, size); }
+EXPORTED int fsync(int fd) { return emulated(SYS_fsync, fd); }
+EXPORTED int fdatasync(int fd) { return emulated(SYS_fdatasync, fd); }
+EXPORTED int nanosleep(const struct timespec *time, struct timespec *left) { return emulated(SYS_nanosleep, time, left); }
+EXPORTED int clock_nanosleep(clockid_t clock, int flags, const struct timespec *time, struct timespec *left) {
+  return -EMULATED(SYS_clock_nanosleep, clock, flags, time, left, 0);
+}
 EXPORTED int sched_yield(void) { return emulated(SYS_sched_yield); }
 EXPORTED int epoll_wait(int fd, struct epoll_event *events, int most, int ms) {
   return emulated(SYS_epoll_wait, fd, events, most, ms);
@@ -59,6 +66,11 @@ EXPORTED long syscall(long number, ...) {
   for (size_t i = 0; i < COUNT(call.arg); i++) call.arg[i] = va_arg(values, long);
   va_end(values);
   return with_errno(emulate(call));
+}
+
+// The C library would not call pthread_create by its name. A result of the type int survives as a pointer.
+EXPORTED int thrd_create(thrd_t *thread, thrd_start_t routine, void *argument) {
+  return pthread_create(thread, NULL, (void *(*)(void *))(void (*)(void))routine, argument) ? thrd_error : thrd_success;
 }
 
 EXPORTED int pthread_cancel(pthread_t thread) {
