@@ -302,6 +302,8 @@ def _real_nodes(
     check_type("workload", workload, str | None, "a str")
     if server is None and properties:
         raise UsageError("properties are for a real server; add real=True, or name a server")
+    if server is None and "network" in settings:
+        raise UsageError("network is for a real server; add real=True, or name a server")
     program = None if server is None else take_server(server, properties, settings)
     return program if client is None else with_client(program, client, located(workload or ""))
 

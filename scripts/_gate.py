@@ -35,6 +35,7 @@ EXPECTED_SKIPS = (
     r"^not installed: ",  # optional programs, such as kcat or tools that make an image
     r"^(strace is not installed|strace may not trace here|tmux is not on PATH)",
     r"^(there is no|needs|no) /dev/(full|shm)",
+    r"^no network namespaces: ",
     r"^less than 5 GiB are free",
     r"^rocksdict has no build for this Python",
     r"^this test is process 1 itself",

@@ -12,7 +12,7 @@ from typing import Final
 
 from cluster.chaos.evidence import Evidence
 from cluster.check.verdict import Finding, Topic, Verdict
-from cluster.faults.fault import DATA_OUTSIDE
+from cluster.faults.fault import DATA_OUTSIDE, SWITCH_ENDED
 from cluster.system.declared import DECLARED
 from cluster.view.events import Event
 from cluster.view.faults import FaultTruth, without_duration
@@ -57,6 +57,8 @@ def without_accusations(
     refused = next((x for x in unexplained if x.exit_number == NodeExit.CALL_REFUSED), None)
     if refused is not None:
         yield Finding(POWER_CUTS, Verdict.UNKNOWN, refused.text)
+    if is_cut_off := any(event.kind == SWITCH_ENDED for event in evidence.events):
+        yield Finding("network", Verdict.UNKNOWN, "raftdeck's packet switch ended during the run")
     yield from unreached(evidence)
     broken = next(_ended_by_damage(evidence), None)
     for one in findings:
@@ -64,6 +66,8 @@ def without_accusations(
             yield _unknown(
                 one, "a declared fault has failed" if is_declared else "a power cut is in doubt"
             )
+        elif one.verdict is Verdict.FAIL and is_cut_off:
+            yield _unknown(one, "the packet switch ended")
         elif one.verdict is Verdict.FAIL and refused is not None:
             yield _unknown(one, "raftdeck refused a system call")
         elif one.verdict is Verdict.FAIL and one.topic is Topic.RECOVERY and broken is not None:

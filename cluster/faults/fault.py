@@ -25,6 +25,8 @@ from wal.faults.draws import Stream
 
 BYPASSED: Final = "unknown: "
 """Begins the proof of a fault that traffic went around, or that is in doubt."""
+SWITCH_ENDED: Final = "switch ended"
+"""The kind of the event after which a run accuses nobody."""
 DATA_OUTSIDE: Final = "data outside"
 """The kind of the event which says that a node keeps data where no power cut reaches it."""
 

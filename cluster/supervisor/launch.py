@@ -100,6 +100,9 @@ def _fitted(
     kind = DEFAULT_KIND if program is None else program.kind
     if kind.code.fit_spec:
         spec = load_code(kind.code.fit_spec)(spec, program)
+        if program is not None and spec.kind.code.fit_spec == kind.code.fit_spec:
+            program = replace(program, kind_name=spec.kind_name)  # a stored cluster has its network
+            kind = program.kind
     if spec.kind is not kind:
         remedy = f"{spec.kind.start_advice}, or start another cluster with --name"
         raise UsageError(f"cluster {spec.name!r} runs {spec.kind.title}; {remedy}")

@@ -28,7 +28,10 @@ def _value(value: Any, kind: inspect.Type, key: str, place: str) -> Any:
         )
     if isinstance(kind, inspect.UnionType):
         is_word = any(value in _choices_of(one) for one in kind.types)
-        return value if is_word else _value(value, kind.types[0], key, place)
+        is_table = isinstance(value, dict) and any(
+            isinstance(one, inspect.DictType) for one in kind.types
+        )
+        return value if is_word or is_table else _value(value, kind.types[0], key, place)
     if isinstance(kind, _Table) and isinstance(value, dict):
         return _table(value, kind, place)
     if isinstance(kind, inspect.VarTupleType):

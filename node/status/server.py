@@ -42,6 +42,18 @@ class KafkaSnapshot:
     has_more_ids: bool = False
 
 
+@dataclass(frozen=True, slots=True)
+class PacketCounts:
+    """The packets of one node at the packet switch, since the start of the cluster."""
+
+    sent: int = 0
+    received: int = 0
+    dropped: int = 0
+    """Those of `sent` that were lost to a fault, a full queue, or a receiver without power."""
+    sent_bytes: int = 0
+    received_bytes: int = 0
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServerSnapshot:
     """A real server tells only a part of what raftdeck's own node does."""
@@ -72,6 +84,8 @@ class ServerSnapshot:
     kafka: KafkaSnapshot | None = None
     bypasses: tuple[str, ...] = ()
     """Its connections to other nodes that go around the proxy, as sentences."""
+    packets: PacketCounts | None = None
+    """None behind the proxy."""
 
     def reports(self, section: str, field: str) -> bool:
         """Tell whether a metric of `node.status.metrics.CATALOGUE` has a true value."""

@@ -84,6 +84,25 @@ def socket_owners(pids: Collection[int], transport: Transport) -> SocketOwners:
         return SocketOwners(_from_psutil(pids, transport), has_others=False)
 
 
+class Connection(NamedTuple):
+    """A TCP socket. An address has 4 bytes, or 16 on a socket of IPv6."""
+
+    local_address: bytes
+    local_port: int
+    remote_address: bytes
+    remote_port: int
+
+
+def tcp_connections(state: Literal["listening", "established"]) -> list[Connection]:
+    """Return the sockets of this thread's network namespace. Only Linux tells. Raises OSError."""
+    states, found = 1 << 10 if state == "listening" else _ESTABLISHED, []
+    for family, size in ((socket.AF_INET, 4), (socket.AF_INET6, 16)):
+        for row in _dump(struct.pack("=BBxxI48x", family, socket.IPPROTO_TCP, states)):
+            local, remote = struct.unpack_from("!HH", row, 4)
+            found.append(Connection(row[8 : 8 + size], local, row[24 : 24 + size], remote))
+    return found
+
+
 def _from_psutil(pids: Collection[int], transport: Transport) -> dict[OpenSocket, int]:
     import psutil
 

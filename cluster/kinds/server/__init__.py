@@ -24,6 +24,8 @@ _FIXED_MEMBERS: Final = (
     "a recipe names the members once; to change them, declare a fault in it (node fault)"
 )
 _ONLY_STREAMS: Final = "the proxy sees streams of bytes, not single messages"
+OF_PACKETS: Final = verbs_of(net="loss duplicate replay reorder corrupt")
+"""The verbs that only the kind `packets` has."""
 _TITLE: Final = "a real server"
 _SETTINGS: Final = frozenset({
     "server", "etcd", "etcd_port", "kafka", "kafka_port", "kafka_partitions", "strict", "realistic",
@@ -78,10 +80,11 @@ _ALONE: Final = NodeKind(
         **dict.fromkeys(("descriptors", "memory"), "raftdeck cannot prove from outside that the limit has affected the server"),
         "file-snapshot": "raftdeck does not know which file is a snapshot; use file flip --files PATTERN",
         "clock": "a server reads the machine's clock; use node pause or node throttle, or declare a fault with libfaketime in its recipe",
-        **dict.fromkeys(verbs_of(net="loss duplicate replay reorder corrupt hold release deliver drop copy step"), _ONLY_STREAMS),
+        **dict.fromkeys(verbs_of(net="hold release deliver drop copy step"), _ONLY_STREAMS),
+        **dict.fromkeys(OF_PACKETS, f"{_ONLY_STREAMS}; use --network packets"),
         **dict.fromkeys(
             verbs_of(client="fail fail-after lose-reply end-watch compact expire-lease expire-token rebalance move-leader expire-transaction"),
-            "the proxy sees connections, not single requests",
+            "raftdeck sees connections, not single requests",
         ),
     },
     refused_knobs={

@@ -9,11 +9,12 @@ import re
 import shutil
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from itertools import zip_longest
 from math import ceil
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast, get_args
 
-from msgspec import structs, to_builtins
+from msgspec import Struct, structs, to_builtins
 
 from cluster.kinds.server import kafka
 from cluster.kinds.server.fault_format import FOUND
@@ -22,7 +23,9 @@ from cluster.kinds.server.recipe import (
     ARGS,
     FIRST,
     START_TIMEOUT_S_MAX,
+    Network,
     Recipe,
+    converted,
     names_in,
     read_document,
     read_recipe,
@@ -63,6 +66,10 @@ class _Additions(NamedTuple):
     properties: dict[str, str]
 
 
+class _Choice(Struct):
+    network: Network | None = None
+
+
 class MissingServerError(UnfitEnvironmentError):
     """The program of a server is not installed. The text says how to install it."""
 
@@ -71,23 +78,60 @@ def find_server(
     which: str | os.PathLike[str],
     args: Sequence[str] = (),
     properties: Mapping[str, object] | None = None,
+    network: str | None = None,
 ) -> Server:
     """Find "etcd", "kafka", the path of either, or a recipe. Raises `CommandError`."""
     path, place = _recipe_and_place(os.fspath(which))
     document = read_document(path)
+    if network not in (None, *get_args(Network)):
+        raise UsageError(
+            f"network: there is no {network!r}{choices(str(network), get_args(Network))}"
+        )
     try:
+        written = converted(
+            {x: document[x] for x in document.keys() & {"network"}}, _Choice, ""
+        ).network
         additions = _Additions(_words(args), _properties(properties or {}))
         if "parts" in document:
             server = _system(document, path, additions)
         else:
             recipe = recipe_of(document)
+            if not recipe.ports and (network or written) != "packets":
+                _check_listeners(recipe)  # otherwise its placeholders would get the blame
             _check_references(recipe, [], [])
             server = _server(_Source(recipe, path, place), additions, {})
+        server = _on_network(server, cast("Network | None", network), written)
     except ValueError as error:
         raise UsageError(f"{path}: {error}") from None
     name = re.sub(r"[^a-z0-9_]+", "-", path.stem.lower()).strip("-_")[:32] or "server"
     origin = str(which if which in APIS else place or path.absolute())
     return structs.replace(server, name=name, origin=origin)
+
+
+def _on_network(server: Server, asked: Network | None, written: Network | None) -> Server:
+    """Choose the network, and check what the proxy needs. A part's own recipe may ask for packets too."""
+    of_parts = (one.recipe.network for one in server.members if one.recipe.network == "packets")
+    network = asked or written or next(of_parts, None)
+    for part, member in zip_longest(server.parts, server.members or [server]):
+        with _within(part.name) if part else contextlib.nullcontext():
+            (_check_questions if network == "packets" else _check_listeners)(member.recipe)
+    if network == "packets" and server.recipe.api == "kafka":
+        _check_advertised(server.recipe)
+    return structs.replace(server, network=network)
+
+
+def _check_questions(recipe: Recipe) -> None:
+    for key, probe in recipe.probes():
+        if not (recipe.ports or probe.command):
+            raise ValueError(f"{key}: give a `command`, or name the port to ask in `ports`")
+
+
+def _check_advertised(recipe: Recipe) -> None:
+    name = f"loopback.{recipe.port_names[0]}"
+    if not any(name in names_in(text) for _, text in recipe.templates()):
+        raise ValueError(
+            f"raftdeck's Kafka clients are outside the network of packets; advertise {{{name}}} to clients"
+        )
 
 
 def _server(source: _Source, additions: _Additions, parts: Mapping[str, Recipe]) -> Server:
@@ -98,7 +142,6 @@ def _server(source: _Source, additions: _Additions, parts: Mapping[str, Recipe])
     directory = path.absolute().parent
     values = {"recipe_dir": str(directory)} | _installation(recipe, place)
     values |= _check_placeholders(recipe, [*values, *["program"] * bool(recipe.program)], parts)
-    _check_listeners(recipe)
     _check_additions(recipe, *additions)
     if recipe.program and "program" not in values:
         values["program"] = _program(recipe.program, directory, recipe)
@@ -315,6 +358,8 @@ def _check_placeholders(
 
 def _check_listeners(recipe: Recipe) -> None:
     """Raise ValueError if a server is told its advertised port, but not where to listen."""
+    if not recipe.ports:
+        raise ValueError('missing key ports; only network = "packets" needs none')
     uses = [(key, name) for key, text in recipe.templates() for name in names_in(text)]
     used = {name for _, name in uses}
     for key, name in uses:

@@ -30,6 +30,8 @@ from cluster.kinds.server import KIND
 from cluster.knobs.steps import is_tune, parse_tune
 from cluster.system.endpoints import Api
 from cluster.system.exits import UnsupportedFaultError, UsageError
+from cluster.system.kinds.names import load_kind
+from cluster.system.kinds.protocol import NodeKind
 
 KAFKA_PACE: Final = {"rate": 20, "concurrency": 4}
 """Each record has a transaction of its own."""
@@ -77,17 +79,23 @@ def _why_unsuited(line: str, api: Api | None) -> str:
     return ""
 
 
-def fitted(scenario: Scenario, server: str, api: Api | None, *, may_watch: bool = True) -> Scenario:
+def fitted(
+    scenario: Scenario, server: str, api: Api | None, *, may_watch: bool = True, kind_name: str = ""
+) -> Scenario:
     """Return the scenario for a server. Raises `UnsupportedFaultError` or `UsageError`.
 
     Without an `api`, the workload is a user's. `may_watch` is false for a cluster that already runs without power-loss mode.
+    `kind_name` is that of the servers, if they are on the switch.
     """
-    refusal = partial(_refusal, may_watch=may_watch)
-    if problem := next(_obstacles(scenario, api, refusal), ""):
+    kind = load_kind(kind_name or KIND.name)
+    refusal = partial(_refusal, kind=kind, may_watch=may_watch)
+    if problem := next(_obstacles(scenario, api, kind, refusal), ""):
         raise UnsupportedFaultError(problem)
     given, limits = scenario.cluster, scenario.invariants
-    shape = ScenarioCluster(server=server, **{key: getattr(given, key) for key in _KEPT})
-    keys = [key for key in shape.__struct_fields__ if key != "server"]
+    shape = ScenarioCluster(
+        server=server, kind=kind_name, **{key: getattr(given, key) for key in _KEPT}
+    )
+    keys = [key for key in shape.__struct_fields__ if key not in ("server", "kind")]
     unused = [f"cluster.{key}" for key in keys if getattr(given, key) != getattr(shape, key)]
     unmeasured = dict.fromkeys(("memory_mb_max", "descriptors_max"))
     unused += [f"invariants.{key}" for key in unmeasured if getattr(limits, key) is not None]
@@ -106,11 +114,13 @@ def fitted(scenario: Scenario, server: str, api: Api | None, *, may_watch: bool 
     return scenario.noting(f"left out: {', '.join(unused)}") if unused else scenario
 
 
-def _obstacles(scenario: Scenario, api: Api | None, refusal: Callable[[str], str]) -> Iterator[str]:
+def _obstacles(
+    scenario: Scenario, api: Api | None, kind: NodeKind, refusal: Callable[[str], str]
+) -> Iterator[str]:
     yield from filter(None, (refusal(step.do) for step in scenario.step if step.do))
-    for kind in scenario.nemesis.faults:
-        if problem := refusal(sample_command(kind, KIND)):
-            yield f"the nemesis {kind}: {problem}"
+    for name in scenario.nemesis.faults:
+        if problem := refusal(sample_command(name, kind)):
+            yield f"the nemesis {name}: {problem}"
     if all(refusals := [refusal(line) for line in scenario.mix]):
         yield from refusals
     if scenario.cluster.hold or any(step.expect.startswith("logs ") for step in scenario.step):
@@ -125,15 +135,15 @@ def _obstacles(scenario: Scenario, api: Api | None, refusal: Callable[[str], str
         yield f"the workload {traffic.kind} does not speak {api}'s API; these do: {able}"
 
 
-def _refusal(line: str, *, may_watch: bool) -> str:
+def _refusal(line: str, *, kind: NodeKind, may_watch: bool) -> str:
     try:
         if is_tune(line):
-            parse_tune(line, KIND)
+            parse_tune(line, kind)
         else:
             verb, _, options = parse_command(line)
-            check_fits(verb, options, KIND)
-            if verb.name in KIND.needs_power_loss:
-                check_watchable(verb.command, KIND)
+            check_fits(verb, options, kind)
+            if verb.name in kind.needs_power_loss:
+                check_watchable(verb.command, kind)
                 if not may_watch:
                     return f"{verb.command} needs a cluster in power-loss mode (up --power-loss)"
     except UsageError as error:

@@ -13,7 +13,7 @@ import fcntl
 import os
 import socket
 import sys
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain
 from pathlib import Path
@@ -23,6 +23,7 @@ from typing import Annotated, Final, NamedTuple
 import msgspec
 
 from cluster.spec import ClusterSpec
+from cluster.switch.entry import address_of
 from cluster.system.endpoints import HOST
 from cluster.system.exits import UnfitEnvironmentError, UsageError
 from cluster.system.parts import part_named
@@ -39,10 +40,17 @@ _Number = Annotated[int, msgspec.Meta(ge=1, le=65_535)]
 
 
 class PortPair(NamedTuple):
-    """The proxy listens on `outer`, which the server advertises. The server listens on `inner`."""
+    """The proxy listens on `outer`, which the server advertises. The server listens on `inner`.
+
+    On the switch, `outer` is only a door on loopback, and the server advertises `inner`.
+    """
 
     outer: _Number
     inner: _Number
+
+    def public(self, *, has_switch: bool) -> int:
+        """Return the number that other nodes call."""
+        return self.inner if has_switch else self.outer
 
 
 Layout = dict[int, dict[str, PortPair]]
@@ -60,8 +68,21 @@ def read_layout(data_dir: Path) -> Layout:
         raise UnfitEnvironmentError(f"{path}: {error}; restore it from a copy") from None
 
 
-def addresses_of(spec: ClusterSpec, name: str) -> dict[int, str]:
-    """See `LocalCluster.server_endpoints`. In a system of parts, `name` may also be "PART" or "PART:PORT"."""
+def host_of(node: int, *, has_switch: bool) -> str:
+    """Return `{host}`."""
+    return address_of(node) if has_switch else HOST
+
+
+def public_address(node: int, pair: PortPair, *, has_switch: bool) -> str:
+    """Return the HOST:PORT that other nodes call."""
+    return f"{host_of(node, has_switch=has_switch)}:{pair.public(has_switch=has_switch)}"
+
+
+def addresses_of(spec: ClusterSpec, name: str, *, inside: bool = False) -> dict[int, str]:
+    """See `LocalCluster.server_endpoints`. In a system of parts, `name` may also be "PART" or "PART:PORT".
+
+    With `inside`, the addresses are for a process in the cluster's own network, if it has one.
+    """
     if not spec.server or not (layout := read_layout(spec.data_dir)):
         raise UsageError(f"cluster {spec.name!r} runs no real server; start one with --server")
     part = next((one for one in spec.parts if one.serves_clients), None)
@@ -71,10 +92,14 @@ def addresses_of(spec: ClusterSpec, name: str) -> dict[int, str]:
         part, named = part_named(spec.parts, part_name), []
     nodes = part.nodes if part else tuple(layout)
     names = list(layout[nodes[0]])
+    owner = f"part {part.name}" if part and part.name else f"server {spec.server}"
+    if not names:
+        advice = "add one to its recipe, as in ports = { client = 6379 }"
+        raise UsageError(f"the {owner} names no port; {advice}")
     if name and name not in names:
-        owner = f"part {part.name}" if part and part.name else f"server {spec.server}"
         raise UsageError(f"the {owner} has no port {name!r}{choices(name, [*names, *named])}")
-    return {node: f"{HOST}:{layout[node][name or names[0]].outer}" for node in nodes}
+    name, has_switch = name or names[0], inside and spec.kind.has_switch
+    return {x: public_address(x, layout[x][name], has_switch=has_switch) for x in nodes}
 
 
 def every_address(spec: ClusterSpec) -> dict[str, dict[int, str]]:
@@ -86,11 +111,11 @@ def every_address(spec: ClusterSpec) -> dict[str, dict[int, str]]:
 
 @contextlib.contextmanager
 def reserved_layout(
-    spec: ClusterSpec, names: Sequence[str] | Mapping[int, Sequence[str]]
+    spec: ClusterSpec, names: Sequence[str] | Mapping[int, Collection[str]]
 ) -> Iterator[Layout]:
     """Choose and store the ports, and keep other clusters from choosing them. Raises `CommandError`.
 
-    `names` are those of the ports of every node, or by node.
+    `names` are those of the ports of every node, or by node. On the switch, a mapping gives their numbers too.
     """
     stored = read_layout(spec.data_dir)
     layout: Layout = {node: {} for node in spec.node_ids}
@@ -102,13 +127,19 @@ def reserved_layout(
             own = names[node] if isinstance(names, Mapping) else names
             for name in own:
                 old = stored.get(node, {}).get(name)
-                if name != own[0] or not spec.apis:
+                if name != next(iter(own)) or not spec.apis:
                     outer = take([old.outer] if old else free)
                 elif first := getattr(spec, f"{spec.apis[0]}_port"):
                     outer = take([first + node - 1], f"choose another --{spec.apis[0]}-port, or 0")
                 else:  # only clients know this number, so it may change
                     outer = take(chain([old.outer] if old else [], free))
-                ports[name] = PortPair(outer, take([old.inner] if old else free))
+                if not spec.kind.has_switch:
+                    inner = take([old.inner] if old else free)
+                elif isinstance(own, Mapping):
+                    inner = own[name]
+                else:  # nothing else lives in the namespace
+                    inner = old.inner if old else next(free)
+                ports[name] = PortPair(outer, inner)
         if (text := msgspec.json.encode(layout)) != msgspec.json.encode(stored):
             write_atomically(spec.data_dir / LAYOUT_FILE, text.decode() + "\n")
         yield layout

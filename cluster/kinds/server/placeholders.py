@@ -12,10 +12,20 @@ from typing import Final, TypeVar
 import msgspec
 
 from cluster.kinds.server.fault_format import Start
-from cluster.kinds.server.layout import Layout
-from cluster.kinds.server.recipe import ARGS, PLACEHOLDER, Command, File, Recipe, Words, words_of
+from cluster.kinds.server.layout import Layout, host_of, public_address
+from cluster.kinds.server.recipe import (
+    ARGS,
+    PLACEHOLDER,
+    Command,
+    File,
+    Network,
+    Recipe,
+    Words,
+    words_of,
+)
 from cluster.system.declared import DeclaredFault
 from cluster.system.endpoints import HOST
+from cluster.system.kinds.names import kind_of
 from cluster.system.names import NUMBERED
 from cluster.system.parts import Part, part_named
 from node.config import NodeConfig
@@ -24,7 +34,7 @@ FILES: Final = "files"
 """The server's directory, within its node's."""
 _OF_NODES: Final = (
     "dir", "node", "name", "nodes", "majority", "replicas", "host", "cluster_id", "cluster_uuid",
-    "replicas_majority", "index", "properties", "setting.kafka_partitions",
+    "replicas_majority", "index", "properties", "setting.kafka_partitions", "first.host",
 )  # fmt: skip
 
 T = TypeVar("T", bound=Command | File | Start)
@@ -49,6 +59,9 @@ class Server(msgspec.Struct, frozen=True):
     """Those of a recipe with `[parts.NAME]`."""
     members: tuple[Server, ...] = ()
     """What each of the `parts` runs. `recipe` then has only the timeouts of the whole system."""
+
+    network: Network | None = None
+    """What the user or the recipe has asked for. A stored cluster keeps its own, and a new one gets the proxy."""
 
     @property
     def size(self) -> int | None:
@@ -82,7 +95,7 @@ def own_config(config: NodeConfig) -> NodeConfig:
 
 def node_placeholders(recipe: Recipe) -> list[str]:
     """Return the names that `Filler` adds to `Server.values`, without the lists."""
-    sides = "listen", "port", "first"
+    sides = "listen", "port", "first", "loopback"
     return [*_OF_NODES, *(f"{side}.{name}" for side in sides for name in recipe.ports)]
 
 
@@ -96,11 +109,12 @@ class Filler:
 
     def __init__(self, server: Server, config: NodeConfig, layout: Layout) -> None:
         self.server, self.ports = server, layout[config.node]
+        self.has_switch = kind_of(config).has_switch
         self.directory = config.data_dir / FILES
         self.layout = _layout_around(server, layout, config.node)
         """The ports of the nodes of its own part."""
         self._place = "first" if config.node == min(self.layout) else "others"
-        shared = server.values | _addresses(server.parts, layout)
+        shared = server.values | _addresses(server.parts, layout, has_switch=self.has_switch)
         of_nodes = {
             node: shared | _values(server, config, _layout_around(server, layout, node), node)
             for node in layout
@@ -151,15 +165,18 @@ def _layout_around(server: Server, layout: Layout, node: int) -> Layout:
     return {one: layout[one] for one in nodes}
 
 
-def _addresses(parts: Iterable[Part], layout: Layout) -> dict[str, str]:
+def _addresses(parts: Iterable[Part], layout: Layout, *, has_switch: bool) -> dict[str, str]:
     return {
-        f"parts.{part.name}.{port}": ",".join(f"{HOST}:{layout[x][port].outer}" for x in part.nodes)
+        f"parts.{part.name}.{port}": ",".join(
+            public_address(x, layout[x][port], has_switch=has_switch) for x in part.nodes
+        )
         for part in parts
         for port in layout[part.nodes[0]]
     }
 
 
 def _values(server: Server, config: NodeConfig, layout: Layout, node: int) -> dict[str, str]:
+    has_switch = kind_of(config).has_switch
     values: dict[str, object] = {
         "dir": config.data_dir.parent / NUMBERED(node) / FILES,
         "node": node,
@@ -169,14 +186,19 @@ def _values(server: Server, config: NodeConfig, layout: Layout, node: int) -> di
         "majority": len(layout) // 2 + 1,
         "replicas": min(3, len(layout)),
         "replicas_majority": min(2, len(layout)),
-        "host": HOST,
+        "host": host_of(node, has_switch=has_switch),
+        "first.host": host_of(min(layout), has_switch=has_switch),
         "cluster_id": config.cluster_id,
         # With a first byte of 0 it never begins with "-", which a program would read as a flag.
         "cluster_uuid": urlsafe_b64encode(b"\0" + config.cluster_id_bytes[1:]).decode()[:22],
         "properties": "\n".join(f"{key}={value}" for key, value in server.properties.items()),
         "setting.kafka_partitions": config.kafka_partitions,
     }
-    for name, (outer, inner) in layout[node].items():
-        first = layout[min(layout)][name].outer
-        values |= {f"listen.{name}": inner, f"port.{name}": outer, f"first.{name}": first}
+    for name, pair in layout[node].items():
+        values |= {
+            f"listen.{name}": pair.inner,
+            f"port.{name}": pair.public(has_switch=has_switch),
+            f"first.{name}": layout[min(layout)][name].public(has_switch=has_switch),
+            f"loopback.{name}": f"{HOST}:{pair.outer}",
+        }
     return {name: str(value) for name, value in values.items()}

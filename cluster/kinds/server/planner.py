@@ -51,7 +51,10 @@ class ServerPlanner(Planner):
         if request.program is None:  # a scenario has only named this kind
             return scenario
         scenario, name = sized(scenario, request.program), server_in(request.program).name
-        return fitted(scenario, name, _api(request) or "etcd") if request.command else scenario
+        kind_name = request.program.kind_name
+        if not request.command:
+            return scenario.for_kind(kind_name)
+        return fitted(scenario, name, _api(request) or "etcd", kind_name=kind_name)
 
     def unsuited(self, scenario: Scenario, request: TestRequest, /) -> str:
         """See `Planner`."""
@@ -85,14 +88,15 @@ class ClientPlanner(ServerPlanner):
 def fit(scenario: Scenario, program: NodeProgram | None, cluster: LocalCluster | None) -> Scenario:
     """See `Profile.fit`."""
     name, api = server_of(program, cluster) or ("", None)
-    if scenario.kind is WITH_CLIENT:
+    kind_name = cluster.spec.kind_name if cluster else program.kind_name if program else ""
+    if scenario.kind.code.profile == WITH_CLIENT.code.profile:
         if cluster is not None or program is None or (client := client_of(program)) is None:
             raise UsageError(
                 f"the workload {scenario.workload.kind} needs new servers and your client;"
                 " name them with --server and --client"
             )
         check_scenario(scenario, program, client)
-        return fitted(sized(scenario, program), name, None)
+        return fitted(sized(scenario, program), name, None, kind_name=kind_name)
     scenario = sized(scenario, program, cluster)
     if api is None:
         raise UsageError(
@@ -100,7 +104,8 @@ def fit(scenario: Scenario, program: NodeProgram | None, cluster: LocalCluster |
             " (docs/how-to/test-with-a-client.md)"
         )
     knobs = None if cluster is None else cluster.frame().knobs
-    return fitted(scenario, name, api, may_watch=knobs is None or knobs.power_loss)
+    may_watch = knobs is None or knobs.power_loss
+    return fitted(scenario, name, api, may_watch=may_watch, kind_name=kind_name)
 
 
 def _api(request: TestRequest) -> Api | None:

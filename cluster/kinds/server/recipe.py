@@ -36,11 +36,13 @@ OVERLAP_S_MAX: Final = 3_600
 """The longest fault."""
 FIRST: Final = "first"
 START_TIMEOUT_S_MAX: Final = 180
+_NAME_PORTS: Final = f'ports: give 1 to {PORTS_MAX} different names, as in ["client", "peer"]'
 _READ_PORTS: Final = {"etcd": "peer", "kafka": "controller"}
 _NAME: Final = re.compile(r"[A-Za-z][\w-]{0,31}")
 
 T = TypeVar("T")
 Nodes = Literal["all", "first", "others"]
+Network = Literal["proxy", "packets"]
 Words = str | tuple[str, ...]
 
 
@@ -81,8 +83,9 @@ class NodeList(msgspec.Struct, frozen=True):
 class Recipe(msgspec.Struct, frozen=True):
     """How to run one node of a server."""
 
-    ports: tuple[str, ...]
-    run: tuple[Command, ...]
+    ports: tuple[str, ...] | dict[str, Annotated[int, msgspec.Meta(ge=1, le=65_535)]] = ()
+    """The names, perhaps with the numbers that they have on the network "packets"."""
+    run: tuple[Command, ...] = ()
     program: tuple[str, ...] = ()
     install: str = ""
     api: Api | None = None
@@ -98,10 +101,16 @@ class Recipe(msgspec.Struct, frozen=True):
     """What a node waits for before it starts: "first", or the names of parts."""
     start: tuple[Start, ...] = ()
     faults: dict[str, Fault] = {}
+    network: Network | None = None
 
     def calls(self) -> Iterator[tuple[str, Call]]:
         """Yield each step and proof of the faults, and each `[[start]]`, with its place."""
         return calls_of(self.faults, self.start)
+
+    @property
+    def port_names(self) -> tuple[str, ...]:
+        """The first is the port for clients."""
+        return tuple(self.ports)
 
     def probes(self) -> Iterator[tuple[str, Probe]]:
         """Yield each probe with its key."""
@@ -168,6 +177,11 @@ def recipe_of(document: dict[str, Any]) -> Recipe:
         if isinstance(tables := document.get(key), dict):
             own = {name: converted(x, kind, f"{key}.{name}") for name, x in tables.items()}
             document[key] = msgspec.to_builtins(own)
+    if "run" not in document:
+        converted(document, Recipe, "")  # it may be misspelled
+        raise ValueError("missing key run")
+    if document.get("ports") in ([], {}):
+        raise ValueError(_NAME_PORTS)
     recipe = converted(document, Recipe, "")
     _check(recipe)
     return recipe
@@ -185,9 +199,11 @@ def converted(table: object, kind: type[T], place: str) -> T:
 
 
 def _check(recipe: Recipe) -> None:
-    ports = recipe.ports
-    if not 1 <= len(set(filter(_NAME.fullmatch, ports))) == len(ports) <= PORTS_MAX:
-        raise ValueError(f'ports: give 1 to {PORTS_MAX} different names, as in ["client", "peer"]')
+    ports = recipe.port_names
+    if not len(set(filter(_NAME.fullmatch, ports))) == len(ports) <= PORTS_MAX:
+        raise ValueError(_NAME_PORTS)
+    if isinstance(recipe.ports, dict) and len(set(recipe.ports.values())) < len(ports):
+        raise ValueError("ports: two names have the same number")
     if recipe.api and (needed := _READ_PORTS[recipe.api]) not in ports:
         raise ValueError(f'ports: with api = "{recipe.api}", one must be named "{needed}"')
     if not all(recipe.program):

@@ -25,9 +25,10 @@ from node.config import ETCD_ELECTION_MS, FAILOVER_MS_MIN, NodeSettings
 def take_server(
     server: Program, properties: Mapping[str, object] | None, settings: dict[str, Any]
 ) -> NodeProgram:
-    """Find a server. `failover_ms` moves from `settings` into its own configuration. Raises `CommandError`."""
+    """Find a server. `network` and `failover_ms` move from `settings` into it. Raises `CommandError`."""
     which, *args = command_of(server) or [""]
-    found = NodeProgram.of_server(which, args, properties=properties).server
+    network = settings.pop("network", None)
+    found = NodeProgram.of_server(which, args, properties=properties, network=network).server
     assert found is not None
     if found.recipe.api and (failover_ms := settings.pop("failover_ms", 0)):
         if type(failover_ms) is not int or failover_ms < FAILOVER_MS_MIN:
@@ -47,7 +48,7 @@ def take_server(
     for name in sorted(settings.keys() & KIND.refused_settings):
         if settings[name] != getattr(NodeSettings(), name):
             raise UnsupportedFaultError(f"the setting {name} is only for raftdeck's own nodes")
-    return NodeProgram.of_server(which, args, properties=properties)
+    return NodeProgram.of_server(which, args, properties=properties, network=network)
 
 
 def sized(
@@ -78,4 +79,6 @@ def sized(
 def options_for(server: Server) -> list[str]:
     """Return the end of a command line that chooses this server."""
     properties = [f"--property={key}={value}" for key, value in server.properties.items()]
-    return ["--server", server.origin, *properties, *(["--", *server.args] if server.args else [])]
+    network = ["--network", server.network] if server.network else []
+    args = ["--", *server.args] if server.args else []
+    return ["--server", server.origin, *network, *properties, *args]

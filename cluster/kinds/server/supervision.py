@@ -36,7 +36,7 @@ def occupy_ports(spec: ClusterSpec, run_dir: Path, program: NodeProgram) -> Iter
     names = {node: server.of_node(node).recipe.ports for node in spec.node_ids}
     with reserved_layout(spec, names) as layout:
         for api in spec.apis:
-            Published({node: x[names[node][0]].outer for node, x in layout.items()}).write(
+            Published({node: next(iter(x.values())).outer for node, x in layout.items()}).write(
                 run_dir, api
             )
         yield

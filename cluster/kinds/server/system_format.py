@@ -36,10 +36,10 @@ class PartTable(NamedTuple):
 def tables_of(document: Mapping[str, Any]) -> dict[str, PartTable]:
     """Read the parts of a recipe, in its order. Raises ValueError."""
     for key in document:
-        if key in (*Recipe.__struct_fields__, *PartKeys.__struct_fields__):
+        if key != "network" and key in (*Recipe.__struct_fields__, *PartKeys.__struct_fields__):
             raise ValueError(f"{key}: with parts, this belongs into one of the [parts.NAME]")
-        if key not in ("parts", "clients"):
-            raise ValueError(f"unknown field {key}{choices(key, ('parts', 'clients'))}")
+        if key not in (valid := ("parts", "clients", "network")):
+            raise ValueError(f"unknown field {key}{choices(key, valid)}")
     parts = document["parts"]
     if not (isinstance(parts, dict) and parts and all(isinstance(x, dict) for x in parts.values())):
         raise ValueError("parts: write a table [parts.NAME] for each part, such as [parts.app]")
@@ -65,6 +65,8 @@ def _table(name: str, table: Mapping[str, Any]) -> PartTable:
         raise ValueError(
             "this word has another meaning in selectors or recipes; choose another name"
         )
+    if "network" in table:
+        raise ValueError("network: all parts share one; move the key above the first table")
     own = {key: value for key, value in table.items() if key in PartKeys.__struct_fields__}
     rest = {key: value for key, value in table.items() if key not in own}
     for key in rest:

@@ -94,13 +94,16 @@ class NodeProgram:
         args: Sequence[str] = (),
         *,
         properties: Mapping[str, object] | None = None,
+        network: str | None = None,
     ) -> NodeProgram:
         """Return a real server: "etcd", "kafka", the path of either, or a recipe. Raises `CommandError`.
 
         `args` are further flags, as a list or in one string, and `properties` further lines of its configuration.
+        `network` is "proxy" or "packets", and overrides the recipe.
         """
         code = load_kind("server").code
-        return cls(code.module, options=load_code(code.find)(server, args, properties))
+        found = cls(code.module, options=load_code(code.find)(server, args, properties, network))
+        return replace(found, kind_name="packets") if found.server.network == "packets" else found
 
     @property
     def kind(self) -> NodeKind:

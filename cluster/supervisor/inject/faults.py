@@ -95,6 +95,14 @@ class Injector:
     def amend(self, fault: Running) -> None:
         """Add to a fault's proof before it is shown."""
 
+    def rules_changed(self) -> Operation:
+        """Wait until whatever stands between the nodes applies the rules, which are in the run directory."""
+        yield from ()
+
+    def losing_power(self, node: int, ending: Operation) -> Operation:
+        """Run `ending`, which ends the processes of a node in a power cut, and return its result."""
+        return (yield from ending)
+
     def tell_rules(self, node: int, rules: Sequence[Rule] = ()) -> Operation:
         """Wait until a running node applies the rules of links and clocks, which are in the run directory."""
         yield from self._operations.tell(node, "rules", {})
@@ -319,6 +327,7 @@ class Faults:
         if rules != self._rules:
             write_rules(self.run_dir, rules)
             self._rules = rules
+        yield from self._injector.rules_changed()
         # A node that is down or starting needs the rules too.
         for process in self.operations.processes.values():
             process.home.share_rules(rules)
@@ -334,6 +343,10 @@ class Faults:
         while process is not None and not process.home.share_rules(self._rules):
             yield
         yield from self._injector.tell_rules(node, self._rules)
+
+    def losing_power(self, node: int, ending: Operation) -> Operation:
+        """See `Injector.losing_power`."""
+        return self._injector.losing_power(node, ending)
 
     def share_client_rules(self) -> None:
         """Send the ports the rules of all faults of clients."""

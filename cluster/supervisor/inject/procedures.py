@@ -281,9 +281,7 @@ def _cut(faults: Faults, fault: Running, node: int, args: Mapping[str, Any]) -> 
     faults.cutting |= own_files
     effects = []
     try:
-        effects.append(
-            (yield from _end_at_work(operations, node, args)) if is_alive else "already down"
-        )
+        effects.append((yield from faults.losing_power(node, _end_at_work(operations, node, args))))
         if own_files and (has_started or (operations.spec.node_dir(node) / JOURNAL).is_dir()):
             effects += yield from _cut_files(operations.spec, fault, node, args)
     except DoubtfulCutError as doubt:
@@ -317,6 +315,8 @@ def _cut_files(spec: ClusterSpec, fault: Running, node: int, args: Mapping[str, 
 def _end_at_work(operations: Operations, node: int, args: Mapping[str, Any]) -> Operation:
     """Let a node end itself in a write or sync, or else kill it. Return what it said about that."""
     process, began = operations.processes[node], time.monotonic()
+    if not process.alive:
+        return "already down"
     life, is_killed = process.starts, False
     process.expect_end()
     if process.state is ProcessState.RUNNING:

@@ -13,7 +13,7 @@ from typing import Any, Final, Protocol
 from cluster.system.exits import UsageError
 from cluster.system.kinds.protocol import NodeKind
 
-SHIPPED: Final = ("built_in", "program", "server")
+SHIPPED: Final = ("built_in", "program", "server", "packets")
 """The folders of `cluster.kinds`."""
 PLUGIN_PREFIX: Final = "raftdeck_kind_"
 """Any other kind is an installed module whose name begins with this."""

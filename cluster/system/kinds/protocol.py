@@ -128,6 +128,8 @@ class NodeKind:
     """A node has a write-ahead log only after it has asked for one."""
     has_own_files: bool = False
     """A node keeps files of its own format in `files`, and its host can watch them (`node.host_disk`)."""
+    has_switch: bool = False
+    """Each node has a network namespace of its own, behind the packet switch (`cluster.switch`)."""
     names_messages: bool = False
     """The nodes choose the types of their messages, so a filter is `type:NAME`."""
     step_timeout_s: float | None = None

@@ -25,7 +25,7 @@ _NODES: Final = {
     "Several hosts": "--on --tcp-port",
 }
 _SERVER: Final = {
-    "A real server": "--server --server-arg --property --client --client-option --client-python --client-timeout",
+    "A real server": "--server --server-arg --property --network --client --client-option --client-python --client-timeout",
 }
 _FAULTS: Final = "--nemesis-on --nemesis-peer --nemesis-interval"
 _OUTPUT: Final = "--log-stderr --log-net-send --log-net-recv"

@@ -32,6 +32,7 @@ _cluster_options: Final = all_of(
     click.option("--server", type=click.Path(), metavar="etcd|kafka|PATH|RECIPE", help="Run a real server as each node (docs/how-to/real-servers.md)."),
     click.option("--server-arg", "arguments", multiple=True, metavar="WORD", help="With --server: pass this argument to it. Repeat it for several."),
     servers.property_option,
+    servers.network_option,
     click.option("--nodes", "--node-count", "-n", "size", type=click.IntRange(1, NODES_MAX), metavar="N", help="Number of nodes. [3, or the scenario's]"),
     *map(setting_option, _SETTINGS),
 )  # fmt: skip
@@ -94,6 +95,8 @@ def _plan(command: tuple[str, ...], given: Mapping[str, Any]) -> Plan:
     settings = {name: given[name] for name in _SETTINGS if given[name] is not None}
     settings |= {api: True for api in ("etcd", "kafka", "registry") if given[api]}
     properties, server = servers.properties_of(given["server"], given["properties"]), None
+    if network := servers.network_of(given["server"], given["network"]):
+        settings["network"] = network
     if given["server"] is not None:
         server = take_server([given["server"], *given["arguments"]], properties, settings)
         servers.check_nodes(server, overrides.nodes)

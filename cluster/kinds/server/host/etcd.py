@@ -13,8 +13,8 @@ from dataclasses import replace
 from typing import Any, Final
 
 from cluster.kinds.server.host.probes import TIMEOUT_S, fetch
-from cluster.kinds.server.layout import Layout
-from cluster.system.endpoints import HOST
+from cluster.kinds.server.layout import Layout, host_of
+from cluster.system.kinds.names import kind_of
 from node.config import NodeConfig
 from node.status.metrics import GroupSnapshot, NodeSnapshot, WalSnapshot
 from node.status.server import ServerSnapshot
@@ -32,15 +32,18 @@ class Reader:
     interval_s = 0.1
 
     def __init__(self, config: NodeConfig, layout: Layout) -> None:
-        own = layout[config.node]
+        own, has_switch = layout[config.node], kind_of(config).has_switch
         client = next(iter(own.values()))
         self._client, self._metrics, self._peer = (
-            http.client.HTTPConnection(HOST, pair.inner, TIMEOUT_S)
+            http.client.HTTPConnection(
+                host_of(config.node, has_switch=has_switch), pair.inner, TIMEOUT_S
+            )
             for pair in (client, own.get("metrics", client), own["peer"])
         )
         self._node = config.node
         # Inner ports too: a recipe that advertises them should get as far as the report of the bypass.
         self._by_port = {str(port): node for node, x in layout.items() for port in x["peer"]}
+        self._by_host = {host_of(node, has_switch=True): node for node in layout if has_switch}
         self._by_id: dict[int, int] = {0: 0}
         self._samples: dict[str, float] = {}
         self._first: dict[str, float] = {}
@@ -113,7 +116,9 @@ class Reader:
     def _node_of(self, member: int) -> int:
         if member not in self._by_id:
             for one in json.loads(fetch(self._peer, "/members")):
-                self._by_id[one["id"]] = self._by_port.get(one["peerURLs"][0].rpartition(":")[2], 0)
+                host, _, port = one["peerURLs"][0].rpartition("/")[2].rpartition(":")
+                by_port = 0 if self._by_host else self._by_port.get(port, 0)
+                self._by_id[one["id"]] = self._by_host.get(host, by_port)
             self._peer.close()
         return self._by_id.get(member, 0)
 

@@ -28,6 +28,7 @@ import zmq
 
 from cluster.kinds.server.changes import steps_in_force, with_program
 from cluster.kinds.server.host import probes
+from cluster.kinds.server.host.doors import Doors
 from cluster.kinds.server.host.health import Health
 from cluster.kinds.server.host.programs import Programs, ServerError, describe_end
 from cluster.kinds.server.host.proxy import Proxy
@@ -83,7 +84,8 @@ class Host:
         self._starts = Starts(config, self._filler, changes)
         self._steps = Steps(config, self._filler, self._programs, self._starts)
         self._disk = HostDisk(config)
-        self._proxy = Proxy(config, self._layout, server.recipe.api or "")
+        front = Doors if self._filler.has_switch else Proxy
+        self._proxy = front(config, self._layout, server.recipe.api or "")
         self._started_ns = time.monotonic_ns()
         self._blank = NodeSnapshot(config.node, int(config.entry_options["start"]), os.getpid(), 0)
         self._health = Health(self._blank, self._started_ns)
@@ -111,7 +113,8 @@ class Host:
         pid_file = config.run_dir / f"{NUMBERED(config.node)}.host.new"
         pid_file.write_text(f"{os.getpid()}\n")
         pid_file.replace(pid_file.with_suffix(""))
-        await self._await_predecessor()
+        if not self._filler.has_switch:
+            await self._await_predecessor()
         await self._proxy.open()
         if wants_watching(config):
             self._disk.watch()
@@ -195,7 +198,7 @@ class Host:
                 is_new = not was_ready and _is_ready(reading)
                 if is_new:
                     self._programs.check_owners()
-                if is_new or uptime_s >= check_s:
+                if not self._filler.has_switch and (is_new or uptime_s >= check_s):
                     self._programs.check_loopback()
                     check_s = uptime_s + min(uptime_s, LOOPBACK_CHECK_S_MAX)
                 self._health.note(reading, began_ns, time.monotonic_ns())

@@ -16,9 +16,9 @@ from typing import Any, Final
 from kafka.protocol import admin, metadata
 
 from cluster.kinds.server.host.probes import TIMEOUT_S
-from cluster.kinds.server.layout import Layout
+from cluster.kinds.server.layout import Layout, host_of
 from cluster.kinds.server.placeholders import FILES
-from cluster.system.endpoints import HOST
+from cluster.system.kinds.names import kind_of
 from node.config import NodeConfig
 from node.status.metrics import GroupSnapshot, NodeSnapshot
 from node.status.server import GROUPS_TOPIC, KafkaPartition, KafkaSnapshot, ServerSnapshot
@@ -37,15 +37,15 @@ class _Listener:
     A port that wants a login or TLS closes the connection. Then the next of the ports takes its place.
     """
 
-    def __init__(self, name: str, *ports: int) -> None:
-        self._name, self._ports = name, deque(ports)
+    def __init__(self, name: str, host: str, *ports: int) -> None:
+        self._name, self._host, self._ports = name, host, deque(ports)
         self._socket: socket.socket | None = None
 
     def ask(self, request: Any, response: Any) -> Any:
         """Return the answer, which has the class `response`. Raises OSError or ValueError."""
         request.with_header(client_id="raftdeck-status")
         try:
-            address = HOST, self._ports[0]
+            address = self._host, self._ports[0]
             self._socket = self._socket or socket.create_connection(address, TIMEOUT_S)
             self._socket.sendall(request.encode(header=True, framed=True))
             with self._socket.makefile("rb") as stream:
@@ -68,10 +68,10 @@ class Reader:
     interval_s = INTERVAL_S
 
     def __init__(self, config: NodeConfig, layout: Layout) -> None:
-        own = layout[config.node]
+        own, host = layout[config.node], host_of(config.node, has_switch=kind_of(config).has_switch)
         ports = (pair.inner for name, pair in own.items() if name in (next(iter(own)), "broker"))
-        self._broker = _Listener("broker", *ports)
-        self._controller = _Listener("controller", own["controller"].inner)
+        self._broker = _Listener("broker", host, *ports)
+        self._controller = _Listener("controller", host, own["controller"].inner)
         self._node, self._nodes, self._files = config.node, len(layout), config.data_dir / FILES
         self._version = json.loads(str(config.entry_options["server"]))["values"].get("version", "")
         self._has_asked_for_groups = False

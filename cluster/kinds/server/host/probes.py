@@ -11,10 +11,10 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Final
 
+from cluster.kinds.server.host.listeners import host_for
 from cluster.kinds.server.placeholders import Filler
 from cluster.kinds.server.probe_format import Probe, RoleProbe
 from cluster.kinds.server.recipe import Words
-from cluster.system.endpoints import HOST
 from node.status.metrics import GroupSnapshot, NodeSnapshot
 from node.status.server import ServerSnapshot
 
@@ -160,11 +160,14 @@ class Reader:
         filler = self._filler
         if probe.command:
             return self._output(probe.command)
-        port = filler.ports[probe.port or self._recipe.ports[0]].inner
+        if not filler.ports:
+            return ""
+        port = filler.ports[probe.port or self._recipe.port_names[0]].inner
+        host = host_for(port, has_switch=filler.has_switch)
         if probe.get:
-            with contextlib.closing(http.client.HTTPConnection(HOST, port, TIMEOUT_S)) as link:
+            with contextlib.closing(http.client.HTTPConnection(host, port, TIMEOUT_S)) as link:
                 return fetch(link, filler.text(probe.get))
-        with socket.create_connection((HOST, port), TIMEOUT_S) as connection:
+        with socket.create_connection((host, port), TIMEOUT_S) as connection:
             if _is_knock(probe):
                 return ""
             connection.sendall(bytes.fromhex(probe.send_hex) or filler.text(probe.send).encode())

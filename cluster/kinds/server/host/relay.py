@@ -16,9 +16,9 @@ from cluster.system.endpoints import HOST
 class Relay(asyncio.Protocol):
     """The protocol behind the door."""
 
-    def __init__(self, port: int) -> None:
-        """`port` is where the server listens."""
-        self._port = port
+    def __init__(self, port: int, host: str = HOST) -> None:
+        """`host` and `port` are where the server listens."""
+        self._host, self._port = host, port
         self.caller: Any = None
         self.server: Any = None
         self._open_directions = 2
@@ -32,7 +32,7 @@ class Relay(asyncio.Protocol):
     async def _connect(self) -> None:
         loop = asyncio.get_running_loop()
         try:
-            await loop.create_connection(lambda: _ServerSide(self), HOST, self._port)
+            await loop.create_connection(lambda: _ServerSide(self), self._host, self._port)
         except OSError:
             reset(self.caller)
 

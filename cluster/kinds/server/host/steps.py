@@ -132,7 +132,7 @@ class Steps:
         """
         if self._recipe.init or self._recipe.after or self._filler.server.parts[1:]:
             ports = {pair.inner for pair in self._filler.ports.values()}
-            await _until(lambda: not ports.isdisjoint(listening_ports()))
+            await _until(lambda: not ports or not ports.isdisjoint(listening_ports()))
             is_ready()
             self._mark("listens", self._config.node).touch()
             await asyncio.gather(self._initialize(), self._tell_ready(is_ready))

@@ -1,0 +1,105 @@
+"""How a process gets into the network of a cluster. The switch hands out the namespaces at a socket in the run directory.
+
+This file is also the script behind `command_inside`, so it imports only the standard library.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import os
+import signal
+import socket
+import sys
+from collections.abc import Sequence
+
+CLIENTS = 0
+"""In place of a node: the namespace of all clients."""
+SUBNET = "10.77.0."
+CLIENTS_NUMBER = 100
+"""The end of the clients' address."""
+SOCKET_FILE = "switch"
+ENTER, BOOT = "enter", "boot"
+"""The requests. Only a node's host sends the second, which ends the silence after a power cut."""
+ORDER_BYTES = 32
+"""The size of each of the supervisor's orders, which come on another socket."""
+CANNOT_ENTER = 125
+"""The exit code of `command_inside` for its own failure, as with `env`."""
+NEW_USER, NEW_NET = 0x1000_0000, 0x4000_0000
+_ANSWER_S = 30.0
+
+StrPath = str | os.PathLike[str]
+
+
+def address_of(node: int) -> str:
+    """Return the address of a node, or of `CLIENTS`."""
+    return f"{SUBNET}{node or CLIENTS_NUMBER}"
+
+
+def command_inside(run_dir: StrPath, node: int, words: Sequence[str]) -> list[str]:
+    """Return a command that runs `words` in the namespace of a node or of `CLIENTS`, in the same process."""
+    return [sys.executable, "-IS", __file__, os.fspath(run_dir), str(node), *words]
+
+
+def enter(run_dir: StrPath, node: int) -> None:
+    """Move this process, which must have only one thread, into a namespace. Raises OSError."""
+    with contextlib.closing(Ticket(run_dir, node, ENTER)) as ticket:
+        set_namespace(ticket.own, NEW_NET)
+
+
+class Ticket:
+    """The right to change between the namespace of a node and that of the clients."""
+
+    def __init__(self, run_dir: StrPath, node: int, request: str) -> None:
+        """Ask the switch, and join its user namespace if it has one. Raises OSError."""
+        self.lifeline = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        """It becomes readable when the switch has ended."""
+        self._descriptors: list[int] = []
+        try:
+            self.lifeline.settimeout(_ANSWER_S)
+            self.lifeline.connect(os.path.join(run_dir, SOCKET_FILE))
+            self.lifeline.send(f"{request} {node}".encode())
+            answer, self._descriptors, *_ = socket.recv_fds(self.lifeline, 1_024, 3)
+            if len(self._descriptors) != 3:
+                raise OSError(answer.decode() or "it has ended")
+            user, self.own, self.clients = self._descriptors
+            if not os.path.samestat(os.fstat(user), os.stat("/proc/self/ns/user")):
+                set_namespace(user, NEW_USER)
+        except OSError as error:
+            self.close()
+            raise OSError(f"the packet switch: {error.strerror or error}") from None
+
+    def release(self) -> None:
+        """Give up the namespaces, and keep the lifeline."""
+        while self._descriptors:
+            os.close(self._descriptors.pop())
+
+    def close(self) -> None:
+        """Give up everything. The process stays where it is."""
+        self.release()
+        self.lifeline.close()
+
+
+def set_namespace(descriptor: int, kind: int) -> None:
+    """Call `setns`, which Python 3.11 lacks. Raises OSError."""
+    if ctypes.CDLL(None, use_errno=True).setns(descriptor, kind):  # noqa: TID251 - only the standard library
+        raise OSError(ctypes.get_errno(), f"setns: {os.strerror(ctypes.get_errno())}")
+
+
+def _main(run_dir: str, node: str, *words: str) -> int:
+    try:
+        enter(run_dir, int(node))
+    except OSError as error:
+        sys.stderr.write(f"raftdeck: cannot enter the cluster's network: {error}\n")
+        return CANNOT_ENTER
+    for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores these
+        signal.signal(number, signal.SIG_DFL)
+    try:
+        os.execvp(words[0], words)
+    except OSError as error:
+        sys.stderr.write(f"raftdeck: {words[0]}: {error.strerror}\n")
+        return 127 if isinstance(error, FileNotFoundError) else 126
+
+
+if __name__ == "__main__":
+    sys.exit(_main(*sys.argv[1:]))

@@ -1,0 +1,104 @@
+"""Makes network namespaces whose only interface leads to this process. It needs neither root nor `ip`.
+
+The interface is a TUN device with an MTU of 1,500 bytes. While a node's links have no fault, its kernel may hand
+over up to 64 KiB of TCP at once and leave out checksums, as with a network card that offloads this work. Under a
+fault, the kernel cuts and sums the packets itself, so a fault strikes single packets.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import fcntl
+import os
+import socket
+import struct
+from pathlib import Path
+from typing import Final
+
+from cluster.switch.entry import NEW_NET, NEW_USER, SUBNET, address_of
+from wal.common.system import libc
+
+MTU: Final = 1_500
+ROUTER: Final = f"{SUBNET}254"
+"""The sender of the switch's own ICMP errors."""
+QUEUE_PACKETS: Final = 2_000
+"""What the kernel keeps for a switch that is behind. Beyond this, it drops."""
+_INTERFACE: Final = b"eth0"
+_TUNSETIFF, _TUNSETOFFLOAD = 0x400454CA, 0x400454D0
+_TUN_WITH_VNET_HEADER: Final = 0x0001 | 0x1000 | 0x4000
+_CHECKSUMS_AND_TSO: Final = 0x01 | 0x02
+_ADD_ROUTE, _SET_FLAGS, _SET_ADDRESS, _SET_MASK = 0x890B, 0x8914, 0x8916, 0x891C
+_SET_MTU, _SET_QUEUE = 0x8922, 0x8943
+_UP, _MULTICAST = 0x41, 0x1000
+_SETTINGS: Final = {
+    "ipv4/ip_unprivileged_port_start": "0",  # a default port may be 53 or 80
+    "ipv6/conf/eth0/disable_ipv6": "1",
+}
+"""They belong to the new namespace. A container may forbid them."""
+
+
+def leave_the_machine() -> None:
+    """Move this process, which must have only one thread, to where it may make namespaces. Raises OSError.
+
+    A user keeps the same ids there, because PostgreSQL and others refuse to run as root. Root needs no user
+    namespace, which would take away its access to the files of other users.
+    """
+    user, group = os.geteuid(), os.getegid()
+    try:
+        libc.call("unshare", NEW_NET)
+    except PermissionError:
+        libc.call("unshare", NEW_USER | NEW_NET)
+        Path("/proc/self/setgroups").write_text("deny")
+        Path("/proc/self/uid_map").write_text(f"{user} {user} 1")
+        Path("/proc/self/gid_map").write_text(f"{group} {group} 1")
+
+
+class Wire:
+    """A namespace, and our end of its interface."""
+
+    __slots__ = ("_offloads", "namespace", "node", "tun")
+
+    def __init__(self, node: int) -> None:
+        """Make the namespace of a node or of the clients, and stay in it. Raises OSError."""
+        libc.call("unshare", NEW_NET)
+        self.node, self._offloads = node, False
+        self.namespace = os.open("/proc/self/ns/net", os.O_RDONLY)
+        self.tun = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK)
+        fcntl.ioctl(self.tun, _TUNSETIFF, struct.pack("16sH22x", _INTERFACE, _TUN_WITH_VNET_HEADER))
+        for name, value in _SETTINGS.items():
+            with contextlib.suppress(OSError):
+                Path("/proc/sys/net", name).write_text(value)
+        _configure(address_of(node))
+
+    def offload(self, *, is_on: bool) -> None:
+        """Allow large packets without checksums, or demand those that a cable would carry."""
+        if is_on != self._offloads:
+            fcntl.ioctl(self.tun, _TUNSETOFFLOAD, _CHECKSUMS_AND_TSO if is_on else 0)
+            self._offloads = is_on
+
+    def close(self) -> None:
+        """Remove the interface. The kernel needs tens of milliseconds for it."""
+        os.close(self.tun)
+        os.close(self.namespace)
+
+
+def _configure(address: str) -> None:
+    with socket.socket(type=socket.SOCK_DGRAM) as control:
+        for request, text in ((_SET_ADDRESS, address), (_SET_MASK, "255.255.255.0")):
+            packed = socket.inet_aton(text)
+            fcntl.ioctl(
+                control, request, struct.pack("16sH2x4s16x", _INTERFACE, socket.AF_INET, packed)
+            )
+        for request, number in ((_SET_MTU, MTU), (_SET_QUEUE, QUEUE_PACKETS)):
+            fcntl.ioctl(control, request, struct.pack("16si20x", _INTERFACE, number))
+        for name, flags in ((b"lo", _UP), (_INTERFACE, _UP | _MULTICAST)):
+            fcntl.ioctl(control, _SET_FLAGS, struct.pack("16sH22x", name, flags))
+        # Servers find their own address by the default route, and multicast needs it. The switch leads nowhere.
+        device = ctypes.create_string_buffer(_INTERFACE)
+        anywhere = struct.pack("H14x", socket.AF_INET)
+        route = struct.pack(
+            "L16s16s16sHhLPhPLLH0L",
+            *(0, anywhere, anywhere, anywhere, 1, 0, 0, 0, 0, ctypes.addressof(device), 0, 0, 0),
+        )
+        fcntl.ioctl(control, _ADD_ROUTE, route)
