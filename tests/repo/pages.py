@@ -97,6 +97,13 @@ def steps_of(text: str) -> Iterator[Command | Block]:
             yield Block(language, body, found["file"])
 
 
+def section_of(text: str, title: str) -> str:
+    """Return the section of a page that has this heading of the second level."""
+    start = text.index(f"\n## {title}\n")
+    end = text.find("\n## ", start + 1)
+    return text[start : end if end >= 0 else None]
+
+
 def commands_of(page: Path) -> list[Command]:
     return [
         step for step in steps_of(page.read_text(encoding="utf-8")) if isinstance(step, Command)

@@ -13,7 +13,7 @@ import pytest
 
 from cluster.bench.report import BenchReport, judge, limit
 from node.engines.go_program import program_path
-from tests.repo.pages import PAGES, Block, Command, name_of, steps_of
+from tests.repo.pages import PAGES, Block, Command, name_of, section_of, steps_of
 from tests.support.installing import require_badger
 from tests.support.paths import ROOT
 from tests.support.reader import (
@@ -31,6 +31,10 @@ OUTSIDE_CI = {
 }
 RUN = ROOT / "docs/how-to/run.md"
 """Its examples need Go, Java and Node.js, so test_run_page.py follows them one by one."""
+OWN_SECTIONS = {
+    "write-a-recipe.md": ["Upgrade a cluster while it serves", "Change the members"],
+}
+"""They need further servers, so test_declared_examples.py follows them."""
 SERVERS = {
     "real-servers.md": ["pinned_etcd", "pinned_kafka"],
     "disk-bugs.md": ["pinned_etcd"],
@@ -91,7 +95,10 @@ def test_the_examples_of_the_log_work_twice_in_one_directory(person: Person) -> 
 def test_every_command_does_what_the_page_says(page: Path, request: pytest.FixtureRequest) -> None:
     for fixture in SERVERS.get(page.name, ()):
         request.getfixturevalue(fixture)
-    request.getfixturevalue("person").follows(page.read_text(encoding="utf-8"))
+    text = page.read_text(encoding="utf-8")
+    for title in OWN_SECTIONS.get(page.name, ()):
+        text = text.replace(section_of(text, title), "")
+    request.getfixturevalue("person").follows(text)
 
 
 @pytest.mark.long("manual", "pages")
