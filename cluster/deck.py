@@ -18,7 +18,7 @@ from cluster.chaos.crash.run import run_crash_test
 from cluster.chaos.evidence import REPORT, Evidence, new_directory
 from cluster.chaos.inspector import PRELUDE_MS
 from cluster.chaos.planning import plan_test
-from cluster.chaos.programs import Program, bin_of
+from cluster.chaos.programs import Program, bin_of, in_mirror
 from cluster.chaos.report import conclude
 from cluster.chaos.request import Overrides, TestRequest
 from cluster.chaos.result import RunResult
@@ -118,11 +118,16 @@ class Deck:
         plan = plan_test(request)
         directory = new_directory(Path(expand_home(self.out)), self.name, self.seed)
         evidence = plan.evidence(self.seed)
-        spec, program = _warned(plan.spec(self.seed, directory)), plan.program
+        spec = _warned(plan.spec(self.seed, directory))
         pool = self.pool if shared and can_share(spec) and "data_dir" not in settings else None
         if pool is None and self.pool is not None:
             self.pool.close()  # its idle cluster may have the same name or ports
-        with self._opened(directory, evidence), contextlib.ExitStack() as running:
+        mirrored = in_mirror(plan.program, spec, directory)
+        with (
+            self._opened(directory, evidence),
+            mirrored as program,
+            contextlib.ExitStack() as running,
+        ):
             cluster = running.enter_context(
                 LocalCluster.launch(spec, program)
                 if pool is None
@@ -136,8 +141,8 @@ class Deck:
                 if bin is None or program is None or "power_loss" in settings:
                     raise
                 running.close()
-                program = program.watching(files=False)
-                cluster = running.enter_context(LocalCluster.launch(spec, program))
+                unwatched = program.watching(files=False)
+                cluster = running.enter_context(LocalCluster.launch(spec, unwatched))
                 cluster.seeds = random.Random(self.seed)
                 run = Run(cluster, evidence, directory)
             try:

@@ -17,7 +17,7 @@ class NodeExit(IntEnum):
     GUEST_FAILED = 70
     """The user's program has ended or cannot go on (`node.guest.host`)."""
     CALL_REFUSED = 71
-    """A watched server or program has ended after a system call that the watcher refuses (`node.host_disk`)."""
+    """A watched server or program has ended after a system call that the watcher refuses, or an error of its adapter."""
     DATA_DIR_UNUSABLE = 73
     POISONED_LOG = 74
     IN_USE = 75

@@ -69,7 +69,7 @@ def without_accusations(
         elif one.verdict is Verdict.FAIL and is_cut_off:
             yield _unknown(one, "the packet switch ended")
         elif one.verdict is Verdict.FAIL and refused is not None:
-            yield _unknown(one, "raftdeck refused a system call")
+            yield _unknown(one, "raftdeck may have ended the program")
         elif one.verdict is Verdict.FAIL and one.topic is Topic.RECOVERY and broken is not None:
             yield _unknown(
                 one, f"a node may refuse the files that `{without_duration(broken.text)}` left"

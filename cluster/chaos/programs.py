@@ -2,17 +2,32 @@
 
 from __future__ import annotations
 
+import contextlib
+import json
+import logging
 import os
-from collections.abc import Sequence
+import tempfile
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
+from typing import Final
+
+import msgspec
 
 from cluster.chaos.scenario import Scenario
 from cluster.chaos.traffic import options_of
 from cluster.local import LocalCluster
+from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.endpoints import Api
 from cluster.system.exits import UsageError
+from cluster.system.mirror import Mirror
+from node.guest.program import Command
 
+_LEFT_OVER: Final = (
+    "warning: the nodes started with %s from your directory, and changed their copy;"
+    " if that is the state of an earlier run, remove it and test again"
+)
 Program = str | Path | Sequence[str | Path]
 """The path of a program, or that path followed by arguments."""
 
@@ -55,3 +70,27 @@ def server_of(
         return cluster.spec.server, next(iter(cluster.spec.apis), None)
     server = program.server if program else None
     return (server.name, server.recipe.api) if server else None
+
+
+@contextlib.contextmanager
+def in_mirror(
+    program: NodeProgram | None, spec: ClusterSpec, report: Path
+) -> Iterator[NodeProgram | None]:
+    """Yield the program of one test. A user's runs in a `Mirror`, and the report gets the files that it writes there.
+
+    Other hosts cannot reach a mirror, so nodes on them keep the user's directory.
+    """
+    if program is None or not program.is_guest or spec.on:
+        yield program
+        return
+    command = msgspec.json.decode(str(program.options["command"]), type=Command)
+    with tempfile.TemporaryDirectory(prefix="raftdeck-") as place:
+        mirror = Mirror(command, Path(place))
+        entered = json.dumps(msgspec.to_builtins(mirror.entered(command)))
+        try:
+            yield replace(program, options={**program.options, "command": entered})
+        finally:
+            if changed := mirror.changed_copies():
+                logging.getLogger(__name__).warning(_LEFT_OVER, ", ".join(changed))
+            with contextlib.suppress(OSError):  # these files decide nothing
+                mirror.keep_written(report / "cwd")

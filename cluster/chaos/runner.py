@@ -10,7 +10,7 @@ from cluster.chaos.findings import ADVICE, KEPT_UP
 from cluster.chaos.plan import Plan
 from cluster.chaos.planning import plan_test
 from cluster.chaos.profiles import profile_of
-from cluster.chaos.programs import Program, bin_of
+from cluster.chaos.programs import Program, bin_of, in_mirror
 from cluster.chaos.report import conclude
 from cluster.chaos.request import TestRequest
 from cluster.chaos.result import RunResult
@@ -62,9 +62,9 @@ def run_plan(
     try:
         with contextlib.ExitStack() as stack:
             if cluster is None:
-                cluster = stack.enter_context(
-                    LocalCluster.launch(plan.spec(seed, directory), program)
-                )
+                spec = plan.spec(seed, directory)
+                program = stack.enter_context(in_mirror(program, spec, directory))
+                cluster = stack.enter_context(LocalCluster.launch(spec, program))
             inspector = profile_of(scenario).inspector(cluster, evidence, tell, log)
             run = stack.enter_context(Run(cluster, evidence, directory, inspector=inspector))
             with tuned(cluster, evidence):

@@ -111,7 +111,7 @@ class Host:
         except MistakeError as mistake:
             self._streams.flush()
             disk.faults.name_strikes()
-            if mistake.kind == "crash" and (excuse := disk.excuse()):
+            if mistake.kind == "crash" and (excuse := self._program.excuse or disk.excuse()):
                 self._report(MistakeError("crash", f"{mistake}; {excuse}"))
                 return NodeExit.CALL_REFUSED
             self._report(mistake)

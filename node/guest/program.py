@@ -28,6 +28,8 @@ from node.system.orphans import GroupGuard, adopt_orphans, new_group, reap_child
 
 STOP_S: Final = 1.0
 """How long a guest may take to end after SIGTERM."""
+ADAPTER_ERROR: Final = b"\nraftdeck: the adapter failed: "
+"""An adapter reports an error of its own on stderr with this, and exits. The run then has no verdict."""
 _LAST_LINES: Final = 3
 _PIPE_BYTES: Final = 64 << 10
 _LAST_READS: Final = 16
@@ -61,6 +63,8 @@ class Program:
         """Start it. The caller leads its own session. Raises `MistakeError`."""
         assert os.getsid(0) == os.getpid()
         self._command = command
+        self.excuse = ""
+        """The error of the adapter for WASI, which also runs a program on real time; empty without one."""
         self._family = Family(os.getpid(), psutil.pids())
         self._groups = GroupGuard()
         adopt_orphans()
@@ -83,7 +87,11 @@ class Program:
     def drain_stderr(self) -> None:
         """Copy what waits in the guest's stderr to the node's log. A full disk must not stop the guest."""
         with contextlib.suppress(OSError):
-            os.write(sys.stderr.fileno(), os.read(self._stderr, _PIPE_BYTES))
+            chunk = os.read(self._stderr, _PIPE_BYTES)
+            if (at := chunk.find(ADAPTER_ERROR)) >= 0:
+                what = chunk[at + len(ADAPTER_ERROR) :].partition(b"\n")[0]
+                self.excuse = f"raftdeck's adapter failed, and not the program: {quoted(what)}"
+            os.write(sys.stderr.fileno(), chunk)
 
     def guard_children(self) -> None:
         """Make sure that new process groups of the guest end with the host."""
@@ -98,6 +106,7 @@ class Program:
         self._process.returncode = code
         for _ in range(_LAST_READS):
             self.stdout.read()
+            self.drain_stderr()
         self._family.kill()
         raise ended(code, bytes(self.stdout.reader.rest))
 

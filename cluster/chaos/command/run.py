@@ -19,6 +19,7 @@ from cluster.chaos.evidence import EVIDENCE, REPORT, CommandRecord
 from cluster.chaos.inspector import TICK_S
 from cluster.chaos.plan import Plan
 from cluster.chaos.player import heal_all
+from cluster.chaos.programs import in_mirror
 from cluster.chaos.report import conclude
 from cluster.chaos.result import RunResult
 from cluster.chaos.run import Run
@@ -47,7 +48,8 @@ def run_command(
     ):
         try:
             with (
-                LocalCluster.launch(spec, plan.program) as cluster,
+                in_mirror(plan.program, spec, directory) as program,
+                LocalCluster.launch(spec, program) as cluster,
                 Run(cluster, evidence, directory) as run,
             ):
                 tell(f"seed {seed}; to watch the cluster: raftdeck dash {spec.name}")

@@ -18,14 +18,11 @@ from typing import Final
 
 from cluster.sim.campaigns.programs import GuestProfile
 from cluster.system.exits import UsageError
+from cluster.system.mirror import CODE_SUFFIXES
 
 ENTRIES_MAX: Final = 20_000
 BYTES_MAX: Final = 128 << 20
 """Limits of the search for nearby code. A host hashes it for each chunk of seeds, in at most about 0.3 s."""
-_CODE: Final = frozenset((
-    ".py", ".js", ".mjs", ".cjs", ".ts", ".rb", ".sh", ".pl", ".pm", ".lua", ".php", ".clj", ".ex", ".exs",
-    ".beam", ".go", ".rs", ".java", ".class", ".jar", ".dll", ".so", ".wasm",
-))  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,14 +42,16 @@ class Manifest:
         files = [here / word for word in words if os.path.isfile(here / word)]
         # An interpreter belongs to the host's system, and may be another build.
         is_installed = not os.path.isfile(here / profile.words[0])
-        is_interpreter = is_installed and any(file.suffix in _CODE for file in files)
+        is_interpreter = is_installed and any(file.suffix in CODE_SUFFIXES for file in files)
         named = {} if is_interpreter else {program: _digest(program)}
         named |= {str(file): _digest(file) for file in files}
         roots = [x.resolve().parent for x in (files if is_installed else [Path(program), *files])]
         roots += [here, *(here / x for x in (command.python_path or "").split(os.pathsep))]
         nearby, size = dict[str, bytes | None](), 0
         for count, path in enumerate(_entries(roots)):
-            is_code = os.path.isfile(path) and (path.suffix in _CODE or os.access(path, os.X_OK))
+            is_code = os.path.isfile(path) and (
+                path.suffix in CODE_SUFFIXES or os.access(path, os.X_OK)
+            )
             size += path.stat().st_size if is_code else 0
             if count >= ENTRIES_MAX or size > BYTES_MAX:
                 text = (

@@ -39,6 +39,10 @@ _LEAK: Final = (
 _SPARED: Final = (
     "kills and power cuts were left out while the program had stored nothing; --nemesis forces them"
 )
+_LEFT_OVER: Final = (
+    "a seed fails only if it starts with {} from your directory, which the program changes;"
+    " if that is the state of an earlier run, remove it"
+)
 _SLOW_START: Final = "a process took too long to start, so its seed ran again"
 _CONTEXT_BYTES: Final = 70
 
@@ -138,7 +142,8 @@ def run_seeds(profile: GuestProfile, seeds: Iterable[int]) -> Campaign:
             plan = profile.plan(seed)
             run = run_guest(plan, processes)
             if run.failure is not None:
-                run = confirmed(profile, plan, run)
+                changed = processes.mirror.changed_copies()
+                run = _unless_left_over(profile, plan, confirmed(profile, plan, run), changed)
             campaign.add(profile.result(seed, run))
             campaign.exercised.merge(run.exercised)
             campaign.warn([*run.warnings, *[_SPARED] * bool(run.spared and not run.failure)])
@@ -169,6 +174,19 @@ def confirmed(profile: GuestProfile, plan: GuestPlan, run: GuestOutcome) -> Gues
         return replace(second, warnings=[*second.warnings, _LEAK])
     text = f"{run.failure}\nThis cannot be repeated, because {parted or _ONE_OF_THREE}"
     return replace(run, failure=replace(run.failure, kind=NOT_DETERMINISTIC, text=text, advice=""))
+
+
+def _unless_left_over(
+    profile: GuestProfile, plan: GuestPlan, run: GuestOutcome, changed: list[str]
+) -> GuestOutcome:
+    """Withdraw a failure that vanishes without the user's files that the program has changed."""
+    if run.failure is None or not changed:
+        return run
+    with Processes(profile.command, without=changed) as processes:
+        clean = run_guest(plan, processes)
+    if clean.failure is not None:
+        return run
+    return replace(run, failure=None, unknown=_LEFT_OVER.format(", ".join(changed)))
 
 
 def parting(plan: GuestPlan, first: GuestOutcome, second: GuestOutcome) -> str:

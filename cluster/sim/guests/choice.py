@@ -18,6 +18,7 @@ from msgspec.structs import asdict, replace
 from cluster.sim.guests.adapters.runtimes import ADAPTERS, AdaptedCommand, ObstacleError
 from cluster.sim.guests.own_files import OwnFiles
 from cluster.sim.guests.processes import AdapterError, Done, NotOptedInError, Process
+from cluster.system.mirror import Mirror
 from node.guest.addresses import INIT_CLIENT, INIT_ID
 from node.guest.program import Command
 from node.guest.wire import MistakeError
@@ -113,8 +114,8 @@ def _started(
     command: Command, opt_in_s: float = math.inf, variables: Mapping[str, str] | None = None
 ) -> Iterator[Process]:
     with tempfile.TemporaryDirectory(prefix="raftdeck-sim-") as directory:
-        files = OwnFiles(Path(directory))
+        files, mirror = OwnFiles(Path(directory)), Mirror(command, Path(directory))
         variables = {**files.variables, **(variables or {})}
-        process = Process(command, files.path, opt_in_s, variables=variables)
+        process = Process(command, files.path, opt_in_s, variables=variables, mirror=mirror)
         with contextlib.closing(process):
             yield process

@@ -27,7 +27,6 @@ import msgspec
 
 from cluster.kinds.program.find import guest_command
 from cluster.sim.guests.adapters.runtimes import (
-    ADAPTER_ERROR,
     ADAPTERS,
     REFUSAL,
     UNSENT,
@@ -38,9 +37,18 @@ from cluster.sim.guests.plan import GuestPlan
 from cluster.sim.guests.stopwatch import Stopwatch
 from cluster.supervisor.children.processes import INIT_TIMEOUT_S
 from cluster.system.exits import UsageError
+from cluster.system.mirror import Mirror
 from cluster.system.text import printable
 from node.guest.flood import SENT_MAX
-from node.guest.program import Command, ended, environment_of, overrun, spawn, why_silent
+from node.guest.program import (
+    ADAPTER_ERROR,
+    Command,
+    ended,
+    environment_of,
+    overrun,
+    spawn,
+    why_silent,
+)
 from node.guest.wire import RAFTDECK, Envelope, Head, LineReader, MistakeError, decode_line, quoted
 from node.system.orphans import GroupGuard
 from node.system.waiting import READABLE, WRITABLE, poller
@@ -139,6 +147,7 @@ class Process:
         *,
         variables: Mapping[str, str] | None = None,
         watcher: Watcher | None = None,
+        mirror: Mirror | None = None,
     ) -> None:
         """Start it. Its first `done` must follow its first message within `opt_in_s`. Raises `MistakeError`."""
         self._opt_in_s, self._silent_s = opt_in_s, 0.0
@@ -153,6 +162,7 @@ class Process:
         self._is_open = True
         self._watcher, self._has_rung, self._is_held = watcher, False, False
         self._unsent = b""
+        command = mirror.entered(command) if mirror else command
         # Without it, Python orders a set of strings differently in each process.
         environment = {"PYTHONHASHSEED": "0"} | environment_of(command, files)
         # pdb would read the messages as its commands.
@@ -291,7 +301,9 @@ class Process:
             "`raftdeck test` runs it on real time."
         )
 
-    def _adapter_error(self) -> AdapterError | None:
+    def _adapter_error(self, code: int) -> AdapterError | None:
+        if code < 0 and self._adapter is ADAPTERS["WASI"]:  # a module cannot raise a signal
+            return AdapterError(_ADAPTER_FAILED, f"wasmtime {ended(code)}".encode())
         _, has_failed, details = self.stderr.partition(ADAPTER_ERROR)
         return AdapterError(_ADAPTER_FAILED, details) if has_failed and self._adapter else None
 
@@ -314,7 +326,9 @@ class Process:
             unsent, _, after = rest.partition(b"\n")
             self.stderr = before + after
             output = self._reader.rest if self._adapter else self.output
-            raise self._refusal() or self._adapter_error() or ended(code, bytes(output) + unsent)
+            raise (
+                self._refusal() or self._adapter_error(code) or ended(code, bytes(output) + unsent)
+            )
         is_endless = messages > SENT_MAX or len(self.output) > _OUTPUT_BYTES_MAX
         is_cut_off = self._reader.rest or not self._is_open
         if not is_endless and self._has_time(messages):
@@ -352,11 +366,14 @@ class Process:
 class Processes:
     """The processes and directories of all nodes, for one run after another."""
 
-    def __init__(self, command: Command, *, reuse: bool = True) -> None:
-        """Without `reuse`, every life gets a new process, whatever the program offers."""
+    def __init__(
+        self, command: Command, *, reuse: bool = True, without: Sequence[str] = ()
+    ) -> None:
+        """Without `reuse`, every life gets a new process, whatever the program offers. See `Mirror` for `without`."""
         self.command, self.reuse = command, reuse
         self.started = self.resets = 0
         self._root = tempfile.TemporaryDirectory(prefix="raftdeck-sim-")
+        self.mirror = Mirror(command, Path(self._root.name), without)
         self._running: dict[int, Process] = {}
         self._own_files: dict[int, OwnFiles] = {}
         self._adapter = ADAPTERS[command.adapter] if isinstance(command, AdaptedCommand) else None
@@ -376,10 +393,12 @@ class Processes:
 
     def begin_run(self, plan: GuestPlan) -> None:
         """Prepare for a plan. The files are watched from the run after the first that has missed some."""
-        if self.has_missed_files:
-            self.is_watching, self.has_missed_files = True, False
-            while self._running:
-                self._running.popitem()[1].close()
+        # A program that resets itself may still need the files that it made at its start.
+        has_lost_files = self.mirror.restore() and self._adapter is None
+        while self._running and (self.has_missed_files or has_lost_files):
+            self._running.popitem()[1].close()
+        self.is_watching |= self.has_missed_files
+        self.has_missed_files = False
         self._cuts_files, self._files_version = plan.cuts_files, plan.own_files_version
 
     def begin_life(self, node: int) -> Process:
@@ -435,4 +454,6 @@ class Processes:
     def _start(self, node: int, variables: Mapping[str, str] | None = None) -> Process:
         files = self.files_of(node)
         variables = {**files.variables, **(variables or {})}
-        return Process(self.command, files.path, variables=variables, watcher=files.watcher)
+        return Process(
+            self.command, files.path, variables=variables, watcher=files.watcher, mirror=self.mirror
+        )

@@ -76,15 +76,32 @@ def test_each_error_of_an_adapter_is_unknown(name, source, words):
     assert_is_unknown(run_source(name, source), words)
 
 
-@guard
-def test_an_error_of_the_adapter_for_wasi_is_unknown():
-    module = """(module
-      (import "wasi_snapshot_preview1" "random_get" (func $random (param i32 i32) (result i32)))
-      (memory (export "memory") 1)
-      (func (export "_start") (drop (call $random (i32.const 65535) (i32.const 8)))))"""
-    Path("x.wasm").write_bytes(wat2wasm(module))
+MODULE = """(module
+  (import "wasi_snapshot_preview1" "random_get" (func $random (param i32 i32) (result i32)))
+  (memory (export "memory") 1)
+  (func $start (export "_start") %s))"""
+BEYOND_MEMORY = "(drop (call $random (i32.const 65535) (i32.const 8)))"
+
+
+@slow
+@pytest.mark.parametrize(
+    ("body", "words"), [(BEYOND_MEMORY, "_random"), ("(call $start)", "nested")]
+)
+def test_an_error_of_the_adapter_for_wasi_is_unknown(body, words):
+    Path("x.wasm").write_bytes(wat2wasm(MODULE % body))
     with Processes(adapted(command_for(["x.wasm"]), print)) as processes:
-        assert_is_unknown(run_guest(short("echo", 1), processes), "_random")
+        assert_is_unknown(run_guest(short("echo", 1), processes), words)
+
+
+@pytest.mark.long("guests")
+@pytest.mark.parametrize(
+    ("body", "code"), [(BEYOND_MEMORY, Exit.UNKNOWN), ("unreachable", Exit.FAILED)]
+)
+def test_on_real_time_only_a_trap_of_the_program_is_a_failure(body, code):
+    Path("x.wasm").write_bytes(wat2wasm(MODULE % body))
+    answer = call_raftdeck("test", "-w", "echo", "--nodes=1", "--time-limit=1", "--bin", "x.wasm")
+    assert answer.returncode == code, answer
+    assert ("raftdeck's adapter failed" in answer.stdout + answer.stderr) == (code == Exit.UNKNOWN)
 
 
 WRONG_CALLS = """

@@ -1,7 +1,8 @@
 """The table of adapters: how each recognises a command for its runtime, and starts it.
 
 An adapter that meets something it cannot simulate writes a line to stderr, and exits. That line begins with
-`REFUSAL`, and says what the program does and what to do instead.
+`REFUSAL`, and says what the program does and what to do instead. After an error of its own, the line
+begins with `node.guest.program.ADAPTER_ERROR`.
 """
 
 from __future__ import annotations
@@ -22,8 +23,6 @@ from cluster.system.exits import UsageError
 from node.guest.program import Command
 
 REFUSAL: Final = b"raftdeck cannot simulate this: "
-ADAPTER_ERROR: Final = b"\nraftdeck: the adapter failed: "
-"""An adapter reports an error of its own in the same way, with this. The run then has no verdict."""
 UNSENT: Final = b"\nraftdeck: unsent output: "
 """When the program ends, its adapter writes a line to stderr: this, and what it still holds of the program's stdout,
 with a carriage return for each newline."""

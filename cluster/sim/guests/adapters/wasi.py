@@ -40,10 +40,12 @@ _STARVED: Final = (
     ' starts such a loop too; skip that call if runtime.GOOS is "wasip1"'
 )
 _UNSENT: Final = b"\nraftdeck: unsent output: "  # see runtimes.py
-_ADAPTER_ERROR: Final = "\nraftdeck: the adapter failed: "  # see runtimes.py
+_ADAPTER_ERROR: Final = "\nraftdeck: the adapter failed: "  # see node/guest/program.py
 _UNSENT_BYTES: Final = 4 << 10
 _IS_WATCHED: Final = "RAFTDECK_WATCHED" in os.environ  # see processes.py
-_ROOT_FD, _SCRATCH_FD = 3, 5
+_STACK_BYTES: Final = 2 << 20
+"""The most that wasmtime accepts. The stack of a native goroutine can grow to 1 GB."""
+_ROOT_FD, _SCRATCH_FD, _HOME_FD = 3, 5, 6
 _SYNCHRONOUS: Final = 2 | 8 | 16
 """The flags of a descriptor for O_DSYNC, O_RSYNC and O_SYNC."""
 _WASI: Final = "wasi_snapshot_preview1"
@@ -75,6 +77,7 @@ _PATH_CALLS: Final = {  # the types of the arguments, and where each directory a
     "path_symlink": ("i32 " * 5, {2: 3}),
     "path_unlink_file": ("i32 " * 3, {0: 1}),
 }
+_FOLLOW_LINKS: Final = ("path_open", "path_filestat_get")
 _FORWARDED: Final = {
     "fd_read": "i32 " * 4,
     "fd_write": "i32 " * 4,
@@ -239,17 +242,21 @@ class _Files:
             os.close(self._directories.popitem()[1])
 
     def _get_preopened(self, fd: int, result: int) -> int:
-        """Hide the scratch directory. A further name would move Go's garbage collections, and so change a run."""
+        """Hide the directories from the scratch directory on. A further name would move Go's garbage collections, and so change a run."""
         return _EBADF if fd == _SCRATCH_FD else self._call("fd_prestat_get", fd, result)
 
     def _redirected(self, name: str, given: Sequence[int]) -> list[int]:
-        """Look for /tmp in the scratch directory."""
+        """Look for /tmp in the scratch directory, and behind the links of a mirror in the user's directory."""
         arguments, memory = list(given), self._memory()
         for directory, path in _PATH_CALLS[name][1].items():
             start, size = given[path : path + 2]
             first = bytes(memory[start : start + min(size, 4)])
             if self._has_scratch and given[directory] == _ROOT_FD and first in (b"tmp", b"tmp/"):
                 arguments[directory] = _SCRATCH_FD
+            elif given[directory] == _ROOT_FD and _home():
+                parts = os.fsdecode(bytes(memory[start : start + size])).split("/")
+                if _leaves_mirror(parts if name in _FOLLOW_LINKS else parts[:-1]):
+                    arguments[directory] = _HOME_FD
         return arguments
 
     def _by_path(self, name: str, *given: int) -> int:
@@ -486,7 +493,20 @@ def _preopened() -> dict[str, str]:
     files = os.environ["RAFTDECK_NODE_DIR"]
     scratch = os.path.join(os.path.dirname(files), "scratch")
     os.makedirs(os.path.join(scratch, "tmp"), exist_ok=True)
-    return {".": "/", files: _NODE_DIR, scratch: "/scratch"}
+    home = {_home(): "/home"} if _home() else {}
+    return {".": "/", files: _NODE_DIR, scratch: "/scratch", **home}
+
+
+def _home() -> str:
+    """Return the user's directory if the current one is its mirror (see mirror.py), or else nothing."""
+    _, is_mirror, home = os.getcwd().rpartition("/raftdeck-cwd")
+    return is_mirror and (home or "/")
+
+
+def _leaves_mirror(parts: Sequence[str]) -> bool:
+    """Tell whether a path passes a link to the user's directory. wasmtime does not follow those."""
+    paths = (os.path.join(*parts[: at + 1]) for at in range(len(parts)))
+    return any(os.path.islink(path) and os.path.isabs(os.readlink(path)) for path in paths)
 
 
 def _new_store(engine: wasmtime.Engine, arguments: Sequence[str]) -> wasmtime.Store:
@@ -506,6 +526,7 @@ def _load(path: str) -> tuple[wasmtime.Engine, wasmtime.Module]:
     remedy = "set XDG_CACHE_HOME to a writable directory"
     try:
         config.cache = True
+        config.max_wasm_stack = _STACK_BYTES
         remedy = f"it must be a module for WASI preview 1; {_HOW_TO_BUILD}"
         engine = wasmtime.Engine(config)
         program = wasmtime.Module.from_file(engine, path)
@@ -551,6 +572,9 @@ def _run_lives() -> None:
             except wasmtime.ExitTrap as ended:
                 code = ended.code
             except (wasmtime.Trap, wasmtime.WasmtimeError) as error:
+                if getattr(error, "trap_code", None) is wasmtime.TrapCode.STACK_OVERFLOW:
+                    calls = "\n".join(str(error).splitlines()[1:4])
+                    _fail(f"the calls are nested too deeply for WebAssembly's stack\n{calls}")
                 code, text = 1, f"{error}\n"
             _send(sys.stderr, text.encode() + world.unsent)
             _exit(code)

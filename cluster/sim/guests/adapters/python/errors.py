@@ -12,7 +12,7 @@ from collections.abc import Callable
 from os import _exit, write
 from typing import Any, Final, NoReturn, TypeVar, cast
 
-ADAPTER_ERROR: Final = "\nraftdeck: the adapter failed: "  # see runtimes.py
+ADAPTER_ERROR: Final = "\nraftdeck: the adapter failed: "  # see node/guest/program.py
 _HERE: Final = os.path.dirname(__file__) + os.sep
 _CORE: Final = (f"{_HERE}scheduler.py", f"{_HERE}lockstep.py")
 _LIBRARY: Final = (os.path.dirname(os.__file__) + os.sep, "<frozen")

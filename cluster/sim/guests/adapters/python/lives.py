@@ -34,7 +34,8 @@ def load_program() -> Function:
 
     path = sys.argv[0]
     if sys.path[0] == os.path.dirname(os.path.realpath(__file__)):
-        sys.path[0] = os.getcwd() if path == "-m" else os.path.dirname(os.path.realpath(path))
+        home = os.getcwd().rpartition("/raftdeck-cwd")[2] or "/"  # see mirror.py
+        sys.path[0] = home if path == "-m" else os.path.dirname(os.path.realpath(path))
     if path == "-m":
         module = sys.argv.pop(1)
         return lambda: runpy.run_module(module, run_name="__main__", alter_sys=True)

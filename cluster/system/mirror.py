@@ -1,0 +1,175 @@
+"""The current directory of a user's program during a test: a mirror of the user's, which no later run sees.
+
+Maelstrom gives a node no directory, so programs keep their state in files such as `state-n0.json`. In the user's own
+directory, such a file would reach the next run, and raftdeck could not tell it from a file of the user. So the nodes of
+a run share a temporary directory. It has copies of what a program might change (small files and small directories),
+and links to the rest (code, and whatever is large). Its parents have only links, so that `../config.json` works too.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import stat
+from collections import deque
+from collections.abc import Collection
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from cluster.system.scripts import Scripts
+from node.disk import tree
+from node.guest.program import Command
+
+CODE_SUFFIXES: Final = frozenset((
+    ".py", ".js", ".mjs", ".cjs", ".ts", ".rb", ".sh", ".pl", ".pm", ".lua", ".php", ".clj", ".ex", ".exs",
+    ".beam", ".go", ".rs", ".java", ".class", ".jar", ".dll", ".so", ".wasm",
+))  # fmt: skip
+_TOP: Final = "raftdeck-cwd"
+"""The mirror's path is this name, followed by the user's path. The adapters for Python and WASI rely on that."""
+_FILE_BYTES_MAX: Final = 1 << 20
+_BYTES_MAX: Final = 8 << 20
+_COPIES_MAX: Final = 200
+"""Of files and directories. With these limits, a mirror takes milliseconds, and each seed can have a new one."""
+_ENTRIES_MAX: Final = 64
+"""A directory with more entries gets a link."""
+_FAR_ENTRIES_MAX: Final = 500
+"""Above the parent, a directory with more entries, such as /tmp, gets no links to them."""
+_OF_TOOLS: Final = frozenset((".git", "__pycache__", "node_modules"))
+_MARKS_OF_TOOLS: Final = frozenset(("pyvenv.cfg", "CACHEDIR.TAG"))
+
+_Stamp = tuple[int, ...] | None
+
+
+class Mirror:
+    """The mirror of a command's directory. The caller removes `place` at the end, without following links."""
+
+    def __init__(self, command: Command, place: Path, without: Collection[str] = ()) -> None:
+        """`without` are paths of files, relative to the user's directory, that the program shall not see."""
+        self._home, self._top = Path(command.directory), place.resolve() / _TOP
+        self._without = {self._home / name for name in without}
+        self._stamps: dict[Path, dict[Path, _Stamp]] = {}
+        """For the user's directory and each of its parents: the copies that were made for it."""
+        self.path = self._place_of(self._home)
+        self.restore()
+
+    def entered(self, command: Command) -> Command:
+        """Return the command as it runs in the mirror."""
+        # With its own path, a script finds its modules, and a traceback names the user's file.
+        arguments = Scripts(self._home, Path(os.devnull)).in_words(command.arguments)
+        return replace(command, arguments=tuple(arguments), directory=str(self.path))
+
+    def restore(self) -> bool:
+        """Undo what a program has changed, and tell whether there was anything. The directory keeps its inode."""
+        levels, is_changed = [*reversed(self._home.parents), self._home], False
+        for level, inner in zip(levels, [*levels[1:], None], strict=True):
+            stamps = self._stamps.get(level)
+            if not stamps or any(_stamp(path) != stamp for path, stamp in stamps.items()):
+                is_changed = True
+                _empty(self._place_of(level), but=inner and self._place_of(inner))
+                copies = self._link_siblings(inner) if inner else self._fill()
+                for path in filter(Path.is_dir, copies):
+                    os.utime(path, (0, 0))  # so that a change within the clock's tick shows too
+                self._stamps[level] = {path: _stamp(path) for path in copies}
+        return is_changed
+
+    def changed_copies(self) -> list[str]:
+        """Return the user's files whose copies a program has changed, relative to the user's directory."""
+        stamps = self._stamps[self._home].items()
+        changed = (
+            path for path, was in stamps if was and stat.S_ISREG(was[0]) and _stamp(path) != was
+        )
+        return [str(path.relative_to(self.path)) for path in changed]
+
+    def keep_written(self, target: Path) -> None:
+        """Copy the files that a program has made or changed, such as its logs. Raises OSError."""
+        stamps = self._stamps[self._home]
+        for path, status in tree.walk(self.path):
+            if stat.S_ISREG(status.st_mode) and stamps.get(path) != _stamp(path):
+                kept = target / path.relative_to(self.path)
+                kept.parent.mkdir(parents=True, exist_ok=True)
+                shutil.copyfile(path, kept)
+
+    def _place_of(self, path: Path) -> Path:
+        return self._top / path.relative_to(path.anchor)
+
+    def _link_siblings(self, inner: Path) -> list[Path]:
+        siblings = [path for path in _entries(inner.parent) if path != inner]
+        if inner == self._home or len(siblings) <= _FAR_ENTRIES_MAX:
+            for path in siblings:
+                self._place_of(path).symlink_to(path)
+        self._place_of(inner).mkdir(exist_ok=True)
+        return [self._place_of(inner.parent)]
+
+    def _fill(self) -> list[Path]:
+        """Work breadth first, so that the limits strike the farthest files."""
+        copies, room, waiting = [self.path], _BYTES_MAX, deque(_entries(self._home))
+        while waiting:
+            if (path := waiting.popleft()) in self._without:
+                continue
+            place, size = self._place_of(path), _size_to_copy(path)
+            can_copy = len(copies) < _COPIES_MAX
+            if can_copy and size is not None and size <= room:
+                with contextlib.suppress(FileNotFoundError):  # another program has removed it
+                    shutil.copy2(path, place)
+                room -= size
+            elif can_copy and self._is_for_data(path):
+                place.mkdir()
+                waiting += _entries(path)
+            else:
+                place.symlink_to(path)
+                continue
+            copies.append(place)
+        return copies
+
+    def _is_for_data(self, path: Path) -> bool:
+        if (
+            os.path.islink(path)
+            or not os.path.isdir(path)
+            or not os.access(path, os.R_OK | os.X_OK)
+        ):
+            return False
+        if path.name in _OF_TOOLS or path.name.startswith("raftdeck-") or path in self._top.parents:
+            return False
+        entries = _entries(path)
+        return len(entries) <= _ENTRIES_MAX and not any(
+            entry.suffix in CODE_SUFFIXES or entry.name in _MARKS_OF_TOOLS for entry in entries
+        )
+
+
+def _entries(directory: Path) -> list[Path]:
+    """Return them in a fixed order, with the hidden ones last."""
+    try:
+        names = os.listdir(directory)
+    except OSError:  # the user may only pass through it
+        return []
+    return [directory / x for x in sorted(names, key=lambda name: (name.startswith("."), name))]
+
+
+def _size_to_copy(path: Path) -> int | None:
+    """Return None unless it is a small file with data."""
+    with contextlib.suppress(OSError):
+        status = path.lstat()
+        is_data = path.suffix not in CODE_SUFFIXES and not status.st_mode & stat.S_IXUSR
+        is_file = stat.S_ISREG(status.st_mode) and os.access(path, os.R_OK)
+        if is_data and is_file and status.st_size <= _FILE_BYTES_MAX:
+            return status.st_size
+    return None
+
+
+def _stamp(path: Path) -> _Stamp:
+    status = tree.status_at(path)
+    return status and (status.st_mode, status.st_ino, status.st_size, status.st_mtime_ns)
+
+
+def _empty(directory: Path, but: Path | None) -> None:
+    """A program may have replaced either directory by a link, which must not be followed."""
+    if directory.is_symlink() or not directory.is_dir():
+        directory.unlink(missing_ok=True)
+        directory.mkdir()
+    directory.chmod(0o700)
+    for path in list(directory.iterdir()):
+        if path != but or path.is_symlink() or not path.is_dir():
+            tree.remove(path)

@@ -1,0 +1,174 @@
+"""What a program writes into its current directory reaches neither the next run nor the user's files."""
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from wasmtime import wat2wasm
+
+from cluster.sim.campaigns.programs import GuestProfile, run_seeds
+from cluster.sim.guests.choice import adapted
+from cluster.sim.guests.processes import Processes, command_for
+from cluster.sim.guests.world import run_guest
+from cluster.system.exits import Exit
+from cluster.system.mirror import Mirror
+from tests.cluster.sim.adapted import short, under_adapter
+from tests.support.commands import call_raftdeck
+
+guard, slow = pytest.mark.long("extended"), pytest.mark.long("simulator")
+STORE = """
+import json, os, sys
+assert json.load(open("../settings.json")) == json.load(open("config/node.json")) == 7
+for line in sys.stdin:
+    message = json.loads(line)
+    body, path = message["body"], "data/state.json"
+    kind, key = body["type"], str(body.get("key"))
+    values, reply = json.load(open(path)) if os.path.exists(path) else {}, {}
+    if kind in ("read", "cas") and key not in values: reply = {"type": "error", "code": 20}
+    elif kind == "read": reply = {"value": values[key]}
+    elif kind == "cas" and values[key] != body["from"]: reply = {"type": "error", "code": 22}
+    elif kind != "init":
+        with open(path, "w") as file: json.dump(values | {key: body.get("to", body.get("value"))}, file)
+    reply = {"type": kind + "_ok", "in_reply_to": body["msg_id"]} | reply
+    print(json.dumps({"src": message["dest"], "dest": message["src"], "body": reply}), flush=True)
+"""
+FILES = {"../settings.json": "7", "config/node.json": "7", "store.py": STORE, "notes": "mine"}
+LEFT_OVER = str({str(key): -1 for key in range(200)}).replace("'", '"')
+
+
+@pytest.fixture(autouse=True)
+def home(tmp_path, monkeypatch):
+    home = tmp_path / "user" / "project"
+    for name in ("config", "data"):
+        (home / name).mkdir(parents=True)
+    monkeypatch.chdir(home)
+    for name, text in FILES.items():
+        Path(name).write_text(text)
+    return home
+
+
+def content(top):
+    return {x.relative_to(top): x.is_file() and x.read_bytes() for x in top.rglob("*")}
+
+
+def mirror_in(tmp_path):
+    (tmp_path / "place").mkdir()
+    return Mirror(command_for([sys.executable, "store.py"]), tmp_path / "place")
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        "echo 1 > state",
+        "echo 1 > data/state",
+        "echo 1 > ../state",
+        "echo ours > notes",
+        "rm -r notes store.py config ../settings.json",
+        "mkdir -p new/closed && chmod 0 new/closed new",
+        'rmdir data && ln -s "$HOME" data',
+        'cd .. && rm -r project && ln -s "$HOME" project',
+        'cd ../.. && rm -r user && ln -s "$HOME/.." user',
+    ],
+)
+def test_a_change_stays_in_the_mirror_and_is_undone(change, home, tmp_path):
+    mirror, before = mirror_in(tmp_path), content(home.parent)
+    assert not mirror.restore()
+    variables = {"HOME": str(home), "PATH": os.environ["PATH"]}
+    subprocess.run(["sh", "-c", change], cwd=mirror.path, env=variables, check=True)
+    assert mirror.restore()
+    assert content(mirror.path.parent) == content(home.parent) == before
+    shutil.rmtree(tmp_path / "place")
+    assert content(home.parent) == before
+
+
+def test_what_exceeds_the_limits_of_a_mirror_can_still_be_read(tmp_path):
+    names = [*(f"file{x}" for x in range(300)), *(f"config/file{x}" for x in range(100))]
+    for name in names:
+        Path(name).write_text(name)
+    Path("large").write_bytes(bytes(2 << 20))
+    mirror = mirror_in(tmp_path)
+    assert [(mirror.path / name).read_text() for name in names] == names
+    assert (mirror.path / "large").is_symlink()
+
+
+@pytest.mark.process
+def test_each_run_of_a_store_starts_without_the_file_of_the_last(home):
+    before = content(home)
+    with Processes(under_adapter("store.py")) as processes:
+        first, second = (run_guest(short("lin-kv", 1), processes) for _ in range(2))
+        assert (processes.mirror.path / "data/state.json").exists()
+    assert (second.failure, second.unknown, second.digest) == (None, "", first.digest)
+    assert content(home) == before
+
+
+@slow
+@pytest.mark.process
+def test_a_file_that_an_earlier_run_left_to_the_user_is_named_and_kept():
+    Path("data/state.json").write_text(LEFT_OVER)
+    profile = GuestProfile(under_adapter("store.py"), ("store.py",), nodes=1, nemesis=())
+    campaign = run_seeds(profile, [1])
+    assert campaign.verdict == "unknown"
+    assert "starts with data/state.json from your directory" in campaign.undecided_text
+    assert Path("data/state.json").read_text() == LEFT_OVER
+
+
+@slow
+@pytest.mark.process
+def test_parallel_seeds_and_a_replay_have_their_own_files(home):
+    before, program = (
+        content(home),
+        ("-n1", "--nemesis=none", "--bin", sys.executable, "--", "store.py"),
+    )
+    for words in (("run", "--seeds=6", "--jobs=2"), ("replay", "3")):
+        answer = call_raftdeck("sim", *words, "--rate=10", *program)
+        assert (answer.returncode, "warning" in answer.stderr) == (Exit.HELD, False), answer
+    assert content(home) == before
+
+
+@pytest.mark.long("guests")
+@pytest.mark.process
+def test_a_test_on_real_processes_starts_clean_and_keeps_the_files_in_its_report(home, tmp_path):
+    before = content(home)
+    flags = (
+        "-w",
+        "lin-kv",
+        "--nodes=1",
+        "--time-limit=2",
+        "--rate=30",
+        "--out",
+        str(tmp_path / "out"),
+    )
+    for _ in range(2):
+        answer = call_raftdeck("test", *flags, "--bin", sys.executable, "--", "store.py")
+        assert answer.returncode == Exit.HELD, answer
+    assert content(home) == before
+    assert len([*tmp_path.glob("out/**/cwd/data/state.json")]) == 2
+
+
+# It opens a path below "/", and exits with 100 plus the error.
+OPENER = """(module
+  (import "wasi_snapshot_preview1" "path_open"
+    (func $open (param i32 i32 i32 i32 i32 i64 i64 i32 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "proc_exit" (func $exit (param i32)))
+  (memory (export "memory") 1)
+  (data (i32.const 16) "{path}")
+  (func (export "_start") (call $exit (i32.add (i32.const 100)
+    (call $open (i32.const 3) (i32.const 1) (i32.const 16) (i32.const {size}) (i32.const {create})
+      (i64.const {rights}) (i64.const 0) (i32.const 0) (i32.const 8))))))"""
+
+
+@guard
+@pytest.mark.process
+@pytest.mark.parametrize(("path", "create"), [("store.py", 0), ("code/x.py", 0), ("state", 1)])
+def test_webassembly_reads_the_users_files_and_writes_to_the_mirror(path, create, home):
+    Path("code").mkdir()
+    Path("code/x.py").touch()
+    text = OPENER.format(path=path, size=len(path), create=create, rights=64 if create else 2)
+    Path("x.wasm").write_bytes(wat2wasm(text))
+    before = content(home)
+    with Processes(adapted(command_for(["x.wasm"]), print)) as processes:
+        assert "exited with code 100" in run_guest(short("echo", 1), processes).failure.text
+    assert content(home) == before
