@@ -71,7 +71,7 @@ def judge_evidence(evidence: Evidence, directory: Path, budget: Budget) -> RunRe
     keep_hint_facts(findings)
     result.coverage = coverage_of(evidence, attempts_of(result.history))
     findings[:] = with_coverage(evidence, result.coverage, findings)
-    if result.verdict is Verdict.FAIL:
+    if result.verdict is not Verdict.PASS:
         result.cause = result.profile.explain(evidence, findings, directory / "data")
     return result
 

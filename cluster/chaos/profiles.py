@@ -26,7 +26,7 @@ from cluster.view.faults import FaultTruth
 
 
 class Cause(NamedTuple):
-    """Why a run has failed. Only a stage has more than the `story`."""
+    """Why a run has not passed. Only a failed stage has more than the `story`."""
 
     why: str
     rule: str
@@ -78,7 +78,7 @@ class Profile:
     notes: Callable[[Evidence, Sequence[Finding]], list[str]] = lambda *_: []
     """Returns what the verdict leaves out. These lines are also in results.json."""
     explain: Callable[[Evidence, Sequence[Finding], Path], Cause | None] = lambda *_: None
-    """Gets the findings and the data directory of a failed run. Returns None if it has nothing to tell."""
+    """Gets the findings and the data directory of a run that has not passed. Returns None if it has nothing to tell."""
     warnings: Callable[[Evidence], list[str]] = lambda _: []
     measures: Callable[[Evidence, Sequence[Finding]], dict[str, Any]] = lambda *_: {}
     """Returns further fields of results.json."""

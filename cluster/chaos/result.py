@@ -32,7 +32,7 @@ class RunResult:
     gaps: list[tuple[float, float]] = field(default_factory=list)
     """Beginning and end of each time without availability, in seconds."""
     cause: Cause | None = field(default=None, init=False, repr=False)
-    """If the run has failed, the result of `Profile.explain`."""
+    """Unless the run has passed, the result of `Profile.explain`."""
     coverage: Coverage | None = field(default=None, init=False, repr=False)
     """What the run has exercised. None for a crash test."""
 

@@ -28,19 +28,21 @@ _BY_ABSENCE: Final = (
     Rule.FOLLOWER_COMMIT, Rule.ANSWER, Rule.READ,
 )  # fmt: skip
 """The proof of these is that some message did not come, so it needs a complete recording."""
-_OF_STALL: Final = (Topic.SERVICE, Topic.RECOVERY, Topic.STEP)
+_OF_PROGRAM: Final = (Topic.CRASH, Topic.PROTOCOL)
+"""These failures explain a stall by themselves."""
 _ENDS: Final = ("killed", "crashed", "stopped", "power cut")
 _UNREPORTED_NS: Final = 300 * MS
 """A process that dies takes its last records with it."""
 _STEP_NS: Final = 2 * MS
 """What a node sends so soon after a message counts as its reaction."""
 _STALL_NS_MIN: Final = SECOND
+"""So long, writes must have failed at every node."""
 _RECORDS_MAX: Final = 100_000
 """Of a longer run, only so many records before the failure are read."""
 
 
 def explain(evidence: Evidence, findings: Sequence[Finding], data_dir: Path) -> Cause | None:
-    """Return what the messages of a failed run show; None unless its workload is lin-kv."""
+    """Return what the messages of a run of lin-kv show. Without a failure, that is at most a stall."""
     if evidence.scenario.workload.kind != "lin-kv":
         return None
     failed = [one for one in findings if one.verdict is Verdict.FAIL]
@@ -55,9 +57,11 @@ def explain(evidence: Evidence, findings: Sequence[Finding], data_dir: Path) -> 
         end_ms = evidence.began_unix_ms + (max(ends) + SECOND) // MS
         records = [x for x in records if x.unix_ms <= end_ms]
     inquiry = inquire(evidence, records)
-    causes = Causes(inquiry, culprits, _stall(evidence, inquiry, failed))
+    causes = Causes(inquiry, culprits, _stall(evidence, inquiry, findings))
     story = causes.stall.lines() if causes.stall else []
     story += "\n".join(causes.symptoms()).splitlines()
+    if not failed:
+        return Cause("", "", is_one_rule=False, story=story)
     if evidence.scenario.stage:
         cause = _of_stage(evidence, inquiry, missing)
         return cause and cause._replace(story=story)
@@ -86,22 +90,21 @@ def _of_stage(evidence: Evidence, inquiry: Inquiry, missing: str) -> Cause | Non
     return Cause(why, conclusion(cause.rules), len(cause.rules) == 1, more, not cause.is_proven)
 
 
-def _stall(evidence: Evidence, inquiry: Inquiry, failed: Sequence[Finding]) -> Stall | None:
-    """Return the time after the last fault, if the recording has all of it and no write succeeds in it."""
+def _stall(evidence: Evidence, inquiry: Inquiry, findings: Sequence[Finding]) -> Stall | None:
+    """Return the time after the last fault, gap and acknowledged write, if the nodes should have advanced in it."""
+    failed = [one for one in findings if one.verdict is Verdict.FAIL]
     ends_ms = [x.ended_unix_ms for x in evidence.faults.values()]
-    ends_ms += [x.unix_ms for x in evidence.events if x.kind in (*_ENDS[:2], "started")]
-    if None in ends_ms or not any(x.topic in _OF_STALL or x.judge == CATCH_UP for x in failed):
+    if None in ends_ms or any(x.topic in _OF_PROGRAM for x in failed):
         return None
-    times = [(x - evidence.began_unix_ms) * MS for x in ends_ms if x]
-    times = [0, *(x for x in times + inquiry.gaps if x < inquiry.end_ns)]
-    last_ns = max(
-        (x.at_ns for x in inquiry.messages if x.kind in ("write_ok", "cas_ok")), default=0
-    )
-    is_lag = any(x.judge == CATCH_UP for x in failed)
-    stall = Stall(inquiry, max(*times, 0 if is_lag else last_ns + 1))
-    writes = (x for x in inquiry.messages if is_client(x.origin) and x.kind in ("write", "cas"))
-    is_tried = any(stall.began_ns <= x.at_ns <= inquiry.end_ns - _STALL_NS_MIN for x in writes)
-    return stall if is_tried or is_lag else None
+    ends_ms += [x.unix_ms for x in evidence.events if x.kind == "started"]
+    began_ns = max([0, *inquiry.gaps, *((x - evidence.began_unix_ms) * MS for x in ends_ms if x)])
+    if any(x.judge == CATCH_UP for x in failed):
+        return Stall(inquiry, began_ns) if began_ns < inquiry.end_ns else None
+    acked = (x.at_ns + 1 for x in inquiry.messages if x.kind in ("write_ok", "cas_ok"))
+    began_ns = max([began_ns, *acked])
+    later = (x for x in inquiry.messages if x.at_ns >= began_ns + _STALL_NS_MIN)
+    tried = {x.dest for x in later if is_client(x.origin) and x.kind == "write"}
+    return Stall(inquiry, began_ns) if tried == inquiry.audit.members.keys() else None
 
 
 def inquire(evidence: Evidence, records: Sequence[MessageRecord]) -> Inquiry:

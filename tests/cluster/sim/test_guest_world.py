@@ -110,7 +110,7 @@ def test_a_win_without_a_campaign_is_not_blamed_on_earlier_messages(tmp_path):
     story = whole_story(plan, run(plan, python(edited(edits, tmp_path)), journal=True))
     first, second, *_ = re.findall(r"becomes the leader[^.]*", "".join(story))
     assert "vote_reply" in first
-    assert second.endswith("of term 2 on a tick, without having been its candidate")
+    assert second.endswith("of term 2 on a tick, without a status as its candidate")
 
 
 def test_a_program_that_stores_nothing_is_killed_only_on_request():
