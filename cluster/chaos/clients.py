@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any, Final, TextIO
 
 from cluster.chaos.attempts import Attempt, AttemptRecorder
+from cluster.chaos.client_figures import ClientMeter
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.exposure import Exposure
 from cluster.chaos.last_reads import CHANGES_MIN
@@ -24,12 +25,14 @@ from cluster.chaos.scheduler import Phase, Scheduler, recorder_for
 from cluster.chaos.traffic import options_of
 from cluster.chaos.workloads import workloads_for
 from cluster.chaos.workloads.base import POLL_S, Client, Delivery, Pause, Workload, drive
+from cluster.chaos.workloads.catalog import short_name
 from cluster.chaos.workloads.messages import MessageWorkload
 from cluster.check.recorder import HistoryRecorder
 from cluster.load.workload import WorkloadError
 from cluster.system.closing import Closing
 from cluster.system.exits import UsageError
 from cluster.view.frames import ClusterFrame
+from cluster.view.traffic import ClientFigures
 from wal.common.system.clock import monotonic_ns
 
 FINAL_S: Final = 30.0
@@ -88,6 +91,7 @@ class Clients(Closing):
             scope.kinds, scope.reads = list(workload.kinds), sorted(workload.reads)
             if isinstance(workload, MessageWorkload):
                 self._readers = Readers(evidence, workload, self.scheduler, self._attempts)
+        self._meter = ClientMeter(short_name(options.workload), options.nodes, self._attempts)
         self._lock = threading.Lock()
         """Only one thread at a time runs the code of the workload."""
         self._is_closed = self._has_raised = False
@@ -106,6 +110,11 @@ class Clients(Closing):
     def attempts(self) -> Sequence[Attempt]:
         """Return the operations that have begun."""
         return self._attempts[:]
+
+    def figures(self) -> ClientFigures:
+        """Return what the history holds now, for the dashboard."""
+        with self._lock:
+            return self._meter.read(self.now())
 
     @property
     def is_broken(self) -> bool:

@@ -15,7 +15,7 @@ launcher in the foreground dies. A detached supervisor keeps running after its l
 Control (ROUTER, the layouts of `node/lanes/admin`): `hello`, `spec`, `frame {fresh}`, `events {since}`,
 `faults {since}`, `messages {since, watch_ms, fresh}`, `started {pid}` (from a companion),
 `tune {options, unsafe, restart, step}`, `load {figures, audits, stop}` (from the cluster's own load),
-`guests`, `add {count, logs, step}`, `act {action, selector, seed, step, options}`, `mark {text, effect, step}`. The answer to a refused
+`clients {figures}` (from a test), `guests`, `add {count, logs, step}`, `act {action, selector, seed, step, options}`, `mark {text, effect, step}`. The answer to a refused
 request has the payload `{exit, text}`. Any request may name the pid of its `supervisor`, and another one refuses it. The supervisor counts the requests that it serves, refuses, or
 cannot decode (`malformed`); `hello` returns these numbers. It publishes frames on an XPUB socket, see
 `cluster.supervisor.observe.publisher`.
@@ -455,6 +455,9 @@ class Supervisor:
                 payload = plain(self._events.mark(text(args, "text"), effect, step(args)))
             case "load":
                 payload = self._tuning.serve_load(args)
+            case "clients":
+                self._observer.note_clients(args.get("figures"))
+                payload = {}
             case "sweep":
                 payload = self._tuning.sweeper.serve(args)
             case "guests":

@@ -14,6 +14,7 @@ from cluster.view.frames import ClusterFrame
 from cluster.view.nodes import NodeFrame, NodeRates
 from cluster.view.obstacles import Obstacle
 from cluster.view.signs import OBSTACLES, ROLES, UNKNOWN, Standing, votes_needed
+from cluster.view.traffic import Operations, PacketRates
 
 _UNEXPLAINED: Final = (
     ROLES["leader"], ROLES["follower"], ROLES["pre_candidate"], OBSTACLES[Obstacle.FAR_BEHIND],
@@ -122,6 +123,19 @@ def _rate(of: Callable[[NodeRates], float | None]) -> Callable[[Reading], float 
     return lambda x: of(x.part.rates) if x.part.fresh and x.part.rates else None
 
 
+def _of_clients(of: Callable[[Operations], float | None]) -> Callable[[Reading], float | None]:
+    def value(reading: Reading) -> float | None:
+        frame, part, _ = reading
+        own = frame.clients.by_node.get(frame.names(part.node)) if frame.clients else None
+        return None if own is None else of(own)
+
+    return value
+
+
+def _of_packets(of: Callable[[PacketRates], float]) -> Callable[[Reading], float | None]:
+    return lambda x: of(x.part.packets) if x.part.fresh and x.part.packets else None
+
+
 def _resident_mb(reading: Reading) -> float | None:
     size = reading.part.process.rss_bytes
     return None if size is None else size / 1e6
@@ -163,10 +177,19 @@ DISK_RATE: Final = Column("MB/s", "megabytes that it wrote to its files in the l
 FSYNC_MEDIAN: Final = Column("ms", "the median time of an fsync")
 BYTES_PER_FSYNC: Final = Column("B/fsync", "the bytes that it wrote, divided by its fsyncs", lines="bytes\n/fsync")
 UNSYNCED: Final = Column("unsynced", "the written bytes that a power cut would lose now", lines="bytes\nunsynced")
+OPERATIONS: Final = Column("ops/s", "operations of its clients that got an answer in the last second", _of_clients(lambda x: x.answered_per_s))
+ERRORS: Final = Column("errors/s", "its clients' errors and timeouts in the last second", _of_clients(lambda x: x.errors_per_s))
+LATENCY: Final = Column("p99(ms)", "99 of 100 answers to its clients were faster", _of_clients(lambda x: x.p99_ms), format=short_number)
+WAITING: Final = Column("waiting", "operations of its clients that have no answer yet", _of_clients(lambda x: x.waiting))
+PACKETS_OUT: Final = Column("out/s", "packets that it sent in the last second", _of_packets(lambda x: x.sent_per_s))
+PACKETS_IN: Final = Column("in/s", "packets that it received in the last second", _of_packets(lambda x: x.received_per_s))
+DROPPED: Final = Column("dropped/s", "packets that it sent, and that did not arrive", _of_packets(lambda x: x.dropped_per_s))
+OF_TRAFFIC: Final = OPERATIONS, ERRORS, LATENCY, WAITING, PACKETS_OUT, PACKETS_IN, DROPPED
 
 COLUMNS: Final = (
     NODE, PART, ROLE, PROCESS, PID, TERM, VOTE, LAST, COMMIT, APPLIED, BEHIND, TIME_BEHIND, WAL_RATE, PER_FSYNC, FSYNCS,
-    FSYNC_TIMES, TRAFFIC, REPLIES, CPU, MEMORY, TIMER, CLOCK, DISK_RATE, FSYNC_MEDIAN, BYTES_PER_FSYNC, UNSYNCED,
+    FSYNC_TIMES, TRAFFIC, REPLIES, CPU, MEMORY, TIMER, CLOCK, *OF_TRAFFIC, DISK_RATE, FSYNC_MEDIAN,
+    BYTES_PER_FSYNC, UNSYNCED,
 )
 """The last four are those of a server or program whose files are watched."""
 # fmt: on

@@ -31,6 +31,7 @@ from cluster.view.obstacles import FAR_BEHIND_ENTRIES, STALLED_NS, Obstacle
 from cluster.view.spreads import MachineLoad
 from cluster.view.states import ProcessState as ProcessState  # noqa: PLC0414 - users import it from here
 from cluster.view.sweeps import Sweep
+from cluster.view.traffic import ClientFigures
 from cluster.view.write_time import WriteTime
 from node.dlog.status import PartitionSnapshot
 from node.raft.progress import ProgressState
@@ -86,6 +87,8 @@ class ClusterFrame:
     """The parts of a system of real servers. The leader and the quorum are those of the part that serves clients."""
     declared: tuple[DeclaredFault, ...] = field(default=(), kw_only=True)
     """The faults that the recipe of a real server declares."""
+    clients: ClientFigures | None = field(default=None, kw_only=True)
+    """Only while a test runs a workload through a user's client."""
 
     @property
     def kind(self) -> NodeKind:

@@ -8,6 +8,7 @@ from typing import Final
 
 from cluster.view.events import Cause
 from cluster.view.states import ProcessState
+from cluster.view.traffic import PacketRates
 from node.status.disk import DiskSnapshot
 from node.status.metrics import GroupSnapshot, NodeSnapshot
 from node.status.server import ServerSnapshot
@@ -119,6 +120,8 @@ class NodeFrame:
     """The rest of that report. It tells what a dead node has on its disk."""
     parting_rates: NodeRates | None = field(default=None, kw_only=True)
     """For a second after it has died or frozen: what it did in that part of the last second in which it ran."""
+    packets: PacketRates | None = field(default=None, kw_only=True)
+    """Only with the packet switch."""
 
     @property
     def reported(self) -> NodeSnapshot | None:

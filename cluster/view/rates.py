@@ -9,6 +9,7 @@ from itertools import pairwise
 from typing import Final, NamedTuple
 
 from cluster.view.nodes import DiskRates, NodeRates
+from cluster.view.traffic import PacketRates
 from node.dlog.status import DlogSnapshot
 from node.status.disk import DiskSnapshot
 from node.status.metrics import LaneSnapshot, NodeSnapshot, WritesSnapshot
@@ -58,6 +59,19 @@ def rates_of(history: Sequence[Seen]) -> NodeRates | None:
         file_bytes_per_s=watched.file_bytes_per_s,
         disk=watched.disk,
     )
+
+
+def packet_rates(history: Sequence[Seen]) -> PacketRates | None:
+    """Return the packets of a node in about the last second; None without a switch, or with too few reports."""
+    counts = {x.at_s: own.packets for x in history if (own := x.snapshot.server) and own.packets}
+    now_s = history[-1].at_s
+    older = [at_s for at_s in counts if at_s <= now_s - RATE_WINDOW_S / 2]
+    if now_s not in counts or not older:
+        return None
+    start_s = min(older, key=lambda at_s: abs(now_s - at_s - RATE_WINDOW_S))
+    old, new = counts[start_s], counts[now_s]
+    grown = new.sent - old.sent, new.received - old.received, new.dropped - old.dropped
+    return PacketRates(*(_eighths(one / (now_s - start_s)) for one in grown))
 
 
 def parting_rates(history: Sequence[Seen], now_s: float) -> NodeRates | None:

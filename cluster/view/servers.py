@@ -60,6 +60,22 @@ def title_of(frame: ClusterFrame) -> str:
     return " ".join([frame.server, *versions])
 
 
+def has_packets(frame: ClusterFrame) -> bool:
+    """Tell whether the nodes are on the packet switch."""
+    return any(x.reported and x.reported.server and x.reported.server.packets for x in frame.nodes)
+
+
+def has_traffic(frame: ClusterFrame) -> bool:
+    """Tell whether the operations of a test's clients or the packets are known."""
+    return frame.clients is not None or has_packets(frame)
+
+
+def reports_wal(frame: ClusterFrame) -> bool:
+    """Tell whether any server reports the figures of its log."""
+    servers = (part.reported.server for part in frame.nodes if part.reported)
+    return any(server and "wal" in server.known for server in servers)
+
+
 def is_ready(part: NodeFrame) -> bool:
     """Tell whether a server has passed its check of readiness."""
     return part.server is not None and part.server.ready

@@ -14,9 +14,12 @@ from itertools import zip_longest
 from math import isnan, nan
 from typing import Final, NamedTuple
 
+from cluster.view.columns import PACKETS_OUT, Reading
 from cluster.view.figures import Figures, figures_of
 from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.servers import has_packets
 from cluster.view.signs import highest
+from cluster.view.traffic import ClientFigures
 from node.status.metrics import NodeSnapshot
 
 WINDOW_MS: Final = 10 * 60_000
@@ -83,6 +86,9 @@ class Sample(NamedTuple):
     """Entries per fsync on the leader of the first group; None if it does not sync now."""
     syncs: tuple[Syncs, ...] = ()
     """They are large, so a history keeps them for one sample in each second."""
+    clients: ClientFigures | None = None
+    packets: array[float] = array("f")
+    """Packets per second that each node sent; NaN if unknown. Empty without the packet switch."""
 
     @property
     def told_ms(self) -> int:
@@ -96,6 +102,10 @@ class Sample(NamedTuple):
     def wal_bytes_per_s(self, node: int) -> float | None:
         """Return how many bytes a node wrote to its logs per second; None if unknown."""
         return self._of(node, self.written)
+
+    def packets_per_s(self, node: int) -> float | None:
+        """Return how many packets a node sent per second; None if unknown."""
+        return self._of(node, self.packets) if self.packets else None
 
     def leader(self, group: int) -> int:
         """Return the leader of a group, or 0."""
@@ -136,6 +146,7 @@ def sample_of(frame: ClusterFrame) -> Sample:
     idle = nan if frame.knobs and not frame.knobs.is_durable else _IDLE  # no earlier value applies
     per_fsync = array("f", [idle if value is None else value for value in values])
     leading = frame.node(groups[0][0]).rates if groups and groups[0][0] else None
+    sent = (PACKETS_OUT.of(Reading(frame, part)) for part in frame.nodes)
     return Sample(
         frame.unix_ms,
         groups,
@@ -148,6 +159,8 @@ def sample_of(frame: ClusterFrame) -> Sample:
         figures=figures_of(frame),
         batching=leading.shown_entries_per_fsync if leading else None,
         syncs=syncs_of(frame),
+        clients=frame.clients,
+        packets=array("f", [nan if x is None else x for x in sent] if has_packets(frame) else []),
     )
 
 

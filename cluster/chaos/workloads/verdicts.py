@@ -128,10 +128,13 @@ def _replies(history: History) -> Finding:
     return Finding("replies", Verdict.PASS, "every reply has the fields that its request requires")
 
 
+def is_valid_refusal(f: str, error: str) -> bool:
+    """Tell whether the error of an operation is a right answer to it."""
+    return f in _CONDITIONAL and error.startswith(_REFUSED)
+
+
 def _is_served(op: Operation) -> bool:
-    return op.status is Status.OK or (
-        op.f in _CONDITIONAL and (op.error or "").startswith(_REFUSED)
-    )
+    return op.status is Status.OK or is_valid_refusal(op.f, op.error or "")
 
 
 def _availability(

@@ -24,14 +24,16 @@ from cluster.supervisor.events import EventLog
 from cluster.supervisor.observe.controller import HEARTBEAT_MS, Controller
 from cluster.supervisor.observe.status_view import StatusView
 from cluster.supervisor.observe.vacancies import PartVacancies
+from cluster.system.exits import UsageError
 from cluster.view.events import EVENTS_MAX
 from cluster.view.faults import FaultTruth
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.nodes import NodeFrame
 from cluster.view.obstacles import Obstacle
 from cluster.view.progress import ProgressWatch
-from cluster.view.rates import HISTORY_MAX, Seen, parting_rates, rates_of, remember
+from cluster.view.rates import HISTORY_MAX, Seen, packet_rates, parting_rates, rates_of, remember
 from cluster.view.signs import INFERRED, in_term
+from cluster.view.traffic import REPORT_S, ClientFigures
 from node.lanes.admin import REPORT_NUMBER, AdminPool, Reply
 from node.status.metrics import GroupSnapshot, NodeSnapshot, WalSnapshot
 
@@ -94,6 +96,8 @@ class Observer:
         """Requests whose answers do not matter: number → node."""
         self._bites: dict[int, int] = {}
         """Strikes of earlier disk faults, by node."""
+        self._clients: tuple[float, ClientFigures | None] = 0.0, None
+        """The newest report of a test's clients, and when it came."""
         self._obstacles: dict[int, Obstacle] = {}
         """What keeps nodes from storing entries, as last reported."""
         self._noted_s = 0.0
@@ -115,6 +119,13 @@ class Observer:
         self._last.pop(node, None)
         self._parting.pop(node, None)
         del self._history[node], self._views[node], self._states[node]
+
+    def note_clients(self, figures: object) -> None:
+        """Take a report of a test's clients. Raises `UsageError`."""
+        try:
+            self._clients = time.monotonic(), msgspec.convert(figures, ClientFigures)
+        except msgspec.ValidationError as error:
+            raise UsageError(f"clients: {error}") from None
 
     def groups_of(self, node: int) -> tuple[GroupSnapshot, ...]:
         """Return the groups of a running node by its newest status; none if it does not answer."""
@@ -382,6 +393,7 @@ class Observer:
             parts=self._spec.parts,
             declared=self._spec.declared,
             kind_name=self._spec.kind_name,
+            clients=self._clients[1] if now < self._clients[0] + REPORT_S else None,
         )
         frame = self.controller.marked(self._progress.marked(frame, int(now * 1000)), now)
         self._note_obstacles(frame, min(as_of_s, now))
@@ -439,5 +451,11 @@ class Observer:
         age_ms = int((now - newest.at_s) * 1000)
         rates = rates_of(seen) if is_running else None
         return NodeFrame(
-            node, process.truth(), newest.snapshot, age_ms, rates, parting_rates=parting
+            node,
+            process.truth(),
+            newest.snapshot,
+            age_ms,
+            rates,
+            parting_rates=parting,
+            packets=packet_rates(seen),
         )

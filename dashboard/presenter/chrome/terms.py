@@ -139,8 +139,12 @@ _OF_PAGES: Final[Mapping[Page, tuple[Term, ...]]] = {
     "main": (
         Term("reaches", "the leader, and the voters that get its entries"),
         Term("+N/s", "the entries that were committed in the last second", r"\+[\d,.kM]+/s"),
-        Term("last N s", "each node's MB/s in that time; bright while it led", r"last \d+ s"),
+        Term("last N s", "each node's traffic in that time; bright while it led", r"last \d+ s"),
         Term("writes/s", "writes that were acknowledged to clients in one second"),
+        Term("answered", "the operations of the test's clients that got an answer", r"\bOperations\b"),
+        Term("err", "operations that failed, or whose outcome is unknown", r"\bErrors\b"),
+        Term("one waits", "the age of the oldest operation that has no answer yet"),
+        Term("packets", "what the nodes send through the switch; faults drop some"),
         _CHART,
         Term("━", "a bar for the number to its left"),
         Term("╌", "the node was down or frozen at that time"),

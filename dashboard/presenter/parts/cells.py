@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Final, NamedTuple
 
 from cluster.view import columns
@@ -340,6 +341,13 @@ def process(seen: Seen) -> Span:
     return pid, "dim" if part.fresh else "stale"
 
 
+def _of_traffic(column: Column, seen: Seen) -> Span:
+    if (value := column.of(seen.reading)) is None:
+        return UNKNOWN, "dim"
+    text = short_number(value) if column is columns.LATENCY else scaled(value, 6)
+    return text, "warn" if value and column in (columns.ERRORS, columns.DROPPED) else "text"
+
+
 CELLS: Final[Mapping[Column, Callable[[Seen], Span]]] = {
     columns.NODE: name, columns.PART: part_name, columns.ROLE: role, columns.PROCESS: process, columns.TERM: term,
     columns.VOTE: voted_for, columns.LAST: last, columns.COMMIT: commit, columns.BEHIND: behind,
@@ -347,6 +355,7 @@ CELLS: Final[Mapping[Column, Callable[[Seen], Span]]] = {
     columns.FSYNC_TIMES: latencies, columns.TRAFFIC: traffic, columns.REPLIES: replies, columns.CPU: cpu,
     columns.MEMORY: rss, columns.TIMER: timer, columns.CLOCK: clock, columns.DISK_RATE: wal_rate,
     columns.FSYNC_MEDIAN: median_sync, columns.BYTES_PER_FSYNC: bytes_per_fsync, columns.UNSYNCED: unsynced,
+    **{column: partial(_of_traffic, column) for column in columns.OF_TRAFFIC},
 }  # fmt: skip
 """How the screens draw each declared column."""
 

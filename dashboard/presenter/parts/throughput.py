@@ -1,17 +1,22 @@
 """What each node wrote to its logs over time: a lane per node, with its kills, restarts and elections.
 
+Of real servers, the lanes may show packets or operations instead (`measure_of`).
+
 All lanes have one scale. A lane is bright while its node leads, and a dashed line while it is dead or frozen.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from typing import Final
+from collections.abc import Callable, Iterator, Mapping
+from typing import Final, NamedTuple
 
 from cluster.view.events import Event
+from cluster.view.frames import ClusterFrame
 from cluster.view.guests import listed
+from cluster.view.servers import has_packets, reports_wal
 from cluster.view.signs import event_sign
-from dashboard.presenter.parts.bars import column, median_ceiling, merged
+from dashboard.presenter.history import Sample
+from dashboard.presenter.parts.bars import column, median_ceiling, merged, nice_ceiling
 from dashboard.presenter.text import Row, Span, box, fit, plain
 from dashboard.presenter.view import Picture, Size, View
 
@@ -37,14 +42,43 @@ def recent_events(picture: Picture, cells: int, step_ms: int) -> Iterator[tuple[
         yield cell, event
 
 
+class Measure(NamedTuple):
+    """What the lanes show."""
+
+    title: str
+    of: Callable[[Sample, int], float | None]
+    unit: str = ""
+    """Empty for bytes, which are shown as MB/s."""
+
+
+def measure_of(frame: ClusterFrame | None) -> Measure:
+    """Return the packets if they are known, or else the bytes, or else the operations of a test's clients."""
+    if frame is not None and has_packets(frame):
+        return Measure("Packets from each node", Sample.packets_per_s, "/s")
+    if frame is not None and frame.has_watched_disks:
+        return Measure("Disk of each node", Sample.wal_bytes_per_s)
+    if frame is None or frame.clients is None or reports_wal(frame):
+        return Measure("WAL of each node", Sample.wal_bytes_per_s)
+
+    def answered(sample: Sample, node: int) -> float | None:
+        own = sample.clients.by_node.get(frame.names(node)) if sample.clients else None
+        return None if own is None else own.answered_per_s
+
+    return Measure("Operations at each node", answered, "/s")
+
+
 class ThroughputLanes:
-    """The last `cells` steps of every node. `top` is the maximum of the scale, in bytes per second."""
+    """The last `cells` steps of every node. `top` is the maximum of the scale, in the unit of `measure`."""
 
     def __init__(self, picture: Picture, group: int, cells: int, step_ms: int) -> None:
         self._samples = picture.history.series(picture.now_ms, step_ms, cells)
         self._leaders = [sample.leader(group) for sample in self._samples]
         self._marks: dict[int | None, dict[int, str]] = {}
+        self.measure = measure = measure_of(picture.frame)
         self.top = max(SCALE_MIN, median_ceiling(sample.written for sample in self._samples))
+        if measure.unit:  # one node may get all of the traffic
+            values = (measure.of(x, node) or 0 for x in self._samples for node in x.members)
+            self.top = nice_ceiling(max(values, default=0))
         for cell, event in recent_events(picture, cells, step_ms):
             if event.kind in _MARKS and event.group in (None, group):
                 self._marks.setdefault(event.node, {}).setdefault(cell, event.kind)
@@ -61,7 +95,7 @@ class ThroughputLanes:
 
     def _lines(self, node: int, height: int) -> list[list[Span]]:
         top = self.top * (1 + 1 / (8 * height - 1))  # an eighth of a row separates the lanes
-        values = [sample.wal_bytes_per_s(node) for sample in self._samples]
+        values = [self.measure.of(sample, node) for sample in self._samples]
         values = [value and min(value, self.top) for value in values]
         styles = ["good" if leader == node else "calm" for leader in self._leaders]
         lines = [
@@ -98,8 +132,9 @@ def throughput_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]
         labels = [""] * (height - 1) + [picture.names(part.node)]
         for label, lane in zip(labels, lanes.rows(part.node, height), strict=True):
             rows.append(((f" {label}".ljust(NAME_CELLS), "text"), *lane))
-    what = "Disk" if picture.frame.has_watched_disks else "WAL"
-    title = [(f"{what} of each node", "title"), (f"  0 to {lanes.top / 1e6:g} MB/s", "dim")]
+    unit = lanes.measure.unit
+    top = f"{lanes.top:,.0f}{unit}" if unit else f"{lanes.top / 1e6:g} MB/s"
+    title = [(lanes.measure.title, "title"), (f"  0 to {top}", "dim")]
     legend = (f"{event_sign(kind)[0]} {_MARKS[kind]}" for kind in ("killed", "started", "leader"))
     *upper, edge = box(title, rows, size.width, size.height, "  ".join(legend))
     return (*upper, time_axis(edge, step_ms))

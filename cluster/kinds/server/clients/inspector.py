@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from functools import cached_property
+
+import msgspec
+
 from cluster.chaos.clients import Transport
 from cluster.chaos.player import Player
 from cluster.check.verdict import Finding, Topic, Verdict
@@ -9,6 +13,9 @@ from cluster.kinds.server.clients.judges import THE_CLIENT
 from cluster.kinds.server.clients.program import client_of
 from cluster.kinds.server.clients.transport import ClientTransport
 from cluster.kinds.server.inspector import ServerInspector
+from cluster.local import LocalCluster
+from cluster.supervisor.control import Control
+from cluster.view.frames import ClusterFrame
 
 
 class ClientInspector(ServerInspector):
@@ -35,6 +42,19 @@ class ClientInspector(ServerInspector):
                     "\n  `setup` must create two accounts or more, with money"
                 )
         return player
+
+    def see(self, cluster: LocalCluster, frame: ClusterFrame) -> None:
+        """See `Inspector`. The supervisor puts the figures of the clients into its frames."""
+        super().see(cluster, frame)
+        if self.clients is not None:
+            self._control.request(
+                "clients", {"figures": msgspec.to_builtins(self.clients.figures())}
+            )
+
+    @cached_property
+    def _control(self) -> Control:
+        """Only the watching thread uses it."""
+        return self.resources.enter_context(Control(self.cluster.run_dir))
 
     def _report(self, transport: ClientTransport) -> None:
         self.evidence.notes += transport.notes()

@@ -3,7 +3,7 @@
 tiles           the four values for the whole cluster
 table           the same for each node
 faults          one row, so that nothing jumps when a fault begins
-writes          writes per second over the last minute, and their latency
+writes          writes per second over the last minute, and their latency; in a test with a client, its operations
 lanes           each node's MB/s in that minute; without room, a column of the table
 logs   events   the logs only if there is room
 """
@@ -15,7 +15,9 @@ from typing import Final
 
 from cluster.view import kafka
 from cluster.view.frames import ClusterFrame
+from cluster.view.servers import has_traffic
 from cluster.view.signs import MEANINGS, has_roles
+from dashboard.presenter.pages.cluster.operations_chart import operations_rows
 from dashboard.presenter.pages.cluster.table import table_rows, width_min
 from dashboard.presenter.pages.cluster.tiles import tile_rows
 from dashboard.presenter.pages.cluster.writes_chart import ROWS_MIN, counts_writes, writes_rows
@@ -24,7 +26,7 @@ from dashboard.presenter.pages.lab.knobs import takes_load
 from dashboard.presenter.pages.lab.page import summary_spans
 from dashboard.presenter.pages.overview.page import table_height, table_of_nodes
 from dashboard.presenter.parts.bars import side_by_side
-from dashboard.presenter.parts.cells import Seen, seen_by_node
+from dashboard.presenter.parts.cells import Seen, commit_index, seen_by_node
 from dashboard.presenter.parts.events import news_rows
 from dashboard.presenter.parts.logmap import log_rows
 from dashboard.presenter.parts.nodes import brief_rows, fault_spans, is_tiny
@@ -58,6 +60,7 @@ def cluster_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     shown = nodes_shown(frame, view, height - tiles - 1 - notes - events_min)
     rest = height - tiles - 1 - notes - len(shown)
     has_logs = width >= WIDE and has_roles(frame) and rest >= nodes + 2
+    has_logs &= not has_traffic(frame) or commit_index(frame, view.group) is not None
     bottom = max(EVENTS_BELOW_CHART, rest // 3, nodes + 2 if has_logs else 0)
     bottom_min = nodes + 2 if has_logs else EVENTS_MIN
     writes, lane = 0, 0
@@ -67,11 +70,13 @@ def cluster_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     rows = tile_rows(picture, view, seen, Size(width, tiles))
     rows += table_rows([seen[part.node] for part in shown], width, with_past=lane <= 0)
     rows += _fault_rows(picture, view, seen.values(), nodes - len(shown), width)[:notes]
-    if kafka.is_real(frame):  # it reports no rates and no log, so its partitions take their place
+    if kafka.is_real(frame) and frame.clients is None:  # its partitions take the place of rates
         if view.chosen is None and rest - bottom > 3:
             rows += partitions_box(frame, Size(width, rest - bottom))
         return rows + news_rows(picture, view, Size(width, height - len(rows)))
-    if writes:
+    if writes and frame.clients is not None:
+        rows += operations_rows(picture, frame.clients, Size(width, writes))
+    elif writes:
         rows += writes_rows(picture, Size(width, writes))
     if lane > 0:
         edge, *lanes = throughput_rows(picture, view, Size(width, lane * nodes + 2))
@@ -88,7 +93,7 @@ def cluster_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
 def _chart_heights(frame: ClusterFrame, room: int, room_max: int) -> tuple[int, int]:
     """Return the rows of the chart of writes, and of each node's lane. Only the former may exceed `room`."""
     nodes = len(frame.nodes)
-    if not counts_writes(frame):
+    if frame.clients is None and not counts_writes(frame):
         return 0, min(LANE_ROWS_MAX, (room - 2) // nodes)
     lane = min(LANE_ROWS_MAX, (room - 1 - max(ROWS_MIN + 2, room // 3)) // nodes)
     if lane > 0:
@@ -127,7 +132,7 @@ def _lacks_load(picture: Picture, view: View) -> bool:
         return False
     if frame is None or not takes_load(frame) or frame.faults or frame.leader(view.group) is None:
         return False
-    if frame.knobs and frame.knobs.load:
+    if frame.clients is not None or (frame.knobs and frame.knobs.load):
         return False
     samples = picture.history.between(picture.now_ms - IDLE_MS, picture.now_ms)
     rates = [rate for sample in samples for rate in sample.written]

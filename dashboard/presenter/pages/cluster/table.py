@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 from cluster.view import columns
 from cluster.view.columns import Column
 from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.servers import has_packets, has_traffic, reports_wal
 from cluster.view.signs import PROCESSES, ending, has_roles
 from dashboard.presenter.parts import cells
 from dashboard.presenter.parts.bars import median_ceiling, meter
@@ -24,6 +25,19 @@ _OF_DISKS: Final = {
     columns.FSYNCS: 9, columns.FSYNC_MEDIAN: 5, columns.BYTES_PER_FSYNC: 9, columns.DISK_RATE: 7, columns.UNSYNCED: 10,
 }  # fmt: skip
 """The width of each column. These take the place of the logs' if the files are watched."""
+_OF_CLIENTS: Final = {
+    columns.OPERATIONS: 7,
+    columns.ERRORS: 9,
+    columns.LATENCY: 8,
+    columns.WAITING: 8,
+}
+_OF_PACKETS: Final = {columns.PACKETS_OUT: 8, columns.PACKETS_IN: 7, columns.DROPPED: 10}
+_TRAFFIC_SPARE: Final = (
+    columns.FSYNC_MEDIAN, columns.BYTES_PER_FSYNC, columns.PER_FSYNC, columns.FSYNCS, columns.COMMIT, columns.WAITING,
+    columns.WAL_RATE, columns.DISK_RATE, columns.BEHIND, columns.UNSYNCED, columns.PACKETS_IN, columns.LATENCY,
+    columns.PACKETS_OUT, columns.DROPPED,
+)  # fmt: skip
+"""Beside the traffic of real servers, the columns give way in this order."""
 _SPARE: Final = (columns.FSYNC_MEDIAN, columns.BYTES_PER_FSYNC)
 """They give way to a note, in this order."""
 BARE_ROLE_CELLS: Final = 15
@@ -57,6 +71,8 @@ class _Bars(NamedTuple):
 
 def width_min(frame: ClusterFrame) -> int:
     """Return the width below which a column would be missing."""
+    if has_traffic(frame):
+        return LEFT_CELLS + _part_cells(frame) + PAST_CELLS_MIN
     if frame.has_watched_disks:
         return LEFT_CELLS - ROLE_CELLS + BARE_ROLE_CELLS + sum(_OF_DISKS.values())
     return LEFT_CELLS + RATES_CELLS + _has_timers(frame) * (TIMER_WIDTH + 2)
@@ -89,6 +105,8 @@ def _has_timers(frame: ClusterFrame) -> bool:
 def table_rows(nodes: Sequence[Seen], width: int, *, with_past: bool) -> tuple[Row, ...]:
     """Return the titles and a row per node. A slow cluster shows election timers before it shows the past."""
     picture, frame, view = nodes[0].picture, nodes[0].frame, nodes[0].view
+    if has_traffic(frame):
+        return _traffic_rows(nodes, width, with_past=with_past)
     role_cells, rates = _plan(nodes, width)
     has_timers = _has_timers(frame)
     room = width - LEFT_CELLS + ROLE_CELLS - role_cells - _part_cells(frame) - sum(rates.values())
@@ -123,6 +141,44 @@ def table_rows(nodes: Sequence[Seen], width: int, *, with_past: bool) -> tuple[R
             lane = lanes.rows(node, 1)[0] if past >= MARKED_CELLS_MIN else lanes.bars(node)
             spans += [("  ", "text"), *lane]
         rows.append(fit(spans, width))
+    return tuple(rows)
+
+
+def _traffic_columns(frame: ClusterFrame, group: int, room: int) -> dict[Column, int]:
+    """Return the columns that fit, and of which these servers have the figures."""
+    shown = dict(_OF_CLIENTS) if frame.clients else {}
+    shown |= _OF_PACKETS if has_packets(frame) else {}
+    shown |= _PROGRESS if columns.commit_index(frame, group) is not None else {}
+    if frame.has_watched_disks:
+        shown |= {**_OF_DISKS, columns.FSYNCS: 10}
+    elif reports_wal(frame):
+        shown |= _OF_LOGS
+    for column in _TRAFFIC_SPARE:
+        if sum(shown.values()) > room:
+            shown.pop(column, None)
+    return shown
+
+
+def _traffic_rows(nodes: Sequence[Seen], width: int, *, with_past: bool) -> tuple[Row, ...]:
+    """The clients of a node that is down go on, so their figures stay."""
+    picture, frame, view = nodes[0].picture, nodes[0].frame, nodes[0].view
+    room = width - 2 - NAME_CELLS - ROLE_CELLS - _part_cells(frame)
+    shown = _traffic_columns(frame, view.group, room)
+    own = {column: wide for column, wide in shown.items() if column not in _OF_CLIENTS}
+    past = min(PAST_CELLS_MAX, room - sum(shown.values()) - 2)
+    past = past if with_past and past >= PAST_CELLS_MIN else 0
+    lanes = ThroughputLanes(picture, view.group, past, STEP_MS)
+    part = columns.PART.title.ljust(_part_cells(frame)) if _part_cells(frame) else ""
+    titles = f" {columns.NODE.title} {part}{columns.ROLE.title:<{ROLE_CELLS}}"
+    titles += "".join(column.title.rjust(wide) for column, wide in shown.items())
+    rows = [fit([(titles + (f"  last {past} s" if past else ""), "dim")], width)]
+    for seen in nodes:
+        spans = list(_identity(seen, ROLE_CELLS))
+        spans += [_cell(seen, column, wide) for column, wide in shown.items() if column not in own]
+        rates = _rates(seen, own, _Bars(0, 1, 1))
+        if past:
+            rates = [*fit(rates, sum(own.values())), ("  ", "text"), *lanes.bars(seen.part.node)]
+        rows.append(fit([*spans, *rates], width))
     return tuple(rows)
 
 

@@ -1,6 +1,7 @@
 """The four tiles of the first screen: leader, commit index, entries per fsync, and MB/s.
 
 A watched server or program that reports no index or no entries shows the figures of its files in their place.
+Real servers with a test's clients or on the packet switch show that traffic, and no tile that would stay empty.
 """
 
 from __future__ import annotations
@@ -12,7 +13,9 @@ from cluster.view.figures import amplification, figures_of, megabytes, short_num
 from cluster.view.frames import ClusterFrame
 from cluster.view.guests import lacks_wal
 from cluster.view.parts import missing_leaders, rivals
+from cluster.view.servers import has_packets, has_traffic, reports_wal
 from cluster.view.signs import INFERRED, ROLES, UNKNOWN, are_roles_inferred, has_roles
+from cluster.view.traffic import ClientFigures
 from dashboard.presenter.chrome.header import leaderless
 from dashboard.presenter.history import Sample
 from dashboard.presenter.parts import cells
@@ -24,6 +27,7 @@ from dashboard.presenter.text import (
     Span,
     box,
     count,
+    duration,
     fit,
     scaled,
     short_byte_rate,
@@ -31,6 +35,9 @@ from dashboard.presenter.text import (
 from dashboard.presenter.view import Picture, Size, View
 
 STEP_MS: Final = 1_000
+LONG_WAIT_MS: Final = 1_000
+TILE_CELLS: Final = 24
+"""With this room for each, real servers get more than four tiles."""
 FRAME_CELLS: Final = 5
 """What a box draws around its title."""
 DETAILED_CELLS_MIN: Final = 22
@@ -69,6 +76,10 @@ def tile_rows(
         tiles = _with_watched_disks(
             tiles, seen.get(leader or view.selected) or next(iter(seen.values()))
         )
+    if has_traffic(frame):
+        tiles = _with_traffic(tiles, frame, view.group)[: max(4, size.width // TILE_CELLS)]
+        share, rest = divmod(size.width, len(tiles))
+        widths = [share + rest, *[share] * (len(tiles) - 1)]
     if picture.problem:
         is_planned = view.slide is not None and view.slide.is_restoring
         state = (UNKNOWN, "dim") if is_planned else ("CLUSTER DOWN", "alarm")
@@ -99,6 +110,60 @@ def _with_watched_disks(tiles: tuple[_Tile, ...], seen: Seen) -> tuple[_Tile, ..
         lambda sample: sample.figures.all_bytes_per_s,
     )
     return leader, commit, batching, written
+
+
+def _with_traffic(tiles: tuple[_Tile, ...], frame: ClusterFrame, group: int) -> tuple[_Tile, ...]:
+    """Return the tiles whose figures these servers have, the most important first."""
+    leader, commit, batching, written = tiles
+    has_log = frame.has_watched_disks or reports_wal(frame)
+    return (
+        *([leader] if has_roles(frame.serving()) else []),
+        *(_of_clients(frame.clients) if frame.clients else []),
+        *([_of_packets(frame)] if has_packets(frame) else []),
+        *([commit] if cells.commit_index(frame, group) is not None else []),
+        *([written, batching] if has_log else []),
+    )
+
+
+def _of_clients(clients: ClientFigures) -> list[_Tile]:
+    now = clients.all
+    latency = _Tile(
+        ("Latency, median", "Latency"),
+        (UNKNOWN, "dim") if now.p50_ms is None else (f"{short_number(now.p50_ms)} ms", "strong"),
+        "" if now.p99_ms is None else f"p99 {short_number(now.p99_ms)} ms",
+        lambda sample: sample.clients.all.p50_ms if sample.clients else None,
+    )
+    if now.waiting_ms >= LONG_WAIT_MS:  # an operation that hangs is in no quantile
+        latency = latency._replace(detail=f"one waits {duration(round(now.waiting_ms))}")
+    return [
+        _Tile(
+            ("Operations",),
+            (f"{scaled(now.answered_per_s, 7)}/s", "strong"),
+            f"{scaled(clients.answered, 7)} answered",
+            lambda sample: sample.clients.all.answered_per_s if sample.clients else None,
+        ),
+        _Tile(
+            ("Errors",),
+            (f"{scaled(now.errors_per_s, 7)}/s", "warn" if now.errors_per_s else "strong"),
+            f"{scaled(clients.failed + clients.unknown, 7)} so far",
+            lambda sample: sample.clients.all.errors_per_s if sample.clients else None,
+        ),
+        latency,
+    ]
+
+
+def _of_packets(frame: ClusterFrame) -> _Tile:
+    titles = "Packets sent", "Packets"
+    if not (rates := [part.packets for part in frame.nodes if part.fresh and part.packets]):
+        return _Tile(titles, (UNKNOWN, "dim"), "")
+    sent, dropped = sum(x.sent_per_s for x in rates), sum(x.dropped_per_s for x in rates)
+
+    def past(sample: Sample) -> float | None:
+        known = [rate for rate in sample.packets if rate >= 0]
+        return sum(known) if known else None
+
+    value = f"{scaled(sent, 7)}/s", "warn" if dropped else "strong"
+    return _Tile(titles, value, f"{scaled(dropped, 5)}/s dropped", past)
 
 
 def _drawn(picture: Picture, tile: _Tile, size: Size) -> tuple[Row, ...]:

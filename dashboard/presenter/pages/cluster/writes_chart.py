@@ -33,7 +33,7 @@ def writes_rows(picture: Picture, size: Size) -> tuple[Row, ...]:
     step_ms = WINDOW_MS // cells
     samples = picture.history.series(picture.now_ms, step_ms, cells)
     values = [sample.figures.writes_per_s for sample in samples]
-    top = _ceiling(max(filter(None, values), default=0))
+    top = close_ceiling(max(filter(None, values), default=0))
     events = reversed(list(recent_events(picture, cells, step_ms)))
     changes = {cell: new_values(event.text) for cell, event in events if event.kind == TUNED}
     rows: list[Row] = []
@@ -65,7 +65,7 @@ def _title(now: Figures) -> list[Span]:
     return title
 
 
-def _ceiling(highest: float) -> float:
+def close_ceiling(highest: float) -> float:
     """Return a round maximum that the bars almost reach, because there may be only two rows."""
     step = nice_ceiling(highest / 5)
     return max(1, -(-highest // step)) * step

@@ -1,0 +1,46 @@
+"""The operations of a test's clients over the last minute, with their errors in a row below."""
+
+from __future__ import annotations
+
+from cluster.view.figures import short_number
+from cluster.view.traffic import ClientFigures
+from dashboard.presenter.pages.cluster.writes_chart import close_ceiling
+from dashboard.presenter.parts.bars import column, merged
+from dashboard.presenter.parts.throughput import NAME_CELLS, WINDOW_MS, time_axis
+from dashboard.presenter.text import Row, Span, box, fit, rule, scaled
+from dashboard.presenter.view import Picture, Size
+
+
+def operations_rows(picture: Picture, clients: ClientFigures, size: Size) -> tuple[Row, ...]:
+    """Return the chart in exactly `size`. A single row has only the present figures."""
+    title = _title(clients, is_current=not picture.problem)
+    if size.height == 1:
+        return (fit(rule(title, size.width), size.width),)
+    cells, bars = size.width - NAME_CELLS - 3, size.height - 3
+    step_ms = WINDOW_MS // cells
+    past = [
+        x.clients and x.clients.all for x in picture.history.series(picture.now_ms, step_ms, cells)
+    ]
+    answered = [one.answered_per_s if one else None for one in past]
+    errors = [one.errors_per_s if one else 0 for one in past]
+    top = close_ceiling(max(filter(None, answered), default=0))
+    scale = {1: "0", bars: scaled(top, NAME_CELLS - 1)}
+    rows: list[Row] = []
+    for line in range(bars, 0, -1):
+        signs = [(column(v, top, bars, line), "bar" if v else "dim") for v in answered]
+        rows.append(((f"{scale.get(line, ''):>{NAME_CELLS - 1}} ", "dim"), *merged(signs)))
+    most = max(errors)
+    marks = "".join(column(value, most, 1, 1) if value else " " for value in errors)
+    rows.append((("err ".rjust(NAME_CELLS), "dim"), (marks, "cut")))
+    *upper, edge = box(title, rows, *size, f"err: 0 to {scaled(most, 5)}/s" if most else "")
+    return (*upper, time_axis(edge, step_ms))
+
+
+def _title(clients: ClientFigures, *, is_current: bool) -> list[Span]:
+    now = clients.all
+    title = [(f"Operations/s of {clients.workload} ", "title")]
+    if is_current:
+        title.append((scaled(now.answered_per_s, 7), "strong"))
+    if is_current and now.p50_ms is not None:
+        title += [("  median ", "dim"), (f"{short_number(now.p50_ms)} ms", "strong")]
+    return title
