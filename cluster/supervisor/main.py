@@ -426,12 +426,11 @@ class Supervisor:
             raise NoClusterError(f"cluster {self._spec.name!r}: {RESTARTED}")
         if request.has_expired:
             raise UnfitEnvironmentError(TOO_LATE)
-        if (
+        self._changes += bool(
             request.verb in ("act", "add", "end_fault")
             or args.get("options")
             or args.get("do") == "start"
-        ):
-            self._changes += 1
+        )
         payload: Any
         match request.verb:
             case "hello":
