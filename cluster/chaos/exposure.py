@@ -30,6 +30,8 @@ _NEMESES: Final = {
     "disk-powercut": "powercut",
 }  # fmt: skip
 """By verb, the kind of nemesis that draws it, if that has another name."""
+_EACH_ALONE: Final = ("net-ring", "net-isolate", "net-swizzle")
+"""No two of their nodes reach the same others, so each is a side."""
 _BY_HAND: Final = ("net-hold", "net-deliver", "net-drop", "net-copy", "net-step")
 ONSET_S: Final = 0.2
 """A write that begins this soon after a fault may still have come before its effect."""
@@ -159,6 +161,12 @@ class Exposure:
         """A node that serves no clients, such as a controller, belongs to no side."""
         own = self.served.intersection(fault.nodes)
         others = self.served - own
-        if peers := re.search(r"--peer (\S+)", fault.text):
-            others = {node for node in others if self.names(node) in peers[1].split(",")}
-        return [side for side in (own, others) if side]
+        sides = [own, others]
+        if named := re.search(r"--peer (\S+)", fault.text):
+            peers = {node for node in others if self.names(node) in named[1].split(",")}
+            sides = [own, peers, others - peers if fault.action == "net-partition" else set()]
+        elif fault.action in _EACH_ALONE:
+            sides = [*({node} for node in sorted(own)), others]
+        elif fault.action == "net-bridge":  # a fault does not record which nodes form each half
+            sides = [own, *({node} for node in sorted(others))]
+        return [side for side in sides if side]

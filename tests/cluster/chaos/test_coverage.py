@@ -66,6 +66,15 @@ def test_a_complete_run_states_its_faults_operations_and_last_write():
     assert with_coverage(evidence, coverage, HELD) == HELD
 
 
+@pytest.mark.parametrize(
+    "line", ["net ring all", "net partition n1 --peer n2", "net isolate n2,n3", "net bridge n1"]
+)
+def test_a_split_into_three_sides_needs_requests_on_the_third(line):
+    spared = traffic(lambda one: one.node != "n3" or not 1 < one.began_s < 6)
+    assert missing(run(fault(line)), spared) == [f"no request reached n3 during `{line}`"]
+    assert missing(run(fault(line)), traffic()) == []
+
+
 def test_many_kills_do_not_make_up_for_a_partition_without_effect():
     faults = [fault("node kill n2")] * 9 + [fault("net partition n1", strikes=0)]
     coverage = coverage_of(evidence := run(*faults, nemesis=("kill", "partition")), traffic())

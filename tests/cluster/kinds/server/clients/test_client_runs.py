@@ -167,3 +167,12 @@ def test_a_cut_off_node_that_has_no_other_client_is_read_and_found_stale(play):
     assert result.verdict is Verdict.FAIL, result
     assert (result.coverage.splits_asked, result.coverage.splits) == (1, 1)
     assert any(op.process == "c1003@n3" for op in result.history.operations)
+
+
+def test_the_frames_count_the_operations_of_the_history(tmp_path):
+    with Deck(tmp_path).cluster(1, server=STORE, client=CLIENT, workload="g-set") as cluster:
+        shown = until(lambda: (x := cluster.frame().clients) and x.answered > 20 and x)
+        (history,) = tmp_path.rglob("history.jsonl")
+        ends = [json.loads(line).get("type") for line in history.read_text().splitlines()[:-1]]
+    assert shown.answered <= ends.count("ok") + 1
+    assert (shown.workload, shown.failed, list(shown.by_node)) == ("g-set", 0, ["n1"])
