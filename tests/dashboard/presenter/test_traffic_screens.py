@@ -25,7 +25,7 @@ def figures():
     now = [0.0]
     recorder = AttemptRecorder(io.StringIO(), lambda: round(now[0] * 1e9), "cas")
     meter = ClientMeter("lin-kv", ["n1", "n2"], recorder.attempts)
-    for now[0], ms, node, kind, end, value in (
+    for at_s, ms, node, kind, end, value in (
         (1, 900, "n1", "read", "ok", 1),
         (7, 0, "n2", "write", None, None),
         (8.5, 8, "n1", "read", "ok", 1),
@@ -35,6 +35,7 @@ def figures():
         (9.4, 50, "n2", "write", "info", "timeout"),
         (9.5, 50, "n2", "read", "fail", "timeout"),
     ):
+        now[0] = at_s
         process = recorder.invoke(kind, 0, name=f"c{now[0]}@{node}")
         meter.read(now[0])
         now[0] += ms / 1000
@@ -105,7 +106,8 @@ def test_packet_rates_are_the_growth_in_the_last_second():
 
 def test_a_frame_keeps_the_traffic_and_one_of_an_earlier_release_has_none():
     frame = servers(PacketRates(120, 80, 7), clients=figures())
-    assert ClusterFrame.decode(document := frame.encode()) == frame
+    document = frame.encode()
+    assert ClusterFrame.decode(document) == frame
     del document["clients"], document["nodes"][0]["packets"]
     old = ClusterFrame.decode(document)
     assert (old.clients, old.node(1).packets) == (None, None)
