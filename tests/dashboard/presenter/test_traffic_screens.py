@@ -73,9 +73,9 @@ def test_the_figures_count_each_operation_once_and_in_its_window():
 @pytest.mark.parametrize("size", SIZES, ids=str)
 def test_the_clients_fill_the_tiles_and_the_chart(size):
     text = screen(servers(clients=figures()), size)
-    for words in ("3/s", "5 answered", "2/s", "4.0 ms", "one waits 3", "Operations/s of lin-kv 3"):
+    for words in ("3/s", "5 answered", "2/s", "4.0 ms", "one waits 3", "Operations/s 3 "):
         assert words in text
-    assert row(text, "n2")[-4:] == ["0", "2", "–", "1"]
+    assert " 0 2 – 1" in " ".join(row(text, "n2"))
     assert [x for x in ("Commit", "commit", "fsync", "MB/s", "Packets") if x in text] == []
 
 

@@ -34,10 +34,10 @@ from node.guest.services import ErrorCode
 LEASE_S: Final = 600
 """Much longer than a failover or a restart, so that an expiry cannot explain a second holder."""
 _KEPT_S: Final = LEASE_S / 2
-_BRIEF_S_MAX: Final = 0.4
+_BRIEF_S_MAX: Final = 0.3
 _ONLY_S_MAX: Final = 4.0
 """A single lock must both outlast faults and change hands."""
-_LOCKS: Final = 2
+_LOCKS: Final = 3
 _FRESH_S: Final = 0.25
 """A refusal shows for this long that the server answers."""
 _KEPT_SHARE: Final = 0.2
@@ -78,14 +78,14 @@ class Locks(ClientWorkload):
     promise = (
         "A lock has one holder until its release or the end of its lease. Fencing tokens rise."
     )
-    clients_min = 5
+    clients_min = 2 * _LOCKS
 
     def __init__(self, options: Options, recorder: HistoryRecorder) -> None:
         super().__init__(options, recorder)
         self._names = (f"lock-{number}" for number in count())
         self._owners = count(1)
-        wanted = options.key_count or _LOCKS
-        locks = max(1, min(wanted, (options.concurrency or len(self.clients)) - 1))
+        clients = options.concurrency or len(self.clients)
+        locks = max(1, min(options.key_count or min(_LOCKS, clients // 2), clients - 1))
         self._locks = [_Lock(next(self._names), n == 0 and locks > 1) for n in range(locks)]
         self._doubts: deque[tuple[str, int, int]] = deque(maxlen=_DOUBTS_MAX)
         """The owners that may hold a lock, although no client does: name, owner, and the tries to release it."""

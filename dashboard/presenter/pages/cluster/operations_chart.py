@@ -38,9 +38,9 @@ def operations_rows(picture: Picture, clients: ClientFigures, size: Size) -> tup
 
 def _title(clients: ClientFigures, *, is_current: bool) -> list[Span]:
     now = clients.all
-    title = [(f"Operations/s of {clients.workload} ", "title")]
+    title = [("Operations/s ", "title")]
     if is_current:
         title.append((scaled(now.answered_per_s, 7), "strong"))
     if is_current and now.p50_ms is not None:
         title += [("  median ", "dim"), (f"{short_number(now.p50_ms)} ms", "strong")]
-    return title
+    return [*title, (f"  workload {clients.workload}", "dim")]

@@ -99,7 +99,7 @@ class Run:
         self.server, self.rng, self.drops = Server(**flaws), Random(seed), drops
         self.kill_s = self.rng.uniform(2, 4)
         self.saved_s, self.saved, self.broken = self.kill_s - loses_s, None, set()
-        settings = {"rate": 50, "concurrency": 5, "settle_s": 1, "api": "client", **dict(traffic)}
+        settings = {"rate": 50, "concurrency": 6, "settle_s": 1, "api": "client", **dict(traffic)}
         scenario = Scenario(
             "", cluster=ScenarioCluster(1, server="toy"), workload=Traffic(kind, **settings)
         )
