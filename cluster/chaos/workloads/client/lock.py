@@ -134,8 +134,9 @@ class Locks(ClientWorkload):
     def _choice(self, client: Client) -> _Lock:
         """All clients rush to a free lock, so that their requests overlap."""
         free = [lock for lock in self._locks if lock.holder is None]
-        if self._locks[0].is_kept and client.rng.random() < _KEPT_SHARE:
-            return self._locks[0]
+        first = self._locks[0]
+        if first.is_kept and (first.holder is None or client.rng.random() < _KEPT_SHARE):
+            return first
         return client.rng.choice(free or [lock for lock in self._locks if not lock.is_kept])
 
     def _compete(self, client: Client, lock: _Lock) -> Exchange:

@@ -18,9 +18,10 @@ from cluster.chaos.workloads import CLIENT_WORKLOADS
 from cluster.chaos.workloads.base import Pause
 from cluster.check.budget import Budget
 from cluster.check.formats.detect import read_history
-from cluster.check.judge import Rules, judge
+from cluster.check.judge import Judgement, Rules, judge
 from cluster.check.recorder import HistoryRecorder
-from cluster.check.verdict import Verdict
+from cluster.check.verdict import Finding, Verdict
+from cluster.kinds.server.clients.chances import with_chances
 from cluster.kinds.server.clients.judges import judge_history
 from cluster.system.exits import CommandError
 from cluster.view.faults import FaultTruth
@@ -194,6 +195,7 @@ def test_a_right_server_passes(kind, settings):
     [
         ("lock", {"loses_s": 99}),
         ("lock", {"loses_s": 99, **ONE_LOCK}),
+        ("lock", {"loses_s": 99, "one_lock": True}),
         ("lock", {"races": True}),
         ("lock", {"lease_s": 3}),
         ("lock", {"old_tokens": True}),
@@ -225,9 +227,10 @@ def test_a_run_that_cannot_tell_is_unknown(kind, settings, reason):
     assert reason in run.reasons
 
 
-def test_a_server_that_ignores_the_names_and_forgets_its_lock_never_passes():
-    runs = [Run("lock", seed, loses_s=99, one_lock=True) for seed in range(4)]
-    assert {run.verdict for run in runs} == {Verdict.FAIL, Verdict.UNKNOWN}
+def test_refusals_prove_nothing_if_the_server_ignores_the_names():
+    run = Run("lock", 1, one_lock=True)
+    last = with_chances(Judgement([Finding("mutex", Verdict.PASS, "")]), run.evidence, run.history)
+    assert (last.verdict, last.findings[-1].advice) == (Verdict.UNKNOWN, "Add --key-count 1.")
 
 
 @pytest.mark.parametrize("kind", ["lock", "queue"])
