@@ -33,6 +33,7 @@ from cluster.kinds.server.placeholders import FILES, Filler, Server
 from cluster.supervisor.inject.damage import in_thread
 from cluster.supervisor.inject.faults import Faults, Running
 from cluster.supervisor.operations import Operation, Operations, sleep
+from cluster.switch.entry import CLIENTS, command_inside
 from cluster.system.declared import DECLARED
 from cluster.system.exits import CommandError, InconclusiveError, OperationFailedError
 from node.host_disk import forget_unsynced
@@ -198,6 +199,8 @@ class _Target:
         except (CommandError, OSError) as error:
             raise _StepError(f"{where}: {error}") from None
         program = os.path.basename(words[0])
+        if self._spec.kind.has_switch:
+            words = command_inside(self._run_dir, CLIENTS, words)
         while True:
             try:
                 code, output = yield from self._execute(words, environment, deadline)
