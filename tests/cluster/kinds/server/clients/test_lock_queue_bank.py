@@ -195,7 +195,6 @@ def test_a_right_server_passes(kind, settings):
     [
         ("lock", {"loses_s": 99}),
         ("lock", {"loses_s": 99, **ONE_LOCK}),
-        ("lock", {"loses_s": 99, "one_lock": True}),
         ("lock", {"races": True}),
         ("lock", {"lease_s": 3}),
         ("lock", {"old_tokens": True}),
@@ -231,6 +230,7 @@ def test_refusals_prove_nothing_if_the_server_ignores_the_names():
     run = Run("lock", 1, one_lock=True)
     last = with_chances(Judgement([Finding("mutex", Verdict.PASS, "")]), run.evidence, run.history)
     assert (last.verdict, last.findings[-1].advice) == (Verdict.UNKNOWN, "Add --key-count 1.")
+    assert Verdict.PASS not in verdicts("lock", loses_s=99, one_lock=True)
 
 
 @pytest.mark.parametrize("kind", ["lock", "queue"])
