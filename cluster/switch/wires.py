@@ -90,8 +90,11 @@ def _configure(address: str) -> None:
             fcntl.ioctl(
                 control, request, struct.pack("16sH2x4s16x", _INTERFACE, socket.AF_INET, packed)
             )
-        for request, number in ((_SET_MTU, MTU), (_SET_QUEUE, QUEUE_PACKETS)):
-            fcntl.ioctl(control, request, struct.pack("16si20x", _INTERFACE, number))
+        fcntl.ioctl(control, _SET_MTU, struct.pack("16si20x", _INTERFACE, MTU))
+        with contextlib.suppress(
+            PermissionError
+        ):  # only the machine's root may; the default is 500
+            fcntl.ioctl(control, _SET_QUEUE, struct.pack("16si20x", _INTERFACE, QUEUE_PACKETS))
         for name, flags in ((b"lo", _UP), (_INTERFACE, _UP | _MULTICAST)):
             fcntl.ioctl(control, _SET_FLAGS, struct.pack("16sH22x", name, flags))
         # Servers find their own address by the default route, and multicast needs it. The switch leads nowhere.
