@@ -8,6 +8,7 @@ from cluster.faults.actions import ACTIONS, Action
 HOUR_MS = 3_600_000
 LEFT_OUT = {
     "churn": "it replaces the nodes that the other fault names",
+    "fault": "it needs the recipe of a real server",
     "disk-lie": "a later kill loses data for good",
     "client-compact": "it strikes once, at its end",
     "client-move-leader": "it needs a topic",

@@ -1,8 +1,11 @@
 """Every command works from the palette on every page."""
 
+from dataclasses import replace
+
 import pytest
 
 from cluster.faults.actions import ACTIONS
+from cluster.system.declared import DECLARED, DeclaredFault
 from dashboard.cli.connect.serve_tab import READ_ONLY_REFUSED
 from dashboard.screen import palette
 from dashboard.screen.keymap import KEYS, PAGES
@@ -27,7 +30,7 @@ def test_every_command_and_verb_runs_from_a_page(rig, page):
         is_verb_too = command in {"deliver", "drop", "duplicate"} - own
         assert palette.enter(deck, command + " message" * is_verb_too) is None
         assert (command, True) in ran
-    for action in ACTIONS:
+    for action in (one for one in ACTIONS if one.name != DECLARED):  # it needs a recipe
         deck.view, deck.dialog, rig.runner.did[:] = start, None, []
         rig.press(":", *action.example.removeprefix("raftdeck "), "enter", *"y" * action.asks)
         assert [name for name, _ in rig.runner.did] == [action.name]
@@ -47,3 +50,23 @@ def test_node_add_takes_a_count_and_refuses_other_words(rig):
         rig.press(":", *typed, "enter")
     assert rig.runner.did == [("add", 1), ("add", 2)]
     assert "'n7' is not a number of nodes" in rig.controller.view.notice
+
+
+def test_the_faults_of_a_recipe_are_verbs_and_one_without_an_end_asks_first(rig):
+    deck = rig.controller
+    assert not [x for x in palette.entries_for(deck, "fault") if x.name.startswith("fault n")]
+    declared = (
+        DeclaredFault(name="future", help="A wrong clock.", has_end=True),
+        DeclaredFault(name="upgrade"),
+    )
+    last = rig.frames[-1]
+    later = replace(last, unix_ms=last.unix_ms + 100)
+    rig.source.extend([replace(later, server="toy", declared=declared)])
+    rig.run()
+    deck.select(2)
+    assert ("future n2", "A wrong clock.") in [x[:2] for x in palette.entries_for(deck, "fut")]
+    rig.press(":", *"future --for 3s", "enter")
+    rig.press(":", *"upgrade all", "enter")
+    assert rig.runner.did == [("fault", "n2 future --for 3s")]
+    rig.press("y", "u")
+    assert rig.runner.did[1:] == [("fault", "all upgrade"), ("end", 1)]
