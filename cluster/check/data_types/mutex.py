@@ -1,11 +1,13 @@
 """Locks with leases: no two owners hold one at the same time. Each key is one lock.
 
-    acquire   [owner, seconds]  → false, true, or a fencing token
-    release   owner
+    acquire   [owner, seconds]  → false, true, a fencing token, or "session"
+    release   owner             → after "session": whether the owner still held the lock
 
 An owner acquires once. Its hold begins before the answer. It lasts at least until its first release is sent, whatever
 the outcome, or until most of the lease has passed since the request. Two holds conflict if neither can have ended
 before the other was answered. An acquire of unknown outcome holds nothing for certain, and a refusal is always allowed.
+
+A hold that depends on a session may end at any time. Only a release that returns true proves that it lasted until then.
 """
 
 from __future__ import annotations
@@ -20,6 +22,7 @@ from cluster.check.history import History, HistoryError, Operation, Status
 from cluster.check.verdict import Finding, Verdict
 
 NAME: Final = "mutex"
+SESSION: Final = "session"
 LEASE_SHARE: Final = 0.9
 """The rest allows for the drift and the granularity of the server's clock."""
 _REFUSALS: Final = (None, Boolean.FALSE)
@@ -63,11 +66,14 @@ def holds_by_lock(history: History) -> list[list[Hold]]:
 
 def _holds(operations: Sequence[Operation]) -> list[Hold]:
     released: dict[Hashable, int] = {}
+    confirmed: dict[Hashable, int] = {}
     for op in operations:
         if op.call_ns is None:
             raise HistoryError(op.line, f"{op}: a lease needs the time of each event")
         if op.f == "release":
             released.setdefault(op.argument, op.call_ns)
+            if op.status is Status.OK and exact(op.result) is Boolean.TRUE:
+                confirmed.setdefault(op.argument, op.call_ns)
     answered = [op for op in operations if op.f == "acquire" and op.status is Status.OK]
     answered.sort(key=lambda op: op.ret)
     holds, owners = [], set()
@@ -82,6 +88,8 @@ def _holds(operations: Sequence[Operation]) -> list[Hold]:
         granted_ns, contested_ns = op.ret_ns or 0, None
         expires_ns = (op.call_ns or 0) + LEASE_SHARE * seconds * 1e9
         end_ns = min(released.get(owner, math.inf), expires_ns)
+        if op.result == SESSION:
+            end_ns = min(end_ns, confirmed.get(owner, op.call_ns or 0))
         for other in map(answered.__getitem__, range(place + 1, len(answered))):
             if (other.ret_ns or 0) >= end_ns or _is_granted(other):
                 break
@@ -102,7 +110,7 @@ def _overlaps(holds: Sequence[Hold]) -> Iterator[Anomaly]:
         if first := next((one for one in standing if hold.end_ns > one.granted_ns), None):
             text = (
                 f"{hold.grant.process} got {hold.grant.key} while {first.grant.process} held it:"
-                " that client had not released it, and its lease had not ended"
+                " that client had not released it, and its lease or session had not ended"
             )
             yield Anomaly("double-grant", text, [hold.grant, first.grant])
         else:

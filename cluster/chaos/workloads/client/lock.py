@@ -13,9 +13,10 @@ while the holder can still prove its claim. So:
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import count
 from typing import Any, Final
 
@@ -24,12 +25,14 @@ from cluster.chaos.workloads.messages import (
     FINAL_TRIES,
     ClientWorkload,
     MalformedError,
+    Outcome,
     Request,
     error_name,
 )
 from cluster.chaos.workloads.options import Options
+from cluster.check.data_types.mutex import SESSION
 from cluster.check.recorder import HistoryRecorder
-from node.guest.services import ErrorCode
+from node.guest.services import Body, ErrorCode
 
 LEASE_S: Final = 600
 """Much longer than a failover or a restart, so that an expiry cannot explain a second holder."""
@@ -49,11 +52,21 @@ _RELEASES_MAX: Final = 5
 _UNSENT: Final = error_name(ErrorCode.NODE_NOT_FOUND)
 
 
-def _granted(value: Any) -> bool | int:
+def _granted(value: Any) -> bool | int | str:
     """Libraries say yes and no with 1 and 0, or None. A greater integer is a fencing token."""
+    if value == SESSION:
+        return SESSION
     if value is not None and (not isinstance(value, int) or value < 0):
-        raise MalformedError(f"{value!r:.60} is not true, false or a fencing token")
+        raise MalformedError(f'{value!r:.60} is not true, false, a fencing token or "{SESSION}"')
     return value if value and value > 1 else bool(value)
+
+
+def _was_held(value: Any) -> bool:
+    if not isinstance(value, int) or value not in (0, 1):
+        raise MalformedError(
+            f'after "{SESSION}", it must say with true or false whether the lock was still held'
+        )
+    return bool(value)
 
 
 @dataclass(slots=True)
@@ -64,7 +77,7 @@ class _Lock:
     owner: int = 0
     due_s: float = 0
     """From then on, a refusal lets the holder release."""
-    refused_s: float = float("-inf")
+    refused_s: float = -math.inf
     """When the latest refusal came."""
     open: set[int] = field(default_factory=set)
     """The owners whose `acquire` is under way."""
@@ -89,6 +102,10 @@ class Locks(ClientWorkload):
         self._locks = [_Lock(next(self._names), n == 0 and locks > 1) for n in range(locks)]
         self._doubts: deque[tuple[str, int, int]] = deque(maxlen=_DOUBTS_MAX)
         """The owners that may hold a lock, although no client does: name, owner, and the tries to release it."""
+        self._served: set[str] = set()
+        """The clients whose last request got an answer."""
+        self._in_session: set[int] = set()
+        """The owners whose lock ends with their session, until they release it."""
 
     @property
     def kinds(self) -> Sequence[str]:
@@ -119,11 +136,25 @@ class Locks(ClientWorkload):
         yield from self._challenge(reader, reader.rng.choice(self._held() or self._locks))
 
     def final(self, client: Client) -> Exchange:
-        """Ask once more for each lock that is held."""
-        for lock in [] if self._held_by(client) else self._held():
+        """Ask once more for each lock that is held. A holder with a session shows that it has kept its lock."""
+        if (own := self._held_by(client)) is not None and own.owner in self._in_session:
+            own.holder = None
+            yield from self._release(client, own.name, own.owner)
+        for lock in [] if own else self._held():
             for _ in range(FINAL_TRIES):
                 if (yield from self._challenge(client, lock)) is not None:
                     break
+
+    def _answer(self, client: Client, request: Request, reply: Body | None) -> Outcome:
+        """A new error may be the first sign of a failover, so the holders wait for another refusal."""
+        outcome = super()._answer(client, request, reply)
+        if outcome.error is None:
+            self._served.add(client.name)
+        elif client.name in self._served:
+            self._served.remove(client.name)
+            for lock in self._locks:
+                lock.refused_s = -math.inf
+        return outcome
 
     def _held(self) -> list[_Lock]:
         return [lock for lock in self._locks if lock.holder is not None]
@@ -146,6 +177,8 @@ class Locks(ClientWorkload):
         granted = yield from self._acquire(client, name, owner)
         lock.open.discard(owner)
         if granted and (lock.holder is not None or lock.name != name):
+            if lock.name == name and lock.owner in self._in_session:  # its holder has lost it
+                lock.due_s = lock.refused_s = self.now()
             yield from self._release(client, name, owner)
         elif granted:
             longest_s = _BRIEF_S_MAX if self._locks[1:] else _ONLY_S_MAX
@@ -169,10 +202,15 @@ class Locks(ClientWorkload):
         outcome = yield from self._ask(client, request)
         if outcome.error is not None and not outcome.is_definite:
             self._doubts.append((name, owner, 0))
+        if outcome.value == SESSION:
+            self._in_session.add(owner)
         return bool(outcome.value) if outcome.error is None else None
 
     def _release(self, client: Client, name: str, owner: int, tries: int = 0) -> Exchange:
         request = Request({"type": "release", "name": name, "owner": owner}, owner, name)
+        if owner in self._in_session:
+            self._in_session.remove(owner)
+            request = replace(request, result="held", check=_was_held)
         error = (yield from self._ask(client, request)).error
         if error is not None and tries < _RELEASES_MAX:
             self._doubts.append((name, owner, tries + (not error.startswith(_UNSENT))))

@@ -51,7 +51,7 @@ def _transaction(what: str, fits: Callable[[Any], bool]) -> Mapping[str, Call]:
 _READ_SET: Final = Call((), "a list of integers", _are_numbers)
 _COUNTER: Final = {"add": Call(("delta",)), "read": Call((), "an integer")}
 _REGISTER: Final = "an integer or None"
-_GRANT: Final = "True, False or a fencing token"
+_GRANT: Final = 'True, False, a fencing token or "session"'
 CALLS: Final[Mapping[str, Mapping[str, Call]]] = {
     "g-set": {"add": Call(("element",)), "read": _READ_SET},
     "lin-kv": {

@@ -15,7 +15,7 @@ from typing import Final
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.exposure import ONSET_S, Exposure, nemesis_of
 from cluster.check.anomalies import final_reads
-from cluster.check.data_types.mutex import Hold, holds_by_lock
+from cluster.check.data_types.mutex import SESSION, Hold, holds_by_lock
 from cluster.check.history import History, Operation, Status
 from cluster.check.judge import Judgement
 from cluster.check.verdict import Finding, Verdict
@@ -26,8 +26,8 @@ _REFUSALS_MIN: Final = 3
 _MORE: Final = "Raise --seconds, --rate or --concurrency."
 _ADVICE: Final[Mapping[tuple[str, Verdict], str]] = {
     ("mutex", Verdict.FAIL): (
-        "If the server is not at fault, check that the lock lasts for `seconds` even if its connection breaks, that"
-        " `release` frees only the lock of its `owner`, and that the nodes share their data."
+        "If the server is not at fault, check that the lock lasts for `seconds` even if its connection breaks (or"
+        ' else return "session"), that `release` frees only the lock of its `owner`, and that the nodes share their data.'
     ),
     ("mutex", Verdict.UNKNOWN): "The workload needs two clients or more. If the server has only one lock, add --key-count 1.",
     ("queue", Verdict.FAIL): (
@@ -47,8 +47,10 @@ _ADVICE: Final[Mapping[tuple[str, Verdict], str]] = {
 
 def with_chances(judgement: Judgement, evidence: Evidence, history: History) -> Judgement:
     """Add advice to the verdict of the model. If all has passed, add the finding on the chance to fail."""
-    for one in judgement.findings:
-        one.advice = one.advice or _ADVICE.get((one.judge, one.verdict), "")
+    problems = [one for one in judgement.findings if one.verdict is not Verdict.PASS]
+    for one in problems:
+        if one.verdict is Verdict.FAIL or len(problems) == 1:  # else the errors explain it better
+            one.advice = one.advice or _ADVICE.get((one.judge, one.verdict), "")
     if judgement.verdict is Verdict.PASS:
         judgement.findings.append(_CHANCES[evidence.scenario.workload.kind](evidence, history))
     return judgement
@@ -62,7 +64,10 @@ def _of_lock(evidence: Evidence, history: History) -> Finding:
         )
         return Finding(NAME, Verdict.UNKNOWN, reason, advice="Add --key-count 1.")
     spans = [(x.granted_ns, x.contested_ns) for x in holds if x.contested_ns is not None]
-    return _across_faults(evidence, spans, "lock was held and then asked for")
+    finding = _across_faults(evidence, spans, "lock was held and then asked for")
+    if finding.advice and any(hold.grant.result == SESSION for hold in holds):
+        finding.advice = "If each of these faults ends the holder's session, they cannot test the lock; choose other kinds."
+    return finding
 
 
 def _ignores_names(evidence: Evidence, history: History, holds: Sequence[Hold]) -> bool:

@@ -49,14 +49,17 @@ class Server:
         if is_free:
             self.state["locks"][name] = owner, self.now + self.flaws.get("lease_s", seconds)
             self.state["token"] += not self.flaws.get("old_tokens")
-        return {"granted": is_free and self.state["token"] + 1}
+        return {"granted": is_free and self.flaws.get("grant", self.state["token"] + 1)}
 
     def release(self, name, owner):
         name = "" if self.flaws.get("one_lock") else name
-        if self.state["locks"].get(name, (0, 0))[0] == owner:
+        holder, until = self.state["locks"].get(name, (0, 0))
+        is_held = holder == owner and until > self.now
+        if is_held:
             del self.state["locks"][name]
+        is_held |= "races" in self.flaws  # each of two holders has a node of its own
         yield
-        return {}
+        return {"held": is_held} if "grant" in self.flaws else {}
 
     def enqueue(self, value):
         self.state["queue"].append(value)
@@ -129,7 +132,8 @@ class Run:
                 self.saved = copy.deepcopy(server.state)
             if self.saved and server.now > self.kill_s:
                 server.state, self.saved = self.saved, {}
-                self.broken = {x.number for x in self.scheduler.clients}
+                if "keeps_connections" not in server.flaws:
+                    self.broken = {x.number for x in self.scheduler.clients}
             if server.now > 8:
                 self.scheduler.stop()
             if (seconds := next(client, None)) is not None:
@@ -145,9 +149,10 @@ class Run:
             if isinstance(request, Pause):
                 reply = yield max(request.seconds, 1e-6)
             else:
-                reply = yield from self.answer(client, dict(request))
+                reply = yield from self.answer(client, request)
 
     def answer(self, client, request):
+        request, wanted = dict(request), request.request.result
         yield self.rng.uniform(0.001, 0.002)
         if client.number in self.broken:
             self.broken.remove(client.number)
@@ -164,6 +169,8 @@ class Run:
         except StopIteration as end:
             is_dropped = self.server.now < 8 and self.rng.random() < self.drops
             yield 0.001
+            if not wanted:
+                end.value.pop("held", None)
             return None if is_dropped else {"type": f"{kind}_ok", **end.value}
 
 
@@ -180,6 +187,7 @@ ONE_LOCK = {"one_lock": True, "traffic": {"key_count": 1}}
         ("lock", {}),
         ("lock", {"drops": 0.1}),
         ("lock", ONE_LOCK),
+        ("lock", {"grant": "session", "keeps_connections": True}),
         ("queue", {}),
         ("queue", {"acks": True, "drops": 0.1}),
         ("bank", {"drops": 0.1}),
@@ -196,6 +204,7 @@ def test_a_right_server_passes(kind, settings):
         ("lock", {"loses_s": 99}),
         ("lock", {"loses_s": 99, **ONE_LOCK}),
         ("lock", {"races": True}),
+        ("lock", {"races": True, "grant": "session"}),
         ("lock", {"lease_s": 3}),
         ("lock", {"old_tokens": True}),
         ("queue", {"loses_s": 1}),
@@ -215,6 +224,7 @@ def test_a_wrong_server_fails(kind, settings):
     ("kind", "settings", "reason"),
     [
         ("lock", {"traffic": {"concurrency": 1}}, "no client asked for a lock that another held"),
+        ("lock", {"loses_s": 99, "grant": "session"}, "no lock was held and then asked for across"),
         ("bank", {"races": True, "traffic": {"concurrency": 1}}, "overlapped a read 0 times"),
         ("queue", {"drops": 0.1}, "dequeues or drains got no answer"),
     ],

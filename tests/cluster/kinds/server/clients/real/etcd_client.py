@@ -3,7 +3,6 @@
 from base64 import b64encode
 
 from etcd3gw.client import Etcd3Client
-from etcd3gw.lock import Lock
 
 
 def text(value):
@@ -19,7 +18,7 @@ class Client:
             self.etcd.create(f"bank/{account}", "100")
 
     def acquire(self, name, owner, seconds):
-        lock = Lock(name, seconds, self.etcd)
+        lock = self.etcd.lock(name, seconds)
         if granted := lock.acquire():
             self.locks[owner] = lock
         return granted

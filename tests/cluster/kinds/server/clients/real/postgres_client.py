@@ -1,4 +1,4 @@
-"""A bank in PostgreSQL, through psycopg. A transfer reads the balances, and writes the new ones."""
+"""A bank and advisory locks in PostgreSQL, through psycopg. A transfer reads the balances, and writes the new ones."""
 
 import psycopg
 
@@ -14,6 +14,13 @@ class Client:
         self.db.execute(
             "create table if not exists bank as select generate_series(0, 4) id, 100 balance"
         )
+
+    def acquire(self, name, owner, seconds):
+        query = "select pg_try_advisory_lock(hashtext(%s))"
+        return self.db.execute(query, (name,)).fetchone()[0] and "session"
+
+    def release(self, name, owner):
+        return self.db.execute("select pg_advisory_unlock(hashtext(%s))", (name,)).fetchone()[0]
 
     def transfer(self, source, target, amount):
         with self.db.transaction():
