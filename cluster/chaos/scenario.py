@@ -64,17 +64,19 @@ from wal.faults.draws import Stream
 SCENARIOS: Final = Path(__file__).parent / "scenarios"
 STAGES: Final = Path(__file__).parent / "stages"
 """The scenarios of the track "Write your own Raft". They need a user's program."""
-OPTIONAL_STAGES: Final = ("raft-snapshots", "raft-retries")
+OPTIONAL_STAGES: Final = ("raft-snapshots", "raft-retries", "raft-members")
 """`raftdeck test own-raft` does not run these."""
 FILE_BYTES_MAX: Final = 1 << 20
 EXPECTATIONS: Final = ("writes", "no writes", "strike")
 """What a step can expect, besides the conditions of `status --wait`."""
 DIRECTED: Final = (
     "reads", "one leader", "no leader", "no new leader", "campaigns", "caught up", "compacted",
-    "sessions", "sessions twice", "once",
+    "sessions", "sessions twice", "once", "same voters",
 )  # fmt: skip
 LEADER_NOT: Final = "leader not "
 """These too, with a user's Raft (`cluster.kinds.program.directed`). A selector follows `LEADER_NOT`."""
+CHANGED: Final = ("added ", "removed ")
+"""With a selector: the leader of a user's Raft commits that change of its members."""
 _KEYS_OF_KINDS: Final = {
     "cluster": (
         "groups", "election_ms", "engine", "history_kib", "slow", "hold", "pre_vote", "append_batches", "realistic",
@@ -217,7 +219,11 @@ class Step(_Table, frozen=True):
     @property
     def is_directed(self) -> bool:
         """Whether only a `cluster.kinds.program.directed.DirectedPlayer` can play it."""
-        return bool(self.send) or self.expect in DIRECTED or self.expect.startswith(LEADER_NOT)
+        return (
+            bool(self.send)
+            or self.expect in DIRECTED
+            or self.expect.startswith((LEADER_NOT, *CHANGED))
+        )
 
 
 class AimedStep(Step, frozen=True):
@@ -374,10 +380,12 @@ def parse_send(line: str) -> tuple[str, int, str]:
     """Return the kind, the count and the selector of a step's `send`. Raises `CommandError` (usage)."""
     if line == "stop":
         return line, 0, "all"
+    if change := re.fullmatch(r"(add|remove) \S+ to (\S+)", line):
+        return change[1], 1, change[2]
     found = re.fullmatch(r"(read|write)(?:(?<=write) ([1-9][0-9]?))? to (\S+)", line)
     if found is None:
         raise _wrong(
-            'send: write it as "read to leader" or "write 3 to n2", with at most 99 writes, or as "stop"'
+            'send: write it as "read to leader" or "write 3 to n2", with at most 99 writes, as "remove n1 to leader", or as "stop"'
         )
     return found[1], int(found[2] or 1), found[3]
 
@@ -617,6 +625,10 @@ def check_step(step: Step, known: Collection[str]) -> None:
     selectors = [parse_send(step.send)[2]] if step.send else []
     if step.expect.startswith(LEADER_NOT):
         selectors.append(step.expect.removeprefix(LEADER_NOT))
+    if step.send.startswith(("add ", "remove ")):
+        selectors.append(step.send.split()[1])
+    if step.expect.startswith(CHANGED):
+        selectors.append(step.expect.partition(" ")[2])
     _check_selectors(selectors, [*known, step.name] if step.name else known)  # these follow `do`
     if is_tune(step.do):
         parse_tune(step.do)
@@ -631,7 +643,7 @@ def check_step(step: Step, known: Collection[str]) -> None:
     elif "=" in step.expect:
         parse_conditions(step.expect)
     elif step.expect not in ("", *EXPECTATIONS, *DIRECTED) and not step.expect.startswith(
-        LEADER_NOT
+        (LEADER_NOT, *CHANGED)
     ):
         near = did_you_mean(
             step.expect, [*EXPECTATIONS, *DIRECTED, "healthy=all", "leader=1", "caughtup=all"]

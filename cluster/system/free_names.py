@@ -22,7 +22,7 @@ _NOT_FOR_PARTS: Final = _NOT_FOR_STEPS | {"leaders", "first", "others", "coordin
 _NEWER_DOCUMENTS: Final = frozenset((
     "changing-the-engine", "cost-of-copies", "distributed-log", "diverging-logs", "dlog", "durable-writes", "from-zero",
     "gossip", "latency", "log-optimisations", "losing-nodes", "own-retries", "quorums", "raft-retries", "replace-a-file",
-    "storage-engines", "sweep", "where-time-goes", "your-own-raft",
+    "storage-engines", "sweep", "where-time-goes", "your-own-raft", "own-members", "raft-members",
 ))  # fmt: skip
 """The scenarios and lessons that came after 0.3.0. Add each new one."""
 

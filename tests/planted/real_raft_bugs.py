@@ -2,7 +2,8 @@
 
     python -m tests.planted.hunt [NAME...]
 
-To add one, add it to `BUGS`, and give it a row in docs/reference/real-raft-bugs.md.
+To add one, add it to `BUGS`, show in `real_raft_schedules` that it can happen, and give it a row in
+docs/reference/real-raft-bugs.md.
 """
 
 from __future__ import annotations
@@ -17,6 +18,55 @@ class Bug(NamedTuple):
     edits: dict[str, str]
     escapes: str = ""
 
+    @property
+    def design(self) -> dict[str, str]:
+        """The edits that make a right Raft of the library's design, on which the bug builds."""
+        designs = (AS_IN_TIKV, IN_THE_BACKGROUND)
+        return next((x for x in designs if x.items() <= self.edits.items()), {})
+
+
+AS_IN_TIKV = {
+    "self.applied = self.round = 0": "self.applied = self.applied_term = self.round = 0",
+    "if self.base < index <= self.last else -1": "if self.base < index <= self.last else 0",
+    "entry = self.log.entry(self.applied)": "entry = self.log.entry(self.applied)\n"
+    '            self.applied_term = entry["term"]',
+    '"term": self.log.term(index), "values"': '"term": self.applied_term, "values"',
+    "if prev < self.log.base:": "if prev < self.log.base:\n            self.take_snapshot()",
+    "self.load_snapshot()\n        # A crash": "self.load_snapshot()\n"
+    '        self.applied_term = self.snapshot["term"]\n        # A crash',
+    "self.load_snapshot()\n            self.save_snapshot()": "self.load_snapshot()\n"
+    '            self.applied_term = self.snapshot["term"]  # installed\n'
+    "            self.save_snapshot()",
+}
+"""A right Raft whose leader takes a snapshot when a follower needs one, and whose missing entries have the term 0."""
+
+IN_THE_BACKGROUND = {
+    "self.applied = self.round = 0": "self.applied = self.round = self.written_at = 0\n"
+    "        self.writing = None",
+    "index, voters = self.applied,": "current = self.snapshot\n        index, voters = self.applied,",
+    "self.log.compact(index - TRAILING)\n        self.save_snapshot()": """\
+self.writing, self.snapshot, self.written_at = self.snapshot, current, self.now + 200
+
+    def finish_snapshot(self):
+        taken, self.writing = self.writing, None
+        if taken["index"] > self.snapshot["index"]:
+            self.snapshot = taken
+            self.log.compact(taken["index"] - TRAILING)
+            self.save_snapshot()""",
+    "if self.applied >= self.snapshot[": """\
+if self.writing and self.now >= self.written_at:
+            self.finish_snapshot()
+        if not self.writing and self.applied >= self.snapshot[""",
+    'range(index, self.snapshot["index"], -1)': 'range(index, max(self.snapshot["index"], self.log.base), -1)',
+}
+"""A right Raft that goes on while it writes a snapshot, which takes 200 ms."""
+
+_CHANGED_AT = """\
+    def changed_at(self, index):
+        changes = [at for at in range(self.snapshot["index"] + 1, index + 1) if "voters" in self.log.entry(at)]
+        return max(changes, default=self.snapshot["changed"])
+
+"""
 
 BUGS = {
     # A pre-vote was answered in the voter's own term, and messages of older terms were ignored. So a node
@@ -62,11 +112,11 @@ BUGS = {
     "nuraft-668": Bug(
         "https://github.com/eBay/NuRaft/pull/668",
         {
+            "TRAILING = 2": "TRAILING = 0",  # otherwise no voter that matters has an empty log
             "ours = self.log.term(self.log.last), self.log.last": (
                 "ours = self.log.term(self.log.last) if self.log.entries else 0, self.log.last"
-            )
+            ),
         },
-        escapes="an outdated candidate must ask between a snapshot's installation and the next append",
     ),
     # A campaigning node that stepped down for a leader of its own term cleared its vote.
     "ccf-8094": Bug(
@@ -107,5 +157,66 @@ BUGS = {
             "self.accept(peer, matched)": "send = self.send if self.disk.needed == needed else self.reply\n"
             '            send(peer, {"type": "accepted", "index": matched})',
         },
+    ),
+    # Installing a snapshot did not set the term of the applied entry, so the node's next snapshot had a wrong
+    # term. A new member got the term 0, which matched its empty log, and committed entries that it lacked.
+    "tikv-10476": Bug(
+        "https://github.com/tikv/tikv/pull/10476",
+        AS_IN_TIKV | {'self.applied_term = self.snapshot["term"]  # installed': "pass"},
+    ),
+    # A snapshot that was written in the background replaced a newer one that the leader had sent meanwhile.
+    "hashicorp-248": Bug(
+        "https://github.com/hashicorp/raft/issues/248",
+        IN_THE_BACKGROUND | {'if taken["index"] > self.snapshot["index"]:': "if True:"},
+    ),
+    # The voters of a change stayed in use when its entry was removed from the log.
+    "camunda-57393": Bug(
+        "https://github.com/camunda/camunda/issues/57393",
+        {
+            "self.voters = self.voters_at(self.log.last)\n        self.disk": (
+                'self.voters = entry.get("voters", self.voters)\n        self.disk'
+            )
+        },
+    ),
+    # A snapshot got the newest voters, even if their change was not committed.
+    "canonical-250": Bug(
+        "https://github.com/canonical/raft/issues/250",
+        {"self.applied, self.voters_at(self.applied)": "self.applied, self.voters"},
+    ),
+    # An installed snapshot did not replace the voters of a change with a higher index than its own change.
+    "openraft-1808": Bug(
+        "https://github.com/databendlabs/openraft/issues/1808",
+        {
+            'self.snapshot["voters"] = names': 'self.snapshot |= {"voters": names, "changed": 0}',
+            "    def is_removed(": _CHANGED_AT + "    def is_removed(",
+            "index, voters = self.applied,": "changed = self.changed_at(self.applied)\n"
+            "        index, voters = self.applied,",
+            'self.snapshot["voters"] = voters': 'self.snapshot |= {"voters": voters, "changed": changed}',
+            'self.snapshot, self.commit = body["snapshot"], index': (
+                "ours = {'voters': self.voters, 'changed': self.changed_at(self.log.last)}\n"
+                "            is_newer = ours['changed'] > body['snapshot']['changed']\n"
+                '            self.snapshot, self.commit = body["snapshot"] | (ours if is_newer else {}), index'
+            ),
+        },
+    ),
+    # A follower stored the leader's snapshot with the voters of its own log.
+    "async-raft-133": Bug(
+        "https://github.com/async-raft/async-raft/issues/133",
+        {
+            'self.commit = body["snapshot"], index': 'self.commit = body["snapshot"] | '
+            '{"voters": self.voters_at(min(index, self.log.last))}, index'
+        },
+    ),
+    # A learner answered no request for a vote, although it may have been promoted without knowing it.
+    "raft-rs-57": Bug(
+        "https://github.com/tikv/raft-rs/issues/57",
+        {
+            '"vote") and self.has_leader():': '"vote") and (self.has_leader() or self.is_removed()):',
+        },
+    ),
+    # A new leader accepted a change before it had committed an entry of its own term.
+    "copycat-23": Bug(
+        "https://github.com/atomix/copycat/issues/23",
+        {"if not self.has_own_commit():  # an earlier leader's change": "if False:  # a change"},
     ),
 }

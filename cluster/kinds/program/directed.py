@@ -19,12 +19,13 @@ from typing import Any, Final
 from cluster.chaos import last_writes
 from cluster.chaos.last_reads import LAST_READS
 from cluster.chaos.player import STEP_TIMEOUT_S, Advised, Player, Problem
-from cluster.chaos.scenario import DIRECTED, LEADER_NOT, Step, parse_send
+from cluster.chaos.scenario import CHANGED, DIRECTED, LEADER_NOT, Step, parse_send
 from cluster.chaos.workloads.sessions import described
 from cluster.check.verdict import Finding, Verdict
 from cluster.kinds.program.catching_up import REPORT_S, catch_up
 from cluster.kinds.program.client import GuestClient, NodeDownError
 from cluster.kinds.program.retried import Probe, Retried
+from cluster.kinds.program.voters import disagreement, has_changed
 from cluster.system.exits import CommandError
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.frames import ProcessState
@@ -262,6 +263,8 @@ class DirectedPlayer(Player):
         nodes = self._selected(selector)
         if kind == "write":
             requests = [self._keys.write(node) for node in nodes for _ in range(count)]
+        elif kind in ("add", "remove"):
+            return (yield from self._send_change(kind, line.split()[1], nodes[0]))
         else:
             requests = [request for node in nodes for request in self._keys.reads(node)]
         self._announce(f"  send {line}  ({self.evidence.names.join(nodes)})")
@@ -269,11 +272,16 @@ class DirectedPlayer(Player):
         return ""
 
     def _expect(self, what: str) -> Generator[None, None, str]:
-        needs_status = what in (*DIRECTED, "writes") or what.startswith(LEADER_NOT)
+        needs_status = what in (*DIRECTED, "writes") or what.startswith((LEADER_NOT, *CHANGED))
         if needs_status and not (yield from self._until(self._has_status)):
             return NO_STATUS
         if what in ("campaigns", "no new leader", "caught up"):
             return (yield from self._expect_statuses(what))
+        if what.startswith(CHANGED):
+            return (yield from self._expect_change(*what.split(" ", 1)))
+        if what == "same voters":
+            is_met = yield from self._until(lambda: not disagreement(self._reported()))
+            return "" if is_met else disagreement(self._reported())
         if what == "compacted":
             return (yield from self._expect_compaction())
         if what in ("sessions", "sessions twice", "once"):
@@ -450,6 +458,39 @@ class DirectedPlayer(Player):
                 except (TimeoutError, NodeDownError):
                     request.outcome = f"{self.evidence.names(request.node)} did not answer"
         self._open = [one for one in self._open if not one[0].outcome]
+
+    # ---- members -----------------------------------------------------------------------------
+
+    def _send_change(self, verb: str, selector: str, node: int) -> Generator[None, None, str]:
+        """Ask a node for a change, which need not succeed."""
+        if not (members := self._selected(selector)):
+            return f"the selector {selector!r} names no node now"
+        names = self.evidence.names
+        self._announce(f"  send {verb} {names(members[0])} to {names(node)}")
+        yield from self._replies(node, {"type": f"{verb}_member", "node": names(members[0])}, 1)
+        return ""
+
+    def _expect_change(self, done: str, selector: str) -> Generator[None, None, str]:
+        """Ask the leader until it has added or removed each selected node."""
+        if not (members := self._selected(selector)):
+            return f"the selector {selector!r} names no node now"
+        names, kind = self.evidence.names, "add_member" if done == "added" else "remove_member"
+        for member in members:
+            body, deadline = {"type": kind, "node": names(member)}, self.now() + STEP_TIMEOUT_S
+            while not (self._has_failed() or has_changed(self._reported(), kind, member)):
+                if self.now() > deadline:
+                    return (
+                        f"within {STEP_TIMEOUT_S:.0f} s, no leader's status showed voters with {names(member)}"
+                        f" {done} and its whole log committed; in the last attempt, {self._last_outcome}"
+                    )
+                if (leader := self._reported().leader()) is None:
+                    self._last_outcome = f"no node led: {self._roles()}"
+                else:
+                    replies = yield from self._replies(leader, body, 1)
+                    said = f"answered {replies[0]!s:.200}" if replies else "did not answer"
+                    self._last_outcome = f"{names(leader)} {said}"
+                yield from self._until(lambda: False, 0.3)
+        return ""
 
     # ---- leaders -----------------------------------------------------------------------------
 

@@ -30,26 +30,37 @@ def draw_transfers(
         late = GuestFault(0, 0, FaultKind.DUPLICATE, "all", until_ns, 700, types=ALL_TYPES - 1)
         faults.append(late)
     # A node that is away from the start has an empty log, as a new member has.
-    at_ns = stream.pick((0, 0, 900)) * unit_ns
-    while (back_ns := max(at_ns, 500 * unit_ns) + stream.between(900, 1500) * unit_ns) < until_ns:
-        first, second, *_ = stream.shuffled(list(range(1, nodes + 1)))
+    at_ns = stream.pick((0, 0, 0, 900)) * unit_ns
+    first = 0
+    while (back_ns := max(at_ns, 400 * unit_ns) + stream.between(1100, 1500) * unit_ns) < until_ns:
+        order = stream.shuffled(list(range(1, nodes + 1)))
+        # The previous node probably leads, and an election would leave no time to fall behind.
+        first, second, *_ = (node for node in order if node != first)
+        if at_ns and FaultKind.PAUSE in kinds and stream.chance(500):
+            # It returns with a backlog, so it is busy with a snapshot of its own when the leader's comes.
+            faults.append(_of_node(FaultKind.PAUSE, first, at_ns, back_ns))
+            faults.append(_of_node(FaultKind.CUT, first, (at_ns + back_ns) // 2, back_ns))
+        else:
+            faults.append(_of_node(FaultKind.CUT, first, at_ns, back_ns))
+            if stream.chance(500):
+                faults += _disturbance(stream, kinds, back_ns, unit_ns)
         # Without a delay, the node is still outdated, and must not win.
-        star_ns = back_ns + stream.pick((0, *[stream.between(250, 450)] * 3)) * unit_ns
+        delay_ms = 0 if at_ns and stream.chance(300) else stream.between(200, 400)
+        star_ns = back_ns + delay_ms * unit_ns
         end_ns = star_ns + stream.between(800, 1100) * unit_ns
-        faults.append(GuestFault(0, at_ns, FaultKind.CUT, "one", back_ns - at_ns, nodes=(first,)))
         if nodes >= 5:
-            faults.append(
-                GuestFault(0, at_ns, FaultKind.CUT, "one", star_ns - at_ns, nodes=(second,))
-            )
-        if stream.chance(600):
-            faults += _disturbance(stream, kinds, back_ns, unit_ns)
-        faults.append(
-            GuestFault(0, star_ns, FaultKind.STAR, "one", end_ns - star_ns, nodes=(first,))
-        )
-        if stream.chance(700):
-            lulls.append((back_ns - stream.pick((30, 300)) * unit_ns, end_ns - 200 * unit_ns))
-        at_ns = end_ns + stream.between(100, 600) * unit_ns
+            faults.append(_of_node(FaultKind.CUT, second, at_ns, star_ns))
+        if at_ns and FaultKind.CRASH in kinds and stream.chance(500):
+            faults.append(_of_node(FaultKind.CRASH, first, star_ns, star_ns + MS))
+        faults.append(_of_node(FaultKind.STAR, first, star_ns, end_ns))
+        if stream.chance(800):
+            lulls.append((back_ns - stream.pick((100, 300)) * unit_ns, end_ns - 200 * unit_ns))
+        at_ns = end_ns + stream.between(100, 500) * unit_ns
     return faults, tuple(lulls)
+
+
+def _of_node(kind: FaultKind, node: int, at_ns: int, end_ns: int) -> GuestFault:
+    return GuestFault(0, at_ns, kind, "one", end_ns - at_ns, nodes=(node,))
 
 
 def _disturbance(
@@ -72,7 +83,7 @@ def _disturbance(
 
 
 def draw_changes(
-    seed: int, kinds: Sequence[FaultKind], until_ns: int, stretch: int
+    seed: int, nodes: int, kinds: Sequence[FaultKind], until_ns: int, stretch: int
 ) -> Iterator[GuestFault]:
     """Yield requests that change the members, and faults for the node that first uses new voters."""
     stream, unit_ns = Stream(seed, "changes of members"), MS * stretch
@@ -82,6 +93,9 @@ def draw_changes(
         while (at_ns := at_ns + stream.between(gap_ms // 4, gap_ms) * unit_ns) < until_ns:
             yield at_ns
 
+    if FaultKind.CUT in kinds and stream.chance(600):
+        until_ns -= 2000 * unit_ns
+        yield from _unnoticed_addition(stream.between(1, nodes), until_ns, unit_ns)
     events = {"": stream.pick((600, 1500, 3000)), "leader": 2000, CUT_OFF: 1500}
     for after, gap_ms in events.items():
         if not after or stream.chance(600):
@@ -95,3 +109,17 @@ def draw_changes(
             duration_ms = 5 if kind is FaultKind.CRASH else stream.between(500, 2000)
             delay_ns = stream.below(stream.pick((1, 1, 30)) * MS)
             yield GuestFault(0, at_ns, kind, victims, duration_ms * unit_ns, 0, VOTERS, delay_ns)
+
+
+def _unnoticed_addition(node: int, at_ns: int, unit_ns: int) -> Iterator[GuestFault]:
+    """Remove a node, cut it off, and add it again. The bare majority at the end may then need its vote.
+
+    Each request is repeated, because other faults often get in its way.
+    """
+    yield GuestFault(
+        0, at_ns, FaultKind.CUT, "one", 2000 * unit_ns, 0, VOTERS, 250 * unit_ns, (node,)
+    )
+    for after_ms, amount in ((1, 0), (300, 0), (600, 0), (1100, 1), (1400, 1), (1700, 1)):
+        yield GuestFault(
+            0, at_ns + after_ms * unit_ns, FaultKind.MEMBERS, "one", 0, amount, nodes=(node,)
+        )

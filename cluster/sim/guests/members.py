@@ -51,8 +51,6 @@ class Members:
         self._changes: dict[int, _Change] = {}
         """By `msg_id`."""
         self._last_id = 0
-        self._anchor = 0
-        """A voter that stays, so that even requests which pile up never remove the last one."""
         post.to_operator = self._take_reply
         for fault in run.plan.faults:
             if fault.kind is FaultKind.MEMBERS:
@@ -67,11 +65,10 @@ class Members:
     def can_go_on(self, present: Collection[int]) -> bool:
         """Tell whether these nodes are a majority of all voters that a node may still use.
 
-        A node may return to older voters when it restarts, or when its log is cut back. And a node that
-        may have been removed need not help, even if the others do not know of its removal yet.
+        A node that may have been removed need not help, even if the others do not know of its removal yet.
         """
         helpers = [node for node in present if False not in self._outcomes(node)]
-        return all(has_majority(helpers, voters) for voters in self._electorates())
+        return all(has_majority(helpers, voters) for voters in self._electorates(present))
 
     def lost_change(self) -> str:
         """Describe an acknowledged change that the newest voters lack; empty if there is none."""
@@ -92,8 +89,26 @@ class Members:
         newest_ns = max((x.sent_ns for x in own if x.acked_ns is not None), default=0)
         return {x.is_addition for x in own if x.acked_ns is None or x.acked_ns >= newest_ns}
 
-    def _electorates(self) -> Iterator[Collection[int]]:
-        for voters in self._run.rules.electorates:
+    def _reported(self, present: Collection[int]) -> Collection[tuple[int, ...]]:
+        """Return the voters of the nodes that have every committed entry, since only they can lead.
+
+        If a node must restart first, it may return to any earlier voters.
+        """
+        rules, nodes = self._run.rules, self._post.nodes
+        claims = rules.latest.values()
+        commit = max((claim.commit or 0 for claim in claims), default=0)
+        able = [claim for claim in claims if (claim.last or 0) >= commit]
+        is_known = all(
+            claim.voters and claim.commit is not None and claim.last is not None
+            and nodes[NodeId(claim.node)].up and nodes[NodeId(claim.node)].life == claim.life
+            for claim in claims
+        )  # fmt: skip
+        if not is_known or not any(claim.node in present for claim in able):
+            return rules.electorates
+        return {voters for claim in able for voters in claim.electorates(len(nodes))}
+
+    def _electorates(self, present: Collection[int]) -> Iterator[Collection[int]]:
+        for voters in self._reported(present):
             yield voters
             for change in self._changes.values():
                 if change.acked_ns is None and (change.node in voters) != change.is_addition:
@@ -116,20 +131,25 @@ class Members:
             return
         if not fault.nodes:
             fault = self._choose(fault, leader, claim.voters)
-        if fault.nodes and (fault.amount or claim.voters != fault.nodes):
+        if not fault.nodes or (fault.nodes[0] in claim.voters) == bool(fault.amount):
+            return
+        if fault.amount or self._may_remove(fault.nodes[0], claim.voters):
             self._send(replace(fault, at_ns=run.heap.now, after="", delay_ns=0), leader)
+
+    def _may_remove(self, node: int, voters: Collection[int]) -> bool:
+        """Tell whether enough voters stay, even if all removals that are still open take effect."""
+        staying = [x for x in voters if x != node and False not in self._outcomes(x)]
+        return bool(staying) and len(voters) > _VOTERS_MIN
 
     def _choose(self, fault: GuestFault, leader: int, voters: Collection[int]) -> GuestFault:
         """Name the victim. If no node can be added, one is removed instead, and the other way round."""
         plan = self._run.plan
         order = Stream(plan.seed, "victims", fault.number).shuffled(list(range(1, plan.nodes + 1)))
-        self._anchor = self._anchor or next(node for node in order if node in voters)
         outside = [node for node in order if node not in voters]
-        inside = [node for node in order if node in voters and node != self._anchor]
-        can_remove = len(voters) > _VOTERS_MIN
-        if outside and (fault.amount or not can_remove):
+        inside = [node for node in order if node in voters and self._may_remove(node, voters)]
+        if outside and (fault.amount or not inside):
             return replace(fault, amount=1, nodes=(outside[0],))
-        if not can_remove:
+        if not inside:
             return fault
         is_leader = fault.victims == "leader" and leader in inside
         return replace(fault, amount=0, nodes=(leader if is_leader else inside[0],))

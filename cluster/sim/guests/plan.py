@@ -38,9 +38,10 @@ SETS: Final = ("broadcast", "g-set")
 _SWARM_STYLES: Final = (
     *("mixed", "succession", "restarts") * 3, *("laggard",) * 6, *("diverged",) * 2, "stale",
 )  # fmt: skip
-_GIVE_WAY: Final = {"laggard": 500, "backlog": 500}
-"""The permille of these styles that become the style transfers, which has long absences too."""
-_WITH_CHANGES: Final = ("mixed", "succession", "laggard", "transfers")
+_COMMON_STYLES: Final = ("mixed", "succession", "laggard", "backlog")
+"""Only these share their seeds with changes of members, and give some to the style transfers."""
+_TRANSFERS_EVERY: Final = 6
+"""A fixed stride, so that a short campaign has that style too."""
 _AIMED_KINDS: Final = (FaultKind.STAR, FaultKind.MEMBERS)
 """Only `aimed` draws these."""
 _WITHOUT_LINKS: Final = ("pause", "kill", "powercut")
@@ -139,7 +140,7 @@ class _Shape:
 
     @property
     def safety_ns(self) -> int:
-        return 10 * SECOND * self.stretch
+        return (6 if self.style == "transfers" else 10) * SECOND * self.stretch
 
 
 def draw_guest_plan(
@@ -160,13 +161,11 @@ def draw_guest_plan(
     name = workload if isinstance(workload, str) else workload.kind
     shape = _draw_shape(stream, swarm, name, nodes)
     kinds = _kinds_for(name, shape.nodes, nemesis, is_ordered=ordered_links)
-    safety_ns = shape.safety_ns
-    drifts = list(clock_drifts(seed, shape.nodes, clock_drift, safety_ns))
-    shape = _aim_shape(seed, shape, kinds, has_drift=bool(drifts))
+    shape = _aim_shape(seed, shape, kinds, has_drift=clock_drift > 0)
     if shape.style == "transfers" and nodes is None and Stream(seed, "five").chance(750):
         shape = replace(shape, nodes=5)  # only then can two nodes fall behind at once
-        drifts = list(clock_drifts(seed, shape.nodes, clock_drift, safety_ns))
-    nodes, style, stretch = shape.nodes, shape.style, shape.stretch
+    nodes, style, stretch, safety_ns = shape.nodes, shape.style, shape.stretch, shape.safety_ns
+    drifts = list(clock_drifts(seed, nodes, clock_drift, safety_ns))
     if isinstance(workload, str):
         clients = max(nodes, shape.clients)
         # With more keys, a wrong value lives longer before a write hides it.
@@ -181,7 +180,7 @@ def draw_guest_plan(
         faults += drifts
     # They come last, so that the other faults keep their numbers, and with them their victims.
     if is_raft and _draw_has_changes(seed, style, nemesis):
-        faults += draw_changes(seed, kinds, safety_ns, stretch)
+        faults += draw_changes(seed, nodes, kinds, safety_ns, stretch)
     is_hasty = _draw_haste(workload, style, stream)
     try:
         return GuestPlan(
@@ -237,8 +236,8 @@ def _aim_shape(seed: int, shape: _Shape, kinds: Sequence[FaultKind], *, has_drif
         return shape
     if not shape.is_swarm and Stream(seed, "rivals").chance(250):
         return replace(shape, style="rivals", rate=16 / shape.stretch, burst_ns=100 * MS)
-    if Stream(seed, "transfers").chance(_GIVE_WAY.get(shape.style, 0)):
-        return replace(shape, style="transfers", rate=40 / shape.stretch, burst_ns=MS)
+    if shape.style in _COMMON_STYLES and seed % _TRANSFERS_EVERY == 0:
+        return replace(shape, style="transfers", rate=60 / shape.stretch, burst_ns=MS)
     return shape
 
 
@@ -263,14 +262,15 @@ def _draw_has_changes(seed: int, style: str, nemesis: Collection[str] | None) ->
     """Tell whether the members change too. A program that has not opted in gets the same run either way."""
     if nemesis is not None:
         return "members" in nemesis
-    return style in _WITH_CHANGES and Stream(seed, "has changes").chance(500)
+    permille = 500 if style in _COMMON_STYLES else 200 if style == "transfers" else 0
+    return Stream(seed, "has changes").chance(permille)
 
 
 def _draw_haste(traffic: Traffic, style: str, stream: Stream) -> bool:
     """Tell whether the clients of a store give up early. A timeout that the user has chosen stays."""
     if traffic.kind != "lin-kv" or traffic.timeout_s is not None:
         return False
-    return stream.chance(500) or style in ("diverged", "lease")
+    return stream.chance(500) or style in ("diverged", "lease", "transfers")
 
 
 def with_majority(plan: GuestPlan, nemesis: Collection[str] | None) -> GuestPlan:

@@ -1,12 +1,17 @@
 """The simulator passes the full Raft, and finds the bugs of real libraries in it."""
 
+import sys
 from pathlib import Path
 
 import pytest
 
+from cluster.sim.guests.processes import Processes, command_for
+from cluster.sim.guests.world import run_guest
 from dashboard.course.own_raft import copy
 from tests.planted.hunt import SEEDS, hunt, planted
-from tests.planted.real_raft_bugs import BUGS
+from tests.planted.own_raft_bugs import edited
+from tests.planted.real_raft_bugs import AS_IN_TIKV, BUGS, IN_THE_BACKGROUND
+from tests.planted.real_raft_schedules import SCHEDULES
 
 PAGE = Path(__file__).parents[3] / "docs/reference/real-raft-bugs.md"
 
@@ -38,3 +43,24 @@ def test_a_bug_is_found(name, tmp_path):
     found = hunt(planted(name, tmp_path))
     assert found.seed is not None, found.reason
     print(found)
+
+
+@pytest.mark.process
+@pytest.mark.long("simulator")
+@pytest.mark.parametrize("name", SCHEDULES)
+def test_a_schedule_by_hand_fails_only_with_the_bug(name, tmp_path_factory, monkeypatch):
+    monkeypatch.setattr("cluster.sim.guests.world.LIVENESS_S", 5)
+    check, plan = SCHEDULES[name]
+    for edits, expected in ((BUGS[name].edits, check), (BUGS[name].design, None)):
+        program = edited(edits, tmp_path_factory.mktemp("node"), "full")
+        with Processes(command_for([sys.executable, "-S", program], 60)) as processes:
+            failure = run_guest(plan, processes).failure
+        assert (failure and failure.kind) == expected, failure
+
+
+@pytest.mark.process
+@pytest.mark.long("simulator")
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("design", [AS_IN_TIKV, IN_THE_BACKGROUND], ids=["tikv", "background"])
+def test_the_design_on_which_a_bug_builds_passes(design, tmp_path):
+    assert hunt(edited(design, tmp_path, "full"), 100).reason == "pass after 100 seeds"
