@@ -1,4 +1,4 @@
-"""The parts of the bench: `calls`, `gateway`, `keys`, `proxy` and `watcher`."""
+"""The parts of the bench: `calls`, `gateway`, `keys`, `proxy`, `packets` and `watcher`."""
 
 from __future__ import annotations
 
@@ -13,8 +13,10 @@ from typing import Final
 from cluster.bench.children import Child
 from cluster.bench.clusters import launched, restart_seconds
 from cluster.bench.engines.worker import key_of
+from cluster.bench.etcd.packets import measure_packets
 from cluster.bench.etcd.proxy import measure_proxy
-from cluster.bench.etcd.watcher import CLIENTS, measure_watcher
+from cluster.bench.etcd.puts import CLIENTS
+from cluster.bench.etcd.watcher import measure_watcher
 from cluster.bench.harness import (
     LEAST_S,
     Bench,
@@ -57,6 +59,15 @@ _KEYS_COLUMNS: Final = {
 _PROXY_COLUMNS: Final = {
     "who": "WHO", "puts_per_s": "PUTS/s", "single_puts_per_s": "ONE CLIENT", "up_adds_s": "UP ADDS",
 }  # fmt: skip
+_OF_REAL_ETCD: Final = {
+    "proxy": measure_proxy,
+    "packets": measure_packets,
+    "watcher": measure_watcher,
+}
+_OF_PUTS: Final = {
+    "packets": ("behind the proxies and on packets", "Three members, reached at their ports on loopback."),
+    "watcher": ("without and with --power-loss", "Three members without proxies."),
+}  # fmt: skip
 _CALLS_ROWS: Final = {
     "put_ms": "one put, ms", "get_ms": "one get, ms", "event_ms": "put until its event, ms",
     "create_watch_ms": "creating a watch, ms", "idle_watches_cores": "200 idle watches, cores",
@@ -66,11 +77,11 @@ _CALLS_ROWS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class EtcdBench(Bench):
-    """`seconds` is one turn of the parts `calls`, `gateway`, `proxy` and `watcher`."""
+    """`seconds` is one turn of the parts `calls`, `gateway`, `proxy`, `packets` and `watcher`."""
 
     name = "etcd"
     directory: Path
-    parts: Sequence[str] = ("gateway", "keys", "calls", "proxy", "watcher")
+    parts: Sequence[str] = ("gateway", "keys", "calls", "proxy", "packets", "watcher")
     engines: Sequence[str] = ENGINES_WITHOUT_GO
     keys: int = 1_000_000
     rounds: int = 5
@@ -118,14 +129,11 @@ class EtcdBench(Bench):
                 for name in _CALLS_ROWS
                 for who in (("etcd", "echo") if name.endswith("_ms") else ("etcd",))
             ]
-        if "proxy" in self.parts:
-            found = measure_proxy(self.directory, self.rounds, self.seconds, say)
-            rows += found.rows
-            ratios += found.ratios
-        if "watcher" in self.parts:
-            found = measure_watcher(self.directory, self.rounds, self.seconds, say)
-            rows += found.rows
-            ratios += found.ratios
+        for part, measure in _OF_REAL_ETCD.items():
+            if part in self.parts:
+                found = measure(self.directory, self.rounds, self.seconds, say)
+                rows += found.rows
+                ratios += found.ratios
         return Results(rows, ratios)
 
 
@@ -150,11 +158,14 @@ def sections(report: BenchReport) -> Iterator[Section]:
         table = [[row[name] for name in _PROXY_COLUMNS] for row in rows]
         title = f"etcd {rows[0]['version']}, alone and behind raftdeck's proxies"
         yield Section(title, [text], tuple(_PROXY_COLUMNS.values()), table)
-    if rows := report.section("watcher"):
-        text = f"Three members without proxies. Each of {CLIENTS} clients sends one put of 256 bytes at a time."
-        cells = [(x["who"], x["puts_per_s"], spread_percent(x["puts_per_s_rounds"])) for x in rows]
-        title = f"etcd {rows[0]['version']}, without and with --power-loss"
-        yield Section(title, [text], ("WHO", "PUTS/s", "± %"), cells)
+    for part, (sides, setting) in _OF_PUTS.items():
+        if rows := report.section(part):
+            text = f"{setting} Each of {CLIENTS} clients sends one put of 256 bytes at a time."
+            cells = [
+                (x["who"], x["puts_per_s"], spread_percent(x["puts_per_s_rounds"])) for x in rows
+            ]
+            title = f"etcd {rows[0]['version']}, {sides}"
+            yield Section(title, [text], ("WHO", "PUTS/s", "± %"), cells)
     if rows := report.section("keys"):
         text = (
             "RESTART: from killing a follower until it answers a linearizable read. REBUILD: the same"

@@ -33,20 +33,20 @@ class Product:
     recipe: Path = RECIPES / "etcd.toml"
     args: tuple[str, ...] = ("--log-level", "error")
 
-    def behind_proxies(self, directory: Path) -> NodeProgram:
+    def behind_proxies(self, directory: Path, network: str | None = None) -> NodeProgram:
         """Return its nodes as a user gets them. The recipe is written into `directory`."""
-        return self._nodes(self.recipe.read_text("utf-8"), directory)
+        return self._nodes(self.recipe.read_text("utf-8"), directory, network)
 
     def direct(self, directory: Path) -> NodeProgram:
         """Return nodes that pay nothing for raftdeck: they go around the proxies, and nobody polls them."""
         text = self.recipe.read_text("utf-8").replace("{port.", "{listen.").partition("[role]")[0]
         return self._nodes(re.sub(r"(?m)^api = .*", "", text), directory)
 
-    def _nodes(self, text: str, directory: Path) -> NodeProgram:
+    def _nodes(self, text: str, directory: Path, network: str | None = None) -> NodeProgram:
         line = f"program = {json.dumps(str(self.program), ensure_ascii=False)}"
         path = directory / self.recipe.name
         path.write_text(re.sub(r"(?m)^program = .*", lambda _: line, text), "utf-8")
-        return NodeProgram.of_server(path, self.args)
+        return NodeProgram.of_server(path, self.args, network=network)
 
 
 _HERE: Final = Path(__file__).parent
@@ -71,12 +71,15 @@ class PeerSide(Resources):
         *,
         proxies: bool = False,
         power_loss: bool = False,
+        network: str | None = None,
     ) -> None:
         """Start the members, and wait until all know the leader. Their files are in `directory` until `close`."""
         self._name = directory.name
         with contextlib.ExitStack() as stack:
             stack.enter_context(temporary(directory))
-            program = (product.behind_proxies if proxies else product.direct)(directory)
+            program = (
+                product.behind_proxies(directory, network) if proxies else product.direct(directory)
+            )
             self.cluster = stack.enter_context(
                 launched(directory, nodes, program, etcd_port=0, power_loss=power_loss)
             )

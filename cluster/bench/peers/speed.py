@@ -71,9 +71,20 @@ def check_perf(endpoint: str, puts: Callable[[], int], seconds: float) -> float:
 class EtcdSide(PeerSide):
     """etcd, loaded by its own tool."""
 
-    def __init__(self, directory: Path, *, proxies: bool = False, power_loss: bool = False) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        *,
+        proxies: bool = False,
+        power_loss: bool = False,
+        network: str | None = None,
+    ) -> None:
         super().__init__(
-            Product(compared_etcd()), directory, proxies=proxies, power_loss=power_loss
+            Product(compared_etcd()),
+            directory,
+            proxies=proxies,
+            power_loss=power_loss,
+            network=network,
         )
 
     def measure(self, seconds: float) -> Sample:

@@ -204,7 +204,7 @@ def badger_command(**options: Any) -> int:
     "etcd", "Measure etcd's API, and a million keys.", "--only gateway", "--only keys --engine lmdb"
 )
 @flag("--quick", "50,000 keys, short rounds: three minutes.")
-@parts_option("gateway", "keys", "calls", "proxy", "watcher")
+@parts_option("gateway", "keys", "calls", "proxy", "packets", "watcher")
 @choices_option("--engine", "engines", ENGINES, "In `keys`: only this one. [all but badger]")
 @flag("--in-order", "In `keys`: write them in order, not at random.")
 @rounds_option()
@@ -219,6 +219,7 @@ def etcd_command(**options: Any) -> int:
     keys     a million keys on each engine: restart, scan, and writes during a compaction
     calls    the latency of a put, a get, an event and a new watch, and the CPU of idle watches
     proxy    a real etcd alone, and behind the proxies of `up --server etcd`
+    packets  a real etcd with 16 clients, behind the proxies and with `--network packets`
     watcher  a real etcd with 16 clients, without and with `--power-loss`
     """  # noqa: D301 - click needs the character
     from cluster.bench.etcd.run import EtcdBench, sections
