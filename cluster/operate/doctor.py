@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any, Final, Literal
 
 from cluster.supervisor.children.environment import module_environment
+from cluster.switch.support import obstacle
 from cluster.system.exits import CommandError
 from cluster.system.paths import (
     check_socket_paths,
@@ -111,6 +112,13 @@ def _power_cuts(name: str, _: Path) -> Diagnosis:
     if platform.machine() != "x86_64":
         return Diagnosis(name, "unusual", found, "this is tested on x86-64 only")
     return Diagnosis(name, "fit", found)
+
+
+def _packets(name: str, _: Path) -> Diagnosis:
+    """Make a network namespace, as `--network packets` does. Without one, real servers still have the proxy."""
+    if found := obstacle():
+        return Diagnosis(name, "unusual", f"no --network packets: {found.reason}", found.remedy)
+    return Diagnosis(name, "fit", "real servers can get network namespaces of their own")
 
 
 def _packages(name: str, _: Path) -> Diagnosis:
@@ -352,6 +360,7 @@ CHECKS: Final[dict[str, Callable[[str, Path], Diagnosis]]] = {
     "platform": _platform,
     "features": _features,
     "power cuts": _power_cuts,
+    "packets": _packets,
     "packages": _packages,
     "libraries": _libraries,
     "versions": _versions,
