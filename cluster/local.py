@@ -557,11 +557,14 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
             bytes.fromhex(spec.cluster_id), nodes, spec.groups, self.run_dir, slow=slow
         )
 
-    def server_endpoints(self, port: str = "") -> dict[int, str]:
-        """Return "HOST:PORT" for each node of a real server. `port` is a name in its recipe; default: the first."""
+    def server_endpoints(self, port: str = "", *, inside: bool = False) -> dict[int, str]:
+        """Return "HOST:PORT" for each node of a real server. `port` is a name in its recipe; default: the first.
+
+        With `inside`, a cluster on packets gives the addresses that hold in its own network.
+        """
         from cluster.kinds.server.layout import addresses_of
 
-        return addresses_of(self.spec, port)
+        return addresses_of(self.spec, port, inside=inside)
 
     def etcd_endpoints(self) -> dict[int, str]:
         """Return "HOST:PORT" of etcd's API for each node. Raises `CommandError`."""

@@ -27,6 +27,7 @@ CANNOT_ENTER = 125
 """The exit code of `command_inside` for its own failure, as with `env`."""
 NEW_USER, NEW_NET = 0x1000_0000, 0x4000_0000
 _ANSWER_S = 30.0
+_AMBIENT, _RAISE, _CLEAR_ALL, _SYS_ADMIN, _CAPABILITIES_V3 = 47, 2, 4, 21, 0x2008_0522
 
 StrPath = str | os.PathLike[str]
 
@@ -86,19 +87,42 @@ def set_namespace(descriptor: int, kind: int) -> None:
         raise OSError(ctypes.get_errno(), f"setns: {os.strerror(ctypes.get_errno())}")
 
 
+def _bequeath(*, may_move: bool) -> None:
+    """Decide whether the next program may enter another namespace of the cluster.
+
+    `exec` drops the capability for it, and nobody can join their own user namespace again to get it back. Without
+    it, the command of `raftdeck run` could not call `raftdeck node exec`. It holds only inside these namespaces.
+    """
+    libc = ctypes.CDLL(None)  # noqa: TID251 - only the standard library
+    if not may_move:
+        libc.prctl(_AMBIENT, _CLEAR_ALL, 0, 0, 0)
+    elif os.geteuid():  # root keeps its capabilities
+        header, sets = (ctypes.c_uint32 * 2)(_CAPABILITIES_V3, 0), (ctypes.c_uint32 * 6)()
+        libc.capget(header, sets)
+        sets[2] |= 1 << _SYS_ADMIN  # the inheritable set
+        libc.capset(header, sets)
+        libc.prctl(_AMBIENT, _RAISE, _SYS_ADMIN, 0, 0)
+
+
 def _main(run_dir: str, node: str, *words: str) -> int:
     try:
         enter(run_dir, int(node))
     except OSError as error:
         sys.stderr.write(f"raftdeck: cannot enter the cluster's network: {error}\n")
         return CANNOT_ENTER
+    _bequeath(may_move=int(node) == CLIENTS)
     for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores these
         signal.signal(number, signal.SIG_DFL)
     try:
         os.execvp(words[0], words)
     except OSError as error:
-        sys.stderr.write(f"raftdeck: {words[0]}: {error.strerror}\n")
-        return 127 if isinstance(error, FileNotFoundError) else 126
+        # An unreadable directory in PATH turns "not found" into "Permission denied".
+        places = [""] if os.sep in words[0] else os.get_exec_path()
+        exists = any(os.path.exists(os.path.join(place, words[0])) for place in places)
+        sys.stderr.write(
+            f"raftdeck: {words[0]}: {error.strerror if exists else 'command not found'}\n"
+        )
+        return 126 if exists else 127
 
 
 if __name__ == "__main__":

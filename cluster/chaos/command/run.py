@@ -6,7 +6,7 @@ import contextlib
 import os
 import shutil
 import sysconfig
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -25,8 +25,9 @@ from cluster.chaos.result import RunResult
 from cluster.chaos.run import Run
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.local import LocalCluster
+from cluster.switch.entry import CLIENTS, address_of, command_inside
 from cluster.system.endpoints import FirstClient
-from cluster.system.exits import CommandError, UnfitEnvironmentError
+from cluster.system.exits import CommandError, UnfitEnvironmentError, UsageError
 from cluster.system.paths import run_dir_of
 
 _VARIABLES: Final = {"etcd": "ETCD_ENDPOINTS", "kafka": "KAFKA_BOOTSTRAP_SERVERS"}
@@ -86,6 +87,13 @@ def _leave_only_the_report(directory: Path, tell: Callable[[str], None]) -> None
     shutil.rmtree(directory / "data" if has_begun else directory, ignore_errors=True)
 
 
+def _endpoints_inside(cluster: LocalCluster) -> dict[str, dict[int, str]]:
+    try:
+        return {"RAFTDECK_ENDPOINTS": cluster.server_endpoints(inside=True)}
+    except UsageError:  # its recipe names no port
+        return {}
+
+
 class _Execution:
     """The time from the start of the command to its end."""
 
@@ -95,6 +103,11 @@ class _Execution:
         self._record = self._evidence.client = CommandRecord(list(plan.command))
         self._first_client = FirstClient(cluster.run_dir)
         found = {_VARIABLES[api]: cluster.api_endpoints(api) for api in cluster.spec.apis}
+        self._command: Sequence[str] = plan.command
+        if cluster.spec.kind.has_switch:
+            self._command = command_inside(cluster.run_dir, CLIENTS, plan.command)
+            found = found or _endpoints_inside(cluster)
+            found["RAFTDECK_HOSTS"] = {node: address_of(node) for node in cluster.spec.node_ids}
         found = found or {"RAFTDECK_ENDPOINTS": cluster.server_endpoints()}
         self._addresses = {name: ",".join(nodes.values()) for name, nodes in found.items()}
 
@@ -103,7 +116,7 @@ class _Execution:
         self._first_client.expect()
         steps, is_over = self._play(), False
         try:
-            with process.running(self._plan.command, self._environment(), self._plan.limit_s):
+            with process.running(self._command, self._environment(), self._plan.limit_s):
                 while (ending := process.wait(TICK_S)) is None:
                     _check_directory(directory)
                     if not process.is_interrupted:

@@ -25,6 +25,7 @@ from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import Verb, verb, verb_group
 from dashboard.cli.common.options import Decorator, all_of, cluster_option, json_option
 from dashboard.cli.common.output import note, print_json
+from dashboard.cli.inject.inside import execute
 from node.config import NODES_MAX
 
 if TYPE_CHECKING:
@@ -236,3 +237,4 @@ def add(count: int, cluster: str | None, as_json: bool, *, logs: str) -> None:
 
 
 node.add_command(add)
+node.add_command(execute)

@@ -11,13 +11,14 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+import msgspec
+
 from cluster.chaos.workloads.messages import Raised, Request
 from cluster.kinds.server.clients.calls import wrong_answer
 from cluster.kinds.server.clients.process import ClientProcess, EndedError
 from cluster.kinds.server.clients.program import START_S, FoundClient
-from cluster.kinds.server.layout import read_layout
+from cluster.kinds.server.layout import public_address, read_layout
 from cluster.local import LocalCluster
-from cluster.system.endpoints import HOST
 from cluster.system.text import printable
 from node.guest.services import Body, ErrorCode, error_body
 from wal.common.system.clock import monotonic
@@ -41,23 +42,31 @@ class UnsupportedError(ClientMistakeError):
     """The client does not have the method."""
 
 
+def placed(client: FoundClient, cluster: LocalCluster) -> FoundClient:
+    """Return a client that runs where it can reach the addresses that the servers announce."""
+    network = str(cluster.run_dir) if cluster.spec.kind.has_switch else ""
+    return msgspec.structs.replace(client, network=network)
+
+
 def inits_of(cluster: LocalCluster, client: FoundClient) -> dict[str, Body]:
-    """Return the request `init` for each node that serves clients, by its name."""
+    """Return the request `init` for each node that serves clients, by its name. The client must be `placed`."""
     layout, names = read_layout(cluster.spec.data_dir), cluster.spec.names
-    addresses = cluster.server_endpoints()
+    has_switch = bool(client.network)
+    addresses = cluster.server_endpoints(inside=has_switch)
     endpoints: dict[str, dict[str, str]] = {}
     for node, ports in layout.items():
         for name, pair in ports.items():
-            endpoints.setdefault(name, {})[names(node)] = f"{HOST}:{pair.outer}"
+            address = public_address(node, pair, has_switch=has_switch)
+            endpoints.setdefault(name, {})[names(node)] = address
     return {
         names(node): {
             "type": "init",
             "address": address,
-            "host": HOST,
+            "host": address.rpartition(":")[0],
             "port": int(address.rpartition(":")[2]),
             "addresses": list(addresses.values()),
             "node": names(node),
-            "ports": {name: pair.outer for name, pair in layout[node].items()},
+            "ports": {name: x.public(has_switch=has_switch) for name, x in layout[node].items()},
             "endpoints": endpoints,
             "options": client.options,
         }

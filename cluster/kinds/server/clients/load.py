@@ -24,6 +24,7 @@ from cluster.kinds.server.clients.connection import (
     Connection,
     close_all,
     inits_of,
+    placed,
     set_up,
 )
 from cluster.kinds.server.clients.ledgers import LEDGERS, workload_of_load
@@ -56,7 +57,7 @@ class ClientTarget:
 
     def __init__(self, cluster: LocalCluster, client: FoundClient) -> None:
         """Raises `UsageError` if the client cannot carry a load."""
-        workload = workload_of_load(client)
+        workload, client = workload_of_load(client), placed(client, cluster)
         self._cluster, self._name, self._ledger = cluster, client.name, LEDGERS[workload]
         self._inits = inits_of(cluster, client)
         self._init = next(iter(self._inits.values()))

@@ -19,6 +19,7 @@ import msgspec
 from cluster.kinds.server.clients import runner
 from cluster.kinds.server.clients.process import ClientProcess, EndedError
 from cluster.supervisor.children.processes import NodeProgram
+from cluster.switch.entry import CLIENTS, command_inside
 from cluster.system.arguments import check_has, check_type
 from cluster.system.exits import UsageError
 from cluster.system.own_client import CLIENT, client_in
@@ -67,6 +68,8 @@ class FoundClient(msgspec.Struct, frozen=True):
     methods: dict[str, Method] = {}
     workload: str = ""
     """Whose requests the knob `load` sends; empty: the methods decide."""
+    network: str = ""
+    """The run directory of the cluster in whose network it runs; empty: it runs in the machine's."""
 
     @property
     def name(self) -> str:
@@ -83,6 +86,8 @@ class FoundClient(msgspec.Struct, frozen=True):
     def start(self, log: Path) -> ClientProcess:
         """Start a process. Raises OSError."""
         command = [self.python, runner.__file__, self.path] if self.python else [self.path]
+        if self.network:
+            command = command_inside(self.network, CLIENTS, command)
         environment = {key: value for key, value in os.environ.items() if key != "PYTHONPATH"}
         environment |= {"PYTHONPATH": self.python_path} if self.python_path else {}
         return ClientProcess(command, self.directory, environment, log)

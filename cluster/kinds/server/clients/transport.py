@@ -21,6 +21,7 @@ from cluster.kinds.server.clients.connection import (
     UnsupportedError,
     close_all,
     inits_of,
+    placed,
     set_up,
 )
 from cluster.kinds.server.clients.program import FoundClient
@@ -38,9 +39,9 @@ class ClientTransport(Transport):
     delivery = Delivery(has_closed_loop=True, may_lag=True, writes_min=CHANGES_MIN)
 
     def __init__(self, cluster: LocalCluster, client: FoundClient, traffic: Traffic) -> None:
-        self._client, self._workload = client, traffic.kind
+        self._client, self._workload = placed(client, cluster), traffic.kind
         self._timeout_s = traffic.timeout_s or TIMEOUT_S
-        self._inits = inits_of(cluster, client)
+        self._inits = inits_of(cluster, self._client)
         self._logs = cluster.spec.data_dir / CLIENT_LOGS
         self._logs.mkdir(exist_ok=True)
         self._connections: dict[str, Connection] = {}

@@ -1,0 +1,47 @@
+"""`raftdeck node exec`."""
+
+from __future__ import annotations
+
+import os
+
+import click
+
+from cluster.system.exits import UsageError
+from dashboard.cli.common import completers
+from dashboard.cli.common.clusters import attach
+from dashboard.cli.common.commands import verb
+from dashboard.cli.common.options import cluster_option
+from dashboard.cli.common.output import note
+
+
+@verb("exec", example="raftdeck node exec n2 -- serf members\nraftdeck node exec leader -- bash")
+@click.argument("selector", shell_complete=completers.selectors)
+@click.argument("command", nargs=-1, type=click.Path(readable=False), metavar="-- COMMAND ...")
+@cluster_option
+def execute(selector: str, command: tuple[str, ...], cluster: str | None) -> None:
+    """Run a command inside the network of one node. It needs a server with `--network packets`.
+
+    The command has the node's address and its loopback, and meets the faults of its links. It keeps your
+    directory, terminal and environment, and goes on if the node is killed. The exit code is that of the command;
+    125 if the network cannot be entered, 126 if the command cannot be started, and 127 if it is not found.
+    """
+    from cluster.switch.entry import command_inside
+    from cluster.system.endpoints import FirstClient
+    from cluster.view.selectors import select
+
+    if not command or not command[0]:
+        raise UsageError("name a command after --, as in: raftdeck node exec n2 -- serf members")
+    found = attach(cluster)
+    if not found.spec.kind.has_switch:
+        raise UsageError(
+            f"the nodes of cluster {found.spec.name!r} have no networks of their own;"
+            " run the command directly, or start a real server with --network packets"
+        )
+    chosen = select(selector, found.frame())
+    if len(chosen.nodes) != 1:
+        raise UsageError(f"{selector} selects {found.spec.names.join(chosen.nodes)}; name one node")
+    for text in chosen.notes:
+        note(text)
+    FirstClient(found.run_dir).announce()  # `raftdeck run` waits for its command's first contact
+    words = command_inside(found.run_dir, chosen.nodes[0], command)
+    os.execv(words[0], words)  # the command takes over the terminal and its signals
