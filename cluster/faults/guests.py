@@ -6,7 +6,6 @@ from typing import Final
 
 from cluster.faults.actions import ACTIONS_BY_NAME, Action
 from cluster.faults.options import Options
-from cluster.system.declared import DECLARED
 from cluster.system.exits import UnsupportedFaultError, UsageError
 from cluster.system.kinds.names import load_kind
 from cluster.system.kinds.protocol import NodeKind
@@ -42,8 +41,6 @@ def refusal(action: Action | str, kind: NodeKind | None = None) -> str:
     """Return why a verb cannot work on a kind of node, by default a user's program; "" if it can."""
     verb = ACTIONS_BY_NAME[action] if isinstance(action, str) else action
     kind = kind or load_kind("program")
-    if verb.name == DECLARED and DECLARED not in kind.verbs:
-        return "only the recipe of a real server (--server) declares faults"
     return "" if verb.word == "heal" else kind.lacks_verb(verb.name, verb.group)
 
 

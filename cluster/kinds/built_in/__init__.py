@@ -50,6 +50,7 @@ KIND: Final = NodeKind(
         "failover_ms", "keys", "skew", "value_bytes", "input", "api",
     }),
     features=frozenset(get_args(Feature)),
+    refused_verbs={"fault": "only the recipe of a real server (--server) declares faults"},
     refused_settings={"latency_ms": "only for a program of your own; use: raftdeck net delay"},
     runs_raft=True,
     needs_ports=True,

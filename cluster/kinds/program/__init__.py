@@ -64,6 +64,7 @@ KIND: Final = NodeKind(
     }),
     features=frozenset({"messages", "wal"}),
     refused_verbs={
+        "fault": "only the recipe of a real server (--server) declares faults",
         **dict.fromkeys(("lead", "storm"), _NO_TRANSFER),
         **dict.fromkeys(("add", "remove", "replace", "churn"), FIXED_MEMBERS),
         "burst": "it writes to raftdeck's own map; raise the workload's --rate instead",
