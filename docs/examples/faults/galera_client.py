@@ -1,13 +1,13 @@
-"""A set in MariaDB Galera, for the workload g-set. With sync_wait=1, a read waits for all earlier writes."""
+"""A set in MariaDB Galera, for the workload g-set."""
 
 import pymysql
 
 
 class Client:
-    def __init__(self, host, port, sync_wait=1):
+    def __init__(self, host, port):
         self.db = pymysql.connect(host=host, port=port, user="root", autocommit=True)
         self.sql = self.db.cursor()
-        self.sql.execute("set wsrep_sync_wait = %s", (int(sync_wait),))
+        self.sql.execute("set wsrep_sync_wait = 1")  # a read waits for all earlier writes
 
     def setup(self):
         self.sql.execute("create database if not exists desk")
