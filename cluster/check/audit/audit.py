@@ -117,6 +117,8 @@ class Audit:
 
     def _read_alone(self, node: Member, request: Sent, reply: Sent) -> None:
         """A lease allows this, but only until another leader commits."""
+        if self._dialect.has_lone_voter:  # it may lead without any message
+            return
         own = self.replication.reign_of(node.name)
         for (leader, term), reign in self.replication.reigns.items():
             is_later = own is None or own.first.term < term

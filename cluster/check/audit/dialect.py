@@ -46,6 +46,7 @@ class Dialect:
         is_asked_to_change = any(is_client(x.origin) and "member" in x.kind for x in messages)
         self.can_count = len(electorates) == 1 and is_elected and not is_asked_to_change
         """Whether the voters are known, and stay the same. Libraries differ in when a change takes effect."""
+        self.has_lone_voter = any(len(each) == 1 for each in electorates)
         self.voters = frozenset[str]().union(*electorates)
         active = (x.origin for x in known if x.purpose in _OF_ELECTION and not x.refuses)
         self._shown = self.voters if reported else self.voters.intersection(active)

@@ -206,9 +206,13 @@ class Elections:
 
 
 def _accepts(reply: Sent, requests: list[Receipt]) -> bool:
-    """The raft of etcd tells an old leader of a newer term with a reply that neither refuses nor confirms anything."""
+    """Tell whether a node agrees to requests that arrived when it was in a newer term already.
+
+    The raft of etcd tells an old leader of that term with a reply that neither refuses nor confirms anything.
+    """
     is_confirmed = reply.index and any(x.message.end == reply.index for x in requests)
-    return reply.agrees and bool(is_confirmed or b"true" in reply.body)
+    is_late = all(x.highest and x.highest.term > x.message.term for x in requests)
+    return reply.agrees and is_late and bool(is_confirmed or b"true" in reply.body)
 
 
 def _sends(message: Sent) -> str:

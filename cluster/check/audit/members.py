@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from cluster.check.audit.words import clock
-from node.guest.journal import NO_ENTRY, Sent
+from node.guest.journal import NO_ENTRY, Purpose, Sent
 from node.guest.rules import Rule
 from wal.common.quantities import SECOND
 
@@ -168,6 +168,8 @@ class Member:
 
     def asked(self, reply: Sent) -> list[Receipt]:
         """Return the requests that a reply may answer, oldest first."""
+        if reply.request and reply.request.purpose is Purpose.SNAPSHOT:
+            return []
         found = [x for x in self.open[reply.dest] if x.message.purpose is reply.purpose]
         if reply.reply_to is not None:
             return [x for x in found if x.message.msg_id == reply.reply_to]

@@ -157,7 +157,8 @@ class Replication:
         # Without an id or an index, one reply may answer several requests.
         known = [x for x in ends if x is not None]
         is_known = len(known) == len(ends) or (index is not None and not reply.reply_to)
-        self._ends[reply] = max(known + positions_in(reply)) if is_known else None
+        positions = positions_in(reply)
+        self._ends[reply] = max(known + positions) if is_known else None
         if not requests:
             return
         request = min(requests, key=lambda x: (_mismatches(x), x.message.end or 0))
@@ -165,7 +166,10 @@ class Replication:
         asked = request.message
         if not reply.agrees or asked.index is None or not self._dialect.has_indexes:
             return
-        if index is not None and asked.end not in (index, None):
+        # A reply that names an earlier entry too may promise only that one.
+        if index is not None and (
+            asked.end not in (index, None) or any(0 < x < index for x in positions)
+        ):
             return
         if index is None and not (asked.count or asked.is_cut):  # a heartbeat may compare nothing
             if asked.index < node.tip.number and not _has_entries(node.shorter):

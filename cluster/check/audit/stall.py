@@ -169,7 +169,7 @@ class Stall:
         askers = sorted({x.origin for x in requests})
         lines = [f"Nobody gets a majority of {what}."]
         lines += (self._fate(name, requests, replies) for name in askers[:_REPEATS_MIN])
-        if idle := set(self._present).difference(askers):
+        if idle := self._inquiry.dialect.voters.intersection(self._present).difference(askers):
             ask = "asks" if len(idle) == 1 else "ask"
             lines.append(f"{listed(idle)} never {ask} for {what}, as if no election timer ran.")
         return "\n".join(lines)

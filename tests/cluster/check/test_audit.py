@@ -99,7 +99,7 @@ BREACHES = {
     Rule.VOTE_LOG: lambda x: (x.vote("n2", "n1", 2, (1, 1)),),
     Rule.ELECTED: lambda x: (x.vote("n2", "n1", 2, ok=False), x.append("n2", "n1", 2, (0, 0))),
     Rule.NEWER_TERM: lambda x: (x.append("n0", "n1", 2, (2, 1)),),
-    Rule.OLDER_TERM: lambda x: (x.append("n0", "n1", 1, (2, 1), answer_term=2),),
+    Rule.OLDER_TERM: lambda x: (x.succeed(), x.append("n0", "n1", 1, (2, 1), answer_term=2)),
     Rule.TERM_RISES: lambda x: (
         x.append("n0", "n1", 1, (2, 1), ok=False, answer_term=3),
         x.append("n0", "n1", 1, (2, 1)),
@@ -355,7 +355,37 @@ def lease_until_the_next_commit(x):
     x.ask("n0", "read")
 
 
+def term_of_the_time_of_sending(x):
+    x.offer("n0", "n1", 1, (2, 1), [1])
+    x.campaign("n2", "n1", 2)
+    x.send("n1", "n0", "appendEntriesRes", term=2, success=True)
+
+
+def reply_to_a_snapshot(x):
+    x.send("n0", "n2", "installSnapshot", term=1, lastIndex=1, lastTerm=1)
+    x.offer("n0", "n2", 1, (2, 1), [1])
+    x.send("n2", "n0", "installSnapshotRes", term=1)
+    x.vote("n2", "n1", 2, (1, 1), ok=False)
+
+
+def reply_with_the_durable_index(x):
+    x.offer("n0", "n1", 1, (2, 1), [1])
+    x.send("n1", "n0", "appendEntriesRes", term=1, success=True, index=3, lastSynced=2)
+    x.restart("n1")
+    x.succeed()
+
+
+def read_of_the_only_voter(x):
+    x.succeed()
+    x.append("n1", "n0", 2, (2, 1), [2])
+    x.append("n1", "n0", 2, (3, 2), commit=3)
+    for voters in (["n0", "n1", "n2"], ["n0"]):
+        x.send("n0", "raftdeck", "status", voters=voters)
+    x.ask("n0", "read")
+
+
 RIGHT = [
+    term_of_the_time_of_sending, reply_to_a_snapshot, reply_with_the_durable_index, read_of_the_only_voter,
     unread_replies, unread_vote, unread_append, hidden_pre_vote, late_pre_vote_reply, answer_in_a_text, stickiness,
     reply_before_the_new_term, echoed_term, news_for_an_old_leader, late_thread, one_reply_for_a_pipeline,
     reply_with_the_next_index, heartbeat_that_compares_nothing, old_entry_on_every_node,
