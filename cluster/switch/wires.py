@@ -29,7 +29,7 @@ _TUNSETIFF, _TUNSETOFFLOAD = 0x400454CA, 0x400454D0
 _TUN_WITH_VNET_HEADER: Final = 0x0001 | 0x1000 | 0x4000
 _CHECKSUMS_AND_TSO: Final = 0x01 | 0x02
 _ADD_ROUTE, _SET_FLAGS, _SET_ADDRESS, _SET_MASK = 0x890B, 0x8914, 0x8916, 0x891C
-_SET_MTU, _SET_QUEUE = 0x8922, 0x8943
+_NETLINK, _SET_LINK, _REQUEST_WITH_ACK, _MTU, _QUEUE = 16, 19, 0x05, 4, 13
 _UP, _MULTICAST = 0x41, 0x1000
 _SETTINGS: Final = {
     "ipv4/ip_unprivileged_port_start": "0",  # a default port may be 53 or 80
@@ -83,6 +83,16 @@ class Wire:
         os.close(self.namespace)
 
 
+def _set_sizes() -> None:
+    """Use netlink, because the ioctl for the queue is only for the machine's root."""
+    link = struct.pack("4xi8x", socket.if_nametoindex(_INTERFACE.decode()))
+    link += struct.pack("HHIHHI", 8, _MTU, MTU, 8, _QUEUE, QUEUE_PACKETS)
+    with socket.socket(_NETLINK, socket.SOCK_DGRAM) as kernel:
+        kernel.send(struct.pack("IHH8x", 16 + len(link), _SET_LINK, _REQUEST_WITH_ACK) + link)
+        if number := -struct.unpack_from("i", kernel.recv(1_024), 16)[0]:
+            raise OSError(number, os.strerror(number))
+
+
 def _configure(address: str) -> None:
     with socket.socket(type=socket.SOCK_DGRAM) as control:
         for request, text in ((_SET_ADDRESS, address), (_SET_MASK, "255.255.255.0")):
@@ -90,11 +100,7 @@ def _configure(address: str) -> None:
             fcntl.ioctl(
                 control, request, struct.pack("16sH2x4s16x", _INTERFACE, socket.AF_INET, packed)
             )
-        fcntl.ioctl(control, _SET_MTU, struct.pack("16si20x", _INTERFACE, MTU))
-        with contextlib.suppress(
-            PermissionError
-        ):  # only the machine's root may; the default is 500
-            fcntl.ioctl(control, _SET_QUEUE, struct.pack("16si20x", _INTERFACE, QUEUE_PACKETS))
+        _set_sizes()
         for name, flags in ((b"lo", _UP), (_INTERFACE, _UP | _MULTICAST)):
             fcntl.ioctl(control, _SET_FLAGS, struct.pack("16sH22x", name, flags))
         # Servers find their own address by the default route, and multicast needs it. The switch leads nowhere.

@@ -14,7 +14,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-from cluster.faults.client_rules import read_client_rules
+from cluster.faults.client_rules import ClientRule, read_client_rules
 from cluster.kinds.server.host.listeners import listening_at
 from cluster.kinds.server.host.relay import Relay
 from cluster.kinds.server.layout import Layout
@@ -45,9 +45,7 @@ class Doors:
         self._node, self._run_dir = int(config.node), config.run_dir
         self._ports = layout[self._node].values()
         self._faults = PortFaults(config.run_dir, self._node, api)
-        self._faults.verbs["reset"] = lambda rule: [
-            passage.interrupt([rule]) for door in self._doors for passage in list(door.passages)
-        ]
+        self._faults.verbs["reset"] = self._reset
         self._counts = Counts(config.run_dir)
         self._doors: list[Door] = []
         self._closed: dict[int, list[socket.socket]] = {pair.inner: [] for pair in self._ports}
@@ -113,6 +111,10 @@ class Doors:
     def _on_rules(self, args: Mapping[str, Any], now_ns: int) -> dict[str, Any]:
         self._faults.replace(read_client_rules(self._run_dir))
         return {}
+
+    def _reset(self, rule: ClientRule) -> None:
+        for passage in [one for door in self._doors for one in door.passages]:
+            passage.interrupt([rule])
 
     def _on_switch_ended(self) -> None:
         asyncio.get_running_loop().remove_reader(self._ticket.lifeline)
