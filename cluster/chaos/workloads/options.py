@@ -5,11 +5,13 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Any, Final
 
-from cluster.chaos.workloads import WORKLOADS, workloads_for
+from cluster.chaos.workloads.catalog import CLIENT_API, FOLDERS, Catalog
 from cluster.check.data_types.cycles import Consistency
 
+_WORKLOADS: Final[Catalog[Any]] = Catalog(*FOLDERS)  # their base class imports this module
+_OF_CLIENTS: Final[Catalog[Any]] = Catalog(CLIENT_API)
 TOPOLOGIES: Final = ("grid", "line", "total", "tree", "tree2", "tree3", "tree4")
 _DEFAULT_MODELS: Final = (Consistency.STRICT.value,)
 
@@ -45,8 +47,8 @@ class Options:
 
     def __post_init__(self) -> None:
         """Check every setting."""
-        if self.workload not in workloads_for(self.api):
-            _one_of("--workload", self.workload, list(workloads_for(self.api)))
+        if self.workload not in self._known:
+            _one_of("--workload", self.workload, list(self._known))
         _one_of("--topology", self.topology, TOPOLOGIES)
         if not self.nodes:
             raise ValueError("--node-count 0: a workload needs at least one node")
@@ -58,11 +60,15 @@ class Options:
         if self.consistency_models != _DEFAULT_MODELS:
             self._check_models()
 
+    @property
+    def _known(self) -> Catalog[Any]:
+        return _OF_CLIENTS if self.api == CLIENT_API else _WORKLOADS
+
     def _check_models(self) -> None:
-        known = [level.value for level in workloads_for(self.api)[self.workload].levels]
+        known = [level.value for level in self._known[self.workload].levels]
         for name in self.consistency_models or ("",):
             if name not in known:
-                others = (other for other, workload in WORKLOADS.items() if workload.levels)
+                others = (other for other, workload in _WORKLOADS.items() if workload.levels)
                 choice = f"choose from {', '.join(known)}"
                 raise ValueError(
                     f"--consistency-models: raftdeck cannot judge {name!r} for {self.workload};"
@@ -72,7 +78,7 @@ class Options:
     @property
     def model(self) -> str:
         """The model of `raftdeck check` that judges the history."""
-        return workloads_for(self.api)[self.workload].model
+        return str(self._known[self.workload].model)
 
     @property
     def consistency(self) -> Consistency:
