@@ -8,6 +8,7 @@ import (
 	"bufio"
 	cryptorand "crypto/rand"
 	"encoding/json"
+	"flag"
 	"log"
 	"math/rand"
 	"os"
@@ -16,23 +17,35 @@ import (
 
 const tick = 50 * time.Millisecond
 
+var (
+	withStatus = flag.Bool("status", true, "report a status, and change members on request")
+	inProtobuf = flag.Bool("protobuf", false, "send the library's messages as bytes, not as their fields")
+	dropsCas   = flag.Bool("drop-cas", false, "a mistake in the store: acknowledge a cas, but keep the old value")
+)
+
 type fields = map[string]any
 
 type message struct {
 	Src  string
 	Now  *int64
-	Body body
+	Body json.RawMessage
 }
 
 type body struct {
 	Type                 string
-	MsgID                int      `json:"msg_id"`
-	NodeID               string   `json:"node_id,omitempty"`
-	NodeIDs              []string `json:"node_ids,omitempty"`
-	Seed, Last           int64    `json:",omitempty"`
-	Key, Value, From, To any      `json:",omitempty"`
-	Data                 []byte   `json:",omitempty"`
-	Entries              []record `json:",omitempty"`
+	MsgID                int             `json:"msg_id"`
+	NodeID               string          `json:"node_id,omitempty"`
+	NodeIDs              []string        `json:"node_ids,omitempty"`
+	Seed, Last           int64           `json:",omitempty"`
+	Key, Value, From, To any             `json:",omitempty"`
+	Node                 string          `json:",omitempty"`
+	Data                 []byte          `json:",omitempty"`
+	Entries              json.RawMessage `json:",omitempty"`
+}
+
+func (m message) body() (b body) {
+	check(json.Unmarshal(m.Body, &b))
+	return b
 }
 
 var (
@@ -41,6 +54,7 @@ var (
 )
 
 func main() {
+	flag.Parse()
 	if first := read(); first.Now == nil {
 		onRealTime(first)
 	} else {
@@ -71,10 +85,10 @@ func onVirtualTime(first message) {
 	var n *node
 	var wake int64
 	for m := first; ; m = read() {
-		if m.Body.Type == "init" {
+		if m.body().Type == "init" {
 			// The library draws its election timeouts from this reader.
-			cryptorand.Reader = rand.New(rand.NewSource(m.Body.Seed))
-			n, wake = newNode(m), *m.Now+1+m.Body.Seed%tick.Milliseconds()
+			cryptorand.Reader = rand.New(rand.NewSource(m.body().Seed))
+			n, wake = newNode(m), *m.Now+1+m.body().Seed%tick.Milliseconds()
 		} else if m.Src != "raftdeck" {
 			n.receive(m)
 		}

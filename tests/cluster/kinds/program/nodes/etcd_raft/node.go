@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"io"
 	"log"
-	"maps"
+	"reflect"
 	"slices"
 
 	"go.etcd.io/raft/v3"
@@ -13,12 +13,19 @@ import (
 
 // A record holds what one Ready stores, so that a power cut keeps all of it or nothing.
 type record struct {
-	State   raftpb.HardState
-	Entries []raftpb.Entry
+	State    raftpb.HardState
+	Entries  []raftpb.Entry
+	Snapshot raftpb.Snapshot
 }
+
+// A snapshot follows this many entries, and half as many stay in the log.
+const snapshotEvery = 8
 
 type node struct {
 	init    message
+	self    string
+	names   []string
+	members raftpb.ConfState
 	storage *raft.MemoryStorage
 	raft    *raft.RawNode // nil until the log is loaded
 	loaded  int64
@@ -27,19 +34,19 @@ type node struct {
 	applied uint64
 	reads   []raft.ReadState
 	asked   map[string]bool // the requests that this node must answer
-	values  map[any]any
+	values  fields          // by the JSON of the key
 	status  fields
 }
 
 func newNode(init message) *node {
-	n := &node{init: init, storage: raft.NewMemoryStorage(), applied: 1}
-	n.asked, n.values = map[string]bool{}, map[any]any{}
+	n := &node{init: init, storage: raft.NewMemoryStorage(), asked: map[string]bool{}}
+	n.self, n.names = init.body().NodeID, init.body().NodeIDs
 	start := raftpb.SnapshotMetadata{Index: 1, Term: 1}
-	for _, name := range init.Body.NodeIDs {
+	for _, name := range n.names {
 		start.ConfState.Voters = append(start.ConfState.Voters, n.id(name))
 	}
-	check(n.storage.ApplySnapshot(raftpb.Snapshot{Metadata: start}))
-	n.restore(record{State: raftpb.HardState{Term: 1, Commit: 1}})
+	empty := raftpb.Snapshot{Metadata: start, Data: []byte("{}")}
+	n.restore(record{State: raftpb.HardState{Term: 1, Commit: 1}, Snapshot: empty})
 	// What survived a kill may not be durable yet. The reply to the read follows this sync.
 	n.send("wal", fields{"type": "sync", "msg_id": 1})
 	n.send("wal", fields{"type": "read", "from": 1, "msg_id": 1})
@@ -47,7 +54,9 @@ func newNode(init message) *node {
 }
 
 func (n *node) load(page body) {
-	for _, r := range page.Entries {
+	var records []record
+	check(json.Unmarshal(page.Entries, &records))
+	for _, r := range records {
 		n.restore(r)
 		n.loaded++
 	}
@@ -56,22 +65,28 @@ func (n *node) load(page body) {
 		return
 	}
 	n.raft = must(raft.NewRawNode(&raft.Config{
-		ID:                        n.id(n.init.Body.NodeID),
+		ID:                        n.id(n.self),
 		ElectionTick:              6,
 		HeartbeatTick:             1,
 		Storage:                   n.storage,
 		MaxSizePerMsg:             4096,
 		MaxInflightMsgs:           16,
 		PreVote:                   true,
+		StepDownOnRemoval:         true,
 		CheckQuorum:               true,
 		DisableProposalForwarding: true, // a duplicated proposal would be applied twice
 		Logger:                    &raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)},
 	}))
-	n.answer(n.init, fields{"type": "init_ok"})
+	n.answer(n.init, fields{"type": "init_ok", "changes_members": *withStatus})
 	n.report()
 }
 
 func (n *node) restore(r record) {
+	if !raft.IsEmptySnap(r.Snapshot) {
+		check(n.storage.ApplySnapshot(r.Snapshot))
+		n.applied, n.members, n.values = r.Snapshot.Metadata.Index, r.Snapshot.Metadata.ConfState, nil
+		check(json.Unmarshal(r.Snapshot.Data, &n.values))
+	}
 	check(n.storage.Append(r.Entries))
 	if !raft.IsEmptyHardState(r.State) {
 		check(n.storage.SetHardState(r.State))
@@ -88,20 +103,49 @@ func (n *node) tick() {
 func (n *node) receive(m message) {
 	switch {
 	case n.id(m.Src) != raft.None:
-		var decoded raftpb.Message
-		check(decoded.Unmarshal(m.Body.Data))
-		check(n.raft.Step(decoded))
+		if err := n.raft.Step(decode(m)); err != raft.ErrStepPeerNotFound {
+			check(err)
+		}
 	case m.Src != "wal":
 		n.request(m)
-	case m.Body.Type == "read_ok":
-		n.load(m.Body)
-	case m.Body.Type != "sync_ok":
-		log.Fatalf("the log has failed: %+v", m.Body)
+	case m.body().Type == "read_ok":
+		n.load(m.body())
+	case m.body().Type != "sync_ok":
+		log.Fatalf("the log has failed: %s", m.Body)
 	case n.syncing != nil:
 		n.finish(*n.syncing)
 		n.syncing = nil
 	}
 	n.advance()
+}
+
+func encode(m raftpb.Message) (encoded fields) {
+	if *inProtobuf {
+		encoded = fields{"data": must(m.Marshal())}
+	} else {
+		check(json.Unmarshal(must(json.Marshal(m)), &encoded))
+	}
+	encoded["type"] = m.Type.String()
+	return encoded
+}
+
+func decode(m message) (decoded raftpb.Message) {
+	if *inProtobuf {
+		check(decoded.Unmarshal(m.body().Data))
+		return decoded
+	}
+	named := struct {
+		*raftpb.Message
+		Type string `json:"type"`
+	}{Message: &decoded}
+	check(json.Unmarshal(m.Body, &named))
+	decoded.Type = raftpb.MessageType(raftpb.MessageType_value[named.Type])
+	return decoded
+}
+
+var changes = map[string]raftpb.ConfChangeType{
+	"add_member":    raftpb.ConfChangeAddNode,
+	"remove_member": raftpb.ConfChangeRemoveNode,
 }
 
 func (n *node) request(m message) {
@@ -111,11 +155,25 @@ func (n *node) request(m message) {
 	}
 	encoded := must(json.Marshal(m))
 	n.asked[string(encoded)] = true
+	request, isAlone := m.body(), len(n.members.Voters) == 1
+	var err error
+	switch change, isChange := changes[request.Type]; {
+	case isChange && isAlone && change == raftpb.ConfChangeRemoveNode:
+		err = raft.ErrProposalDropped
+	case isChange:
+		err = n.raft.ProposeConfChange(raftpb.ConfChangeV2{
+			Transition: raftpb.ConfChangeTransitionJointImplicit,
+			Changes:    []raftpb.ConfChangeSingle{{Type: change, NodeID: n.id(request.Node)}},
+			Context:    encoded,
+		})
 	// A single node answers ReadIndex from a commit index that a power cut may have set back.
-	if m.Body.Type == "read" && len(n.init.Body.NodeIDs) > 1 {
+	case request.Type == "read" && !isAlone:
 		n.raft.ReadIndex(encoded)
-	} else {
-		check(n.raft.Propose(encoded))
+	default:
+		err = n.raft.Propose(encoded)
+	}
+	if err != nil {
+		n.answerOnce(encoded, fields{"type": "error", "code": 11})
 	}
 }
 
@@ -123,11 +181,13 @@ func (n *node) request(m message) {
 func (n *node) advance() {
 	for n.raft != nil && n.syncing == nil && n.raft.HasReady() {
 		ready := n.raft.Ready()
-		if len(ready.Entries) > 0 || !raft.IsEmptyHardState(ready.HardState) {
-			stored := []record{{ready.HardState, ready.Entries}}
+		hasSnapshot := !raft.IsEmptySnap(ready.Snapshot)
+		if len(ready.Entries) > 0 || !raft.IsEmptyHardState(ready.HardState) || hasSnapshot {
+			stored := []record{{ready.HardState, ready.Entries, ready.Snapshot}}
 			n.send("wal", fields{"type": "append", "entries": stored})
 		}
-		if ready.MustSync {
+		// The commit index of a change of members must survive a power cut.
+		if ready.MustSync || hasSnapshot || slices.ContainsFunc(ready.CommittedEntries, isChange) {
 			n.syncing = &ready
 			n.send("wal", fields{"type": "sync", "msg_id": 1})
 		} else {
@@ -136,17 +196,23 @@ func (n *node) advance() {
 	}
 }
 
+func isChange(entry raftpb.Entry) bool {
+	return entry.Type == raftpb.EntryConfChangeV2
+}
+
 func (n *node) finish(ready raft.Ready) {
-	n.restore(record{ready.HardState, ready.Entries})
+	n.restore(record{ready.HardState, ready.Entries, ready.Snapshot})
 	if ready.SoftState != nil {
 		n.soft = *ready.SoftState
 	}
 	for _, m := range ready.Messages {
-		n.send(n.name(m.To), fields{"type": m.Type.String(), "data": must(m.Marshal())})
+		n.send(n.name(m.To), encode(m))
 	}
 	for _, entry := range ready.CommittedEntries {
 		n.applied = entry.Index
-		if len(entry.Data) > 0 {
+		if isChange(entry) {
+			n.change(entry.Data)
+		} else if len(entry.Data) > 0 {
 			n.apply(entry.Data)
 		}
 	}
@@ -156,28 +222,61 @@ func (n *node) finish(ready raft.Ready) {
 	}
 	n.report()
 	n.raft.Advance(ready)
+	for _, m := range ready.Messages {
+		if m.Type == raftpb.MsgSnap {
+			n.raft.ReportSnapshot(m.To, raft.SnapshotFinish) // the leader then probes again
+		}
+	}
+	n.compact()
+}
+
+// compact works in memory alone, because the service `wal` keeps every entry.
+func (n *node) compact() {
+	if n.applied >= must(n.storage.Snapshot()).Metadata.Index+snapshotEvery {
+		must(n.storage.CreateSnapshot(n.applied, &n.members, must(json.Marshal(n.values))))
+		check(n.storage.Compact(n.applied - snapshotEvery/2))
+	}
+}
+
+func (n *node) change(encoded []byte) {
+	var change raftpb.ConfChangeV2
+	check(change.Unmarshal(encoded))
+	n.members = *n.raft.ApplyConfChange(change)
+	n.answerOnce(change.Context, fields{})
 }
 
 func (n *node) apply(encoded []byte) {
 	var m message
 	check(json.Unmarshal(encoded, &m))
-	request, result := m.Body, fields{"type": m.Body.Type + "_ok"}
-	switch value, exists := n.values[request.Key]; {
+	request, result := m.body(), fields{}
+	key := string(must(json.Marshal(request.Key)))
+	switch value, exists := n.values[key]; {
 	case request.Type == "write":
-		n.values[request.Key] = request.Value
+		n.values[key] = request.Value
 	case !exists:
 		result = fields{"type": "error", "code": 20}
 	case request.Type == "read":
 		result["value"] = value
 	case value != request.From:
 		result = fields{"type": "error", "code": 22}
-	default:
-		n.values[request.Key] = request.To
+	case !*dropsCas || n.applied < 60: // late, so that faults come first
+		n.values[key] = request.To
 	}
-	if n.asked[string(encoded)] {
-		delete(n.asked, string(encoded))
-		n.answer(m, result)
+	n.answerOnce(encoded, result)
+}
+
+// answerOnce answers a request if this node has received it from the client.
+func (n *node) answerOnce(encoded []byte, reply fields) {
+	if !n.asked[string(encoded)] {
+		return
 	}
+	delete(n.asked, string(encoded))
+	var m message
+	check(json.Unmarshal(encoded, &m))
+	if reply["type"] == nil {
+		reply["type"] = m.body().Type + "_ok"
+	}
+	n.answer(m, reply)
 }
 
 var roles = map[raft.StateType]string{
@@ -194,24 +293,25 @@ func (n *node) report() {
 		"type": "status", "role": roles[n.soft.RaftState], "leader": n.name(n.soft.Lead),
 		"term": hard.Term, "vote": n.name(hard.Vote),
 		"last": must(n.storage.LastIndex()), "commit": hard.Commit, "applied": n.applied,
+		"voters": n.named(n.members.Voters), "old_voters": n.named(n.members.VotersOutgoing),
 	}
-	if !maps.Equal(status, n.status) {
+	if *withStatus && !reflect.DeepEqual(status, n.status) {
 		n.status = status
 		n.send("raftdeck", status)
 	}
 }
 
 func (n *node) answer(request message, reply fields) {
-	reply["in_reply_to"] = request.Body.MsgID
+	reply["in_reply_to"] = request.body().MsgID
 	n.send(request.Src, reply)
 }
 
 func (n *node) send(dest any, body fields) {
-	check(json.NewEncoder(stdout).Encode(fields{"src": n.init.Body.NodeID, "dest": dest, "body": body}))
+	check(json.NewEncoder(stdout).Encode(fields{"src": n.self, "dest": dest, "body": body}))
 }
 
 func (n *node) id(name string) uint64 {
-	return uint64(slices.Index(n.init.Body.NodeIDs, name) + 1)
+	return uint64(slices.Index(n.names, name) + 1)
 }
 
 // name returns nil for nobody.
@@ -219,5 +319,13 @@ func (n *node) name(id uint64) any {
 	if id == raft.None {
 		return nil
 	}
-	return n.init.Body.NodeIDs[id-1]
+	return n.names[id-1]
+}
+
+func (n *node) named(ids []uint64) []any {
+	names := []any{}
+	for _, id := range ids {
+		names = append(names, n.name(id))
+	}
+	return names
 }
