@@ -36,6 +36,7 @@ from cluster.supervisor.operations import Operation, Operations, sleep
 from cluster.switch.entry import CLIENTS, command_inside
 from cluster.system.declared import DECLARED
 from cluster.system.exits import CommandError, InconclusiveError, OperationFailedError
+from cluster.view.states import ProcessState
 from node.host_disk import forget_unsynced
 from node.raft.types import FOREVER
 from node.system.orphans import GroupGuard, new_group
@@ -181,6 +182,8 @@ class _Target:
             try:
                 yield from operations.start(node)
             except CommandError:
+                if operations.processes[node].state is ProcessState.KILLED:
+                    return  # another fault has taken the node, and starts it again
                 if is_changed and not operations.processes[node].alive:  # `node start` must work
                     self._record(stands=bool(self.table.end), step=before)
                 raise

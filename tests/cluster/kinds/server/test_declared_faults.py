@@ -1,5 +1,6 @@
 """A recipe declares faults with `[faults.NAME]`, and `node fault` begins, proves and ends them."""
 
+import contextlib
 import json
 import os
 import signal
@@ -9,9 +10,11 @@ import pytest
 
 from cluster.chaos.planning import plan_test
 from cluster.chaos.request import Overrides, TestRequest
+from cluster.deck import Deck, VerdictError
 from cluster.kinds.server.find import find_server
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import InconclusiveError, OperationFailedError, UsageError
+from tests.support.packets import needs_packets
 from tests.support.servers import ask, servers, toy_recipe
 
 extended = pytest.mark.long("extended")
@@ -172,6 +175,43 @@ def test_the_fault_of_a_part_strikes_only_its_nodes(home):
         with pytest.raises(UsageError, match="declared for n3, but not for n1,n2"):
             cluster.node.fault("all", "flag")
         assert cluster.node.fault("random", "flag", seconds=600, seed=1).nodes == (3,)
+
+
+@extended
+@pytest.mark.process
+@needs_packets
+def test_with_packets_a_command_runs_inside_the_network_also_while_its_node_is_down(home):
+    more = """
+        [faults.away]
+        begin = [{ node = "stop" }]
+        prove.command = ["{program}", "-ISc", "import socket; print(socket.create_connection(('{first.host}', {first.client})).getsockname())"]
+        prove.expect = '10\\.77\\.0\\.100'
+        end = [{ node = "start" }]
+    """
+    recipe = toy_recipe(home, "install =", 'network = "packets"\ninstall =', more)
+    with servers(home, recipe, nodes=2) as cluster:
+        proof = cluster.end_fault(cluster.node.fault("n2", "away", seconds=600).fault)
+        assert proof.endswith("nodes with a proof: 1; n2: 10.77.0.100")
+        assert words(cluster, 2) == []
+
+
+@extended
+@pytest.mark.process
+@pytest.mark.parametrize(
+    ("old", "new", "said"),
+    [
+        ('command = "ls"', 'command = "false", timeout_s = 0.4', r"no effect: node fault n1 flag \(prove on n1: false"),
+        ('command = "touch', 'command = "rmdir', "`node fault n1 flag` proves nothing: begin 2 on n1: rmdir"),
+    ],
+)  # fmt: skip
+def test_a_run_whose_declared_fault_has_failed_is_unknown(home, old, new, said):
+    recipe = toy_recipe(home, more=FLAG.replace(old, new, 1))
+    with (
+        pytest.raises(VerdictError, match=f"(?s)unknown.*{said}"),
+        Deck(home / "out").cluster(1, server=recipe) as cluster,
+        contextlib.suppress(InconclusiveError),
+    ):
+        cluster.node.fault("n1", "flag")
 
 
 @pytest.mark.parametrize(
