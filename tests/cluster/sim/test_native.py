@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -14,10 +15,11 @@ from msgspec import structs
 from cluster.sim.guests.adapters.native import building
 from cluster.sim.guests.adapters.runtimes import ADAPTERS, ObstacleError
 from cluster.sim.guests.choice import adapted
-from cluster.sim.guests.processes import Processes, RefusedError, command_for
+from cluster.sim.guests.own_files import OwnFiles
+from cluster.sim.guests.processes import AT_SYNC, Process, Processes, RefusedError, command_for
 from cluster.sim.guests.world import run_guest
 from tests.cluster.sim.adapted import short
-from tests.cluster.sim.native import ONLY_HERE, compiled, run_alone, tool, under_adapter
+from tests.cluster.sim.native import INIT, ONLY_HERE, compiled, run_alone, tool, under_adapter
 
 pytestmark = [pytest.mark.process, pytest.mark.linux, ONLY_HERE]
 slow = pytest.mark.long("rust")
@@ -174,6 +176,29 @@ def test_an_unfinished_line_waits_for_its_end_in_a_later_step():
     rest = r'dprintf(dup(1), "\"body\":{\"type\":\"late\"}}\n"); pause();'
     program = compiled(f"int main() {{ {half} {rest} }}")
     assert run_alone(under_adapter(program)) == ([{"type": "late"}], 5000)
+
+
+@guard
+def test_a_message_leaves_before_a_sync_and_a_life_can_end_there(tmp_path):
+    sync = 'chdir(getenv("RAFTDECK_NODE_DIR")); int fd = creat("log", 0600); write(fd, "x", 1); fsync(fd)'
+    program = compiled(f'{SAY}int main() {{ say("%d", 1); {sync}; say("%d", 2); pause(); }}')
+    with closing(OwnFiles(tmp_path / "node")) as files:
+        files.watch(2, stops_at_syncs=True)
+        watcher = files.watcher or pytest.skip("files cannot be watched here")
+        with closing(Process(under_adapter(program), files.path, watcher=watcher)) as process:
+            for _ in range(2):
+                messages, done = process.step(INIT % 1)
+                assert (len(messages), done) == (1, AT_SYNC)
+                process.interrupt()
+                assert not process.is_busy
+
+
+@slow
+def test_a_program_that_does_not_fork_for_a_debugger_runs_the_same(monkeypatch):
+    program = compiled(SAY + CHANCE, "-w")
+    forked = said(program)
+    monkeypatch.setenv("RAFTDECK_DEBUGGED", "1")
+    assert said(program) == forked
 
 
 @guard
