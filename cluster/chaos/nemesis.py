@@ -95,9 +95,13 @@ def _command(
 
     if kind.startswith("client-"):
         return _of_clients(kind.removeprefix("client-"), some(1, nodes), draws)
-    if kind == "delay" and target is not None and target.lacks_verb("net-reorder"):
-        # Nothing overtakes in a stream, so all of it is late.
-        verb = draws.pick(("delay", "jitter"))
+    if (
+        kind == "delay"
+        and target is not None
+        and (target.has_switch or target.lacks_verb("net-reorder"))
+    ):
+        # Nothing overtakes in a stream, so all of it is late. TCP would replace single late packets at once.
+        verb = draws.pick(("delay", "jitter", *["reorder"] * target.has_switch))
         return f"net {verb} {some(1, nodes)} --by {draws.pick(_LATE_MS)}ms"
     if kind not in OF_LINKS:
         group = "disk" if kind == "powercut" else "node"

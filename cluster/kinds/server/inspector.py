@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from functools import cached_property
 
 from cluster.chaos.clients import Transport
@@ -11,6 +12,7 @@ from cluster.chaos.player import Player, heal_all
 from cluster.check.verdict import Verdict
 from cluster.kinds.server.split_brain import Overlaps
 from cluster.local import LocalCluster, node_error
+from cluster.switch.backoff import backoff_s
 from cluster.system.exits import CommandError, WaitTimeoutError
 from cluster.view import kafka
 from cluster.view.frames import ClusterFrame, ProcessState
@@ -65,9 +67,15 @@ class ServerInspector(Inspector):
         began = self.now()
         heal_all(self.cluster)
         self._healed_ns = clock.monotonic_ns()
-        frame = self._await_all()
+        retry_s = self._backoff_s()
+        retried_s = self.now() + retry_s
+        frame = self._await_all(retry_s)
         state = "replicas were in sync" if self.cluster.spec.kafka else "nodes were ready"
         text = f"all {state} {self.now() - began:.1f} s after the faults"
+        if (left_s := retried_s - self.now()) > 0:
+            time.sleep(left_s)  # nodes that cannot hear each other yet must not seem to disagree
+        if retry_s >= 1:
+            text += f"; TCP's last retransmission came {retry_s:.1f} s after them"
         if any(part.server and part.server.is_only_knocked for part in frame.nodes):
             text += "; without a question in [ready], that means only an open port"
         if once := [x.node for x in frame.nodes if x.server and x.server.has_held_once]:
@@ -94,7 +102,13 @@ class ServerInspector(Inspector):
         self._overlaps.judge_terms(self.evidence)
         self._overlaps.judge(self.evidence)
 
-    def _await_all(self) -> ClusterFrame:
+    def _backoff_s(self) -> float:
+        """Return how much longer the kernel lets the faults of the switch last."""
+        if not self.cluster.spec.kind.has_switch:
+            return 0.0
+        return backoff_s(x.process.pid for x in self.cluster.frame().nodes if x.process.pid)
+
+    def _await_all(self, extra_s: float = 0.0) -> ClusterFrame:
         def is_whole(frame: ClusterFrame) -> bool:
             for part in frame.nodes:
                 if part.process.state is ProcessState.CRASHED:
@@ -102,7 +116,9 @@ class ServerInspector(Inspector):
             return not self._problem(frame)
 
         try:
-            return self.cluster.wait_for(is_whole, self._timeout_s, "not all nodes are ready")
+            return self.cluster.wait_for(
+                is_whole, self._timeout_s + extra_s, "not all nodes are ready"
+            )
         except WaitTimeoutError as error:
             if problem := self._problem(self.cluster.frame()):
                 raise WaitTimeoutError(f"{error}: {problem}") from None

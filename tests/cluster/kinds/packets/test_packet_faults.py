@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from cluster.switch.backoff import backoff_s
 from cluster.switch.entry import CLIENTS, address_of
 from tests.support.packets import inside, needs_packets
 from tests.support.servers import servers
@@ -152,9 +153,12 @@ def test_a_cut_ends_and_tcp_delivers_what_was_sent_during_it(cluster, net):
     cut = cluster.net.cut("n1", peer="n2", seconds=LONG_S)
     link.send(b"late")
     until(lambda: strikes(cluster, cut))
+    hosts = [node.process.pid for node in cluster.frame().nodes]
+    until(lambda: backoff_s(hosts) > 0.5)
     assert is_silent(accepted)
     cluster.net.heal()
     assert accepted.recv(9) == b"late"
+    until(lambda: backoff_s(hosts) == 0)
 
 
 @extended
