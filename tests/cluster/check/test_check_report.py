@@ -58,6 +58,9 @@ CASES = [
     ("kafka", "inconsistent-offsets", [("send", 1, 0, ON_K), ("send", 2, 0, ON_K)]),
     ("echo", "wrong-echo", [("echo", "a", "a"), ("echo", "b", "a")]),
     ("unique-ids", "duplicate", [("generate", None, 1), ("generate", None, 1)]),
+    ("mutex", "double-grant", [("acquire", [1, 60], True, ON_K), ("acquire", [2, 60], True, ON_K)]),
+    ("mutex", "old-token", [("acquire", [1, 0.1], 7, ON_K), ("acquire", [2, 0.1], 5, ON_K)]),
+    ("at-least-once", "lost", [("enqueue", 1, 1), ("drain", FINAL, [])]),
 ]  # fmt: skip
 
 
