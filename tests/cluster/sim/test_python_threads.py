@@ -70,6 +70,16 @@ while not lock.acquire(blocking=False): pass""",
 event = threading.Event()
 threading.Timer(0.02, event.set).start()
 while not event.is_set(): pass""",
+    "a thread works beside a loop": """
+event, lock = threading.Event(), threading.Lock()
+def work():
+    time.sleep(0.02)
+    for _ in range(20_000):
+        with lock: pass
+    event.set()
+start(work); end = time.time() + 20
+while not event.is_set(): pass
+assert time.time() < end""",
     "a loop reads the clock under a lock": """
 lock, news = threading.Lock(), []
 def tell():
@@ -100,3 +110,18 @@ def test_several_threads_wait_for_one_lock():
 @pytest.mark.parametrize("name", OTHERS)
 def test_a_program_ends_as_on_real_time(name):
     assert_reaches_its_end(OTHERS[name])
+
+
+@slow
+def test_several_threads_read_stdin():
+    source = """import json
+def serve():
+    for line in sys.stdin.buffer:
+        request = json.loads(line); body = request["body"]
+        body |= {"type": body["type"] + "_ok", "in_reply_to": body["msg_id"]}
+        print(json.dumps({"src": request["dest"], "dest": request["src"], "body": body}), flush=True)
+    os._exit(0)
+threading.excepthook = lambda _: os._exit(5)
+start(serve); start(serve); serve()"""
+    run = run_source("x.py", BEGIN + source)
+    assert (run.failure, run.unknown) == (None, "")

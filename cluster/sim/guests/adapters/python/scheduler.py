@@ -148,6 +148,7 @@ class Scheduler:
         """If the program polls in a loop, let the other threads run, and wait for the next step."""
         if not (pause_ms := lockstep.pause_ms()):
             return
+        lockstep.looks = 0  # the threads that run next have work to do
         if self.is_in_job or (self.gevent and self.gevent.getcurrent() is self.gevent.get_hub()):
             lockstep.next_step(lockstep.now_ms + pause_ms)
         else:

@@ -123,7 +123,7 @@ def _only_in_this_thread(loop: Any) -> Iterator[None]:
     """Hide the running loop from the other threads. asyncio knows only the real one."""
     import asyncio
 
-    import greenlet
+    import greenlet  # type: ignore[import-untyped]  # it comes with gevent
 
     def switched(_: str, threads: tuple[Any, Any]) -> None:
         asyncio._set_running_loop(loop if threads[1] is own else None)

@@ -171,7 +171,8 @@ def _replace_queues() -> None:
 
     def put(self: Any, item: Any, block: bool = True, timeout: float | None = None) -> None:
         waiters = self._raftdeck
-        scheduler.look()
+        if _is_full(self):
+            scheduler.look()
         if block and self.maxsize > 0:
             _check_timeout(timeout)
         is_blocked = _is_full(self) and not _is_shut(self)
@@ -186,7 +187,8 @@ def _replace_queues() -> None:
 
     def get(self: Any, block: bool = True, timeout: float | None = None) -> Any:
         waiters = self._raftdeck
-        scheduler.look()
+        if not self._qsize():
+            scheduler.look()
         if block:
             _check_timeout(timeout)
         if self._qsize():
