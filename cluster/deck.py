@@ -102,6 +102,7 @@ class Deck:
         With `bin`, the nodes are that program (docs/how-to/own-node.md).
         With `real`, they are the real etcd or Kafka. `server` names a recipe or an installation, perhaps followed
         by flags, and `properties` are further lines of its configuration (docs/how-to/real-servers.md).
+        `network="packets"` gives each server its own address on a packet switch.
         With `client`, your client of that server sends the `workload` (docs/how-to/test-with-a-client.md).
         With `shared`, it is not stopped, but emptied for the next test (docs/how-to/test-your-program.md).
         Raises `VerdictError` if the verdict is not `pass`. An error of the block gets the report's path.
@@ -181,17 +182,21 @@ class Deck:
         server: Program | None = None,
         client: ClientArgument | None = None,
         workload: str | None = None,
+        network: str | None = None,
     ) -> RunResult:
         """Run a scenario, by its name or file. Raises `VerdictError` if the verdict is not `pass`.
 
         A `client` of the `server` sends the `workload`. The default is that of the scenario, or else the client's.
+        `network` is "proxy" or "packets", and overrides the server's recipe.
         """
         __tracebackhide__ = True
         if workload is not None and client is None:
             raise UsageError("workload is for a client; without one, name it in the scenario")
         found = load(scenario, server="" if client is None else "a server")
         server = self._server([api for api in APIS if api == found.workload.api], real, server, bin)
-        program = _real_nodes(server, None, {}, client, workload)
+        program = _real_nodes(
+            server, None, {"network": network} if network else {}, client, workload
+        )
         given = Overrides(kind=located(workload) if workload else None)
         plan = plan_test(
             TestRequest(scenario=scenario, overrides=given, bin=bin_of(bin), program=program)
