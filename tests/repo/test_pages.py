@@ -32,7 +32,11 @@ OUTSIDE_CI = {
 RUN = ROOT / "docs/how-to/run.md"
 """Its examples need Go, Java and Node.js, so test_run_page.py follows them one by one."""
 OWN_SECTIONS = {
-    "write-a-recipe.md": ["Upgrade a cluster while it serves", "Change the members"],
+    "write-a-recipe.md": [
+        "Upgrade a cluster while it serves",
+        "Change the members",
+        "Galera, after all nodes have died",
+    ],
 }
 """They need further servers, so test_declared_examples.py follows them."""
 SERVERS = {

@@ -40,6 +40,8 @@ ENDED_MAX: Final = 500
 """Ended faults that can still be asked for; about 400 bytes each."""
 HEAL_TIMEOUT_S: Final = 110.0
 """Longer than one change of members, and shorter than a caller waits for the answer."""
+_BEFORE_START_S: Final = 20.0
+"""With the longest start, a heal then takes 200 s, and a caller waits 210 s."""
 LAST_END_S: Final = 20.0
 """When the cluster goes down, the ends of declared faults get this long."""
 
@@ -280,11 +282,14 @@ class Faults:
     def _end(self, ending: list[Running]) -> Operation:
         for fault in ending:
             fault.healed = True
-        deadline = time.monotonic() + HEAL_TIMEOUT_S
+        timeout_s = heal_timeout_s(self.operations.spec.start_timeout_ms)
+        deadline = time.monotonic() + timeout_s
         while late := [fault for fault in ending if fault.ended_unix_ms is None]:
             if time.monotonic() > deadline:
+                for fault in (one for one in late if one.verb.name == DECLARED):
+                    fault.doubt = fault.doubt or f"its end has taken more than {timeout_s:.0f} s"
                 raise OperationFailedError(
-                    f"{late[0].verb.command} has not ended after {HEAL_TIMEOUT_S:.0f} s, because it"
+                    f"{late[0].verb.command} has not ended after {timeout_s:.0f} s, because it"
                     " waits for the nodes; see: raftdeck status"
                 )
             yield
@@ -385,6 +390,11 @@ class Faults:
         ]
         with contextlib.suppress(CommandError):  # the node's own event says why it does not start
             yield from together([operations.start(node) for node in sorted(down)])
+
+
+def heal_timeout_s(start_timeout_ms: int) -> float:
+    """Return how long a heal waits. The end of a fault may start a server, which has its own limit."""
+    return max(HEAL_TIMEOUT_S, start_timeout_ms / 1000 + _BEFORE_START_S)
 
 
 def _unix_ms() -> int:

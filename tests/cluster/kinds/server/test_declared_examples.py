@@ -8,6 +8,7 @@ import pytest
 
 from cluster.chaos.scenario import load
 from tests.repo.pages import section_of
+from tests.support.packets import needs_packets
 from tests.support.paths import ROOT
 from tests.support.servers import servers
 
@@ -64,3 +65,17 @@ def test_libfaketime_gives_memcached_a_wrong_clock_until_the_fault_ends(home):
         assert is_in_2040()
         cluster.end_fault(fault)
         assert not is_in_2040()
+
+
+def test_the_recipe_of_galera_is_short():
+    assert len((EXAMPLES / "galera.toml").read_text(encoding="utf-8").splitlines()) <= 40
+
+
+@on_real_servers
+@needs_packets
+def test_galera_passes_partitions_and_a_power_cut_of_all_nodes(person):
+    require("mariadbd", "mariadb", "rsync", "$MARIADB")
+    pytest.importorskip("pymysql")
+    if os.geteuid() == 0:
+        pytest.skip("as root, rsync's daemon cannot write the files of a node")
+    person.follows(section_of(GUIDE, "Galera, after all nodes have died"))

@@ -5,6 +5,9 @@ import json
 import pytest
 
 from cluster.kinds.server.find import find_server
+from cluster.kinds.server.recipe import START_TIMEOUT_S_MAX
+from cluster.local import ACT_TIMEOUT_S
+from cluster.supervisor.inject.faults import heal_timeout_s
 from cluster.system.exits import OperationFailedError, UsageError
 from tests.support.servers import ask, servers, toy_recipe
 
@@ -103,3 +106,7 @@ def test_args_need_a_place_in_a_run_command(tmp_path):
         UsageError, match=r"start 1 args: no \[\[run\]\] command has the word \{args\}"
     ):
         find_server(toy_recipe(tmp_path, " {args}", "", STARTS))
+
+
+def test_a_heal_outlasts_the_slowest_start_and_its_caller_outlasts_the_heal():
+    assert START_TIMEOUT_S_MAX < heal_timeout_s(START_TIMEOUT_S_MAX * 1000) < ACT_TIMEOUT_S
