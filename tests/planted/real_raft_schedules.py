@@ -41,7 +41,7 @@ SCHEDULES = {
     )),
     # Node 5 wakes up with a backlog, begins a snapshot, installs a newer one, and restarts after both.
     "hashicorp-248": ("no crash", plan(
-        3000, fault("pause", (5,), 1000, 2500), fault("cut", (5,), 1700, 2500), fault("crash", (5,), 2730, 2731),
+        3500, fault("pause", (5,), 1000, 3000), fault("cut", (5,), 1700, 3000), fault("crash", (5,), 3280, 3281),
     )),
     # The writes end with a snapshot. Then only the outdated node 5 can campaign.
     "nuraft-668": (LEADER_COMPLETE, plan(

@@ -179,7 +179,7 @@ def draw_guest_plan(
     if style != "lease":
         faults += drifts
     # They come last, so that the other faults keep their numbers, and with them their victims.
-    if is_raft and _draw_has_changes(seed, style, nemesis):
+    if is_raft and _draw_has_changes(seed, shape, ending, nemesis):
         faults += draw_changes(seed, nodes, kinds, safety_ns, stretch)
     is_hasty = _draw_haste(workload, style, stream)
     try:
@@ -258,11 +258,15 @@ def _draw_faults(
     return sorted(faults, key=lambda fault: fault.at_ns), lulls
 
 
-def _draw_has_changes(seed: int, style: str, nemesis: Collection[str] | None) -> bool:
+def _draw_has_changes(
+    seed: int, shape: _Shape, ending: str, nemesis: Collection[str] | None
+) -> bool:
     """Tell whether the members change too. A program that has not opted in gets the same run either way."""
     if nemesis is not None:
         return "members" in nemesis
-    permille = 500 if style in _COMMON_STYLES else 200 if style == "transfers" else 0
+    if shape.nodes == 3 and ending == "majority":  # two voters can spare no node
+        return False
+    permille = 500 if shape.style in _COMMON_STYLES else 200 if shape.style == "transfers" else 0
     return Stream(seed, "has changes").chance(permille)
 
 

@@ -73,7 +73,7 @@ def test_a_change_that_is_acknowledged_before_its_commit_and_then_lost_fails(tmp
 
 @slow
 def test_a_program_that_does_not_offer_changes_gets_the_same_run_without_them():
-    drawn = draw_guest_plan(2)
+    drawn = draw_guest_plan(3)
     others = [x for x in drawn.faults if x.kind is not FaultKind.MEMBERS and x.after != VOTERS]
     assert len(others) < len(drawn.faults)
     assert run(drawn, REFERENCE).digest == run(replace(drawn, faults=others), REFERENCE).digest
@@ -87,7 +87,7 @@ def test_the_nemesis_members_is_unknown_for_a_program_that_does_not_offer_it():
 
 
 @slow
-@pytest.mark.parametrize("seed", [2, 12, 24])
+@pytest.mark.parametrize("seed", [3, 12, 24])
 def test_the_stored_faults_of_a_run_with_changes_or_transfers_repeat_it(seed):
     drawn = draw_guest_plan(seed)
     first = run(drawn)
