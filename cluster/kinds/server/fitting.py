@@ -35,6 +35,8 @@ from cluster.system.kinds.protocol import NodeKind
 
 KAFKA_PACE: Final = {"rate": 20, "concurrency": 4}
 """Each record has a transaction of its own."""
+LOSS_MAX: Final = 10
+"""Percent of packets, in a step of a scenario that comes with raftdeck. At 30, a write to etcd can take a minute."""
 _KEPT: Final = "nodes", "nodes_min", "realistic"
 
 
@@ -44,6 +46,9 @@ def adapted(scenario: Scenario, api: Api | None, *, traffic: Traffic | None = No
         return scenario
     changes = [f"left out: {x.do}" for x in scenario.step if x.do.startswith("clock ")]
     scenario = replace(scenario, step=tuple(_without_frozen_proofs(_without_clocks(scenario.step))))
+    if (steps := tuple(map(_bearable, scenario.step))) != scenario.step:
+        changes.append(f"net loss drops {LOSS_MAX}% of the packets, as TCP stalls at more")
+        scenario = replace(scenario, step=steps)
     mix = {line: weight for line, weight in scenario.mix.items() if not _why_unsuited(line, api)}
     if left := [parse_command(line).verb.command for line in scenario.mix if line not in mix]:
         changes.append(f"left out: {', '.join(dict.fromkeys(left))}")
@@ -149,6 +154,14 @@ def _refusal(line: str, *, kind: NodeKind, may_watch: bool) -> str:
     except UsageError as error:
         return str(error)
     return ""
+
+
+def _bearable(step: Step) -> Step:
+    if step.do.startswith("net loss "):
+        verb, selector, options = parse_command(step.do)
+        if int(options.get("odds", 0)) > LOSS_MAX:
+            return replace(step, do=verb.line(selector, {**options, "odds": LOSS_MAX}), say="")
+    return step
 
 
 def _without_frozen_proofs(steps: Iterator[Step]) -> Iterator[Step]:

@@ -6,7 +6,7 @@ from cluster.chaos.nemesis import draw_faults
 from cluster.chaos.scenario import Nemesis, Scenario, as_toml, load
 from cluster.kinds.packets import KIND
 from cluster.kinds.server.find import find_server
-from cluster.kinds.server.fitting import fitted
+from cluster.kinds.server.fitting import adapted, fitted
 from cluster.kinds.server.layout import reserved_layout
 from cluster.kinds.server.placeholders import Filler
 from cluster.spec import ClusterSpec
@@ -61,6 +61,12 @@ def test_a_scenario_with_lost_packets_fits_only_the_switch_and_can_be_run_again(
     assert (first.mix, first.changes, first.kind) == (mix, "", KIND)
     (tmp_path / "mine.toml").write_text(as_toml(first))
     assert fitted(load(tmp_path / "mine.toml"), "etcd", "etcd", kind_name="packets") == first
+
+
+def test_a_built_in_scenario_loses_no_more_packets_than_tcp_bears():
+    scenario = adapted(load("lossy-links"), "etcd")
+    assert scenario.step[0].do == "net loss all --odds 10"
+    assert "net loss drops 10% of the packets" in scenario.changes
 
 
 def test_the_nemesis_delay_also_delays_whole_streams_on_packets():

@@ -7,11 +7,12 @@ from cluster.deck import Deck, VerdictError
 from tests.support.packets import needs_packets
 
 pytestmark = [pytest.mark.process, pytest.mark.long("server-scenarios"), needs_packets]
+ON_ETCD = "lossy-links", "power-cut-partition", "random", "wire-bitflip"
 
 
 @pytest.mark.parametrize(
     ("server", "name"),
-    [("etcd", "random"), ("etcd", "power-cut-partition"), ("kafka", "one-way-leader")],
+    [*(("etcd", x) for x in ON_ETCD), ("kafka", "one-way-leader")],
 )
 def test_a_scenario_passes_on_packets(server, name, home, call, request):
     request.getfixturevalue(f"pinned_{server}")
