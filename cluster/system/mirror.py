@@ -12,6 +12,7 @@ import contextlib
 import os
 import shutil
 import stat
+import time
 from collections import deque
 from collections.abc import Collection
 from pathlib import Path
@@ -53,6 +54,7 @@ class Mirror:
         self._stamps: dict[Path, dict[Path, _Stamp]] = {}
         """For the user's directory and each of its parents: the copies that were made for it."""
         self.path = self._place_of(self._home)
+        self._made_ns = time.time_ns()
         self.restore()
 
     def entered(self, command: Command) -> Command:
@@ -82,6 +84,22 @@ class Mirror:
             path for path, was in stamps if was and stat.S_ISREG(was[0]) and _stamp(path) != was
         )
         return [str(path.relative_to(self.path)) for path in changed]
+
+    def changed_originals(self) -> list[str]:
+        """Return the data files of the user's directory that have changed since the mirror was made.
+
+        A program reaches them through a link, or by the path of its script. Our own output does not count.
+        """
+        ours = [tree.status_at(f"/dev/fd/{fd}") and os.fstat(fd).st_ino for fd in (1, 2)]
+        found = (
+            (x, tree.status_at(x)) for x in _entries(self._home) if x.suffix not in CODE_SUFFIXES
+        )
+        return [
+            path.name
+            for path, status in found
+            if status and stat.S_ISREG(status.st_mode) and status.st_ino not in ours
+            if status.st_mtime_ns > self._made_ns
+        ]
 
     def keep_written(self, target: Path) -> None:
         """Copy the files that a program has made or changed, such as its logs. Raises OSError."""

@@ -43,6 +43,10 @@ _LEFT_OVER: Final = (
     "a seed fails only if it starts with {} from your directory, which the program changes;"
     " if that is the state of an earlier run, remove it"
 )
+_SURVIVES: Final = (
+    "{} changed in your directory during the runs; if the program keeps its state there, each run finds"
+    " that of the last one, so use a relative path or $RAFTDECK_NODE_DIR"
+)
 _SLOW_START: Final = "a process took too long to start, so its seed ran again"
 _CONTEXT_BYTES: Final = 70
 
@@ -144,6 +148,8 @@ def run_seeds(profile: GuestProfile, seeds: Iterable[int]) -> Campaign:
             if run.failure is not None:
                 changed = processes.mirror.changed_copies()
                 run = _unless_left_over(profile, plan, confirmed(profile, plan, run), changed)
+                if names := processes.mirror.changed_originals():
+                    campaign.warn([_SURVIVES.format(", ".join(names))])
             campaign.add(profile.result(seed, run))
             campaign.exercised.merge(run.exercised)
             campaign.warn([*run.warnings, *[_SPARED] * bool(run.spared and not run.failure)])

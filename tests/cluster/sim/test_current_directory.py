@@ -117,6 +117,14 @@ def test_a_file_that_an_earlier_run_left_to_the_user_is_named_and_kept():
 
 @slow
 @pytest.mark.process
+def test_a_failure_names_a_file_that_the_program_keeps_beside_its_script():
+    Path("store.py").write_text("open(__file__ + '.state', 'w').close()")
+    profile = GuestProfile(under_adapter("store.py"), ("store.py",), nodes=1, nemesis=())
+    assert run_seeds(profile, [1]).warnings[0].startswith("store.py.state changed in your")
+
+
+@slow
+@pytest.mark.process
 def test_parallel_seeds_and_a_replay_have_their_own_files(home):
     before, program = (
         content(home),
