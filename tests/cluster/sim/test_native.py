@@ -270,8 +270,8 @@ def test_a_binary_that_cannot_load_the_adapter_is_refused(flag, words):
     [
         ("cargo", b"\x7fELF", "run cargo build"),
         ("node.bin", b"\x7fELF\xff Go buildinf:", "GOOS=wasip1"),
-        ("node.bin", b"\x7fELF", "no program for x86-64"),
-        ("node.bin", b"\xcf\xfa\xed\xfe", "no program for x86-64"),
+        ("node.bin", b"\x7fELF", "not a program for x86-64"),
+        ("node.bin", b"\xcf\xfa\xed\xfe", "not a program for x86-64"),
     ],
 )
 def test_other_binaries_are_told_what_to_do(name, content, words):

@@ -7,7 +7,6 @@ import os
 import re
 import struct
 import subprocess
-import sys
 from pathlib import Path
 from typing import Final
 
@@ -58,10 +57,10 @@ def _obstacle(path: str, _modified_ns: int, launch: tuple[str, str]) -> str:
             "Go's runtime does not use the C library; compile the program to WASI:"
             " GOOS=wasip1 GOARCH=wasm go build -o node.wasm ."
         )
-    if sys.platform != "linux" or os.uname().machine != "x86_64":
+    if (os.uname().sysname, os.uname().machine) != ("Linux", "x86_64"):
         return "the adapter for native programs needs Linux on x86-64; elsewhere, the program must opt in by itself"
     if (loader := _loader(image)) is None:
-        return f"it is no program for x86-64; {_FOR_GLIBC}"
+        return f"it is not a program for x86-64; {_FOR_GLIBC}"
     if b"ld-linux" not in loader:
         kind = "uses another C library than glibc" if loader else "is a static binary"
         return f"it {kind}, so the adapter cannot be loaded into it; {_FOR_GLIBC}"
