@@ -119,18 +119,13 @@ class Deck:
         plan = plan_test(request)
         directory = new_directory(Path(expand_home(self.out)), self.name, self.seed)
         evidence = plan.evidence(self.seed)
-        spec = _warned(plan.spec(self.seed, directory))
+        spec, program = _warned(plan.spec(self.seed, directory)), plan.program
         pool = self.pool if shared and can_share(spec) and "data_dir" not in settings else None
         if pool is None and self.pool is not None:
             self.pool.close()  # its idle cluster may have the same name or ports
-        mirrored = in_mirror(plan.program, spec, directory)
-        with (
-            self._opened(directory, evidence),
-            mirrored as program,
-            contextlib.ExitStack() as running,
-        ):
+        with self._opened(directory, evidence), contextlib.ExitStack() as running:
             cluster = running.enter_context(
-                LocalCluster.launch(spec, program)
+                _launched(spec, program, directory)
                 if pool is None
                 else pool.lend(spec, (nodes, settings), evidence)
             )
@@ -142,8 +137,8 @@ class Deck:
                 if bin is None or program is None or "power_loss" in settings:
                     raise
                 running.close()
-                unwatched = program.watching(files=False)
-                cluster = running.enter_context(LocalCluster.launch(spec, unwatched))
+                program = program.watching(files=False)
+                cluster = running.enter_context(_launched(spec, program, directory))
                 cluster.seeds = random.Random(self.seed)
                 run = Run(cluster, evidence, directory)
             try:
@@ -291,6 +286,14 @@ def crash_test(
     return Deck(Path(out), seed=seed).crash_test(
         command, check=check, setup=setup, faults=faults, model=model, time_limit_s=time_limit_s
     )
+
+
+@contextlib.contextmanager
+def _launched(
+    spec: ClusterSpec, program: NodeProgram | None, directory: Path
+) -> Iterator[LocalCluster]:
+    with in_mirror(program, spec, directory) as own, LocalCluster.launch(spec, own) as cluster:
+        yield cluster
 
 
 def _warned(spec: ClusterSpec) -> ClusterSpec:

@@ -203,7 +203,8 @@ RULES: list[tuple[Rule, Callable[[], list[Path]]]] = [
     (unfinished, text_files),
     (bare_except, lambda: python_files(*EVERYWHERE)),
     (silent_except, lambda: python_files(*EVERYWHERE)),
-    (sleep, lambda: python_files("tests")),
+    # The random programs are input for the adapters, and compare their sleeps with real ones.
+    (sleep, lambda: [x for x in python_files("tests") if x.parent.name != "random_programs"]),
     (import_of_tests, lambda: python_files("tests", "scripts")),
     (
         outside_input,
