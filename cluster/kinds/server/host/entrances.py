@@ -71,7 +71,7 @@ class Entrances:
             until = time.monotonic() + pause_s
             while can_shut() and self._links.has_cuts and time.monotonic() < until:
                 await asyncio.sleep(_LOOK_S_UNDER_CUT)
-                self._look(gate for gate in self._doors if gate not in self._closed)
+                self._look([gate for gate in self._open_gates() if gate.has_news()])
             if not (can_shut() and self._links.has_cuts):
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(pause_s if self._closed else None):
@@ -83,7 +83,7 @@ class Entrances:
             for gate in self._doors:
                 self._adjust(gate)
             self._changed.set()
-            self._look((gate for gate in self._doors if gate not in self._closed), is_due=True)
+            self._look([x for x in self._open_gates() if x.has_news() or x.waiting])
 
     def open_doors(self) -> None:
         """Open each door behind which the server listens. The kernel tells that, so the server notices nothing."""
@@ -145,16 +145,17 @@ class Entrances:
         gate.listen()
         self._start(self._doors[gate].serve(gate.socket))
         if self._awaits_first_call:
-            self._look([gate], is_due=True)
+            self._look([gate])
 
-    def _look(self, gates: Iterable[Gate], *, is_due: bool = False) -> None:
-        """`is_due`: also look if no SYN has come since the last time, but somebody may be waiting."""
+    def _open_gates(self) -> list[Gate]:
+        return [gate for gate in self._doors if gate not in self._closed]
+
+    def _look(self, gates: list[Gate]) -> None:
         for gate in gates:
-            if gate.has_news() or (is_due and (gate.waiting or self._awaits_first_call)):
-                try:
-                    gate.look()
-                except OSError as error:  # the callers repeat their SYN
-                    say(f"raftdeck: the proxy cannot list sockets, and will try again: {error}")
+            try:
+                gate.look()
+            except OSError as error:  # the callers repeat their SYN
+                say(f"raftdeck: the proxy cannot list sockets, and will try again: {error}")
         self.let_in()
 
     async def _join(self, gate: Gate, dialer: Dialer, caller: int | None) -> None:
