@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 
 class Bug(NamedTuple):
-    """`edits` maps old texts to new ones. `escapes` says why the simulator misses the bug, if it does."""
+    """`edits` maps old texts to new ones. `escapes` says why a campaign may miss the bug."""
 
     report: str
     edits: dict[str, str]
@@ -117,6 +117,7 @@ BUGS = {
                 "ours = self.log.term(self.log.last) if self.log.entries else 0, self.log.last"
             ),
         },
+        escapes="the writes must end with a snapshot just before an outdated candidate asks",
     ),
     # A campaigning node that stepped down for a leader of its own term cleared its vote.
     "ccf-8094": Bug(
@@ -182,6 +183,7 @@ BUGS = {
     "canonical-250": Bug(
         "https://github.com/canonical/raft/issues/250",
         {"self.applied, self.voters_at(self.applied)": "self.applied, self.voters"},
+        escapes="a snapshot must fall between the append of a change and its replacement",
     ),
     # An installed snapshot did not replace the voters of a change with a higher index than its own change.
     "openraft-1808": Bug(
@@ -198,6 +200,7 @@ BUGS = {
                 '            self.snapshot, self.commit = body["snapshot"] | (ours if is_newer else {}), index'
             ),
         },
+        escapes="a deposed leader with a change must need a snapshot before the next change",
     ),
     # A follower stored the leader's snapshot with the voters of its own log.
     "async-raft-133": Bug(
@@ -218,5 +221,6 @@ BUGS = {
     "copycat-23": Bug(
         "https://github.com/atomix/copycat/issues/23",
         {"if not self.has_own_commit():  # an earlier leader's change": "if False:  # a change"},
+        escapes="two leaders in a row must each reach just the right half of four voters",
     ),
 }
