@@ -6,7 +6,6 @@ of the system are read only to explain a trial that has failed.
 
 from __future__ import annotations
 
-import contextlib
 import errno
 import json
 import subprocess
@@ -14,6 +13,8 @@ import sys
 from functools import cache
 from pathlib import Path
 from typing import Final, NamedTuple
+
+from node.system.restrictions import Restrictions
 
 _TRIAL: Final = """
 import json, sys
@@ -62,27 +63,27 @@ def obstacle() -> Obstacle | None:
     if not trial.stdout:
         return None
     step, number = json.loads(trial.stdout)
-    return explain(step, number, Path("/proc"))
+    return explain(step, number, Restrictions())
 
 
-def explain(step: str, number: int, proc: Path) -> Obstacle:
+def explain(step: str, number: int, system: Restrictions) -> Obstacle:
     """Explain the error `number` of a step: "unshare", "ioctl", or the path of a file."""
     seen = f"({step}: {errno.errorcode.get(number, number)})"
     if step == _TUN:
         return _of_device(number)
     if number == errno.ENOSPC:
-        name = next((x for x in _LIMITS if _setting(proc, x) == "0"), "")
+        name = next((x for x in _LIMITS if system.sysctl(x) == "0"), "")
         reason = f"{name} is 0" if name else "this user has reached the limit of namespaces"
         return Obstacle(f"{reason} {seen}", f"run: sudo sysctl -w {name or _LIMITS[0]}=15000")
     if number not in (errno.EPERM, errno.EACCES):
         return Obstacle(f"this kernel cannot make network namespaces {seen}", _ELSEWHERE)
-    if step == "unshare" and _setting(proc, _DEBIAN) == "0":
+    if step == "unshare" and system.sysctl(_DEBIAN) == "0":
         return Obstacle(f"{_DEBIAN} is 0 {seen}", f"run: sudo sysctl -w {_DEBIAN}=1")
     # A container shows the AppArmor setting of its host, but its own filter strikes first.
-    if step == "unshare" and "Seccomp:\t2" in _text(proc / "self/status"):
+    if step == "unshare" and system.has_seccomp_filter():
         reason = f"a seccomp filter forbids namespaces, as Docker's default does {seen}"
         return Obstacle(reason, f"start the container with: {_DOCKER}")
-    if _setting(proc, _APPARMOR) == "1":
+    if system.sysctl(_APPARMOR) == "1":
         reason = f"AppArmor restricts user namespaces, as on Ubuntu 24.04 {seen}"
         remedy = f"give Python the profile in {_MANUAL}, or lift the restriction for all programs"
         return Obstacle(reason, f"{remedy}: sudo sysctl -w {_APPARMOR}=0")
@@ -100,13 +101,3 @@ def _of_device(number: int) -> Obstacle:
     problem = "may not be opened" if number in (errno.EACCES, errno.EPERM) else "is missing"
     remedy = f"start a container with --device {_TUN}; on any other machine, {elsewhere}"
     return Obstacle(f"{_TUN} {problem}", remedy)
-
-
-def _setting(proc: Path, name: str) -> str:
-    return _text(proc / "sys" / name.replace(".", "/")).strip()
-
-
-def _text(path: Path) -> str:
-    with contextlib.suppress(OSError):  # this kernel lacks the setting
-        return path.read_text("utf-8", "replace")
-    return ""

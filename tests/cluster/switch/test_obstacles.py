@@ -9,6 +9,7 @@ import sys
 import pytest
 
 from cluster.switch import support
+from node.system.restrictions import Restrictions
 from tests.support.commands import RAFTDECK
 from tests.support.packets import needs_packets
 
@@ -87,7 +88,7 @@ def test_each_symptom_gets_its_remedy(tmp_path, step, number, files, remedy):
     for name, text in files.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
-    assert remedy in support.explain(step, number, tmp_path).remedy
+    assert remedy in support.explain(step, number, Restrictions(tmp_path)).remedy
 
 
 def test_another_system_is_sent_to_linux(monkeypatch):

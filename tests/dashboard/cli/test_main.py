@@ -110,7 +110,7 @@ def test_the_common_options_come_first(call):
 
 
 def test_data_verbs_have_json_and_cluster_verbs_have_cluster():
-    without_json = {"logs", "path", "export", "dash", "watch", "serve", "metrics"}
+    without_json = {"logs", "path", "export", "dash", "watch", "serve", "metrics", "exec"}
     without_cluster = {
         "up",
         "run",
