@@ -44,14 +44,14 @@ class Talk:
         self.campaign(candidate, voter, term, last)
         self.send(voter, candidate, "requestVoteRes", term=answer_term or term, voteGranted=ok)
 
-    def offer(self, leader, follower, term, prev, terms=(), commit=0, **fields):
+    def offer(self, leader, follower, term, prev, terms=(), *, commit=0, **fields):
         fields |= self.position(prev, commit) | {"entries": [{"term": each} for each in terms]}
         self.send(leader, follower, "appendEntries", term=term, **fields)
 
     def append(
         self, leader, follower, term, prev, terms=(), *, commit=0, ok=True, answer_term=None
     ):
-        self.offer(leader, follower, term, prev, terms, commit)
+        self.offer(leader, follower, term, prev, terms, commit=commit)
         self.send(follower, leader, "appendEntriesRes", term=answer_term or term, success=ok)
 
     def position(self, prev, commit):
