@@ -74,8 +74,9 @@ def test_the_recipe_of_galera_is_short():
 @on_real_servers
 @needs_packets
 def test_galera_passes_partitions_and_a_power_cut_of_all_nodes(person):
-    require("mariadbd", "mariadb", "rsync", "$MARIADB")
-    pytest.importorskip("pymysql")
+    require("mariadbd", "mariadb", "rsync", "$MARIADB", "/usr/bin/python3")
+    if subprocess.run(["/usr/bin/python3", "-c", "import pymysql"], check=False).returncode:
+        pytest.skip("not installed: python3-pymysql")
     if os.geteuid() == 0:
         pytest.skip("as root, rsync's daemon cannot write the files of a node")
     person.follows(section_of(GUIDE, "Galera, after all nodes have died"))
