@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import errno
 import os
 import signal
 import socket
@@ -64,8 +65,7 @@ class Ticket:
             if len(self._descriptors) != 3:
                 raise OSError(answer.decode() or "it has ended")
             user, self.own, self.clients = self._descriptors
-            if not os.path.samestat(os.fstat(user), os.stat("/proc/self/ns/user")):
-                set_namespace(user, NEW_USER)
+            _join_user(user)
         except OSError as error:
             self.close()
             raise OSError(f"the packet switch: {error.strerror or error}") from None
@@ -85,6 +85,14 @@ def set_namespace(descriptor: int, kind: int) -> None:
     """Call `setns`, which Python 3.11 lacks. Raises OSError."""
     if ctypes.CDLL(None, use_errno=True).setns(descriptor, kind):  # noqa: TID251 - only the standard library
         raise OSError(ctypes.get_errno(), f"setns: {os.strerror(ctypes.get_errno())}")
+
+
+def _join_user(descriptor: int) -> None:
+    try:
+        set_namespace(descriptor, NEW_USER)
+    except OSError as error:
+        if error.errno != errno.EINVAL:  # which means that the process is there already
+            raise
 
 
 def _bequeath(*, may_move: bool) -> None:

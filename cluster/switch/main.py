@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import gc
-import os
 import select  # noqa: TID251 - `selectors` would cost more than passing a packet does
 import socket
 import sys
@@ -21,8 +20,8 @@ from typing import Final, cast
 
 from cluster.switch.entry import BOOT, CLIENTS, ORDER_BYTES
 from cluster.switch.switch import Power, Switch
-from cluster.switch.wires import leave_the_machine
 from node.raft.types import FOREVER
+from node.system.namespaces import leave_the_machine, open_namespace
 from node.system.orphans import die_with_parent
 
 _REQUEST_BYTES_MAX: Final = 64
@@ -35,7 +34,7 @@ class _Loop:
         self._switch, self._orders, self._listener = switch, orders, listener
         self._poller = select.epoll()
         self._readers: dict[int, Callable[[], None]] = {}
-        self._user_namespace = os.open("/proc/self/ns/user", os.O_RDONLY)
+        self._user_namespace = open_namespace("user")
         orders.setblocking(False)
         listener.setblocking(False)
         self._watch(orders.fileno(), self._obey)
@@ -88,23 +87,26 @@ class _Loop:
     def _admit(self, caller: socket.socket) -> None:
         """Hand out the namespaces of `cluster.switch.entry.Ticket`. The caller closes the connection."""
         self._obey()  # a power cut may have come first
-        wires = self._switch.wires
-        try:
-            if words := caller.recv(_REQUEST_BYTES_MAX).decode(errors="replace").split():
-                if (node := {str(node): node for node in wires}.get(words[-1])) is None:
-                    caller.send(f"there is no node {words[-1]}".encode())
-                    return
-                if words[0] == BOOT:
-                    self._set_power(node, "on")
-                own, clients = wires[node].namespace, wires[CLIENTS].namespace
-                socket.send_fds(caller, [b"."], [self._user_namespace, own, clients])
+        with contextlib.suppress(ConnectionError):  # the caller was killed
+            try:
+                words = caller.recv(_REQUEST_BYTES_MAX).decode(errors="replace").split()
+            except BlockingIOError:
                 return
-        except BlockingIOError:
-            return
-        except ConnectionError:  # it was killed
-            pass
+            if words:
+                self._answer(caller, words[0], words[-1])
+                return
         self._forget(caller.fileno())
         caller.close()
+
+    def _answer(self, caller: socket.socket, request: str, number: str) -> None:
+        wires = self._switch.wires
+        if (node := {str(node): node for node in wires}.get(number)) is None:
+            caller.send(f"there is no node {number}".encode())
+            return
+        if request == BOOT:
+            self._set_power(node, "on")
+        own, clients = wires[node].namespace, wires[CLIENTS].namespace
+        socket.send_fds(caller, [b"."], [self._user_namespace, own, clients])
 
 
 def main() -> int:

@@ -20,8 +20,9 @@ _TRIAL: Final = """
 import json, sys
 sys.path.append(sys.argv[1])
 from cluster.switch import wires
+from node.system.namespaces import leave_the_machine
 try:
-    wires.leave_the_machine()
+    leave_the_machine()
     wires.Wire(1)
 except OSError as error:
     step = error.filename or (error.strerror.partition(":")[0] if ":" in error.strerror else "ioctl")

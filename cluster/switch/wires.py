@@ -7,17 +7,15 @@ fault, the kernel cuts and sums the packets itself, so a fault strikes single pa
 
 from __future__ import annotations
 
-import contextlib
 import ctypes
 import fcntl
 import os
 import socket
 import struct
-from pathlib import Path
 from typing import Final
 
-from cluster.switch.entry import NEW_NET, NEW_USER, SUBNET, address_of
-from wal.common.system import libc
+from cluster.switch.entry import SUBNET, address_of
+from node.system.namespaces import new_network, try_network_setting
 
 MTU: Final = 1_500
 ROUTER: Final = f"{SUBNET}254"
@@ -35,23 +33,7 @@ _SETTINGS: Final = {
     "ipv4/ip_unprivileged_port_start": "0",  # a default port may be 53 or 80
     "ipv6/conf/eth0/disable_ipv6": "1",
 }
-"""They belong to the new namespace. A container may forbid them."""
-
-
-def leave_the_machine() -> None:
-    """Move this process, which must have only one thread, to where it may make namespaces. Raises OSError.
-
-    A user keeps the same ids there, because PostgreSQL and others refuse to run as root. Root needs no user
-    namespace, which would take away its access to the files of other users.
-    """
-    user, group = os.geteuid(), os.getegid()
-    try:
-        libc.call("unshare", NEW_NET)
-    except PermissionError:
-        libc.call("unshare", NEW_USER | NEW_NET)
-        Path("/proc/self/setgroups").write_text("deny")
-        Path("/proc/self/uid_map").write_text(f"{user} {user} 1")
-        Path("/proc/self/gid_map").write_text(f"{group} {group} 1")
+"""They belong to the new namespace."""
 
 
 class Wire:
@@ -61,14 +43,12 @@ class Wire:
 
     def __init__(self, node: int) -> None:
         """Make the namespace of a node or of the clients, and stay in it. Raises OSError."""
-        libc.call("unshare", NEW_NET)
         self.node, self._offloads = node, False
-        self.namespace = os.open("/proc/self/ns/net", os.O_RDONLY)
+        self.namespace = new_network()
         self.tun = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK)
         fcntl.ioctl(self.tun, _TUNSETIFF, struct.pack("16sH22x", _INTERFACE, _TUN_WITH_VNET_HEADER))
         for name, value in _SETTINGS.items():
-            with contextlib.suppress(OSError):
-                Path("/proc/sys/net", name).write_text(value)
+            try_network_setting(name, value)
         _configure(address_of(node))
 
     def offload(self, *, is_on: bool) -> None:

@@ -103,12 +103,11 @@ class SwitchSupervision(ServerSupervision):
                     self._start()
             return
         try:
-            while self._orders.recv(1):
-                self._obeyed += 1
+            with contextlib.suppress(ConnectionError):  # it has ended, and left orders unread
+                while self._orders.recv(1):
+                    self._obeyed += 1
         except BlockingIOError:
             return
-        except ConnectionError:  # it has left orders unread
-            pass
         self._end()
         self.ends += 1
         self._events.add(

@@ -12,11 +12,11 @@ from cluster.chaos.player import Player, heal_all
 from cluster.check.verdict import Verdict
 from cluster.kinds.server.split_brain import Overlaps
 from cluster.local import LocalCluster, node_error
-from cluster.switch.backoff import backoff_s
 from cluster.system.exits import CommandError, WaitTimeoutError
 from cluster.view import kafka
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.servers import title_of, why_not_ready
+from node.system.backoff import backoff_s
 from wal.common.system import clock
 
 

@@ -8,8 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from cluster.switch.backoff import backoff_s
 from cluster.switch.entry import CLIENTS, address_of
+from node.system.backoff import backoff_s
 from tests.support.packets import inside, needs_packets
 from tests.support.servers import servers
 from tests.support.waiting import until
