@@ -16,7 +16,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Final, cast
+from typing import Any, Final, cast
 
 from cluster.switch.entry import BOOT, CLIENTS, ORDER_BYTES
 from cluster.switch.switch import Power, Switch
@@ -28,11 +28,16 @@ _REQUEST_BYTES_MAX: Final = 64
 _WAIT_S_MAX: Final = 3_600
 
 
+def _new_epoll() -> Any:
+    if sys.platform == "linux":
+        return select.epoll()
+    raise OSError("it needs Linux")
+
+
 class _Loop:
     def __init__(self, switch: Switch, orders: socket.socket, listener: socket.socket) -> None:
-        assert sys.platform == "linux"
         self._switch, self._orders, self._listener = switch, orders, listener
-        self._poller = select.epoll()
+        self._poller = _new_epoll()
         self._readers: dict[int, Callable[[], None]] = {}
         self._user_namespace = open_namespace("user")
         orders.setblocking(False)
