@@ -76,18 +76,18 @@ def test_a_raft_replays_exactly_in_new_processes_and_another_environment(built, 
 
 
 @pytest.mark.parametrize(
-    ("raft", "words"),
+    ("raft", "nemesis", "words"),
     [
-        ("threads_raft no-sync", "without a sync of journal"),
-        ("threads_raft forgets-its-vote", "vote"),
-        ("threads_raft reads-locally", "linearizab"),
-        ("tokio_raft votes-for-any-log", "fail"),
-        ("tokio_raft commits-alone", "linearizab"),
+        ("threads_raft no-sync", "powercut", "forgot a vote"),
+        ("threads_raft forgets-its-vote", "kill", "forgot a vote"),
+        ("threads_raft reads-locally", "partition", "stale read"),
+        ("tokio_raft commits-alone", "partition", "stale read"),
+        ("tokio_raft votes-for-any-log", "partition,kill", "key "),
     ],
 )
-def test_a_planted_mistake_is_found(built, raft, words):
-    flags = ["--nemesis=powercut"] if "no-sync" in raft else []
-    answer = campaign(built(raft), "--no-shrink", *flags)
+def test_a_planted_mistake_is_found(built, raft, nemesis, words):
+    flags = "--no-shrink", "--nodes=3", "--clock-drift=20", f"--nemesis={nemesis}"
+    answer = campaign(built(raft), *flags)
     assert answer.returncode == Exit.FAILED, answer
     assert words in answer.stdout
 

@@ -93,6 +93,7 @@ impl Node {
     async fn adopts_term(&mut self, body: &Value) -> bool {
         let is_newer = body["term"].as_u64() > Some(self.term as u64);
         if is_newer {
+            self.clients.clear(); // another leader may put other entries in their places
             (self.term, self.vote) = (number(&body["term"]), Value::Null);
             self.save(self.log.len(), &[]).await;
         }
@@ -260,7 +261,6 @@ async fn run() {
         node.follow().await;
         if node.campaign().await {
             node.lead().await;
-            node.clients.clear();
         }
     }
 }
