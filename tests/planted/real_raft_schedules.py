@@ -12,7 +12,7 @@ from wal.common.quantities import MS
 REMOVE, ADD = 0, 1
 
 
-def fault(kind, nodes, at_ms, end_ms=0, amount=0, after=""):
+def fault(kind, nodes, at_ms, end_ms=0, *, amount=0, after=""):
     victims, duration_ms = "minority" if after == HEALING else "one", max(0, end_ms - at_ms)
     return FaultKind(kind), victims, at_ms, duration_ms, amount, after, nodes
 
@@ -37,7 +37,7 @@ SCHEDULES = {
     # Node 4 installs a snapshot, wins at once, and sends its own snapshot to the empty node 5.
     "tikv-10476": ("no crash", plan(
         3300, fault("cut", (4,), 0, 2000), fault("cut", (5,), 0, 2300), fault("star", (4,), 2300, 3300),
-        fault("slow-disk", (2, 3), 2300, 3300, 50), lull_ms=1800,
+        fault("slow-disk", (2, 3), 2300, 3300, amount=50), lull_ms=1800,
     )),
     # Node 5 wakes up with a backlog, begins a snapshot, installs a newer one, and restarts after both.
     "hashicorp-248": ("no crash", plan(
@@ -52,7 +52,7 @@ SCHEDULES = {
     "openraft-1808": (SAME_VOTERS, plan(3500, *_LOST_CHANGE)),
     # Late confirmations let the leader take a snapshot while nobody else has its change.
     "canonical-250": (SAME_VOTERS, plan(
-        3500, fault("slow-disk", (2, 3, 4, 5), 900, 1300, 400), fault("cut-out", (1,), 1300, 2800),
+        3500, fault("slow-disk", (2, 3, 4, 5), 900, 1300, amount=400), fault("cut-out", (1,), 1300, 2800),
         fault("members", (5,), 1301, amount=REMOVE), rate=60, lull_ms=1290,
     )),
     # Node 5 learns of a change only from a snapshot.

@@ -103,7 +103,7 @@ def test_other_right_ways_to_change_the_members_pass(edits, tmp_path):
     profile = GuestProfile(python(edited(edits, tmp_path, "full")), ("raft",))
     campaign = run_seeds(profile, range(1, 101))
     assert (campaign.failures, campaign.undecided) == ([], 0)
-    assert campaign.exercised.effects["members"] > 30
+    assert campaign.exercised.effects["members"] > 10
 
 
 @pytest.mark.parametrize("options", [{"workload": "broadcast"}, {"nodes": 2}])

@@ -58,7 +58,7 @@ def play(stage: str, program: Path, directory: Path, seed: int = 1):
 
 def test_each_stage_has_a_part_whose_excerpts_and_edit_fit_the_reference_node() -> None:
     assert sorted(STAGES) == scenario.stages()
-    *staged, simulated, _, _ = lesson.load(catalogue.find("your-own-raft")).pieces()
+    *staged, simulated, _, _, _ = lesson.load(catalogue.find("your-own-raft")).pieces()
     assert own_raft.REFERENCE.read_text().count(simulated.step[1].using["old"]) == 1
     for stage, part in zip(STAGES, staged, strict=True):
         _, shown, edit, last, _ = part.step
