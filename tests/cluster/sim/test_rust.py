@@ -82,7 +82,6 @@ def test_a_raft_replays_exactly_in_new_processes_and_another_environment(built, 
         ("threads_raft forgets-its-vote", "kill", "forgot a vote"),
         ("threads_raft reads-locally", "partition", "stale read"),
         ("tokio_raft commits-alone", "partition", "stale read"),
-        ("tokio_raft votes-for-any-log", "partition,kill", "key "),
     ],
 )
 def test_a_planted_mistake_is_found(built, raft, nemesis, words):

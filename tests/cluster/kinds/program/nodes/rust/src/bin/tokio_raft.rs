@@ -116,7 +116,7 @@ impl Node {
     async fn on_vote(&mut self, message: &Value) -> bool {
         let body = &message["body"];
         let theirs = (number(&body["last_log_term"]), number(&body["last_log_index"]));
-        let is_current = theirs >= (self.term_at(self.log.len()), self.log.len()) || is_planted("votes-for-any-log");
+        let is_current = theirs >= (self.term_at(self.log.len()), self.log.len());
         let grants = body["term"] == self.term && is_current && (self.vote.is_null() || self.vote == message["src"]);
         if grants {
             self.vote = message["src"].clone();
