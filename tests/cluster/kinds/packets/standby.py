@@ -11,7 +11,6 @@ import json
 import socket
 import sys
 import threading
-import time
 
 MISSES_MAX = 3
 
@@ -48,15 +47,16 @@ def promote_when_alone(primary, leads):
             misses = 0
         except OSError:
             misses = None if misses is None else misses + 1
-        time.sleep(0.2)
+        leads.wait(0.2)
     leads.set()
 
 
-def serve(node, host, port, primary_host, primary_port, flag=""):
+def serve(node, host, port, primary_host, *rest):
+    primary_port, *flags = rest
     primary, leads, elements = (primary_host, int(primary_port)), threading.Event(), set()
     if node == "1":
         leads.set()
-    elif flag != "--never-promote":
+    elif "--never-promote" not in flags:
         threading.Thread(target=promote_when_alone, args=(primary, leads), daemon=True).start()
 
     def answer(link):
