@@ -223,6 +223,17 @@ def test_a_start_names_rival_leaders_and_an_advertised_port_that_is_taken(home):
 def test_a_node_ends_if_its_advertised_port_is_taken_before_the_server_listens(home):
     with servers(home, toy_recipe(home), nodes=1) as cluster:
         outer, inner = read_layout(home / "data")[1]["other"]
-        with socket.create_server(("127.0.0.1", outer)), socket.create_server(("127.0.0.1", inner)):
+
+        def take():
+            """The proxy listens for the first call, and lets go of the port only to refuse one."""
+            with socket.socket() as caller:
+                caller.setblocking(False)
+                caller.connect_ex(("127.0.0.1", outer))
+            try:
+                return socket.create_server(("127.0.0.1", outer))
+            except OSError:
+                return None
+
+        with until(take), socket.create_server(("127.0.0.1", inner)):
             said = cluster.wait_for("down=1", 30).node(1).process.last_log[-1]
         assert f"port {outer}: Address already in use; end the program" in said
