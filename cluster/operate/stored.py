@@ -37,7 +37,7 @@ from cluster.system.sizes import file_states
 _NODE: Final = re.compile(r"n([1-9][0-9]{0,9})", re.ASCII)
 _MADE: Final = re.compile(
     r"archive|log-ends|message-counts|intact|cluster\.key|hosts\.json|recording|CLUSTER\.json|supervisor\.log(\.1)?|\..*\.tmp"
-    rf"|timeline(\.stamp)?|ports\.json|replaced-keys|{DEMO_RUN_DIR}|{CLIENT_LOGS}"
+    rf"|timeline(\.stamp)?|ports\.json|changes\.json|started|replaced-keys|{DEMO_RUN_DIR}|{CLIENT_LOGS}"
 )
 """The names that raftdeck creates in a data directory, besides its lock and its nodes' directories."""
 

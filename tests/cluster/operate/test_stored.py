@@ -8,6 +8,8 @@ import shutil
 import pytest
 
 from cluster import ClusterSpec, LocalCluster
+from cluster.kinds.server.changes import Change, write_changes
+from cluster.kinds.server.host.starts import STARTED_DIR
 from cluster.operate.stored import remove_data
 from cluster.spec import prepare_data_dir
 from cluster.system.exits import CommandError, Exit
@@ -95,6 +97,14 @@ def test_rm_leaves_what_raftdeck_did_not_make(call, stopped, tmp_path):
     assert "raftdeck did not create 'n7' and 1 more in it" in err
     assert {path.name for path in stopped.iterdir()} == {"notes.txt", "n7"}
     assert (tmp_path / "elsewhere" / "00000001.wal").exists()
+
+
+def test_rm_removes_what_the_faults_and_starts_of_a_recipe_have_stored(call, stopped):
+    write_changes(stopped, [Change(1, "upgrade", "begin 1")])
+    (stopped / STARTED_DIR).mkdir()
+    (stopped / STARTED_DIR / "n1").touch()
+    assert call("rm", "deck", "--yes")[0] == 0
+    assert not stopped.exists()
 
 
 def test_rm_also_removes_nodes_that_joined_or_left(call, stopped):
