@@ -4,12 +4,15 @@ Maelstrom gives a node no directory, so programs keep their state in files such 
 directory, such a file would reach the next run, and raftdeck could not tell it from a file of the user. So the nodes of
 a run share a temporary directory. It has copies of what a program might change (small files and small directories),
 and links to the rest (code, and whatever is large). Its parents have only links, so that `../config.json` works too.
+
+Where a mirror would break the program or cost too much, the program runs in the user's directory.
 """
 
 from __future__ import annotations
 
 import contextlib
 import os
+import re
 import shutil
 import stat
 import time
@@ -36,8 +39,16 @@ _COPIES_MAX: Final = 200
 """Of files and directories. With these limits, a mirror takes milliseconds, and each seed can have a new one."""
 _ENTRIES_MAX: Final = 64
 """A directory with more entries gets a link."""
-_FAR_ENTRIES_MAX: Final = 500
-"""Above the parent, a directory with more entries, such as /tmp, gets no links to them."""
+_LINKS_MAX: Final = 500
+"""Of a directory above the user's with more entries, such as /tmp, only a few get links."""
+_HOME_ENTRIES_MAX: Final = 2000
+"""A directory with more entries gets no mirror, which would take longer than a seed."""
+_LAUNCHER: Final = re.compile(
+    r"\b(go|cargo|uv|poetry|pipenv|pdm|hatch|pixi|coverage|dotnet|lein|stack|cabal|mix|swift|zig|docker|podman)"
+    r"\s+([-+]\S+\s+)*run\b|\b(mvnw?|gradlew?|sbt)\s"
+)
+"""These tools take the current directory for the project. They tie builds and environments to its path."""
+_SCRIPT_BYTES: Final = 8 << 10
 _OF_TOOLS: Final = frozenset((".git", "__pycache__", "node_modules"))
 _MARKS_OF_TOOLS: Final = frozenset(("pyvenv.cfg", "CACHEDIR.TAG"))
 
@@ -51,7 +62,11 @@ class Mirror:
         """`without` are paths of files, relative to the user's directory, that the program shall not see."""
         self._home, self._top = Path(command.directory), place.resolve() / _TOP
         self._without = {self._home / name for name in without}
-        self._stamps: dict[Path, dict[Path, _Stamp]] = {}
+        words = " ".join([*command.arguments, *map(self._shell_code, command.arguments[:2])])
+        self._is_used = not _LAUNCHER.search(words) and len(_names(self._home)) <= _HOME_ENTRIES_MAX
+        self._named = set(re.findall(r"(?:\.\./)+([^/:\s]+)", f"{words} {command.python_path}"))
+        """What the command names above the user's directory."""
+        self._stamps: dict[Path, dict[Path, _Stamp]] = {self._home: {}}
         """For the user's directory and each of its parents: the copies that were made for it."""
         self.path = self._place_of(self._home)
         self._made_ns = time.time_ns()
@@ -59,12 +74,16 @@ class Mirror:
 
     def entered(self, command: Command) -> Command:
         """Return the command as it runs in the mirror."""
+        if not self._is_used:
+            return command
         # With its own path, a script finds its modules, and a traceback names the user's file.
         arguments = Scripts(self._home, Path(os.devnull)).in_words(command.arguments)
         return replace(command, arguments=tuple(arguments), directory=str(self.path))
 
     def restore(self) -> bool:
         """Undo what a program has changed, and tell whether there was anything. The directory keeps its inode."""
+        if not self._is_used:
+            return False
         levels, is_changed = [*reversed(self._home.parents), self._home], False
         for level, inner in zip(levels, [*levels[1:], None], strict=True):
             stamps = self._stamps.get(level)
@@ -111,15 +130,28 @@ class Mirror:
                 shutil.copyfile(path, kept)
 
     def _place_of(self, path: Path) -> Path:
-        return self._top / path.relative_to(path.anchor)
+        return Path(f"{self._top}{path}")
+
+    def _shell_code(self, word: str) -> str:
+        """Return the commands at the beginning of a shell script; empty for any other word."""
+        with contextlib.suppress(OSError):
+            if os.path.isfile(path := self._home / word):
+                with path.open("rb") as file:
+                    text = os.fsdecode(file.read(_SCRIPT_BYTES))
+                if path.suffix == ".sh" or re.match(r"#!.*\b(ba|da|k|z)?sh\b", text):
+                    return re.sub(r"(?m)^\s*#.*", "", text)
+        return ""
 
     def _link_siblings(self, inner: Path) -> list[Path]:
-        siblings = [path for path in _entries(inner.parent) if path != inner]
-        if inner == self._home or len(siblings) <= _FAR_ENTRIES_MAX:
-            for path in siblings:
-                self._place_of(path).symlink_to(path)
+        names, place = _names(inner.parent), self._place_of(inner.parent)
+        if len(names) > _LINKS_MAX:
+            files = _files(inner.parent)[:_LINKS_MAX] if inner == self._home else []
+            names = list({*files, *self._named.intersection(names)})
+        for name in names:
+            if name != inner.name:
+                os.symlink(os.path.join(inner.parent, name), os.path.join(place, name))
         self._place_of(inner).mkdir(exist_ok=True)
-        return [self._place_of(inner.parent)]
+        return [place]
 
     def _fill(self) -> list[Path]:
         """Work breadth first, so that the limits strike the farthest files."""
@@ -157,13 +189,22 @@ class Mirror:
         )
 
 
-def _entries(directory: Path) -> list[Path]:
-    """Return them in a fixed order, with the hidden ones last."""
+def _names(directory: Path) -> list[str]:
     try:
-        names = os.listdir(directory)
+        return os.listdir(directory)
     except OSError:  # the user may only pass through it
         return []
-    return [directory / x for x in sorted(names, key=lambda name: (name.startswith("."), name))]
+
+
+def _files(directory: Path) -> list[str]:
+    with os.scandir(directory) as entries:
+        return sorted(x.name for x in entries if x.is_file(follow_symlinks=False))
+
+
+def _entries(directory: Path) -> list[Path]:
+    """Return them in a fixed order, with the hidden ones last."""
+    names = sorted(_names(directory), key=lambda name: (name.startswith("."), name))
+    return [directory / name for name in names]
 
 
 def _size_to_copy(path: Path) -> int | None:

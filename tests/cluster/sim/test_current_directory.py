@@ -15,6 +15,7 @@ from cluster.sim.guests.processes import Processes, command_for
 from cluster.sim.guests.world import run_guest
 from cluster.system.exits import Exit
 from cluster.system.mirror import Mirror
+from node.guest.program import Command
 from tests.cluster.sim.adapted import short, under_adapter
 from tests.support.commands import call_raftdeck
 
@@ -54,9 +55,9 @@ def content(top):
     return {x.relative_to(top): x.is_file() and x.read_bytes() for x in top.rglob("*")}
 
 
-def mirror_in(tmp_path):
+def mirror_in(tmp_path, *arguments):
     (tmp_path / "place").mkdir()
-    return Mirror(command_for([sys.executable, "store.py"]), tmp_path / "place")
+    return Mirror(command_for([sys.executable, "store.py", *arguments]), tmp_path / "place")
 
 
 @pytest.mark.parametrize(
@@ -92,6 +93,42 @@ def test_what_exceeds_the_limits_of_a_mirror_can_still_be_read(tmp_path):
     mirror = mirror_in(tmp_path)
     assert [(mirror.path / name).read_text() for name in names] == names
     assert (mirror.path / "large").is_symlink()
+
+
+def test_a_crowded_parent_gets_links_only_for_its_files_and_what_the_command_names(
+    home, tmp_path, monkeypatch
+):
+    monkeypatch.setattr("cluster.system.mirror._LINKS_MAX", 4)
+    for name in ("a", "b", "c", "shared"):
+        (home.parent / name).mkdir()
+    mirror = mirror_in(tmp_path, "--data=../shared/x")
+    assert sorted(os.listdir(mirror.path.parent)) == ["project", "settings.json", "shared"]
+
+
+def test_a_crowded_directory_gets_no_mirror(tmp_path, monkeypatch):
+    monkeypatch.setattr("cluster.system.mirror._HOME_ENTRIES_MAX", 3)
+    mirror, command = mirror_in(tmp_path), command_for([sys.executable, "store.py"])
+    mirror.keep_written(tmp_path / "kept")
+    assert (mirror.entered(command), mirror.restore()) == (command, False)
+    assert (mirror.changed_copies(), os.listdir(tmp_path / "place")) == ([], [])
+
+
+@pytest.mark.parametrize(
+    ("words", "stays"),
+    [
+        (("/usr/bin/go", "run", "main.go", "raft.go"), True),
+        (("/usr/bin/cargo", "-q", "run"), True),
+        (("/bin/sh", "-c", "exec uv run store.py"), True),
+        (("./launch",), True),
+        (("/bin/sh", "plain.sh"), False),
+        (("/usr/bin/deno", "run", "node.ts"), False),
+    ],
+)
+def test_a_tool_that_builds_the_project_stays_in_the_users_directory(words, stays, home, tmp_path):
+    Path("launch").write_text("#!/bin/sh\nexec poetry run python store.py\n")
+    Path("plain.sh").write_text("# faster than go run\nexec ./node\n")
+    command = Command(words, str(home), None, 10)
+    assert (Mirror(command, tmp_path).entered(command) == command) == stays
 
 
 @pytest.mark.process
