@@ -5,8 +5,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from typing import Annotated, Final, Literal
+from collections.abc import Mapping
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
@@ -26,8 +26,9 @@ class _Status(msgspec.Struct):
     applied: _Count | None = None
     leader: str | None = None
     vote: str | msgspec.UnsetType | None = msgspec.UNSET
-    voters: frozenset[str] | None = None
-    old_voters: frozenset[str] | None = None
+    voters: Any = None
+    old_voters: Any = None
+    """Programs for earlier releases may mean something else by these two, such as a count."""
 
 
 _STATUSES: Final = msgspec.json.Decoder(_Status)
@@ -50,11 +51,8 @@ class Role:
         """Take a status message, and tell whether role, term or vote have changed. Raises `MistakeError`."""
         try:
             status = _STATUSES.decode(message.body)
-            named = {status.leader, status.vote, *(status.voters or ()), *(status.old_voters or ())}
-            if unknown := named - {None, msgspec.UNSET, *self._numbers}:
+            if unknown := {status.leader, status.vote} - {None, msgspec.UNSET, *self._numbers}:
                 raise ValueError(f"there is no node {min(map(str, unknown))!r:.40}")
-            if status.old_voters and not status.voters:
-                raise ValueError("old_voters needs voters")
         except (ValueError, msgspec.DecodeError) as error:
             raise MistakeError(
                 "status",
@@ -62,9 +60,9 @@ class Role:
                 " needs the type status, a role (leader, candidate or follower) and a term",
             ) from None
         before, voted, self.status = self.status, self.vote, status
-        if status.voters is not None:
-            self._voters = self._numbered(status.voters)
-            self._old_voters = self._numbered(status.old_voters) if status.old_voters else None
+        if (voters := self._numbered(status.voters)) is not None:
+            self._voters = voters
+            self._old_voters = (voters and self._numbered(status.old_voters)) or None
         if status.vote is not msgspec.UNSET:
             self.vote = self._numbers.get(status.vote or "", 0)
         elif before is not None and before.term != status.term:
@@ -75,8 +73,11 @@ class Role:
         self._led_at_ns = uptime_ns if status.role == "leader" else -1
         return True
 
-    def _numbered(self, names: Iterable[str]) -> tuple[int, ...]:
-        return tuple(sorted(map(self._numbers.__getitem__, names)))
+    def _numbered(self, names: object) -> tuple[int, ...] | None:
+        """Return None unless it is a list of nodes."""
+        if isinstance(names, list) and all(type(x) is str and x in self._numbers for x in names):
+            return tuple(sorted({self._numbers[name] for name in names}))
+        return None
 
     def claim(self, life: int, at_ms: int) -> Claim:
         """Return the last status for `Rules.take`."""
@@ -108,7 +109,7 @@ class Role:
             durable=last,
             elections=self._elections,
             led_at_ns=self._led_at_ns,
-            voters=self._numbered(self._numbers) if self._voters is None else self._voters,
+            voters=tuple(sorted(self._numbers.values())) if self._voters is None else self._voters,
             outgoing=self._old_voters or (),
             settled=True,
         )

@@ -126,7 +126,7 @@ class Members:
             return
         claim = run.rules.latest.get(leader)
         if claim is None or not claim.voters:
-            text = "the program offers changes_members, but its leader's status has no voters"
+            text = "the program offers changes_members, but its leader's status has no list of node names as voters"
             run.warn("members", f"the members were not changed: {text}")
             return
         if not fault.nodes:
