@@ -14,7 +14,6 @@ from cluster.sim.guests.exercised import count
 from cluster.sim.guests.members import Members
 from cluster.sim.guests.moments import Moments, Output, changes
 from cluster.sim.guests.node import OWN_FILES_SPARED, GuestNode
-from cluster.sim.guests.post import Post
 from cluster.sim.guests.schedule import (
     ALL_TYPES,
     CHANGES,
@@ -26,6 +25,7 @@ from cluster.sim.guests.schedule import (
     VOTERS,
     GuestFault,
 )
+from cluster.sim.world.network import Network
 from cluster.sim.world.outages import Outages, victims_of
 from cluster.sim.world.schedule import DEATHS, FaultKind
 from node.guest.journal import Sent
@@ -56,12 +56,12 @@ class GuestFaults:
     def __init__(
         self,
         run: Run,
-        post: Post,
+        network: Network,
         nodes: Mapping[NodeId, GuestNode],
         on_life: Callable[[], None],
     ) -> None:
         """`on_life` is called after each start and each death of a node."""
-        self.network, self.nodes, self._on_life = post.network, nodes, on_life
+        self.network, self.nodes, self._on_life = network, nodes, on_life
         self._run = run
         self._outages = Outages(self, run.plan.seed, self.boot, rings=run.plan.rings)
         self._waiting: defaultdict[str, deque[GuestFault]] = defaultdict(deque)
@@ -82,7 +82,7 @@ class GuestFaults:
         for fault in run.plan.faults:
             if fault.after != HEALING and fault.kind is not FaultKind.MEMBERS:
                 run.heap.at(fault.at_ns, self._arm, fault)
-        self.members = Members(run, post, self.leaders)
+        self.members = Members(run, nodes[NodeId(1)].post, self.leaders)
 
     @property
     def has_erased_a_node(self) -> bool:

@@ -61,7 +61,7 @@ class GuestNode:
 
     def __init__(self, run: Run, post: Post, node: NodeId, see: Callable[[Claim], None]) -> None:
         """`see` gets each status."""
-        self._post, self._see = post, see
+        self.post, self._see = post, see
         self.node, self.name = node, guest_name(node, run.plan.nodes)
         self.up = self.paused = False
         self.life = 0
@@ -271,7 +271,7 @@ class GuestNode:
         for message, head in output:
             sent = self._run.enter(message, head.kind, self.node, step)
             if message.dest in self._run.numbers:
-                self._post.forwarding.see(sent, cause)
+                self.post.forwarding.see(sent, cause)
             self._send(message, head, sent)
             if is_wal_operation(message, head):
                 self.on_wal_operation(self.node)
@@ -295,7 +295,7 @@ class GuestNode:
         if message.src != self.name:
             check_src(message, head, run.numbers)
         if dest in run.numbers:
-            self._post.to_node(self.node, sent)
+            self.post.to_node(self.node, sent)
             if self._closed:
                 self._admit("peer")  # it may need the reply before it can answer `init`
         elif dest == WAL:
@@ -311,11 +311,11 @@ class GuestNode:
                 sent.dropped = "it has no in_reply_to"
                 run.warn(mistake.kind, f"{self.name} {mistake}")
             else:
-                self._post.to_outside(self, sent)
+                self.post.to_outside(self, sent)
 
     def _admit(self, *origins: str) -> None:
         self._closed.difference_update(origins)
         self._heap.after(0, self._release)
 
     def _from_wal(self, reply: Envelope) -> None:
-        self._post.reply(self, self.life, reply, self.times.operation)
+        self.post.reply(self, self.life, reply, self.times.operation)

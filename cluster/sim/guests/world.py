@@ -70,7 +70,7 @@ class GuestWorld:
         post, numbers = Post(run), map(NodeId, range(1, run.plan.nodes + 1))
         post.nodes = self.nodes = {node: GuestNode(run, post, node, self._see) for node in numbers}
         self.clients = Clients(run, post)
-        self._faults = GuestFaults(run, post, self.nodes, self._see_lives)
+        self._faults = GuestFaults(run, post.network, self.nodes, self._see_lives)
         post.faults, self._faults.on_leader_cut = self._faults.active, self.clients.burst
         self._is_store = self._follows_leaders = run.plan.traffic.kind == "lin-kv"
         run.guesses.on_change = self._see_guess

@@ -51,7 +51,7 @@ def location() -> str:
     return "".join(traceback.format_list(frames[-3:]))
 
 
-def watch_program(has_other_threads: Function) -> None:
+def watch_program(has_other_threads: Function = lambda: False) -> None:
     """Refuse what escapes the simulator, and show on stderr where a long step spends its time."""
 
     def audit(event: str, args: tuple[Any, ...]) -> None:
