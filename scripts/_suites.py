@@ -18,7 +18,7 @@ OTHERS = {
     "programs": "real programs under faults: kube-apiserver, Patroni, Quix Streams, aiokafka, the classic mistakes, and power cuts of databases",
     "clients": "Go and Java programs with third-party libraries, which `scripts/servers go java` provides",
     "badger": "the engine badger, also in the tests that CI runs with the other engines; the first build downloads Go modules",
-    "server-scenarios": "scenarios and classic mistakes on real servers",
+    "server-scenarios": "scenarios and classic mistakes on real servers, and the slower tests of packets and of declared faults",
     "findings": "the published findings, on the servers and tools on PATH and with the libraries of the python3 there; it downloads redb and Badger",
     "verdicts": "five runs each of wrong and right servers, small stand-ins and those of the findings",
     "simulator": "large campaigns, planted bugs, crash points, models of Raft and of the log",

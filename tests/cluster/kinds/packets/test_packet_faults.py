@@ -14,8 +14,7 @@ from tests.support.packets import inside, needs_packets
 from tests.support.servers import servers
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, needs_packets]
-extended = pytest.mark.long("extended")
+pytestmark = [pytest.mark.process, pytest.mark.long("extended"), needs_packets]
 LONG_S = 600
 
 
@@ -88,7 +87,6 @@ def test_a_partition_drops_datagrams_and_lets_a_connect_time_out(cluster, net):
     assert until_end(cluster, sender, receiver, address) == []
 
 
-@extended
 def test_a_one_way_cut_lets_the_other_direction_pass(cluster, net):
     (first, to_first), (second, to_second) = net.udp(1), net.udp(2)
     mute = cluster.net.mute("n1", seconds=LONG_S)
@@ -99,7 +97,6 @@ def test_a_one_way_cut_lets_the_other_direction_pass(cluster, net):
     assert until_end(cluster, first, second, to_second) == []
 
 
-@extended
 @pytest.mark.parametrize(("verb", "change"), [("loss", -1), ("corrupt", -1), ("duplicate", 1)])
 def test_the_proof_counts_exactly_the_datagrams_that_were_lost_or_doubled(
     cluster, net, verb, change
@@ -116,7 +113,6 @@ def test_the_proof_counts_exactly_the_datagrams_that_were_lost_or_doubled(
     assert set(received) <= set(sent)
 
 
-@extended
 def test_later_datagrams_overtake_those_that_are_reordered(cluster, net):
     (receiver, address), (sender, _) = net.udp(1), net.udp(2)
     cluster.net.reorder("n2", odds=30, by=LONG_S / 10, seconds=LONG_S, seed=1)
@@ -127,7 +123,6 @@ def test_later_datagrams_overtake_those_that_are_reordered(cluster, net):
     assert received != sorted(received) == list(range(50))
 
 
-@extended
 @pytest.mark.parametrize(
     ("verb", "options"),
     [
@@ -147,7 +142,6 @@ def test_tcp_delivers_every_byte_through_a_bad_link(cluster, net, verb, options)
     assert strikes(cluster, fault) > 500_000 / 1_500 * options.get("odds", 100) / 100 / 3
 
 
-@extended
 def test_a_cut_ends_and_tcp_delivers_what_was_sent_during_it(cluster, net):
     link, accepted = net.pair(1, 2)
     cut = cluster.net.cut("n1", peer="n2", seconds=LONG_S)
@@ -161,7 +155,6 @@ def test_a_cut_ends_and_tcp_delivers_what_was_sent_during_it(cluster, net):
     until(lambda: backoff_s(hosts) == 0)
 
 
-@extended
 def test_a_large_datagram_travels_in_fragments_and_a_stream_counts_as_its_packets(cluster, net):
     def sent():
         return cluster.frame().node(3).server.packets.sent
@@ -174,7 +167,6 @@ def test_a_large_datagram_travels_in_fragments_and_a_stream_counts_as_its_packet
     until(lambda: sent() - before > 1_041)
 
 
-@extended
 @pytest.mark.parametrize("group", ["224.0.0.251", "10.77.0.255", "255.255.255.255"])
 def test_multicast_and_broadcast_reach_all_nodes_on_this_side_of_a_partition(cluster, net, group):
     (first, _), (second, to_second), (sender, _) = net.udp(1, 5353), net.udp(2, 5353), net.udp(3)
@@ -195,7 +187,6 @@ def test_a_closed_port_refuses_and_the_switch_answers_for_all_other_addresses(ne
     assert net.socket(1).connect_ex(("10.78.0.1", 9)) == errno.ENETUNREACH
 
 
-@extended
 @pytest.mark.parametrize("verb", ["reset", "cut"])
 def test_both_ends_of_a_clients_idle_connection_are_reset(cluster, net, verb):
     ends, others, of_nodes = net.pair(CLIENTS, 1), net.pair(CLIENTS, 2), net.pair(2, 1)
@@ -210,7 +201,6 @@ def test_both_ends_of_a_clients_idle_connection_are_reset(cluster, net, verb):
     assert net.socket(CLIENTS).connect_ex(net.listener(1).getsockname()) == expected
 
 
-@extended
 def test_under_a_cut_of_replies_the_server_gets_the_request(cluster, net):
     link, accepted = net.pair(CLIENTS, 1)
     cluster.client.cut("n1", only="replies", seconds=LONG_S)
@@ -220,7 +210,6 @@ def test_under_a_cut_of_replies_the_server_gets_the_request(cluster, net):
         link.recv(9)
 
 
-@extended
 def test_a_hang_keeps_the_packets_of_a_client_until_it_ends(cluster, net):
     link, accepted = net.pair(CLIENTS, 1)
     hang = cluster.client.hang("n1", seconds=LONG_S)

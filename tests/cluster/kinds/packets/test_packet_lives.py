@@ -19,7 +19,7 @@ from tests.support.packets import inside, needs_packets
 from tests.support.servers import ask, servers, toy_recipe
 from tests.support.waiting import has_ended, until
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended"), needs_packets]
+pytestmark = [pytest.mark.process, needs_packets]
 PORTS = 'ports = ["client", "other"]'
 ON_PACKETS = 'network = "packets"\nports = { client = 80, other = 81 }'
 SERVER = address_of(1), 80
@@ -36,6 +36,7 @@ def connected(net):
     return link
 
 
+@pytest.mark.long("extended")
 def test_a_kill_resets_and_refuses_but_a_power_cut_is_silent_until_the_node_boots(home):
     recipe = toy_recipe(home, PORTS, ON_PACKETS)
     with servers(home, recipe, nodes=2, power_loss=True) as cluster, inside(cluster) as net:
@@ -64,6 +65,7 @@ def test_a_kill_resets_and_refuses_but_a_power_cut_is_silent_until_the_node_boot
         assert ask(door, "role") == "boss"
 
 
+@pytest.mark.long("server-scenarios")
 def test_a_data_directory_keeps_its_network(home):
     def launched(data, network):
         program = NodeProgram.of_server(toy_recipe(home), network=network)
@@ -82,6 +84,7 @@ def test_a_data_directory_keeps_its_network(home):
         launched("off", "packets")
 
 
+@pytest.mark.long("server-scenarios")
 def test_parts_find_each_other_and_a_door_reaches_a_server_on_its_own_loopback(home):
     local = toy_recipe(home, "{host}", "127.0.0.1", more="overlap_s = 1\n")
     system = home / "system.toml"
@@ -107,6 +110,7 @@ def test_parts_find_each_other_and_a_door_reaches_a_server_on_its_own_loopback(h
             cluster.server_endpoints()
 
 
+@pytest.mark.long("extended")
 def test_the_nodes_end_with_the_switch_and_everything_with_the_supervisor(home):
     with servers(home, toy_recipe(home, PORTS, ON_PACKETS), nodes=2) as cluster:
         switch_of(cluster).kill()

@@ -52,6 +52,7 @@ def with_modes(home):
     return toy_recipe(home, '{args}"', env, MODES)
 
 
+@extended
 @pytest.mark.process
 def test_a_fault_is_proved_on_each_node_and_ends_by_itself_or_with_the_cluster(home):
     with servers(home, toy_recipe(home, more=FLAG), nodes=2) as cluster:
@@ -72,7 +73,7 @@ def test_a_fault_is_proved_on_each_node_and_ends_by_itself_or_with_the_cluster(h
     assert flags(home) == []
 
 
-@extended
+@pytest.mark.long("server-scenarios")
 @pytest.mark.process
 @pytest.mark.parametrize(
     ("old", "new", "said", "is_doubt"),
@@ -104,7 +105,7 @@ def has_ended(pid):
         return True
 
 
-@extended
+@pytest.mark.long("server-scenarios")
 @pytest.mark.process
 def test_a_failed_end_takes_the_strike_back(home):
     with servers(home, toy_recipe(home, more=FLAG.replace("rm ", "rmdir ")), nodes=1) as cluster:
@@ -135,7 +136,7 @@ def test_a_node_keeps_its_changes_through_restarts_and_a_lasting_one_through_dow
         assert "the end of the fault loud on n2 has never run" in [x.text for x in cluster.events()]
 
 
-@extended
+@pytest.mark.long("server-scenarios")
 @pytest.mark.process
 def test_a_program_that_does_not_start_stops_the_upgrade_and_the_old_one_starts_again(home):
     recipe = with_modes(home)
@@ -148,7 +149,7 @@ def test_a_program_that_does_not_start_stops_the_upgrade_and_the_old_one_starts_
         assert words(cluster, 1) == []
 
 
-@extended
+@pytest.mark.long("server-scenarios")
 @pytest.mark.process
 def test_a_wipe_removes_the_files_and_repeats_the_setup(home):
     more = """
@@ -164,7 +165,7 @@ def test_a_wipe_removes_the_files_and_repeats_the_setup(home):
         assert not (home / "data/n1/files/words.log").exists()
 
 
-@extended
+@pytest.mark.long("server-scenarios")
 @pytest.mark.process
 def test_the_fault_of_a_part_strikes_only_its_nodes(home):
     toy_recipe(home, 'leader = "boss"', 'leader = "boss"\noverlap_s = 1').rename(home / "a.toml")
@@ -177,7 +178,7 @@ def test_the_fault_of_a_part_strikes_only_its_nodes(home):
         assert cluster.node.fault("random", "flag", seconds=600, seed=1).nodes == (3,)
 
 
-@extended
+@pytest.mark.long("server-scenarios")
 @pytest.mark.process
 @needs_packets
 def test_with_packets_a_command_runs_inside_the_network_also_while_its_node_is_down(home):

@@ -62,7 +62,7 @@ def test_after_all_nodes_have_died_the_most_advanced_one_bootstraps(home):
         assert words(cluster) == ["--at=9", "--at=10 --bootstrap", "--at=10"]
 
 
-@extended
+@pytest.mark.long("server-scenarios")
 @pytest.mark.process
 def test_a_wiped_first_node_does_not_found_a_second_cluster(home):
     with servers(home, toy_recipe(home, more=STARTS), nodes=2) as cluster:
@@ -70,7 +70,7 @@ def test_a_wiped_first_node_does_not_found_a_second_cluster(home):
         assert words(cluster) == ["--at=0", ""]
 
 
-@extended
+@pytest.mark.long("server-scenarios")
 @pytest.mark.process
 def test_a_start_command_that_fails_ends_the_node_with_its_output(home):
     more = STARTS.replace("wc -c <words.log", "echo no position")
