@@ -63,9 +63,7 @@ def dialers(host: str, port: int) -> list[Dialer]:
 def listening_ports() -> set[int]:
     """Return the TCP ports with a listener: all on Linux, elsewhere those of our descendants. Raises OSError."""
     with contextlib.suppress(OSError):
-        return {
-            struct.unpack_from("!H", row, 4)[0] for _, row in _rows(socket.IPPROTO_TCP, _LISTEN)
-        }
+        return {one.local_port for one in _tcp(_LISTEN)}
     import psutil
 
     ports: set[int] = set()
@@ -95,12 +93,14 @@ class Connection(NamedTuple):
 
 def tcp_connections(state: Literal["listening", "established"]) -> list[Connection]:
     """Return the sockets of this thread's network namespace. Only Linux tells. Raises OSError."""
-    states, found = 1 << 10 if state == "listening" else _ESTABLISHED, []
-    for family, size in ((socket.AF_INET, 4), (socket.AF_INET6, 16)):
-        for row in _dump(struct.pack("=BBxxI48x", family, socket.IPPROTO_TCP, states)):
-            local, remote = struct.unpack_from("!HH", row, 4)
-            found.append(Connection(row[8 : 8 + size], local, row[24 : 24 + size], remote))
-    return found
+    return list(_tcp(_LISTEN if state == "listening" else _ESTABLISHED))
+
+
+def _tcp(states: int) -> Iterator[Connection]:
+    for family, row in _rows(socket.IPPROTO_TCP, states):
+        size = 4 if family == socket.AF_INET else 16
+        local, remote = struct.unpack_from("!HH", row, 4)
+        yield Connection(row[8 : 8 + size], local, row[24 : 24 + size], remote)
 
 
 def _from_psutil(pids: Collection[int], transport: Transport) -> dict[OpenSocket, int]:

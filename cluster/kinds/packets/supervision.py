@@ -41,8 +41,6 @@ class SwitchSupervision(ServerSupervision):
         super().__init__(spec, run_dir, processes, events)
         create_counts(run_dir)
         self.counts = Counts(run_dir)
-        self.ends = 0
-        """How often a switch has ended."""
         self._listener = socket.socket(socket.AF_UNIX)
         self._orders: socket.socket | None = None
         self._process: subprocess.Popen[bytes] | None = None
@@ -109,7 +107,6 @@ class SwitchSupervision(ServerSupervision):
         except BlockingIOError:
             return
         self._end()
-        self.ends += 1
         self._events.add(
             SWITCH_ENDED, "the packet switch has ended, and all nodes with it", cause="system",
             effect="start them on a new one: raftdeck node start all",
