@@ -14,7 +14,8 @@ COMMANDS = {group.name: group for group in (node, disk, net, clock, file, client
 def test_the_registry_and_the_command_line_know_the_same_verbs():
     assert list(ACTIONS_BY_NAME) == [action.name for action in ACTIONS]
     verbs = {f"{name} {word}" for name, group in COMMANDS.items() for word in group.commands}
-    assert {action.command for action in ACTIONS} == verbs - {"node add"}  # it selects no node
+    others = {"node add", "node exec"}  # one selects no node, and the other changes none
+    assert {action.command for action in ACTIONS} == verbs - others
     assert {action.word for action in ACTIONS if action.group == "disk"} == set(FIELDS)
 
 

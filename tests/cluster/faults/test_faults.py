@@ -15,6 +15,7 @@ from cluster import ClusterSpec, LocalCluster
 from cluster.chaos.scenario import parse_command
 from cluster.client.types import ClientError
 from cluster.faults.actions import ACTIONS
+from cluster.system.declared import DECLARED
 from cluster.system.exits import CommandError
 from dashboard.presenter.pages.links import link_cell
 from tests.support.dlog import SMALL
@@ -26,8 +27,8 @@ OWN_LINES = {
     "disk-full": "disk full leader",
     "churn": "node churn all",
 }
-TIMED = [action for action in ACTIONS if "for_ms" in action.options and action.group != "client"]
-"""Those of clients need a client of an API: see test_client_faults.py."""
+TIMED = [x for x in ACTIONS if "for_ms" in x.options and x.group != "client" and x.name != DECLARED]
+"""The others need a client of an API, or a recipe: see test_client_faults.py and test_declared_faults.py."""
 
 
 def test_a_cut_is_shown_survives_a_restart_and_holds_for_a_new_node(raftdeck):

@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 from cluster.faults.actions import ACTIONS, ActionResult
+from cluster.system.declared import DECLARED
 from cluster.view.faults import FaultTruth
 from dashboard.presenter.chrome.fault_menu import menu_rows
 from dashboard.presenter.screen import Beside, compose, screen_text
@@ -15,7 +16,7 @@ from tests.support.suites import first_by_default
 
 
 def test_the_palette_runs_the_example_of_every_verb(rig):
-    for action in ACTIONS:
+    for action in (one for one in ACTIONS if one.name != DECLARED):  # see test_palette.py
         line = action.example.removeprefix("raftdeck ")
         rig.runner.did.clear()
         rig.press(":", *line, "enter", *"y" * action.asks)
