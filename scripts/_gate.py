@@ -31,6 +31,7 @@ TAMPERING = ("PYTEST_ADDOPTS", "RAFTDECK_GOLDENS", "RAFTDECK_REWRITE")
 """Variables that would choose other tests, or let tests rewrite what they compare with."""
 EXPECTED_SKIPS = (
     r"^needs Linux$",
+    r"^the adapter needs Linux on x86-64",
     r"^(only root mounts an image|an? (image|small disk) cannot be mounted here|there are no loop devices)",
     r"^not installed: ",  # optional programs, such as kcat or tools that make an image
     r"^(strace is not installed|strace may not trace here|tmux is not on PATH)",
