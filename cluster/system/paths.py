@@ -324,6 +324,7 @@ _OURS = re.compile(
     r"|supervisor\.lock|(rules|etcd|kafka|metrics|addresses)\.json(\.new)?|fault-[0-9]+\.tally"
     r"|n[0-9]+\.(acks|host(\.new)?|listens|ready|done)|accounts\.marks|awaits-client|slow"
     r"|client-rules\.json(\.new)?|link-[0-9]+-[0-9]+\.busy"
+    r"|switch(\.counts)?|n[0-9]+\.start|step-\w{8}\.code"
 )
 
 

@@ -37,6 +37,14 @@ def connected(net):
 
 
 @pytest.mark.long("extended")
+def test_no_run_directory_stays_behind(home):
+    more = '[[start]]\nwhen = "bootstrap"\nargs = "--again"'
+    with servers(home, toy_recipe(home, PORTS, ON_PACKETS, more), nodes=1) as cluster:
+        run_dir = cluster.run_dir
+    assert not run_dir.exists(), os.listdir(run_dir)
+
+
+@pytest.mark.long("extended")
 def test_a_kill_resets_and_refuses_but_a_power_cut_is_silent_until_the_node_boots(home):
     recipe = toy_recipe(home, PORTS, ON_PACKETS)
     with servers(home, recipe, nodes=2, power_loss=True) as cluster, inside(cluster) as net:
