@@ -13,7 +13,7 @@ import shutil
 import signal
 import subprocess
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -72,7 +72,7 @@ def _play(faults: Faults, fault: Running, name: str) -> Operation:
         if fault.healed:
             fault.notes.append(f"{fault.names(node)} was left out, because the fault was ended")
             continue
-        begun.append(target := _Target(faults.operations, faults.run_dir, node, name))
+        begun.append(target := _Target(faults, fault, node))
         if problem := (yield from _strike(fault, target)):
             fault.strikes.clear()
             fault.notes += [] if fault.doubt else [problem]
@@ -125,11 +125,12 @@ def forget_standing(operations: Operations) -> None:
 class _Target:
     """One declared fault on one node."""
 
-    def __init__(self, operations: Operations, run_dir: Path, node: int, name: str) -> None:
+    def __init__(self, faults: Faults, fault: Running, node: int) -> None:
+        operations, run_dir, name = faults.operations, faults.run_dir, str(fault.given["name"])
         assert operations.program is not None
         self._server: Server = operations.program.server.of_node(node)
         self._operations, self._run_dir, self._node, self._name = operations, run_dir, node, name
-        self._spec = operations.spec
+        self._spec, self._fault = operations.spec, fault
         self._found: dict[str, str] = {}
         self.table: Fault = self._server.recipe.faults[name]
         self.node_name = self._spec.names(node)
@@ -204,12 +205,21 @@ class _Target:
         program = os.path.basename(words[0])
         if self._spec.kind.has_switch:
             words = command_inside(self._run_dir, CLIENTS, words)
+
+        def is_cut_off() -> bool:
+            return not place.startswith("end") and monotonic() >= self._fault.cut_off_s
+
+        def is_late() -> bool:
+            return monotonic() >= deadline or is_cut_off()
+
         while True:
             try:
-                code, output = yield from self._execute(words, environment, deadline)
+                code, output = yield from self._execute(words, environment, is_late)
             except (OSError, ValueError) as error:
                 raise _StepError(f"{where}: {program} cannot be started: {error}") from None
             said = repr(output[-SHOWN_BYTES:].strip())
+            if code is None and is_cut_off():
+                raise _StepError(f"{where}: it was cut short, because the cluster went down")
             if code is None:  # the last attempt may have had little time
                 late = f"{program} has not ended after {call.timeout_s:g} s: {said}"
                 raise _StepError(f"{where}: {failure or late}")
@@ -234,12 +244,14 @@ class _Target:
         return filler
 
     def _execute(
-        self, words: list[str], environment: Mapping[str, str], deadline: float
+        self, words: list[str], environment: Mapping[str, str], is_late: Callable[[], bool]
     ) -> Operation:
         """Return a command's exit code, None if it is late, and its output. Nothing that it starts outlives it."""
         with contextlib.ExitStack() as stack:
             output = stack.enter_context(tempfile.TemporaryFile(dir=self._run_dir))
-            code_file = stack.enter_context(tempfile.NamedTemporaryFile(dir=self._run_dir))
+            code_file = stack.enter_context(
+                tempfile.NamedTemporaryFile(prefix="step-", suffix=".code", dir=self._run_dir)
+            )
             guard = stack.enter_context(contextlib.closing(GroupGuard()))
             with new_group() as group:
                 guard.guard({group})
@@ -249,14 +261,14 @@ class _Target:
                     cwd=self._spec.node_dir(self._node) / FILES, env=environment, process_group=group,
                 )  # fmt: skip
             try:
-                while child.poll() is None and monotonic() < deadline:
+                while child.poll() is None and not is_late():
                     yield
-                is_late = child.returncode is None
+                has_ended = child.returncode is not None
             finally:
                 with contextlib.suppress(ProcessLookupError, PermissionError):  # it is empty
                     os.killpg(group, signal.SIGKILL)
                 child.wait()
-            code = None if is_late else int(code_file.read() or 128 + signal.SIGKILL)
+            code = int(code_file.read() or 128 + signal.SIGKILL) if has_ended else None
             return code, tail(output, _OUTPUT_BYTES)
 
 

@@ -10,6 +10,7 @@ in `procedures`, `damage` and `client_faults`. The request for a fault is answer
 from __future__ import annotations
 
 import contextlib
+import math
 import random
 import time
 import traceback
@@ -44,6 +45,8 @@ _BEFORE_START_S: Final = 20.0
 """With the longest start, a heal then takes 200 s, and a caller waits 210 s."""
 LAST_END_S: Final = 20.0
 """When the cluster goes down, the ends of declared faults get this long."""
+_LAST_BEGIN_S: Final = 3.0
+"""Of that time, a command that begins or proves such a fault may use this much."""
 
 
 @dataclass(slots=True)
@@ -60,6 +63,8 @@ class Running(ActiveFault):
     """Where the ports count the strikes of `client_rule`."""
     step: str = field(default="", kw_only=True)
     """The scenario's step that asked for the fault. It also accounts for what the fault does later."""
+    cut_off_s: float = field(default=math.inf, kw_only=True)
+    """When the cluster goes down: the time (monotonic) from which a declared fault only runs its end."""
 
     def read_tally(self) -> None:
         """Take the strikes that the ports have counted."""
@@ -227,7 +232,7 @@ class Faults:
     def give_up(self) -> None:
         """As `close`, but let declared faults end: what their commands did outlasts the processes."""
         for number, (fault, procedure) in list(self._running.items()):
-            fault.healed = True
+            fault.healed, fault.cut_off_s = True, time.monotonic() + _LAST_BEGIN_S
             if fault.verb.name != DECLARED:
                 procedure.close()
                 del self._running[number]

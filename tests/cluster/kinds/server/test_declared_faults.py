@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import signal
+from concurrent.futures import ThreadPoolExecutor
 
 import psutil
 import pytest
@@ -12,10 +13,12 @@ from cluster.chaos.planning import plan_test
 from cluster.chaos.request import Overrides, TestRequest
 from cluster.deck import Deck, VerdictError
 from cluster.kinds.server.find import find_server
+from cluster.local import LocalCluster
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import InconclusiveError, OperationFailedError, UsageError
 from tests.support.packets import needs_packets
 from tests.support.servers import ask, servers, toy_recipe
+from tests.support.waiting import until
 
 extended = pytest.mark.long("extended")
 
@@ -96,6 +99,23 @@ def test_a_failed_step_or_proof_is_reported_and_undone_and_never_counts(
         assert flags(home) == []
         children = [int(path.read_text()) for path in home.glob("data/pid")]
         cluster.wait_for(lambda _: all(map(has_ended, children)), 60)
+
+
+@extended
+@pytest.mark.process
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ('{found.id}" }]', '{found.id}" }, { command = "sleep 600", timeout_s = 60 }]'),
+        ("'flag{found.id}' }", "'never', timeout_s = 60 }"),
+    ],
+)
+def test_down_cuts_a_slow_beginning_or_proof_short_so_that_the_end_runs(home, old, new):
+    recipe = toy_recipe(home, more=FLAG.replace(old, new, 1))
+    with ThreadPoolExecutor() as pool, servers(home, recipe, nodes=1):
+        pool.submit(LocalCluster.attach(home / "data").node.fault, "n1", "flag", seconds=600)
+        until(lambda: flags(home))
+    assert flags(home) == []
 
 
 def has_ended(pid):
