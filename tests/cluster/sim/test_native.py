@@ -19,7 +19,7 @@ from cluster.sim.guests.own_files import OwnFiles
 from cluster.sim.guests.processes import AT_SYNC, Process, Processes, RefusedError, command_for
 from cluster.sim.guests.world import run_guest
 from tests.cluster.sim.adapted import short
-from tests.cluster.sim.native import INIT, ONLY_HERE, compiled, run_alone, tool, under_adapter
+from tests.cluster.sim.native import INIT, ONLY_HERE, TICK, compiled, run_alone, tool, under_adapter
 
 pytestmark = [pytest.mark.process, pytest.mark.linux, ONLY_HERE]
 slow = pytest.mark.long("rust")
@@ -154,6 +154,40 @@ def test_a_polling_loop_lets_time_pass_and_is_at_most_8_ms_late():
 
 
 @guard
+def test_a_loop_that_polls_under_a_lock_does_not_starve_the_threads_that_wait_for_it(tmp_path):
+    source = """pthread_mutex_t lock; pthread_t id;
+void *watch(void *_) { for (;; pthread_mutex_unlock(&lock)) pthread_mutex_lock(&lock), now_ms(); }
+int main() {
+  double began = now_ms();
+  pthread_create(&id, 0, watch, 0); usleep(1000); pthread_mutex_lock(&lock);
+  say("%f", now_ms() - began); pause();
+}"""
+    with closing(Process(under_adapter(compiled(SAY + source, "-w")), tmp_path)) as process:
+        steps = [process.step(INIT % 1), *(process.step(TICK % ms) for ms in range(1, 10))]
+    assert sum(len(messages) for messages, _ in steps) == 1
+
+
+@guard
+def test_the_virtual_ids_and_clocks_hold_in_rarer_calls():
+    source = r"""#include <sys/resource.h>
+#include <sys/timeb.h>
+#include <sys/times.h>
+void ignore(int _) {}
+int main() {
+  char path[64]; struct timeb from, to; struct tms used; struct rlimit limit; struct sched_param rank;
+  sprintf(path, "/proc/%d/status", getpid()); assert(fopen(path, "r"));
+  assert(!setpriority(PRIO_PROCESS, gettid(), 19) && getpriority(PRIO_PROCESS, getpid()) == 19);
+  assert(!prlimit(getpid(), RLIMIT_NOFILE, 0, &limit) && !sched_getparam(gettid(), &rank));
+  assert(!alarm(0));
+  sigset_t one = {0}; sigaddset(&one, SIGUSR1); sigprocmask(SIG_BLOCK, &one, 0);
+  signal(SIGUSR1, ignore); raise(SIGUSR1); sigsuspend(&(sigset_t){0});
+  long ticks = times(&used); ftime(&from); sleep(3); ftime(&to);
+  say("%ld %ld", times(&used) - ticks, to.time - from.time); pause();
+}"""
+    assert said(compiled(SAY + source, "-w")) == ["300 3"]
+
+
+@guard
 def test_the_seed_alone_decides_random_numbers_addresses_and_the_order_of_threads(monkeypatch):
     program = compiled(SAY + CHANCE, "-w")
     first, other = said(program), said(program, 2)
@@ -243,9 +277,18 @@ def test_an_error_inside_the_adapter_is_unknown():
         pytest.param(
             'for (;;) flock(open("program", O_RDONLY), LOCK_EX)', "waits in the kernel", marks=slow
         ),
+        pytest.param('for (;;) fputs("idle\\n", stderr)', "--release\n`raftdeck", marks=slow),
+        pytest.param(
+            "sigset_t all; sigfillset(&all); sigprocmask(SIG_BLOCK, &all, 0); kill(getpid(), SIGUSR1)",
+            "signal to another thread",
+            marks=slow,
+        ),
+        pytest.param("sigqueue(getpid(), SIGUSR1, (union sigval){0})", "signal", marks=slow),
+        pytest.param("fcntl(0, F_SETOWN, getpid())", "SIGIO", marks=slow),
     ],
-    ids=["socket", "system", "fork", "alarm", "cancel", "signal", "spin", "flock"],
-)
+    ids=["socket", "system", "fork", "alarm", "cancel", "signal", "spin", "flock",
+         "logging", "blocked", "queued", "sigio"],
+)  # fmt: skip
 def test_what_the_adapter_cannot_control_is_refused(body, words):
     with pytest.raises(RefusedError, match=words):
         run_main(body)

@@ -65,6 +65,7 @@ static inline long pass(const Call *call) {
 long emulate(Call call);
 void catch_calls(void);
 extern pid_t real_pid, virtual_pid;
+extern long calls;  // that `emulate` has decided in this life
 
 // lives.c
 __attribute__((noreturn, format(printf, 1, 2))) void refuse(const char *format, ...);

@@ -4,6 +4,7 @@
 // those calls into the signal SIGSYS, whose handler runs on the calling thread. The filter lets `call_kernel` pass.
 #include "adapter.h"
 
+#include <fcntl.h>
 #include <linux/filter.h>
 #include <linux/sched.h>
 #include <linux/seccomp.h>
@@ -12,6 +13,7 @@
 #include <sys/prctl.h>
 #include <sys/socket.h>
 #include <sys/time.h>
+#include <sys/times.h>
 #include <sys/un.h>
 #include <ucontext.h>
 
@@ -19,11 +21,13 @@
 #define IO_URING_SETUP 425
 #define EPOLL_PWAIT2 441
 #define SIGSYS_BIT ((uint64_t)1 << (SIGSYS - 1))
+#define TICK_NS (10 * MS)               // of `times`
 #define MAPPINGS_BEGIN 0x200000000000  // far from where Linux puts programs and libraries
 #define MAPPINGS_END 0x400000000000
 #define MAPPING_BYTES (2L << 20)  // each begins at a multiple
 
 pid_t real_pid, virtual_pid;
+long calls;
 
 extern const char after_system_call[] __attribute__((visibility("hidden")));
 __asm__(".pushsection .text\n.globl call_kernel\n.hidden call_kernel\n.type call_kernel, @function\n"
@@ -42,7 +46,9 @@ static const int CAUGHT[] = {
     SYS_timerfd_gettime, SYS_rt_sigprocmask, SYS_rt_sigaction, SYS_kill, SYS_tgkill, SYS_alarm, SYS_setitimer,
     SYS_timer_create, SYS_socket, SYS_bind, SYS_connect, SYS_clone, CLONE3, SYS_fork, SYS_vfork, SYS_execve,
     SYS_execveat, IO_URING_SETUP, SYS_fsync, SYS_fdatasync, SYS_sync, SYS_syncfs, SYS_msync, SYS_pwrite64, SYS_pwritev,
-    SYS_pwritev2,
+    SYS_pwritev2, SYS_times, SYS_fcntl, SYS_rt_sigqueueinfo, SYS_rt_tgsigqueueinfo, SYS_getpriority, SYS_setpriority,
+    SYS_prlimit64, SYS_getpgid, SYS_getsid, SYS_sched_getparam, SYS_sched_setparam, SYS_sched_getscheduler,
+    SYS_sched_setscheduler,
 };
 
 static Nanos after_ms(int ms) { return ms < 0 ? NEVER : clock_ns + ms * MS; }
@@ -73,6 +79,17 @@ static long tell_time(const Call *call) {
   if (call->number == SYS_clock_gettime) *(struct timespec *)arg[1] = now;
   else if (arg[0]) *(struct timeval *)arg[0] = (struct timeval){now.tv_sec, now.tv_nsec / US};
   return 0;
+}
+
+static long tell_ticks(struct tms *used) {
+  if (used) *used = (struct tms){.tms_utime = clock_ns / TICK_NS};
+  return read_clock(CLOCK_MONOTONIC) / TICK_NS;
+}
+
+// The kernel knows no virtual id, and takes 0 for the caller.
+static long pass_with_id(Call call, int place) {
+  if ((pid_t)call.arg[place] >= virtual_pid) call.arg[place] = 0;
+  return pass(&call);
 }
 
 // Programs hash and sort addresses. Those that Linux chooses depend on the machine.
@@ -114,15 +131,40 @@ static long handle_signal(Call call) {
   return pass(&call);
 }
 
-// A handler on another thread would run out of turn.
+static __attribute__((noreturn)) void refuse_signal(void) {
+  refuse("it sends a signal to another thread or process; use a channel or a condition variable");
+}
+
+static bool is_blocked(int number) {
+  uint64_t mask;
+  kernel(SYS_rt_sigprocmask, SIG_BLOCK, 0, &mask, 8);
+  return mask >> ((number - 1) & 63) & 1;
+}
+
+// A handler on another thread would run out of turn. A signal to the process is for another if the caller blocks it.
 static long send_signal(pid_t process, pid_t thread, int number) {
   bool is_own = process == real_pid || process == virtual_pid;
   if (!number) return is_own ? 0 : kernel(SYS_kill, process, 0);
   pid_t caller = kernel(SYS_gettid);
-  if (!is_own || (thread && thread != caller && thread != virtual_pid + thread_number()))
-    refuse("it sends a signal to another thread or process; use a channel or a condition variable");
+  if (!is_own || (thread ? thread != caller && thread != virtual_pid + thread_number() : is_blocked(number)))
+    refuse_signal();
   shared->is_in_adapter = false;
   return kernel(SYS_tgkill, real_pid, caller, number);
+}
+
+// Only a signal that is already pending can end this wait.
+static long suspend(uint64_t mask) {
+  uint64_t pending;
+  kernel(SYS_rt_sigpending, &pending, 8);
+  if (!(pending & ~mask)) return wait_until(NULL, NULL, NEVER);
+  shared->is_in_adapter = false;
+  return kernel(SYS_rt_sigsuspend, &(uint64_t){mask & ~SIGSYS_BIT}, 8);
+}
+
+static long control_file(const Call *call) {
+  if ((int)call->arg[1] == F_SETOWN || (int)call->arg[1] == F_SETOWN_EX)
+    refuse("it waits for input with SIGIO; use poll, or a read that blocks");
+  return pass(call);
 }
 
 static long await_signal(const Call *call) {
@@ -148,15 +190,20 @@ static long decide(const Call *call) {
     case SYS_exit: leave(); return pass(call);
     case SYS_nanosleep: return sleep_for(CLOCK_MONOTONIC, 0, (void *)arg[0]);
     case SYS_clock_nanosleep: return sleep_for(arg[0], arg[1], (void *)arg[2]);
-    case SYS_pause: case SYS_rt_sigsuspend: return wait_until(NULL, NULL, NEVER);
+    case SYS_pause: return wait_until(NULL, NULL, NEVER);
+    case SYS_rt_sigsuspend: return suspend(*(uint64_t *)arg[0]);
     case SYS_rt_sigtimedwait: return await_signal(call);
 
     case SYS_clock_gettime: case SYS_gettimeofday: case SYS_time: return tell_time(call);
+    case SYS_times: return tell_ticks((void *)arg[0]);
     case SYS_getrandom: fill_random((void *)arg[0], arg[1]); return arg[1];
     case SYS_getpid: return virtual_pid;  // the filter lets these two pass, as the C library needs the real ones
     case SYS_gettid: return virtual_pid + thread_number();
     case SYS_sched_getaffinity: return (unsigned)arg[1] < 8 ? -EINVAL : (*(uint64_t *)arg[2] = (1 << PROCESSORS) - 1, 8);
     case SYS_sched_setaffinity: return 0;
+    case SYS_getpriority: case SYS_setpriority: return pass_with_id(*call, 1);
+    case SYS_prlimit64: case SYS_getpgid: case SYS_getsid: case SYS_sched_getparam: case SYS_sched_setparam:
+    case SYS_sched_getscheduler: case SYS_sched_setscheduler: return pass_with_id(*call, 0);
     case SYS_mmap: return map_memory(*call);
     case SYS_mremap: return remap_memory(*call);
     case SYS_brk: return kernel(SYS_brk, 0);  // malloc then uses mmap
@@ -168,6 +215,7 @@ static long decide(const Call *call) {
     case SYS_open: return open_file(call, (char *)arg[0]);
     case SYS_openat: return open_file(call, (char *)arg[1]);
     case SYS_close: close_timer(arg[0]); return pass(call);
+    case SYS_fcntl: return control_file(call);
     case SYS_poll: return wait_for_poll(call, after_ms(arg[2]));
     case SYS_ppoll: return wait_for_poll(call, after((void *)arg[2]));
     case SYS_select: case SYS_pselect6: return select_files(call);
@@ -179,10 +227,12 @@ static long decide(const Call *call) {
     case SYS_rt_sigaction: return handle_signal(*call);
     case SYS_kill: return send_signal(arg[0], 0, arg[1]);
     case SYS_tgkill: return send_signal(arg[0], arg[1], arg[2]);
+    case SYS_rt_sigqueueinfo: case SYS_rt_tgsigqueueinfo: refuse_signal();
 
     case CLONE3: return -ENOSYS;  // the filter can read only the flags of `clone`, which the C library tries next
     case SYS_socket: case SYS_bind: case SYS_connect: return use_socket(call);
     case SYS_alarm: case SYS_setitimer: case SYS_timer_create:
+      if (call->number == SYS_alarm && !(unsigned)arg[0]) return 0;
       refuse("it uses a signal as a timer; sleep instead, or wait with a timeout");
     case SYS_clone: case SYS_fork: case SYS_vfork: case SYS_execve: case SYS_execveat:
       refuse("it starts another process; do that work in the node's own process, or give --bin the program that it starts");
@@ -194,6 +244,7 @@ static long decide(const Call *call) {
 long emulate(Call call) {
   if (is_scheduled()) {
     shared->is_in_adapter = true;
+    calls++;
     long result = decide(&call);
     shared->is_in_adapter = false;
     return result;

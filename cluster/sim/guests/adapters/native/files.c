@@ -113,11 +113,22 @@ long write_file(const Call *call) {
   return written;
 }
 
+// The directory of the virtual process id stands for /proc/self.
+static long open_with_id(Call call, const char *path) {
+  char own[32], real[256];
+  size_t size = snprintf(own, sizeof own, "/proc/%d/", virtual_pid);
+  if (path && !strncmp(path, own, size)) {
+    snprintf(real, sizeof real, "/proc/self/%s", path + size);
+    call.arg[call.number == SYS_openat] = (long)real;
+  }
+  return pass(&call);
+}
+
 // The files that tell the number of processors are the same on every machine.
 long open_file(const Call *call, const char *path) {
   if (path && !strcmp(path, "/proc/self/cgroup")) return -ENOENT;
   if (!path || (strcmp(path, "/sys/devices/system/cpu/online") && strcmp(path, "/sys/devices/system/cpu/possible")))
-    return pass(call);
+    return open_with_id(*call, path);
   char text[16];
   int ends[2];
   must("it got no pipe", kernel(SYS_pipe2, ends, O_CLOEXEC));

@@ -85,21 +85,31 @@ typedef struct {
   Nanos step_began, last_look;  // in CPU time
 } Watch;
 
+// Return the name of the thread whose turn it was. Later output on stderr would bury a refusal.
+static char *stop_life(pid_t life, char name[static 128]) {
+  about_thread(life, "comm", name);
+  kernel(SYS_kill, life, SIGKILL);
+  waitpid(life, NULL, 0);
+  return name;
+}
+
 static void look_at(pid_t life, Watch *watch) {
   char name[128], call[128];
   Nanos used = processor_time(life);
-  if (shared->waits_for_simulator || watch->steps != shared->steps) *watch = (Watch){shared->steps, 0, used, -1};
-  else if (used == watch->last_look && is_asleep(life)) watch->asleep_looks++;
+  if (watch->steps != shared->steps) *watch = (Watch){shared->steps, 0, used, -1};
+  else if (!shared->waits_for_simulator && used == watch->last_look && is_asleep(life)) watch->asleep_looks++;
   else watch->asleep_looks = 0;
   watch->last_look = used;
   if (used - watch->step_began > BUSY_NS && shared->messages <= BUSY_MESSAGES)
     refuse("its thread \"%s\" has computed for 2 s, and virtual time passes only while all threads wait. If it spins"
            " on try_recv or an atomic variable, block or sleep in that loop. Otherwise look for an endless loop,"
            " or build with --release",
-           about_thread(life, "comm", name));
-  if (watch->asleep_looks > ASLEEP_LOOKS)
+           stop_life(life, name));
+  if (watch->asleep_looks > ASLEEP_LOOKS) {
+    int number = atoi(about_thread(life, "syscall", call));
     refuse("its thread \"%s\" waits in the kernel, in system call %d; wait only for locks, channels, timers and pipes",
-           about_thread(life, "comm", name), atoi(about_thread(life, "syscall", call)));
+           stop_life(life, name), number);
+  }
 }
 
 // Return how the life has ended, or -1 if the simulator has ended it with SIGUSR2.

@@ -10,6 +10,7 @@
 #define POLLS_MAX 20000  // so many in one step show that the program polls in a loop
 #define LOOP_POLLS 32    // from then on, a thread pauses after so many without output
 #define TURN_POLLS 256   // until then, it lets the others run after so many
+#define VAIN_WAKES 2     // a thread that has woken so often only to wait again runs before its next waker goes on
 
 typedef struct Thread {
   int has_turn;  // a real futex
@@ -20,7 +21,8 @@ typedef struct Thread {
   Condition *condition;
   const void *subject;
   const int *futex;
-  int expected;
+  int expected, vain_wakes;
+  long woke_at_call;
   bool is_paused;
   void *(*routine)(void *);
   void *argument;
@@ -143,18 +145,24 @@ static bool is_woken(const void *thread) { return !((const Thread *)thread)->fut
 static long wait_at_futex(const int *word, int expected, Nanos due) {
   if (*word != expected) return -EAGAIN;
   self->futex = word, self->expected = expected;
+  self->vain_wakes = self->woke_at_call == calls - 1 ? self->vain_wakes + 1 : 0;
   bool has_woken = wait_until(is_woken, self, due);
-  self->futex = NULL;
+  self->futex = NULL, self->woke_at_call = has_woken ? calls : -1;
   return has_woken ? 0 : -ETIMEDOUT;
 }
 
 // Linux does not promise which waiters wake, so the search begins at a random thread.
+// A loop that pauses while it holds a lock would take it again before each waiter, as no real thread can for ever.
 static long wake_at_futex(const int *word, int most) {
   int woken = 0, start = draw_turn() % count;
+  Thread *starved = NULL;
   for (int i = 0; i < count && (!woken || woken < most); i++) {
     Thread *thread = threads[(start + i) % count];
-    if (thread->futex == word) thread->futex = NULL, woken++;
+    if (thread->futex != word) continue;
+    thread->futex = NULL, woken++;
+    if (thread->vain_wakes >= VAIN_WAKES) starved = thread;
   }
+  if (starved) switch_to(starved);
   return woken;
 }
 

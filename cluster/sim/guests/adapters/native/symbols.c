@@ -10,6 +10,7 @@
 #include <stdarg.h>
 #include <stdlib.h>
 #include <sys/epoll.h>
+#include <sys/timeb.h>
 #include <threads.h>
 #include <unistd.h>
 
@@ -29,6 +30,12 @@ EXPORTED int clock_gettime(clockid_t clock, struct timespec *now) { return emula
 EXPORTED int gettimeofday(struct timeval *now, void *zone) { return emulated(SYS_gettimeofday, now, zone); }
 EXPORTED time_t time(time_t *now) { return emulated(SYS_time, now); }
 EXPORTED int timespec_get(struct timespec *now, int base) { return clock_gettime(CLOCK_REALTIME, now) ? 0 : base; }
+EXPORTED int ftime(struct timeb *now) {
+  struct timespec exact;
+  clock_gettime(CLOCK_REALTIME, &exact);
+  *now = (struct timeb){.time = exact.tv_sec, .millitm = exact.tv_nsec / MS};
+  return 0;
+}
 EXPORTED ssize_t getrandom(void *bytes, size_t size, unsigned flags) { return emulated(SYS_getrandom, bytes, size, flags); }
 EXPORTED pid_t getpid(void) { return emulated(SYS_getpid); }
 EXPORTED pid_t gettid(void) { return emulated(SYS_gettid); }
