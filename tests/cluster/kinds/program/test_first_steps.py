@@ -44,6 +44,7 @@ def test_the_stages_are_listed_in_the_order_of_the_track(capsys):
         "power-cuts",
         "snapshots",
         "retries",
+        "members",
     ]
 
 
