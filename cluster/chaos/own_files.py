@@ -20,6 +20,10 @@ from node.exits import PROGRAM_ENDS, NodeExit
 
 POWER_CUTS: Final = "power cuts"
 DECLARED_FAULTS: Final = "declared faults"
+_AFTER_STEP: Final = (
+    "Try the fault by hand, with raftdeck up and raftdeck node fault. If another fault was in the way of a command,"
+    " give that step retry = true, and a timeout_s that outlasts the other fault."
+)
 _OF_ERRORS: Final = ("disk-fail", "disk-full", "disk-short", "disk-at")
 _REASONS_MAX: Final = 5
 """A reason names a file, so a long run could have hundreds."""
@@ -53,7 +57,8 @@ def without_accusations(
     is_declared = doubted is not None and doubted.action == DECLARED
     if doubted is not None:
         reason = f"`{without_duration(doubted.text)}` proves nothing: {doubted.doubt}"
-        yield Finding(DECLARED_FAULTS if is_declared else POWER_CUTS, Verdict.UNKNOWN, reason)
+        name, advice = (DECLARED_FAULTS, _AFTER_STEP) if is_declared else (POWER_CUTS, "")
+        yield Finding(name, Verdict.UNKNOWN, reason, advice=advice)
     refused = next((x for x in unexplained if x.exit_number == NodeExit.CALL_REFUSED), None)
     if refused is not None:
         yield Finding(POWER_CUTS, Verdict.UNKNOWN, refused.text)

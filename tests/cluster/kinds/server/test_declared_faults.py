@@ -222,7 +222,7 @@ def test_with_packets_a_command_runs_inside_the_network_also_while_its_node_is_d
     ("old", "new", "said"),
     [
         ('command = "ls"', 'command = "false", timeout_s = 0.4', r"no effect: node fault n1 flag \(prove on n1: false"),
-        ('command = "touch', 'command = "rmdir', "`node fault n1 flag` proves nothing: begin 2 on n1: rmdir"),
+        ('command = "touch', 'command = "rmdir', "`node fault n1 flag` proves nothing: begin 2 on n1: rmdir.*retry = true"),
     ],
 )  # fmt: skip
 def test_a_run_whose_declared_fault_has_failed_is_unknown(home, old, new, said):
