@@ -20,6 +20,13 @@ from node.config import EntryOption
 from node.guest.program import Command
 from wal.arguments import expand_home
 
+_BUILDS = {
+    ".go": "give --bin node.wasm after: GOOS=wasip1 GOARCH=wasm go build -o node.wasm {}",
+    ".rs": "give the program in target/release after: cargo build --release",
+    ".c": "give --bin ./node after: cc -o node {}",
+    **dict.fromkeys((".cc", ".cpp"), "give --bin ./node after: c++ -o node {}"),
+}
+
 
 def guest_command(command: Sequence[str | os.PathLike[str]], init_timeout_s: float) -> Command:
     """Find a user's program, to run in the current directory. Raises `UsageError`."""
@@ -36,9 +43,8 @@ def guest_command(command: Sequence[str | os.PathLike[str]], init_timeout_s: flo
             remedy = f"give the arguments separately: --bin {first} -- {rest}"
         raise UsageError(f"--bin {name}: {problem}; {remedy}")
     if not (os.access(path, os.X_OK) or is_wasm(path)):
-        if name.endswith(".go"):
-            build = f"GOOS=wasip1 GOARCH=wasm go build -o node.wasm {shlex.quote(name)}"
-            raise UsageError(f"--bin {name}: is source code; give --bin node.wasm after: {build}")
+        if build := _BUILDS.get(os.path.splitext(name)[1]):
+            raise UsageError(f"--bin {name}: is source code; {build.format(shlex.quote(name))}")
         raise UsageError(f"--bin {name}: is not executable; run: chmod +x {shlex.quote(name)}")
     whole = (str(Path(path).absolute()), *arguments)
     check_scripts(whole)
