@@ -103,6 +103,7 @@ def _lost(
     known: Mapping[Hashable, Operation], finals: Sequence[Operation], answered: Sequence[Operation]
 ) -> Iterator[Anomaly]:
     vanished = cache(partial(_vanished, answered))
+    last_seen = cache(partial(_last_seen, answered))
     held = [(read, set(_elements(read))) for read in finals]
     for element, op in known.items():
         lacking = [read for read, has in held if element not in has and op.ret < read.call]
@@ -110,7 +111,15 @@ def _lost(
             how = "read" if op.f == "read" else "acknowledged"
             text = f"{element!r:.80} was {how}, but {len(lacking)} of {len(finals)} final reads lack it"
             between = vanished(lacking[0].process).get(element)
+            if between is None and op.f == "read" and element not in last_seen(op.process):
+                between = vanished(op.process).get(element)  # a dirty read may have one witness
             yield Anomaly("lost", text, [op, lacking[0]], between=between)
+
+
+def _last_seen(answered: Sequence[Operation], process: Hashable) -> set[Hashable]:
+    """Return the elements in the last read of a client that has read."""
+    reads = (op for op in reversed(answered) if op.f == "read" and op.process == process)
+    return set(_elements(next(reads)))
 
 
 def _vanished(

@@ -7,7 +7,7 @@ from typing import Final
 _UNEXPECTED: Final = "An answer contains something that no client had sent."
 _REFUSED: Final = "A request got an error that promises no effect, and took effect anyway."
 MEANINGS: Final = {
-    "lost": "The system acknowledged a write, and later reads do not have it.",
+    "lost": "The system acknowledged a write or showed it to a read, and later reads do not have it.",
     "lost-write": "A record was acknowledged, but polls skip its offset.",
     "unexpected": _UNEXPECTED,
     "invented": _UNEXPECTED,

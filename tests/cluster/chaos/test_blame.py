@@ -135,3 +135,15 @@ def test_another_client_of_the_node_can_date_the_loss():
     (finding,) = judge(history, "eventual-set", Rules(Budget())).findings
     blame(evidence, history, finding)
     assert finding.cause == "The cut at 1.0 s took 9 unsynced bytes from n1."
+
+
+@pytest.mark.parametrize("last", [[], [7]])
+def test_a_loss_is_dated_by_the_only_client_that_saw_the_element(last):
+    """Unless that client still has it: then the element did not vanish for good."""
+    seen = [read([7], 1_100), read([], 2_100), read(last, 9_000)]
+    final = read([], 9_900, "final")
+    history = history_of(op("add", 7, span=(900, 2_000)), *seen, final)
+    for one in history.operations:
+        one.process = "c2@n1" if one.f == "read" and one.argument is None else "c1@n1"
+    (finding,) = judge(history, "eventual-set", Rules(Budget())).findings
+    assert [one.between is not None for one in finding.anomalies] == [not last]
