@@ -132,7 +132,7 @@ def _faults_struck(evidence: Evidence) -> Finding:
     spared, why_spared = profile_of(evidence.scenario).spared_faults(evidence)
     idle = [one for one in evidence.faults.values() if not one.strikes and one not in spared]
     needed = [fault for fault in idle if fault.number not in evidence.optional]
-    total = len(evidence.faults) + len(evidence.left_out)
+    total = len(evidence.faults) + len(evidence.left_out) - _counted_twice(evidence, needed)
     reason = f"{len(evidence.faults) - len(idle) - len(spared)} of {total} faults took effect"
     reason += f"; {why_spared}" if spared else ""
     lines = [
@@ -152,10 +152,32 @@ def _faults_struck(evidence: Evidence) -> Finding:
         longer = "--nemesis-interval" if scenario.nemesis.faults else "its duration"
         advice = f"A fault strikes only what the nodes use meanwhile. Raise {longer} or --rate, or choose other nodes."
         if (needed or idle) and (needed or idle)[0].action == DECLARED:
-            advice = "Try the fault by hand, with raftdeck up and raftdeck node fault, and correct the recipe."
+            advice = _advice_for_declared(evidence, (needed or idle)[0])
         reason = f"{reason}; {lines[0]}"
         return Finding("faults struck", Verdict.UNKNOWN, reason, lines[1:], advice=advice)
     return Finding("faults struck", Verdict.PASS, reason, lines)
+
+
+def _counted_twice(evidence: Evidence, idle: Sequence[FaultTruth]) -> int:
+    """A declared fault that fails is among the faults, and its step is left out as well."""
+    steps = sum(line.split()[:2] == ["node", DECLARED] for line in evidence.left_out)
+    return min(steps, sum(one.action == DECLARED for one in idle))
+
+
+def _advice_for_declared(evidence: Evidence, failed: FaultTruth) -> str:
+    """A step that fails because of another fault succeeds when the user tries it alone."""
+    for other in evidence.faults.values():
+        began_before = other.began_unix_ms <= (failed.ended_unix_ms or math.inf)
+        ended_after = (other.ended_unix_ms or math.inf) >= failed.began_unix_ms
+        if other.strikes and began_before and ended_after:
+            return (
+                f"`{without_duration(other.text)}` stood at the same time. If that made the step"
+                " fail, give the step retry = true and a longer timeout_s, or order the faults in a"
+                " scenario."
+            )
+    return (
+        "Try the fault by hand, with raftdeck up and raftdeck node fault, and correct the recipe."
+    )
 
 
 def _why_idle(fault: FaultTruth) -> str:

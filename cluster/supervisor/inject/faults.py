@@ -261,7 +261,9 @@ class Faults:
             fault.error = UnfitEnvironmentError(f"{fault.verb.name}: {error}")
         del self._running[number]
         fault.ended_unix_ms = _unix_ms()
-        fault.notes += [str(fault.error)] if fault.error else []
+        said = tuple(filter(None, (fault.doubt, *fault.notes)))
+        if fault.error and not str(fault.error).endswith(said):
+            fault.notes.append(str(fault.error))
         if fault.stands or fault.strikes:
             self._ended.append(self._truth(fault))
 

@@ -91,3 +91,20 @@ def test_the_judges_of_a_run(changes, problems, tmp_path):
     )
     assert [one.judge for one in conclude(tmp_path).problems] == problems
     assert "<b>once" not in (tmp_path / "report.html").read_text()
+
+
+@pytest.mark.parametrize(
+    ("cut_ms", "said"), [(1_500, "`net partition n1` stood at the same time"), (5_000, "by hand")]
+)
+def test_a_declared_fault_that_failed_counts_once_and_the_hint_names_what_stood(
+    cut_ms, said, tmp_path
+):
+    cut = FaultTruth(
+        1, "net-partition", (1,), "net partition n1", cut_ms, cut_ms + 900, None, 9, ""
+    )
+    failed = FaultTruth(2, "fault", (1,), "node fault n1 flag", 2_000, 2_100, None, 0, "no effect")
+    left_out = ["node fault random flag --for 5s"]
+    Evidence(Scenario(""), 1, faults={1: cut, 2: failed}, left_out=left_out).save(tmp_path)
+    (finding,) = [one for one in conclude(tmp_path).problems if one.judge == "faults struck"]
+    assert finding.reason.startswith("1 of 2 faults took effect")
+    assert said in finding.advice

@@ -164,6 +164,7 @@ def test_a_program_that_does_not_start_stops_the_upgrade_and_the_old_one_starts_
     with servers(home, recipe, nodes=2) as cluster:
         with pytest.raises(InconclusiveError, match=r"(?s)begin 1 on n1: .*unknown format"):
             cluster.node.fault("all", "new")
+        assert [x.proof.count("begin 1 on n1") for x in cluster.faults()] == [1]
         assert cluster.frame().node(2).process.starts == 1
         cluster.node.start("n1")
         assert words(cluster, 1) == []
