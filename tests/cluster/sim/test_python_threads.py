@@ -89,6 +89,9 @@ start(tell); end = time.time() + 20
 while not news:
     with lock: assert min(time.time() for _ in range(50)) < end""",
 }
+OTHERS["a loop reads the clock under a semaphore"] = OTHERS[
+    "a loop reads the clock under a lock"
+].replace("threading.Lock()", "threading.Semaphore()")
 
 
 @pytest.fixture(autouse=True)

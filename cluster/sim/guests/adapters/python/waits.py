@@ -25,6 +25,7 @@ def replace_waits() -> None:
     import threading
 
     _replace_locks(type(threading.Lock()))
+    _replace_semaphores(threading.Semaphore)
     patch(threading.Event, __init__=Event.__init__, set=Event.set, wait=Event.wait)
     patch(threading.Event, is_set=Event.is_set, clear=Event.clear, _at_fork_reinit=lambda _: None)
     thread = threading.Thread  # `patch` also guards the two methods that stay
@@ -61,6 +62,24 @@ def _replace_locks(lock: Any) -> None:
 
     patch(lock, acquire=acquire, __enter__=acquire, release=release, __exit__=release)
     patch(lock, locked=_looking(lock.locked), overtaken=None, is_fair=False)
+
+
+def _replace_semaphores(semaphore: Any) -> None:
+    real_acquire = semaphore.acquire
+
+    def acquire(self: Any, blocking: bool = True, timeout: float | None = None) -> bool:
+        if self._value and self._takers and _is_starving(self):
+            scheduler.gevent.sleep()
+        self._takers += 1
+        try:
+            is_taken = bool(real_acquire(self, blocking, timeout))
+        finally:
+            self._takers -= 1
+        if not self._takers:
+            self.overtaken = None
+        return is_taken
+
+    patch(semaphore, acquire=acquire, __enter__=acquire, _takers=0, overtaken=None, is_fair=False)
 
 
 def _is_starving(lock: Any) -> bool:
