@@ -21,7 +21,7 @@ from cluster.sim.world.schedule import FaultKind
 from node.guest.journal import Sent
 from node.guest.rules import has_majority, newest_voters
 from node.guest.services import DEFINITE
-from node.guest.wire import envelope_of
+from node.guest.wire import envelope_of, quoted
 from node.raft.types import NodeId
 from wal.common.quantities import SECOND
 from wal.faults.draws import Stream
@@ -172,6 +172,7 @@ class Members:
             reply = msgspec.json.decode(sent.body, type=_Reply)
         except msgspec.DecodeError as error:
             sent.dropped = f"the reply cannot be read: {error}"
+            self._warn_of(sent)
             return
         sent.arrivals.append(self._run.heap.now)
         self._post.forwarding.answered(OPERATOR, reply.in_reply_to)
@@ -182,6 +183,15 @@ class Members:
             count(self._run.outcome.exercised.effects, "members")
         elif sent.kind == "error" and reply.code in DEFINITE:
             del self._changes[reply.in_reply_to]
+        elif sent.kind != "error":
+            self._warn_of(sent)
+
+    def _warn_of(self, reply: Sent) -> None:
+        self._run.warn(
+            "member replies",
+            f"a change of the members was not checked, because its reply was {quoted(bytes(reply.body))};"
+            " send the request's type with _ok or an error with a numeric code, and in_reply_to",
+        )
 
 
 class _Reply(msgspec.Struct):
