@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Annotated, Final, Self
 
 import msgspec
+import psutil
 
 from cluster.kinds.program.find import guest_command
 from cluster.sim.guests.adapters.runtimes import (
@@ -91,8 +92,10 @@ _ADAPTER_FAILED: Final = (
 )
 _UNPREEMPTED: Final = b"\nraftdeck: other threads cannot run. "
 """The adapter for Python writes it during a long step of a program with several threads."""
+_BUSY: Final = b"It is busy here:"  # see refusals.py
+_ANSWER_LOOKS: Final = 40
 _NO_PREEMPTION: Final = (
-    "has a thread that computed for seconds without waiting. On real time the other threads would go on,"
+    "has a thread that computed for seconds without waiting, or blocked in native code. On real time the other threads would go on,"
     " but the adapter cannot interrupt it; if it waits for them, sleep for 1 ms in its loop"
 )
 
@@ -316,6 +319,17 @@ class Process:
             return False
         return watch.elapsed_s < min(limit_s, self._silent_s + self._opt_in_s)
 
+    def _ask_where(self) -> None:
+        """Let the adapter for Python report a step that blocks, as it does by itself for one that computes."""
+        if _BUSY in self.stderr:
+            return
+        with contextlib.suppress(psutil.Error, MistakeError):
+            for life in psutil.Process(self.pid).children():
+                life.send_signal(signal.SIGPROF)
+                for _ in range(_ANSWER_LOOKS):
+                    if _BUSY not in self.stderr:
+                        self._read()
+
     def _check(self, messages: int) -> None:
         """Raise if the step cannot end."""
         if self._reader.is_overrun:
@@ -333,6 +347,8 @@ class Process:
         is_cut_off = self._reader.rest or not self._is_open
         if not is_endless and self._has_time(messages):
             return
+        if self._adapter is ADAPTERS["Python"] and not (is_endless or is_cut_off):
+            self._ask_where()
         if self._adapter and _UNPREEMPTED in self.stderr:
             raise AdapterError(_NO_PREEMPTION, self.stderr.partition(_UNPREEMPTED)[2])
         if self._adapter and not (is_endless or is_cut_off):

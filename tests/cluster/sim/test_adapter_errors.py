@@ -173,3 +173,15 @@ def test_a_campaign_ends_as_unknown_at_the_first_error_of_its_adapter():
     assert answer.returncode == Exit.UNKNOWN
     assert "1 of 1 seeds have no verdict; for example, n0 was stopped by an error" in answer.stdout
     assert "elections" not in answer.stdout
+
+
+@slow
+@pytest.mark.parametrize("others", [0, 1])
+def test_a_wait_in_native_code_is_a_hang_only_without_other_threads(others):
+    source = f"""{BEGIN}import socket
+ends = socket.socketpair()
+for _ in range({others}): threading.Timer(0.01, ends[1].send, [b"x"]).start()
+ends[0].recv(1)"""
+    run = run_source("x.py", source, timeout_s=3)
+    assert (run.failure is None) == bool(others)
+    assert "ends[0].recv(1)" in (run.unknown or run.failure.text)
