@@ -15,7 +15,6 @@ import os
 import re
 import shutil
 import stat
-import time
 from collections import deque
 from collections.abc import Collection
 from pathlib import Path
@@ -26,6 +25,7 @@ from msgspec.structs import replace
 from cluster.system.scripts import Scripts
 from node.disk import tree
 from node.guest.program import Command
+from wal.common.system import clock
 
 CODE_SUFFIXES: Final = frozenset((
     ".py", ".js", ".mjs", ".cjs", ".ts", ".rb", ".sh", ".pl", ".pm", ".lua", ".php", ".clj", ".ex", ".exs",
@@ -69,7 +69,7 @@ class Mirror:
         self._stamps: dict[Path, dict[Path, _Stamp]] = {self._home: {}}
         """For the user's directory and each of its parents: the copies that were made for it."""
         self.path = self._place_of(self._home)
-        self._made_ns = time.time_ns()
+        self._made_ns = clock.time_ns()
         self.restore()
 
     def entered(self, command: Command) -> Command:
