@@ -177,7 +177,7 @@ DISK_RATE: Final = Column("MB/s", "megabytes that it wrote to its files in the l
 FSYNC_MEDIAN: Final = Column("ms", "the median time of an fsync")
 BYTES_PER_FSYNC: Final = Column("B/fsync", "the bytes that it wrote, divided by its fsyncs", lines="bytes\n/fsync")
 UNSYNCED: Final = Column("unsynced", "the written bytes that a power cut would lose now", lines="bytes\nunsynced")
-OPERATIONS: Final = Column("ops/s", "operations of its clients that got an answer in the last second", _of_clients(lambda x: x.answered_per_s))
+OPERATIONS: Final = Column("ops/s", "its clients' answered operations in the last second", _of_clients(lambda x: x.answered_per_s))
 ERRORS: Final = Column("errors/s", "its clients' errors and timeouts in the last second", _of_clients(lambda x: x.errors_per_s))
 LATENCY: Final = Column("p99(ms)", "99 of 100 answers to its clients were faster", _of_clients(lambda x: x.p99_ms), format=short_number)
 WAITING: Final = Column("waiting", "operations of its clients that have no answer yet", _of_clients(lambda x: x.waiting))

@@ -15,7 +15,8 @@ from cluster.system.exits import OperationFailedError
 def test_heal_names_a_fault_that_does_not_end_before_its_caller_gives_up(monkeypatch):
     monkeypatch.setattr(faults, "time", SimpleNamespace(monotonic=itertools.count().__next__))
     churn = SimpleNamespace(verb=ACTIONS_BY_NAME["churn"], nodes=(1,), ended_unix_ms=None)
-    owner = SimpleNamespace(operations=SimpleNamespace(processes=[1]), _running={1: (churn, None)})
+    operations = SimpleNamespace(processes=[1], spec=SimpleNamespace(start_timeout_ms=180_000))
+    owner = SimpleNamespace(operations=operations, _running={1: (churn, None)})
     owner._end = partial(faults.Faults._end, owner)
     healing = faults.Faults._heal(owner, ACTIONS_BY_NAME["heal"], (1,))
     with pytest.raises(OperationFailedError, match="node churn has not ended"):
