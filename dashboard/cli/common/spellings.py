@@ -107,6 +107,8 @@ def respelled(path: str, ctx: click.Context, words: list[str]) -> list[str]:
         words, ctx.meta[NODE_ARGUMENTS] = words[:end], words[end + 1 :]
     if ctx.resilient_parsing:
         return words
+    if path == "node exec":
+        words = _with_command_apart(words, arities)
     if arities.get("--export") == 2:
         words = _with_export_file(words)
     pieces = _pieces(words, arities)
@@ -122,6 +124,16 @@ def respelled(path: str, ctx: click.Context, words: list[str]) -> list[str]:
         _name_extra(pieces, sum(counts), extra_argument(path, command))
     options = [word for piece in pieces if piece.flag for word in (piece.flag, *piece.values)]
     return [*options, "--", *(piece.values[0] for piece in _arguments(pieces))]
+
+
+def _with_command_apart(words: list[str], arities: Mapping[str, int]) -> list[str]:
+    """Rewrite `n2 ls -l` to `n2 -- ls -l`: the options after a command's name are its own."""
+    for at, word in enumerate(words):
+        if word == "--":
+            break
+        if len(_arguments(_pieces(words[: at + 1], arities) or [])) == 2:
+            return [*words[:at], "--", *words[at:]]
+    return words
 
 
 def _with_export_file(words: list[str]) -> list[str]:

@@ -84,6 +84,8 @@ def test_exec_gives_a_command_the_nodes_address_and_the_users_streams_and_signal
 
         for words, code, said in [
             ("n1 -- no-such-program", 127, "no-such-program: command not found"),
+            ("n1 -c inside ls -l --cluster", 2, "ls: unrecognized option"),
+            ("n1 sh -c no-such-program", 127, "not found"),
             ("all -- true", 2, "name one node"),
             ("n1", 2, "name a command after --"),
         ]:
