@@ -76,6 +76,16 @@ def reports_wal(frame: ClusterFrame) -> bool:
     return any(server and "wal" in server.known for server in servers)
 
 
+def reports_roles(frame: ClusterFrame) -> bool:
+    """Tell whether any server, dead or alive, has a role or is asked for one."""
+    return any(x.last_group() or (x.server and x.server.has_roles) for x in frame.nodes)
+
+
+def reports_figure(frame: ClusterFrame, name: str) -> bool:
+    """Tell whether any server, dead or alive, has reported a figure such as "term"."""
+    return any(part.figure(name) is not None for part in frame.nodes)
+
+
 def is_ready(part: NodeFrame) -> bool:
     """Tell whether a server has passed its check of readiness."""
     return part.server is not None and part.server.ready

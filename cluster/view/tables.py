@@ -15,6 +15,7 @@ from cluster.view.knobs import Knobs, LoadFigures
 from cluster.view.nodes import NodeFrame
 from cluster.view.obstacles import Obstacle
 from cluster.view.parts import has_parts, is_plain, part_of, summary
+from cluster.view.servers import reports_figure, reports_roles, reports_wal
 from cluster.view.signs import (
     INFERRED,
     NOT_READY,
@@ -191,14 +192,32 @@ def status_table(frame: ClusterFrame, group: int = 0, width: int | None = None) 
     notes = role_notes(frame, group, standings(frame, group))
     rows = [_row(Reading(frame, x, group), notes[x.node]) for x in listed(frame)]
     shown = [declared.NODE, declared.PART, declared.ROLE, *_NUMBERS, declared.PROCESS]
-    if not has_parts(frame):
-        shown.remove(declared.PART)
-    right, spare = frozenset(x.header for x in _NUMBERS), list(_FIRST_TO_GO)
+    absent = _absent(frame)
+    shown = [column for column in shown if column not in absent]
+    right, spare = frozenset(x.header for x in _NUMBERS), [x for x in _FIRST_TO_GO if x in shown]
     while True:
         text = aligned([x.header for x in shown], [[row[x] for x in shown] for row in rows], right)
         if width is None or not spare or max(map(len, text.splitlines())) <= width:
             return text
         shown.remove(spare.pop(0))
+
+
+def _absent(frame: ClusterFrame) -> set[Column]:
+    """Return the columns for which no node has a value. Real servers report only some figures."""
+    is_there = {declared.PART: has_parts(frame)}
+    if frame.kind.is_polled:
+        has_writes = reports_wal(frame) or frame.has_watched_disks
+        is_there |= {
+            declared.ROLE: reports_roles(frame),
+            declared.TERM: reports_figure(frame, "term"),
+            declared.COMMIT: reports_figure(frame, "commit"),
+            declared.APPLIED: reports_figure(frame, "applied"),
+            declared.BEHIND: reports_figure(frame, "commit"),
+            declared.FSYNCS: has_writes,
+            declared.PER_FSYNC: reports_wal(frame),
+            declared.WAL_RATE: has_writes,
+        }
+    return {column for column, there in is_there.items() if not there}
 
 
 def leaders(frame: ClusterFrame) -> list[dict[str, Any]]:

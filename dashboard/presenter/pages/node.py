@@ -11,6 +11,7 @@ from cluster.system.names import NodeNames
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.guests import lacks_wal
 from cluster.view.nodes import NodeFrame
+from cluster.view.servers import reports_figure, reports_roles, reports_wal
 from cluster.view.signs import UNKNOWN, are_roles_inferred, ending, standings
 from dashboard.presenter.parts import cells
 from dashboard.presenter.parts.panels import Column, byte_size, labelled, table
@@ -148,7 +149,7 @@ def _process(part: NodeFrame, frame: ClusterFrame) -> Values:
 def _raft(part: NodeFrame, frame: ClusterFrame, group: int) -> Values:
     """Return a group's state on a node. A user's program reports only a part of it."""
     if frame.kind.is_polled:
-        return _of_server(part, frame.names)
+        return _of_server(part, frame.around(part.node))
     state, names = part.last_group(group), frame.names
     if state is None:
         return [("state", f"{UNKNOWN} no {'report' if frame.kind.runs_raft else 'status message'}")]
@@ -190,14 +191,19 @@ def _raft(part: NodeFrame, frame: ClusterFrame, group: int) -> Values:
     return [*known]
 
 
-def _of_server(part: NodeFrame, names: NodeNames) -> Values:
+def _of_server(part: NodeFrame, frame: ClusterFrame) -> Values:
+    """Leave out what no server of its kind reports."""
     state, server, leader = part.last_group(), part.server, part.figure("leader")
+    figures = {
+        "term": ("term", count(part.figure("term"))),
+        "leader": ("leader", frame.names(leader) if leader else UNKNOWN),
+        **{x: (f"{x} index", count(part.figure(x))) for x in ("last", "commit", "applied")},
+    }
     known = [
-        ("version", (server.version if server else "") or UNKNOWN),
-        ("role", state.role if state else UNKNOWN),
-        ("term", count(part.figure("term"))),
-        ("leader", names(leader) if leader else UNKNOWN),
-        *((f"{name} index", count(part.figure(name))) for name in ("last", "commit", "applied")),
+        ("ready", ("yes" if server.ready else "no") if server else UNKNOWN),
+        *([("version", server.version)] if server and server.version else []),
+        *([("role", state.role if state else UNKNOWN)] if reports_roles(frame) else []),
+        *(row for name, row in figures.items() if reports_figure(frame, name)),
     ]
     problems = filter(None, (server.problem, *server.bypasses) if server else ())
     return [
@@ -230,6 +236,8 @@ def _wal(seen: cells.Seen) -> Values:
     """Return the figures of the log. Its rates are those of the first screen."""
     frame, part = seen.frame, seen.part
     if frame.kind.is_polled:
+        if not reports_wal(frame.around(part.node)):
+            return []
         rates = {
             "WAL MB/s": cells.wal_rate,
             "entries/fsync": cells.per_fsync,

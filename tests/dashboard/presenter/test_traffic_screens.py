@@ -10,7 +10,9 @@ from cluster.chaos.client_figures import ClientMeter
 from cluster.chaos.workloads.messages import error_name
 from cluster.view.frames import ClusterFrame
 from cluster.view.rates import Seen, packet_rates
+from cluster.view.tables import status_table
 from cluster.view.traffic import Operations, PacketRates
+from dashboard.presenter.pages.node import node_page
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import Size
 from node.status.server import PacketCounts, ServerSnapshot
@@ -111,3 +113,32 @@ def test_a_frame_keeps_the_traffic_and_one_of_an_earlier_release_has_none():
     del document["clients"], document["nodes"][0]["packets"]
     old = ClusterFrame.decode(document)
     assert (old.clients, old.node(1).packets) == (None, None)
+
+
+def with_figures(frame, *known):
+    """Let n1 report a role and these figures."""
+    server = ServerSnapshot(ready=True, has_roles=True, known=known)
+    first = replace(frame.node(1), snapshot=replace(node_frame(1).snapshot, server=server))
+    return replace(frame, nodes=(first, *frame.nodes[1:]))
+
+
+@pytest.mark.parametrize(
+    ("frame", "headers", "labels"),
+    [
+        (servers(), "", []),
+        (with_figures(servers(), "term"), "ROLE TERM", ["role", "term"]),
+        (
+            with_figures(servers(), "commit", "wal"),
+            "ROLE COMMIT BEHIND FSYNC/S ENT/FSYNC MB/S",
+            ["role", "commit index", "fsyncs/s"],
+        ),
+    ],
+)
+def test_status_and_the_node_page_leave_out_what_no_server_reports(frame, headers, labels):
+    titles = status_table(frame).splitlines()[0].split()
+    assert titles == f"NODE {headers} CPU% RSS MB PID PROCESS".split()
+    view = replace(view_of("healthy"), selected=2)
+    rows = node_page(picture_of([frame]), view, SIZES[0])
+    page = "\n".join("".join(text for text, _ in row) for row in rows[1:])
+    every = "version", "role", "term", "leader", "last index", "commit index", "fsyncs/s"
+    assert [label for label in every if f" {label} " in page] == labels
