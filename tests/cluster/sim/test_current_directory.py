@@ -99,10 +99,10 @@ def test_a_crowded_parent_gets_links_only_for_its_files_and_what_the_command_nam
     home, tmp_path, monkeypatch
 ):
     monkeypatch.setattr("cluster.system.mirror._LINKS_MAX", 4)
-    for name in ("a", "b", "c", "shared"):
+    for name in ("a", "b", "c", "stores"):
         (home.parent / name).mkdir()
-    mirror = mirror_in(tmp_path, "--data=../shared/x")
-    assert sorted(os.listdir(mirror.path.parent)) == ["project", "settings.json", "shared"]
+    mirror = mirror_in(tmp_path, "--data=../stores/x")
+    assert sorted(os.listdir(mirror.path.parent)) == ["project", "settings.json", "stores"]
 
 
 def test_a_crowded_directory_gets_no_mirror(tmp_path, monkeypatch):
