@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
+import traceback
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from typing import Final
 
@@ -43,7 +44,7 @@ class Entrances:
     ) -> None:
         """After `want_survey`, the proxy finds the callers of `strangers`, and calls `let_in`."""
         self.failure: OSError | None = None
-        """Another program has taken a port before its door opened. The node must end."""
+        """Another program has taken a port before its door opened, or a door has crashed. The node must end."""
         self.joining: dict[Ports, int | None] = {}
         """The connections that are being let in, with their callers as far as they are known."""
         self._links, self._want_survey = links, want_survey
@@ -164,7 +165,10 @@ class Entrances:
         self.joining[ports] = caller
         try:
             if link := await gate.join(dialer):
-                await self._doors[gate].adopt(link)
+                try:
+                    await self._doors[gate].adopt(link)
+                except OSError:  # the caller has reset it; the door is sound
+                    link.close()
         finally:
             del self.joining[ports]
 
@@ -175,4 +179,6 @@ class Entrances:
 
     def _finish(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
-        task.result()  # the loop logs a crash
+        if not task.cancelled() and (error := task.exception()):
+            traceback.print_exception(error)
+            self.failure = OSError(f"the proxy has failed, not the server: {error!r}")
