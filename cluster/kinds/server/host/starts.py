@@ -4,6 +4,7 @@ Theory of operation. Each host locks a file in the run directory, such as `n2.st
 rank while it waits, and then `runs`. The lock ends with the host, so nobody believes the file of a dead one. A node
 that comes back joins as soon as another one runs. If none does, it waits for the rank of every node that has ever been
 ready, because a missing node may be the most advanced. All hosts then see the same ranks, and choose the same node.
+A node that has never been ready has nothing to join, so it says `runs` only once it is, unless it founds the cluster.
 """
 
 from __future__ import annotations
@@ -42,6 +43,7 @@ class Starts:
         self._tables = filler.server.recipe.start
         self._args = [word for step in changes for word in words_of(step.args)]
         self._env = {name: text for step in changes for name, text in step.env.items()}
+        self._has_bootstrap = any(table.when == "bootstrap" for table in self._tables)
         self._lock: int | None = None
         self.waiting = ""
         """Why the server has not been started yet."""
@@ -64,7 +66,7 @@ class Starts:
         is_first = not self._started(self._config.node).exists()
         if not await self._apply("first" if is_first else "later", capture):
             return False
-        if not any(table.when == "bootstrap" for table in self._tables):
+        if not self._has_bootstrap or (is_first and not self._founds()):
             return True
         if not is_first and (ranks := await self._await_choice(is_stopping)):
             listed = ", ".join(f"{NUMBERED(node)}: {text or '-'}" for node, text in ranks.items())
@@ -77,6 +79,8 @@ class Starts:
     def note_ready(self) -> None:
         """From now on, the starts of this node are later ones. Raises OSError."""
         if self._tables and not (mark := self._started(self._config.node)).exists():
+            if self._has_bootstrap:
+                self._publish(_RUNS)
             mark.parent.mkdir(exist_ok=True)
             write_atomically(mark, "")
 
@@ -85,6 +89,11 @@ class Starts:
         if self._lock is not None:
             os.close(self._lock)
             self._lock = None
+
+    def _founds(self) -> bool:
+        """Tell whether this is the first node, and its first start differs from that of the others."""
+        is_special = any(table.when == "first" and table.on != "all" for table in self._tables)
+        return is_special and self._config.node == min(self._filler.layout)
 
     async def _apply(self, when: str, capture: Capture) -> bool:
         for number, table in enumerate(self._tables, 1):

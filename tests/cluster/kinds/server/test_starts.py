@@ -10,6 +10,7 @@ from cluster.local import ACT_TIMEOUT_S
 from cluster.supervisor.inject.faults import heal_timeout_s
 from cluster.system.exits import OperationFailedError, UsageError
 from tests.support.servers import ask, servers, toy_recipe
+from tests.support.waiting import until
 
 extended = pytest.mark.long("extended")
 
@@ -60,6 +61,33 @@ def test_after_all_nodes_have_died_the_most_advanced_one_bootstraps(home):
         assert words(cluster) == ["--at=9", "--at=10 --bootstrap", "--at=10"]
         cluster.node.restart("all")
         assert words(cluster) == ["--at=9", "--at=10 --bootstrap", "--at=10"]
+
+
+@pytest.mark.long("server-scenarios")
+@pytest.mark.process
+@pytest.mark.parametrize(("new", "old", "said"), [(2, 1, "--at=0 --bootstrap"), (1, 2, "--at=0")])
+def test_a_node_that_was_never_ready_is_joined_only_if_it_founds_the_cluster(home, new, old, said):
+    more = STARTS + '[ready]\ncommand = "test ! -e slow"'
+    with servers(home, toy_recipe(home, more=more), nodes=2) as cluster:
+        until(lambda: len(list(home.glob("data/started/n?"))) == 2)
+        cluster.node.kill("all")
+        (home / f"data/started/n{new}").unlink()
+        (slow := home / f"data/n{new}/files/slow").touch()
+        for node in (new, old):
+            cluster.node.start(f"n{node}")
+            until(lambda node=node: is_answering(cluster, node))
+        slow.unlink()
+        assert words(cluster)[old - 1] == said
+        until((home / f"data/started/n{new}").exists)
+        cluster.node.restart(f"n{old}")
+        assert words(cluster)[old - 1] == "--at=0"
+
+
+def is_answering(cluster, node):
+    try:
+        return ask(cluster.server_endpoints()[node], "words")
+    except OSError:
+        return False
 
 
 @pytest.mark.long("server-scenarios")
