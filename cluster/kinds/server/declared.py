@@ -2,7 +2,7 @@
 
 The supervisor runs the commands, because the node may be down. They reach the servers as a client does. A failed
 step leaves the cluster in a state that the recipe did not plan, so the run can then neither pass nor fail. A failed
-proof only means that the fault does not count.
+proof only means that the fault does not count. Nor does it count on a node where the proof held without it.
 """
 
 from __future__ import annotations
@@ -55,7 +55,9 @@ class _StepError(Exception):
 def run_declared(faults: Faults, fault: Running) -> Operation:
     """See `Procedure`."""
     name = str(fault.given["name"])
-    while earlier := [x for x in faults.before(fault) if x.given.get("name") == name]:
+    while not fault.healed and (
+        earlier := [x for x in faults.before(fault) if x.given.get("name") == name]
+    ):
         if earlier[0].rests and not earlier[0].is_over:
             raise OperationFailedError(
                 f"{earlier[0].line} still stands, and a declared fault stands only once at a time;"
@@ -77,10 +79,12 @@ def _play(faults: Faults, fault: Running, name: str) -> Operation:
             fault.strikes.clear()
             fault.notes += [] if fault.doubt else [problem]
             break
+    if begun and not problem and not fault.strikes:
+        problem = begun[-1].held_before
     if not problem and any(target.table.end for target in begun):
         fault.last_from(fault.now_ns())
         yield from fault.hold()
-    elif not problem:
+    elif begun and not problem:
         fault.notes.append("it has no `end`, so its effect lasts")
     for target in begun:
         try:
@@ -104,7 +108,11 @@ def _strike(fault: Running, target: _Target) -> Operation:
         said = yield from target.call("prove", target.table.prove, is_repeated=True)
     except _StepError as error:
         return str(error)
+    if target.held_before:
+        fault.notes.append(target.held_before)
+        return ""
     fault.struck()
+    target.note_proved()
     fault.notes += [f"{target.node_name}: {said}"] if said else []
     return ""
 
@@ -134,6 +142,14 @@ class _Target:
         self._found: dict[str, str] = {}
         self.table: Fault = self._server.recipe.faults[name]
         self.node_name = self._spec.names(node)
+        self._lasting = faults.lasting
+        self.held_before = ""
+        """If the proof also held without the fault: the note that says so."""
+
+    def note_proved(self) -> None:
+        """Without an `end`, the proof holds from now on, and rightly so before the next strike."""
+        if not self.table.end:
+            self._lasting.add((self._node, self._name))
 
     def run(self, phase: str) -> Operation:
         """Run the steps of "begin" or "end". Raises `_StepError`."""
@@ -142,6 +158,8 @@ class _Target:
             if phase == "begin" and self.table.end:
                 self._record(stands=True)
             for place, step in self.table.steps(phase).items():
+                if place == self.table.place_of_trial():
+                    yield from self._try_proof(place)
                 if step.node:
                     yield from self._move(place, step)
                 else:
@@ -150,6 +168,19 @@ class _Target:
                 self._record(stands=False)
         except (CommandError, OSError) as error:
             raise _StepError(f"{place} on {self.node_name}: {error}") from None
+
+    def _try_proof(self, place: str) -> Operation:
+        """Run the proof once while it should still fail."""
+        if (self._node, self._name) in self._lasting:
+            return
+        found = dict(self._found)
+        with contextlib.suppress(_StepError):
+            yield from self.call("prove", self.table.prove, is_repeated=False)
+            self.held_before = (
+                f"prove on {self.node_name}: it already held before {place}, so it shows no effect;"
+                " it must fail without the fault"
+            )
+        self._found = found
 
     def _record(self, *, stands: bool, step: str | None = None) -> str:
         """Store the state of this fault, and return the step that was in force.

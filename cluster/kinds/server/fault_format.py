@@ -63,6 +63,18 @@ class Fault(msgspec.Struct, frozen=True, omit_defaults=True):
         """Return all steps and the proof by their places, in the order in which they run."""
         return {**self.steps("begin"), "prove": self.prove, **self.steps("end")}
 
+    def place_of_trial(self) -> str | None:
+        """Return the first step of "begin" before which `prove` has all its `{found.NAME}`, if there is one."""
+        proof, steps = self.prove, self.steps("begin")
+        words = (proof.command,) if isinstance(proof.command, str) else proof.command
+        text = " ".join((*words, *proof.env.values(), proof.expect, proof.absent))
+        first = None
+        for place, step in reversed(steps.items()):
+            if any(f"{{{name}}}" in text for name in groups_of(step)):
+                break
+            first = place
+        return first
+
 
 class Start(Call, frozen=True, kw_only=True, omit_defaults=True):
     """A `[[start]]`: what is special about some starts of a node."""

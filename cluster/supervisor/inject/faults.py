@@ -139,6 +139,8 @@ class Faults:
         self.run_dir = run_dir
         self.cutting: set[int] = set()
         """The nodes whose own files are losing their power just now."""
+        self.lasting: set[tuple[int, str]] = set()
+        """The declared faults without an end that were proved, as node and name."""
         self._procedures = procedures
         self._running: dict[int, tuple[Running, Operation]] = {}
         self._ended: deque[FaultTruth] = deque(maxlen=ENDED_MAX)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import queue
 import shlex
+import sys
 import threading
 from collections.abc import Callable
 from random import Random
@@ -17,6 +18,7 @@ from cluster.faults.apis import ERRORS, REQUESTS
 from cluster.faults.options import OPTIONS, Options
 from cluster.faults.outcome import outcome
 from cluster.system.declared import DECLARED
+from cluster.system.exits import Exit
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.hosts import crowded_hosts
 from cluster.view.selectors import describe_selectors
@@ -82,6 +84,8 @@ def _command(action: Action) -> Verb:
         else:
             result = found.act(action.name, selector, seed=seed, **options)
         print_result(result, found.spec.names, as_json=as_json)
+        if action.name == "heal" and found.spec.declared and _has_failed_end(found, result):
+            sys.exit(int(Exit.UNKNOWN))
         if action.name == DECLARED:
             if any(one.has_end for one in found.spec.declared if one.name == options["name"]):
                 _note_terms(action, options)
@@ -95,6 +99,12 @@ def _command(action: Action) -> Verb:
 
     act.__doc__ = explain(action)
     return verb(action.word, example=action.example)(act)
+
+
+def _has_failed_end(cluster: LocalCluster, healed: ActionResult) -> bool:
+    """Tell whether a step of a declared fault that this heal has ended has failed. The notes name the step."""
+    ended = (fault for fault in cluster.faults() if str(fault) in healed.notes)
+    return any(fault.action == DECLARED and fault.doubt for fault in ended)
 
 
 def _seed_of_run(cluster: LocalCluster) -> int | None:

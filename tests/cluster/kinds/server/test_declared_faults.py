@@ -4,7 +4,10 @@ import contextlib
 import json
 import os
 import signal
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import psutil
 import pytest
@@ -31,13 +34,14 @@ end = [{ command = "rm flag{found.id}" }]
 MODES = """
 [faults.loud]
 begin = [{ node = "restart", args = "--loud {name}" }]
-prove = { command = "true" }
+prove.command = ["PYTHON", "-ISc", "import socket; s = socket.create_connection(('{host}', {port.client})); s.send(b'words\\\\n'); print(s.recv(999))"]
+prove.expect = "--loud"
 end = [{ node = "restart" }]
 
 [faults.new]
 begin = [{ node = "restart", program = "./newer" }]
 prove = { command = "cat version", expect = "2" }
-"""
+""".replace("PYTHON", sys.executable)
 
 
 def words(cluster, node):
@@ -118,6 +122,50 @@ def test_down_cuts_a_slow_beginning_or_proof_short_so_that_the_end_runs(home, ol
     assert flags(home) == []
 
 
+@pytest.mark.long("server-scenarios")
+@pytest.mark.process
+def test_a_proof_that_holds_without_the_fault_does_not_count(home):
+    more = """
+        [faults.idle]
+        begin = [{ command = "true" }]
+        prove = { command = "true" }
+        [faults.mark]
+        begin = [{ command = "touch mark" }]
+        prove = { command = "ls mark" }
+    """
+    with servers(home, toy_recipe(home, more=FLAG + more), nodes=2) as cluster:
+        for _ in range(2):
+            with pytest.raises(
+                InconclusiveError, match="prove on n1: it already held before begin 1"
+            ):
+                cluster.node.fault("n1", "idle")
+        (home / "data/n1/files/flag71").touch()
+        cluster.end_fault(cluster.node.fault("all", "flag", seconds=600).fault)
+        assert "prove on n1: it already held before begin 2" in cluster.faults()[-1].proof
+        assert flags(home) == []
+        for _ in range(2):  # the second time, the lasting effect of the first is there
+            cluster.node.fault("n1", "mark")
+        assert [x.strikes for x in cluster.faults()] == [0, 0, 1, 1, 1]
+
+
+@pytest.mark.long("server-scenarios")
+@pytest.mark.process
+def test_a_fault_that_is_healed_while_it_waits_says_only_that(home):
+    gate = '["sh", "-c", "touch waits; until test -e go; do sleep 0.05; done"], timeout_s = 60'
+    recipe = toy_recipe(home, more=FLAG.replace('"rm flag{found.id}"', gate))
+
+    def ask_for(verb, *args):
+        return pool.submit(getattr(LocalCluster.attach(home / "data").node, verb), *args)
+
+    with ThreadPoolExecutor() as pool, servers(home, recipe, nodes=2) as cluster:
+        cluster.node.fault("n1", "flag", seconds=0.05)
+        until((home / "data/n1/files/waits").exists)
+        second = ask_for("fault", "n2", "flag")
+        until(lambda: ask_for("heal", "n2").result().notes != ("nothing to heal",))
+        (home / "data/n1/files/go").touch()
+        assert second.result().notes == ("n2 was left out, because the fault was ended",)
+
+
 def has_ended(pid):
     try:
         return psutil.Process(pid).status() == psutil.STATUS_ZOMBIE
@@ -132,6 +180,28 @@ def test_a_failed_end_takes_the_strike_back(home):
         proof = cluster.end_fault(cluster.node.fault("n1", "flag", seconds=600).fault)
         assert "unknown: end 1 on n1: rmdir exited with code 1" in proof
         assert [x.strikes for x in cluster.faults()] == [0]
+
+
+@pytest.mark.long("server-scenarios")
+@pytest.mark.process
+def test_heal_exits_with_3_only_if_an_end_that_it_ran_has_failed(home):
+    def heal():
+        command = [
+            Path(sys.executable).with_name("raftdeck"),
+            "node",
+            "heal",
+            "--json",
+            "-c",
+            home / "data",
+        ]
+        return subprocess.run(command, capture_output=True, text=True, check=False)
+
+    with servers(home, toy_recipe(home, more=FLAG.replace("rm ", "rmdir ")), nodes=1) as cluster:
+        cluster.node.fault("n1", "flag", seconds=600)
+        failed = heal()
+        assert failed.returncode == 3, failed.stderr
+        assert "end 1 on n1: rmdir" in json.loads(failed.stdout)["notes"][0]
+        assert heal().returncode == 0
 
 
 @extended
@@ -205,8 +275,8 @@ def test_the_fault_of_a_part_strikes_only_its_nodes(home):
 def test_with_packets_a_command_runs_inside_the_network_also_while_its_node_is_down(home):
     more = """
         [faults.away]
-        begin = [{ node = "stop" }]
-        prove.command = ["{program}", "-ISc", "import socket; print(socket.create_connection(('{first.host}', {first.client})).getsockname())"]
+        begin = [{ node = "stop" }, { command = "touch away" }]
+        prove.command = ["{program}", "-ISc", "import os, socket; os.stat('away'); print(socket.create_connection(('{first.host}', {first.client})).getsockname())"]
         prove.expect = '10\\.77\\.0\\.100'
         end = [{ node = "start" }]
     """
