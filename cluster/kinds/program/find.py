@@ -24,7 +24,7 @@ _BUILDS = {
     ".go": "give --bin node.wasm after: GOOS=wasip1 GOARCH=wasm go build -o node.wasm {}",
     ".rs": "give the program in target/release after: cargo build --release",
     ".c": "give --bin ./node after: cc -o node {}",
-    **dict.fromkeys((".cc", ".cpp"), "give --bin ./node after: c++ -o node {}"),
+    **dict.fromkeys((".cc", ".cpp", ".cxx"), "give --bin ./node after: c++ -o node {}"),
 }
 
 

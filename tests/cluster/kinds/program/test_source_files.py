@@ -13,6 +13,7 @@ from cluster.system.exits import UsageError
         ("node.rs", "cargo build --release"),
         ("node.c", "cc -o node node.c"),
         ("node.cpp", r"c\+\+ -o node node.cpp"),
+        ("node.cxx", r"c\+\+ -o node node.cxx"),
         ("node.py", r"chmod \+x node.py"),
     ],
 )
