@@ -64,6 +64,14 @@ def test_a_change_whose_answer_is_lost_is_sent_again_and_recorded_once():
     assert [one.verdict for one in workload.sessions.judge()] == [Verdict.PASS]
 
 
+def test_the_node_restores_a_snapshot_that_names_no_voters():
+    node = Node("n0", ["n0", "n1"])
+    snapshot = {"index": 8, "term": 1, "values": {"1": 5}, "sessions": {}}
+    node.restore({"snapshot": snapshot, "log": {"base": 8, "base_term": 1, "entries": []}})
+    node.start()
+    assert (node.voters, node.values) == (["n0", "n1"], {"1": 5})
+
+
 def test_a_definite_error_after_a_timeout_leaves_the_outcome_unknown():
     workload, _, events = operate(lambda _, copy: NOT_LEADER if copy > 1 else None, 10)
     assert ends_of_changes(events) == {"info"}
