@@ -45,6 +45,8 @@ def _value(value: Any, kind: inspect.Type, key: str, place: str) -> Any:
     if isinstance(kind, inspect.IntType) and isinstance(value, float) and value.is_integer():
         return int(value)
     if (valid := _choices_of(kind)) and value not in valid:
+        if quoted := [x for x in valid if isinstance(x, int) and str(x) == value]:
+            return quoted[0]
         raise ValueError(f"{place}: there is no {value!r}{choices(str(value), map(str, valid))}")
     if not isinstance(value, str):
         return value

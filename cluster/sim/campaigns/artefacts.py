@@ -100,7 +100,9 @@ def _keep_story(
     again = profile.options(str(schedule))
     story = [
         *short_story(shrunk.plan, run),
-        *beyond_maelstrom(shrunk.plan, run, is_minimal=shrunk.complete),
+        *beyond_maelstrom(
+            shrunk.plan, run, is_minimal=shrunk.complete, has_nemesis=bool(profile.nemesis)
+        ),
         f"see the messages:  raftdeck sim watch {again}",
         f"see every event:   raftdeck sim replay --log-stderr {again}",
         *[f"shrink it further: raftdeck sim minimise {again}"] * (not shrunk.complete),

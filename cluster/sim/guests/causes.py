@@ -46,8 +46,13 @@ def causes_of(inquiry: Inquiry, run: GuestOutcome) -> Causes | None:
     return Causes(inquiry, culprits, stall)
 
 
-def beyond_maelstrom(plan: GuestPlan, run: GuestOutcome, *, is_minimal: bool) -> list[str]:
-    """Name the faults of a failed run that Maelstrom never causes, and the flag that leaves them out."""
+def beyond_maelstrom(
+    plan: GuestPlan, run: GuestOutcome, *, is_minimal: bool, has_nemesis: bool = False
+) -> list[str]:
+    """Name the faults of a failed run that Maelstrom never causes, and the flag that leaves them out.
+
+    A user who has chosen the faults with `--nemesis` needs no other choice.
+    """
     faults = [fault for fault in run.struck if fault.kind in _NOT_IN_MAELSTROM]
     if not faults:
         return []
@@ -57,12 +62,12 @@ def beyond_maelstrom(plan: GuestPlan, run: GuestOutcome, *, is_minimal: bool) ->
     has_storage = run.exercised.wal or run.exercised.restarts
     usual = ["partition", "delay"] if plan.nodes > 1 else []
     usual += ["pause", "kill"] if has_storage else ["pause"]
-    flags = [f"give --nemesis {','.join(usual)}"] if foreign - {"clock-drift"} else []
+    flags = (
+        [f"give --nemesis {','.join(usual)}"]
+        if foreign - {"clock-drift"} and not has_nemesis
+        else []
+    )
     flags += ["omit --clock-drift"] if "clock-drift" in foreign else []
     needs = "needs" if is_minimal else "may need"
-    return [
-        (
-            f"This failure {needs} {what}, which Maelstrom never causes."
-            f" To leave such faults out, {' and '.join(flags)}."
-        )
-    ]
+    advice = f" To leave such faults out, {' and '.join(flags)}." if flags else ""
+    return [f"This failure {needs} {what}, which Maelstrom never causes.{advice}"]

@@ -176,3 +176,9 @@ def test_a_durable_store_passes_and_repeats(words):
     assert [(run.failure, run.unknown) for run in runs] == [(None, "")] * 4
     assert runs[0].digest == runs[-1].digest
     assert sum(run.exercised.interrupted for run in runs)
+
+
+def test_a_schedule_may_quote_the_version_of_its_files():
+    text = encode_plan(draw_guest_plan(1, "echo"))
+    quoted = text.replace('"own_files_version": 2', '"own_files_version": "1"')
+    assert decode_as(GuestPlan, quoted).own_files_version == 1

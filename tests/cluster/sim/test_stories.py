@@ -97,11 +97,12 @@ def test_lost_messages_of_one_type_are_told_once():
 
 
 def test_a_fault_that_maelstrom_never_causes_is_named_with_the_flag_that_leaves_it_out():
-    def told(kind, *, is_minimal=True):
+    def told(kind, *, is_minimal=True, **more):
         run = GuestOutcome(struck=(GuestFault(0, 0, kind, "all", MS, 500),))
-        return "".join(beyond_maelstrom(CALM, run, is_minimal=is_minimal))
+        return "".join(beyond_maelstrom(CALM, run, is_minimal=is_minimal, **more))
 
     assert told(FaultKind.CUT) == ""
+    assert told(FaultKind.POWER, has_nemesis=True).endswith("which Maelstrom never causes.")
     assert re.search(
         "failure needs duplicated .* --nemesis partition,delay,pause.$", told(FaultKind.DUPLICATE)
     )
