@@ -160,7 +160,7 @@ class Mirror:
             if (path := waiting.popleft()) in self._without:
                 continue
             place, size = self._place_of(path), _size_to_copy(path)
-            can_copy = len(copies) < _COPIES_MAX
+            can_copy = len(copies) < _COPIES_MAX and not _may_hold_secrets(path)
             if can_copy and size is not None and size <= room:
                 with contextlib.suppress(FileNotFoundError):  # another program has removed it
                     shutil.copy2(path, place)
@@ -205,6 +205,14 @@ def _entries(directory: Path) -> list[Path]:
     """Return them in a fixed order, with the hidden ones last."""
     names = sorted(_names(directory), key=lambda name: (name.startswith("."), name))
     return [directory / name for name in names]
+
+
+def _may_hold_secrets(path: Path) -> bool:
+    """Tell whether it is hidden, and either in the home directory or a directory that only its owner may enter."""
+    if not path.name.startswith(".") or not (status := tree.status_at(path)):
+        return False
+    is_private = stat.S_ISDIR(status.st_mode) and not status.st_mode & (stat.S_IRWXG | stat.S_IRWXO)
+    return is_private or os.path.realpath(path.parent) == os.path.realpath(os.path.expanduser("~"))
 
 
 def _size_to_copy(path: Path) -> int | None:

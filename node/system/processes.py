@@ -100,6 +100,17 @@ def first_free_descriptor(pid: int) -> int:
     return min(set(range(len(taken) + 1)) - taken)
 
 
+def waits_for_stdin(pid: int) -> bool:
+    """Tell whether a thread of a process sleeps in a read of stdin. Only Linux on x86-64 ever says so."""
+    if sys.platform == "linux" and os.uname().machine == "x86_64":
+        with contextlib.suppress(OSError):
+            for thread in os.listdir(f"/proc/{pid}/task"):
+                with open(f"/proc/{pid}/task/{thread}/syscall", "rb") as call:
+                    if call.read().startswith((b"0 0x0 ", b"19 0x0 ")):  # read and readv
+                        return True
+    return False
+
+
 def be_first_oom_victim() -> None:
     """Ask Linux to kill this process before any other when memory runs out. Elsewhere it does nothing."""
     with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w") as score:

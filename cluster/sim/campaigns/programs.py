@@ -146,8 +146,7 @@ def run_seeds(profile: GuestProfile, seeds: Iterable[int]) -> Campaign:
             plan = profile.plan(seed)
             run = run_guest(plan, processes)
             if run.failure is not None:
-                changed = processes.mirror.changed_copies()
-                run = _unless_left_over(profile, plan, confirmed(profile, plan, run), changed)
+                run = confirmed(profile, plan, run)
                 if names := processes.mirror.changed_originals():
                     campaign.warn([_SURVIVES.format(", ".join(names))])
             campaign.add(profile.result(seed, run))
@@ -165,6 +164,10 @@ def run_seeds(profile: GuestProfile, seeds: Iterable[int]) -> Campaign:
 
 def confirmed(profile: GuestProfile, plan: GuestPlan, run: GuestOutcome) -> GuestOutcome:
     """Run a failed plan again in fresh processes, and return the run that counts."""
+    return _unless_left_over(profile, plan, _repeated(profile, plan, run))
+
+
+def _repeated(profile: GuestProfile, plan: GuestPlan, run: GuestOutcome) -> GuestOutcome:
     assert run.failure is not None
     second = profile.run_fresh(plan)
     if second.digest == run.digest:
@@ -182,11 +185,9 @@ def confirmed(profile: GuestProfile, plan: GuestPlan, run: GuestOutcome) -> Gues
     return replace(run, failure=replace(run.failure, kind=NOT_DETERMINISTIC, text=text, advice=""))
 
 
-def _unless_left_over(
-    profile: GuestProfile, plan: GuestPlan, run: GuestOutcome, changed: list[str]
-) -> GuestOutcome:
+def _unless_left_over(profile: GuestProfile, plan: GuestPlan, run: GuestOutcome) -> GuestOutcome:
     """Withdraw a failure that vanishes without the user's files that the program has changed."""
-    if run.failure is None or not changed:
+    if run.failure is None or not (changed := run.changed_copies):
         return run
     with Processes(profile.command, without=changed) as processes:
         clean = run_guest(plan, processes)

@@ -63,31 +63,40 @@ def _if_needed(
     try:
         if _sends_done(command, OPT_IN_S):
             return None
-        if (last := _adapters_last_done(wrapped)) is not None:
-            return replace(wrapped, polls=last.msg_id == _POLLING_ID)
+        is_refused = False
+        try:
+            if (last := _adapters_last_done(wrapped)) is not None:
+                return replace(wrapped, polls=last.msg_id == _POLLING_ID)
+        except (ObstacleError, NotOptedInError):
+            is_refused = True
         say(
             f"waiting up to {command.init_timeout_s:g} s to see whether the program opts in by itself"
         )
-        return None if _sends_done(command, math.inf) else wrapped
+        return None if _sends_done(command, math.inf, may_read_on=not is_refused) else wrapped
     except MistakeError as mistake:
         # A strict parser rejects the fields `now` and `seed`, which an adapter removes.
         is_strict = mistake.kind in ("crash", "init") and _answers_init(command, wrapped)
         return wrapped if is_strict else None
 
 
-def _sends_done(command: Command, opt_in_s: float, init: bytes = _INIT) -> bool:
-    with contextlib.suppress(NotOptedInError), _started(command, opt_in_s) as process:
+def _sends_done(
+    command: Command, opt_in_s: float, init: bytes = _INIT, *, may_read_on: bool = True
+) -> bool:
+    with (
+        contextlib.suppress(NotOptedInError),
+        _started(command, opt_in_s, may_read_on=may_read_on) as process,
+    ):
         process.step(init)
         return True
     return False
 
 
 def _adapters_last_done(wrapped: Command) -> Done | None:
-    """Run until the time limit. Return None if the program sends its own `done`, or the adapter cannot run it."""
-    with (
-        contextlib.suppress(MistakeError, NotOptedInError, ObstacleError),
-        _started(wrapped, variables=_PROBE) as process,
-    ):
+    """Run until the time limit. Return None if the program sends its own `done`, or fails.
+
+    Raises `ObstacleError` and `NotOptedInError` if the adapter cannot run it.
+    """
+    with contextlib.suppress(MistakeError), _started(wrapped, variables=_PROBE) as process:
         _, done = process.step(_INIT)
         while done.msg_id in (_PROBE_ID, _POLLING_ID):
             if done.wake is None or done.wake > 1000 * wrapped.init_timeout_s:
@@ -111,11 +120,22 @@ def _answers_init(command: Command, wrapped: Command) -> bool:
 
 @contextlib.contextmanager
 def _started(
-    command: Command, opt_in_s: float = math.inf, variables: Mapping[str, str] | None = None
+    command: Command,
+    opt_in_s: float = math.inf,
+    variables: Mapping[str, str] | None = None,
+    *,
+    may_read_on: bool = True,
 ) -> Iterator[Process]:
     with tempfile.TemporaryDirectory(prefix="raftdeck-sim-") as directory:
         files, mirror = OwnFiles(Path(directory)), Mirror(command, Path(directory))
         variables = {**files.variables, **(variables or {})}
-        process = Process(command, files.path, opt_in_s, variables=variables, mirror=mirror)
+        process = Process(
+            command,
+            files.path,
+            opt_in_s,
+            variables=variables,
+            mirror=mirror,
+            may_read_on=may_read_on,
+        )
         with contextlib.closing(process):
             yield process

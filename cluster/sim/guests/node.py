@@ -73,6 +73,8 @@ class GuestNode:
         self.files = run.processes.files_of(node)
         self.doubt = ""
         """Why a power cut has not tested all of its own files."""
+        self.real_wait = ""
+        """The lines of the program in which a thread first waited on real time, each after a newline."""
         self.on_step: Callable[[NodeId, Sent | None, Output], None] = lambda *_: None
         """Gets the cause and the output of each step, before the messages leave."""
         self.on_wal_operation: Callable[[NodeId], None] = lambda _: None
@@ -262,6 +264,9 @@ class GuestNode:
     def _keep_output(self, step: Step | None) -> None:
         stderr, self._process.stderr = self._process.stderr, b""
         self._stderr = (self._stderr + stderr)[-_STDERR_BYTES:]
+        where, self._process.real_wait = self._process.real_wait, ""
+        if where and not self.real_wait:
+            self.real_wait = "\n".join(map(printable, where.splitlines()))
         if step is not None:
             step.output = bytes(self._process.output)
             step.stderr += stderr.decode(errors="replace")

@@ -60,3 +60,5 @@ class GuestOutcome:
     exercised: Exercised = field(default_factory=Exercised)
     has_slow_start: bool = False
     """Whether it failed because a new process did not finish its first step in time."""
+    changed_copies: list[str] = field(default_factory=list)
+    """If it failed: the user's files whose copies the program has changed."""

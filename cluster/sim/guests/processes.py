@@ -15,6 +15,7 @@ from __future__ import annotations
 import contextlib
 import math
 import os
+import re
 import shlex
 import signal
 import subprocess
@@ -52,6 +53,7 @@ from node.guest.program import (
 )
 from node.guest.wire import RAFTDECK, Envelope, Head, LineReader, MistakeError, decode_line, quoted
 from node.system.orphans import GroupGuard
+from node.system.processes import waits_for_stdin
 from node.system.waiting import READABLE, WRITABLE, poller
 
 HOW_TO_OPT_IN: Final = """\
@@ -94,6 +96,13 @@ _UNPREEMPTED: Final = b"\nraftdeck: other threads cannot run. "
 """The adapter for Python writes it during a long step of a program with several threads."""
 _BUSY: Final = b"It is busy here:"  # see refusals.py
 _ANSWER_LOOKS: Final = 40
+_WAITED: Final = re.compile(
+    rb"\nraftdeck: waited on real time:(\n.*?)raftdeck: other threads could not run", re.DOTALL
+)  # see real_waits.py
+_WAIT_NAPS: Final = 3
+"""So many samples of the `Stopwatch` without output show a wait on real time. They fit into one second."""
+_READING_S: Final = 2
+"""A process that reads stdin so long after its first message owes no `done`. Another thread may send it until then."""
 _NO_PREEMPTION: Final = (
     "has a thread that computed for seconds without waiting, or blocked in native code. On real time the other threads would go on,"
     " but the adapter cannot interrupt it; if it waits for them, sleep for 1 ms in its loop"
@@ -151,9 +160,16 @@ class Process:
         variables: Mapping[str, str] | None = None,
         watcher: Watcher | None = None,
         mirror: Mirror | None = None,
+        may_read_on: bool = True,
     ) -> None:
-        """Start it. Its first `done` must follow its first message within `opt_in_s`. Raises `MistakeError`."""
-        self._opt_in_s, self._silent_s = opt_in_s, 0.0
+        """Start it. Raises `MistakeError`.
+
+        Its first `done` must follow its first message within `opt_in_s`. Without `may_read_on`, it must also come
+        before the process waits for its next line.
+        """
+        self._opt_in_s, self._silent_s, self._may_read_on = opt_in_s, 0.0, may_read_on
+        self.real_wait = ""
+        """Where a thread has waited on real time, and so stopped the others. The caller empties it."""
         self.can_reset = self.is_busy = self.has_stepped = False
         self.output = bytearray()
         """What it wrote to stdout in the last step."""
@@ -267,10 +283,13 @@ class Process:
             elif fd == self._stderr:
                 self.on_stderr(chunk := os.read(fd, _READ_BYTES))
                 self.stderr = (self.stderr + chunk)[-_STDERR_BYTES:]
+                if waited := _WAITED.search(chunk):
+                    self.real_wait = waited[1].decode(errors="replace")
             elif self._watcher is not None and fd == self._watcher.bell:
                 self._has_rung = bool(os.read(fd, 1))
             elif chunk := os.read(fd, _READ_BYTES):
                 self.output += chunk
+                self._stopwatch.naps = 0  # it may have waited for room in the pipe
                 lines = self._reader.feed(chunk)
             else:
                 self._is_open = False
@@ -317,6 +336,9 @@ class Process:
             self._silent_s = watch.elapsed_s
         if self._adapter and watch.computed_s > _BUSY_SHARE * limit_s:
             return False
+        is_late = not self._may_read_on and watch.elapsed_s > self._silent_s + _READING_S
+        if is_late and waits_for_stdin(self.pid):
+            return False
         return watch.elapsed_s < min(limit_s, self._silent_s + self._opt_in_s)
 
     def _ask_where(self) -> None:
@@ -329,6 +351,16 @@ class Process:
                 for _ in range(_ANSWER_LOOKS):
                     if _BUSY not in self.stderr:
                         self._read()
+
+    def _look_for_real_wait(self) -> None:
+        """Let the adapter for Python report a step that sleeps. Under a debugger, that is a breakpoint."""
+        if self._stopwatch.naps < _WAIT_NAPS or self._command.init_timeout_s == math.inf:
+            return
+        self._stopwatch.naps = 0
+        if self._adapter is ADAPTERS["Python"]:
+            with contextlib.suppress(psutil.Error):
+                for life in psutil.Process(self.pid).children():
+                    life.send_signal(signal.SIGVTALRM)
 
     def _check(self, messages: int) -> None:
         """Raise if the step cannot end."""
@@ -346,6 +378,7 @@ class Process:
         is_endless = messages > SENT_MAX or len(self.output) > _OUTPUT_BYTES_MAX
         is_cut_off = self._reader.rest or not self._is_open
         if not is_endless and self._has_time(messages):
+            self._look_for_real_wait()
             return
         if self._adapter is ADAPTERS["Python"] and not (is_endless or is_cut_off):
             self._ask_where()

@@ -31,6 +31,8 @@ class Stopwatch:
         """Begin a step."""
         self.elapsed_s = self.computed_s = 0.0
         self._sampled_s, self._cpu_s = time.monotonic(), math.inf
+        self.naps = 0
+        """The latest samples in a row in which all threads slept."""
 
     def update(self) -> None:
         """Advance `elapsed_s` and `computed_s`. Call it at least ten times a second."""
@@ -41,6 +43,7 @@ class Stopwatch:
         self._sampled_s += real_s
         used_s, self._cpu_s = min(max(0, cpu_s - self._cpu_s), real_s), cpu_s
         self.computed_s += used_s
+        self.naps = 0 if is_working else self.naps + 1
         idle_s = min(real_s, 2 * _SAMPLE_S)
         self.elapsed_s += max(used_s, idle_s / _SLOWDOWN_MAX if is_working else idle_s)
 

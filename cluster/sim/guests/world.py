@@ -59,6 +59,11 @@ _EMPTIED_HINT: Final = (
     "A crash can come between any two requests to wal."
     " Append the new records first, and then drop the old ones."
 )
+_REAL_WAIT: Final = (
+    "{} has a thread that waited on real time in native code. On real time the other threads would go on, but"
+    " the adapter cannot run them meanwhile, so the later failure of the check {!r} proves nothing;"
+    " guard what it waits for with a threading.Lock{}"
+)
 
 
 class GuestWorld:
@@ -303,7 +308,14 @@ def run_guest(plan: GuestPlan, processes: Processes, *, journal: bool = False) -
         return run_guest(plan, processes, journal=journal)
     outcome = run.outcome
     outcome.resets = processes.resets - resets
-    if not (outcome.failure or outcome.unknown):
+    waiter = next((node for node in world.nodes.values() if node.real_wait), None)
+    if outcome.failure and waiter:
+        outcome.unknown = _REAL_WAIT.format(waiter.name, outcome.failure.kind, waiter.real_wait)
+        outcome.failure = None
+        outcome.exercised.adapter_errors += 1
+    if outcome.failure:
+        outcome.changed_copies = processes.mirror.changed_copies()
+    elif not outcome.unknown:
         outcome.unknown = next((node.doubt for node in world.nodes.values() if node.doubt), "")
     return outcome
 

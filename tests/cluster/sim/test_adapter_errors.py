@@ -10,7 +10,7 @@ from cluster.sim.guests.choice import adapted
 from cluster.sim.guests.processes import Processes, command_for
 from cluster.sim.guests.world import run_guest
 from cluster.system.exits import Exit
-from tests.cluster.sim.adapted import run_source, short
+from tests.cluster.sim.adapted import run_source, short, under_adapter
 from tests.support.commands import call_raftdeck
 
 pytestmark = pytest.mark.process
@@ -185,3 +185,38 @@ ends[0].recv(1)"""
     run = run_source("x.py", source, timeout_s=3)
     assert (run.failure is None) == bool(others)
     assert "ends[0].recv(1)" in (run.unknown or run.failure.text)
+
+
+LOCKED = """import sqlite3
+first, second = (sqlite3.connect("x.db", 0.002, check_same_thread=False) for _ in range(2))
+first.execute("begin immediate")
+for _ in range({others}): threading.Timer(0.001, first.commit).start()
+second.execute("begin immediate")"""
+TAKEN = """import multiprocessing
+lock = multiprocessing.get_context("fork").Semaphore(0)
+for _ in range({others}): threading.Timer(0.001, lock.release).start()
+assert lock.acquire(timeout=2)"""
+
+
+@slow
+@pytest.mark.parametrize("others", [0, 1])
+@pytest.mark.parametrize("source", [LOCKED, TAKEN], ids=["sqlite", "semaphore"])
+def test_a_crash_after_a_wait_on_real_time_counts_only_without_other_threads(source, others):
+    run = run_source("x.py", BEGIN + source.format(others=others))
+    assert (run.failure and run.failure.kind) == (None if others else "no crash")
+    assert ("waited on real time" in run.unknown) == bool(others)
+    assert source.splitlines()[-1] in (run.unknown or run.failure.text)
+
+
+@slow
+def test_a_wait_on_real_time_spoils_no_pass():
+    Path("x.py").write_text(
+        f"{BEGIN}import json\ncaught(lambda: exec({LOCKED.format(others=1)!r}, globals()))\n"
+        "for line in sys.stdin:\n"
+        "    m = json.loads(line); body = m['body']\n"
+        "    body |= {'type': body['type'] + '_ok', 'in_reply_to': body['msg_id']}\n"
+        "    print(json.dumps({'src': m['dest'], 'dest': m['src'], 'body': body}), flush=True)"
+    )
+    with Processes(under_adapter("x.py")) as processes:
+        run = run_guest(short("echo", 1), processes)
+    assert (run.failure, run.unknown) == (None, "")

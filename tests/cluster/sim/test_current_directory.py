@@ -15,6 +15,7 @@ from cluster.sim.guests.processes import Processes, command_for
 from cluster.sim.guests.world import run_guest
 from cluster.system.exits import Exit
 from cluster.system.mirror import Mirror
+from dashboard.cli.testing.sim_guests import run_once
 from node.guest.program import Command
 from tests.cluster.sim.adapted import short, under_adapter
 from tests.support.commands import call_raftdeck
@@ -95,6 +96,17 @@ def test_what_exceeds_the_limits_of_a_mirror_can_still_be_read(tmp_path):
     assert (mirror.path / "large").is_symlink()
 
 
+@pytest.mark.parametrize("is_home", [False, True])
+def test_what_may_hold_secrets_is_not_copied(is_home, home, tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(home if is_home else tmp_path))
+    for name, mode in {".ssh": 0o700, ".data": 0o755}.items():
+        Path(name).mkdir()
+        Path(name).chmod(mode)
+    Path(".netrc").touch()
+    links = {x.name for x in mirror_in(tmp_path).path.glob(".*") if x.is_symlink()}
+    assert links == ({".ssh", ".data", ".netrc"} if is_home else {".ssh"})
+
+
 def test_a_crowded_parent_gets_links_only_for_its_files_and_what_the_command_names(
     home, tmp_path, monkeypatch
 ):
@@ -149,6 +161,8 @@ def test_a_file_that_an_earlier_run_left_to_the_user_is_named_and_kept():
     campaign = run_seeds(profile, [1])
     assert campaign.verdict == "unknown"
     assert "starts with data/state.json from your directory" in campaign.undecided_text
+    replayed = run_once(profile, profile.plan(1))
+    assert (replayed.failure, replayed.unknown in campaign.undecided_text) == (None, True)
     assert Path("data/state.json").read_text() == LEFT_OVER
 
 

@@ -334,6 +334,7 @@ def test_the_interpreter_of_another_language_gets_no_native_adapter(name):
         pytest.param(["-DDELAY=0"], marks=guard),
         pytest.param(["-DDELAY=1000000"], marks=slow),
         pytest.param(["-DDELAY=1000000", "-static"], marks=slow),
+        pytest.param(["-DDELAY=3000000", "-static"], marks=slow),
     ],
 )
 def test_a_binary_that_opts_in_gets_no_adapter(flags):
@@ -360,6 +361,23 @@ def test_a_static_program_is_refused_before_an_adapter_is_announced():
     with pytest.raises(ObstacleError, match="static"):
         adapted(structs.replace(command, init_timeout_s=2), lines.append)
     assert not any("through the adapter" in line for line in lines)
+
+
+@slow
+@pytest.mark.parametrize(
+    ("source", "flags"),
+    [
+        (ECHO, ["-static"]),
+        ("int main() { pthread_t id; pthread_create(&id, 0, serve, 0); usleep(1); for (;;); }", []),
+    ],
+    ids=["static", "spin"],
+)
+@pytest.mark.timeout(300)
+def test_a_refusal_does_not_wait_for_a_program_that_reads_on(source, flags):
+    """With such a limit, a wait for `done` would outlast the test."""
+    command = command_for([compiled(source, *flags)], 10_000)
+    with pytest.raises((ObstacleError, RefusedError)):
+        run_alone(adapted(command, print))
 
 
 @guard

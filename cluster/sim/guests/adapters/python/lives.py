@@ -19,6 +19,7 @@ from cluster.sim.guests.adapters.python.files import replace_files
 from cluster.sim.guests.adapters.python.lockstep import DONE, lockstep
 from cluster.sim.guests.adapters.python.patching import Function, patch
 from cluster.sim.guests.adapters.python.randomness import replace_randomness
+from cluster.sim.guests.adapters.python.real_waits import watch_real_waits
 from cluster.sim.guests.adapters.python.refusals import OtherLoopError, refuse, watch_program
 from cluster.sim.guests.adapters.python.threads import (
     has_other_threads,
@@ -135,6 +136,7 @@ def main() -> None:
         seed(fork_lives())
         show_last_output()
         watch_program(has_other_threads)
+        watch_real_waits()
     try:
         program()
         join_threads()
