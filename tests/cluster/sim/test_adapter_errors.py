@@ -188,7 +188,7 @@ ends[0].recv(1)"""
 
 
 LOCKED = """import sqlite3
-first, second = (sqlite3.connect("x.db", 0.002, check_same_thread=False) for _ in range(2))
+first, second = (sqlite3.connect("x.db", timeout=0.002, check_same_thread=False) for _ in "ab")
 first.execute("begin immediate")
 for _ in range({others}): threading.Timer(0.001, first.commit).start()
 second.execute("begin immediate")"""
