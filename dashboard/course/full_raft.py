@@ -474,9 +474,9 @@ class Node:
 
     def load_snapshot(self) -> None:
         """Set the key-value store to the snapshot, and find the voters."""
+        self.snapshot.setdefault("voters", self.names)  # an older version did not store them
         self.applied, self.values = self.snapshot["index"], dict(self.snapshot["values"])
         self.sessions = dict(self.snapshot["sessions"])
-        self.snapshot.setdefault("voters", self.names)  # an older version did not store them
         self.voters = self.voters_at(self.log.last)
 
     def save_snapshot(self) -> None:
