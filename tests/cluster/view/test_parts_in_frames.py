@@ -74,7 +74,8 @@ def test_status_names_each_part_and_compares_indexes_only_within_it():
     )
     rows = [line.split() for line in status_table(frame).splitlines()]
     assert [row[1] for row in rows] == ["PART", *["etcd"] * 3, *["app"] * 3]
-    assert {row[rows[0].index("BEHIND")] for row in rows[1:]} == {"0"}
+    behind = rows[0].index("BEHIND") + 1  # a role is a sign and a word
+    assert {row[behind] for row in rows[1:]} == {"0"}
     assert [x for x, one in standings(frame, 0).items() if one.style == "leader"] == [2, 5]
     assert ClusterFrame.decode(json.loads(json.dumps(frame.encode()))).parts == frame.parts
 
