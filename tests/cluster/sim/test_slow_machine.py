@@ -50,5 +50,6 @@ def test_a_slow_start_is_not_called_nondeterminism(
     slow_starts, flags, kinds, tmp_path, monkeypatch
 ):
     monkeypatch.chdir(tmp_path)
-    script = f"echo >> starts; case $(grep -c '' starts) in {slow_starts}) sleep 60; esac"
+    starts = f"'{tmp_path}/starts'"  # a file in the current directory would not reach the next run
+    script = f"echo >> {starts}; case $(grep -c '' {starts}) in {slow_starts}) sleep 60; esac"
     assert [failure.kind for failure in campaign_after(script, *flags).failures] == kinds
