@@ -52,7 +52,9 @@ BY_TASK: dict[str, list[tuple[str, str]]] = {
         ("node.status.metrics", "CompressionSnapshot"),
         ("node.dlog.status", "DlogSnapshot PartitionSnapshot ConsumerGroupSnapshot NodeSet"),
         ("node.status.disk", "DiskSnapshot"),
-        ("node.status.server", "ServerSnapshot KafkaSnapshot KafkaPartition"),
+        ("node.status.server", "ServerSnapshot KafkaSnapshot KafkaPartition PacketCounts"),
+        ("cluster.view.traffic", "ClientFigures OperationFigures=Operations PacketRates"),
+        ("cluster.system.declared", "DeclaredFault"),
     ],
     "client": [
         ("cluster.client.api", "Client AsyncClient"),

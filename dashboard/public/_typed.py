@@ -98,6 +98,7 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.supervisor.control import FrameStream
+from cluster.system.declared import DeclaredFault
 from cluster.system.exits import CommandError
 from cluster.system.exits import Exit
 from cluster.system.exits import InconclusiveError
@@ -133,6 +134,9 @@ from cluster.view.sweeps import FigureName
 from cluster.view.sweeps import Sweep
 from cluster.view.sweeps import SweepPoint
 from cluster.view.sweeps import SweepTurn
+from cluster.view.traffic import ClientFigures
+from cluster.view.traffic import Operations as OperationFigures
+from cluster.view.traffic import PacketRates
 from cluster.view.write_time import WriteTime
 from node.config import Timers
 from node.dlog.catalog import LogSpec
@@ -204,6 +208,7 @@ from node.status.metrics import WalSnapshot
 from node.status.metrics import WritesSnapshot
 from node.status.server import KafkaPartition
 from node.status.server import KafkaSnapshot
+from node.status.server import PacketCounts
 from node.status.server import ServerSnapshot
 from wal.common.compat import IndexedValues
 from wal.errors import ClosedLogError
@@ -270,6 +275,7 @@ __all__ = [
     "Client",
     "ClientConfig",
     "ClientError",
+    "ClientFigures",
     "ClientFuture",
     "ClientProgram",
     "ClientVerbs",
@@ -288,6 +294,7 @@ __all__ = [
     "CutTruth",
     "DataLossError",
     "Deck",
+    "DeclaredFault",
     "DefiniteError",
     "Delete",
     "Difference",
@@ -389,10 +396,13 @@ __all__ = [
     "OpenOptions",
     "Operation",
     "OperationFailedError",
+    "OperationFigures",
     "OsFilesystem",
     "OtherFormatError",
     "Outcome",
     "OutcomeCode",
+    "PacketCounts",
+    "PacketRates",
     "Part",
     "Partition",
     "PartitionReport",
