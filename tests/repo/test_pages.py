@@ -6,6 +6,7 @@ tests/repo/pages.py says what counts as a step, and when an output matches.
 
 from __future__ import annotations
 
+import fcntl
 import re
 from pathlib import Path
 
@@ -40,9 +41,12 @@ OWN_SECTIONS = {
 }
 """They need further servers, so test_declared_examples.py follows them."""
 SERVERS = {
-    "real-servers.md": ["pinned_etcd", "pinned_kafka"],
+    "real-servers.md": ["pinned_etcd", "pinned_kafka", "default_ports"],
+    "etcd.md": ["default_ports"],
+    "kafka.md": ["default_ports"],
+    "schema-registry.md": ["default_ports"],
     "disk-bugs.md": ["pinned_etcd"],
-    "engines.md": ["built_badger"],
+    "engines.md": ["built_badger", "default_ports"],
     "testing.md": ["pinned_etcd"],
     "write-a-recipe.md": ["pinned_etcd"],
     "test-with-a-client.md": ["installed_valkey"],
@@ -54,6 +58,14 @@ def built_badger(monkeypatch: pytest.MonkeyPatch) -> None:
     """The reader has an empty home, and would download and build it in every run."""
     require_badger()
     monkeypatch.setenv("XDG_CACHE_HOME", str(program_path().parents[2]))
+
+
+@pytest.fixture
+def default_ports(tmp_path_factory):
+    """The pages that use the default ports of etcd or Kafka take turns, also in different workers."""
+    with (tmp_path_factory.getbasetemp().parent / "default-ports.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
 
 
 def has_work(page: Path) -> bool:
