@@ -9,25 +9,22 @@ from __future__ import annotations
 import contextlib
 import time
 from collections import deque
-from collections.abc import Mapping, Sequence
-from itertools import cycle
+from collections.abc import Sequence
 from typing import Any, Final
 
 import msgspec
 import zmq
 
+from node.admin_verbs import AdminVerbs, NodeParts
 from node.assembly import SNAPSHOT_SEGMENTS as SNAPSHOT_SEGMENTS  # noqa: PLC0414 - its earlier home
 from node.assembly import Ports, assemble, member_of
 from node.by_hand import HandControl
 from node.config import (
     DISK_ENGINES,
     LANES,
-    NODES_MAX,
     SLOW_PACE,
-    ConfigError,
     Lane,
     NodeConfig,
-    check_members,
     lane_path,
 )
 from node.console import say
@@ -38,9 +35,9 @@ from node.engines.directory import EngineDirectory
 from node.engines.protocol import EngineError
 from node.engines.switch import clear_other_engines
 from node.exits import NodeExit, StartError
-from node.fault_rules import read_rules, rules_for
-from node.faults import DiskFaults, FaultError
-from node.lanes.admin import AdminError, AdminLane
+from node.fault_rules import read_rules
+from node.faults import DiskFaults
+from node.lanes.admin import AdminLane
 from node.lanes.admission import CLIENTS_SHARE, PEERS_SHARE, Admission
 from node.lanes.codec import Sender
 from node.lanes.lives import life_number
@@ -54,22 +51,19 @@ from node.limits import (
     FORGET_SPREAD_NS,
     PEER_FRAME_BYTES_MAX,
 )
-from node.raft.cause import Reason
 from node.raft.follower import LostCommitError
 from node.raft.messages import Message
-from node.raft.types import GroupId, Index, NodeId, Role
+from node.raft.types import GroupId, Index, NodeId
 from node.relief import Relief
 from node.runtime import GroupRuntime
 from node.sockets import Socket, bind_router
-from node.status.entries import NewestEntries
-from node.status.metrics import GroupSnapshot
-from node.status.status import StatusSource, group_row, row_key, snapshot
-from node.status.wire import RowTable, encode_status
+from node.status.status import StatusSource
 from node.storage.guard import LogGuard
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, OperationThread, SnapshotStore
 from node.storage.store import WalStore, stored_groups
 from node.system.waiting import Wake
 from node.tuning import Tuner
+from node.upkeep import Upkeep
 from node.waiter import Waiter
 from wal import Log, LogIdentity, Recovered, SegmentIO, checksum
 from wal.common.quantities import MS
@@ -77,7 +71,6 @@ from wal.common.quantities import MS
 _WAIT_S_MAX: Final = 1.0
 _WRONG_CLOCK_S: Final = 0.005
 """A clock with a fault does not tell how long to wait, so the node looks at it this often."""
-_TELL_NS: Final = 1_000_000_000
 _LANE_NAMES: Final = frozenset(LANES)
 _NOT_MONITORS: Final = _LANE_NAMES | {"wake"}
 _LAST_REPLIES_MS: Final = 100
@@ -119,10 +112,7 @@ class NodeProcess:
         self._peers: tuple[NodeId, ...] = ()
         self._monitored = 0
         """How many monitors of connections the waiter knows."""
-        self._retry_at = self._tell_at = self._stalls_told = self._failed_told = 0
-        self._fetch_told = self._damage_told = ""
-        self._entries = NewestEntries(self._store)
-        self._status_rows = RowTable(row_key, self._group_row)
+        self._retry_at = 0
         self._context: zmq.Context[Any] = zmq.Context()
         self._lanes: dict[Lane, Socket] = {}
         with contextlib.ExitStack() as opening:  # if something fails, close what is open
@@ -136,23 +126,6 @@ class NodeProcess:
             self._clock = self._transport.faulty.rules
             """Raft's clock, which a fault may change. Everything else uses the machine's."""
             self._clients = RelayingLane(self._lanes["client"], me, self._transport, self._group)
-            verbs = {
-                "status": self._status,
-                "stop": self._stop,
-                "fault": self._fault,
-                "rules": self._rules,
-                "hand": lambda args, _: self._hand.serve(args),
-                "tune": lambda args, _: self.tuner.tune(args),
-                "members": self._members,
-                "begin": self._begin,
-                "transfer": self._transfer,
-                "stay": self._stay,
-                "snapshot": self._snapshot,
-                "ledger": self._ledger,
-                "traces": self._traces,
-            }
-            self._admin = AdminLane(self._lanes["admin"], verbs)
-            self._admin.serve_ring(self._transport.ring, self._life)
             self._snapshots = self._open_snapshots(opening)
             self._engines = self._open_engines()
             self._dlog = DlogDirectory(config, start.disk.filesystem, self._store, wake)
@@ -165,10 +138,11 @@ class NodeProcess:
             slow = self._transport.faulty.slow_down
             self.tuner: Tuner = Tuner(config, self._node, log, self._dlog, start.disk, delay=slow)
             self._relief = Relief(self._node, self._store.log, self._dlog, self._engines)
-            self._groups_in_turn = cycle(map(GroupId, range(config.groups + config.dlog_groups)))
+            self._upkeep = Upkeep(config, self._node, self._snapshots, start.disk.filesystem)
             self._waiter = self._make_waiter()
             opening.callback(self._waiter.close)
             self._hand: HandControl = HandControl(self._node, self._transport.faulty)
+            self._admin = self._open_admin()
             self._transport.faulty.replace(read_rules(config.run_dir))
             self._open = opening.pop_all()
 
@@ -256,10 +230,7 @@ class NodeProcess:
                 return
             if guard.look(log, now):  # before anything is acknowledged
                 self._dlog.look(now)
-                self._look_at_snapshot()
-                self._tell_stalls(now)
-                self._tell_failed_snapshots()
-                self._tell_failed_fetch()
+                self._upkeep.look(now)
                 self._relief.look(now)
                 if self.restarts:
                     say(
@@ -366,70 +337,33 @@ class NodeProcess:
                     self._waiter.add_socket(_monitor_name(peer), monitor)
             self._monitored = len(monitors)
 
-    def _look_at_snapshot(self) -> None:
-        """Check that the snapshot of one group still exists. The next call checks the next group.
+    # ---- opening ---------------------------------------------------------------------------
 
-        Without its snapshot a node cannot start again. The state is still in memory, so the
-        snapshot is written again.
-        """
-        directory = self._config.data_dir / SNAPSHOT_DIRECTORY
-        if not directory.exists():
-            if not self._config.data_dir.exists():
-                return  # the log is gone too, and the guard's next check ends the node
-            try:
-                self._start.disk.filesystem.mkdirs(str(directory))
-            except OSError:
-                return  # the disk is full; the next call tries again
-        number = next(each for each in self._groups_in_turn if each in self._node.groups)
-        group = self._node.groups[number]
-        if not group.snapshot_index or self._snapshots.holds(number, group.snapshot_index):
-            return
-        assert self._node.compactor is not None, "a node with a snapshot has a compactor"
-        self._node.compactor.take_again(number)
-        say(
-            f"group {number}: its snapshot was deleted while the node was running; writing it again"
+    def _open_admin(self) -> AdminLane:
+        start = self._start
+        source = StatusSource(
+            config=self._config,
+            incarnation=start.incarnation,
+            uptime_ns=0,
+            recovered=self._recovered,
+            recovery_ns=start.recovery_ns,
+            started_ns=self._started_ns,
+            disk=start.disk.state(),
+            strikes={},
+            clock_offset_ns=0,
         )
-
-    def _tell_stalls(self, now: int) -> None:
-        """Log late or long turns, at most once a second."""
-        stalls = self._node.pulse.stalls
-        if stalls.count == self._stalls_told or now < self._tell_at:
-            return
-        self._tell_at = now + _TELL_NS
-        timeout_ms = self._node.pulse.timeouts.low / 1e6
-        say(
-            f"stalled for {stalls.last_ns / 1e6:.0f} ms: the main loop was blocked (stall {stalls.count} since the"
-            f" start; the election timeout begins at {timeout_ms:.0f} ms)"
+        parts = NodeParts(
+            self._node,
+            self._store,
+            self._transport,
+            self._clients,
+            start.disk,
+            self._hand,
+            self.tuner,
         )
-        self._stalls_told = stalls.count
-
-    def _tell_failed_snapshots(self) -> None:
-        """Log a failed snapshot. The pause between two attempts limits the number of lines."""
-        compactor = self._node.compactor
-        if compactor is None or compactor.snapshots_failed == self._failed_told:
-            return
-        self._failed_told = compactor.snapshots_failed
-        failure = compactor.last_failure
-        assert failure is not None
-        say(
-            f"the snapshot of group {failure.group} failed: {str(failure.error) or repr(failure.error)};"
-            " no data is lost, but the log grows until a later attempt succeeds"
-        )
-
-    def _tell_failed_fetch(self) -> None:
-        """Log why a snapshot could not be sent or stored; the same reason only once."""
-        transfer = self._node.snapshot_transfer
-        if transfer is not None and transfer.last_damage != self._damage_told:
-            self._damage_told = transfer.last_damage
-            say(f"{transfer.last_damage}; writing it again")
-        failure = None if transfer is None else transfer.last_failure
-        if failure is None or str(failure.error) == self._fetch_told:
-            return
-        self._fetch_told = str(failure.error)
-        say(
-            f"the leader's snapshot of group {failure.group} could not be stored: {failure.error!r};"
-            " it is fetched again every second"
-        )
+        lane = AdminVerbs(self._lanes["admin"], parts, source, self.request_stop).lane
+        lane.serve_ring(self._transport.ring, self._life)
+        return lane
 
     def _make_waiter(self) -> Waiter[str]:
         waiter = Waiter[str]()
@@ -502,136 +436,6 @@ class NodeProcess:
         clear_other_engines(config, verify, say)
         on_disk = range(config.groups if config.engine in DISK_ENGINES else 0)
         return [EngineDirectory(config, group, say) for group in on_disk]
-
-    # ---- admin verbs -----------------------------------------------------------------------
-
-    def _status(self, args: Mapping[str, Any], now: int) -> dict[str, Any]:
-        source = StatusSource(
-            config=self._config,
-            incarnation=self._start.incarnation,
-            uptime_ns=max(0, now - self._started_ns),
-            recovered=self._recovered,
-            recovery_ns=self._start.recovery_ns,
-            started_ns=self._started_ns,
-            disk=self._start.disk.state(),
-            strikes=self._clock.strikes | self._start.disk.strikes(),
-            clock_offset_ns=self._clock.offset_ns,
-        )
-        lanes = (self._transport, self._clients, self._admin)
-        believed = now + self._clock.offset_ns
-        own = snapshot(source, self._node, self._store, lanes, now=believed)
-        self._status_rows.look(self._node.groups, believed)
-        return encode_status(own, self._status_rows, args.get("since"), now)
-
-    def _group_row(self, group: GroupRuntime, now: int) -> GroupSnapshot:
-        contents = self._entries.words(group.core, now)
-        return group_row(group, now, self._started_ns + self._clock.offset_ns, contents)
-
-    def _rules(self, args: Mapping[str, Any], _now: int) -> bool:
-        """Read the faults of links and clocks again."""
-        try:
-            self._transport.faulty.replace(rules_for(args, self._config.run_dir))
-        except OSError as error:
-            raise AdminError(str(error)) from None
-        self._hand.follow()
-        return True
-
-    def _fault(self, args: Mapping[str, Any], _: int) -> dict[str, Any]:
-        try:
-            return self._start.disk.apply(args, self._store.log)
-        except FaultError as error:
-            raise AdminError(str(error)) from None
-
-    def _members(self, args: Mapping[str, Any], _: int) -> bool:
-        """Change the voters of all groups that this node leads. The supervisor repeats it until done."""
-        leaving = _numbers(args.get("leaving", []), "members: a list of node numbers")
-        voters = _voters(args, "members")
-        if self._node.service is not None:
-            self._node.service.note_leaving(leaving[:NODES_MAX])
-        self._node.change_voters(voters, self._clock.now_ns())
-        return True
-
-    def _begin(self, args: Mapping[str, Any], _: int) -> bool:
-        """Take the first `voters` of those `groups` that have no entry here yet."""
-        groups = map(GroupId, _numbers(args.get("groups"), "begin: a list of group numbers"))
-        self._node.begin_groups(groups, _voters(args, "begin"), self._clock.now_ns())
-        return True
-
-    def _transfer(self, args: Mapping[str, Any], _: int) -> str:
-        """Begin to hand the `groups` that we lead over to the node `to`. By default, those with keys."""
-        target = args.get("to")
-        if type(target) is not int:
-            raise AdminError("transfer: `to` must be the number of a node")
-        chosen = args.get("groups", range(self._node.key_groups))
-        for number, group in self._node.groups.items():
-            if group.core.role is Role.LEADER and number in chosen:
-                refusal = group.transfer(NodeId(target), Reason.REQUEST, self._clock.now_ns())
-                if refusal is not None:
-                    raise AdminError(f"transfer of group {number} to n{target}: {refusal.value}")
-        return "transferring"
-
-    def _stay(self, args: Mapping[str, Any], _: int) -> str:
-        """Keep the lead of `group` from its preferred node, or with a false `stays` give it back."""
-        group = self._node.groups.get(args.get("group", -1))
-        if group is None:
-            raise AdminError("stay: expected a group number")
-        group.stay(self._clock.now_ns(), stays=bool(args.get("stays")))
-        return "noted"
-
-    def _snapshot(self, args: Mapping[str, Any], _: int) -> dict[str, Any]:
-        """Take a snapshot of `group`, unless the latest one has all entries up to `index`.
-
-        The caller repeats this until `snapshot` is at least `index`. Without `index`, it only asks.
-        With `again`, it begins one even if nothing has changed.
-        """
-        group = self._node.groups.get(args.get("group", -1))
-        index = args.get("index", 0)
-        if group is None or type(index) is not int:
-            raise AdminError("snapshot: expected a group number and an index")
-        compactor = self._node.compactor
-        assert compactor is not None, "a process has snapshots"
-        number, again = group.core.config.group, bool(args.get("again"))
-        if again and group.snapshot_index == group.applied and not compactor.writes(number):
-            compactor.take_again(number)
-        if again or group.snapshot_index < index:
-            compactor.hurry(number)
-        return {
-            "applied": group.applied,
-            "snapshot": group.snapshot_index,
-            "writing": compactor.writing,
-            "failed": compactor.snapshots_failed,
-            "problem": compactor.problem,
-        }
-
-    def _ledger(self, args: Mapping[str, Any], _: int) -> tuple[int, int]:
-        """Let the ledgers of `group` begin anew. Return the term and index of that entry."""
-        group = self._node.groups.get(args.get("group", -1))
-        if group is None or group.core.role is not Role.LEADER or group.core.hands_over:
-            raise AdminError("ledger: this node does not lead that group")
-        group.start_ledger(self._clock.now_ns())
-        return group.core.term, group.core.log.last_index
-
-    def _traces(self, args: Mapping[str, Any], now: int) -> object:
-        return self._node.meter.tracer.serve(args, now)
-
-    def _stop(self, _: Mapping[str, Any], _now: int) -> str:
-        self._stopping = True
-        return "stopping"
-
-
-def _numbers(value: object, needed: str) -> tuple[int, ...]:
-    if not isinstance(value, list) or not all(type(number) is int for number in value):
-        raise AdminError(f"{needed} is needed")
-    return tuple(value)
-
-
-def _voters(args: Mapping[str, Any], verb: str) -> tuple[NodeId, ...]:
-    voters = _numbers(args.get("voters"), f"{verb}: a list of node numbers")
-    try:
-        check_members(voters)
-    except ConfigError as error:
-        raise AdminError(str(error)) from None
-    return tuple(map(NodeId, sorted(voters)))
 
 
 def _monitor_name(peer: NodeId) -> str:
