@@ -125,6 +125,28 @@ def start_command(**options: Any) -> int:
     return execute(StartBench, sections, options, quick={"rounds": 3})
 
 
+@_bench("counts", "Count the calls that a request costs.", "", "--only exact --top 20")
+@parts_option("nodes", "etcd", "kafka", "commands", "exact")
+@count_option("--requests", most=100_000, text="Requests for a count of calls on real nodes. [500]")
+@count_option("--top", text="List the N most frequent functions, system calls and packages.")
+@report_options
+def counts_command(**options: Any) -> int:
+    """Count function calls, system calls and imported modules. It takes under a minute.
+
+    \b
+    nodes     a put, a batch, a read and an idle second, on three real nodes
+    etcd      a put through the etcd port; needs the extra `etcd`
+    kafka     a record through the Kafka port; needs the extra `kafka`
+    commands  the modules that `kv put` and `status` import
+    exact     the cases of `nodes` in the simulator, where counts repeat exactly
+
+    System calls need strace. A count that is unknown is shown as –, with the reason.
+    """  # noqa: D301 - click needs the character
+    from cluster.bench.counts.run import CountsBench, sections
+
+    return execute(CountsBench, sections, options)
+
+
 @_bench(
     "smr-vs-wal",
     "Measure the tables of the throughput paper.",

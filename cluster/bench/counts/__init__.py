@@ -1,0 +1,1 @@
+"""`bench counts`: function calls, system calls and imported modules."""

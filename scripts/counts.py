@@ -1,0 +1,56 @@
+"""Stores the exact counts of calls, and compares new counts with the stored ones.
+
+tests/repo/test_counts.py fails if a count has grown by more than `GROWTH_PERCENT_MAX`.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+import msgspec
+
+from cluster.bench.counts.exact import Count, exact_counts
+
+COMMAND = ".venv/bin/python -m scripts.counts"
+STORED = Path(__file__).resolve().parents[1] / "tests/repo/counts.json"
+GROWTH_PERCENT_MAX = 2
+_NAMES_MAX = 10
+
+
+class Counts(msgspec.Struct, frozen=True):
+    """All counts, and the version of Python that has counted, such as `cpython-311`."""
+
+    python: str
+    counts: list[Count]
+
+
+def measure() -> Counts:
+    """Count with the present code."""
+    return Counts(sys.implementation.cache_tag, exact_counts())
+
+
+def growth(old: Counts, new: Counts) -> Iterator[str]:
+    """Describe each count that has grown too much. Between versions of Python, only functions are comparable."""
+    for before, now in zip(old.counts, new.counts, strict=True):
+        yield from _growth(now, "calls of functions", before.functions, now.functions)
+        if old.python == new.python:
+            everything = before.functions | before.others, now.functions | now.others
+            yield from _growth(now, "calls of all kinds", *everything)
+
+
+def _growth(of: Count, what: str, old: Mapping[str, int], new: Mapping[str, int]) -> Iterator[str]:
+    before, now = sum(old.values()), sum(new.values())
+    if 100 * now > (100 + GROWTH_PERCENT_MAX) * before:
+        yield f"{of.case}, {of.who}: {what} grew from {before / of.times:g} to {now / of.times:g}"
+        for name, more in (Counter(new) - Counter(old)).most_common(_NAMES_MAX):
+            yield f"  +{more / of.times:g} {name}"
+
+
+if __name__ == "__main__":
+    STORED.write_bytes(
+        msgspec.json.format(msgspec.json.encode(measure(), order="deterministic")) + b"\n"
+    )
+    print(f"wrote {STORED}")
