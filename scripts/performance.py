@@ -22,6 +22,7 @@ from cluster.bench.charts import figure
 from cluster.bench.claims import claims
 from cluster.bench.claims import page as claims_page
 from cluster.bench.claims.claims import Measurement, Run
+from cluster.bench.peers.etcd import etcd_version, newest_etcd
 from cluster.bench.report import commit, median, spread_percent
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common.output import note
@@ -29,7 +30,7 @@ from dashboard.cli.measure.claims_run import Runner, measure_all, write_whole
 from dashboard.cli.measure.execution import scratch
 from dashboard.cli.measure.options import data_option
 from scripts import documents
-from scripts._servers import ETCD_HOME
+from scripts._servers import ETCD_HOME, ETCD_VERSION
 from scripts.reference import table as markdown_table
 
 ROOT = Path(__file__).resolve().parents[1]
@@ -81,6 +82,7 @@ class Page(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     introduction: str
     provisional: str
     renewal: str
+    with_etcd: set[str]
     run: dict[str, Run]
     headline: list[Headline]
     section: list[Section]
@@ -234,6 +236,16 @@ def wait_for_quiet() -> float:
     raise CommandError(Exit.UNFIT, f"the machine was busy for {WAIT_S_MAX} s; stop its other work")
 
 
+def _require_pinned_etcd() -> None:
+    program = newest_etcd()
+    if program is None or ".".join(map(str, etcd_version(program))) != ETCD_VERSION:
+        raise CommandError(
+            Exit.UNFIT,
+            f"the page compares with etcd {ETCD_VERSION}, but the benches find {program or 'none'};"
+            " run `scripts/servers etcd`, and remove any newer etcd from PATH",
+        )
+
+
 def _write_pages(stored: Mapping[str, Measurement]) -> None:
     for path, text in pages(stored).items():
         write_whole(path, text.encode())
@@ -264,6 +276,8 @@ def main(names: tuple[str, ...], data: Path | None, *, quick: bool) -> None:
         }
         left += wanted
         os.environ["PATH"] += f"{os.pathsep}{ETCD_HOME}"  # the benches take the newest etcd
+        if wanted.keys() & page().with_etcd:
+            _require_pinned_etcd()
         for name, run in wanted.items():
             facts, before = {BUSY: wait_for_quiet()}, stored.get(name)
             with scratch(data) as directory:

@@ -1,5 +1,6 @@
 """scripts/performance.py: the page of measured figures, and the command that renews it."""
 
+import sys
 from types import SimpleNamespace
 
 import pytest
@@ -93,6 +94,18 @@ def test_quick_is_refused_for_a_headline_figure(monkeypatch):
     result = CliRunner().invoke(performance.main, ["--quick", "check", "wal"])
     assert result.exit_code == 2
     assert "without --quick: wal" in result.stderr
+
+
+@pytest.mark.parametrize(("version", "code"), [("3.5.1", 4), (performance.ETCD_VERSION, 0)])
+def test_a_run_with_etcd_starts_only_with_the_pinned_version(version, code, tmp_path, monkeypatch):
+    (tmp_path / "etcd").write_text(f"#!/bin/sh\necho etcd Version: {version}\n")
+    (tmp_path / "etcd").chmod(0o755)
+    monkeypatch.setenv("PATH", "")
+    monkeypatch.setattr(performance, "ETCD_HOME", tmp_path)
+    monkeypatch.setattr(performance, "wait_for_quiet", sys.exit)
+    result = CliRunner().invoke(performance.main, ["failover"])
+    assert (result.exit_code, "scripts/servers etcd" in result.stderr) == (code, bool(code))
+    assert performance.page().with_etcd <= performance.runs_named(["all", "claims"]).keys()
 
 
 def test_a_run_waits_for_idle_cores_but_not_forever(monkeypatch):

@@ -31,11 +31,12 @@ def newest_etcd() -> Path | None:
     """Return the newest etcd of the package and of all directories in PATH; None if there is none."""
     on_path = (shutil.which("etcd", path=directory) for directory in os.get_exec_path())
     programs = [Path(each) for each in (find_etcd(), *on_path) if each]
-    return max(programs, key=_version, default=None)
+    return max(programs, key=etcd_version, default=None)
 
 
 @cache
-def _version(program: Path) -> tuple[int, ...]:
+def etcd_version(program: Path) -> tuple[int, ...]:
+    """Return the version that an etcd reports; empty if it reports none."""
     try:
         said = subprocess.run(
             [program, "--version"], capture_output=True, timeout=_VERSION_S, check=False
