@@ -22,20 +22,20 @@ class HandControl:
     def __init__(self, node: MultiRaft, links: FaultyLinks) -> None:
         self._node = node
         self._links = links
-        self._held_at: int | None = None
+        self.held_at: int | None = None
         """Up to when the timers were postponed; None while they run."""
 
     def follow(self) -> None:
         """Postpone the timers by the time that they were held, and begin or end a hold."""
         links = self._links
-        if self._held_at is None and not links.rules.holds:
+        if self.held_at is None and not links.rules.holds:
             return
         links.follow_hold()
         now, pulse = links.rules.now_ns(), self._node.pulse
         passed = 0
-        if self._held_at is not None:
-            passed = now - self._held_at
-            for peer in pulse.alive(self._held_at):  # a hold is no silence of theirs
+        if self.held_at is not None:
+            passed = now - self.held_at
+            for peer in pulse.alive(self.held_at):  # a hold is no silence of theirs
                 pulse.contacts[peer] = min(now, pulse.contacts[peer] + passed)
         for number, group in self._node.groups.items():
             core = group.core
@@ -45,7 +45,7 @@ class HandControl:
                 core.wake(now)
                 group.attention[number] = group
             core.is_held = links.is_holding
-        self._held_at = now if links.is_holding else None
+        self.held_at = now if links.is_holding else None
 
     def serve(self, args: Mapping[str, Any]) -> Any:
         """Answer the admin verb `hand {verb, numbers}`.
@@ -62,7 +62,7 @@ class HandControl:
             return self._time_out()
         if verb == "timer":
             due = min((group.core.timer_at for group in self._held()), default=None)
-            return None if due is None else max(0, due - (self._held_at or 0))
+            return None if due is None else max(0, due - (self.held_at or 0))
         if verb == "advance" and type(by_ns := args.get("ns")) is int:
             return self._advance(by_ns)
         if verb not in ("deliver", "drop", "copy"):
@@ -80,7 +80,7 @@ class HandControl:
     def _advance(self, by_ns: int) -> str:
         """Let time pass for the timers alone. A promise runs out in true time, and `tick` waits for it."""
         groups, outcome = self._held(), ""
-        now = self._held_at or 0
+        now = self.held_at or 0
         for group in reversed(groups):
             core = group.core
             core.postpone(-by_ns)

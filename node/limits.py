@@ -215,6 +215,9 @@ what one turn can add (Appends and one frame, writes and one request, copies). I
 refuse a write, the node would stop.
 """
 
+UNCACHED_BYTES_MIN: Final = 64 * KIB
+"""A smaller batch stays in the cache in any case, because reading it back costs much per byte."""
+
 CACHE_BYTES_MAX: Final = 64 * MIB
 """Durable batches kept in memory for followers that are behind: 4 windows of 16 MiB. Large ones that
 all followers have got leave earlier, but still count."""

@@ -11,7 +11,8 @@ clients' writes. 5. Take the `Ready` of each core, send what may leave now, and 
 8. Give the distributed log its turn.
 
 Only active groups take part (`_awake`). A quiescent group (`node.raft.quiescence`) costs nothing
-per turn. `pulse` sends the heartbeats of the node for them.
+per turn. `pulse` sends the heartbeats of the node for them. A single put takes about three turns, most of
+whose steps have nothing to do. So the turn tests an attribute of a part before it calls that part.
 
 Writes to the log complete in order. Messages in `send_after_sync` wait for the latest write, even
 if their own group wrote nothing. Otherwise a reply could overtake the fsync of an entry that an
@@ -27,7 +28,8 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Protocol
+from operator import attrgetter
+from typing import Final, Protocol
 
 import msgspec
 from msgspec.structs import replace
@@ -37,7 +39,7 @@ from node.lanes.client_wire import DlogRequest, Request, RequestError, WriteRequ
 from node.lanes.pacer import IsCrossing, never_crossing
 from node.lanes.ring import MessageRing
 from node.limits import BATCH_ENTRIES_MAX, LATE_MESSAGES_MAX, LATE_TURN_NS
-from node.ports import Clock, GroupWrite, LogStore, Transport
+from node.ports import Clock, GroupWrite, LogStore, Transport, WriteDone
 from node.pulse import Pulse, leads_quiescent
 from node.raft.core import Core
 from node.raft.messages import (
@@ -53,18 +55,21 @@ from node.raft.messages import (
 )
 from node.raft.quorum import is_quorum
 from node.raft.ready import PersistToken
-from node.raft.types import Batch, BatchMeta, Buffer, CoreConfig, GroupId, Membership, NodeId
+from node.raft.types import NEVER, Batch, BatchMeta, Buffer, CoreConfig, GroupId, Membership, NodeId
 from node.runtime import GroupRuntime
 from node.storage.compaction import Compactor
 from node.storage.transfer import SnapshotTransfer
 from node.sync_queue import SyncQueue
 from wal.policy import SyncPolicy
 
+_OF_SNAPSHOTS: Final = frozenset((SnapshotFetch, SnapshotPart, LogSync, LogSyncReply))
+_token_of: Final = attrgetter("group", "token")
+
 
 def _fitting(message: Append, room: int) -> tuple[Append, int]:
     """Return an Append with as many batches as fit into `room` bytes, and the remaining room."""
     for count, batch in enumerate(message.batches):
-        assert isinstance(batch, Batch), "a received batch has its bytes"
+        assert type(batch) is Batch, "a received batch has its bytes"
         if batch.meta.size > room:
             return replace(message, batches=message.batches[:count]), 0
         room -= batch.meta.size
@@ -128,6 +133,8 @@ class MultiRaft:
         self.service: Service | None = None
         self._awake = self._first.attention
         self._awake.update(self.groups)
+        self._awake_items = self._awake.items()
+        """A live view."""
         self.pulse = Pulse(self._first.core.config, contacts)
         self._store = store
         self.disk_full = False
@@ -137,6 +144,8 @@ class MultiRaft:
         self._clock = clock
         self._in_flight: deque[_Stored] = deque()
         self._last_turn_ns: int | None = None
+        self.due_at = NEVER
+        """`next_deadline` at the end of the last turn. A request that has come since does not make a turn late."""
         self.compactor: Compactor | None = None
         """Takes snapshots and shortens the logs. None: the node has no place for snapshots."""
         self.snapshot_transfer: SnapshotTransfer | None = None
@@ -146,7 +155,6 @@ class MultiRaft:
         self._memberships: dict[GroupId, Membership] = {}
         """The membership of each group, as `pulse` knows it."""
         self._applied_last = GroupId(-1)
-        self._has_limited = False
         self.is_in_use = False
         """Set this before a turn for any use of the node that wakes no group (`node.pulse`)."""
         self._retimed: Callable[[CoreConfig], CoreConfig] | None = None
@@ -165,10 +173,10 @@ class MultiRaft:
 
     def limit_batches(self, writes_max: int) -> None:
         """Put at most so many writes of clients into each new batch; 0: no limit."""
-        self._has_limited |= writes_max > 0
         for number in range(self.key_groups):
             group = self.groups[GroupId(number)]
             group.writes_max = min(writes_max, BATCH_ENTRIES_MAX)
+            group._has_limited |= writes_max > 0
             group.writes_ahead = writes_max * max(1, SYNCS_AHEAD // self.key_groups)
 
     def expect_syncs(self, policy: SyncPolicy, added_ns: int = 0) -> None:
@@ -246,15 +254,10 @@ class MultiRaft:
                 self._awake[number] = group
 
     def _note_members(self) -> None:
-        """Tell the pulse which other nodes there are, if the members of a group changed."""
-        changed = False
-        for number, group in self._awake.items():
-            if self._memberships.get(number) is not group.core.membership:
-                self._memberships[number] = group.core.membership
-                changed = True
-        if changed:
-            members = {node for each in self._memberships.values() for node in each.members}
-            self.pulse.set_peers(members)
+        """Tell the pulse which other nodes there are, after the members of a group have changed."""
+        for number, group in self._awake_items:
+            self._memberships[number] = group.core.membership
+        self.pulse.set_peers({node for each in self._memberships.values() for node in each.members})
 
     @property
     def next_deadline(self) -> int:
@@ -262,14 +265,17 @@ class MultiRaft:
         due = self._first.waits.next_deadline
         if self.pulse.quiescent:
             due = min(due, self.pulse.next_deadline)
-        for group in self._awake.values():
-            due = min(due, group.core.next_deadline)
-        return due if self.service is None else min(due, self.service.next_deadline)
+        for _, group in self._awake_items:
+            if (at := group.core.next_deadline) < due:
+                due = at
+        if self.service is not None and (at := self.service.next_deadline) < due:
+            due = at
+        return due
 
     @property
     def has_backlog(self) -> bool:
         """Whether the next turn must run at once, to apply batches or continue a snapshot."""
-        for group in self._awake.values():
+        for _, group in self._awake_items:
             if group.has_backlog:
                 return True
         return self.compactor is not None and self.compactor.busy
@@ -284,7 +290,7 @@ class MultiRaft:
         if not self._in_flight:
             return False
         stored = self._in_flight[0]
-        if stored.messages or len(self._in_flight) > 1 or self._ring.watched:
+        if stored.messages or stored is not self._in_flight[-1] or self._ring.watched:
             return True
         for number, token in stored.tokens:
             core = self.groups[number].core
@@ -304,52 +310,62 @@ class MultiRaft:
                 group.core.forget_leader(now, spread_ns)
                 self._awake[number] = group
 
-    def turn(self, now: int, messages: Sequence[Message], apply_ns: int) -> None:
+    def turn(self, now: int, messages: Sequence[Message], apply_ns: int) -> None:  # noqa: PLR0912 - a flat list of steps
         """Run one turn (see the module text). `apply_ns` limits the time for applying batches."""
-        lateness = self._lateness(now)
-        self._store.look_at_disk(now)
+        store, pulse, transfer = self._store, self.pulse, self.snapshot_transfer
+        lateness = self._lateness(now) if now > self.due_at else 0
+        store.look_at_disk(now)
         if lateness > LATE_TURN_NS:
             self._forgive(lateness, now)
-        if self.disk_full != self._store.disk_full:
+        if self.disk_full != store.disk_full:
             self._note_disk(now)
         if messages:
             self._step(messages, now)
         if self._measures_queue:
             self._measure_queue(now, lateness)
-        self._take_completions(now)
-        if self.pulse.quiescent:
+        for done in store.completions():
+            self._take_completion(done, now)
+        if pulse.quiescent:
             self._judge_quiescence(lateness, now)
         self._first.tick_waits(now)
-        is_in_use, self.is_in_use = self.is_in_use, False
-        for group in self._awake.values():
-            group.turns += 1
-            core = group.core
-            core.tick(now)
-            if core.quiescent and group.needs_core:
-                core.wake(now)
-            group.propose_gathered(now)
-            if self._has_limited:
-                group.propose_backlog(now)
-            group.fail_lost()
-            is_in_use = is_in_use or not core.quiescent
-        if is_in_use:
-            self.pulse.use(now)
-        if self.snapshot_transfer is not None and self.snapshot_transfer.fetch is not None:
-            self._install_fetched(self.snapshot_transfer, now)
-        if self.snapshot_transfer is not None and self.snapshot_transfer.damaged:
-            self._replace_damaged(self.snapshot_transfer)
-        self._note_members()
+        has_quiescent = False
+        for _, group in self._awake_items:
+            group.tick(now)
+            if group.core.quiescent:
+                has_quiescent = True
+            else:
+                self.is_in_use = True
+        if self.is_in_use:
+            self.is_in_use = False
+            pulse.use(now)
+        if transfer is not None and transfer.fetch is not None:
+            self._install_fetched(transfer, now)
+        if transfer is not None and transfer.damaged:
+            self._replace_damaged(transfer)
         self._hand_out(now)
         if self._ring.remarks.waiting:
             self._ring.take_remarks()
-        self._apply(apply_ns)
+        busy = []
+        for item in self._awake_items:  # a comprehension would be a call in every turn
+            if item[1].has_backlog:
+                busy.append(item)
+        if busy:
+            self._apply(busy, apply_ns)
         if self.compactor is not None:
             self.compactor.step(now, apply_ns)
-        for number in self.pulse.note_quiescent(self._awake, now):
-            del self._awake[number]
+        if has_quiescent or pulse.quiescent:
+            for number in pulse.note_quiescent(self._awake, now):
+                del self._awake[number]
         if self.service is not None:
             self.service.turn(now)
-        self._end_turn(lateness, now)
+        # The lag of the main loop is how long a message may have waited.
+        took_ns = self._clock.now_ns() - now
+        if (
+            timeouts := pulse.turned(max(lateness, took_ns) if lateness else took_ns, now)
+        ) is not None:
+            for group in self.groups.values():
+                group.core.timeouts = timeouts
+        self._last_turn_ns, self.due_at = now, self.next_deadline
 
     def _note_disk(self, now: int) -> None:
         """Tell all groups, also the quiescent ones, when the disk becomes full or has space again."""
@@ -373,7 +389,7 @@ class MultiRaft:
             if type(message) is NodeBeat:
                 self.pulse.asked(message)
                 continue
-            if isinstance(message, (SnapshotFetch, SnapshotPart, LogSync, LogSyncReply)):
+            if type(message) in _OF_SNAPSHOTS:
                 self._take_snapshot_message(message, now)
                 continue
             if type(message) is Parcel:
@@ -400,9 +416,7 @@ class MultiRaft:
             group.core.step(message, now)
             self._awake[message.group] = group
 
-    def _take_snapshot_message(
-        self, message: SnapshotFetch | SnapshotPart | LogSync | LogSyncReply, now: int
-    ) -> None:
+    def _take_snapshot_message(self, message: Message, now: int) -> None:
         """Send, or take, a piece of a snapshot's file, or a message about the sync before a snapshot."""
         if self.snapshot_transfer is None or self.compactor is None:
             self.dropped += 1
@@ -413,6 +427,7 @@ class MultiRaft:
             is_newest = group is not None and group.snapshot_index == message.index
             self._transport.send([self.snapshot_transfer.lend(message, now, is_newest=is_newest)])
         else:
+            assert isinstance(message, SnapshotPart)
             self.snapshot_transfer.take_part(message, now)
 
     def _replace_damaged(self, transfer: SnapshotTransfer) -> None:
@@ -441,7 +456,7 @@ class MultiRaft:
         """Return how late this turn is (ns)."""
         if self._last_turn_ns is None:
             return 0
-        return max(0, now - max(self.next_deadline, self._last_turn_ns))
+        return max(0, now - max(self.due_at, self._last_turn_ns))
 
     def _forgive(self, lateness: int, now: int) -> None:
         """Give elections the time back that this node slept: we were late, not the leader."""
@@ -465,14 +480,6 @@ class MultiRaft:
             if lateness > LATE_TURN_NS:
                 group.core.extend_election_timer(now, lateness)
 
-    def _end_turn(self, lateness: int, now: int) -> None:
-        """Measure the lag of the main loop: how long a message may have waited."""
-        self._last_turn_ns = now
-        timeouts = self.pulse.turned(max(lateness, self._clock.now_ns() - now), now)
-        if timeouts is not None:
-            for group in self.groups.values():
-                group.core.timeouts = timeouts
-
     def _measure_queue(self, now: int, lateness: int) -> None:
         """Tell the groups how long writes wait for their syncs."""
         age_ns = now - lateness - self._in_flight[0].queued_at if self._in_flight else None
@@ -480,18 +487,17 @@ class MultiRaft:
             for group in self.groups.values():
                 group.core.note_queue(self._queue.wait_ns, now)
 
-    def _take_completions(self, now: int) -> None:
-        for done in self._store.completions():
-            stored = self._in_flight.popleft()
-            assert stored.number == done.number, "storage requests complete in order"
-            for number, token in stored.tokens:
-                group = self.groups[number]
-                if self._ring.watched:
-                    self._note_sync(group.core, token)
-                group.core.persisted(token, now)
-                self._awake[number] = group
-            if stored.messages:
-                self._transport.send(stored.messages)
+    def _take_completion(self, done: WriteDone, now: int) -> None:
+        stored = self._in_flight.popleft()
+        assert stored.number == done.number, "storage requests complete in order"
+        for number, token in stored.tokens:
+            group = self.groups[number]
+            if self._ring.watched:
+                self._note_sync(group.core, token)
+            group.core.persisted(token, now)
+            self._awake[number] = group
+        if stored.messages:
+            self._transport.send(stored.messages)
 
     def _note_sync(self, core: Core, token: PersistToken) -> None:
         """Note what a completed write has made durable, before the core learns it."""
@@ -507,10 +513,13 @@ class MultiRaft:
 
     def _hand_out(self, now: int) -> None:
         """Write to the log first, then send. The write only queues, but makes new batches readable."""
-        leaving: list[Message] = [*self.pulse.beats(now)]
+        leaving: list[Message] = []
         later: list[Message] = []
         writes: list[GroupWrite] = []
-        for group_id, group in self._awake.items():
+        known, transfer = self._memberships, self.snapshot_transfer
+        for group_id, group in self._awake_items:
+            if group_id not in known or known[group_id] is not group.core.memberships.current:
+                self._note_members()
             if not group.core.has_ready():
                 continue
             ready = group.core.ready(now)
@@ -527,66 +536,59 @@ class MultiRaft:
                         ready.start,
                     )
                 )
-            group.take_reads(ready.reads)
+            if ready.reads:
+                group.take_reads(ready.reads)
             # The offered snapshot may have been installed in this very turn.
-            if ready.offer and ready.offer.index > group.core.commit and self.snapshot_transfer:
-                self.snapshot_transfer.take_offer(ready.offer, now)
-        if self.snapshot_transfer is not None:
-            leaving += self.snapshot_transfer.step(now)
+            if ready.offer and ready.offer.index > group.core.commit and transfer:
+                transfer.take_offer(ready.offer, now)
+        if beats := self.pulse.beats(now):
+            leaving[:0] = beats
+        if transfer is not None and (transfer.fetch is not None or transfer.lent):
+            leaving += transfer.step(now)
         if self.compactor is not None and (asking := self.compactor.quorum_sync.outbox):
             leaving += asking
             asking.clear()
         if writes:
             number = self._store.append(writes)
-            tokens = tuple((write.group, write.token) for write in writes)
-            waiting = deque(later, maxlen=LATE_MESSAGES_MAX)
-            self._in_flight.append(_Stored(number, now, tokens, waiting))
-            self.dropped += len(later) - len(waiting)
-        elif later and self._in_flight:
+            tokens = tuple(map(_token_of, writes))
+            self._in_flight.append(_Stored(number, now, tokens, deque(maxlen=LATE_MESSAGES_MAX)))
+        if later and self._in_flight:
             waiting = self._in_flight[-1].messages
-            self.dropped += max(0, len(waiting) + len(later) - LATE_MESSAGES_MAX)
-            waiting.extend(later)
+            if (excess := len(waiting) + len(later) - LATE_MESSAGES_MAX) > 0:
+                self.dropped += excess
+            waiting += later
         else:
             leaving += later
         if leaving:
             self.pulse.asks(leaving, now)
-            self._transport.send(self._resolved(leaving))
+            self._add_bytes(leaving)
+            self._transport.send(leaving)
 
-    def _resolved(self, messages: Sequence[Message]) -> list[Message]:
-        """Add the bytes of the batches to outgoing Appends, without copying them."""
-        resolved: list[Message] = []
-        for message in messages:
-            if isinstance(message, Append) and message.batches:
-                batches = tuple(
-                    self._store.read(message.group, batch.base_index)
-                    if isinstance(batch, BatchMeta)
-                    else batch
-                    for batch in message.batches
-                )
-                resolved.append(replace(message, batches=batches))
-            else:
-                resolved.append(message)
-        return resolved
+    def _add_bytes(self, messages: list[Message]) -> None:
+        """Put the batches into outgoing Appends, without copying them. Followers in step get the same ones."""
+        wanted, batches = None, []
+        for position, message in enumerate(messages):
+            if type(message) is Append and message.batches:
+                if wanted != (message.group, message.batches):
+                    wanted, read = (message.group, message.batches), self._store.read
+                    batches = [
+                        read(message.group, batch.base_index) if type(batch) is BatchMeta else batch
+                        for batch in message.batches
+                    ]
+                messages[position] = replace(message, batches=tuple(batches))
 
-    def _apply(self, apply_ns: int) -> None:
-        """Apply batches of all groups in turn, until none is left or the time is over.
+    def _apply(self, waiting: list[tuple[GroupId, GroupRuntime]], apply_ns: int) -> None:
+        """Apply batches of these groups in turn, until none is left or the time is over.
 
         The next call starts with the group after the last one.
         """
-        waiting = []
-        for item in self._awake.items():
-            if item[1].has_backlog:
-                waiting.append(item)  # a comprehension is a call in every turn
-        if not waiting:
-            return
         stop_at = self._clock.now_ns() + apply_ns
         if len(waiting) > 1:
             waiting.sort(key=lambda item: (item[0] <= self._applied_last, item[0]))
         busy = deque(waiting)
-        while busy:
-            group_id, group = busy.popleft()
-            self._applied_last = group_id
+        while True:
+            self._applied_last, group = item = busy.popleft()
             if group.apply_next():
-                busy.append((group_id, group))
-            if self._clock.now_ns() >= stop_at:
-                break
+                busy.append(item)
+            if not busy or self._clock.now_ns() >= stop_at:
+                return

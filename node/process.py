@@ -53,7 +53,7 @@ from node.limits import (
 )
 from node.raft.follower import LostCommitError
 from node.raft.messages import Message
-from node.raft.types import GroupId, Index, NodeId
+from node.raft.types import FOREVER, NEVER, GroupId, Index, NodeId
 from node.relief import Relief
 from node.runtime import GroupRuntime
 from node.sockets import Socket, bind_router
@@ -72,6 +72,7 @@ _WAIT_S_MAX: Final = 1.0
 _WRONG_CLOCK_S: Final = 0.005
 """A clock with a fault does not tell how long to wait, so the node looks at it this often."""
 _LANE_NAMES: Final = frozenset(LANES)
+_PEER_LANE_NAMES: Final = frozenset(PEER_LANES)
 _NOT_MONITORS: Final = _LANE_NAMES | {"wake"}
 _LAST_REPLIES_MS: Final = 100
 """How long a stopping node waits until its last answers are sent."""
@@ -110,8 +111,8 @@ class NodeProcess:
         self._recovered = recovered
         self._store = WalStore(log, recovered, wake, start.guard.reached)
         self._peers: tuple[NodeId, ...] = ()
-        self._monitored = 0
-        """How many monitors of connections the waiter knows."""
+        self._monitors: dict[Socket, NodeId] = {}
+        """The monitors of connections that the waiter knows."""
         self._retry_at = 0
         self._context: zmq.Context[Any] = zmq.Context()
         self._lanes: dict[Lane, Socket] = {}
@@ -215,32 +216,30 @@ class NodeProcess:
             engine.clear("it has writes that the cluster has lost")
             engine.close()
 
-    def _run_turns(self) -> None:
+    def _run_turns(self) -> None:  # noqa: PLR0912 - a flat list of steps
+        """This loop runs three times for one put, so it calls a part only if that part may have work."""
         node, clients, admin, transport = self._node, self._clients, self._admin, self._transport
-        waiter, clock, guard, log = self._waiter, self._clock, self._start.guard, self._store.log
+        waiter, clock, store, hand = self._waiter, self._clock, self._store, self._hand
+        faulty, guard = transport.faulty, self._start.guard
         node.meter.clock = time.monotonic_ns
         transport.paced.lag_ns = lambda: node.pulse.stalls.lag_p99_ns
         replied = uses = 0
+        awaits_disk = True
         while True:
-            due = node.next_deadline
-            ready = self._wait(due)
-            self._hand.follow()
-            now = time.monotonic_ns()
+            ready = self._wait(NEVER if node.has_backlog else node.due_at)
+            if clock.holds or hand.held_at is not None:
+                hand.follow()
             if (self._stopping or self._orphaned) and self._may_end(clock.now_ns()):
                 return
-            if guard.look(log, now):  # before anything is acknowledged
-                self._dlog.look(now)
-                self._upkeep.look(now)
-                self._relief.look(now)
-                if self.restarts:
-                    say(
-                        "the disk is full: restarting, to drop unacknowledged writes that do not fit"
-                    )
+            now = time.monotonic_ns()
+            if now >= guard.look_at:  # before anything is acknowledged
+                if not self._check_storage(now):
                     return
-            if clock.now_ns() >= due:
-                ready |= _LANE_NAMES  # read all sockets before a timer counts as expired
+                now = time.monotonic_ns()
+            if clock.clock_rules or now + clock.offset_ns >= node.due_at:
+                ready |= self._wait(NEVER)  # read all sockets before a timer counts as expired
             messages: Sequence[Message] = ()
-            if not ready.isdisjoint(PEER_LANES):
+            if ready & _PEER_LANE_NAMES:
                 messages = clients.take_relayed(node, transport.receive(ready))
                 if transport.unread:
                     waiter.touched(transport.unread)
@@ -251,24 +250,37 @@ class NodeProcess:
                 waiter.touched(("admin",))
             if "admin" in ready and admin.handle_ready(received_at):
                 waiter.touched(("admin",))
-            is_disturbed = clock.has_faults or transport.faulty.latency_ns
-            if is_disturbed or uses != clients.passed_on + admin.uses:
+            if clock.has_faults or faulty.latency_ns or uses != clients.passed_on + admin.uses:
                 uses, node.is_in_use = clients.passed_on + admin.uses, True
             node.turn(clock.now_ns(), messages, APPLY_SLICE_NS)
-            self._store.await_writes(awaited=node.awaits_disk)
+            if awaits_disk != node.awaits_disk:
+                awaits_disk = not awaits_disk
+                store.await_writes(awaited=awaits_disk)
             clients.end_turn()
-            transport.release()
-            if admin.report_notes():
+            if faulty.queue or transport.paced.is_used:
+                transport.release()
+            if transport.ring.next_ns != FOREVER and admin.report_notes():
                 waiter.touched(("admin",))
-            self._follow_members()
-            if (sends := clients.sends) != replied:
-                replied = sends
+            if node.pulse.peers != self._peers or transport.monitors != self._monitors:
+                self._follow_members()
+            if clients.sends != replied:
+                replied = clients.sends
                 waiter.touched(("client",))
-            if self._store.failure is not None:
-                raise self._store.failure
+            if store.failure is not None:
+                raise store.failure
             if node.disk_full and now >= self._retry_at:
                 self._retry_at = now + DISK_FULL_RETRY_NS
-                log.retry()
+                store.log.retry()
+
+    def _check_storage(self, now: int) -> bool:
+        """Run the periodic checks of the files and the disk. Return False if the node must restart."""
+        self._start.guard.look(self._store.log, now)
+        self._dlog.look(now)
+        self._upkeep.look(now)
+        self._relief.look(now)
+        if self.restarts:
+            say("the disk is full: restarting, to drop unacknowledged writes that do not fit")
+        return not self.restarts
 
     def _may_end(self, now: int) -> bool:
         """Tell whether a requested stop may happen now. Before that, the node hands its groups over."""
@@ -295,18 +307,19 @@ class NodeProcess:
     def _wait(self, due: int) -> set[str]:
         """Wait until something arrives or is due. Return the names of the sockets that may have messages.
 
-        `due` is the deadline of the groups, on Raft's clock. This also handles the monitors, wake-ups and
-        the lifeline.
+        `due` is the deadline of the groups, on Raft's clock; NEVER: do not wait. This also handles the
+        monitors, wake-ups and the lifeline.
         """
-        timeout_s = 0.0
-        if not self._node.has_backlog:
-            due -= self._clock.offset_ns
-            left = min(due, self._admin.next_ns, self._transport.next_ns) - time.monotonic_ns()
-            timeout_s = (
-                _WRONG_CLOCK_S
-                if self._clock.clock_rules
-                else min(_WAIT_S_MAX, max(0.0, left / 1e9))
-            )
+        timeout_s, transport = 0.0, self._transport
+        if due != NEVER:
+            due = min(due - self._clock.offset_ns, self._admin.next_ns)
+            if transport.faulty.queue or transport.faulty.is_holding or transport.paced.is_used:
+                due = min(due, transport.next_ns)
+            timeout_s = (due - time.monotonic_ns()) / 1e9
+            if self._clock.clock_rules:
+                timeout_s = _WRONG_CLOCK_S
+            elif timeout_s > _WAIT_S_MAX:
+                timeout_s = _WAIT_S_MAX
         ready = self._waiter.wait(timeout_s)
         if "wake" in ready:
             self._wake.drain()
@@ -331,11 +344,10 @@ class NodeProcess:
                 if peer not in peers and self._waiter.watches(_monitor_name(peer)):
                     self._waiter.forget(_monitor_name(peer))
             self._transport.set_peers(peers)
-        if len(monitors) != self._monitored:
-            for monitor, peer in monitors.items():
-                if not self._waiter.watches(_monitor_name(peer)):
-                    self._waiter.add_socket(_monitor_name(peer), monitor)
-            self._monitored = len(monitors)
+        for monitor, peer in monitors.items():
+            if not self._waiter.watches(_monitor_name(peer)):
+                self._waiter.add_socket(_monitor_name(peer), monitor)
+        self._monitors = dict(monitors)
 
     # ---- opening ---------------------------------------------------------------------------
 

@@ -118,7 +118,8 @@ class Pulse:
         """Note a frame from a peer. Tell whether the peer returns after a silence."""
         silent = now - self.contacts.get(node, NEVER) > self.timeouts.high
         self.contacts[node] = self.arrivals[node] = now
-        self._forgiven.discard(node)
+        if self._forgiven:
+            self._forgiven.discard(node)
         if silent:
             self._questions.pop(node, None)
         return silent
@@ -140,9 +141,7 @@ class Pulse:
     def asks(self, messages: Iterable[Message], now: int) -> None:
         """Note which outgoing messages want an answer. An unanswered one is kept."""
         for message in messages:
-            asked = isinstance(message, Heartbeat) or (
-                isinstance(message, NodeBeat) and message.ack
-            )
+            asked = type(message) is Heartbeat or (type(message) is NodeBeat and message.ack)
             if asked and now - self._questions.get(message.to, NEVER) > self.timeouts.high:
                 self._questions[message.to] = now
 
@@ -171,25 +170,27 @@ class Pulse:
             self.contacts[beat.sender] += max(0, DOZE_NS - self._beat_ns)
             self._has_pauses = True
         elif beat.pace == ROUSING:
-            self._be_alert(self.contacts[beat.sender])
+            self._alert_until = self.contacts[beat.sender] + IDLE_NS
+            if self._has_pauses:
+                self._end_pauses(self.contacts[beat.sender])
 
     def use(self, now: int) -> None:
         """Note that somebody needs this node, or watches it. Then no node may doze."""
-        self._rouses |= self._has_pauses
-        self._be_alert(now)
+        self._alert_until = now + IDLE_NS
+        if self._has_pauses:
+            self._rouses = True
+            self._end_pauses(now)
 
     def pause_ns(self, usual_ns: int, now: int) -> int:
         """Return the pause of a routine task. On an idle node it ends with the next beat, which wakes the node anyway."""
         return usual_ns if now < self._alert_until else DOZE_NS - now % DOZE_NS
 
-    def _be_alert(self, now: int) -> None:
-        self._alert_until = now + IDLE_NS
-        if self._has_pauses:
-            self._has_pauses = self._dozes = False
-            for node, at in self.contacts.items():
-                self.contacts[node] = min(at, now)
-            if self._beat_at != FOREVER:
-                self._beat_at = self._judged_at = now
+    def _end_pauses(self, now: int) -> None:
+        self._has_pauses = self._dozes = False
+        for node, at in self.contacts.items():
+            self.contacts[node] = min(at, now)
+        if self._beat_at != FOREVER:
+            self._beat_at = self._judged_at = now
 
     def forgive(self, lateness: int, now: int) -> None:
         """Add the time that this process slept to the contact times, at most a minimum timeout.

@@ -48,6 +48,7 @@ from node.limits import (
     JOIN_BYTES_MAX,
     QUEUED_BYTES_MAX,
     READS_PENDING_MAX,
+    UNCACHED_BYTES_MIN,
 )
 from node.ports import Loaded, LogStore, ReplySink, SnapshotError, StateMachine
 from node.raft.all_roles import remark
@@ -57,6 +58,7 @@ from node.raft.quorum import quorum_size
 from node.raft.ready import ReadGrant
 from node.raft.transfer import TransferRefusal
 from node.raft.types import (
+    FOREVER,
     NO_INDEX,
     NO_NODE,
     Buffer,
@@ -157,6 +159,7 @@ class GroupRuntime:
         """The most writes in a batch, and in all that wait for disks (`node.lanes.backlog`); 0: no limit."""
         self._backlog = Backlog()
         self._skipped = 0
+        self._has_limited = False
         self._store = store
         self._replies = replies
         self._group = core.config.group
@@ -325,9 +328,24 @@ class GroupRuntime:
     def tick_waits(self, now: int) -> None:
         """Call this in every turn, also for a quiescent group."""
         self.machine.state.history.tick(now)
-        self.waits.tick(now)
+        if self._reads or self._granted or self.waits.next_deadline != FOREVER:
+            self.waits.tick(now)
         if self.waits.ended:
             self.attention[self._group] = self
+
+    def tick(self, now: int) -> None:
+        """Take part in a turn: run the timers, propose the waiting writes, and refuse those that are lost."""
+        self.turns += 1
+        core = self.core
+        core.tick(now)
+        if core.quiescent and self.needs_core:
+            core.wake(now)
+        if self._gathered or self._has_leases:
+            self.propose_gathered(now)
+        if self._has_limited:
+            self.propose_backlog(now)
+        if self._waiting and (core.leadership is None or core.term != self._led_term):
+            self.fail_lost()
 
     def propose_gathered(self, now: int) -> None:
         """Build batches of about BATCH_BYTES_TARGET from the writes of this turn.
@@ -445,7 +463,8 @@ class GroupRuntime:
         for _ in self._applying or ():
             return True
         self._applying = None
-        self._serve_granted()
+        if self._granted or self.waits.ended:
+            self._serve_granted()
         return self.has_backlog
 
     @property
@@ -471,20 +490,23 @@ class GroupRuntime:
     def _apply_batch(self) -> Iterator[None]:
         base = Index(self.applied + 1)
         batch = self._store.read(self._group, base)
-        assert batch.meta.last_index <= self.core.commit, "only whole batches are committed"
+        last_index = batch.meta.last_index
+        assert last_index <= self.core.commit, "only whole batches are committed"
         body = self.compression.plain(batch)
         outcomes = yield from self.machine.apply_in_steps(batch.meta, batch.leader_time_ms, body)
-        assert len(outcomes) == batch.meta.count, "one outcome per entry"
         for place in () if outcomes.run else outcomes.places_of(OutcomeCode.BAD_OPERATION):
             self._note_skipped(base + place)
-        self.applied = batch.meta.last_index
+        self.applied = last_index
         self._has_leases = self.machine.due_ms is not None
         self.entries_applied += batch.meta.count
         self.bytes_applied += batch.meta.size
-        if self.core.leadership is None or self.core.leadership.has_sent(self.applied):
+        leadership = self.core.leadership
+        if batch.meta.size >= UNCACHED_BYTES_MIN and (
+            leadership is None or leadership.has_sent(last_index)
+        ):
             self._store.uncache(self._group, base)
         waiting = self._waiting.pop(base, None)
-        if self.meter.tracer.open and self.core.leadership is not None:
+        if self.meter.tracer.open and leadership is not None:
             self._trace(base, waiting, outcomes)
         if waiting is not None:
             assert waiting.term == batch.meta.term, "fail_lost removes batches of other leaders"

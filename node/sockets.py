@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final, cast
 
+import msgspec
 import zmq
 
-from node.limits import PEER_HIGH_WATER_MARK
+from node.limits import DRAIN_FRAMES_MAX, PEER_HIGH_WATER_MARK
 from node.system.waiting import readable
 from wal.common.system.clock import monotonic
 
@@ -62,6 +63,38 @@ def receive_parts(socket: Socket) -> list[memoryview]:
         parts.append(frame.buffer)
         more = frame.more
     return parts
+
+
+class Inbox(msgspec.Struct):
+    """What one turn has read from a ROUTER."""
+
+    messages: list[tuple[bytes, list[memoryview]]]
+    """The sender's identity, and the other parts without a copy."""
+    size: int = 0
+    frames: int = 0
+    has_more: bool = False
+    """Whether a limit ended the reading. The socket's descriptor does not show the remaining messages."""
+
+
+def drain(router: Socket, bytes_max: int) -> Inbox:
+    """Read a ROUTER that probably has a message, up to `bytes_max` and `DRAIN_FRAMES_MAX`."""
+    inbox = Inbox([])
+    while True:
+        try:
+            sender = router.recv(_NOW)
+        except zmq.Again:
+            return inbox
+        frame = router.recv(_NOW, copy=False)
+        parts = [frame.buffer]
+        while frame.more:
+            frame = router.recv(_NOW, copy=False)
+            parts.append(frame.buffer)
+        inbox.messages.append((sender, parts))
+        inbox.size += sum(map(len, parts), len(sender))
+        inbox.frames += 1
+        inbox.has_more = inbox.size >= bytes_max or inbox.frames >= DRAIN_FRAMES_MAX
+        if inbox.has_more or not has_message(router):
+            return inbox
 
 
 def send_parts(socket: Socket, parts: Sequence[Any]) -> None:

@@ -104,7 +104,7 @@ class Loop:
         self._send = send
         self._is_crossing = is_crossing
         self._numbers = count(first_number)
-        self._tasks: dict[Task, object] = {}
+        self.tasks: dict[Task, object] = {}
         self._ready: deque[Task] = deque()
         self._timers: list[tuple[int, int, int]] = []
         """When to look at a number, the number, and when its timeout ends."""
@@ -116,7 +116,7 @@ class Loop:
         self.cancel()
 
     def __len__(self) -> int:
-        return len(self._tasks)
+        return len(self.tasks)
 
     # ---- for the driver -------------------------------------------------------------------
 
@@ -142,11 +142,11 @@ class Loop:
                 due[1].set(None if due[0] is None else _SILENT)
         while self._ready:
             task = self._ready.popleft()
-            if task in self._tasks:
+            if task in self.tasks:
                 try:
                     task.send(None).then(partial(self._resume, task))
                 except StopIteration:
-                    del self._tasks[task]
+                    del self.tasks[task]
 
     def _resume(self, task: Task, _: object) -> None:
         self._ready.append(task)
@@ -163,14 +163,14 @@ class Loop:
 
     def spawn(self, task: Task, owner: object = None) -> None:
         """Start a coroutine. Coroutines begin in the order of these calls."""
-        assert task not in self._tasks, "a coroutine is started once"
-        self._tasks[task] = owner
+        assert task not in self.tasks, "a coroutine is started once"
+        self.tasks[task] = owner
         self._ready.append(task)
 
     def cancel(self, owner: object = None) -> None:
         """End the coroutines of one owner, or all."""
-        for task in [task for task, its in self._tasks.items() if owner is None or its is owner]:
-            del self._tasks[task]
+        for task in [task for task, its in self.tasks.items() if owner is None or its is owner]:
+            del self.tasks[task]
             task.close()
 
     # ---- for coroutines -------------------------------------------------------------------

@@ -120,16 +120,16 @@ class Dlog:
     def next_deadline(self) -> int:
         """See `Service`."""
         look_at = FOREVER if self._root_applied == self._root.applied else self._look_at
-        return min(look_at, self.loop.next_deadline)
+        return min(look_at, self.loop.next_deadline) if self.loop.tasks else look_at
 
     def turn(self, now: int) -> None:
         """See `Service`."""
         self.loop.now = now
-        is_due = now >= self._look_at or self._barrier.is_awaited
+        is_due = now >= self._look_at or (self.loop.tasks and self._barrier.is_awaited)
         if is_due and self._root_applied != self._root.applied:
             self._look_at = now + _LOOK_NS
             self._follow_root()
-        if not self.loop:
+        if not self.loop.tasks:
             return
         self._up = set()
         self._barrier.turn(self._root_applied)

@@ -209,7 +209,8 @@ class AdminLane:
         if self._standing is None:
             return notes_ns
         interval = self._standing.interval_ns
-        return min(notes_ns, (self._turned_ns // interval + 1) * interval)
+        status_ns = (self._turned_ns // interval + 1) * interval
+        return status_ns if notes_ns == FOREVER else min(notes_ns, status_ns)
 
     def serve_ring(self, ring: MessageRing, life: int) -> None:
         """Add the verb `messages`, for the ring of the process `life`."""

@@ -16,9 +16,9 @@ from node.lanes.client_wire import (
     decode_request,
     encode_refusal,
 )
-from node.limits import DRAIN_FRAMES_MAX, REQUESTS_BYTES_PER_TURN_MAX
+from node.limits import REQUESTS_BYTES_PER_TURN_MAX
 from node.raft.types import Buffer, GroupId
-from node.sockets import Socket, receive_parts, send_parts
+from node.sockets import Socket, drain, send_parts
 
 
 class RequestSink(Protocol):
@@ -45,30 +45,20 @@ class ClientLane:
         self.frames_out = 0
         self.bytes_in = 0
         self.bytes_out = 0
-
-    @property
-    def sends(self) -> int:
+        self.sends = 0
         """How often the socket was used to send, also without success: see `node.waiter`."""
-        return self.frames_out + self.dropped
 
     def receive(self, node: RequestSink) -> bool:
         """Receive waiting requests and pass them to the groups.
 
         Return True if a limit of bytes or requests ended that, so that more may wait.
         """
-        budget = REQUESTS_BYTES_PER_TURN_MAX
-        for _ in range(DRAIN_FRAMES_MAX):
-            parts = receive_parts(self._socket)
-            if not parts:
-                return False
-            size = sum(map(len, parts))
-            self.frames_in += 1
-            self.bytes_in += size
-            self._take(node, bytes(parts[0]), parts[1:])
-            budget -= size
-            if budget <= 0:
-                break
-        return True
+        inbox = drain(self._socket, REQUESTS_BYTES_PER_TURN_MAX)
+        self.frames_in += inbox.frames
+        self.bytes_in += inbox.size
+        for client, parts in inbox.messages:
+            self._take(node, client, parts)
+        return inbox.has_more
 
     def reply(self, client: bytes, parts: Sequence[Buffer]) -> None:
         """Send one reply.
@@ -77,6 +67,7 @@ class ClientLane:
         comes from `node.lanes.peers.bind_router`, so it reports when it cannot send.
         """
         size = sum(map(len, parts))
+        self.sends += 1
         try:
             send_parts(self._socket, [client, *parts])
         except zmq.ZMQError:

@@ -65,45 +65,46 @@ class FaultyLinks:
         self.latency_ns = 0
         """How long every message takes, without any fault."""
         self.is_holding = False
+        self.takes_all = False
+        """Whether every message must pass `take`, and not only those on links with a rule."""
         self._send = send
         self._can_send = can_send
         self._is_paced = is_paced
         self._held = HeldMessages[_Frame]()
-        self._queue: list[_Queued] = []
+        self.queue: list[_Queued] = []
         self._queued_bytes = 0
         self._order = count()
 
     @property
     def next_ns(self) -> int:
         """When `release` or `follow_hold` has something to do, on the machine's clock."""
-        due = self._queue[0].at_ns if self._queue else FOREVER
+        due = self.queue[0].at_ns if self.queue else FOREVER
         return min(due, self.rules.held_until_ns) if self.is_holding else due
 
-    @property
-    def takes_all(self) -> bool:
-        """Whether every message must pass `take`, and not only those on links with a rule."""
-        return self.is_holding or self.latency_ns > 0
+    def _note_mode(self) -> None:
+        self.takes_all = self.is_holding or self.latency_ns > 0
+        self.ring.watch_always(always=self.takes_all)
 
     def slow_down(self, latency_ns: int) -> None:
         """Let every message take this long. Those under way do not take longer, so none is overtaken."""
         self.latency_ns = latency_ns
-        self.ring.watch_always(always=self.takes_all)
-        self._queue = sorted(
+        self._note_mode()
+        self.queue = sorted(
             one._replace(at_ns=one.at_ns - one.latency_ns + latency_ns, latency_ns=latency_ns)
             if one.latency_ns > latency_ns
             else one
-            for one in self._queue
+            for one in self.queue
         )
         self.release()
 
     def replace(self, rules: Iterable[Rule]) -> None:
         """Take new rules. A delayed frame no longer waits for the faults that have ended."""
         self.rules.replace(rules)
-        self._queue = sorted(
+        self.queue = sorted(
             one._replace(at_ns=self.rules.leaves_at(one.transit) + one.latency_ns)
             if one.faults
             else one
-            for one in self._queue
+            for one in self.queue
         )
         self.follow_hold()
 
@@ -112,9 +113,9 @@ class FaultyLinks:
         if self.is_holding == self.rules.is_held():
             return
         self.is_holding = not self.is_holding
-        self.ring.watch_always(always=self.takes_all)
+        self._note_mode()
         if self.is_holding:
-            self._queue = sorted(x if x.faults else x._replace(at_ns=0) for x in self._queue)
+            self.queue = sorted(x if x.faults else x._replace(at_ns=0) for x in self.queue)
         else:
             for label, frame in self._held:
                 self._held.remove(label.number)
@@ -131,8 +132,8 @@ class FaultyLinks:
 
     def release(self) -> None:
         """Pass on the frames whose time has come."""
-        while self._queue and self._queue[0].at_ns <= self.rules.true_ns():
-            queued = heapq.heappop(self._queue)
+        while self.queue and self.queue[0].at_ns <= self.rules.true_ns():
+            queued = heapq.heappop(self.queue)
             frame, message = queued.frame, queued.frame.message
             self._queued_bytes -= frame.size
             if self.is_holding and not frame.is_delivered:
@@ -207,7 +208,7 @@ class FaultyLinks:
             elif state != "dropped":
                 causes = fate.faults, fate.transits[copy], latency_ns
                 heapq.heappush(
-                    self._queue, _Queued(at_ns + latency_ns, next(self._order), own, *causes)
+                    self.queue, _Queued(at_ns + latency_ns, next(self._order), own, *causes)
                 )
                 self._queued_bytes += own.size
 

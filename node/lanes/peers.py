@@ -44,7 +44,6 @@ from node.lanes.write_trace import WriteTracer
 from node.limits import (
     DRAIN_BYTES_MAX,
     DRAIN_CONTROL_BYTES_MAX,
-    DRAIN_FRAMES_MAX,
     MESSAGES_PER_FRAME_MAX,
     PEER_HIGH_WATER_MARK,
 )
@@ -59,7 +58,7 @@ from node.raft.messages import (
     SnapshotPart,
 )
 from node.raft.types import NO_NODE, Buffer, NodeId
-from node.sockets import Socket, has_room, receive_parts, send_parts
+from node.sockets import Socket, drain, has_room, send_parts
 
 _RECONNECT_MS = 10
 _LANE_OF: Final[dict[type[Message], PeerLane]] = {
@@ -226,31 +225,22 @@ class PeerTransport:
     def receive(self, lanes: Collection[str] = PEER_LANES) -> list[Message]:
         """Receive from the named lanes, control first, up to a limit of frames and bytes for each."""
         messages: list[Message] = []
-        self.unread.clear()
+        self.unread = []
         for name in PEER_LANES:
             if name in lanes:
-                self._receive(name, messages)
+                lane = self._lanes[name]
+                inbox = drain(lane.router, lane.budget)
+                lane.counters.frames_in += inbox.frames
+                lane.counters.bytes_in += inbox.size
+                for _, parts in inbox.messages:
+                    messages += self._decode(parts, name)
+                if inbox.has_more:
+                    self.unread.append(name)
         if messages:
             self.ring.received(messages)
             if self.tracer.stride:
                 self.tracer.received(messages)
         return messages
-
-    def _receive(self, name: PeerLane, messages: list[Message]) -> None:
-        lane = self._lanes[name]
-        counters, budget = lane.counters, lane.budget
-        for _ in range(DRAIN_FRAMES_MAX):
-            parts = receive_parts(lane.router)
-            if not parts:
-                return
-            size = sum(map(len, parts))
-            counters.frames_in += 1
-            counters.bytes_in += size
-            messages += self._decode(parts[1:], name)
-            budget -= size
-            if budget <= 0:
-                break
-        self.unread.append(name)
 
     def lost_peer(self, monitor: Socket) -> NodeId | None:
         """Read all events of a peer's monitor; return the peer if its connection broke."""
@@ -284,7 +274,8 @@ class PeerTransport:
         except WireError:
             counters.malformed += 1
             return []
-        if sender.cluster_id != self._me.cluster_id or not self._may_send_to_us(sender.node):
+        is_peer = sender.node in self._lives.current or self._may_send_to_us(sender.node)
+        if sender.cluster_id != self._me.cluster_id or not is_peer:
             counters.foreign += 1
             return []
         lanes = {*map(_LANE_OF.get, map(type, messages))} or {"control"}
@@ -327,11 +318,12 @@ class PeerTransport:
 
     def _send_frame_of(self, message: Message, parts: Sequence[Buffer]) -> bool:
         lane = _LANE_OF[type(message)]
+        is_paced = bool(self.paced.is_used or self.faulty.rules.links) and self._is_paced(message)
         if self.tracer.open:
-            is_far = bool(self._credentials) or self._is_paced(message)
+            is_far = bool(self._credentials) or is_paced
             was_delayed = self.faulty.takes_all or message.to in self.faulty.rules.links
             self.tracer.left(message, is_far=is_far, was_delayed=was_delayed)
-        if not ((self.paced.is_used or self.faulty.rules.links) and self._is_paced(message)):
+        if not is_paced:
             return self._send(lane, message.to, parts)
         is_sent = self._can_send(message) and self.paced.send(lane, message, parts)
         self.dropped += not is_sent

@@ -152,9 +152,9 @@ class RelayingLane(ClientLane):
 
     def take_relayed(self, node: RequestSink, messages: Sequence[Message]) -> list[Message]:
         """Handle the relayed requests and replies among `messages`. Return the other messages."""
-        others = []
+        others: list[Message] = []
         for message in messages:
-            if not isinstance(message, (Relay, RelayReply)):
+            if type(message) is not Relay and type(message) is not RelayReply:
                 others.append(message)
                 continue
             try:

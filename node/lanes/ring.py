@@ -122,7 +122,11 @@ class MessageRing:
         """Return the messages that are noted now. This is all that an unwatched append costs."""
         if self.watched:
             return messages
-        return [m for m in messages if type(m) in _RARE or (type(m) is AppendReply and not m.ok)]
+        rare = []
+        for m in messages:
+            if type(m) in _RARE or (type(m) is AppendReply and not m.ok):
+                rare.append(m)
+        return rare
 
     def sent(
         self,

@@ -94,7 +94,8 @@ class LogGuard:
         """When the note was first found missing."""
         self._synced_segment = 0
         self._note_at = 0
-        self._look_at = 0
+        self.look_at = 0
+        """When `look` is due (ns)."""
         self._watch = SegmentWatch("the node")
 
     @property
@@ -149,9 +150,9 @@ class LogGuard:
 
         Raises LostLogError if the file that `log` is written to was removed. Main thread.
         """
-        if now_ns < self._look_at:
+        if now_ns < self.look_at:
             return False
-        self._look_at = now_ns + INTERVAL_NS
+        self.look_at = now_ns + INTERVAL_NS
         self._watch.check(log)
         if self._is_there():
             self._gone_at = None

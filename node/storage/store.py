@@ -27,7 +27,7 @@ import msgspec
 
 from node.kv.commands import holds_membership, membership_in, pack_membership, unpack_membership
 from node.lanes.write_trace import WriteTracer
-from node.limits import CACHE_BYTES_MAX, QUEUED_BYTES_MAX
+from node.limits import CACHE_BYTES_MAX, QUEUED_BYTES_MAX, UNCACHED_BYTES_MIN
 from node.ports import GroupWrite, StoredGroup, WorkingSpace, WriteDone
 from node.raft.types import (
     Batch,
@@ -48,10 +48,11 @@ from wal.segment import number_of_position
 
 SLOT_BYTES: Final = 512
 """Memory of a cached batch in addition to its own bytes: objects, slot, table entry."""
-UNCACHED_BYTES_MIN: Final = 64 << 10
-"""A smaller batch stays in the cache in any case, because reading it back costs much per byte."""
 LOOK_NS: Final = 1_000_000
-"""How often a busy node checks the free space (3 µs). At 1 GB/s the disk gets 1 MB in this time."""
+"""How often a busy node checks the free space of a tight disk. At 1 GB/s the disk gets 1 MB in this time."""
+ROOMY_BYTES: Final = 4 << 30
+ROOMY_LOOK_NS: Final = 20 * LOOK_NS
+"""The same for a disk with more room than `ROOMY_BYTES`. It gets 0.5 % of that in this time."""
 SMALL_BYTES: Final = 4096
 """Free space that a node may use in addition, from the second half of the reserve: enough for a new
 leader's first entry."""
@@ -92,7 +93,8 @@ class _GroupSlots:
 
     def put(self, slot: _Slot, number: int) -> None:
         """Count a batch in a segment, and no longer in the previous one."""
-        self._uncount(slot)
+        if slot.segment:
+            self._uncount(slot)
         slot.segment = number
         self.segments[number] = self.segments.get(number, 0) + 1
 
@@ -249,6 +251,8 @@ class WalStore:
 
     def look_at_disk(self, now: int) -> None:
         """See `LogStore.look_at_disk`."""
+        if now < self._look_at and not self.stalled_ns:
+            return
         written = self._log.bytes_written
         is_waiting = self._log.queued_bytes or (self._unsynced_at >= 0 and self._awaits_sync())
         if written != self._written or not is_waiting or not self._moved_at:
@@ -262,6 +266,8 @@ class WalStore:
         except OSError:
             return  # the log will find the problem itself and report it
         self._room = self._space.room_beside(self.working.total)
+        if self._room > ROOMY_BYTES:
+            self._look_at = now + ROOMY_LOOK_NS
 
     def _awaits_sync(self) -> bool:
         """Tell whether a flush is under way: a forced one, or that which ends the time without syncs."""
@@ -321,6 +327,8 @@ class WalStore:
     def takes_bytes(self) -> int:
         """See `LogStore.takes_bytes`."""
         log, space = self._log, self._space
+        if self._room > ROOMY_BYTES and not log.disk_full:
+            return QUEUED_BYTES_MAX - log.queued_bytes
         taken = (self._last_bytes - log.reserve_bytes // 16) // 2  # the rest is for releases
         if not log.disk_full:
             taken = max(taken, min(space.free // 4, max(SMALL_BYTES, space.spare // 4)))
@@ -401,7 +409,8 @@ class WalStore:
                 slot = _Slot(batch, None, batch.meta.size)
                 slots.append((group, slot))
                 by_base[batch.meta.base_index] = slot
-                self._remember(slot)
+                self._cached.append(slot)
+                self._cached_bytes += SLOT_BYTES + slot.size
                 stride = self.tracer.stride
                 if stride and batch.meta.last_index % stride < batch.meta.count:
                     self._trace(write.group, batch.meta)
@@ -494,13 +503,13 @@ class WalStore:
                 break
             self._starved = False
             request = handle.context
-            if isinstance(request, _Copies):
+            if type(request) is _Copies:
                 self._copies_durable(request, handle.positions)
                 continue
-            if isinstance(request, _Flush):
+            if type(request) is _Flush:
                 request.done()
                 continue
-            assert isinstance(request, _Request)
+            assert type(request) is _Request
             for place, position in zip(request.slots, handle.positions, strict=True):
                 if place is not None:
                     self._placed(*place, position)
@@ -552,10 +561,6 @@ class WalStore:
         slot = self._groups[group].by_base[base_index]
         if slot.size >= UNCACHED_BYTES_MIN and slot.ref is not None:
             slot.batch = None
-
-    def _remember(self, slot: _Slot) -> None:
-        self._cached.append(slot)
-        self._cached_bytes += SLOT_BYTES + slot.size
 
     def _forget(self) -> None:
         """Drop the oldest durable batches from memory while the cache is too large."""

@@ -110,7 +110,7 @@ class SnapshotTransfer:
         self.snapshots = snapshots
         self._piece_bytes = piece_bytes
         self._is_crossing = is_crossing
-        self._lent: dict[NodeId, _Lent] = {}
+        self.lent: dict[NodeId, _Lent] = {}
         self._begin_at = self._offered_at = NEVER
         self._refusal = ""
         """Why the last fetched snapshot could not be stored."""
@@ -129,14 +129,14 @@ class SnapshotTransfer:
             if error is not None:
                 self.damaged.append((group, index, str(error)))
 
-        lent = self._lent.get(message.sender)
+        lent = self.lent.get(message.sender)
         if lent is None or (lent.group, lent.index) != (group, index):
             self._take_back(message.sender)
             file = self.snapshots.open_file(group, index) if is_newest else None
             if file is None:
                 note("it cannot be opened" if is_newest else None)
                 return SnapshotPart(*head, 0, b"")
-            lent = self._lent[message.sender] = _Lent(group, index, file, now)
+            lent = self.lent[message.sender] = _Lent(group, index, file, now)
         lent.asked_at = now
         if not message.offset and now >= lent.verify_at:
             lent.verify_at = now + VERIFY_NS
@@ -152,17 +152,17 @@ class SnapshotTransfer:
     def withdraw(self, group: GroupId, index: Index, why: str) -> None:
         """Stop lending a damaged snapshot."""
         self.last_damage = f"group {group}: its snapshot at {index} is damaged ({why})"
-        for peer, lent in list(self._lent.items()):
+        for peer, lent in list(self.lent.items()):
             if (lent.group, lent.index) == (group, index):
                 self._take_back(peer)
 
     def close(self) -> None:
         """Close the lent files. Open ones would keep their space after a restart within the process."""
-        for peer in list(self._lent):
+        for peer in list(self.lent):
             self._take_back(peer)
 
     def _take_back(self, peer: NodeId) -> None:
-        lent = self._lent.pop(peer, None)
+        lent = self.lent.pop(peer, None)
         if lent is not None:
             lent.file.close()
 
@@ -210,8 +210,8 @@ class SnapshotTransfer:
 
     def step(self, now: int) -> list[Message]:
         """Return the requests for further pieces, and close files that nobody needs. Once per turn."""
-        if self._lent:
-            for peer, lent in list(self._lent.items()):
+        if self.lent:
+            for peer, lent in list(self.lent.items()):
                 if self._is_crossing(peer, (SnapshotPart, lent.group)):
                     lent.asked_at = now
                 elif now - lent.asked_at > LENT_NS:

@@ -9,11 +9,12 @@ import pytest
 from msgspec import structs
 
 import node.storage.store
+from node.lanes.client_wire import DlogRequest
 from node.lanes.codec import WireError
 from node.lanes.ring import MessageRing
 from node.limits import FORGET_SPREAD_NS, LATE_MESSAGES_MAX, LATE_TURN_NS
 from node.raft.messages import Append, AppendReply, Heartbeat, PreVote, Vote
-from node.raft.types import Batch, GroupId, Index, NodeId, Role, Term
+from node.raft.types import FOREVER, Batch, GroupId, Index, NodeId, Role, Term
 from tests.node.rig import (
     GROUP,
     MS,
@@ -25,6 +26,7 @@ from tests.node.rig import (
     write_of,
 )
 from wal import PoisonedLogError
+from wal.filesystem import Space
 
 
 @pytest.fixture
@@ -446,3 +448,40 @@ def test_no_change_of_voters_begins_that_would_cost_the_quorum(three):
     assert not leader.core.membership.is_changing
     leader.multi.change_voters((NodeId(1), NodeId(3)), leader.clock.now)
     assert leader.core.membership.is_changing
+
+
+def test_a_request_for_a_log_after_a_pause_is_not_a_stall(follower):
+    class Tasks:
+        """As in the distributed log, a new task is due since the last turn."""
+
+        next_deadline = FOREVER
+
+        def request(self, client, parts):
+            self.next_deadline = self.now
+
+        def turn(self, now):
+            self.now, self.next_deadline = now, FOREVER
+
+    multi = follower.multi
+    multi.service = Tasks()
+    follower.turn(beat_to(2))
+    follower.clock.now += 100 * MS
+    multi.take_request(DlogRequest(1, b"", []))
+    follower.turn()
+    assert multi.pulse.stalls.count == 0
+    follower.clock.now = multi.next_deadline + 90 * MS
+    follower.turn()
+    assert (multi.pulse.stalls.count, multi.pulse.stalls.last_ns) == (1, 90 * MS)
+
+
+@pytest.mark.parametrize(("free", "noticed_ms"), [(1 << 30, 1), (100 << 30, 20)])
+def test_a_node_checks_a_tight_disk_more_often_than_a_roomy_one(follower, free, noticed_ms):
+    follower.disk.space = lambda _: Space(free, 0)
+    follower.clock.now += 20 * MS
+    follower.turn()
+    follower.disk.space = lambda _: Space(0, 0)
+    for _ in range(noticed_ms):
+        assert not follower.multi.disk_full
+        follower.clock.now += MS
+        follower.turn()
+    assert follower.multi.disk_full

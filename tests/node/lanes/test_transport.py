@@ -426,7 +426,7 @@ def test_a_turn_takes_a_bounded_number_of_frames_however_small(rig):
 
 def test_a_lane_that_was_not_read_to_its_end_is_named(rig, monkeypatch):
     """Its descriptor will not wake the main loop again."""
-    monkeypatch.setattr("node.lanes.peers.DRAIN_FRAMES_MAX", 1)
+    monkeypatch.setattr("node.sockets.DRAIN_FRAMES_MAX", 1)
     rig.dealer("data").send(b"")
     assert rig.routers["data"].poll(DEADLINE_S * 1000)
     for unread in (["data"], []):
