@@ -13,13 +13,13 @@ reports each socket that it has used (`touched`), and `wait` asks these sockets 
 
 from __future__ import annotations
 
-import selectors
 from collections.abc import Collection
 from typing import Generic, TypeVar
 
 import zmq
 
 from node.sockets import Socket, has_message
+from node.system.waiting import READABLE, read_poller
 
 Name = TypeVar("Name")
 
@@ -29,7 +29,8 @@ class Waiter(Generic[Name]):
 
     def __init__(self) -> None:
         """Open the system's selector: epoll or kqueue."""
-        self._selector = selectors.DefaultSelector()
+        self._selector = read_poller()
+        self._names: dict[int, Name] = {}
         self._sockets: dict[Name, Socket] = {}
         self._touched: set[Name] = set()
 
@@ -43,7 +44,8 @@ class Waiter(Generic[Name]):
 
     def add_file(self, name: Name, fd: int) -> None:
         """Wait for a file descriptor to become readable."""
-        self._selector.register(fd, selectors.EVENT_READ, name)
+        self._selector.register(fd, READABLE)
+        self._names[fd] = name
 
     def watches(self, name: Name) -> bool:
         """Tell whether this waits for a socket."""
@@ -53,7 +55,8 @@ class Waiter(Generic[Name]):
         """Stop waiting for a socket, which the caller closes next."""
         self._sockets.pop(name)
         self._touched.discard(name)
-        fd = next(key.fd for key in self._selector.get_map().values() if key.data == name)
+        fd = next(fd for fd, its_name in self._names.items() if its_name == name)
+        del self._names[fd]
         self._selector.unregister(fd)
 
     def touched(self, names: Collection[Name]) -> None:
@@ -69,8 +72,10 @@ class Waiter(Generic[Name]):
         while self._touched:
             if has_message(self._sockets[name := self._touched.pop()]):
                 ready.add(name)
-        for key, _ in self._selector.select(0 if ready else timeout_s):
-            ready.add(key.data)
+        if ready or (timeout_s is not None and timeout_s < 0):
+            timeout_s = 0
+        for fd, _ in self._selector.poll(timeout_s):
+            ready.add(self._names[fd])
         return ready
 
     def fileno(self) -> int:

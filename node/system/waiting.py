@@ -1,12 +1,13 @@
 """Waits for descriptors of any number, and wakes a thread that waits.
 
-A loop that waits for the same descriptors again and again uses `selectors.DefaultSelector` instead.
+A loop that waits for the same descriptors again and again uses `read_poller` or `selectors` instead.
 """
 
 from __future__ import annotations
 
 import os
 import select
+import selectors
 from collections.abc import Iterable
 from typing import Final, Protocol, TypeVar
 
@@ -55,6 +56,31 @@ def _number(file: int | _HasFileno) -> int:
 def poller() -> select.poll:
     """Return a poll(2) object for pipes, for a loop in which `selectors` costs too much."""
     return select.poll()
+
+
+class ReadPoller:
+    """The interface of `select.epoll` for reading, over the selector of any system."""
+
+    def __init__(self) -> None:
+        self._selector = selectors.DefaultSelector()
+        self.unregister, self.close = self._selector.unregister, self._selector.close
+
+    def register(self, fd: int, _events: int) -> None:
+        """Watch a descriptor. The events must be `READABLE`."""
+        self._selector.register(fd, selectors.EVENT_READ)
+
+    def poll(self, timeout_s: float | None) -> list[tuple[int, int]]:
+        """Return the ready descriptors with their events. The timeout must not be negative."""
+        return [(key.fd, READABLE) for key, _ in self._selector.select(timeout_s)]
+
+    def fileno(self) -> int:
+        """Return a descriptor that is readable while a watched one is."""
+        return self._selector.fileno()
+
+
+def read_poller() -> ReadPoller:
+    """Return epoll itself where it exists, because `selectors` adds six calls to each wait."""
+    return getattr(select, "epoll", ReadPoller)()
 
 
 def nonblocking_pipe() -> tuple[int, int]:
