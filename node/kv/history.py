@@ -105,7 +105,8 @@ class History:
                 self._begin_after(page.revision)
             else:
                 self.lose(page.revision)
-        self._shed(self.bytes_max - self.size)
+        if self._lingering:
+            self._shed(self.bytes_max - self.size)
         assert pages or not self.size, "`size` is the sum over all pages"
         assert self.kept_from <= self.oldest, "what may be watched is kept"
         return removed

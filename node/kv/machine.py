@@ -237,16 +237,14 @@ class KeyValueMachine:
         pending[HEAD] = self.state.head()
 
     def _apply_entries(self, meta: BatchMeta, body: Buffer) -> Steps[Outcomes]:
-        start = 4 * meta.count
-        lengths: tuple[int, ...] = ()
-        if start <= len(body):
-            lengths = struct.unpack_from(f"<{meta.count}I", body)
+        start, size = 4 * meta.count, len(body)
+        lengths = struct.unpack_from(f"<{meta.count}I", body) if start <= size else ()
         outcomes = Outcomes()
-        if len(lengths) != meta.count or start + sum(lengths) != len(body):
+        if start + sum(lengths) != size:
             for _ in range(meta.count):
                 outcomes.add(Outcome(_BAD_OPERATION, self.revision))
             return outcomes
-        large = len(body) >= meta.count * VIEW_BYTES_MIN
+        large = size >= meta.count * VIEW_BYTES_MIN
         # For small values, a slice of bytes is the cheapest copy. Large values are not copied.
         source: Buffer = memoryview(body) if large else bytes(body)
         index = 0
@@ -280,9 +278,11 @@ class KeyValueMachine:
         if not shortest <= lengths[first] <= longest:
             return 0, start
         session, room = self._begin_run(session_id, first_seq, acked)
+        if room <= 0:
+            return 0, start
         keys: list[bytes] = []
         values: list[bytes] = []
-        for seq, length in enumerate(lengths[first : first + max(0, room)], first_seq):
+        for seq, length in enumerate(lengths[first : first + room], first_seq):
             if length <= ENTRY_HEADER_BYTES:
                 break
             its_prefix, its_seq, its_acked = unpack_stamp(source, start)

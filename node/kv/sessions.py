@@ -144,8 +144,10 @@ class Session:
                 dropped += 1
                 self.details -= len(outcome.detail)
         gone = 0
-        while gone < len(runs) and runs[gone].end <= floor:
-            dropped += runs[gone].end - runs[gone].first
+        for run in runs:
+            if run.end > floor:
+                break
+            dropped += run.end - run.first
             gone += 1
         del runs[:gone]
         if runs and runs[0].first < floor:

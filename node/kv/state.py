@@ -223,7 +223,8 @@ class State:
         pending, stored, note = self.pending, self.engine.get, self._events.append
         old_bytes = 0
         room = self.history.bytes_max - self._event_bytes
-        revisions = range(first, first + len(keys))
+        count = len(keys)
+        revisions = range(first, first + count)
         for revision, key, value in zip(revisions, keys, values, strict=True):
             name = ITEMS + key
             old = pending[name] if name in pending else stored(name)
@@ -244,7 +245,7 @@ class State:
         key_bytes, new_bytes = sum(map(len, keys)), sum(map(len, values))
         self.revision = revisions[-1]
         self.item_bytes += new_bytes - old_bytes
-        self._event_bytes += EVENT_BYTES * len(keys) + 2 * key_bytes + new_bytes + old_bytes
+        self._event_bytes += EVENT_BYTES * count + 2 * key_bytes + new_bytes + old_bytes
 
     def remove(self, key: bytes, revision: int) -> None:
         """Delete a key, if it exists."""

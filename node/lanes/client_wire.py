@@ -280,17 +280,18 @@ def encode_dlog_request(request: DlogRequest) -> list[Buffer]:
 
 def decode_request(parts: Sequence[Buffer], client: bytes = b"") -> Request:
     """Decode the parts after the ROUTER's identity, which is `client`. Raises WireError."""
-    if not 2 <= len(parts) <= 3 or len(parts[0]) > REQUEST_HEADER_BYTES_MAX:
+    count = len(parts)
+    if not 2 <= count <= 3 or len(parts[0]) > REQUEST_HEADER_BYTES_MAX:
         raise WireError("a request must have 2 parts and a short header")
     try:
         _, kind, request_id, cluster_id, group, extra = _REQUEST_HEADER.decode(parts[0])
     except msgspec.DecodeError:
         raise WireError("a malformed request header") from None
     try:
-        if kind == _KIND_DLOG and len(parts) == 3 and len(parts[1]) <= _DLOG_MESSAGE_BYTES_MAX:
+        if kind == _KIND_DLOG and count == 3 and len(parts[1]) <= _DLOG_MESSAGE_BYTES_MAX:
             return DlogRequest(request_id, cluster_id, parts[1:], client)
-        if len(parts) != 2:
-            raise WireError(f"a request must have 2 parts, not {len(parts)}")
+        if count != 2:
+            raise WireError(f"a request must have 2 parts, not {count}")
         if kind == _KIND_WRITE:
             _check_entries(extra, parts[1])
             return WriteRequest(request_id, cluster_id, GroupId(group), extra, parts[1], client)

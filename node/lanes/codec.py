@@ -91,6 +91,7 @@ _COPY_BELOW: Final = 64 << 10
 body in the cache would keep its whole block."""
 
 _NUMBERS: Final = {kind: number for number, kind in MESSAGE_TYPES.items()}
+_BULK: Final = frozenset(kind for kind in _NUMBERS if issubclass(kind, Bulk))
 _WITH_OPTIONAL_FIELD: Final = frozenset({Heartbeat, NodeBeat})
 _HEAD_FIELDS: Final = 4
 """Every message begins with group, sender, to, term."""
@@ -131,21 +132,16 @@ class WireError(ValueError):
     """A peer frame that is not valid. It is always the sender's fault or the network's."""
 
 
-class Sender:
+class Sender(msgspec.Struct, eq=False, gc=False):
     """The sender of a frame: cluster, node, and incarnation (the number of its life, see `lives`).
 
     In a received frame, `number` is the frame's number in that incarnation; 0 if it has none.
     """
 
-    __slots__ = ("cluster_id", "incarnation", "node", "number")
-
-    def __init__(self, cluster_id: bytes, node: NodeId, incarnation: int, number: int = 0) -> None:
-        """Describe a sender. `incarnation` differs between any two processes of the node."""
-        assert len(cluster_id) == CLUSTER_ID_BYTES
-        self.cluster_id = cluster_id
-        self.node = node
-        self.incarnation = incarnation
-        self.number = number
+    cluster_id: bytes
+    node: NodeId
+    incarnation: int
+    number: int = 0
 
 
 Envelope = tuple[Sender, list[Message]]
@@ -189,7 +185,7 @@ def build_batch(
         payload_crc=crc32c(body),
         flags=flags,
     )
-    meta = BatchMeta(term, base_index, count, HEADER_BYTES + len(body))
+    meta = BatchMeta(term, base_index, count, HEADER_BYTES + header.payload_len)
     return Batch(meta, leader_time_ms, header.pack(), body)
 
 
@@ -222,7 +218,8 @@ def decode_batch(group: int, header: Buffer, body: Buffer) -> Batch:
     if not 0 < fields_.base_index <= _NUMBER_MAX or fields_.term > _NUMBER_MAX:
         raise WireError("batch term or base index out of range")
     try:
-        plain = decompress(codec_of(fields_.flags), body, BATCH_BODY_BYTES_MAX)
+        flags = fields_.flags
+        plain = decompress(codec_of(flags), body, BATCH_BODY_BYTES_MAX) if flags else body
     except WalError as error:
         raise WireError(str(error)) from None
     _check_lengths(fields_.count, plain)
@@ -265,31 +262,22 @@ def encode_control(sender: Sender, messages: Sequence[Message], number: int = 0)
 
 def encode_bulk(sender: Sender, message: Bulk, number: int = 0) -> list[Buffer]:
     """Encode one large message into a frame. Batches and parts are not copied."""
+    if isinstance(message, Append):
+        parts: list[Buffer] = []
+        for batch in message.batches:
+            assert type(batch) is Batch, "the bytes were put in by the runtime"
+            parts += batch.header, batch.body
+        place = message.prev_index, message.prev_term, message.commit
+        body = [_NUMBERS[Append], message.group, message.term, *place, len(message.batches)]
+        return [seal(_pack(sender, [body]), message.to, number, parts[::2]), *parts]
     if isinstance(message, Parcel):
         kind, firsts = type(message), message.parts[::2]
         body = [_NUMBERS[kind], message.group, message.term, _parcel_crc(kind, message.parts)]
         return [seal(_pack(sender, [body]), message.to, number, firsts), *message.parts]
-    if isinstance(message, SnapshotPart):
-        content = message.content
-        place = message.index, message.offset, message.size
-        body = [_NUMBERS[SnapshotPart], message.group, message.term, *place, crc32c(content)]
-        return [seal(_pack(sender, [body]), message.to, number), content]
-    body = [
-        _NUMBERS[Append],
-        message.group,
-        message.term,
-        message.prev_index,
-        message.prev_term,
-        message.commit,
-        len(message.batches),
-    ]
-    parts: list[Buffer] = [b""]
-    for batch in message.batches:
-        assert isinstance(batch, Batch), "the bytes were put in by the runtime"
-        parts.append(batch.header)
-        parts.append(batch.body)
-    parts[0] = seal(_pack(sender, [body]), message.to, number, parts[1::2])
-    return parts
+    content = message.content
+    extent = message.index, message.offset, message.size
+    body = [_NUMBERS[SnapshotPart], message.group, message.term, *extent, crc32c(content)]
+    return [seal(_pack(sender, [body]), message.to, number), content]
 
 
 def _parcel_crc(kind: type[Parcel], parts: Sequence[Buffer]) -> int:
@@ -311,20 +299,21 @@ def encode_alone(sender: Sender, message: Message) -> list[Buffer]:
 
 def seal(envelope: bytes, to: NodeId, number: int, headers: Sequence[Buffer] = ()) -> bytes:
     """Return the first part of a frame: the seal and the envelope."""
-    covered = _ADDRESS.pack(to, number) + envelope
-    crc = crc32c(covered)
+    first = _ADDRESS.pack(to, number) + envelope
+    covered = bytearray(first)
     for header in headers:
-        crc = crc32c(header[:_HEADER_COVERED], crc)
-    return _CRC.pack(crc) + covered
+        covered += header[:_HEADER_COVERED]
+    return _CRC.pack(crc32c(covered)) + first
 
 
 def decode_peer_frame(to: NodeId, parts: Sequence[Buffer]) -> Envelope:
     """Decode the parts of a frame that node `to` has received."""
-    if not parts or len(parts) > 1 + 2 * BATCHES_PER_APPEND_MAX:
-        raise WireError(f"frame: invalid number of parts: {len(parts)}")
-    if len(parts) > 2 and len(parts) % 2 != 1:
+    count = len(parts)
+    if not 0 < count <= 1 + 2 * BATCHES_PER_APPEND_MAX:
+        raise WireError(f"frame: invalid number of parts: {count}")
+    if count > 2 and count % 2 != 1:
         raise WireError("a data frame must have an even number of parts after the first")
-    number = _open_seal(to, parts)
+    number = _open_seal(to, parts[0], parts[1::2] if count > 2 else ())
     try:
         _, cluster_id, node, incarnation, bodies = _ENVELOPE.decode(parts[0][_SEAL.size :])
     except msgspec.DecodeError as error:
@@ -332,19 +321,18 @@ def decode_peer_frame(to: NodeId, parts: Sequence[Buffer]) -> Envelope:
     sender = Sender(cluster_id, node, incarnation, number)
     if len(bodies) == 1:
         return sender, [_decode_message(node, to, bodies[0], parts[1:])]
-    if len(parts) != 1:
+    if count != 1:
         raise WireError("a frame with several parts must carry exactly one message")
     return sender, [_decode_message(node, to, body, ()) for body in bodies]
 
 
-def _open_seal(me: NodeId, parts: Sequence[Buffer]) -> int:
+def _open_seal(me: NodeId, first: Buffer, headers: Sequence[Buffer]) -> int:
     """Check that a frame is undamaged and for this node; return its number."""
-    first = parts[0]
     if not _SEAL.size < len(first) <= PEER_ENVELOPE_BYTES_MAX:
         raise WireError(f"frame: the first part has an invalid size of {len(first)} bytes")
     crc, to, number = _SEAL.unpack_from(first)
     computed = crc32c(first[_CRC.size :])  # slices of bytes cost less than views of them
-    for header in parts[1::2] if len(parts) > 2 else ():
+    for header in headers:
         computed = crc32c(header[:_HEADER_COVERED], computed)
     if crc != computed:
         raise WireError("frame: CRC mismatch")
@@ -364,6 +352,8 @@ def _decode_message(
     kind = _KINDS[type(body)]
     group, term, *values = astuple(body)
     head = (group, sender, to, term)
+    if not parts and kind not in _BULK:
+        return kind(*head, *values)
     if kind is Append:
         prev_index, prev_term, commit, count = values
         return Append(*head, prev_index, prev_term, commit, _decode_batches(group, count, parts))
@@ -376,10 +366,7 @@ def _decode_message(
         if len(parts) % 2 or values[0] != _parcel_crc(kind, parts):
             raise WireError(f"{kind.__name__}: its messages are damaged")
         return kind(*head, tuple(parts))
-    if parts:
-        raise WireError(f"{kind.__name__}: unexpected extra parts")
-    message: Message = kind(*head, *values)
-    return message
+    raise WireError(f"{kind.__name__}: unexpected extra parts")
 
 
 def _decode_batches(group: int, count: int, parts: Sequence[Buffer]) -> tuple[Batch, ...]:

@@ -14,6 +14,7 @@ and repeated frames. Dropping them only keeps a dead process from looking alive.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
@@ -47,7 +48,7 @@ class Freshness(Enum):
 class _Life:
     number: int
     heard_at: int
-    newest: dict[str, int] = field(default_factory=dict)
+    newest: dict[str, int] = field(default_factory=lambda: defaultdict(int))
     """The number of the newest frame on each lane."""
 
 
@@ -71,7 +72,7 @@ class PeerLives:
                 return Freshness.STALE
             life = self.current[sender.node] = _Life(sender.incarnation, now)
         if sender.number:
-            if sender.number <= life.newest.get(lane, 0):
+            if sender.number <= life.newest[lane]:
                 return Freshness.REPLAYED
             life.newest[lane] = sender.number
         life.heard_at = now

@@ -107,10 +107,10 @@ class LogView:
 
     def term_at(self, index: int) -> Term | None:
         """Return the term of the entry at `index`; None if compacted away or beyond the end."""
-        if index == self.last_index:
-            return self.last_term
         if index == self.start.index:
             return self.start.term
+        if self.start.index < index <= self.last_index and index >= self._runs[-1][0]:
+            return self.last_term
         meta = self.batch_of(index)
         return None if meta is None else meta.term
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 from enum import Enum
+from itertools import repeat
 
 from node.raft.types import Membership, NodeId
 
@@ -25,9 +26,9 @@ def quorum_index(acknowledged: Iterable[int]) -> int:
 
 def quorum_reached(membership: Membership, values: Mapping[NodeId, int]) -> int:
     """Return the highest value that a quorum has reached. A voter without a value has 0."""
-    reached = quorum_index([values.get(node, 0) for node in membership.voters])
+    reached = quorum_index(map(values.get, membership.voters, repeat(0)))
     if membership.outgoing:
-        old = quorum_index([values.get(node, 0) for node in membership.outgoing])
+        old = quorum_index(map(values.get, membership.outgoing, repeat(0)))
         return min(reached, old)
     return reached
 

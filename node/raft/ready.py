@@ -138,8 +138,5 @@ class Outbox:
         )
         self.new_hard_state = False
         self.truncate_from = self.start = self.offer = None
-        self.append.clear()
-        self.send_now.clear()
-        self.send_after_sync.clear()
-        self.reads.clear()
+        self.append, self.send_now, self.send_after_sync, self.reads = [], [], [], []
         return ready
