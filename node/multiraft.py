@@ -176,7 +176,6 @@ class MultiRaft:
         for number in range(self.key_groups):
             group = self.groups[GroupId(number)]
             group.writes_max = min(writes_max, BATCH_ENTRIES_MAX)
-            group._has_limited |= writes_max > 0
             group.writes_ahead = writes_max * max(1, SYNCS_AHEAD // self.key_groups)
 
     def expect_syncs(self, policy: SyncPolicy, added_ns: int = 0) -> None:

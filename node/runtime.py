@@ -10,7 +10,7 @@ from __future__ import annotations
 from bisect import insort
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 
 import msgspec
 
@@ -38,14 +38,11 @@ from node.lanes.client_wire import (
     encode_write_reply,
 )
 from node.lanes.codec import build_batch
-from node.lanes.retries import Retries, WriteKey
+from node.lanes.retries import LARGE_BYTES, Retries
 from node.lanes.waits import TooManyWaitsError, Waits
-from node.lanes.write_meter import WriteMeter, Writes, writes_of
+from node.lanes.write_meter import WriteMeter, writes_of
 from node.lanes.write_trace import Applied, Asker
 from node.limits import (
-    BATCH_BYTES_TARGET,
-    BATCH_ENTRIES_MAX,
-    JOIN_BYTES_MAX,
     QUEUED_BYTES_MAX,
     READS_PENDING_MAX,
     UNCACHED_BYTES_MIN,
@@ -79,16 +76,16 @@ _WORDS = {
 }
 """Explanations for people. A client handles the other statuses itself."""
 _FULL_LEDGER = "the disk is full, and a ledger keeps deleted keys; remove logs, or free some space"
+_part_of = attrgetter("part")
 
 
 class _Waiting(msgspec.Struct, frozen=True):
-    """The clients that wait for a batch: (client, request id, entries, key of retries), in its order."""
+    """The requests that wait for a batch, in its order."""
 
     term: Term
-    requests: tuple[tuple[bytes, int, int, WriteKey | None], ...]
-    writes: Writes
-    pieces: Sequence[Piece] = ()
-    """In place of `requests`, for a batch from the backlog."""
+    pieces: Sequence[Piece]
+    was_held: bool
+    """Whether a policy has limited the batch."""
 
 
 class Shared(msgspec.Struct, frozen=True, kw_only=True):
@@ -159,14 +156,9 @@ class GroupRuntime:
         """The most writes in a batch, and in all that wait for disks (`node.lanes.backlog`); 0: no limit."""
         self._backlog = Backlog()
         self._skipped = 0
-        self._has_limited = False
         self._store = store
         self._replies = replies
         self._group = core.config.group
-        self._gathered: list[WriteRequest] = []
-        self._gathered_bytes = 0
-        self._gathered_ns = 0
-        """When the first of them arrived, by the meter's clock."""
         self._waiting: dict[Index, _Waiting] = {}
         self._retries = Retries()
         self._reads: dict[object, ReadRequest] = {}
@@ -276,7 +268,7 @@ class GroupRuntime:
     # ---- clients -------------------------------------------------------------------------
 
     def write(self, request: WriteRequest) -> None:
-        """Add a write to the batch of this turn, or refuse it at once (definite)."""
+        """Queue a write for a batch, or refuse it at once (definite)."""
         if self._retries.pending and self._retries.join(request):
             return
         status = self._refusal(request)
@@ -285,14 +277,8 @@ class GroupRuntime:
             self._refuse(request.client, request.request_id, status, text)
             return
         self.attention[self._group] = self
-        if self.writes_max or self._backlog.clients:
-            key = self._retries.expect(request, bytes_min=0)
-            self._backlog.add(Queued(request, key, self.meter.clock()))
-            return
-        if not self._gathered:
-            self._gathered_ns = self.meter.clock()
-        self._gathered.append(request)
-        self._gathered_bytes += len(request.body)
+        key = self._retries.expect(request, bytes_min=0 if self.writes_max else LARGE_BYTES)
+        self._backlog.add(Queued(request, key, self.meter.clock()))
 
     def read(self, request: ReadRequest) -> None:
         """Queue a local read for the applied state, or ask the core for an index to read at.
@@ -340,72 +326,32 @@ class GroupRuntime:
         core.tick(now)
         if core.quiescent and self.needs_core:
             core.wake(now)
-        if self._gathered or self._has_leases:
-            self.propose_gathered(now)
-        if self._has_limited:
+        if core.leadership is not None:
+            core.leadership.window_entries = 2 * self.writes_ahead
+        if self._backlog.clients:
             self.propose_backlog(now)
+        if self._has_leases:
+            self._tell_time(now)
         if self._waiting and (core.leadership is None or core.term != self._led_term):
             self.fail_lost()
 
-    def propose_gathered(self, now: int) -> None:
-        """Build batches of about BATCH_BYTES_TARGET from the writes of this turn.
-
-        The number of entries is limited too, because a batch is applied as a whole. During a transfer
-        of the leadership, the writes wait. Then the answer can name the new leader.
-        """
-        if self._has_leases and not self._gathered:
-            self._tell_time(now)
-        if not self._gathered or self.core.hands_over or self.core.leader == NO_NODE:
-            return
-        requests, self._gathered, self._gathered_bytes = self._gathered, [], 0
-        if self.core.role is not Role.LEADER:
-            for request in requests:
-                self._refuse(request.client, request.request_id, Status.NOT_LEADER)
-            return
-        self._note_leadership(now)
-        part: list[WriteRequest] = []
-        size = count = 0
-        for request in requests:
-            size += len(request.body)
-            count += request.count
-            alone = len(request.body) > JOIN_BYTES_MAX
-            if part and (alone or size > BATCH_BYTES_TARGET or count > BATCH_ENTRIES_MAX):
-                self._propose(part, now)
-                part = []
-                size, count = len(request.body), request.count
-            part.append(request)
-            if alone:
-                self._propose(part, now)
-                part = []
-                size = count = 0
-        if part:
-            self._propose(part, now)
-
     def propose_backlog(self, now: int) -> None:
-        """Build batches of `writes_max` writes, as far as the disks have caught up."""
-        core, backlog = self.core, self._backlog
-        if core.leadership is None:
-            for queued in backlog.clear() if core.leader != NO_NODE else ():
-                self._refuse_queued(queued)
-            return
-        core.leadership.window_entries = 2 * self.writes_ahead
-        end = min(core.commit, core.durable_index) + self.writes_ahead
-        while backlog.clients and not core.hands_over:
-            if self.writes_max and core.log.last_index >= end:
-                return
-            self._note_leadership(now)
-            if pieces := backlog.take(self.writes_max or BATCH_ENTRIES_MAX):
-                base = self._append([(part.count, part.body) for _, part in pieces], now)
-                writes = writes_of([part for _, part in pieces], pieces[0].whole.arrived_ns)
-                self._waiting[base] = _Waiting(core.term, (), writes, pieces)
+        """Build batches from the waiting writes; with `writes_max`, only as far as the disks have caught up.
 
-    def _propose(self, requests: Sequence[WriteRequest], now: int) -> None:
-        base = self._append([(request.count, request.body) for request in requests], now)
-        waiting = tuple(
-            (x.client, x.request_id, x.count, self._retries.expect(x)) for x in requests
-        )
-        writes = writes_of(requests, self._gathered_ns)
-        self._waiting[base] = _Waiting(self.core.term, waiting, writes)
+        During a transfer of the leadership, the writes wait. Then the answer can name the new leader.
+        """
+        core, backlog, limit = self.core, self._backlog, self.writes_max
+        if core.leadership is None:
+            if core.leader != NO_NODE:
+                for queued in backlog.clear():
+                    self._refuse_queued(queued)
+            return
+        end = min(core.commit, core.durable_index) + self.writes_ahead if limit else FOREVER
+        while backlog.clients and core.log.last_index < end and not core.hands_over:
+            self._note_leadership(now)
+            if pieces := backlog.take(limit):
+                base = self._append([(part.count, part.body) for _, part in pieces], now)
+                self._waiting[base] = _Waiting(core.term, pieces, was_held=limit > 0)
 
     def _append(self, parts: Sequence[tuple[int, Buffer]], now: int) -> Index:
         core = self.core
@@ -426,7 +372,7 @@ class GroupRuntime:
                 return Status.DISK_FULL
         if self.writes_max and self._backlog.is_full(request.client, self.writes_max):
             return Status.BUSY
-        held = self._gathered_bytes + self._backlog.bytes
+        held = self._backlog.bytes
         size, waiting = held + length, held + self.core.uncommitted_bytes
         if waiting and waiting + length > share:
             return Status.BUSY  # all nodes may share the disk, and each writes the batch once
@@ -510,22 +456,14 @@ class GroupRuntime:
             self._trace(base, waiting, outcomes)
         if waiting is not None:
             assert waiting.term == batch.meta.term, "fail_lost removes batches of other leaders"
-            self._answer_batch(waiting, outcomes)
+            self._answer_batch(waiting.pieces, outcomes)
         if self.waits.parked:
             self.waits.notice(self.machine.state)
 
     def _trace(self, base: Index, waiting: _Waiting | None, outcomes: Outcomes) -> None:
-        askers: list[Asker] = []
-        if waiting is not None:
-            askers += [Asker(*x[:3], waiting.writes.arrived_ns) for x in waiting.requests]
-            askers += [
-                Asker(w.request.client, x.request_id, x.count, w.arrived_ns)
-                for w, x in waiting.pieces
-            ]
-        was_held, quorum = (
-            bool(waiting and waiting.pieces),
-            quorum_size(len(self.core.membership.voters)),
-        )
+        pieces, was_held = (waiting.pieces, waiting.was_held) if waiting else ((), False)
+        askers = [Asker(w.request.client, x.request_id, x.count, w.arrived_ns) for w, x in pieces]
+        quorum = quorum_size(len(self.core.membership.voters))
         self.meter.tracer.applied(
             Applied(self._group, base, askers, outcomes, was_held, quorum, self.machine_on_disk)
         )
@@ -546,8 +484,7 @@ class GroupRuntime:
     def needs_core(self) -> bool:
         """Whether there are client requests or leases that need a group that is not quiescent."""
         keeps_time = self._has_leases and self.core.role is Role.LEADER
-        writes = self._gathered or self._backlog.clients
-        return keeps_time or bool(writes or self._reads or self._own_reads)
+        return keeps_time or bool(self._backlog.clients or self._reads or self._own_reads)
 
     @property
     def has_backlog(self) -> bool:
@@ -578,29 +515,20 @@ class GroupRuntime:
             held = core.log.batch_of(base)
             ours = held is not None and (held.term, held.base_index) == (waiting.term, base)
             if not ours or base > core.commit:
-                self._answer_lost(self._waiting.pop(base))
-
-    def _answer_lost(self, waiting: _Waiting) -> None:
-        for client, request_id, _, key in waiting.requests:
-            self._refuse_write(client, request_id, key, Status.LEAD_LOST)
-        for piece in waiting.pieces:
-            self._refuse_queued(piece.whole)
+                for piece in self._waiting.pop(base).pieces:
+                    self._refuse_queued(piece.whole)
 
     def _refuse_queued(self, queued: Queued) -> None:
-        if not queued.is_refused:
-            queued.is_refused, request = True, queued.request
-            self._refuse_write(request.client, request.request_id, queued.key, queued.refusal)
+        if queued.is_refused:
+            return
+        queued.is_refused, request = True, queued.request
+        retries = self._retries.take(queued.key) if queued.key else ()
+        for client, request_id in ((request.client, request.request_id), *retries):
+            self._refuse(client, request_id, queued.refusal)
 
-    def _refuse_write(self, client: bytes, number: int, key: WriteKey | None, why: Status) -> None:
-        for asker, its_id in ((client, number), *(self._retries.take(key) if key else ())):
-            self._refuse(asker, its_id, why)
-
-    def _answer_batch(self, waiting: _Waiting, outcomes: Outcomes) -> None:
-        self.meter.acknowledge(waiting.writes)
-        parts = outcomes.split([count for _, _, count, _ in waiting.requests])
-        answers = zip(waiting.requests, parts, strict=True)
-        for asked, part in completed(waiting.pieces, outcomes) if waiting.pieces else answers:
-            client, request_id, count, key = asked
+    def _answer_batch(self, pieces: Sequence[Piece], outcomes: Outcomes) -> None:
+        self.meter.acknowledge(writes_of(map(_part_of, pieces), pieces[0].whole.arrived_ns))
+        for (client, request_id, count, key), part in completed(pieces, outcomes):
             self.entries_acked += count
             if self.meter.tracer.open:
                 self.meter.tracer.replied(client, request_id)

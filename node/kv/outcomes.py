@@ -89,8 +89,12 @@ class Outcomes(Sequence[Outcome]):
         """Yield the outcomes in groups of the given sizes."""
         start = 0
         for count in counts:
-            yield self if count == self._length else self._cut(start, start + count)
+            yield self.cut(start, start + count)
             start += count
+
+    def cut(self, start: int, stop: int) -> Outcomes:
+        """Return the outcomes from `start` to `stop`. All of them are returned without a copy."""
+        return self if stop - start == self._length else self._cut(start, stop)
 
     def _cut(self, start: int, stop: int) -> Outcomes:
         cut = Outcomes()

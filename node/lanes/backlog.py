@@ -1,23 +1,25 @@
-"""Cuts clients' requests into batches of a few writes, for a policy that limits the writes per sync. Pure.
+"""Forms a leader's batches from the clients' requests. Pure.
 
-A batch is one record in every log, so only the leader can give it the policy's size. It proposes just enough to
-keep the disks busy, and the rest waits here. So a vote never waits behind seconds of syncs, and a new policy applies
-to the backlog at once. Clients take turns, so that a single put does not wait behind a load.
+Usually each turn empties the backlog, and a batch has whole requests. A policy may limit the writes per sync instead.
+A batch is one record in every log, so only the leader can give it that size. It then cuts the requests, proposes just
+enough to keep the disks busy, and the rest waits here. So a vote never waits behind seconds of syncs, and a new policy
+applies to the backlog at once. Clients take turns, so that a single put does not wait behind a load.
 """
 
 from __future__ import annotations
 
 from collections import OrderedDict, deque
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
 from struct import unpack_from
 from typing import Final, NamedTuple
+
+import msgspec
 
 from node.kv.commands import is_reserved
 from node.kv.outcomes import Outcomes
 from node.lanes.client_wire import Status, WriteRequest
 from node.lanes.retries import WriteKey
-from node.limits import BATCH_BYTES_TARGET
+from node.limits import BATCH_BYTES_TARGET, BATCH_ENTRIES_MAX, JOIN_BYTES_MAX
 
 SYNCS_AHEAD: Final = 4
 """The leaders of all groups together propose for so many syncs ahead, and each for at least one."""
@@ -25,16 +27,16 @@ _SYNCS_WAITING_MAX: Final = 1_024
 """A client whose waiting writes need more syncs is refused as busy: 4 s at 4 ms each."""
 
 
-@dataclass(slots=True)
-class Queued:
-    """A request, of which `taken` entries with `taken_bytes` have been proposed."""
+class Queued(msgspec.Struct):
+    """A request, of which `taken` entries have been proposed. The next cut begins `taken_bytes` into its entries."""
 
     request: WriteRequest
     key: WriteKey | None
     arrived_ns: int
     taken: int = 0
     taken_bytes: int = 0
-    outcomes: Outcomes = field(default_factory=Outcomes)
+    outcomes: Outcomes | None = None
+    """Of the applied pieces."""
     is_refused: bool = False
 
     @property
@@ -44,14 +46,15 @@ class Queued:
 
     def cut(self, writes_max: int) -> WriteRequest:
         """Take the next entries, as a request of their own."""
-        whole, body = self.request, memoryview(self.request.body)
-        count = min(writes_max, whole.count - self.taken)
+        whole = self.request
+        if not self.taken and whole.count <= writes_max:
+            self.taken = whole.count
+            return whole
+        body, count = memoryview(whole.body), min(writes_max, whole.count - self.taken)
         lengths = body[4 * self.taken : 4 * (self.taken + count)]
         start, size = 4 * whole.count + self.taken_bytes, sum(unpack_from(f"<{count}I", lengths))
         self.taken += count
         self.taken_bytes += size
-        if count == whole.count:
-            return whole
         part = b"".join((lengths, body[start : start + size]))
         if is_reserved(count, part):  # alone in a batch, it would take effect
             part = bytes(4)  # an empty entry, which is a bad operation too
@@ -69,12 +72,17 @@ def completed(
     pieces: Sequence[Piece], outcomes: Outcomes
 ) -> Iterator[tuple[tuple[bytes, int, int, WriteKey | None], Outcomes]]:
     """Share out a batch's outcomes. Yield (client, id, entries, key) and the outcomes of each complete request."""
-    shares = outcomes.split([part.count for _, part in pieces])
-    for (whole, _), share in zip(pieces, shares, strict=True):
-        for outcome in share:
-            whole.outcomes.add(outcome)
+    start = 0
+    for whole, part in pieces:
+        share = outcomes.cut(start, start + part.count)
+        start += part.count
+        if whole.outcomes is None:
+            whole.outcomes = share if part is whole.request else Outcomes(share)
+        else:
+            for outcome in share:
+                whole.outcomes.add(outcome)
         request = whole.request
-        if len(whole.outcomes) == request.count and not whole.is_refused:
+        if (part is request or len(whole.outcomes) == request.count) and not whole.is_refused:
             yield (request.client, request.request_id, request.count, whole.key), whole.outcomes
 
 
@@ -96,25 +104,32 @@ class Backlog:
         self.bytes += len(queued.request.body)
 
     def take(self, writes_max: int) -> list[Piece]:
-        """Remove the writes of the next batch."""
+        """Remove the writes of the next batch: at most `writes_max`, or with 0 only whole requests.
+
+        Their entries are limited too, because a batch is applied as a whole.
+        """
         pieces: list[Piece] = []
-        size = 0
-        while self.clients and writes_max:
-            client, queue = next(iter(self.clients.items()))
+        size, room = 0, writes_max or BATCH_ENTRIES_MAX
+        while self.clients and room:
+            client, queue = self.clients.popitem(last=False)
             first = queue[0]
-            left = len(first.request.body) - first.taken_bytes
-            if pieces and size + left > BATCH_BYTES_TARGET:
+            length = len(first.request.body)
+            is_alone = not writes_max and length > JOIN_BYTES_MAX
+            fits = size + length - first.taken_bytes <= BATCH_BYTES_TARGET
+            if pieces and (is_alone or not fits or (not writes_max and first.request.count > room)):
+                self.clients[client] = queue
+                self.clients.move_to_end(client, last=False)  # it keeps its turn
                 break
             if not first.is_refused:
-                part = first.cut(writes_max)
+                part = first.cut(room)
                 pieces.append(Piece(first, part))
-                writes_max -= part.count
+                room = 0 if is_alone else room - part.count
                 size += len(part.body)
             if first.is_refused or first.taken == first.request.count:
-                self.bytes -= len(queue.popleft().request.body)
-            self.clients.move_to_end(client)
-            if not queue:
-                del self.clients[client]
+                self.bytes -= length
+                del queue[0]
+            if queue:
+                self.clients[client] = queue
         return pieces
 
     def clear(self) -> list[Queued]:

@@ -57,6 +57,8 @@ WIRE_VERSION: Final = 2
 """Version 1 had lengths and entries of a WRITE in two parts, and no runs."""
 TARGET: Final = struct.Struct("<I")
 """The node that a relayed request is meant for. No header is so short."""
+_BLOCK_BYTES: Final = 8 << 10
+"""ZeroMQ receives into shared blocks of this size. A write that waits for its commit must not keep a whole block."""
 _KIND_WRITE: Final = 1
 _KIND_READ: Final = 2
 _KIND_DLOG: Final = 4
@@ -294,7 +296,8 @@ def decode_request(parts: Sequence[Buffer], client: bytes = b"") -> Request:
             raise WireError(f"a request must have 2 parts, not {count}")
         if kind == _KIND_WRITE:
             _check_entries(extra, parts[1])
-            return WriteRequest(request_id, cluster_id, GroupId(group), extra, parts[1], client)
+            body = bytes(parts[1]) if len(parts[1]) < _BLOCK_BYTES else parts[1]
+            return WriteRequest(request_id, cluster_id, GroupId(group), extra, body, client)
         age_ms, code = extra >> 8, extra & 0xFF
         if kind == _KIND_READ and code <= _CONSISTENCY_MAX and 0 <= age_ms <= READ_AGE_MS_MAX:
             queries = _decode_queries(parts[1])

@@ -5,7 +5,8 @@ from dataclasses import replace
 import pytest
 
 from node.kv.commands import OutcomeCode, encode_ledger_start, encode_membership
-from node.lanes.client_wire import Status
+from node.lanes.backlog import Backlog, Queued
+from node.lanes.client_wire import Status, WriteRequest
 from node.raft.follower import LostCommitError
 from node.raft.types import Membership, Role
 from tests.node.rig import (
@@ -129,3 +130,22 @@ def test_after_losing_unsynced_entries_a_majority_waits_for_the_node_that_has_th
             cluster.settle()
         has_leader.append(Role.LEADER in (cluster[2].core.role, cluster[3].core.role))
     assert (any(has_leader[:19]), has_leader[-1]) == (False, True)
+
+
+@pytest.mark.parametrize(
+    ("requests", "batches"),
+    [
+        ([(1, 10), (2, 10), (3, 10)], [[1, 2, 3]]),
+        ([(1, 10), (2, 200_000), (3, 10)], [[1], [2], [3]]),
+        ([(1, 120_000)] * 9, [[1] * 8, [1]]),
+        ([(8_000, 40_000)] * 3, [[8_000, 8_000], [8_000]]),
+    ],
+)
+def test_without_a_limit_batches_have_whole_requests_in_their_order(requests, batches):
+    backlog = Backlog()
+    for number, (count, size) in enumerate(requests):
+        backlog.add(
+            Queued(WriteRequest(number, b"", 0, count, bytes(size), bytes([number])), None, 0)
+        )
+    assert [[part.count for _, part in backlog.take(0)] for _ in batches] == batches
+    assert (backlog.bytes, backlog.clients) == (0, {})

@@ -930,6 +930,7 @@ MOVED: Final[dict[str, str]] = {
     "node.raft.types:ReadGrant": "node.raft.ready",
     "node.raft.types:Ready": "node.raft.ready",
     "node.raft.voter:Voter": "node.raft.core:Core",
+    "node.runtime:GroupRuntime.propose_gathered": "node.runtime:GroupRuntime.propose_backlog",
     "node.snapshots": "node.storage.snapshots",
     "node.status": "node.status.status",
     "node.status.metrics:GROUPS_MAX": "node.config",

@@ -20,6 +20,7 @@ from node.lanes.client_wire import (
     Status,
     WriteReply,
     decode_reply,
+    decode_request,
     encode_read_request,
     encode_write_request,
 )
@@ -298,14 +299,19 @@ def test_a_large_request_that_is_a_batch_of_its_own_is_not_copied(rig):
         batch = rig.node.store.read(GroupId(0), last.base_index)
         assert type(batch.body) is kept
         assert bytes(batch.body) == request.body
-    assert rig.node.runtime._gathered == []
+    assert rig.node.runtime._backlog.clients == {}
+
+
+def test_a_small_write_does_not_keep_the_block_in_which_it_arrived():
+    parts = [memoryview(part) for part in encode_write_request(write_of(SESSION))]
+    assert type(decode_request(parts).body) is bytes
 
 
 def test_requests_that_are_joined_give_their_memory_back(rig, monkeypatch):
     monkeypatch.setattr("node.storage.store.UNCACHED_BYTES_MIN", 1 << 30)
     runtime = rig.node.runtime
     for number in (8, 9):
-        request = write_of(b"x" * 70_000, request_id=number)
+        request = write_of(bytes([number]) * 70_000, request_id=number)
         runtime.write(structs.replace(request, body=memoryview(request.body)))
     rig.node.run_until_idle()
     last = rig.node.core.log.batches[-1]
