@@ -147,7 +147,7 @@ class GroupRuntime:
         )
         self.say, self.has_ledger = shared.say, shared.has_ledger
         self.noop, self.machine_on_disk = start.noop, start.machine_on_disk
-        self._has_leases = machine.due_ms is not None
+        self._has_leases = bool(machine.state.leases)
         self.turns = 0
         """The turns in which it took part. A quiescent group takes part in none, and so cannot change."""
         self.waits = Waits()
@@ -428,7 +428,7 @@ class GroupRuntime:
         except ValueError as error:
             raise SnapshotError(snapshot.path, str(error)) from None
         self._loading = None
-        self._has_leases = self.machine.due_ms is not None
+        self._has_leases = bool(self.machine.state.leases)
         self.applied = snapshot.place.index
         if self.waits.parked:
             self.waits.notice(self.machine.state)
@@ -443,7 +443,7 @@ class GroupRuntime:
         for place in () if outcomes.run else outcomes.places_of(OutcomeCode.BAD_OPERATION):
             self._note_skipped(base + place)
         self.applied = last_index
-        self._has_leases = self.machine.due_ms is not None
+        self._has_leases = bool(self.machine.state.leases)
         self.entries_applied += batch.meta.count
         self.bytes_applied += batch.meta.size
         leadership = self.core.leadership

@@ -21,6 +21,7 @@ class MemoryEngine(Engine[V]):
     def __init__(self) -> None:
         self._values: dict[bytes, V] = {}
         self._index = KeyIndex()
+        self.get = self._values.get  # type: ignore[method-assign, assignment]  # every put calls it
 
     def get(self, key: bytes) -> V | None:
         """See `Engine.get`."""

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Final, NamedTuple
+from typing import Final
+
+import msgspec
 
 from node.kv.commands import ENTRY_HEADER_BYTES, Opcode
 from node.lanes.client_wire import WriteRequest
@@ -15,7 +17,7 @@ _LENGTH_BYTES: Final = 4
 _NO_WRITES: Final = frozenset({Opcode.NOOP, Opcode.OPEN_SESSION, Opcode.CLOSE_SESSION})
 
 
-class Writes(NamedTuple):
+class Writes(msgspec.Struct, frozen=True):
     """Writes that arrived together and are acknowledged together."""
 
     number: int

@@ -620,7 +620,7 @@ class SimNode:
             store.log.retry()
         if multi.has_backlog:
             self._wake()
-        self._arm_timer()
+        self._arm_timer_at(multi.due_at)
 
     def _admitted(self, frames: Sequence[object], now: int) -> list[Message]:
         """Decode frames, and drop those that a real node drops. They have no numbers, so duplicates pass."""
@@ -639,8 +639,11 @@ class SimNode:
         return messages
 
     def _arm_timer(self) -> None:
+        self._arm_timer_at(self.multi.next_deadline)
+
+    def _arm_timer_at(self, deadline: int) -> None:
         """Keep one timer event, at or before the deadline. Deadlines mostly move later."""
-        due = self.clock.due_at(self.multi.next_deadline)
+        due = self.clock.due_at(deadline)
         if self._timer_at is None or (due < self._timer_at and self._heap.now < self._timer_at):
             self._timer_at = due = max(due, self._heap.now)
             self._heap.at(due, self._timer, due, self.incarnation)
