@@ -45,7 +45,7 @@ from cluster.view.frames import ClusterFrame
 from node.limits import MIB
 from node.status.metrics import GroupSnapshot
 
-_METERS: Final = {"calls": (function_calls, math.inf), "system_calls": (system_calls, 100)}
+_METERS: Final = {"calls": (function_calls, math.inf), "system_calls": (system_calls, 50)}
 """By field: the meter, and its limit of requests. strace makes a request several times slower."""
 _IDLE_S: Final = 3
 _SETTLE_S: Final = 3
@@ -62,7 +62,7 @@ class CountsBench(Bench):
     name = "counts"
     directory: Path
     parts: Sequence[str] = ("nodes", "etcd", "kafka", "commands", "exact")
-    requests: int = 500
+    requests: int = 300
     top: int = 0
 
     def needs(self) -> Needs:

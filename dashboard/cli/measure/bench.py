@@ -127,7 +127,7 @@ def start_command(**options: Any) -> int:
 
 @_bench("counts", "Count the calls that a request costs.", "", "--only exact --top 20")
 @parts_option("nodes", "etcd", "kafka", "commands", "exact")
-@count_option("--requests", most=100_000, text="Requests for a count of calls on real nodes. [500]")
+@count_option("--requests", most=100_000, text="Requests for a count of calls on real nodes. [300]")
 @count_option("--top", text="List the N most frequent functions, system calls and packages.")
 @report_options
 def counts_command(**options: Any) -> int:
