@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+import click
 import msgspec
 
 from cluster.bench.counts.exact import Count, exact_counts
@@ -49,8 +50,14 @@ def _growth(of: Count, what: str, old: Mapping[str, int], new: Mapping[str, int]
             yield f"  +{more / of.times:g} {name}"
 
 
-if __name__ == "__main__":
+@click.command()
+def main() -> None:
+    """Count the calls in the simulator, and rewrite tests/repo/counts.json."""
     STORED.write_bytes(
         msgspec.json.format(msgspec.json.encode(measure(), order="deterministic")) + b"\n"
     )
     print(f"wrote {STORED}")
+
+
+if __name__ == "__main__":
+    main()

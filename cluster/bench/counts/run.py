@@ -1,4 +1,4 @@
-"""`bench counts`: what a request costs in calls. Counts show a change of 2 %, which timings cannot.
+"""`bench counts`: what a request costs in calls. Exact counts show a change of 2 %, which timings cannot.
 
 nodes     a put, a batch, a read and an idle second, on three real nodes
 etcd      a put through the leader's etcd port
@@ -50,7 +50,8 @@ _METERS: Final = {"calls": (function_calls, math.inf), "system_calls": (system_c
 _IDLE_S: Final = 3
 _SETTLE_S: Final = 3
 """After this time without requests, the nodes doze."""
-_WARM_REQUESTS: Final = 20
+_WARM_S: Final = 1.5
+"""The supervisor needs this time to adapt the sampling of write traces to a new rate of writes."""
 _COMMANDS: Final = {"kv put": ("kv", "put", "key", "value"), "status": ("status",)}
 _PRINT_MODULES: Final = "import sys; from dashboard.entry import main; code = main(); print(*sys.modules); sys.exit(code)"
 
@@ -95,7 +96,7 @@ class CountsBench(Bench):
                 ("batch", partial(client.put_many, BATCH), max(1, self.requests // 10)),
                 ("read", partial(client.get, KEY), self.requests),
             ):
-                repeat(work, _WARM_REQUESTS)
+                _warm_up(work)
                 yield from self._count(_Roles(cluster), case, work, times)
             roles = _Roles(cluster)
             time.sleep(_SETTLE_S)
@@ -112,7 +113,7 @@ class CountsBench(Bench):
             try:
                 with grpc.insecure_channel(roles.address) as channel:
                     put = partial(rpc_pb2_grpc.KVStub(channel).Put, request, ANSWER_TIMEOUT_S)
-                    repeat(put, _WARM_REQUESTS)
+                    _warm_up(put)
                     return self._count(roles, "etcd", put, self.requests)
             except grpc.RpcError as error:
                 raise ChildError(f"a put through the etcd port failed: {error}") from None
@@ -134,7 +135,7 @@ class CountsBench(Bench):
             try:
                 producer = KafkaProducer(bootstrap_servers=servers, acks="all", linger_ms=0)
                 with contextlib.closing(producer):
-                    repeat(produce, _WARM_REQUESTS)
+                    _warm_up(produce)
                     roles = _Roles(cluster, cluster.api_endpoints("kafka"))
                     return self._count(roles, "kafka", produce, self.requests)
             except KafkaError as error:
@@ -202,6 +203,13 @@ class _Roles:
         return _terms(self._cluster.frame()) != self._terms
 
 
+def _warm_up(work: Work) -> None:
+    work()  # the first request also connects
+    end = time.monotonic() + _WARM_S
+    while time.monotonic() < end:
+        work()
+
+
 def _groups(frame: ClusterFrame) -> Iterator[GroupSnapshot]:
     return (group for part in frame.nodes if part.snapshot for group in part.snapshot.groups)
 
@@ -230,7 +238,7 @@ def sections(report: BenchReport) -> Iterator[Section]:
     """Yield the tables of a report."""
     rows, keys = report.section("processes"), {"CASE": "case", "WHO": "who", "CALLS": "calls"}
     text = (
-        f"One request at a time, with values of 1 KiB. A batch has {len(BATCH)} puts; etcd and kafka are"
+        f"Means per request, sent one at a time with values of 1 KiB. A batch has {len(BATCH)} puts; etcd and kafka are"
         " one write through that port. Other work on the machine changes these counts."
     )
     notes = dict.fromkeys(f"Unknown (–): {row['note']}" for row in rows if "note" in row)
@@ -238,7 +246,8 @@ def sections(report: BenchReport) -> Iterator[Section]:
     columns = {"CASE": "case", "MODULES": "modules"}
     yield from table("Imported modules", report.section("commands"), columns)
     text = (
-        "Calls in the packages node and wal. FUNCTIONS are the same with every version of Python."
+        "Calls in the packages node and wal, for one request or second. FUNCTIONS leaves out built-ins,"
+        " comprehensions, lambdas and generators, so it is the same with every version of Python."
     )
     columns = keys | {"FUNCTIONS": "functions"}
     yield from table("Exact counts in the simulator", report.section("exact"), columns, text)

@@ -131,7 +131,7 @@ def start_command(**options: Any) -> int:
 @count_option("--top", text="List the N most frequent functions, system calls and packages.")
 @report_options
 def counts_command(**options: Any) -> int:
-    """Count function calls, system calls and imported modules. It takes under a minute.
+    """Count function calls, system calls and imported modules. It takes about a minute.
 
     \b
     nodes     a put, a batch, a read and an idle second, on three real nodes
