@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import filterfalse
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -99,7 +100,7 @@ class Applied(NamedTuple):
     needs_own_copy: bool
 
 
-class _Open(msgspec.Struct):
+class _Open(msgspec.Struct, eq=False):
     trace: Trace
     number: int
     """Of the request to the log."""
@@ -184,6 +185,7 @@ class WriteTracer:
 
     def left(self, message: Message, *, is_far: bool, was_delayed: bool = False) -> None:
         """A message goes into its socket. A follower's reply ends its trace."""
+        ended = []
         for one in self.open:
             hop = one.trace.hops.get(message.to)
             if hop is None or hop.left:
@@ -192,7 +194,9 @@ class WriteTracer:
                 hop.left, hop.is_far = self._clock(), hop.is_far or is_far
                 hop.was_delayed = was_delayed
                 if is_reply:
-                    self._end(one)
+                    ended.append(one)
+        if ended:
+            self._end(ended)
 
     def applied(self, batch: Applied) -> None:
         """Find the request of each traced entry in a leader's batch. The leader's own entries have none."""
@@ -214,17 +218,21 @@ class WriteTracer:
 
     def replied(self, client: bytes, request_id: int) -> None:
         """The leader sends the reply to a request, which ends the traces of its entries."""
+        ended = []
         for one in self.open:
             if one.trace.request_id == request_id and one.client == client:
                 one.trace.replied = self._clock()
-                self._end(one)
+                ended.append(one)
+        if ended:
+            self._end(ended)
 
-    def _end(self, ended: _Open) -> None:
-        self.open = tuple(one for one in self.open if one is not ended)
-        if len(self._done) < DONE_MAX:
-            self._done.append(ended.trace)
-        else:
-            self.stride = 0
+    def _end(self, ended: list[_Open]) -> None:
+        self.open = tuple(filterfalse(set(ended).__contains__, self.open))
+        for one in ended:
+            if len(self._done) < DONE_MAX:
+                self._done.append(one.trace)
+            else:
+                self.stride = 0
 
 
 def _carries(message: Message, trace: Trace) -> bool:
