@@ -359,9 +359,8 @@ class MultiRaft:
             self.service.turn(now)
         # The lag of the main loop is how long a message may have waited.
         took_ns = self._clock.now_ns() - now
-        if (
-            timeouts := pulse.turned(max(lateness, took_ns) if lateness else took_ns, now)
-        ) is not None:
+        timeouts = pulse.turned(took_ns if took_ns > lateness else lateness, now)
+        if timeouts is not None:
             for group in self.groups.values():
                 group.core.timeouts = timeouts
         self._last_turn_ns, self.due_at = now, self.next_deadline

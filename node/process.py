@@ -113,7 +113,7 @@ class NodeProcess:
         self._peers: tuple[NodeId, ...] = ()
         self._monitors: dict[Socket, NodeId] = {}
         """The monitors of connections that the waiter knows."""
-        self._retry_at = 0
+        self._retry_at = self._release_at = 0
         self._context: zmq.Context[Any] = zmq.Context()
         self._lanes: dict[Lane, Socket] = {}
         with contextlib.ExitStack() as opening:  # if something fails, close what is open
@@ -257,8 +257,7 @@ class NodeProcess:
                 awaits_disk = not awaits_disk
                 store.await_writes(awaited=awaits_disk)
             clients.end_turn()
-            if faulty.queue or transport.paced.is_used:
-                transport.release()
+            self._release_at = transport.release()
             if transport.ring.next_ns != FOREVER and admin.report_notes():
                 waiter.touched(("admin",))
             if node.pulse.peers != self._peers or transport.monitors != self._monitors:
@@ -310,11 +309,9 @@ class NodeProcess:
         `due` is the deadline of the groups, on Raft's clock; NEVER: do not wait. This also handles the
         monitors, wake-ups and the lifeline.
         """
-        timeout_s, transport = 0.0, self._transport
+        timeout_s = 0.0
         if due != NEVER:
-            due = min(due - self._clock.offset_ns, self._admin.next_ns)
-            if transport.faulty.queue or transport.faulty.is_holding or transport.paced.is_used:
-                due = min(due, transport.next_ns)
+            due = min(due - self._clock.offset_ns, self._admin.next_ns, self._release_at)
             timeout_s = (due - time.monotonic_ns()) / 1e9
             if self._clock.clock_rules:
                 timeout_s = _WRONG_CLOCK_S

@@ -509,7 +509,7 @@ class GroupRuntime:
         already, inside a batch of another leader.
         """
         core = self.core
-        if not self._waiting or (core.role is Role.LEADER and core.term == self._led_term):
+        if core.leadership is not None and core.term == self._led_term:
             return
         for base, waiting in list(self._waiting.items()):
             held = core.log.batch_of(base)

@@ -21,7 +21,8 @@ class MemoryEngine(Engine[V]):
     def __init__(self) -> None:
         self._values: dict[bytes, V] = {}
         self._index = KeyIndex()
-        self.get = self._values.get  # type: ignore[method-assign, assignment]  # every put calls it
+        if type(self) is MemoryEngine:  # every put calls `get`, but a subclass may override it
+            self.get = self._values.get  # type: ignore[method-assign, assignment]  # the same result
 
     def get(self, key: bytes) -> V | None:
         """See `Engine.get`."""

@@ -57,7 +57,7 @@ from node.raft.messages import (
     RelayReply,
     SnapshotPart,
 )
-from node.raft.types import NO_NODE, Buffer, NodeId
+from node.raft.types import FOREVER, NO_NODE, Buffer, NodeId
 from node.sockets import Socket, drain, has_room, send_parts
 
 _RECONNECT_MS = 10
@@ -151,11 +151,14 @@ class PeerTransport:
         due = self.faulty.next_ns
         return min(due, self.paced.next_ns) if self.paced.is_used else due
 
-    def release(self) -> None:
-        """Send the frames and pieces whose time has come."""
+    def release(self) -> int:
+        """Send the frames and pieces whose time has come. Return `next_ns`."""
+        if not (self.faulty.queue or self.faulty.is_holding or self.paced.is_used):
+            return FOREVER
         self.faulty.release()
         if self.paced.is_used:
             self.paced.release()
+        return self.next_ns
 
     def counters(self, lane: PeerLane) -> LaneCounters:
         """Return the traffic of a lane."""

@@ -1,7 +1,8 @@
 """Lets the retry of a large write wait for the batch that already has it. Pure.
 
 A client repeats a write after 250 ms. Its session makes a second entry harmless, but on a narrow link each copy
-would take as long as the first, and delay all later writes. The same holds for any write in a `Backlog`.
+would take as long as the first, and delay all later writes. The same holds for any write while a policy
+limits the batches (`node.lanes.backlog`).
 """
 
 from __future__ import annotations
@@ -32,13 +33,13 @@ def _key_of(request: WriteRequest, bytes_min: int = 0) -> WriteKey | None:
 
 
 class Retries:
-    """The large writes of one group that are proposed and not answered yet."""
+    """The large writes of one group that are accepted and not answered yet."""
 
     def __init__(self) -> None:
         self.pending: dict[WriteKey, tuple[Buffer, deque[tuple[bytes, int]]]] = {}
 
     def expect(self, request: WriteRequest, *, bytes_min: int = LARGE_BYTES) -> WriteKey | None:
-        """Note a proposed write. If this returns a key, the caller must `take` it with the answer."""
+        """Note an accepted write. If this returns a key, the caller must `take` it with the answer."""
         key = _key_of(request, bytes_min)
         if key is None or key in self.pending:
             return None

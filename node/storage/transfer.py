@@ -209,7 +209,10 @@ class SnapshotTransfer:
             self._finish(fetch)
 
     def step(self, now: int) -> list[Message]:
-        """Return the requests for further pieces, and close files that nobody needs. Once per turn."""
+        """Return the requests for further pieces, and close files that nobody needs.
+
+        Call it in each turn while there is a `fetch`, or a file is `lent`.
+        """
         if self.lent:
             for peer, lent in list(self.lent.items()):
                 if self._is_crossing(peer, (SnapshotPart, lent.group)):

@@ -307,6 +307,14 @@ def test_a_small_write_does_not_keep_the_block_in_which_it_arrived():
     assert type(decode_request(parts).body) is bytes
 
 
+def test_a_retry_of_a_large_write_in_the_same_turn_is_answered_but_not_appended(rig):
+    before, sends = rig.node.core.log.last_index, rig.lane.sends
+    for number in (8, 9):
+        rig.node.runtime.write(write_of(b"x" * 70_000, request_id=number))
+    rig.node.run_until_idle()
+    assert (rig.node.core.log.last_index, rig.lane.sends) == (before + 1, sends + 2)
+
+
 def test_requests_that_are_joined_give_their_memory_back(rig, monkeypatch):
     monkeypatch.setattr("node.storage.store.UNCACHED_BYTES_MIN", 1 << 30)
     runtime = rig.node.runtime
