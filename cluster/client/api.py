@@ -23,7 +23,7 @@ import copy
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from sys import is_finalizing
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 from cluster.client.bulk import BulkResult, KeyList, OperationList, PutList
 from cluster.client.connections import Endpoints, check_endpoints
@@ -65,9 +65,10 @@ SLOW_TIMEOUT_S: Final = 30.0
 TIMEOUT_S_MAX: Final = 366 * 86_400
 
 
-def _deliver_to_futures(completed: list[tuple[Call, Completion]]) -> None:
-    for call, completion in completed:
-        cast("ClientFuture[Any]", call).complete(completion)
+def _deliver_to_futures(completed: list[tuple[Any, Completion]]) -> None:
+    future: ClientFuture[Any]
+    for future, completion in completed:
+        future.complete(completion)
 
 
 def _check_settings(endpoints: Endpoints, config: ClientConfig | None) -> None:
@@ -359,10 +360,11 @@ class _AsyncCall(Call):
         self.future = future
 
 
-def complete_on_loop(completed: list[tuple[Call, Completion]]) -> None:
+def complete_on_loop(completed: list[tuple[Any, Completion]]) -> None:
     """Complete the futures of an `AsyncClient`. Runs in its event loop."""
+    call: _AsyncCall
     for call, completion in completed:
-        future = cast("_AsyncCall", call).future
+        future = call.future
         if future.done():
             continue  # cancelled by its caller
         if completion.error is not None:

@@ -17,7 +17,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate, chain, count
 from operator import itemgetter
-from typing import Any, Final, Generic, Self, TypeVar, overload
+from typing import Any, Final, Generic, Self, TypeVar, final, overload
 
 from cluster.client.types import ClientError, Completion, GetResult, KeyValue, Ticket
 from node.kv.commands import (
@@ -268,6 +268,7 @@ class Bulk:
         return Completion(self.ticket, BulkResult(len(self.listed), self._chunks, self._errors))
 
 
+@final
 class BulkPart:
     """Operations of one bulk and one group that wait or travel together."""
 

@@ -90,6 +90,8 @@ class ClientCore:
         self._active: dict[Lane, None] = {}
         self._take_ticket = cast("Callable[[], Ticket]", itertools.count(1).__next__)
         self._expire_at = NEVER
+        self.completions: Final[Sequence[Completion]] = self._shared.completions
+        """What `take_completions` would return now."""
         self.malformed = 0
         """Replies that could not be decoded and were dropped."""
         self.unexpected = 0
@@ -116,7 +118,7 @@ class ClientCore:
 
         With `leader`, no other node gets it.
         """
-        group = self._group_of_all(operation.keys)
+        group = _ONLY_GROUP if self._groups == 1 else self._group_of_all(operation.keys)
         self._admit(1, deadline)
         pending = Pending(self._take_ticket(), operation, now, deadline)
         self._submit(self._lane(group, leader or NO_NODE), pending)
@@ -193,9 +195,7 @@ class ClientCore:
         return node, mode or LOCAL
 
     def _group_of_all(self, keys: Sequence[bytes]) -> GroupId:
-        """Return the group of an operation's keys. Raises DefiniteError if there are several."""
-        if self._groups == 1:
-            return _ONLY_GROUP
+        """Return which of several groups has an operation's keys. Raises DefiniteError unless one has all."""
         if not keys:
             raise DefiniteError(NEEDS_ONE_GROUP)
         group = group_of(keys[0], self._groups)
@@ -311,8 +311,8 @@ class ClientCore:
 
     def take_completions(self) -> list[Completion]:
         """Return the operations completed since the last call. Each ticket appears once."""
-        completions = self._shared.completions
-        self._shared.completions = []
+        completions = self._shared.completions[:]
+        self._shared.completions.clear()
         return completions
 
     def next_deadline(self) -> int | None:

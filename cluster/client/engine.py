@@ -205,12 +205,14 @@ class Engine:
 
     def _turn(self, deadline: int | None) -> None:
         """Wait until there is something to do, then do all of it."""
-        now = self._wait(deadline)
-        self._complete([])  # before `_admit`: calls from callbacks are then sent in this turn
+        now, completions = self._wait(deadline), self._core.completions
+        if completions:
+            self._complete([])  # before `_admit`: calls from callbacks are then sent in this turn
         if self._inbox:
             self._admit(now)
         self._send(now)
-        self._complete([])
+        if completions:
+            self._complete([])
 
     def _wait(self, deadline: int | None) -> int:
         """Wait until something arrives or the deadline passes. Receive it, and return the time."""

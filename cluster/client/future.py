@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from sys import is_finalizing
-from typing import Generic, TypeVar, cast
+from typing import Generic, TypeVar
 
 from cluster.client.bulk import Writes
 from cluster.client.engine import Call, Subject, on_client_thread
@@ -42,9 +42,7 @@ class ClientFuture(Call, Generic[T]):
         node: int | None = None,
         mode: ReadMode | None = None,
     ) -> None:
-        Call.__init__(
-            self, subject, deadline, node, mode
-        )  # saves the call of super() for every put
+        Call.__init__(self, subject, deadline, node, mode)  # cheaper than super()
         self._completion: Completion | None = None
         self._callbacks: list[Callable[[ClientFuture[T]], object]] = []
 
@@ -54,10 +52,10 @@ class ClientFuture(Call, Generic[T]):
 
     def result(self, timeout: float | None = None) -> T:
         """Wait for the result, or raise the operation's error. A TimeoutError ends only the wait."""
-        completion = self._wait(timeout)
+        completion = self._completion or self._wait(timeout)
         if completion.error is not None:
             raise completion.error
-        return cast("T", completion.result)
+        return completion.result  # type: ignore[return-value]  # `cast` would be a call for every put
 
     def exception(self, timeout: float | None = None) -> ClientError | None:
         """Wait for the end, and return the operation's error, if any."""

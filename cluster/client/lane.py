@@ -204,7 +204,7 @@ class Lane:
         operations: list[Waiting] = []
         while queue and room:
             waiting = queue[0]
-            if isinstance(waiting, BulkPart):
+            if type(waiting) is BulkPart:
                 if operations and free > 1:
                     break
                 if waiting.count > room:
@@ -239,7 +239,7 @@ class Lane:
         pieces: list[bytes] = []
         while queue and seq < last:
             waiting = queue[0]
-            if isinstance(waiting, BulkPart):
+            if type(waiting) is BulkPart:
                 if operations and free > 1:
                     break
                 fitting = waiting.fitting(last - seq, room)
@@ -392,7 +392,7 @@ class Lane:
         singles = run or outcomes  # a run finds an outcome without a search
         for waiting, span in zip(flight.operations, flight.spans, strict=True):
             start, end = end, end + span
-            if isinstance(waiting, BulkPart):
+            if type(waiting) is BulkPart:
                 expired += self._bulk_written(waiting, outcomes[start:end], doubt=doubt)
             elif waiting is not None:
                 outcome = singles[start]
@@ -406,8 +406,8 @@ class Lane:
             codes = {outcome.code for outcome in reply.outcomes}
             if OutcomeCode.SESSION_EXPIRED in codes:
                 self._session = 0
-        # These were never applied and are not in flight, so they can be sent in a new session.
-        self._writes.extendleft(reversed(expired))
+        if expired:  # never applied and not in flight, so they can be sent in a new session
+            self._writes.extendleft(reversed(expired))
 
     def _bulk_written(
         self, part: BulkPart, outcomes: Outcomes, *, doubt: bool
@@ -542,7 +542,7 @@ class Lane:
         shared.pending -= waiting.count
         shared.pending_bytes -= waiting.size
         completion: Completion | None
-        if isinstance(waiting, BulkPart):
+        if type(waiting) is BulkPart:
             assert error is not None, "`_succeed` handles outcomes"
             completion = waiting.bulk.failed(waiting.places, error)
         elif waiting.gather is None:

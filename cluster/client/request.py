@@ -53,8 +53,10 @@ class Pending:
         self.submitted = submitted
         self.deadline = deadline
         self.gather: Gather | None = None
-        self.is_read = not isinstance(subject, Operation)
-        self.size = subject.size if isinstance(subject, Operation) else QUERY_BYTES
+        if isinstance(subject, Operation):
+            self.is_read, self.size = False, subject.size
+        else:
+            self.is_read, self.size = True, QUERY_BYTES
 
 
 Waiting = Pending | BulkPart

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import copy
 from collections import deque
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Awaitable, Iterator
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final
@@ -45,11 +45,11 @@ _WITHOUT_CODES: Final = (LOCK.full_name, ELECTION.full_name)
 def apply_faults(faults: PortFaults, calls: Calls, watches: Watches, member: Member) -> None:
     """Let the faults of a port hit its calls and its watches."""
 
-    async def around(call: Call, answer: Answer) -> Any:
+    def around(call: Call, answer: Answer) -> Awaitable[Any]:
         is_health = call.method.service == HEALTH.full_name  # it has a method Watch, too
         if is_health or not (faults.rules or call.method.takes_stream):
-            return await answer(call)
-        return await _FaultyCall(faults, call, watches).run(answer)
+            return answer(call)
+        return _FaultyCall(faults, call, watches).run(answer)
 
     calls.around = around
     of_watches = _WatchFaults(faults, watches, member)

@@ -133,8 +133,12 @@ class Member:
     def header(self, revision: int = 0) -> Fields:
         """Return the header of a response. The id of a member is the number of its node."""
         self.revision = max(self.revision, revision)
-        ids = {"cluster_id": self._cluster_id, "member_id": self.node}
-        return {**ids, "revision": revision, "raft_term": self._term}
+        return {
+            "cluster_id": self._cluster_id,
+            "member_id": self.node,
+            "revision": revision,
+            "raft_term": self._term,
+        }
 
     async def write(self, request: Write) -> StoreResult:
         """Apply a request, at most once."""
