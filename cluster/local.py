@@ -41,11 +41,9 @@ from cluster.faults.typed_verbs import (
 )
 from cluster.knobs.pace import is_slowed
 from cluster.knobs.typed import KnobValues
-from cluster.spec import KEEPERS_S, ClusterSpec
 from cluster.supervisor.control import REQUEST_TIMEOUT_S, Control, FrameStream, read_messages
 from cluster.system.arguments import check_finished, check_has, check_seconds, check_type
 from cluster.system.endpoints import HOST, SCHEMES, WHOLE_CLUSTER, Api, Published, Service
-from cluster.system.engines import require_engine
 from cluster.system.exits import (
     CommandError,
     InconclusiveError,
@@ -57,10 +55,10 @@ from cluster.system.exits import (
     WaitTimeoutError,
     exit_of_node,
 )
-from cluster.system.kinds.names import load_code
 from cluster.system.known import how_to_begin
 from cluster.system.late import LateModule
 from cluster.system.names import NUMBERED, NodeNames
+from cluster.system.outline import Outline
 from cluster.system.paths import (
     SPEC_FILE,
     FileLock,
@@ -72,20 +70,23 @@ from cluster.system.paths import (
     remove_leftover,
     run_dir_of,
 )
+from cluster.system.release import VERSION
 from cluster.system.sizes import LOAD_S_MAX, load_allowance_s
 from cluster.view.states import ProcessState
-from node.config import lane_endpoint
 from node.exits import PROGRAM_ENDS, NodeExit
+from node.system.lane_paths import lane_endpoint
 from wal.arguments import expand_home
 from wal.common.system.clock import monotonic
 
 if TYPE_CHECKING:
+    from cluster import spec as specs
     from cluster.client.api import Client
     from cluster.client.connections import Endpoints
     from cluster.kinds.program.client import GuestClient
     from cluster.supervisor.children import processes
     from cluster.view.sweeps import Sweep
 else:
+    specs = LateModule("cluster.spec")
     processes = LateModule("cluster.supervisor.children.processes")
 
 READY_TIMEOUT_S: Final = 20.0
@@ -188,14 +189,16 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
             hello = self._control.greet()
             self.supervisor_pid: int = hello["pid"]
             self._supervisor_run_dir: str = hello["run_dir"]
-            document = self._control.request("spec")
-            self._spec = ClusterSpec.from_json(document["json"], Path(document["data_dir"]))
+            self._document = self._control.request("spec")
+            self._spec: specs.ClusterSpec | None = None
+            if hello.get("version") != VERSION or not outline_of(self).has_default_kind:
+                self._spec = self.spec  # fail now if this installation cannot read it
             self._open = opening.pop_all()
 
     # --- begin and end ----------------------------------------------------------------
 
     @classmethod
-    def launch(cls, spec: ClusterSpec, program: processes.NodeProgram | None = None) -> Self:
+    def launch(cls, spec: specs.ClusterSpec, program: processes.NodeProgram | None = None) -> Self:
         """Start a cluster that ends with this process. On return, its nodes are starting.
 
         `program` is a user's program (`NodeProgram.of_guest`), a real server (`of_server`), or a special node for tests.
@@ -214,7 +217,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
 
     @classmethod
     def launch_detached(
-        cls, spec: ClusterSpec, program: processes.NodeProgram | None = None
+        cls, spec: specs.ClusterSpec, program: processes.NodeProgram | None = None
     ) -> Self:
         """Start a cluster that continues after this process ends. `program`: see `launch`."""
         from cluster.supervisor.launch import start_supervisor
@@ -261,8 +264,11 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
     # --- looking ----------------------------------------------------------------------
 
     @property
-    def spec(self) -> ClusterSpec:
+    def spec(self) -> specs.ClusterSpec:
         """The specification of the cluster."""
+        if self._spec is None:
+            data_dir = Path(self._document["data_dir"])
+            self._spec = specs.ClusterSpec.from_json(self._document["json"], data_dir)
         return self._spec
 
     def frame(self) -> view.frames.ClusterFrame:
@@ -366,7 +372,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
             is_led = all(len(frame.following(group)) == alive for group in groups)
             return is_led and not frame.late_brokers()
 
-        timeout_s += KEEPERS_S if self.spec.on else 0
+        timeout_s += specs.KEEPERS_S if self.spec.on else 0
         timeout_s += self.spec.broker_session_ms / 1000
         if self.spec.slow:  # time for two split votes
             timeout_s += 3 * self.spec.timers.election_ms_max / 1000
@@ -379,6 +385,8 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         for name in self._starting_companions():
             self._await_companion(name, timeout_s)
         if own_wait:
+            from cluster.system.kinds.names import load_code
+
             spare = (self.spec.nodes - 1) // 2 if most else 0
             frame: view.frames.ClusterFrame = load_code(own_wait)(
                 self.spec, self.frame, timeout_s, spare
@@ -469,7 +477,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         done = self._control.request("tune", args, ACT_TIMEOUT_S)
         knobs = msgspec.convert(done, view.knobs.Knobs)
         if "engine" in changes:
-            self._spec = dataclasses.replace(self._spec, engine=knobs.engine)
+            self._spec = dataclasses.replace(self.spec, engine=knobs.engine)
         return knobs
 
     def sweep(
@@ -517,6 +525,8 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
     def _build_engines(self, values: Collection[object]) -> None:
         """The supervisor builds nothing, so its caller does."""
         if "badger" in values and self.spec.kind.runs_raft:
+            from cluster.system.engines import require_engine
+
             require_engine("badger")
 
     def stop_sweep(self) -> Sweep | None:
@@ -546,15 +556,15 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         from cluster.client.connections import Endpoints
         from node.raft.types import NodeId
 
-        if why := self.spec.kind.lacks("clients"):
+        outline = outline_of(self)
+        if not outline.has_default_kind and (why := self.spec.kind.lacks("clients")):
             runs = f"cluster {self.spec.name!r} runs {self.spec.kind.title}"
             raise UnsupportedFaultError(f"{runs}, and this needs raftdeck's own nodes; {why}")
         members = nodes_of(self.run_dir) or self.spec.node_ids
         nodes = {NodeId(node): lane_endpoint(self.run_dir, node, "client") for node in members}
-        spec = self.spec
-        slow = spec.slow or is_slowed(self.run_dir)
+        slow = outline.slow or is_slowed(self.run_dir)
         return Endpoints(
-            bytes.fromhex(spec.cluster_id), nodes, spec.groups, self.run_dir, slow=slow
+            bytes.fromhex(outline.cluster_id), nodes, outline.groups, self.run_dir, slow=slow
         )
 
     def server_endpoints(self, port: str = "", *, inside: bool = False) -> dict[int, str]:
@@ -652,6 +662,11 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
 
             endpoints = self.endpoints()
             return Client(endpoints, timeout_for(endpoints))
+
+
+def outline_of(cluster: LocalCluster) -> Outline:
+    """Return the settings that short commands need. This is much cheaper than the first use of `cluster.spec`."""
+    return msgspec.json.decode(cluster._document["json"], type=Outline)
 
 
 def node_error(part: view.nodes.NodeFrame, *, names: NodeNames = NUMBERED) -> CommandError:

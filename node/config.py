@@ -24,6 +24,11 @@ from typing import Any, Final, Literal, NamedTuple, get_args
 
 from node.exits import NodeExit, StartError
 from node.limits import HISTORY_BYTES_MAX, LOG_QUEUE_BYTES_MIN, PARTITIONS_MAX
+from node.system.lane_paths import LANES as LANES  # noqa: PLC0414 - re-export
+from node.system.lane_paths import Lane as Lane  # noqa: PLC0414 - re-export
+from node.system.lane_paths import PeerLane as PeerLane  # noqa: PLC0414 - re-export
+from node.system.lane_paths import lane_endpoint as lane_endpoint  # noqa: PLC0414 - re-export
+from node.system.lane_paths import lane_path as lane_path  # noqa: PLC0414 - re-export
 from wal.compression import CODECS
 from wal.policy import RECOVERY_MODES, RecoveryMode, SyncPolicy
 
@@ -72,10 +77,6 @@ ENGINES_WITHOUT_GO: Final = tuple(name for name in ENGINES if name != BADGER)
 ENGINE_GROUPS_MAX: Final = 16
 """Each group has an engine of its own, and RocksDB takes up to 64 MB."""
 
-PeerLane = Literal["control", "data", "snapshot"]
-Lane = PeerLane | Literal["client", "admin"]
-LANES: Final[tuple[Lane, ...]] = (*get_args(PeerLane), "client", "admin")
-
 EntryOption = str | int | float | bool
 
 _DEAD_BROKERS: Final = ("listed", "omitted")
@@ -96,16 +97,6 @@ class Timers(NamedTuple):
     heartbeat_ms: int
     election_ms_min: int
     election_ms_max: int
-
-
-def lane_path(run_dir: Path, node: int, lane: Lane) -> Path:
-    """Return the socket path of one lane of one node: `RUN_DIR/nI.LANE`."""
-    return run_dir / f"n{node}.{lane}"
-
-
-def lane_endpoint(run_dir: Path, node: int, lane: Lane) -> str:
-    """Return the ZeroMQ endpoint of one lane of one node."""
-    return f"ipc://{lane_path(run_dir, node, lane)}"
 
 
 def _setting(default: Any, help: str, metavar: str = "", choices: tuple[str, ...] = ()) -> Any:

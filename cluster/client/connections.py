@@ -17,12 +17,12 @@ from cluster.client.types import (
 )
 from cluster.system.arguments import check_has, check_number, check_type
 from cluster.system.paths import nodes_of
-from node.config import lane_endpoint
 from node.lanes.client_wire import TARGET
 from node.lanes.tcp import connect
 from node.limits import WRITE_DETAILS_BYTES_MAX
 from node.raft.types import Buffer, NodeId
 from node.sockets import Socket, receive_parts, send_parts, wait_for_event
+from node.system.lane_paths import lane_endpoint
 from node.system.waiting import Wake
 from node.waiter import Waiter
 from wal.common.system.clock import monotonic_ns

@@ -26,10 +26,10 @@ from cluster.system.exits import CommandError, NoClusterError, UnfitEnvironmentE
 from cluster.system.names import NUMBERED
 from cluster.system.paths import FileLock, control_path, frames_path
 from cluster.system.release import note_release
-from node.config import lane_path
 from node.lanes.admin import MESSAGE_BYTES_MAX, Malformed, Reply, decode_reply, encode_request
 from node.raft.types import FOREVER
 from node.sockets import wait_for_event
+from node.system.lane_paths import lane_path
 from wal.common.system.clock import monotonic
 
 REQUEST_TIMEOUT_S = 10.0

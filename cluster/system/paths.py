@@ -34,7 +34,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.system.exits import UnfitEnvironmentError, UsageError
-from node.config import LANES, lane_path
+from node.system.lane_paths import LANES, lane_path
 from node.system.sockets import SOCKET_PATH_BYTES_MAX, temporary_directory
 from wal.common.system.clock import monotonic
 
@@ -270,7 +270,9 @@ class RunDirectory:
     def leftover(self) -> bool:
         """Whether a supervisor died here. One that is just starting has no files yet."""
         try:
-            return not self.alive and any(_OURS.fullmatch(name) for name in os.listdir(self.path))
+            return not self.alive and any(
+                re.fullmatch(_OURS, name) for name in os.listdir(self.path)
+            )
         except FileNotFoundError:  # its cluster has just ended
             return False
 
@@ -319,7 +321,7 @@ def how_to_end(holder: Holder | None) -> str:
     return "raftdeck down" if len(running) == 1 else f"raftdeck down --cluster {holder.name}"
 
 
-_OURS = re.compile(
+_OURS: Final = (
     r"(n[0-9]{1,10}\.(control|data|snapshot|client|admin|grpc|json)|supervisor\.(control|frames|guests))(\.shut)?"
     r"|supervisor\.lock|(rules|etcd|kafka|metrics|addresses)\.json(\.new)?|fault-[0-9]+\.tally"
     r"|n[0-9]+\.(acks|host(\.new)?|listens|ready|done)|accounts\.marks|awaits-client|slow"
@@ -353,7 +355,7 @@ def remove_run_files(run_dir: Path, *, keep: frozenset[str] = frozenset()) -> li
     for name in names:
         if name in keep:
             continue
-        if _OURS.fullmatch(name):
+        if re.fullmatch(_OURS, name):
             (run_dir / name).unlink(missing_ok=True)
         else:
             strangers.append(name)

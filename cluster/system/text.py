@@ -54,9 +54,7 @@ _DEEP_KEY: Final = re.compile(
     re.MULTILINE,
 )
 """A dotted key of TOML. The parser's time grows with the square of its parts."""
-_UNSAFE: Final = re.compile(
-    r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufffe\uffff]"
-)
+_UNSAFE: Final = r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufffe\uffff]"
 """Controls of terminals, overrides of the writing direction, and what XML or UTF-8 cannot hold."""
 _BINARY: Final = re.compile(rb"[\x00-\x08\x0e-\x1a\x1c-\x1f]")
 """Control characters that no text has. Logs have tabs, form feeds and colours."""
@@ -387,4 +385,8 @@ def printable(text: str | bytes, *, keep: str = "") -> str:
     """
     if isinstance(text, bytes):
         text = text.decode(errors="backslashreplace")
-    return _UNSAFE.sub(lambda found: found[0] if found[0] in keep else ascii(found[0])[1:-1], text)
+    if text.isprintable():  # the pattern is slow to compile
+        return text
+    return re.sub(
+        _UNSAFE, lambda found: found[0] if found[0] in keep else ascii(found[0])[1:-1], text
+    )

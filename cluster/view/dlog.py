@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final, NamedTuple
 
+from cluster.system.names import NUMBERED
 from cluster.view.frames import ClusterFrame
 from node.dlog.catalog import CATALOG_KEY, REMEDY, UNLISTED
-from node.dlog.host import names
 from node.dlog.records import Nodes
 from node.dlog.status import ConsumerGroupSnapshot, DlogSnapshot, PartitionSnapshot
 
@@ -47,7 +48,7 @@ def _with_cuts(row: PartitionSnapshot, frame: ClusterFrame) -> PartitionSnapshot
     if row.problem or not cut or row.placement.can_write(able):
         return row
     return replace(
-        row, problem=f"a fault cuts the records from {frame.names(row.sequencer)} to {names(cut)}"
+        row, problem=f"a fault cuts the records from {frame.names(row.sequencer)} to {_names(cut)}"
     )
 
 
@@ -168,7 +169,9 @@ def troubles(frame: ClusterFrame) -> list[str]:
         if row.id in held
     ][:1]
     if needed := {node for report in every for node in report.retention_needs}:
-        lines.append(f"retention waits for {names(needed)}, which may have records of transactions")
+        lines.append(
+            f"retention waits for {_names(needed)}, which may have records of transactions"
+        )
     return lines + (missing_records(frame) or _lost_records(frame))
 
 
@@ -191,3 +194,7 @@ def _lost_records(frame: ClusterFrame) -> list[str]:
         " and `raftdeck dlog trim` past them ends this warning"
     )
     return [line] if count else []
+
+
+def _names(nodes: Iterable[int]) -> str:
+    return ", ".join(map(NUMBERED, sorted(nodes)))

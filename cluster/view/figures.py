@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from cluster.view.frames import ClusterFrame
-from cluster.view.guests import lacks_wal, listed
+from cluster.view.node_list import lacks_wal, listed
 from cluster.view.nodes import NodeFrame
 from cluster.view.signs import UNKNOWN
 from cluster.view.spreads import MachineLoad

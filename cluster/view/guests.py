@@ -9,9 +9,6 @@ from typing import Any, Final
 
 import msgspec
 
-from cluster.system.kinds.protocol import NodeKind
-from cluster.view.frames import ClusterFrame
-from cluster.view.nodes import NodeFrame
 from node.guest.rules import Breach, Claim
 from node.guest.services import SERVICES
 from node.guest.wire import RAFTDECK, WAL, is_client
@@ -71,18 +68,6 @@ class GuestReport(msgspec.Struct, frozen=True):
     """This and the following fields are those of `node.guest.rules.Rules`."""
     latest: tuple[Claim, ...] = ()
     led_commit: int = 0
-
-
-def listed(frame: ClusterFrame) -> tuple[NodeFrame, ...]:
-    """Return the nodes in the order of their names, so a program's n0 comes first."""
-    digit = frame.names.digit
-    return tuple(sorted(frame.nodes, key=lambda part: digit(part.node)))
-
-
-def lacks_wal(part: NodeFrame, kind: NodeKind | None = None) -> bool:
-    """Tell whether a node is known not to have used the service `wal`, whose log is created on demand."""
-    is_on_demand = kind is None or kind.logs_on_demand
-    return is_on_demand and part.snapshot is not None and not part.snapshot.wal.segments
 
 
 def describe(kind: str, fields: Mapping[str, Any]) -> tuple[str, str]:

@@ -18,7 +18,7 @@ from typing import Final
 
 from cluster.view.events import Event
 from cluster.view.frames import ClusterFrame
-from cluster.view.guests import listed
+from cluster.view.node_list import listed
 from cluster.view.signs import UNKNOWN, has_roles, highest, in_ascii, standings
 from wal.common.quantities import read_quantity
 

@@ -10,8 +10,8 @@ from cluster.view import columns as declared
 from cluster.view.columns import Column, Reading, role_notes, votes_note
 from cluster.view.dlog import partitions
 from cluster.view.frames import ClusterFrame, ProcessState
-from cluster.view.guests import listed
 from cluster.view.knobs import Knobs, LoadFigures
+from cluster.view.node_list import listed
 from cluster.view.nodes import NodeFrame
 from cluster.view.obstacles import Obstacle
 from cluster.view.parts import has_parts, is_plain, part_of, summary

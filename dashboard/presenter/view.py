@@ -10,7 +10,7 @@ from cluster.knobs.table import Value
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.events import Event
 from cluster.view.frames import ClusterFrame, ProcessState
-from cluster.view.guests import listed
+from cluster.view.node_list import listed
 from cluster.view.nodes import NodeFrame
 from cluster.view.write_time import WriteTime
 from dashboard.presenter.history import History

@@ -9,7 +9,7 @@ from typing import Final
 from cluster.faults.actions import Action
 from cluster.faults.guests import effect_of, states_for
 from cluster.view.frames import ClusterFrame
-from cluster.view.guests import lacks_wal
+from cluster.view.node_list import lacks_wal
 from cluster.view.nodes import NodeFrame
 from cluster.view.parts import part_of
 from cluster.view.signs import has_roles, standings

@@ -17,7 +17,7 @@ from cluster.system.kinds.names import DEFAULT_KIND
 from cluster.system.kinds.protocol import NodeKind
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.frames import ClusterFrame
-from cluster.view.guests import listed
+from cluster.view.node_list import listed
 from dashboard.presenter.chrome.keys import ELSEWHERE, ON_SCREEN, Help, searched
 from dashboard.presenter.chrome.terms import all_terms, terms_on
 from dashboard.presenter.pages.messages.page import Traffic

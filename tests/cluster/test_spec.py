@@ -2,10 +2,12 @@ import json
 from dataclasses import replace
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from cluster.spec import ClusterSpec, load_spec, prepare_data_dir
 from cluster.system.exits import CommandError, Exit
+from cluster.system.outline import Outline
 from cluster.system.paths import SPEC_FILE
 from wal.policy import SyncPolicy
 
@@ -23,6 +25,25 @@ def test_a_spec_survives_its_file(tmp_path):
         wal=SyncPolicy(segment_bytes=1 << 20, fill_step_bytes=1 << 16),
     )
     assert ClusterSpec.from_json(original.to_json(), original.data_dir) == original
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {},
+        {"groups": 4, "slow": True},
+        {"etcd": True, "realistic": True, "failover_ms": 500},
+        {"registry": True, "flight": True},
+        {"guests": True},
+        {"server": "etcd"},
+    ],
+)
+def test_an_outline_agrees_with_its_spec(tmp_path, changes):
+    whole = spec(tmp_path, **changes)
+    outline = msgspec.json.decode(whole.to_json(), type=Outline)
+    for name in (*Outline.__struct_fields__, "services"):
+        assert getattr(outline, name) == getattr(whole, name), name
+    assert outline.has_default_kind == (whole.kind.name == "built_in")
 
 
 def test_a_data_directory_cannot_name_the_code_that_is_run(tmp_path):

@@ -8,7 +8,7 @@ imported before somebody asks for it, except for the adapters of a module.
 from __future__ import annotations
 
 import sys
-from functools import partial, wraps
+from functools import cache, partial, wraps
 from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from importlib.util import find_spec
@@ -29,19 +29,21 @@ class Redirects:
         self._modules = {
             old: new for old, new in table.items() if ":" not in old and not _is_in(new, old)
         }
-        self._roots = {old.partition(":")[0].partition(".")[0] for old in table}
+        self._roots: set[str] = set()
         self._names: dict[str, dict[str, str]] = {}
         """By present module: its old attributes, and where each is. "*" stands for all others."""
         parents: set[str] = set()
+        resolve = cache(self.resolve)  # many rows name the same module
         for old, new in table.items():
             module, _, name = old.partition(":")
+            self._roots.add(module.partition(".")[0])
             target = f"{new}:{name}" if name and ":" not in new else new
             if not name and _is_in(new, old):
                 name = "*"
             elif not name:
                 module, _, name = old.rpartition(".")
                 parents.add(module)
-            self._names.setdefault(self.resolve(module), {})[name] = target
+            self._names.setdefault(resolve(module), {})[name] = target
         for parent in parents:  # a package that has only lost its modules
             above, _, name = parent.rpartition(".")
             self._names.setdefault(self.resolve(above), {}).setdefault(name, parent)

@@ -202,17 +202,20 @@ class Verb(_Documented):
         **extra: Any,
     ) -> click.Context:
         """Put the file's settings below flags and environment."""
-        from dashboard.cli.common.settings import SETTINGS_BY_NAME
-
         if extra.get("resilient_parsing"):  # Tab prints no errors
             return super().make_context(info_name, args, parent, **extra)
         state = parent.find_object(State) if parent is not None else None
-        if state is not None and any(p.name in SETTINGS_BY_NAME for p in self.params):
+        if state is not None and not state.lacks_file() and self._has_settings():
             extra.setdefault("default_map", state.file_settings())
         context = super().make_context(info_name, args, parent, **extra)
         for option in self.params:
             _check_number(context, option)
         return context
+
+    def _has_settings(self) -> bool:
+        from dashboard.cli.common.settings import SETTINGS_BY_NAME
+
+        return any(option.name in SETTINGS_BY_NAME for option in self.params)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the words in any spelling, and give hints for misplaced values."""

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common import completers
-from dashboard.cli.common.settings import NODE_SETTINGS, SETTINGS_BY_NAME
 
 if TYPE_CHECKING:
     from cluster.client.types import ReadMode
@@ -30,6 +30,28 @@ def all_of(*options: Decorator) -> Decorator:
     return declare
 
 
+@dataclass(frozen=True, slots=True)
+class Setting:
+    """One setting. `default` is what happens without it, for people; None in a verb means that."""
+
+    name: str
+    kind: type
+    help: str
+    default: str
+    metavar: str = ""
+    choices: tuple[str, ...] = ()
+
+    @property
+    def variable(self) -> str:
+        """The environment variable."""
+        return f"RAFTDECK_{self.name.upper()}"
+
+    @property
+    def flag(self) -> str:
+        """The long option, and the key in the TOML file without its dashes."""
+        return "--" + self.name.replace("_", "-")
+
+
 class _SettingOption(click.Option):
     """An option whose errors name where the value came from: a variable, or the settings file."""
 
@@ -43,9 +65,8 @@ class _SettingOption(click.Option):
         return super().get_error_hint(ctx)
 
 
-def setting_option(name: str, *short: str, **extra: Any) -> Decorator:
+def option_of(setting: Setting, *short: str, **extra: Any) -> Decorator:
     """Declare an option that is a setting (`dashboard.cli.common.settings`)."""
-    setting = SETTINGS_BY_NAME[name]
     kind: Any = click.Choice(setting.choices) if setting.choices else setting.kind
     flags = setting.flag
     if setting.kind is bool:
@@ -53,20 +74,22 @@ def setting_option(name: str, *short: str, **extra: Any) -> Decorator:
     return click.option(
         *short,
         flags,
-        name,
+        setting.name,
         cls=_SettingOption,
         type=kind,
         metavar=setting.metavar or None,
         envvar=setting.variable,
-        shell_complete=completers.clusters if name in ("cluster", "name") else None,
+        shell_complete=completers.clusters if setting.name in ("cluster", "name") else None,
         help=f"{setting.help} [{setting.default}]",
         **extra,
     )
 
 
-node_options: Final = all_of(*map(setting_option, NODE_SETTINGS))
-"""An option for every setting that nodes must know."""
-cluster_option: Final = setting_option("cluster", "-c")
+CLUSTER_SETTING: Final = Setting(
+    "cluster", str, "Name or data directory of the cluster.", "the only running one", "NAME|DIR"
+)
+"""Most commands have no other setting, so they do not import the table of settings, which is slow to build."""
+cluster_option: Final = option_of(CLUSTER_SETTING, "-c")
 yes_option: Final = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 json_option: Final = click.option(
     "--json", "as_json", is_flag=True, help="Print one JSON document."

@@ -26,6 +26,16 @@ class State:
     debug: bool = False
     config: Path | None = None
 
+    def lacks_file(self) -> bool:
+        """Tell whether there is certainly no settings file. `file_settings` reports all other problems."""
+        from cluster.system.paths import config_path
+
+        try:
+            config_path().stat()
+        except (OSError, RuntimeError) as error:  # RuntimeError: the user has no home directory
+            return self.config is None and isinstance(error, FileNotFoundError)
+        return False
+
     def file_settings(self) -> dict[str, Any]:
         """Return the settings of the TOML file."""
         from cluster.system.paths import config_path

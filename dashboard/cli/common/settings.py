@@ -7,7 +7,7 @@ There is one table of settings. An option with the name of a setting gets its va
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, fields
+from dataclasses import fields
 from pathlib import Path
 from typing import Any, Final, get_args
 
@@ -15,6 +15,7 @@ from cluster.system.endpoints import SERVICE_PORTS
 from cluster.system.exits import CommandError, Exit
 from cluster.system.suggestions import did_you_mean
 from cluster.system.text import parse_toml, read_text
+from dashboard.cli.common.options import CLUSTER_SETTING, Decorator, Setting, all_of, option_of
 from node.config import NodeSettings
 from wal.common.quantities import read_whole, unit_in_name
 from wal.policy import Prepare, SyncPolicy
@@ -22,36 +23,11 @@ from wal.policy import Prepare, SyncPolicy
 SETTINGS_BYTES_MAX: Final = 64 << 10
 
 
-@dataclass(frozen=True, slots=True)
-class Setting:
-    """One setting. `default` is what happens without it, for people; None in a verb means that."""
-
-    name: str
-    kind: type
-    help: str
-    default: str
-    metavar: str = ""
-    choices: tuple[str, ...] = ()
-
-    @property
-    def variable(self) -> str:
-        """The environment variable."""
-        return f"RAFTDECK_{self.name.upper()}"
-
-    @property
-    def flag(self) -> str:
-        """The long option, and the key in the TOML file without its dashes."""
-        return "--" + self.name.replace("_", "-")
-
-
 _POLICY: Final = SyncPolicy()
 _EXPECTED: Final = {int: "an integer", str: "a text", bool: "true or false"}
 
 SETTINGS: Final[tuple[Setting, ...]] = (
-    Setting(
-        "cluster", str, "Name or data directory of the cluster.", "the only running one",
-        "NAME|DIR",
-    ),
+    CLUSTER_SETTING,
     Setting("name", str, "Name of the cluster.", "deck", "NAME"),
     Setting(
         "data", str, "Data directory of the cluster.",
@@ -90,6 +66,14 @@ NODE_SETTINGS: Final = tuple(each.name for each in SETTINGS[4:])
 """Those that `up` takes besides the cluster's name, place and size."""
 
 SETTINGS_BY_NAME: Final[Mapping[str, Setting]] = {setting.name: setting for setting in SETTINGS}
+
+node_options: Final = all_of(*(option_of(SETTINGS_BY_NAME[name]) for name in NODE_SETTINGS))
+"""An option for every setting that nodes must know."""
+
+
+def setting_option(name: str, *short: str, **extra: Any) -> Decorator:
+    """Declare the option of the setting with this name."""
+    return option_of(SETTINGS_BY_NAME[name], *short, **extra)
 
 
 def read_settings(path: Path, *, required: bool) -> dict[str, Any]:

@@ -327,11 +327,11 @@ def _reader(
     cluster: LocalCluster, node: str | None, mode: ReadMode | None, *, local: bool
 ) -> NodeId | None:
     """Return the node to read from, or None for a linearizable read."""
+    if node is None and not local:
+        return None
     from cluster.view.selectors import select
     from node.raft.types import NodeId
 
-    if node is None and not local:
-        return None
     frame = cluster.frame()
     selection = select(node or "random", frame)
     if node is None:
@@ -408,9 +408,10 @@ def store_of(cluster: LocalCluster, timeout: float | None, effect: str = "") -> 
     """Yield a `Store` whose errors become exit codes, as in `_client`."""
     from cluster.client.core import NEEDS_ONE_GROUP
     from cluster.client.store import Store
+    from cluster.local import outline_of
     from node.kv.model import RefusedError, Why
 
-    if cluster.spec.groups > 1:
+    if outline_of(cluster).groups > 1:
         raise CommandError(Exit.USAGE, NEEDS_ONE_GROUP)
     hints = {
         Why.COMPACTED: "; `raftdeck up --history-bytes` sets how much history is kept",

@@ -75,6 +75,7 @@ def status(
     if watch:
         _watch(cluster, group, **options)
         return
+    from cluster.local import outline_of
     from cluster.system.exits import CommandError, Exit
 
     conditions = view.conditions.parse_conditions(wait) if wait else None
@@ -88,16 +89,17 @@ def status(
         frame, problem = found.frame(), error
     if not 0 <= group < frame.groups:
         raise CommandError(Exit.USAGE, f"no group {group}; there are 0 to {frame.groups - 1}")
-    services = _services(found)
+    outline = outline_of(found)
+    services = _services(found) if outline.services else {}
     if options["as_json"]:
         from cluster.view.servers import user_document
 
-        mode = {"realistic": found.spec.realistic, "failover_ms": found.spec.failover_ms}
+        mode = {"realistic": outline.realistic, "failover_ms": outline.failover_ms}
         ports = {"services": {x: y._asdict() for x, y in services.items()}} if services else {}
         print_json(user_document(frame) | _verdicts(frame, group) | mode | ports)
     else:
         _print(frame, group, ascii_only=options["ascii_only"])
-        if line := _realism(found.spec, frame):
+        if outline.realistic and (line := _realism(found.spec, frame)):
             note(f"realistic: {line}")
         for name, health in services.items():
             note(f"{name}: {health.text}")
@@ -106,8 +108,6 @@ def status(
 
 
 def _services(cluster: LocalCluster) -> dict[str, Health]:
-    if not cluster.spec.services:
-        return {}
     from cluster.gateways.services import probe
 
     return {name: probe(cluster, name) for name in cluster.spec.services}

@@ -18,14 +18,9 @@ from cluster.system.set_aside import undo_interrupted_recovery
 from dashboard.cli.common import guests, own_client, servers
 from dashboard.cli.common.clusters import attach, note_release_of
 from dashboard.cli.common.commands import verb
-from dashboard.cli.common.options import (
-    cluster_option,
-    json_option,
-    node_options,
-    on_option,
-    setting_option,
-)
+from dashboard.cli.common.options import cluster_option, json_option, on_option
 from dashboard.cli.common.output import note, print_json
+from dashboard.cli.common.settings import node_options, setting_option
 
 if TYPE_CHECKING:
     from cluster.local import LocalCluster

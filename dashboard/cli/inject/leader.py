@@ -8,7 +8,7 @@ from cluster.system.exits import CommandError, Exit, UsageError
 from cluster.system.names import NUMBERED
 from cluster.view.elections import explain, who_elected
 from cluster.view.frames import ClusterFrame
-from cluster.view.guests import listed
+from cluster.view.node_list import listed
 from cluster.view.parts import is_plain, leaders_line
 from cluster.view.signs import INFERRED, UNKNOWN, are_roles_inferred, has_roles
 from cluster.view.tables import leaders, leaders_table, lost_quorum

@@ -16,8 +16,8 @@ from click.core import ParameterSource
 from cluster.system.exits import CommandError, Exit, is_of_output
 from cluster.system.paths import LAYOUT_FILE, SPEC_FILE
 from dashboard.cli.common.clusters import only_cluster
-from dashboard.cli.common.options import setting_option
 from dashboard.cli.common.output import note, print_json
+from dashboard.cli.common.settings import setting_option
 from wal.errors import OtherFormatError, WalError
 from wal.filesystem import OsFilesystem, ReadFile
 from wal.segment import LOCK_NAME, SEALED_NAME, segment_number, spare_number

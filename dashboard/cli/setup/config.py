@@ -11,10 +11,10 @@ from click.core import ParameterSource
 from cluster.system.paths import config_path
 from cluster.view.tables import aligned
 from dashboard.cli.common.commands import verb, verb_group
-from dashboard.cli.common.options import all_of, json_option, setting_option
+from dashboard.cli.common.options import all_of, json_option
 from dashboard.cli.common.output import print_json
 from dashboard.cli.common.running import State
-from dashboard.cli.common.settings import SETTINGS
+from dashboard.cli.common.settings import SETTINGS, setting_option
 
 
 @verb_group("config", example="raftdeck config show")

@@ -9,8 +9,9 @@ import click
 
 from cluster.system.exits import Exit
 from dashboard.cli.common.commands import verb
-from dashboard.cli.common.options import json_option, setting_option
+from dashboard.cli.common.options import json_option
 from dashboard.cli.common.output import note, print_json
+from dashboard.cli.common.settings import setting_option
 from dashboard.entry.names import REMEDY, shared
 
 if TYPE_CHECKING:

@@ -13,8 +13,9 @@ from cluster.chaos.request import TestRequest
 from cluster.system.exits import UsageError
 from dashboard.cli.common import completers, guests, servers
 from dashboard.cli.common.commands import verb
-from dashboard.cli.common.options import all_of, json_option, setting_option
+from dashboard.cli.common.options import all_of, json_option
 from dashboard.cli.common.output import file_errors, note
+from dashboard.cli.common.settings import setting_option
 from dashboard.cli.testing import results
 from node.config import NODES_MAX
 

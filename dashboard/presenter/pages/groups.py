@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.view.frames import ClusterFrame
-from cluster.view.guests import listed
+from cluster.view.node_list import listed
 from cluster.view.signs import ROLES, UNKNOWN, has_roles, standings
 from dashboard.presenter.parts.cells import commit_index
 from dashboard.presenter.parts.panels import Column, advice, paragraph, table

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.view.frames import ClusterFrame
-from cluster.view.guests import listed
+from cluster.view.node_list import listed
 from cluster.view.nodes import SILENT_MS, NodeFrame
 from cluster.view.signs import PROCESSES, has_roles, standings
 from dashboard.presenter.parts.bars import side_by_side

@@ -9,7 +9,7 @@ from typing import Final
 
 from cluster.system.names import NodeNames
 from cluster.view.frames import ClusterFrame, ProcessState
-from cluster.view.guests import lacks_wal
+from cluster.view.node_list import lacks_wal
 from cluster.view.nodes import NodeFrame
 from cluster.view.servers import reports_figure, reports_roles, reports_wal
 from cluster.view.signs import UNKNOWN, are_roles_inferred, ending, standings

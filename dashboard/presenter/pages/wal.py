@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Final
 
-from cluster.view.guests import lacks_wal
+from cluster.view.node_list import lacks_wal
 from dashboard.presenter.pages.node import position_text
 from dashboard.presenter.parts.panels import advice
 from dashboard.presenter.text import Row, Span, box, clip, first_shown, fit, highlighted

@@ -13,7 +13,7 @@ from cluster.view import columns as declared
 from cluster.view.columns import Column
 from cluster.view.faults import FaultTruth, without_duration
 from cluster.view.frames import ClusterFrame
-from cluster.view.guests import listed
+from cluster.view.node_list import listed
 from cluster.view.nodes import NodeFrame
 from cluster.view.signs import has_roles
 from dashboard.presenter.history import Sample

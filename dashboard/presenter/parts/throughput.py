@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from cluster.view.events import Event
 from cluster.view.frames import ClusterFrame
-from cluster.view.guests import listed
+from cluster.view.node_list import listed
 from cluster.view.servers import has_packets, reports_wal
 from cluster.view.signs import event_sign
 from dashboard.presenter.history import Sample

@@ -494,3 +494,5 @@ def test_an_everyday_verb_imports_only_what_it_needs(three, line, needed):
     code, *loaded = answer.stdout.splitlines()[-1].split()
     assert code == "0", answer.stderr
     assert {*NO_EVERYDAY_VERB_NEEDS, FRAMES, FAULTS, CLIENT} & set(loaded) == {needed}
+    assert "dashboard.cli.common.settings" not in loaded
+    assert "cluster.spec" not in loaded or needed == FAULTS

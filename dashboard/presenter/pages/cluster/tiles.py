@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from cluster.view.figures import amplification, figures_of, megabytes, short_number
 from cluster.view.frames import ClusterFrame
-from cluster.view.guests import lacks_wal
+from cluster.view.node_list import lacks_wal
 from cluster.view.parts import missing_leaders, rivals
 from cluster.view.servers import has_packets, has_traffic, reports_wal
 from cluster.view.signs import INFERRED, ROLES, UNKNOWN, are_roles_inferred, has_roles

@@ -8,9 +8,9 @@ from typing import Final, NamedTuple
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.events import Event
 from cluster.view.frames import ClusterFrame
-from cluster.view.guests import listed
 from cluster.view.messages import GAP, MessageRecord, filtered
 from cluster.view.narrator import clock_text
+from cluster.view.node_list import listed
 from cluster.view.nodes import NodeFrame
 from cluster.view.signs import FAULTS, MARK, has_roles, standings
 from dashboard.presenter.pages.messages.sequence import Lanes, Line, label, lanes_for, line_rows

@@ -14,7 +14,7 @@ from typing import Final
 from cluster.view.columns import votes_note
 from cluster.view.faults import HOLD
 from cluster.view.frames import ClusterFrame
-from cluster.view.guests import listed
+from cluster.view.node_list import listed
 from cluster.view.parts import is_plain
 from cluster.view.signs import RUNNING, Standing, has_roles
 from dashboard.presenter.pages.messages import followed_write
