@@ -269,7 +269,7 @@ class GroupRuntime:
 
     def write(self, request: WriteRequest) -> None:
         """Queue a write for a batch, or refuse it at once (definite)."""
-        if self._retries.pending and self._retries.join(request):
+        if self._retries.pending and self.core.leader != NO_NODE and self._retries.join(request):
             return
         status = self._refusal(request)
         if status is not None:

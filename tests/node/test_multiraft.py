@@ -9,7 +9,7 @@ import pytest
 from msgspec import structs
 
 import node.storage.store
-from node.lanes.client_wire import DlogRequest
+from node.lanes.client_wire import DlogRequest, Status, decode_reply
 from node.lanes.codec import WireError
 from node.lanes.ring import MessageRing
 from node.limits import FORGET_SPREAD_NS, LATE_MESSAGES_MAX, LATE_TURN_NS
@@ -485,3 +485,13 @@ def test_a_node_checks_a_tight_disk_more_often_than_a_roomy_one(follower, free, 
         follower.clock.now += MS
         follower.turn()
     assert follower.multi.disk_full
+
+
+def test_a_former_leader_without_a_successor_refuses_the_retry_of_a_queued_write(three):
+    leader = three[1]
+    leader.runtime.write(write_of(b"x" * 70_000, request_id=8))
+    leader.turn(AppendReply(GROUP, 2, 1, leader.core.term + 1, False, 0, 0, 0))
+    answers = []
+    leader.replies.reply = lambda _, parts: answers.append(decode_reply(parts))
+    leader.runtime.write(write_of(b"x" * 70_000, request_id=9))
+    assert [x.status for x in answers] == [Status.NOT_LEADER]
