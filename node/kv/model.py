@@ -12,6 +12,7 @@ import operator
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from enum import StrEnum
+from functools import cached_property
 from itertools import islice
 from typing import Annotated, Final, Literal
 
@@ -325,15 +326,32 @@ class StoreResult(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
 
 pack: Final = msgspec.msgpack.encode
-_WRITES: Final[msgspec.msgpack.Decoder[Write]] = msgspec.msgpack.Decoder(Write)
-_READS: Final[msgspec.msgpack.Decoder[Read]] = msgspec.msgpack.Decoder(Read)
-unpack_result: Final = msgspec.msgpack.Decoder(StoreResult).decode
+
+
+class _Decoders:
+    """Each is built at its first use. Together they would take 3 % of a short command."""
+
+    @cached_property
+    def writes(self) -> msgspec.msgpack.Decoder[Write]:
+        return msgspec.msgpack.Decoder(Write)
+
+    @cached_property
+    def reads(self) -> msgspec.msgpack.Decoder[Read]:
+        return msgspec.msgpack.Decoder(Read)
+
+
+_DECODERS: Final = _Decoders()
+
+
+def unpack_result(packed: bytes | bytearray | memoryview) -> StoreResult:
+    """Decode the result of a request. Raises `msgspec.DecodeError`."""
+    return msgspec.msgpack.decode(packed, type=StoreResult)
 
 
 def unpack_write(packed: bytes) -> Write:
     """Decode and check a request. Raises `RefusedError`, or another ValueError if it is malformed."""
     try:
-        request = _WRITES.decode(packed)
+        request = _DECODERS.writes.decode(packed)
     except (msgspec.DecodeError, RecursionError) as error:
         raise ValueError(f"a malformed request: {error}") from None
     if isinstance(request, Step):
@@ -346,7 +364,7 @@ def unpack_write(packed: bytes) -> Write:
 def unpack_read(packed: bytes) -> Read:
     """Decode a query. Raises ValueError."""
     try:
-        return _READS.decode(packed)
+        return _DECODERS.reads.decode(packed)
     except (msgspec.DecodeError, RecursionError) as error:
         raise ValueError(f"a malformed query: {error}") from None
 

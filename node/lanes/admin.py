@@ -27,16 +27,18 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgpack
 import msgspec
 import zmq
 
-from node.lanes.ring import MessageRing, Report
 from node.lanes.tcp import connect
 from node.raft.types import FOREVER
 from node.sockets import has_message
+
+if TYPE_CHECKING:
+    from node.lanes.ring import MessageRing, Report
 
 VERSION: Final = 1
 MESSAGE_BYTES_MAX: Final = 16 << 20

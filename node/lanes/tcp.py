@@ -15,14 +15,17 @@ from __future__ import annotations
 import re
 from ipaddress import IPv4Address
 from pathlib import Path
-from typing import Any, Final, get_args
+from typing import TYPE_CHECKING, Any, Final, get_args
 
 import msgspec
 import zmq
 
-from node.config import LANES, Lane, NodeConfig, PeerLane
 from node.exits import NodeExit, StartError
 from node.identity import write_atomically
+from node.system.lane_paths import LANES, Lane, PeerLane
+
+if TYPE_CHECKING:
+    from node.config import NodeConfig
 
 KEY_FILE: Final = "cluster.key"
 ADDRESSES_FILE: Final = "addresses.json"
