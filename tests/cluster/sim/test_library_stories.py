@@ -19,6 +19,8 @@ pytestmark = [pytest.mark.process, pytest.mark.long("clients"), pytest.mark.time
 ENVIRONMENT = dict(os.environ)
 """With Go's caches in their usual places."""
 WASI = {"GOOS": "wasip1", "GOARCH": "wasm"}
+SNAPSHOT_LOOP_STEPS = 1000
+"""Per node. In some seeds hashicorp/raft sends one snapshot without end, and the usual wait for progress takes minutes."""
 
 
 def audit(words, seeds, **options):
@@ -42,7 +44,9 @@ def audit(words, seeds, **options):
 @pytest.mark.parametrize(
     ("library", "target"), [("etcd_raft", {}), ("hashicorp_raft", WASI)], ids=["etcd", "hashicorp"]
 )
-def test_no_step_of_a_raft_in_go_is_accused(library, target, status, tmp_path):
+def test_no_step_of_a_raft_in_go_is_accused(library, target, status, tmp_path, monkeypatch):
+    if library == "hashicorp_raft":
+        monkeypatch.setattr("cluster.sim.guests.world.LIVENESS_STEPS", SNAPSHOT_LOOP_STEPS)
     module, program = GUEST_NODES / library, str(tmp_path / "program")
     variables = ENVIRONMENT | offline_go(module) | target
     subprocess.run(["go", "build", "-o", program, "."], cwd=module, env=variables, check=True)
