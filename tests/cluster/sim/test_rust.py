@@ -86,9 +86,9 @@ def test_a_raft_replays_exactly_in_new_processes_and_another_environment(built, 
 )
 def test_a_planted_mistake_is_found(built, raft, nemesis, words):
     flags = "--no-shrink", "--nodes=3", "--clock-drift=20", f"--nemesis={nemesis}"
-    answer = campaign(built(raft), *flags)
+    answer = campaign(built(raft), "--fail-fast", *flags)
     assert answer.returncode == Exit.FAILED, answer
-    assert words in answer.stdout
+    assert words in answer.stderr
 
 
 @pytest.mark.parametrize("raft", RAFTS[:2])
