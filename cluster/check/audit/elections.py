@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Mapping
 from typing import Final
 
@@ -32,6 +32,8 @@ class Elections:
         """By node, the replies to requests for votes, with their arrivals."""
         self._asked: defaultdict[tuple[str, str, bool], set[int]] = defaultdict(set)
         """By node and peer, the terms of the requests that have arrived: for votes (True), and all others."""
+        self._vote_requests: Counter[tuple[str, str, int]] = Counter()
+        """By node, candidate and term, how many have arrived."""
         self._led: set[tuple[str, int]] = set()
         self._behind: dict[tuple[str, int], tuple[Sent, int]] = {}
         """By node and life, its latest reply in an older term than the request's, and that term."""
@@ -44,6 +46,8 @@ class Elections:
             self._asked[message.dest, message.origin, message.purpose is Purpose.VOTE].add(
                 message.term
             )
+            if message.purpose is Purpose.VOTE:
+                self._vote_requests[message.dest, message.origin, message.term] += 1
         elif message.purpose is Purpose.VOTE:
             self._replies[message.dest].append((message, at_ns))
 
@@ -133,6 +137,8 @@ class Elections:
         theirs = request.message.tip
         if theirs is None or Tip(*theirs) >= min(request.tip, node.tip):
             return
+        if self._may_repeat_vote(node, reply):
+            return
         how = (
             "has the same last term, but is shorter"
             if theirs[0] == node.tip.term
@@ -149,6 +155,16 @@ class Elections:
             rules = Rule.VOTE_LOG, *rules
         is_proven = node.has_promised_more(Tip(*theirs))
         self._found.accuse(reply, f"{text}. {why}" if why else text, *rules, is_proven=is_proven)
+
+    def _may_repeat_vote(self, node: Member, reply: Sent) -> bool:
+        """Tell whether a node may have cast this vote before the term's leader extended its log.
+
+        A crash can come between the stored vote and its reply. hashicorp/raft then grants a second request
+        without comparing the logs again.
+        """
+        is_asked_again = self._vote_requests[node.name, reply.dest, reply.term] > 1
+        has_leader = any(term == reply.term for _, term in self._led)
+        return has_leader and (is_asked_again or node.unread_ns >= 0)
 
     def _check_once(self, node: Member, message: Sent, text: str) -> None:
         """A candidate may ask before its own vote is durable, so only a leader must remember that one."""

@@ -162,6 +162,25 @@ def test_a_vote_for_an_older_log_after_a_restart_fits_two_rules():
     assert conclusion(talk.rules[0]).startswith(NO_RULE)
 
 
+@pytest.mark.parametrize("candidate", ["n0", "n1"], ids=["loser", "winner"])
+def test_a_vote_whose_reply_a_crash_prevented_may_be_repeated_with_a_longer_log(candidate):
+    talk = Talk(nodes=5, begins=False)
+    talk.campaign(candidate, "n2", 1)
+    talk.restart("n2")
+    talk.vote("n1", "n3", 1)
+    talk.vote("n1", "n4", 1)
+    talk.append("n1", "n2", 1, (0, 0), [1])
+    talk.vote(candidate, "n2", 1)
+    assert talk.rules == []
+
+
+def test_a_second_request_does_not_excuse_a_vote_for_an_older_log_in_a_term_without_a_leader():
+    talk = Talk()
+    talk.campaign("n2", "n1", 2, (1, 1))
+    talk.vote("n2", "n1", 2, (1, 1))
+    assert talk.proven == [(Rule.VOTE_LOG,)]
+
+
 def test_a_log_from_index_0_whose_commit_is_a_count_breaks_no_rule():
     class Counting(Talk):
         def position(self, prev, commit):
