@@ -276,6 +276,7 @@ def main(names: tuple[str, ...], data: Path | None, *, quick: bool) -> None:
         }
         left += wanted
         os.environ["PATH"] += f"{os.pathsep}{ETCD_HOME}"  # the benches take the newest etcd
+        os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # or each start would compile all modules
         if wanted.keys() & page().with_etcd:
             _require_pinned_etcd()
         for name, run in wanted.items():
