@@ -1,0 +1,98 @@
+"""Gives a release and newer code the same inputs, and lists where they behave differently.
+
+    python -m tests.releases.behaviour.compare OLD [NEW] [-k PATTERN] [--seed N]
+
+OLD and NEW are commits; NEW defaults to the working tree. The exit code is 1 if anything differs that
+`corrections.py` does not name, or if an input no longer tests anything.
+"""
+
+import argparse
+import re
+import sys
+import tempfile
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.releases.behaviour.corrections import is_corrected, restate
+from tests.releases.behaviour.queries import answers, draw_queries
+from tests.releases.behaviour.sides import TREE, install
+
+QUERIES = 250
+SEEDS = 8
+UNANSWERED_SHARE_MAX = 0.02
+"""The grammar writes only valid queries, but the engine refuses a few."""
+
+
+class Difference(NamedTuple):
+    subject: str
+    old: object
+    new: object
+
+    def __str__(self):
+        return f"{self.subject}\n  old: {self.old!r:.600}\n  new: {self.new!r:.600}"
+
+
+def compare_queries(old, new, seed, queries):
+    """Return the unexplained differences. Queries that neither side answers are printed, and many are a failure."""
+    both = map(Difference, queries, answers(old, seed, queries), answers(new, seed, queries))
+    unanswered, differing = [], []
+    for pair in both:
+        if isinstance(pair.old, str) and isinstance(pair.new, str):
+            unanswered.append(pair)
+            print(f"not compared, because both sides fail: {pair}")
+        elif repr(pair.old) != repr(pair.new):  # 1, 1.0 and True are equal in Python
+            differing.append(pair)
+    found = [x for x in differing if not is_corrected(old.name, x)]
+    second = answers(old, seed, [restate(old.name, x.subject) for x in found])
+    found = [
+        x
+        for x, rows in zip(found, second, strict=True)
+        if not (isinstance(rows, list) and _has_rows(x, rows))
+        and not is_corrected(old.name, x._replace(old=rows))
+    ]
+    print(
+        f"{len(queries) - len(unanswered)} queries compared, {len(differing) - len(found)} corrected"
+    )
+    return found + (unanswered if len(unanswered) > UNANSWERED_SHARE_MAX * len(queries) else [])
+
+
+def _has_rows(difference, rows):
+    """Tell whether the new side has these rows. Restating a query renames the columns that have no alias."""
+    header = difference.old[0] if isinstance(difference.old, list) else difference.new[0]
+    return repr([header, *rows[1:]]) == repr(difference.new)
+
+
+def inputs_of(release, first_seed=1):
+    return [f"queries/{seed}" for seed in range(first_seed, first_seed + SEEDS)]
+
+
+def compare(old, new, name):
+    """Return the unexplained differences for one input."""
+    seed = int(name.removeprefix("queries/"))
+    return compare_queries(old, new, seed, draw_queries(seed, QUERIES))
+
+
+def main():
+    parser = argparse.ArgumentParser(usage=__doc__)
+    parser.add_argument("old")
+    parser.add_argument("new", nargs="?", default=TREE)
+    parser.add_argument("-k", default="", help="only the inputs whose names match this pattern")
+    parser.add_argument("--seed", type=int, default=1, help="the first seed of the queries")
+    options = parser.parse_args()
+    names = [x for x in inputs_of(options.old, options.seed) if re.search(options.k, x)]
+    if not names:
+        parser.error(f"no input matches {options.k}")
+    count = 0
+    with tempfile.TemporaryDirectory(prefix="rd-") as directory:
+        old, new = (install(getattr(options, x), Path(directory, x)) for x in ("old", "new"))
+        for name in names:
+            print(f"== {name}", flush=True)
+            for difference in compare(old, new, name):
+                print(f"DIFFERENT: {difference}")
+                count += 1
+    print(f"{len(names)} inputs, {count} unexplained differences")
+    return 1 if count else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,59 @@
+"""The only differences that may occur: wrong results of a release that later code corrects.
+
+A change that breaks a right program gets no row here. Mend it.
+"""
+
+import re
+from typing import NamedTuple
+
+
+class Correction(NamedTuple):
+    release: str
+    wrong_result: str
+    pattern: str
+    """Matches the text of a `Difference`, or with `restated` a part of a query."""
+    restated: str = ""
+    """Replaces that part, so that the release answers rightly. The new code must give that answer."""
+
+
+CORRECTIONS = (
+    Correction(
+        "3b16d36",
+        "numbers in the names of directories were text, so that 10 sorted before 9",
+        r"\* FROM 'parts'",
+        "* REPLACE (yr::BIGINT AS yr, shard::BIGINT AS shard, ymd::BIGINT AS ymd) FROM 'parts'",
+    ),
+    Correction(
+        "3b16d36",
+        "the engine refused some valid expressions in ORDER BY",
+        r"ORDER BY.*\n  old: .QueryError: SanityCheckPlan.*\n  new: \[",
+    ),
+    Correction(
+        "3d4768f",
+        "a directory's key such as 20260115, used as a date, counted days since 1970",
+        r"ymd(?= AS DATE| \S+ DATE|, '%Y)",
+        "CAST(ymd AS VARCHAR)",
+    ),
+    Correction(
+        "3d4768f",
+        "the check for overflow made the engine refuse valid expressions in ORDER BY",
+        r"ORDER BY.*\n  old: .QueryError: SanityCheckPlan.*\n  new: \[",
+    ),
+    Correction(
+        "3d4768f",
+        "the check for overflow took exponential time for nested expressions",
+        r"old: 'no answer in .*\n  new: \[",
+    ),
+)
+
+
+def restate(release, query):
+    for row in CORRECTIONS:
+        if row.release == release and row.restated:
+            query = re.sub(row.pattern, row.restated, query)
+    return query
+
+
+def is_corrected(release, difference):
+    rows = (row for row in CORRECTIONS if row.release == release and not row.restated)
+    return any(re.search(row.pattern, str(difference)) for row in rows)
