@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import inspect
 import resource
 import shlex
+import signal
 import subprocess
 import time
 import traceback
 from collections.abc import Callable, Mapping, Sequence
 from enum import StrEnum
-from functools import wraps
+from functools import partial, wraps
 from pathlib import Path
+from types import CodeType
 from typing import Any, Final, NamedTuple
 
 from cluster.chaos.command.judges import describe
@@ -134,6 +137,17 @@ def _meaning(result: object) -> tuple[Answer, str]:
     return Answer.LOST, f"returned {printable(repr(result)):.60}"
 
 
+def _signal_handlers() -> set[CodeType]:
+    """Return the code of each signal handler that is written in Python."""
+    codes = set()
+    for handler in filter(callable, map(signal.getsignal, signal.valid_signals())):
+        function = handler.func if isinstance(handler, partial) else handler
+        function = function if inspect.isroutine(function) else type(function).__call__
+        if code := getattr(function, "__code__", None):
+            codes.add(code)
+    return codes
+
+
 class Checker:
     """Runs the check on whatever the scratch directory holds."""
 
@@ -141,6 +155,7 @@ class Checker:
         """Call it after the setup, whose files the check may name."""
         self._check = scratch.scripts.in_line(check) if isinstance(check, str) else check
         self._scratch = scratch
+        self._handlers = _signal_handlers()
 
     @property
     def line(self) -> str | None:
@@ -163,12 +178,14 @@ class Checker:
             answer = Answer.LOST if lines else Answer.PASSED
             text = "of the default rule failed" if lines else "of the default rule passed"
             return Checked(answer, text, lines, time.monotonic() - began, DIFFERENT)
-        lines = []
+        lines, (alarm_s, _) = [], signal.getitimer(signal.ITIMER_REAL)
         try:
             result = self._check(self._scratch.directory, printed.decode(errors="replace"))
         except (KeyboardInterrupt, MemoryError):
             raise
         except BaseException as error:  # `pytest.fail` raises no Exception
+            if self._is_interruption(error, alarm_s):
+                raise
             is_loss = isinstance(error, AssertionError | FileNotFoundError)
             answer = Answer.LOST if is_loss or not isinstance(error, Exception) else Answer.NO_START
             text = f"raised {type(error).__name__}"
@@ -177,6 +194,15 @@ class Checker:
         else:
             answer, text = _meaning(result)
         return Checked(answer, text, lines, time.monotonic() - began)
+
+    def _is_interruption(self, error: BaseException, alarm_s: float) -> bool:
+        """Tell whether a signal handler of the caller has raised it. pytest-timeout's handler calls `pytest.fail`.
+
+        Without an alarm from before the check, an ordinary exception comes from the check's own time limit.
+        """
+        frames = traceback.walk_tb(error.__traceback__)
+        is_from_handler = any(frame.f_code in self._handlers for frame, _ in frames)
+        return is_from_handler and (alarm_s > 0 or not isinstance(error, Exception))
 
     def save(self, script: Path) -> bool:
         """Write a script that checks a copy of the `directory` beside it. False for a function."""

@@ -420,3 +420,39 @@ def test_nothing_is_left_when_raftdeck_is_ended(home, number, where):
         doing = "an I/O error: " if "error" in where else "the program "
         assert f"stopped without a verdict ({doing}" in (home / "errors").read_text()
     assert wait_until(lambda: not left.is_running() or left.status() == psutil.STATUS_ZOMBIE)
+
+
+@pytest.fixture
+def on_signal():
+    """Install a handler that raises an error. SIGALRM belongs to pytest-timeout."""
+
+    def install(error):
+        def handler(*_):
+            raise error("Timeout")
+
+        signal.signal(signal.SIGUSR2, handler)
+
+    before = signal.getsignal(signal.SIGUSR2)
+    yield install
+    signal.signal(signal.SIGUSR2, before)
+
+
+def at_damage(action):
+    return lambda top, _: (top / "f").read_text() in ("old\n", "new\n") or action()
+
+
+@pytest.mark.parametrize("error", [pytest.fail.Exception, SystemExit, TimeoutError])
+def test_the_callers_timeout_in_a_check_ends_the_test(error, on_signal, home, monkeypatch):
+    monkeypatch.setattr(signal, "getitimer", lambda _: (60, 0))
+    on_signal(error)
+    with pytest.raises(error, match="Timeout"):
+        result_of(UNSAFE, at_damage(lambda: signal.raise_signal(signal.SIGUSR2)))
+    assert not list(home.glob("raftdeck-runs/*/"))
+
+
+@extended
+@pytest.mark.parametrize("action", [pytest.fail, lambda: signal.raise_signal(signal.SIGUSR2)])
+def test_pytest_fail_and_a_checks_own_time_limit_fail_the_check(action, on_signal, monkeypatch):
+    monkeypatch.setattr(signal, "getitimer", lambda _: (0, 0))
+    on_signal(TimeoutError)
+    assert result_of(UNSAFE, at_damage(action)).verdict == "fail"
