@@ -21,13 +21,14 @@ from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.endpoints import Api
 from cluster.system.exits import UsageError
-from cluster.system.mirror import Mirror
+from cluster.system.mirror import Mirror, listed_files
 from node.guest.program import Command
 
 _LEFT_OVER: Final = (
     "warning: the nodes started with %s from your directory, and changed their copy;"
     " if that is the state of an earlier run, remove it and test again"
 )
+_KEPT: Final = "note: the nodes wrote %s in a temporary directory, whose new files are kept in %s"
 Program = str | Path | Sequence[str | Path]
 """The path of a program, or that path followed by arguments."""
 
@@ -90,7 +91,10 @@ def in_mirror(
         try:
             yield replace(program, options={**program.options, "command": entered})
         finally:
+            mirror.deliver()
             if changed := mirror.changed_copies():
                 logging.getLogger(__name__).warning(_LEFT_OVER, ", ".join(changed))
             with contextlib.suppress(OSError):  # these files decide nothing
                 mirror.keep_written(report / "cwd")
+            if names := mirror.undelivered():
+                logging.getLogger(__name__).warning(_KEPT, listed_files(names), report / "cwd")

@@ -5,24 +5,30 @@ directory, such a file would reach the next run, and raftdeck could not tell it 
 a run share a temporary directory. It has copies of what a program might change (small files and small directories),
 and links to the rest (code, and whatever is large). Its parents have only links, so that `../config.json` works too.
 
+The user gets the files that the command line names (see `outputs`), and is told of the others.
 Where a mirror would break the program or cost too much, the program runs in the user's directory.
 """
 
 from __future__ import annotations
 
 import contextlib
+import logging
 import os
 import re
 import shutil
 import stat
 from collections import deque
-from collections.abc import Collection
+from collections.abc import Collection, Iterable, Iterator
+from functools import lru_cache
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
 
+from cluster.system.outputs import deliver, is_output, locked, original_of
 from cluster.system.scripts import Scripts
+from cluster.system.text import printable
 from node.disk import tree
 from node.guest.program import Command
 from wal.common.system import clock
@@ -48,6 +54,16 @@ _LAUNCHER: Final = re.compile(
     r"\s+([-+]\S+\s+)*run\b|\b(mvnw?|gradlew?|sbt)\s"
 )
 """These tools take the current directory for the project. They tie builds and environments to its path."""
+_OWN_PATH: Final = re.compile(
+    rb"__(file|dir)(__|name)|import\.meta|argv\[0\]|sys\.path\[0\]|\$\{?0|BASH_SOURCE",
+    re.IGNORECASE,
+)
+_CURRENT_PATH: Final = re.compile(
+    rb"""cwd\b|getwd|\bPWD\b|[.(`]pwd\b|curdir|relpath|relative(_to)?\(|([Pp]ath|path\.resolve)\((["']\.?["'])?\)"""
+)
+"""A script that matches both may compare its own path with the current directory."""
+_BETWEEN_PATHS: Final = re.compile(r"""[\s=,:;<>|&"']+""")
+_NAMES_SHOWN: Final = 20
 _SCRIPT_BYTES: Final = 8 << 10
 _OF_TOOLS: Final = frozenset((".git", "__pycache__", "node_modules"))
 _MARKS_OF_TOOLS: Final = frozenset(("pyvenv.cfg", "CACHEDIR.TAG"))
@@ -66,6 +82,13 @@ class Mirror:
         self._is_used = not _LAUNCHER.search(words) and len(_names(self._home)) <= _HOME_ENTRIES_MAX
         self._named = set(re.findall(r"(?:\.\./)+([^/:\s]+)", f"{words} {command.python_path}"))
         """What the command names above the user's directory."""
+        self._outputs = self._paths_in(command.arguments[1:]) - {self._home, *self._home.parents}
+        """The user gets what the program writes at or below these paths."""
+        named = self._paths_in([*command.arguments, words])
+        self._scripts = {x for x in named if self._home in x.parents and _compares_paths(x)}
+        """These run as copies in the mirror."""
+        # What a script writes beside itself reaches the user, wherever the script runs.
+        self._outputs |= {script.parent for script in self._scripts}
         self._stamps: dict[Path, dict[Path, _Stamp]] = {self._home: {}}
         """For the user's directory and each of its parents: the copies that were made for it."""
         self.path = self._place_of(self._home)
@@ -78,6 +101,8 @@ class Mirror:
             return command
         # With its own path, a script finds its modules, and a traceback names the user's file.
         arguments = Scripts(self._home, Path(os.devnull)).in_words(command.arguments)
+        copies = {str(script): str(self._place_of(script)) for script in self._scripts}
+        arguments = [copies.get(os.path.normpath(word), word) for word in arguments]
         return replace(command, arguments=tuple(arguments), directory=str(self.path))
 
     def restore(self) -> bool:
@@ -86,15 +111,30 @@ class Mirror:
             return False
         levels, is_changed = [*reversed(self._home.parents), self._home], False
         for level, inner in zip(levels, [*levels[1:], None], strict=True):
-            stamps = self._stamps.get(level)
-            if not stamps or any(_stamp(path) != stamp for path, stamp in stamps.items()):
+            if not self._stamps.get(level) or self._has_changed(level):
                 is_changed = True
                 _empty(self._place_of(level), but=inner and self._place_of(inner))
-                copies = self._link_siblings(inner) if inner else self._fill()
+                with locked(self._home) if self._outputs else contextlib.nullcontext():
+                    copies = self._link_siblings(inner) if inner else self._fill()
                 for path in filter(Path.is_dir, copies):
                     os.utime(path, (0, 0))  # so that a change within the clock's tick shows too
                 self._stamps[level] = {path: _stamp(path) for path in copies}
         return is_changed
+
+    def deliver(self) -> None:
+        """Give the user the written files that the command names. Call it once, before a `restore` or at the end."""
+        if not self._outputs or self._without:
+            return
+        for path in filter(self._is_for_user, self._written()):
+            try:
+                with locked(self._home):
+                    deliver(self._place_of(path), path)
+            except OSError as error:
+                _warn_once(printable(f"cannot write the program's file {path}: {error.strerror}"))
+
+    def undelivered(self) -> list[str]:
+        """Return the other written files, relative to the user's directory."""
+        return [os.path.relpath(x, self._home) for x in self._written() if not self._is_for_user(x)]
 
     def changed_copies(self) -> list[str]:
         """Return the user's files whose copies a program has changed, relative to the user's directory."""
@@ -117,7 +157,7 @@ class Mirror:
             path.name
             for path, status in found
             if status and stat.S_ISREG(status.st_mode) and status.st_ino not in ours
-            if status.st_mtime_ns > self._made_ns
+            if status.st_mtime_ns > self._made_ns and not is_output(path)
         ]
 
     def keep_written(self, target: Path) -> None:
@@ -128,6 +168,29 @@ class Mirror:
                 kept = target / path.relative_to(self.path)
                 kept.parent.mkdir(parents=True, exist_ok=True)
                 shutil.copyfile(path, kept)
+
+    def _has_changed(self, level: Path) -> bool:
+        return any(_stamp(path) != stamp for path, stamp in self._stamps[level].items())
+
+    def _written(self) -> Iterator[Path]:
+        """Yield the user's path for each file that a program has made or changed."""
+        if not (levels := list(filter(self._has_changed, self._stamps))):
+            return
+        stamps, top = self._stamps[self._home], self._place_of(min(levels))
+        with contextlib.suppress(OSError):  # a program that still runs has removed a directory
+            for path, status in tree.walk(top):
+                is_written = stat.S_ISREG(status.st_mode) and stamps.get(path) != _stamp(path)
+                if is_written and path.parent.name != "__pycache__":
+                    yield "/" / path.relative_to(self._top)
+
+    def _is_for_user(self, path: Path) -> bool:
+        return not self._outputs.isdisjoint((path, *path.parents))
+
+    def _paths_in(self, words: Iterable[str]) -> set[Path]:
+        """Return all that may be a path, as in `x`, `--log=x`, `-ox` and `sh -c './node 2>x'`."""
+        names = {name for word in words for name in (word, *_BETWEEN_PATHS.split(word))}
+        names |= {name[2:] for name in names if re.match(r"-\w", name)}
+        return {Path(os.path.normpath(self._home / name)) for name in names}
 
     def _place_of(self, path: Path) -> Path:
         return Path(f"{self._top}{path}")
@@ -147,8 +210,9 @@ class Mirror:
         if len(names) > _LINKS_MAX:
             files = _files(inner.parent)[:_LINKS_MAX] if inner == self._home else []
             names = list({*files, *self._named.intersection(names)})
+        delivered = {x for x in self._named.intersection(names) if is_output(inner.parent / x)}
         for name in names:
-            if name != inner.name:
+            if name != inner.name and name not in delivered:
                 os.symlink(os.path.join(inner.parent, name), os.path.join(place, name))
         self._place_of(inner).mkdir(exist_ok=True)
         return [place]
@@ -160,12 +224,16 @@ class Mirror:
             if (path := waiting.popleft()) in self._without:
                 continue
             place, size = self._place_of(path), _size_to_copy(path)
+            original = original_of(path) or path
             can_copy = len(copies) < _COPIES_MAX and not _may_hold_secrets(path)
-            if can_copy and size is not None and size <= room:
+            must_copy = original != path or path in self._scripts
+            if must_copy or (can_copy and size is not None and size <= room):
                 with contextlib.suppress(FileNotFoundError):  # another program has removed it
-                    shutil.copy2(path, place)
-                room -= size
-            elif can_copy and self._is_for_data(path):
+                    shutil.copy2(original, place)
+                    room -= place.stat().st_size
+            elif any(path in x.parents for x in self._scripts) or (
+                can_copy and self._is_for_data(path)
+            ):
                 place.mkdir()
                 waiting += _entries(path)
             else:
@@ -183,10 +251,34 @@ class Mirror:
             return False
         if path.name in _OF_TOOLS or path.name.startswith("raftdeck-") or path in self._top.parents:
             return False
-        entries = _entries(path)
+        entries = list(
+            islice(filter(original_of, map(path.joinpath, _names(path))), _ENTRIES_MAX + 1)
+        )
         return len(entries) <= _ENTRIES_MAX and not any(
             entry.suffix in CODE_SUFFIXES or entry.name in _MARKS_OF_TOOLS for entry in entries
         )
+
+
+def listed_files(names: Collection[str]) -> str:
+    """Return the first few names for a message."""
+    more = " and more" if len(names) > _NAMES_SHOWN else ""
+    return printable(", ".join(sorted(names)[:_NAMES_SHOWN])) + more
+
+
+@lru_cache(maxsize=64)
+def _warn_once(text: str) -> None:
+    logging.getLogger(__name__).warning("warning: %s", text)
+
+
+def _compares_paths(path: Path) -> bool:
+    """Tell whether it is a script that asks for its own path and for that of the current directory."""
+    with contextlib.suppress(OSError, ValueError):  # most words are no files
+        status = path.lstat()
+        if stat.S_ISREG(status.st_mode) and status.st_size <= _FILE_BYTES_MAX:
+            code = path.read_bytes()
+            if b"\0" not in code and (path.suffix in CODE_SUFFIXES or code.startswith(b"#!")):
+                return bool(_OWN_PATH.search(code) and _CURRENT_PATH.search(code))
+    return False
 
 
 def _names(directory: Path) -> list[str]:
@@ -202,9 +294,9 @@ def _files(directory: Path) -> list[str]:
 
 
 def _entries(directory: Path) -> list[Path]:
-    """Return them in a fixed order, with the hidden ones last."""
+    """Return the user's own entries in a fixed order, with the hidden ones last."""
     names = sorted(_names(directory), key=lambda name: (name.startswith("."), name))
-    return [directory / name for name in names]
+    return list(filter(original_of, map(directory.joinpath, names)))
 
 
 def _may_hold_secrets(path: Path) -> bool:

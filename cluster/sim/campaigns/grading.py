@@ -56,7 +56,10 @@ def grade(
 
     profile = GuestProfile(adapted(command_for(command), say), tuple(command))
     total, _, story = examine(profile, seeds, run, out, say)
-    reason, lines = f"seeds {seeds.start} to {seeds[-1]} passed", total.warnings
+    reason, lines = (
+        f"seeds {seeds.start} to {seeds[-1]} passed",
+        total.warnings + total.exercised.notes,
+    )
     if total.verdict is Verdict.UNKNOWN:
         reason, *lines = *total.undecided_text.splitlines(), *lines
     elif total.undecided:

@@ -19,6 +19,7 @@ from typing import Final
 from cluster.sim.campaigns.programs import GuestProfile
 from cluster.system.exits import UsageError
 from cluster.system.mirror import CODE_SUFFIXES
+from cluster.system.outputs import is_output
 
 ENTRIES_MAX: Final = 20_000
 BYTES_MAX: Final = 128 << 20
@@ -44,7 +45,7 @@ class Manifest:
         is_installed = not os.path.isfile(here / profile.words[0])
         is_interpreter = is_installed and any(file.suffix in CODE_SUFFIXES for file in files)
         named = {} if is_interpreter else {program: _digest(program)}
-        named |= {str(file): _digest(file) for file in files}
+        named |= {str(file): _digest(file) for file in files if not is_output(file)}
         roots = [x.resolve().parent for x in (files if is_installed else [Path(program), *files])]
         roots += [here, *(here / x for x in (command.python_path or "").split(os.pathsep))]
         nearby, size = dict[str, bytes | None](), 0

@@ -137,5 +137,8 @@ def _started(
             mirror=mirror,
             may_read_on=may_read_on,
         )
-        with contextlib.closing(process):
+        try:
             yield process
+        finally:
+            process.close()
+            mirror.deliver()

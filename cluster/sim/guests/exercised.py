@@ -6,9 +6,14 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from cluster.chaos.kinds import OF_LINKS
+from cluster.system.mirror import listed_files
 
 _NAMES_MAX: Final = 40
 """Further types count as "other", because a program may put anything into the type of a message."""
+_DISCARDED: Final = (
+    "note: discarded what the program wrote to {}; to keep a file, name it in the program's"
+    " arguments or use an absolute path"
+)
 
 
 @dataclass(slots=True)
@@ -32,6 +37,8 @@ class Exercised:
     """Runs in which a bare majority has acknowledged a write."""
     adapter_errors: int = 0
     """Runs that the adapter could not finish. Each may hide a failure."""
+    discarded: list[str] = field(default_factory=list)
+    """Files that the program wrote in its current directory, and that the user does not get."""
 
     def merge(self, other: Exercised) -> None:
         """Add the counts of other runs."""
@@ -47,6 +54,12 @@ class Exercised:
             "adapter_errors",
         ):
             setattr(self, name, getattr(self, name) + getattr(other, name))
+        self.discarded = sorted({*self.discarded, *other.discarded})[:_NAMES_MAX]
+
+    @property
+    def notes(self) -> list[str]:
+        """What to tell the user once, after all runs."""
+        return [_DISCARDED.format(listed_files(self.discarded))] if self.discarded else []
 
     @property
     def idle(self) -> list[str]:

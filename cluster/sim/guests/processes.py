@@ -442,6 +442,7 @@ class Processes:
 
     def begin_run(self, plan: GuestPlan) -> None:
         """Prepare for a plan. The files are watched from the run after the first that has missed some."""
+        self.mirror.deliver()
         # A program that resets itself may still need the files that it made at its start.
         has_lost_files = self.mirror.restore() and self._adapter is None
         while self._running and (self.has_missed_files or has_lost_files):
@@ -498,6 +499,7 @@ class Processes:
             self._running.popitem()[1].close()
         while self._own_files:
             self._own_files.popitem()[1].close()
+        self.mirror.deliver()
         self._root.cleanup()
 
     def _start(self, node: int, variables: Mapping[str, str] | None = None) -> Process:

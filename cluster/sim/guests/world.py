@@ -308,6 +308,7 @@ def run_guest(plan: GuestPlan, processes: Processes, *, journal: bool = False) -
         return run_guest(plan, processes, journal=journal)
     outcome = run.outcome
     outcome.resets = processes.resets - resets
+    outcome.exercised.discarded = processes.mirror.undelivered()
     waiter = next((node for node in world.nodes.values() if node.real_wait), None)
     if outcome.failure and waiter:
         outcome.unknown = _REAL_WAIT.format(waiter.name, outcome.failure.kind, waiter.real_wait)

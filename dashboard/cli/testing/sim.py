@@ -172,6 +172,8 @@ def _run_guest(
             total.warnings.append(total.exercised.caveat)
         for warning in total.warnings:
             note(f"warning: {warning}")
+        for text in total.exercised.notes:
+            note(text)
         return total
 
     total, kept, story = examine(guest, range(first, first + seeds), run, out, note)

@@ -182,6 +182,8 @@ def run_once(profile: GuestProfile, plan: GuestPlan) -> GuestOutcome:
         run.warnings.append(f"--nemesis {','.join(idle)} had no effect in this seed")
     for warning in run.warnings:
         note(f"warning: {warning}")
+    for text in run.exercised.notes:
+        note(text)
     return run
 
 
@@ -195,7 +197,10 @@ def run_debugged(profile: GuestProfile, plan: GuestPlan, attach: str | None) -> 
     if attach is not None and attach not in numbers:
         raise UsageError(f"--attach {attach}: give one of this run's nodes: {', '.join(numbers)}")
     with DebuggedProcesses(profile.command, numbers.get(attach or "")) as processes:
-        return run_guest(plan, processes, journal=True)
+        run = run_guest(plan, processes, journal=True)
+    for text in run.exercised.notes:
+        note(text)
+    return run
 
 
 def verdict_of(run: GuestOutcome) -> Verdict:

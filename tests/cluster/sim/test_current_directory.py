@@ -1,9 +1,11 @@
-"""What a program writes into its current directory reaches neither the next run nor the user's files."""
+"""What a program writes into its current directory never reaches the next run. The user gets what the command names."""
 
 import os
 import shutil
 import subprocess
 import sys
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -184,12 +186,15 @@ def test_parallel_seeds_and_a_replay_have_their_own_files(home):
     for words in (("run", "--seeds=6", "--jobs=2"), ("replay", "3")):
         answer = call_raftdeck("sim", *words, "--rate=10", *program)
         assert (answer.returncode, "warning" in answer.stderr) == (Exit.HELD, False), answer
+        assert answer.stderr.count("discarded what the program wrote to data/state.json;") == 1
     assert content(home) == before
 
 
 @pytest.mark.long("guests")
 @pytest.mark.process
-def test_a_test_on_real_processes_starts_clean_and_keeps_the_files_in_its_report(home, tmp_path):
+def test_a_test_on_real_processes_starts_clean_and_keeps_the_files_in_its_report(
+    home, tmp_path, caplog
+):
     before = content(home)
     flags = (
         "-w",
@@ -203,8 +208,86 @@ def test_a_test_on_real_processes_starts_clean_and_keeps_the_files_in_its_report
     for _ in range(2):
         answer = call_raftdeck("test", *flags, "--bin", sys.executable, "--", "store.py")
         assert answer.returncode == Exit.HELD, answer
+    assert caplog.text.count("wrote data/state.json in") == 2
     assert content(home) == before
     assert len([*tmp_path.glob("out/**/cwd/data/state.json")]) == 2
+
+
+def run_in_mirror(line, *arguments):
+    """Run a line of the shell as a program with these arguments. Return the files that the user does not get."""
+    with tempfile.TemporaryDirectory() as place:
+        mirror = mirror_in(Path(place), *arguments)
+        subprocess.run(["sh", "-ec", line], cwd=mirror.path, check=True)
+        mirror.deliver()
+        return mirror.undelivered()
+
+
+@pytest.mark.parametrize(
+    ("word", "path"),
+    [
+        ("trace.log", "trace.log"), ("--log=./trace", "trace"), ("-otrace", "trace"), ("my trace", "my trace"),
+        ("./node 2>>trace", "trace"), ("../trace", "../trace"), ("data/", "data/trace"), ("new", "new/n0/trace"),
+    ],
+)  # fmt: skip
+def test_a_named_log_has_the_lines_of_all_runs_and_no_run_sees_it(word, path):
+    line = f"test ! -e '{path}' -a ! -e new; mkdir -p new/n0; echo ran >> '{path}'; touch x ../y"
+    for _ in range(3):
+        assert sorted(run_in_mirror(line, word)) == ["../y", "x"]
+    assert Path(path).read_text() == "ran\n" * 3
+
+
+def test_a_named_document_is_that_of_the_last_run():
+    for number in "12":
+        run_in_mirror(f"test ! -e state; echo [{number}] > new; mv new state", "state")
+    assert Path("state").read_text() == "[2]\n"
+
+
+@pytest.mark.parametrize(("how", "result"), [(">>", "minex\nx\n"), (">", "x\n")])
+def test_each_run_starts_with_the_users_own_version_of_a_named_file(how, result):
+    for _ in range(2):
+        run_in_mirror(f'test "$(cat notes)" = mine; echo x {how} notes', "notes")
+    assert Path("notes").read_text() == result
+    Path("notes").write_text("edited")
+    for _ in range(2):
+        run_in_mirror('test "$(cat notes)" = edited; echo x > notes', "notes")
+
+
+def test_parallel_runs_lose_no_line_of_a_named_log():
+    line = "mkdir logs; echo ran >> logs/n0"
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(lambda _: run_in_mirror(line, "logs"), range(12)))
+    assert Path("logs/n0").read_text() == "ran\n" * 12
+
+
+@guard
+@pytest.mark.process
+@pytest.mark.parametrize(
+    "words",
+    [
+        "sim run --seeds=4 --jobs=2 --nemesis=none",
+        "sim replay 3 --nemesis=none",
+        "test --seconds=2",
+    ],
+)
+def test_each_command_delivers_named_state_and_starts_without_it(words):
+    run_in_mirror(f"echo '{LEFT_OVER}' > data/state.json", "data")
+    program = ("--bin", sys.executable, "--", "store.py", "--data=data")
+    answer = call_raftdeck(*words.split(), "-w", "lin-kv", "-n1", "--rate=30", *program)
+    assert (answer.returncode, "state.json" in answer.stderr) == (Exit.HELD, False), answer
+    assert "-1" not in Path("data/state.json").read_text()
+
+
+@guard
+@pytest.mark.process
+@pytest.mark.parametrize("script", ["store.py", "src/store.py"])
+def test_a_script_finds_itself_below_the_current_directory_and_writes_beside_itself(script):
+    Path("src").mkdir()
+    own = f"assert os.path.relpath(os.path.realpath(__file__), os.getcwd()) == {script!r}"
+    Path(script).write_text(f"import os; {own}; open(__file__ + '.log', 'w').close(){STORE}")
+    with Processes(under_adapter(script)) as processes:
+        first, second = (run_guest(short("lin-kv", 1), processes) for _ in range(2))
+    assert (second.failure, second.digest) == (None, first.digest)
+    assert Path(f"{script}.log").exists()
 
 
 # It opens a path below "/", and exits with 100 plus the error.
