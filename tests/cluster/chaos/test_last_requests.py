@@ -17,7 +17,6 @@ from cluster.chaos.traffic import options_of
 from cluster.chaos.workloads import WORKLOADS
 from cluster.chaos.workloads.base import Pause
 from cluster.chaos.workloads.own import sending
-from cluster.chaos.workloads.own.file import WorkloadFileError
 from cluster.chaos.workloads.verdicts import judge_workload
 from cluster.check.budget import Budget
 from cluster.check.formats.detect import read_history
@@ -215,9 +214,20 @@ def test_the_reads_of_a_file_are_declared_or_shown_by_its_model_or_named(parts, 
     assert WORKLOADS[file(tmp_path, REGISTER, *parts)].read_types == reads
 
 
-def test_read_only_types_must_be_a_list(tmp_path):
-    with pytest.raises(WorkloadFileError, match="must be a list of types"):
-        WORKLOADS[file(tmp_path, REGISTER, JUDGE, 'read_only_types = "peek"')]
+@pytest.mark.parametrize("value", ['"peek"', "(int, str)", '{"peek": 1}', "lambda: 1", "None"])
+def test_another_use_of_the_name_read_only_types_gets_a_warning(value, tmp_path, caplog):
+    world = World(file(tmp_path, REGISTER, JUDGE, f"read_only_types = {value}"), store())
+    assert "does not name its reads" in world.workload.why_no_readers
+    assert caplog.text.count("must be a list of types") == 1
+
+
+def test_each_client_has_its_own_limit_of_final_requests(tmp_path, monkeypatch):
+    monkeypatch.setattr(sending, "FINAL_REQUESTS_MAX", 10)
+    final = 'def final(client):\n for _ in range(9): yield {"type": "peek"}'
+    world = World(file(tmp_path, REGISTER, JUDGE, final), store()).work(1)
+    for phase in world.scheduler.ending(lambda _: None):
+        world.play(phase)
+    assert {one.verdict for one in world.evidence.found} == {"pass"}
 
 
 @pytest.mark.parametrize("is_own", [False, True])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import json
+import logging
 import sys
 import traceback
 from collections.abc import Callable, Collection, Iterator
@@ -79,6 +80,10 @@ class WorkloadFile:
         with self.running("the file"):
             exec(self.code, names)  # noqa: S102 - the user has named this file to be run
         self._check(names)
+        types = names.get("read_only_types", ())
+        if not isinstance(types, list | tuple | set) or not all(type(x) is str for x in types):
+            _warn_of_other_use(self.path)
+            names = names | {"read_only_types": None}
         return Parts(*map(names.get, _PARTS))  # type: ignore[arg-type]  # checked above
 
     def _check(self, names: dict[str, Any]) -> None:
@@ -97,9 +102,6 @@ class WorkloadFile:
             raise self.mistake(self.line_of(names["Model"]), f"Model must be a class; {MANUAL}")
         if "independent" in names and not isinstance(names["independent"], str):
             raise self.mistake(None, 'independent must be the name of a field, such as "key"')
-        types = names.get("read_only_types", ())
-        if not isinstance(types, list | tuple | set) or not all(type(x) is str for x in types):
-            raise self.mistake(None, 'read_only_types must be a list of types, such as ["peek"]')
 
     def _check_function(self, name: str, function: Any) -> None:
         line, head = self.line_of(function), f"def {name}({_FUNCTIONS[name]})"
@@ -127,6 +129,13 @@ class Parts:
     """The field of a request that names its object. Each object has a `Model` of its own."""
     read_only_types: Collection[str] | None
     """The types of request that change nothing."""
+
+
+@lru_cache(maxsize=64)
+def _warn_of_other_use(path: str) -> None:
+    """A file for an earlier release was free to use this name."""
+    text = 'warning: %s: raftdeck ignores read_only_types; to name the reads, it must be a list of types, such as ["peek"]'
+    logging.getLogger(__name__).warning(text, path)
 
 
 def read_workload(path: str) -> WorkloadFile:

@@ -31,7 +31,7 @@ from node.guest.services import Body
 VALUE: Final = "value"
 """The field of a reply that holds the answer."""
 FINAL_REQUESTS_MAX: Final = 100_000
-"""Of all clients. A `final` that yields more is taken to be endless."""
+"""Of one client. A `final` that yields more is taken to be endless."""
 _LAST_REQUESTS: Final = 10
 """Without `final`, each client sends so many further requests after the last fault."""
 _TRIAL_REQUESTS: Final = 50
@@ -119,7 +119,6 @@ class OwnWorkload(MessageWorkload):
         self._reads: deque[Body] = deque(maxlen=_READS_KEPT)
         self._repeated: deque[Body] = deque(maxlen=_REPEATED_KEPT)
         """The latest reads, and those of them that equal an earlier one."""
-        self._final_requests = 0
         self._answered: set[str] = set()
         """The nodes that have answered the final requests."""
 
@@ -164,8 +163,7 @@ class OwnWorkload(MessageWorkload):
             return
         script = Script(self.file, self._parts, self._parts.final, self._user(client))
         for sent in count():
-            self._final_requests += 1
-            if self._final_requests > FINAL_REQUESTS_MAX:
+            if sent >= FINAL_REQUESTS_MAX:
                 raise EndlessError(f"after {FINAL_REQUESTS_MAX:,} requests")
             if (body := script.following()) is None:
                 self._answered |= {client.node} if sent else set()

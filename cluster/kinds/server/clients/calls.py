@@ -74,6 +74,9 @@ CALLS: Final[Mapping[str, Mapping[str, Call]]] = {
         "read": _READ_SET,
         "topology": Call(("topology",), is_optional=True),
     },
+    "unique-ids": {"generate": Call((), "an id")},
+    "echo": {"echo": Call(("echo",), "its argument")},
+    # A new workload goes last, so that a client with further methods keeps its default.
     "lock": {
         "acquire": Call(("name", "owner", "seconds"), _GRANT),
         "release": Call(("name", "owner")),
@@ -89,8 +92,6 @@ CALLS: Final[Mapping[str, Mapping[str, Call]]] = {
             (), "the balances, as a list of integers", lambda x: all(map(_is_number, x or ()))
         ),
     },
-    "unique-ids": {"generate": Call((), "an id")},
-    "echo": {"echo": Call(("echo",), "its argument")},
 }
 """By workload and method. A user's own workload is not listed, so only its own checks apply."""
 _OF_ALL: Final = dict.fromkeys(("open", "setup", "close"), Call(is_optional=True))

@@ -308,3 +308,9 @@ def test_the_reference_lists_every_method():
         assert f"`{workload}`" in page
         for name, call in calls.items():
             assert f"`{name}({', '.join(call.parameters)})`" in page
+
+
+def test_a_newer_workload_does_not_replace_the_default_of_a_client(found):
+    methods = "generate(self)", "enqueue(self, value)", "dequeue(self)"
+    client = found("class Client:" + "".join(f"\n def {x}: pass" for x in methods))
+    assert workload_for(client, None) == "unique-ids"
