@@ -60,10 +60,10 @@ def check_init_reply(message: Envelope, head: Head, *, was_asked: bool = True) -
 
 
 def offers_changes(message: Envelope) -> bool:
-    """Tell whether an `init_ok` offers changes of the members. Raises `MistakeError`."""
+    """Tell whether an `init_ok` offers changes of the members."""
     try:
         return msgspec.json.decode(message.body, type=_InitReply).changes_members
-    except msgspec.DecodeError:
-        raise MistakeError(
-            "init", "must give changes_members in init_ok as true or false"
-        ) from None
+    except (
+        msgspec.DecodeError
+    ):  # a program for an earlier release means something else by the field
+        return False

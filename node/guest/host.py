@@ -29,7 +29,7 @@ from node.config import NodeConfig
 from node.console import say
 from node.exits import NodeExit, StartError
 from node.fault_rules import read_rules
-from node.guest.addresses import INIT_CLIENT, INIT_ID, check_init_reply, check_src
+from node.guest.addresses import INIT_CLIENT, INIT_ID, check_init_reply, check_src, offers_changes
 from node.guest.counts import DROPPED
 from node.guest.flood import FloodWatch
 from node.guest.network import Network
@@ -37,7 +37,16 @@ from node.guest.program import Command, Program
 from node.guest.role import Role
 from node.guest.rules import Claim
 from node.guest.streams import QUEUE_BYTES_MAX, Stream, Streams
-from node.guest.wire import RAFTDECK, WAL, Envelope, Head, MistakeError, decode_line, envelope_of
+from node.guest.wire import (
+    RAFTDECK,
+    WAL,
+    Envelope,
+    Head,
+    MistakeError,
+    decode_line,
+    envelope_of,
+    is_client,
+)
 from node.host_disk import HostDisk, wants_watching
 from node.lanes.admin import MESSAGE_BYTES_MAX, AdminError, AdminLane
 from node.sockets import Socket, bind_router, has_message
@@ -200,6 +209,8 @@ class Host:
                     )
             else:
                 self._network.send(message, head)
+                if head.type in ("add_member_ok", "remove_member_ok") and is_client(message.dest):
+                    self._role.changes_members = True
                 is_starting = "peer" in self._early and self._init_waited_ns is not None
                 if is_starting and message.dest in self._network.numbers:
                     self._admit("peer")  # it may need the reply before it can answer `init`
@@ -217,6 +228,7 @@ class Host:
 
     def _take_init_reply(self, head: Head, message: Envelope) -> None:
         check_init_reply(message, head, was_asked=self._init_waited_ns is not None)
+        self._role.changes_members = offers_changes(message)
         self._program.guard_children()
         self._admit("peer")
         self._admit("client")

@@ -41,6 +41,9 @@ class Role:
         self.status: _Status | None = None
         self.vote: int | None = None
         """In the term of `status`: 0 for nobody, and None if the guest has not said."""
+        self.changes_members = False
+        """Whether it has offered or acknowledged a change. Only then its `voters` are certainly the members."""
+        self._shows_members = False
         self._node, self._numbers = node, numbers
         self._voters: tuple[int, ...] | None = None
         self._old_voters: tuple[int, ...] | None = None
@@ -61,6 +64,8 @@ class Role:
             ) from None
         before, voted, self.status = self.status, self.vote, status
         if (voters := self._numbered(status.voters)) is not None:
+            if voters and voters != self._voters:
+                self._shows_members |= self._looks_like_members(voters, status.role, before)
             self._voters = voters
             self._old_voters = (voters and self._numbered(status.old_voters)) or None
         if status.vote is not msgspec.UNSET:
@@ -72,6 +77,14 @@ class Role:
         self._elections += status.role == "candidate"
         self._led_at_ns = uptime_ns if status.role == "leader" else -1
         return True
+
+    def _looks_like_members(
+        self, voters: tuple[int, ...], role: str, before: _Status | None
+    ) -> bool:
+        """Judge a new list. A list of votes grows only in a campaign, and a list of peers lacks just this node."""
+        peers = set(self._numbers.values()) - {self._node}
+        is_from_the_start = before is None and role == "candidate" and len(voters) > 1
+        return (role == "follower" or is_from_the_start) and set(voters) != peers
 
     def _numbered(self, names: object) -> tuple[int, ...] | None:
         """Return None unless it is a list of nodes."""
@@ -87,6 +100,7 @@ class Role:
         return Claim(
             self._node, life, at_ms, status.role, status.term, self.vote, commit, status.last,
             applied=status.applied, voters=self._voters, old_voters=self._old_voters,
+            are_voters_certain=self.changes_members,
         )  # fmt: skip
 
     def group(self) -> GroupSnapshot | None:
@@ -95,6 +109,11 @@ class Role:
             return None
         commit = 0 if status.commit is msgspec.UNSET else status.commit
         last = commit if status.last is None else status.last
+        voters, outgoing = tuple(sorted(self._numbers.values())), None
+        if self._voters is not None:
+            # Without voters in this row, a frame takes those of another node, or else all nodes.
+            is_shown = self.changes_members or self._shows_members
+            voters, outgoing = (self._voters, self._old_voters) if is_shown else ((), None)
         return GroupSnapshot(
             group=0,
             role=status.role,
@@ -109,7 +128,7 @@ class Role:
             durable=last,
             elections=self._elections,
             led_at_ns=self._led_at_ns,
-            voters=tuple(sorted(self._numbers.values())) if self._voters is None else self._voters,
-            outgoing=self._old_voters or (),
+            voters=voters,
+            outgoing=outgoing or (),
             settled=True,
         )

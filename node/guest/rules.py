@@ -7,6 +7,7 @@ The supervisor and the simulator both use it. It demands only what every correct
 - A node may learn late that it has won an old term, so a leader is compared only with older terms.
 - A field that a status lacks is unknown, and not 0.
 - A node may use new voters from their append or from their commit, so voters are compared only where both agree.
+- `voters` was a free field, and may list votes or peers. Until a program changes members, it can only excuse a node.
 """
 
 from __future__ import annotations
@@ -144,6 +145,8 @@ class _Keywords(msgspec.Struct, frozen=True, kw_only=True):
     """Sorted. Empty if the node knows none yet."""
     old_voters: tuple[int, ...] | None = None
     """The outgoing voters of a joint change."""
+    are_voters_certain: bool = True
+    """False if the program may mean something else than its members by `voters`."""
 
 
 class Claim(_Keywords, frozen=True):
@@ -213,6 +216,7 @@ class Rules:
         self._nodes, self._name = nodes, name
         self._settled: dict[int, Claim] = {}
         """By index, the first status with voters whose whole log was applied there."""
+        self._are_voters_certain = self._ignores_voters = False
         self._terms: dict[int, _Term] = {}
         self._led_term = -1
         self._commits: dict[int, int] = {}
@@ -231,6 +235,10 @@ class Rules:
             if len(self._terms) >= TERMS_MAX:
                 del self._terms[next(iter(self._terms))]
             term = self._terms[claim.term] = _Term()
+        self._are_voters_certain |= claim.voters is not None and claim.are_voters_certain
+        is_own_vote = claim.role != "leader" and claim.voters == (claim.node,)
+        if not self._are_voters_certain and (self._ignores_voters or is_own_vote):
+            claim = _without_voters(claim)
         before, self.latest[claim.node] = self.latest.get(claim.node), claim
         if claim.voters:
             self.electorates.update(claim.electorates(self._nodes))
@@ -261,7 +269,13 @@ class Rules:
         if len(self._settled) > _SETTLED_MAX:
             del self._settled[next(iter(self._settled))]
         is_same = (first.voters, first.old_voters) == (claim.voters, claim.old_voters)
-        if not (is_same or self._may_lose_commits):
+        if is_same or self._may_lose_commits:
+            return
+        if not self._are_voters_certain:
+            self._ignores_voters = True
+            self.electorates.clear()
+            self.latest.update({node: _without_voters(one) for node, one in self.latest.items()})
+        else:
             text = (
                 f"with the log committed and applied up to its last entry {index}, {self._name(first.node)}"
                 f" had the voters {self._voters(first)}, but {self._name(claim.node)} has {self._voters(claim)}"
@@ -295,6 +309,8 @@ class Rules:
         if (claim.node, won.node) in term.votes:
             term.forgetful.add(claim.node)
             sides = won.electorates(self._nodes)
+            if not self._are_voters_certain:
+                sides += _without_voters(won).electorates(self._nodes)
             if sides and not any(has_majority(set(each) - term.forgetful, each) for each in sides):
                 text = (
                     f"{','.join(self._names(term.forgetful))} forgot a vote for {self._name(won.node)}, the"
@@ -345,6 +361,10 @@ class Rules:
 
     def _add(self, rule: str, text: str, claim: Claim) -> None:
         self.breaches.setdefault(rule, Breach(rule, text, claim.at_ms))
+
+
+def _without_voters(claim: Claim) -> Claim:
+    return msgspec.structs.replace(claim, voters=None, old_voters=None)
 
 
 def has_majority(nodes: Collection[int], voters: Collection[int]) -> bool:

@@ -47,7 +47,8 @@ _GROUP: Final = 0
 class _Request(msgspec.Struct):
     entries: list[msgspec.Raw] | None = None
     first: int | None = msgspec.field(default=None, name="from")
-    before: int | None = None
+    before: object = None
+    """Only `drop` checks it. In other requests, the field belongs to the program."""
 
 
 _REQUESTS: Final = msgspec.json.Decoder(_Request)
@@ -176,8 +177,8 @@ class WalList:
         self._bytes -= _size(self._entries[place:])
         del self._entries[place:]
 
-    def _drop(self, before: int | None) -> None:
-        if before is None or not 1 <= before <= _NUMBER_MAX:
+    def _drop(self, before: object) -> None:
+        if type(before) is not int or not 1 <= before <= _NUMBER_MAX:
             raise ValueError("`before` is needed: the number of the first entry to keep, 1 to 2^53")
         if before <= self.first:
             return

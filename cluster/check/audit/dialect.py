@@ -114,11 +114,17 @@ def _is_match(appends: Sequence[Sent], known: Sequence[Sent]) -> bool:
 
 
 def _reported_voters(names: Collection[str], messages: Sequence[Sent]) -> set[frozenset[str]]:
-    statuses = (x.fields for x in messages if x.dest == RAFTDECK and b'voters"' in x.body)
+    """A list that only leaders and candidates send may be that of their votes, unless it names a lone voter."""
+    statuses = [x.fields for x in messages if x.dest == RAFTDECK and b'voters"' in x.body]
     lists = (x.get(name) for x in statuses for name in ("voters", "old_voters"))
-    return {
-        frozenset(x for x in names if x in each) for each in lists if each and type(each) is list
-    }
+    found = {
+        frozenset(each) for each in lists
+        if each and type(each) is list and all(type(x) is str and x in names for x in each)
+    }  # fmt: skip
+    is_shared = any(
+        x.get("voters") for x in statuses if x.get("role") not in ("leader", "candidate")
+    )
+    return found if is_shared or len(found) > 1 else {each for each in found if len(each) == 1}
 
 
 def _asked(known: Sequence[Sent]) -> set[frozenset[str]]:

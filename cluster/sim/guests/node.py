@@ -288,6 +288,7 @@ class GuestNode:
         self._flood.sent(head, dest)
         if dest == RAFTDECK:
             sent.arrivals.append(sent.at_ns)
+            self._role.changes_members = run.changes_members
             self._role.take(message, sent.at_ns)
             self._see(self._role.claim(self.life, sent.at_ns // MS))
             return

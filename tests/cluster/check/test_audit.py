@@ -465,3 +465,12 @@ def test_a_follower_that_stays_in_its_term_is_accused_at_its_second_reply():
     for proven in ([], [(Rule.NEWER_TERM,)]):
         talk.append("n1", "n0", 2, (2, 1), answer_term=1)
         assert talk.proven == proven
+
+
+def test_the_votes_that_a_leader_lists_as_voters_are_not_the_members():
+    talk = Talk(begins=False)
+    talk.vote("n0", "n1", 1)
+    talk.send("n0", "raftdeck", "status", role="leader", term=1, voters=["n0", "n1"])
+    talk.append("n0", "n2", 1, (0, 0), [1])
+    talk.append("n0", "n2", 1, (1, 1), commit=1)
+    assert talk.rules == []

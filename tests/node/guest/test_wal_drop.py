@@ -117,3 +117,8 @@ def test_a_drop_frees_memory_and_files_also_those_that_recovery_has_read(host, m
     assert host.ask("append", entries=entries)["last"] == 80
     host.restart()
     assert host.content() == (40, entries[:1] + entries, 80)
+
+
+def test_only_a_drop_reads_the_field_before(host):
+    assert host.ask("append", entries=["a"], before="reply")["type"] == "append_ok"
+    assert host.ask("drop", before="reply")["type"] == "error"
