@@ -82,17 +82,18 @@ def _write_batches(batches: Any, form: str, file: Any, marks: dict[bytes, bytes]
         return
     kind = pyarrow.parquet.ParquetWriter if form == "parquet" else pyarrow.csv.CSVWriter
     guard, schema = _Guard(), batches.schema.with_metadata(marks) if marks else batches.schema
+    column = guard.column if form == "csv" else _for_csv
     try:
-        if form == "csv":
-            names = guard.column(pa.array(schema.names)).to_pylist()
-            types = (guard.column(pa.nulls(0, x)).type for x in schema.types)
+        if form != "parquet":
+            names = column(pa.array(schema.names)).to_pylist()
+            types = (column(pa.nulls(0, x)).type for x in schema.types)
             schema = pa.schema(list(zip(names, types, strict=True)))
         with kind(file, schema) as writer:
             for batch in batches:
                 writer.write_batch(
-                    pa.record_batch([*map(guard.column, batch.columns)], schema)
-                    if form == "csv"
-                    else batch
+                    batch
+                    if form == "parquet"
+                    else pa.record_batch([*map(column, batch.columns)], schema)
                 )
     except (pa.ArrowInvalid, pa.ArrowNotImplementedError) as error:
         raise CommandError(Exit.USAGE, f"this result cannot be {form}: {error}") from None
@@ -122,6 +123,27 @@ def _write_json(batches: Any, file: Any) -> None:
         note(f"warning: JSON has no NaN and no infinity; values that are written as null: {lost:,}")
 
 
+def _for_csv(cells: Any) -> Any:
+    """Return a column that Arrow's CSV writer accepts. What Arrow cannot spell appears as in JSON."""
+    import pyarrow as pa
+
+    if pa.types.is_dictionary(cells.type) and pa.types.is_primitive(cells.type.value_type):
+        cells = cells.dictionary_decode()
+    is_plain = pa.types.is_primitive(cells.type) or pa.types.is_decimal(cells.type)
+    if is_plain and not pa.types.is_interval(cells.type):
+        return cells
+    try:
+        return cells.cast(pa.string())
+    except pa.ArrowInvalid:  # bytes that are not UTF-8
+        return pa.array(
+            [x and x.decode(errors="backslashreplace") for x in cells.to_pylist()], pa.string()
+        )
+    except pa.ArrowNotImplementedError:
+        values = msgspec.to_builtins(values_of(cells), enc_hook=str)
+    texts = [x if x is None or isinstance(x, str) else msgspec.json.encode(x) for x in values]
+    return pa.array(texts, pa.string())
+
+
 class _Guard:
     """Puts an apostrophe before text that a spreadsheet would run as a formula, as OWASP advises."""
 
@@ -132,9 +154,10 @@ class _Guard:
         import pyarrow as pa
         import pyarrow.compute as pc
 
-        if pa.types.is_primitive(cells.type) or pa.types.is_decimal(cells.type):
+        if pa.types.is_dictionary(cells.type) and pa.types.is_primitive(cells.type.value_type):
+            cells = cells.cast(pa.string())
+        if (cells := _for_csv(cells)).type != pa.string():
             return cells
-        cells = cells.cast(pa.string())
         is_formula = pc.and_not(
             *(pc.match_substring_regex(cells, x) for x in (_FORMULA, _HARMLESS))
         )

@@ -1,7 +1,9 @@
-"""Scripts of several queries, and a query that is stopped."""
+"""Scripts of several queries, a query that is stopped, and the forms of a result."""
 
 from __future__ import annotations
 
+import csv
+import io
 import signal
 import subprocess
 import threading
@@ -15,6 +17,7 @@ import pytest
 from cluster.analytics.syntax import statements_in
 from cluster.analytics.warehouse import Warehouse
 from cluster.dlog.errors import QueryError
+from dashboard.cli.streams.sql_output import RAW_CSV, write_result
 from dashboard.sources.queries import Queries
 from tests.support.children import child_process
 from tests.support.commands import RAFTDECK
@@ -80,6 +83,22 @@ def test_a_new_query_of_the_dashboard_stops_the_old_one(tmp_path, monkeypatch):
     with closing(Queries(tmp_path)) as page:
         assert page.answer(ENDLESS) is None
         assert until(lambda: page.answer("SELECT 7")).rows == [(7,)]
+
+
+@pytest.mark.parametrize("form", ["csv", RAW_CSV])
+@pytest.mark.parametrize(
+    ("value", "cell"),
+    [
+        ("CAST(5 AS VARCHAR)", "5"), ("[1, NULL]", "[1,null]"), ("{'a': 'b'}", '{"a":"b"}'),
+        ("NULL", ""), ("X'61ff'", r"a\xff"), ("arrow_cast(X'61', 'BinaryView')", "a"),
+        ("INTERVAL '1 day'", "[0,1,0]"), ("arrow_cast(5, 'Dictionary(Int8, Int64)')", "5"),
+        ("arrow_cast('a', 'Dictionary(Int8, Utf8View)')", "a"), ("MAP {'a': 1}", '[["a",1]]'),
+    ],
+)  # fmt: skip
+def test_csv_accepts_every_type(form, value, cell):
+    with Warehouse(threads=1) as warehouse:
+        write_result(warehouse, f"SELECT 1 AS n, {value} AS x", form, file := io.BytesIO())
+    assert list(csv.reader(file.getvalue().decode().splitlines())) == [["n", "x"], ["1", cell]]
 
 
 def test_the_parts_of_a_checked_query_have_the_names_of_its_columns():
