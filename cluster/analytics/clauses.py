@@ -17,7 +17,6 @@ from typing import Any, Final, Literal, NamedTuple
 
 from sqlglot import Token, TokenError, TokenType
 
-from cluster.analytics.depth import AFTER_TABLES, check_depth
 from cluster.analytics.syntax import NAMES, tokens_of, without_odd_comments
 from cluster.dlog.errors import LogError, QueryError, UnknownTableError
 
@@ -25,6 +24,7 @@ _NOT_ALIASES: Final = (
     "WHERE", "GROUP", "ORDER", "LIMIT", "OFFSET", "HAVING", "QUALIFY", "WINDOW", "UNION", "EXCEPT",
     "INTERSECT", "JOIN", "INNER", "LEFT", "RIGHT", "FULL", "CROSS", "NATURAL", "ON", "USING",
 )  # fmt: skip
+_AFTER_TABLES: Final = ("select", "where", "group", "having", "window", "qualify", "order")
 _OFFSET_DIGITS_MAX: Final = 18
 
 
@@ -63,11 +63,7 @@ def words_in(query: str) -> list[Word]:
 
 
 def uses_in(query: str, logs: Collection[str]) -> tuple[str, dict[str, Use]]:
-    """Return the query without our clauses, and the tables that it may need.
-
-    Raises `LogError`, also for a query that is too deep for the engine.
-    """
-    check_depth(query)
+    """Return the query without our clauses, and the tables that it may need. Raises `LogError`."""
     try:
         query = without_odd_comments(query)
     except TokenError:
@@ -126,7 +122,7 @@ def file_names_in(query: str) -> list[str]:
             in_tables.append(False)
         elif text == ")" and in_tables[1:]:
             in_tables.pop()
-        elif text == "from" or text in AFTER_TABLES:
+        elif text == "from" or text in _AFTER_TABLES:
             in_tables[-1] = text == "from"
         if word.kind != "sign" and (text in ("from", "join") or (text == "," and in_tables[-1])):
             names.append(word.text)

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-import re
+import contextlib
 from collections.abc import Iterator
-from itertools import pairwise, takewhile
-from operator import methodcaller
+from decimal import Decimal
 from typing import Final
 
-from sqlglot import TokenError
+import datafusion
+from sqlglot import exp
 
-from cluster.analytics.syntax import tokens_of
+from cluster.analytics.overflow import READING
+from cluster.analytics.tree import COMPARISONS, function_of, text_of, tree_of
 
 _SETS: Final = (
     "{} ALL may give wrong numbers of repeated rows; to count them, add a row_number() to both sides"
@@ -28,62 +29,82 @@ _NO_ROWS: Final = (
     "EXISTS or IN may be wrong for a correlated subquery with an aggregate or an OFFSET; compare its"
     " value instead, as in (SELECT count(*) …) = 0"
 )
-_OUTER_USING: Final = re.compile(r"^ *(Right|Full) Join: Using ", re.M)
-_IGNORED_NULLS: Final = re.compile(
-    r"Join:( .*Filter: .*)? null_aware$|NOT __correlated_sq_\d+\.mark", re.M
+_ROUNDED: Final = (
+    "the number {:.80} is rounded to a float; for all its digits, cast it from text to DECIMAL"
 )
-"""Only a join on one key, without a filter, treats NULL as NOT IN does."""
-_SUBQUERY: Final = re.compile(r"(?:\b(EXISTS|IN) )?\(<subquery>\)")
-_NEEDS_ROWS: Final = re.compile(
-    r"Filter: (?!.* OR )(count\(.*\) (> Int64\(\d|>?= Int64\([1-9])|(sum|avg|min|max)\(.*\) [<>=!])"
-)
-"""A HAVING that is not true of an empty group."""
 
 
-def doubts_about(query: str, planned: str, optimized: str) -> Iterator[str]:
-    """Yield the warnings for a query, given the text of its logical plan before and after optimization."""
-    yield from _doubtful_words(query)
-    if _OUTER_USING.search(planned):
-        yield _USING
-    if "IN (<subquery>) IS " in planned or (
-        "IN (<subquery>)" in planned and _IGNORED_NULLS.search(optimized)
-    ):
-        yield _NOT_IN
-    if any(_loses_rows(*x) for x in _subqueries(planned.splitlines())):
-        yield _NO_ROWS
+def doubts_about(query: str, context: datafusion.SessionContext) -> list[str]:
+    """Return the warnings for a query that `context` can plan."""
+    found: list[str] = []
+    with contextlib.suppress(Exception):  # no failure of a guard may stop the query
+        found += _doubts(tree_of(query) or exp.Null(), query, context)
+    return list(dict.fromkeys(found))
 
 
-def _doubtful_words(query: str) -> Iterator[str]:
-    try:
-        words = [query[x.start : x.end + 1].upper() for x in tokens_of(query)]
-    except TokenError:  # the check for overflow warns of it
-        return
-    pairs = set(pairwise(words))
-    yield from (_SETS.format(x) for x in ("EXCEPT", "INTERSECT") if (x, "ALL") in pairs)
-    if any(("TABLESAMPLE", x) in pairs for x in ("(", "SYSTEM", "BERNOULLI")):
-        yield _SAMPLE
+def _doubts(tree: exp.Expr, query: str, context: datafusion.SessionContext) -> Iterator[str]:
+    yield from [_ROUNDED.format(x.name) for x in tree.find_all(exp.Literal) if _is_rounded(x)][:1]
+    for node in tree.dfs():
+        if isinstance(node, exp.Except | exp.Intersect) and not node.args.get("distinct"):
+            yield _SETS.format(node.key.upper())
+        elif isinstance(node, exp.TableSample):
+            yield _SAMPLE
+        elif isinstance(node, exp.Join) and node.side in ("RIGHT", "FULL"):
+            if node.args.get("using") or node.method == "NATURAL":
+                yield _USING
+        elif inner := (node.this if node.key == "exists" else node.args.get("query")):
+            inner, above = inner.unnest(), _operators_above(node)
+            # Only a join on one key, without a filter, treats NULL as NOT IN does.
+            is_join = (
+                above[:1] == ["not"] and set(above[1:]) <= {"and"} and node.this.find(exp.Column)
+            )
+            needs_nulls = node.key != "exists" and {"not", "is"}.intersection(above)
+            if needs_nulls and (not is_join or _is_correlated(inner, query, context)):
+                yield _NOT_IN
+            if _loses_rows(node, inner, context) and _is_correlated(inner, query, context):
+                yield _NO_ROWS
 
 
-def _subqueries(lines: list[str]) -> Iterator[tuple[str, list[str]]]:
-    """Yield each subquery's EXISTS, IN or "", and its steps. They are the first children of their step."""
-    for at, line in enumerate(lines):
-        start = at + 1
-        for word in _SUBQUERY.findall(line):
-            is_inside = methodcaller("startswith", " " * (len(line) - len(line.lstrip()) + 4))
-            steps = [x.strip() for x in takewhile(is_inside, lines[start + 1 :])]
-            start += 1 + len(steps)
-            yield word, steps
-
-
-def _loses_rows(word: str, steps: list[str]) -> bool:
-    """The engine makes it a join, which has no row for an empty group, and drops an OFFSET."""
-    if not (word and any("outer_ref(" in x for x in steps)):
+def _is_rounded(number: exp.Literal) -> bool:
+    text = number.name
+    if number.is_string or not text.replace(".", "").isdecimal():
         return False
-    for step in steps:
-        if re.match(r"Limit: skip=[1-9]", step):
-            return True
-        if step.startswith("Aggregate: groupBy=[[]]"):
-            return word == "EXISTS" or "count(" in step
-        if _NEEDS_ROWS.match(step) or not step.startswith(("Projection", "Filter", "Limit")):
-            break
+    return ("." in text or Decimal(text) >= 1 << 64) and Decimal(repr(float(text))) != Decimal(text)
+
+
+def _operators_above(node: exp.Expr) -> list[str]:
+    keys = []
+    while isinstance(above := node.parent, exp.Unary | exp.Binary):
+        keys.append((node := above).key)
+    return [x for x in keys if x != "paren"]
+
+
+def _is_correlated(inner: exp.Expr, query: str, context: datafusion.SessionContext) -> bool:
+    """Such a subquery cannot be planned alone."""
+    try:
+        tables = text_of(named, query) if (named := inner.root().args.get("with_")) else ""
+        context.sql_with_options(f"{tables} ({text_of(inner, query)})", READING)
+    except Exception:  # DataFusion raises plain exceptions
+        return True
     return False
+
+
+def _loses_rows(test: exp.Expr, inner: exp.Expr, context: datafusion.SessionContext) -> bool:
+    """The engine makes a subquery a join, which has no row for an empty group, and drops an OFFSET."""
+    if (offset := inner.args.get("offset")) and offset.expression.name != "0":
+        return True
+    if inner.args.get("group") or (
+        (having := inner.args.get("having")) and _needs_rows(having.this)
+    ):
+        return False
+    calls = {function_of(x) for x in inner.find_all(exp.Anonymous) if x.parent_select is inner}
+    return not calls.isdisjoint(context.udafs() if test.key == "exists" else ["count"])
+
+
+def _needs_rows(test: exp.Expr) -> bool:
+    """Tell whether a HAVING is surely not true of an empty group."""
+    if test.key in ("and", "paren"):
+        return any(map(_needs_rows, test.iter_expressions()))
+    if function_of(test.this) == "count" and test.key in ("gt", "gte", "eq"):
+        return test.expression.is_int and int(test.expression.to_py()) + (test.key == "gt") > 0
+    return function_of(test.this) in ("sum", "avg", "min", "max") and test.key in COMPARISONS

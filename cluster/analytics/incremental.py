@@ -22,6 +22,8 @@ from datafusion import Expr, functions
 from cluster.analytics import overflow
 from cluster.analytics.catalog import FIXED, Columns
 from cluster.analytics.clauses import Word, uses_in, words_in
+from cluster.analytics.depth import check_depth
+from cluster.analytics.doubts import doubts_about
 from cluster.analytics.results import coerced_schema
 from cluster.analytics.rows import schema_of
 from cluster.analytics.syntax import quoted
@@ -70,6 +72,7 @@ def _refusal(what: str, advice: str) -> QueryError:
 def source_of(query: str, logs: Collection[str]) -> str:
     """Return the log that a query reads. Raises `QueryError` for what its words show to be impossible."""
     words = words_in(query)
+    check_depth(query)
     plain = [x.text for x in words if x.kind == "word"]
     if plain[:1] == ["with"]:
         raise _refusal("WITH", _SHAPE)
@@ -117,23 +120,30 @@ class Incremental:
         """The table of an empty log."""
         with _engine_errors():
             context, frame = self._planned(self.no_rows)
-            steps, declared = _steps_of(frame.logical_plan()), frame.schema()
-            self.warnings: list[str] = []
-            """What cannot be checked for overflow."""
-            if (text := overflow.checked(query, context, self.warnings)) != query:
-                self._query = text
-                context, frame = self._planned(self.no_rows)
-                steps = _steps_of(frame.logical_plan())
-            self.schema: pa.Schema = _nullable(coerced_schema(context, frame, declared))
-            """Of the view's rows."""
-            self._qualifier = (
-                steps["SubqueryAlias"].to_variant().alias() if "SubqueryAlias" in steps else log
-            )
-            self._parts = _split(context, steps) if "Aggregate" in steps else None
+            _steps_of(frame.logical_plan())
+            self.warnings: list[str] = doubts_about(query, context)
+            """What may be wrong, or cannot be checked for overflow."""
+            try:
+                self._prepare(overflow.checked(query, context, self.warnings), frame.schema())
+            except Exception as error:  # DataFusion raises plain exceptions
+                if overflow.is_overflow(str(error)):
+                    raise
+                self._prepare(query, frame.schema())
+                self.warnings.append(overflow.UNCHECKED)
             for field in self.schema:
                 _check_type(f"the column {field.name}", field.type)
             if len(set(self.schema.names)) < len(self.schema):
                 raise QueryError("two columns of the view have the same name; rename one with AS")
+
+    def _prepare(self, query: str, declared: pa.Schema) -> None:
+        self._query = query
+        context, frame = self._planned(self.no_rows)
+        steps = _steps_of(frame.logical_plan())
+        self.schema: pa.Schema = _nullable(coerced_schema(context, frame, declared))
+        """Of the view's rows."""
+        alias = steps.get("SubqueryAlias")
+        self._qualifier = alias.to_variant().alias() if alias else self._log
+        self._parts = _split(context, steps) if "Aggregate" in steps else None
 
     @property
     def is_grouped(self) -> bool:
@@ -274,6 +284,7 @@ def _check_type(what: str, kind: pa.DataType) -> None:
 def _context(tables: dict[str, pa.Table]) -> datafusion.SessionContext:
     """Return an engine with one thread, which has only these tables and opens no files."""
     config = datafusion.SessionConfig().with_target_partitions(1).set(*overflow.NESTING)
+    config = config.set("datafusion.execution.skip_physical_aggregate_schema_check", "true")
     context = datafusion.SessionContext(config)
     for name, table in tables.items():
         batches = table.to_batches() or [pa.RecordBatch.from_pylist([], table.schema)]

@@ -8,9 +8,8 @@ The engine has no setting for this, but it checks decimals and casts. So the tex
 Results keep their types, except that a difference of ranks is signed. The caller takes their names from the original
 query.
 
-That needs the type of each operand after coercion, which only the engine knows. A probe is planned, and never
-run, in which each operand is `CASE … THEN operand ELSE marker(7) END`. The marker has no type, so the engine
-casts it to that of the operand, and the plan shows the cast.
+That needs the type of each operand after coercion, which only the engine knows. So a probe is planned, and never
+run, in which each operand passes its type to a function of ours. The optimizer calls it when it folds constants.
 """
 
 from __future__ import annotations
@@ -18,16 +17,15 @@ from __future__ import annotations
 import contextlib
 import re
 from collections import defaultdict
-from collections.abc import Callable, Hashable, Iterable, Iterator
-from decimal import Decimal
+from collections.abc import Callable, Hashable, Iterator
 from functools import lru_cache
 from typing import Final, NamedTuple
 
 import datafusion
 import pyarrow as pa
-from sqlglot import TokenError
+from sqlglot import exp
 
-from cluster.analytics.arithmetic import CASTS, NEGATION, SUMS, Term, terms_in
+from cluster.analytics.tree import Wrap, function_of, spelling, text_of, tree_of, wrapped
 
 READING: Final = (
     datafusion.SQLOptions().with_allow_ddl(False).with_allow_dml(False).with_allow_statements(False)
@@ -41,57 +39,93 @@ _WIDE: Final = "DECIMAL(20, 0)"
 """It holds every integer. Its sum has 30 digits, so it takes 10 billion rows of the largest ones."""
 _SUM_DIGITS: Final = 10
 """The engine gives the sum of decimals so many more digits, if their width has room."""
-_UNCHECKED: Final = (
+UNCHECKED: Final = (
     "this query cannot be checked for overflow, so integers that exceed their type wrap around;"
     " to be sure, cast them to DECIMAL(38, 0)"
 )
-_MARKER: Final = "raftdeck_operand"
-_MARKER_CAST: Final = re.compile(
-    rf"CAST\({_MARKER}\(Int64\((\d+)\)\) AS (?:Dictionary\(\w+, )?(\w+(?:\([^()]*\))?)"
-)
-_DECIMAL: Final = re.compile(r"Decimal(\d+)\((\d+), (\d+)\)")
-_RANK: Final = re.compile(r"\b(row_number|rank|dense_rank|ntile)\s*\(", re.I)
+_SIGNS: Final = {"add": "+", "sub": "-", "mul": "*", "div": "/", "mod": "%", "neg": "-"}
+_SUMS: Final = ("sum", "avg", "mean")
+_RANKS: Final = ("row_number", "rank", "dense_rank", "ntile")
 """The engine makes them unsigned, but queries subtract them from each other in either order."""
-_DISTINCT_WINDOW: Final = re.compile(r"\W*sum\W+distinct\b.*\bover\b", re.I | re.S)
-_SLIDING: Final = re.compile(r"\b(rows|range|groups)\s+(between\s+)?(\d|'|current|interval)", re.I)
+_INT64: Final = range(-(1 << 63), 1 << 63)
+_PROBES_MAX: Final = 8
+"""Operands that contain each other need a probe each, and each probe plans the query once."""
+_OPERATIONS_MAX: Final = 300
+_WORK_MAX: Final = 2_500
+"""The engine visits an operation again for each one around it. A chain of 70 has 70 * 71 / 2 visits."""
+_COPIES: Final = {"coalesce": 5, "nvl": 5, "ifnull": 5, "nvl2": 2, "case": 2, "between": 2}
+"""These multiply the engine's work on the casts inside them."""
+_LAZY_MAX: Final = 6
+"""Each lazy condition is one more nested CASE."""
+_CHAIN_MAX: Final = 8
+"""In a longer chain of operators, only the result must fit its type. That keeps the casts flat."""
+_DECIMAL: Final = re.compile(r"Decimal(\d+)\((\d+), (\d+)\)")
 _OUT_OF_RANGE: Final = re.compile(
     r"value of (?P<value>-?\d+) is out of range (?P<type>U?Int\d+)|Can't cast value (?P<small>-?\d+) to"
     r" type (?P<narrow>U?Int\d+)"
 )
 
 
-class _Wrap(NamedTuple):
-    """Text to put around a term."""
-
-    term: Term
-    before: str
-    after: str
+class _Operation(NamedTuple):
+    name: str
+    """A key of `_SIGNS`, one of `_SUMS`, "cast" or "trycast"."""
+    node: exp.Expr
+    operands: list[exp.Expr]
 
 
 def checked(query: str, context: datafusion.SessionContext, warnings: list[str]) -> str:
-    """Return a query that fails where this one would wrap around, or else add to `warnings`.
+    """Return a query that fails where this one would wrap around, or else this one, and add to `warnings`.
 
     `context` must be able to plan the query. It gets the setting `NESTING`.
     """
-    try:
-        terms = terms_in(query)
-    except TokenError:  # the engine knows more kinds of quotes
-        warnings.append(_UNCHECKED)
-        return query
-    warnings += _rounded_numbers(query, terms)
-    if not (operations := [x for x in terms if x.operator and not _is_exempt(x)]):
-        return query
-    context.sql("SET {} = {}".format(*NESTING))
-    # DataFusion raises plain exceptions. The caller reports those that the query itself causes.
-    with contextlib.suppress(Exception):
-        if (types := _types(query, operations, context)) is not None:
-            operations = _without_sliding_sums(query, operations, types, warnings)
-            wraps = list(_checks(operations, types, warnings))
-            text = _wrapped(query, wraps)
-            if not wraps or _keeps_meaning(query, text, wraps, context):
-                return text
-    warnings.append(_UNCHECKED)
+    with contextlib.suppress(Exception), panics_as_errors():  # the check may not stop the query
+        if (tree := tree_of(query)) is not None and _is_affordable(tree):
+            context.sql("SET {} = {}".format(*NESTING))
+            wraps = list(_checks(*_typed_operations(tree, query, context), warnings))
+            # If sqlglot found the operands as the engine does, brackets around them change no plan.
+            texts = query, wrapped(query, {id(x): Wrap(x, "(", ")") for x, _, _ in wraps}.values())
+            plans = (context.sql_with_options(x, READING).logical_plan() for x in texts)
+            if not wraps or len({x.display_indent() for x in plans}) == 1:
+                return wrapped(query, wraps)
+    warnings.append(UNCHECKED)
     return query
+
+
+def is_overflow(error: str) -> bool:
+    """Tell whether the engine has found a value that does not fit its type. Its errors have no classes."""
+    signs = ("Arithmetic overflow", "Overflowing on", "to store in a Decimal")
+    return bool(_OUT_OF_RANGE.search(error)) or any(x in error for x in signs)
+
+
+@contextlib.contextmanager
+def panics_as_errors() -> Iterator[None]:
+    """Raise RuntimeError for a panic of the engine, which is no `Exception`. No module exports its class."""
+    try:
+        yield
+    except BaseException as error:
+        if type(error).__name__ != "PanicException":
+            raise
+        raise RuntimeError(str(error)) from None
+
+
+def with_lazy_filters(query: str) -> str | None:
+    """Return a query that computes `b` in `WHERE a AND b` only where `a` is true, or None if that cannot help.
+
+    The engine computes both for all rows, and also turns a CASE of booleans into AND. A join without ON needs
+    its conditions as they are.
+    """
+    tree, wraps = tree_of(query), []
+    if tree is None or not all(
+        x.args.get("on") or x.args.get("using") for x in tree.find_all(exp.Join)
+    ):
+        return None
+    for clause in tree.find_all(exp.Where, exp.Having):
+        for node in clause.this.dfs(prune=lambda x: x.key not in ("and", "or", "paren")):
+            if node.key in ("and", "or") and any(map(_is_sign, node.expression.dfs())):
+                middle = "true THEN CAST(" if node.key == "and" else "false THEN 1 ELSE CAST("
+                wraps.append(Wrap(node, "CAST(CASE WHEN ", " END AS BOOLEAN)"))
+                wraps.append(Wrap(node.expression, middle, " AS INT)"))
+    return wrapped(query, wraps[::-1]) if 0 < len(wraps) <= 2 * _LAZY_MAX else None
 
 
 def explained(error: str) -> str:
@@ -105,160 +139,187 @@ def explained(error: str) -> str:
     )
 
 
-def _rounded_numbers(query: str, terms: list[Term]) -> list[str]:
-    numbers = (query[x.start : x.end] for x in terms if not x.operator)
-    long = (x for x in numbers if re.fullmatch(r"\d*\.?\d*", x))
-    return [
-        f"the number {x[:80]} is rounded to a float; for all its digits, cast it from text to DECIMAL"
-        for x in long
-        if Decimal(repr(float(x))) != Decimal(x)
-    ][:1]
+def _is_affordable(tree: exp.Expr) -> bool:
+    """Bound the engine's work on the casts. It may replace a column of a subquery with its expression."""
+    nodes, pending = [], [tree]
+    while pending:
+        nodes.append(node := pending.pop())
+        pending += sorted(
+            node.iter_expressions(), key=lambda x: (x.key != "with", x.key not in ("from", "join"))
+        )
+    sizes, named, count, work = dict[int, int](), dict[str, int](), 0, 0
+    for node in reversed(nodes):  # the tables of a SELECT come before its expressions
+        size = sum(sizes[id(x)] for x in node.iter_expressions())
+        size = named.get(node.name.lower(), 0) if node.key == "column" else size
+        if (found := _operation(node)) and not all(x.key == "literal" for x in found.operands):
+            size, count, work = size + 1, count + 1, work + size + 1
+        elif copies := _COPIES.get(function_of(node) or node.key):
+            size, work = size * copies, work + size
+        elif node.key in ("cte", "subquery"):
+            named |= {x.alias.lower(): sizes[id(x)] for x in node.this.expressions if x.alias}
+        if count > _OPERATIONS_MAX or work > _WORK_MAX:
+            return False
+        sizes[id(node)] = size
+    return True
 
 
-def _is_exempt(term: Term) -> bool:
-    """Floats do not wrap around, and the engine checks intervals."""
-    return term.operator == "||" or any(x.type in ("Float64", "Interval") for x in term.operands)
-
-
-def _types(
-    query: str, operations: list[Term], context: datafusion.SessionContext
-) -> dict[Term, str] | None:
-    """Return the types of operations and operands, or None. Those that the plan does not need have ""."""
-    inferred = {x for x in operations if x.operator not in (*SUMS, *CASTS)}
-    operands = [x for each in operations for x in each.operands]
-    unknown = [x for x in operands if not x.type and x not in inferred]
-    if (probed := _probe(query, unknown, context) if unknown else {}) is None:
+def _operation(node: exp.Expr) -> _Operation | None:
+    if _is_sign(node):
+        return _Operation(node.key, node, list(map(_bare, node.iter_expressions())))
+    if isinstance(node, exp.Cast) and node.to.is_type(*exp.DataType.INTEGER_TYPES, "decimal"):
+        is_literal = node.this.key in ("literal", "null")
+        return None if is_literal else _Operation(node.key, node, [_bare(node.this)])
+    if (name := function_of(node)) not in _SUMS:
         return None
-    types = {x: x.type for x in operands} | probed
-    has_ranks = _RANK.search(query) is not None
-    for term in operations:
-        if term in inferred:
-            kind = _result_type(term.operator, *(types[x] for x in term.operands))
-            types[term] = (
-                "Int64" if has_ranks and (term.operator, kind) == ("-", "UInt64") else kind
-            )
-    return types
+    operand = node.expressions[0]
+    while operand.key in ("order", "distinct", "all", "ignorenulls", "respectnulls"):
+        operand = operand.this or operand.expressions[0]
+    while "span" not in node.meta and node.parent:  # FILTER and OVER belong to the call
+        node = node.parent
+    return _Operation(name, node, [_bare(operand)])
 
 
-def _without_sliding_sums(
-    query: str, operations: list[Term], types: dict[Term, str], warnings: list[str]
-) -> list[Term]:
-    """The engine has `sum(DISTINCT x)` in a sliding window only for integers."""
-    sums = {
-        x
-        for x in operations
-        if x.operator == "sum"
-        and types[x.operands[0]] in _SIGNED
-        and _DISTINCT_WINDOW.match(query, x.start, x.end)
-    }
-    if not (sums and _SLIDING.search(query)):
-        return operations
-    warnings.append("sum(DISTINCT …) in a sliding window is not checked for overflow")
-    return [x for x in operations if x not in sums]
+def _bare(node: exp.Expr) -> exp.Expr:
+    return _bare(node.this) if isinstance(node, exp.Paren) else node
+
+
+def _constant(node: exp.Expr, values: dict[int, int]) -> int | None:
+    """Return the value of an integer literal, or of arithmetic on the constants in `values`."""
+    match node.key, [values.get(id(x)) for x in node.iter_expressions()]:
+        case "literal", _ if node.is_number and node.name.isdecimal():
+            return int(node.name)
+        case "neg" | "paren", [int(x)]:
+            return -x if node.key == "neg" else x
+        case "add" | "sub" | "mul", [int(x), int(y)] if x in _INT64 and y in _INT64:
+            return {"add": x + y, "sub": x - y, "mul": x * y}[node.key]
+    return None
+
+
+def _typed_operations(
+    tree: exp.Expr, query: str, context: datafusion.SessionContext
+) -> tuple[list[_Operation], dict[int, str]]:
+    """Return the operations, the inner ones first, and Arrow's name of each type by the `id` of its node."""
+    nodes, operations = list(tree.bfs())[::-1], []
+    values, types, heights = dict[int, int](), defaultdict[int, str](str), dict[int, int]()
+    probes = defaultdict[int, list[exp.Expr]](list)
+    for node in nodes:
+        heights[id(node)] = max((heights[id(x)] for x in node.iter_expressions()), default=0)
+        if (value := _constant(node, values)) is not None:
+            values[id(node)] = value
+        if value is not None and value in _INT64:
+            types[id(node)] = "Int64"
+        elif node.key == "literal" and node.is_number and value is None:
+            types[id(node)] = "Float64"
+        elif (found := _operation(node)) and all(types[id(x)] != "Float64" for x in found.operands):
+            operations.append(found)
+            for operand in (x for x in found.operands if not types[id(x)] and not _is_sign(x)):
+                probes[heights[id(operand)]].append(operand)
+                heights[id(node)] = max(heights[id(node)], heights[id(operand)] + 1)
+    if len(probes) > _PROBES_MAX:
+        raise LookupError("the types of the operands need too many probes")
+    for operands in probes.values():
+        types.update(_probe(query, operands, context))
+    has_ranks = any(function_of(x) in _RANKS for x in nodes)
+    for name, node, operands in (x for x in operations if x.name in _SIGNS):
+        kind = _result_type(_SIGNS[name], *(types[id(x)] for x in operands))
+        types[id(node)] = "Int64" if has_ranks and (name, kind) == ("sub", "UInt64") else kind
+    return operations, types
+
+
+def _is_sign(node: exp.Expr) -> bool:
+    """The engine checks arithmetic with intervals."""
+    return node.key in _SIGNS and not any(x.key == "interval" for x in node.iter_expressions())
 
 
 def _probe(
-    query: str, operands: list[Term], context: datafusion.SessionContext
-) -> dict[Term, str] | None:
-    """The expressions of SELECT must match those of GROUP BY. Then equal operands need equal markers."""
+    query: str, operands: list[exp.Expr], context: datafusion.SessionContext
+) -> dict[int, str]:
+    """Expressions of SELECT must match those of GROUP BY, so equal operands share a number if they can."""
+    found = defaultdict[int, set[str]](set)
 
-    def spelling(term: Term) -> tuple[int, str]:
-        return term.scope, re.sub(r'[\s"`()]', "", query[term.start : term.end].lower())
+    def note(number: pa.Array, kind: pa.Array) -> pa.Array:
+        name = kind[0].as_py()
+        found[number[0].as_py()].add(
+            name.partition(", ")[2][:-1] if name.startswith("Dict") else name
+        )
+        return pa.array([True])
 
-    def without_tables(term: Term) -> tuple[int, str]:
-        return term.scope, re.sub(r"\b[^\W\d][\w@]*\.", "", spelling(term)[1])
-
-    marker = datafusion.udf(
-        lambda x: pa.nulls(len(x)), [pa.int64()], pa.null(), "volatile", _MARKER
+    context.register_udf(
+        datafusion.udf(note, [pa.int64(), pa.string()], pa.bool_(), "immutable", "raftdeck_type")
     )
-    context.register_udf(marker)
-    try:
-        keys: tuple[Callable[[Term], Hashable], ...] = (lambda x: x, without_tables, spelling)
-        for key in keys:
-            numbers = {x: n for n, x in enumerate(dict.fromkeys(map(key, operands)))}
-            with contextlib.suppress(Exception):  # DataFusion raises plain exceptions
-                types = _planned_types(query, {x: numbers[key(x)] for x in operands}, context)
-                if types is not None:
-                    return types
-        return None
-    finally:
-        context.deregister_udf(_MARKER)
-
-
-def _planned_types(
-    query: str, numbers: dict[Term, int], context: datafusion.SessionContext
-) -> dict[Term, str] | None:
-    wraps = (
-        _Wrap(x, f" CASE WHEN {_MARKER}({n}) IS NULL THEN ", f" ELSE {_MARKER}({n}) END ")
-        for x, n in numbers.items()
-    )
-    frame = context.sql_with_options(_wrapped(query, wraps), READING)
-    plan, found = frame.optimized_logical_plan().display_indent(), defaultdict(set)
-    for number, kind in _MARKER_CAST.findall(plan):
-        found[int(number)].add(kind)
-    is_cut = len(found) < len(set(numbers.values())) and re.search(r"(?m)Values: .*\.\.\.$", plan)
-    if is_cut or any(len(x) > 1 for x in found.values()):
-        return None
-    return {x: min(found[n], default="") for x, n in numbers.items()}
+    call = "CASE WHEN raftdeck_type({}, arrow_typeof(CASE WHEN false THEN {} END)) THEN "
+    keys: tuple[Callable[[exp.Expr], Hashable], ...] = (spelling, id, lambda x: text_of(x, query))
+    for key in keys:
+        found.clear()
+        first: dict[Hashable, int] = {}
+        numbers = {
+            id(x): first.setdefault((id(x.parent_select), key(x)), len(first)) for x in operands
+        }
+        wraps = (Wrap(x, call.format(numbers[id(x)], text_of(x, query)), " END") for x in operands)
+        with contextlib.suppress(Exception):  # DataFusion raises plain exceptions
+            context.sql_with_options(wrapped(query, wraps), READING).optimized_logical_plan()
+            if all(len(x) == 1 for x in found.values()):
+                return {x: min(found[n], default="") for x, n in numbers.items()}
+    raise LookupError("the types of the operands are unknown")
 
 
 @lru_cache(maxsize=1_024)
-def _result_type(operator: str, *operands: str) -> str:
-    """Return the type of an operation, or "" if no integer can come of it."""
-    if not all(x in _INTEGERS or x.startswith(("Date", "Timestamp")) for x in operands):
+def _result_type(sign: str, *operands: str) -> str:
+    """Return the type of an operation, or "" if it is a float or unknown."""
+    if any(not x or x.startswith(("Float", "Null")) for x in operands):
         return ""
-    if operator == NEGATION:
-        return operands[0]
-    expression = f" {operator} ".join(f"arrow_cast(NULL, '{x}')" for x in operands)
+    expression = f" {sign} ".join(f"arrow_cast(NULL, '{x}')" for x in operands)
     frame = datafusion.SessionContext().sql(f"SELECT arrow_typeof({expression})")
     return str(frame.to_arrow_table()[0][0])
 
 
-def _checks(operations: list[Term], types: dict[Term, str], warnings: list[str]) -> Iterator[_Wrap]:
-    """Yield the casts, the inner ones first. The links of a long chain stay wide, which keeps it flat."""
-    wrapping = {
-        x
-        for x in operations
-        if x.operator in ("+", "-", "*", NEGATION)
-        and all(types[y] in _INTEGERS for y in (x, *x.operands))
-    }
-    wide = {y for x in wrapping for y in x.operands if y.is_link and y in wrapping}
-    for term in operations:
-        kinds = [types[x] for x in term.operands]
-        if term in wrapping:
-            yield from (_cast(x, _WIDE) for x in term.operands if x not in wide)
-            if term not in wide:
-                yield from (_cast(term, _INTEGERS[types[term]]), _hidden(term))
-        elif term.operator in SUMS:
-            yield from _sum_checks(term, kinds[0], warnings)
-        elif term.operator in CASTS:
-            if _changes_values(term.operator, kinds[0]):
-                yield _hidden(term)
+def _checks(
+    operations: list[_Operation], types: dict[int, str], warnings: list[str]
+) -> Iterator[Wrap]:
+    """Yield the casts, the inner ones first."""
+    chains: dict[int, list[int]] = {}  # the links of a chain such as a + b - c share one list
+    for name, node, operands in operations:
+        if name in ("add", "sub", "mul", "neg") and all(
+            types[id(x)] in _INTEGERS for x in (node, *operands)
+        ):
+            chains[id(node)] = chains.get(id(node.this), [])
+            chains[id(node)].append(id(node))
+    wide = {x for x, chain in chains.items() if len(chain) > _CHAIN_MAX and x != chain[-1]}
+    for name, node, operands in operations:
+        kinds = [types[id(x)] for x in operands]
+        if id(node) in chains:
+            yield from (_cast(x, _WIDE) for x in operands if id(x) not in wide)
+            if id(node) not in wide:
+                yield from (_cast(node, _INTEGERS[types[id(node)]]), _hidden(node))
+        elif name in _SUMS:
+            yield from _sum_checks(_Operation(name, node, operands), kinds[0], warnings)
+        elif name not in _SIGNS:
+            if _changes_values(name, kinds[0]):
+                yield _hidden(node)
         elif "Date32" in kinds:  # the engine would cut the number of days to 32 bits
-            yield from (_cast(x, "INT") for x in term.operands if _may_exceed_int(x, types[x]))
+            yield from (_cast(x, "INT") for x in operands if types[id(x)] in _INTEGERS)
 
 
 def _changes_values(cast: str, kind: str) -> bool:
     """The optimizer drops a cast before a comparison, so `CAST(8.50 AS INT) = 8` would be false."""
     decimal = _DECIMAL.fullmatch(kind)
-    if cast == "try_cast":
+    if cast == "trycast":
         return kind in _INTEGERS or decimal is not None
     return decimal is not None and decimal[3] != "0"
 
 
-def _may_exceed_int(term: Term, kind: str) -> bool:
-    return kind in _INTEGERS and (term.value is None or abs(term.value) >= 1 << 31)
-
-
-def _sum_checks(term: Term, kind: str, warnings: list[str]) -> Iterator[_Wrap]:
+def _sum_checks(total: _Operation, kind: str, warnings: list[str]) -> Iterator[Wrap]:
     """The average of integers is computed with floats, and needs no check."""
-    (operand,), is_sum = term.operands, term.operator == "sum"
-    if kind in _INTEGERS and is_sum:
+    node, (operand,), is_sum = total.node, total.operands, total.name == "sum"
+    slides = (frame := node.args.get("spec")) and frame.text("start").upper() != "UNBOUNDED"
+    if kind in _SIGNED and is_sum and slides and node.find(exp.Distinct):
+        warnings.append("sum(DISTINCT …) in a sliding window is not checked for overflow")
+    elif kind in _INTEGERS and is_sum:
         yield _cast(operand, _WIDE)
-        yield _cast(term, "BIGINT" if kind in _SIGNED else "BIGINT UNSIGNED")
+        yield _cast(node, "BIGINT" if kind in _SIGNED else "BIGINT UNSIGNED")
     elif kind.startswith("Duration"):
-        yield from (_cast(operand, "BIGINT"), _cast(operand, _WIDE), _cast(term, "BIGINT"))
-        yield _Wrap(term, " arrow_cast(", f", '{kind}') ")
+        yield from (_cast(operand, "BIGINT"), _cast(operand, _WIDE), _cast(node, "BIGINT"))
+        yield Wrap(node, " arrow_cast(", f", '{kind}') ")
     elif kind.startswith("Interval"):
         warnings.append(
             "a sum of intervals is not checked for overflow: its hours wrap around at 292 years;"
@@ -272,44 +333,19 @@ def _sum_checks(term: Term, kind: str, warnings: list[str]) -> Iterator[_Wrap]:
             yield _cast(operand, f"DECIMAL({39 + _SUM_DIGITS}, {scale})")
             more = 0 if is_sum else 4  # as the engine's average has
             whole = 38 if is_sum else min(38, digits + more)
-            yield _cast(term, f"DECIMAL({whole}, {min(38, scale + more)})")
+            yield _cast(node, f"DECIMAL({whole}, {min(38, scale + more)})")
         elif digits + _SUM_DIGITS > 76:
             warnings.append(f"a sum of decimals with {digits} digits is not checked for overflow")
 
 
-def _cast(term: Term, kind: str) -> _Wrap:
-    return _Wrap(term, " CAST(", f" AS {kind}) ")
+def _cast(node: exp.Expr, kind: str) -> Wrap:
+    return Wrap(node, "CAST(", f" AS {kind})")
 
 
-def _hidden(term: Term) -> _Wrap:
+def _hidden(node: exp.Expr) -> Wrap:
     """Put a cast into a function that changes nothing.
 
     The optimizer then leaves it alone. And the engine stores the type of a call, whereas it derives that of nested
     casts and operators anew, in a time that doubles with each level, also through subqueries.
     """
-    return _Wrap(term, " greatest(", ") ")
-
-
-def _keeps_meaning(
-    query: str, text: str, wraps: list[_Wrap], context: datafusion.SessionContext
-) -> bool:
-    """If we found the terms as the engine does, brackets around them leave its plan as it is."""
-    bracketed = _wrapped(query, (_Wrap(x, " (", ") ") for x in {x.term for x in wraps}))
-    plans = (context.sql_with_options(x, READING).logical_plan() for x in (query, bracketed))
-    context.sql_with_options(text, READING)
-    return len({x.display_indent() for x in plans}) == 1
-
-
-def _wrapped(query: str, wraps: Iterable[_Wrap]) -> str:
-    """Of two wraps around the same text, the later one is outside."""
-    inserts = []
-    for n, (term, before, after) in enumerate(wraps):
-        inserts += [
-            ((term.start, 1, -term.end, -n), before),
-            ((term.end, 0, -term.start, n), after),
-        ]
-    parts, copied = [], 0
-    for (place, *_), text in sorted(inserts):
-        parts += [query[copied:place], text]
-        copied = place
-    return "".join(parts) + query[copied:]
+    return Wrap(node, "greatest(", ")")

@@ -11,9 +11,11 @@ from typing import Final
 
 import datafusion
 import pyarrow as pa
+from sqlglot import exp
 
 from cluster.analytics.dates import LOCAL_DATE
 from cluster.analytics.syntax import quoted
+from cluster.analytics.tree import COMPARISONS, ORDERINGS, function_of, tree_of
 
 _HIVE_NULL: Final = "__HIVE_DEFAULT_PARTITION__"
 """Hive, Spark, pyarrow, Polars and DuckDB write this for NULL."""
@@ -31,13 +33,19 @@ _FORMS: Final = (
 )
 """Each type, with the pattern of its values, and a function that raises for one that is out of range."""
 _FIGURE: Final = re.compile(rf"[+-]?[\d.,]*\d(?:[eE][+-]?\d+)?|{LOCAL_DATE}")
-_TABLE: Final = r'(?:(?:\w+|"[^"]+")\.)?'
-"""What may qualify a column."""
-_YEAR_DIGITS: Final = 4
-_MAKES_NULL: Final = re.compile(
-    r"\b(?:try_cast|nullif|case|regexp_match|array_\w+|list_\w+)\b|[(,=<>]\s*null\b|\[", re.I
-)
-"""What can turn a key that is not NULL into NULL."""
+_FROM_YEAR: Final = re.compile(r"(19|20)\d\d+")
+_SPELLERS: Final = ("dpipe", "concat", "concat_ws", "left", "right", "lpad", "rpad", "reverse")
+"""They would spell a timestamp in the engine's way, and not as its directory does."""
+_PARSERS: Final = ("to_date", "to_time", "to_unixtime")
+"""The beginnings of the names of functions that take a format. They ignore it for a number."""
+_CHOOSERS: Final = (
+    "min", "max", "coalesce", "nvl", "ifnull", "nullif", "greatest", "least", "any_value", "first_value",
+    "last_value", "nth_value", "lag", "lead", "paren", "alias", "window", "filter", "order", "ignorenulls",
+    "distinct", "subquery", "select", "case", "if", "array", "array_agg", "unnest", "bracket",
+)  # fmt: skip
+"""The functions and nodes whose value is one of their operands."""
+_MAKE_NULL: Final = ("trycast", "null", "case", "regexp_match", "array", "list_", "bracket")
+"""The beginnings of the names of what can turn a key into NULL."""
 
 
 class Keys:
@@ -58,19 +66,29 @@ class Keys:
         types = {key: _type_of(x.difference(_NULLS)) for key, x in self._values.items()}
         return {key: kind for key, kind in types.items() if kind != pa.string()}
 
+    @cached_property
+    def days(self) -> set[str]:
+        """The keys that are both integers and dates, such as 20260203."""
+        numbers = (x for x, kind in self.types.items() if kind == pa.int64())
+        dashed = {
+            x: [f"{y[:4]}-{y[4:6]}-{y[6:]}" for y in self._values[x] if y not in _NULLS]
+            for x in numbers
+        }
+        return {x for x, values in dashed.items() if _type_of(values) == pa.date32()}
+
     def typed(
-        self, frame: datafusion.DataFrame, query: str, as_text: Container[str]
+        self, frame: datafusion.DataFrame, query: str, types: Mapping[str, pa.DataType]
     ) -> datafusion.DataFrame:
-        """Convert the columns of the keys, except those that a query needs `as_text`."""
+        """Convert the columns of the keys to their own types, or to the given ones."""
         columns = {x: datafusion.col(quoted(x)) for x in frame.schema().names}
         for key, values in self._values.items():
             column = columns[key]
             for null in sorted(values.intersection(_NULLS if key in self.types else [_HIVE_NULL])):
                 column = datafusion.functions.nullif(column, datafusion.lit(pa.scalar(null)))
-            kind = pa.string() if key in as_text else self.types.get(key, pa.string())
+            kind = types.get(key, self.types[key]) if key in self.types else pa.string()
             # Every value fits. But a plain cast would also convert the engine's statistics, as text.
             column = column.try_cast(kind)
-            if values.intersection(_NULLS) or _MAKES_NULL.search(query):
+            if values.intersection(_NULLS) or _makes_null(tree_of(query)):
                 # The engine may keep a directory for which a filter is NULL, and not filter its rows.
                 # It moves no filter below a volatile expression, so this one tests every row.
                 always = datafusion.functions.random() < datafusion.lit(1.0)
@@ -78,8 +96,8 @@ class Keys:
             columns[key] = column.alias(key)
         return frame.select(*columns.values()) if self._values else frame
 
-    def warnings(self, name: str, query: str, as_text: Container[str]) -> Iterator[str]:
-        """Say where the type of a key may surprise the author of `query`."""
+    def warnings(self, name: str, as_text: Container[str]) -> Iterator[str]:
+        """Say where the type of a key may surprise the author of a query."""
         for key, values in self._values.items():
             filled, its = values.difference(_NULLS), f'{name}: the key "{key}"'
             if key not in self.types:
@@ -93,50 +111,65 @@ class Keys:
                     f"{its} is read as text, because the query uses it as text, so it also sorts as"
                     f" text; to keep its type elsewhere, write CAST({quoted(key)} AS VARCHAR) there"
                 )
-            elif self.types[key] == pa.int64() and (prefix := _prefix_for(key, filled, query)):
-                yield (
-                    f"{its} is compared as a number with '{prefix}'; to compare it as text, write"
-                    f" CAST({quoted(key)} AS VARCHAR)"
-                )
+
+    def text_uses(self, key: str, tree: exp.Expr, texts: Container[str]) -> Iterator[exp.Expr]:
+        """Yield the uses of a key that the engine would accept with its type, but with another meaning.
+
+        `texts` are the names of the columns of text, in lower case.
+        """
+        values = self._values[key].difference(_NULLS)
+        widths = set(map(len, values)) if all(map(_FROM_YEAR.fullmatch, values)) else set()
+        for node, user in uses_of(key, tree):
+            others, call = (
+                [x.unnest() for x in user.iter_expressions() if x is not node],
+                function_of(user),
+            )
+            if call.startswith(_PARSERS):
+                is_text = bool(others) or key in self.days
+            elif user.key in ("eq", "neq") and others[0].key == "column":
+                is_text = node.name.lower() == key.lower() and others[0].name.lower() in texts
+            elif key in self.days and any(
+                map(_is_date, others if user.key in COMPARISONS else [user])
+            ):
+                is_text = True
+            elif user.key in ORDERINGS:  # as in day < '202410'
+                strings = [x.name for x in others if x.is_string and _FROM_YEAR.fullmatch(x.name)]
+                is_text = len(widths) == 1 and any(len(x) not in widths for x in strings)
+            else:
+                is_text = (call or user.key) in _SPELLERS and pa.types.is_timestamp(self.types[key])
+            defaults = node.expressions if function_of(node) == "coalesce" else []
+            if is_text or any(x.key == "column" and x.name.lower() in texts for x in defaults):
+                yield node
 
 
-def is_named(key: str, query: str) -> bool:
-    """Tell whether a query may use a key."""
-    return re.search(_column(key), query, re.I) is not None
+def uses_of(key: str, tree: exp.Expr) -> Iterator[tuple[exp.Expr, exp.Expr]]:
+    """Yield the expressions that have the values of a key, also under another name, each with its parent."""
+    columns, names = defaultdict[str, list[exp.Expr]](list), [key.lower()]
+    for column in tree.find_all(exp.Column):
+        columns[column.name.lower()].append(column)
+    while names:
+        for node in columns.pop(names.pop(), []):
+            while (user := node.parent) and (function_of(user) or user.key) in _CHOOSERS:
+                if user.key in ("case", "window") and (node is user.this) == (user.key == "case"):
+                    break  # the key only chooses the branch or the partition
+                if user.key == "select" and (table := user.find_ancestor(exp.CTE, exp.Subquery)):
+                    names += map(str.lower, table.alias_column_names[node.index :][:1])
+                yield node, user
+                names.append((node := user).alias.lower())
+            if user:
+                yield node, user
 
 
-def parsed_names(query: str) -> frozenset[str]:
-    """Return the columns that a query parses with a format. The engine would ignore it for a number."""
-    calls = re.finditer(
-        rf"\bto_(?:date|timestamp\w*|unixtime)\s*\(\s*{_TABLE}(?:\"([^\"]+)\"|(\w+))\s*,",
-        query,
-        re.I,
+def _is_date(node: exp.Expr) -> bool:
+    return isinstance(node, exp.Cast) and node.to.is_type(*exp.DataType.TEMPORAL_TYPES)
+
+
+def _makes_null(tree: exp.Expr | None) -> bool:
+    return tree is None or any(
+        (function_of(x) or x.key).startswith(_MAKE_NULL)
+        for x in tree.dfs()
+        if not (x.key == "null" and isinstance(x.parent, exp.Is))
     )
-    return frozenset(x[1] or x[2].lower() for x in calls)
-
-
-def is_matched_with(key: str, columns: Iterable[str], query: str) -> bool:
-    """Tell whether a query tests a key and one of these columns for equality."""
-    pairs = ((x, y) for other in columns for x, y in [(key, other), (other, key)])
-    return any(
-        re.search(rf"{_column(left)}\s*(?:=|<>|!=)\s*{_TABLE}{_column(right)}", query, re.I)
-        for left, right in pairs
-    )
-
-
-def _column(key: str) -> str:
-    return rf'(?<!\w)"?{re.escape(key)}"?(?!\w)'
-
-
-def _prefix_for(key: str, values: Collection[str], query: str) -> str:
-    """Return a string that the query compares with a key as if it began its values: `day < '202410'`."""
-    widths, column = set(map(len, values)), _column(key)
-    if len(widths) > 1 or (width := min(widths)) <= _YEAR_DIGITS:
-        return ""
-    prefix = rf"'(\d{{{_YEAR_DIGITS},{width - 1}}})'"
-    pattern = rf"{column}\s*(?:[<>]=?|(?:not\s+)?between(?:\s*'\d*'\s*and)??)\s*{prefix}"
-    found = re.search(rf"{pattern}|{prefix}\s*[<>]=?\s*{_TABLE}{column}", query, re.I)
-    return found[1] or found[2] if found else ""
 
 
 def _type_of(values: Collection[str]) -> pa.DataType:

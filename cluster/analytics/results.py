@@ -4,67 +4,165 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import re
 import threading
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
+from itertools import islice
 from typing import Final
 
 import datafusion
 import pyarrow as pa
+from sqlglot import exp
 
 from cluster.analytics import overflow
 from cluster.analytics.doubts import doubts_about
 from cluster.analytics.syntax import quoted
+from cluster.analytics.tree import function_of, spelling, tree_of
 from cluster.dlog.errors import QueryError
 
 _STOP_POLL_S: Final = 0.1
 _TEXTS: Final = (pa.string(), pa.large_string(), pa.string_view())
-_JOIN: Final = re.compile(r"^ *\w+ Join:", re.M)
-_EXTREME: Final = re.compile(r"^ *Aggregate: groupBy=\[\[\]\].*\b(?:min|max)\(", re.M)
+_PLANS_MAX: Final = 8
+"""These are all choices of text for three keys. A query with a wrong cast starts once for each."""
+_Start = tuple[pa.Schema, datafusion.RecordBatchStream]
 
 
-def started(
-    query: str, frame: datafusion.DataFrame, context: datafusion.SessionContext, warnings: list[str]
-) -> tuple[pa.Schema, datafusion.RecordBatchStream]:
-    """Return the columns and the rows of `frame`, which is `query` as planned, and add to `warnings`.
+class Result(datafusion.RecordBatchStream):
+    """The rows of a query. If one way to run it fails before the first row, the next way takes over."""
+
+    def __init__(self, ways: Generator[_Start, None, None]) -> None:
+        self._ways = ways
+        self.schema, self._parts = next(ways)
+
+    def __next__(self) -> datafusion.RecordBatch:
+        try:
+            with overflow.panics_as_errors():
+                part = next(self._parts)
+        except StopIteration:
+            raise
+        except Exception as error:  # DataFusion raises plain exceptions
+            self._parts = self._ways.throw(error)[1]
+            return next(self)
+        self._ways.close()
+        return part
+
+    async def __anext__(self) -> datafusion.RecordBatch:
+        try:
+            part = await anext(self._parts)
+        except StopAsyncIteration:
+            raise
+        except Exception as error:  # DataFusion raises plain exceptions
+            self._parts = self._ways.throw(error)[1]
+            return await anext(self)
+        self._ways.close()
+        return part
+
+
+def ways_to_run(
+    plans: Iterator[tuple[str, datafusion.DataFrame]],
+    context: datafusion.SessionContext,
+    warnings: list[str],
+) -> Generator[_Start, None, None]:
+    """Start a query with the check for overflow, and then as written. The caller throws in what failed.
+
+    If text does not convert, it may have met a typed key. The next of the `plans` has more keys as text.
+    """
+    failures = []
+    for query, frame in islice(plans, _PLANS_MAX):
+        known = len(warnings)
+        warnings += doubts_about(query, context)
+        yield from _checked_ways(query, frame.schema(), context, warnings)
+        try:
+            yield _started(query, frame, frame.schema(), context)
+        except Exception as error:  # DataFusion raises plain exceptions
+            del warnings[known:]
+            failures.append((error, list(warnings)))
+            if "Cannot cast string" not in str(error) and "Error parsing" not in str(error):
+                break
+    first, warnings[:] = failures[0]
+    raise first
+
+
+def _checked_ways(
+    query: str, declared: pa.Schema, context: datafusion.SessionContext, warnings: list[str]
+) -> Generator[_Start, None, None]:
+    """Raise the error of a real overflow. After any other, the query must run as written."""
+    if (text := overflow.checked(query, context, warnings)) == query:
+        return
+    try:
+        yield _started(query, context.sql_with_options(text, overflow.READING), declared, context)
+    except Exception as error:  # DataFusion raises plain exceptions
+        if not overflow.is_overflow(str(error)):
+            warnings.append(overflow.UNCHECKED)
+            return
+        with contextlib.suppress(Exception):  # it may be in a row that another condition drops
+            lazy = overflow.with_lazy_filters(query)
+            if lazy and (text := overflow.checked(lazy, context, [])) != lazy:
+                yield _started(
+                    lazy, context.sql_with_options(text, overflow.READING), declared, context
+                )
+        raise
+
+
+@overflow.panics_as_errors()
+def _started(
+    query: str, frame: datafusion.DataFrame, declared: pa.Schema, context: datafusion.SessionContext
+) -> _Start:
+    """Return the columns and the rows of `frame`, with the `declared` names.
 
     The engine takes `min` and `max` from the statistics of Parquet files. Those leave out NaN, and it even
     casts them, so that 9 is the largest of '9' and '10' as numbers (apache/datafusion#25221). Only a join
     needs statistics, to choose the side that it holds in memory.
     """
-    declared = frame.schema()
-    if (text := overflow.checked(query, context, warnings)) != query:
-        frame = context.sql_with_options(text, overflow.READING)
-        for name, given in zip(frame.schema().names, declared.names, strict=True):
-            if name != given:
-                frame = frame.with_column_renamed(quoted(name), given)
-    if _repeats_a_projection(planned := frame.logical_plan().display_indent()):
+    names = list(zip(frame.schema().names, declared.names, strict=True))
+    changed = [(x, given) for x, given in names if x != given]
+    if changed and len(dict(names)) == len(set(declared.names)) == len(names):
+        frame = frame.select(*(datafusion.col(quoted(x)).alias(given) for x, given in names))
+    else:  # this is slower, but it keeps the tables that tell equal names apart
+        for name, given in changed:
+            frame = frame.with_column_renamed(quoted(name), given)
+    tree, logical = tree_of(query) or exp.Null(), frame.logical_plan()
+    if any(map(_repeats_a_projection, tree.find_all(exp.Select))):
         context.remove_optimizer_rule("optimize_projections")
-        frame = context.create_dataframe_from_logical_plan(frame.logical_plan())
-    optimized = frame.optimized_logical_plan()
-    schema, steps = _coerced(context, optimized, declared), optimized.display_indent()
-    warnings += doubts_about(query, planned, steps)
-    if _JOIN.search(steps) and not _EXTREME.search(steps):
+        frame = context.create_dataframe_from_logical_plan(logical)
+    schema = coerced_schema(context, frame, declared)
+    if any(map(_is_join, tree.dfs())) and not any(map(_is_extreme, tree.dfs())):
         with contextlib.suppress(Exception):  # statistics that were cast may fail an assertion
             return schema, frame.execute_stream()
     context.sql("SET datafusion.execution.collect_statistics = false")
-    frame = context.create_dataframe_from_logical_plan(frame.logical_plan())
-    return schema, frame.execute_stream()
+    with contextlib.suppress(
+        Exception
+    ):  # the engine cannot merge the sorted parts of some expressions
+        return schema, context.create_dataframe_from_logical_plan(logical).execute_stream()
+    context.sql("SET datafusion.optimizer.repartition_sorts = false")
+    return schema, context.create_dataframe_from_logical_plan(logical).execute_stream()
 
 
-def _repeats_a_projection(plan: str) -> bool:
-    """Tell whether a SELECT computes the same columns as its subquery, which has no alias.
+def _is_join(node: exp.Expr) -> bool:
+    return node.key in ("join", "exists", "except", "intersect") or node.arg_key == "query"
+
+
+def _is_extreme(node: exp.Expr) -> bool:
+    select = node.parent_select if function_of(node) in ("min", "max") else None
+    return select is not None and not ((group := select.args.get("group")) and group.expressions)
+
+
+def _repeats_a_projection(select: exp.Select) -> bool:
+    """Tell whether a SELECT computes the same column as its subquery, which has no alias.
 
     Of `SELECT x * 2 AS x` and an equal subquery, the optimizer would keep only one (apache/datafusion#24686).
     """
-    above: list[list[str]] = [[]]  # for each level, the projections since the last alias
-    for line in plan.splitlines():
-        step = line.lstrip(" ")
-        del above[1 + (len(line) - len(step)) // 2 :]
-        if step in above[-1]:
+
+    def computed(node: exp.Expr) -> set[object]:
+        return {spelling(y) for x in node.expressions for y in x.find_all(exp.Alias)}
+
+    inner: exp.Expr = select
+    while (
+        (source := inner.args.get("from_"))
+        and source.this.key == "subquery"
+        and not source.this.alias
+    ):
+        if computed(inner := source.this.unnest()) == computed(select) != set():
             return True
-        own = [step] if step.startswith("Projection:") and " AS " in step else []
-        above.append([] if step.startswith("SubqueryAlias:") else above[-1] + own)
     return False
 
 
@@ -94,12 +192,7 @@ def coerced_schema(
 
     A frame's own schema precedes coercion: it gives a CASE or a UNION the type of its first branch.
     """
-    return _coerced(context, frame.optimized_logical_plan(), declared)
-
-
-def _coerced(
-    context: datafusion.SessionContext, optimized: datafusion.LogicalPlan, declared: pa.Schema
-) -> pa.Schema:
+    optimized = frame.optimized_logical_plan()
     actual = context.create_dataframe_from_logical_plan(optimized).schema()
     fields = (
         (x if x.type in _TEXTS and y.type in _TEXTS else x.with_type(y.type)).with_nullable(

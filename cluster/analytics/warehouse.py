@@ -12,9 +12,10 @@ import re
 import tempfile
 import threading
 from collections.abc import Callable, Container, Iterator, Sequence
+from dataclasses import dataclass, field
 from datetime import datetime
 from functools import partial
-from itertools import islice
+from itertools import chain, combinations, islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -24,6 +25,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 import tantivy
+from sqlglot import exp
 
 from cluster.analytics import overflow
 from cluster.analytics.catalog import (
@@ -47,8 +49,8 @@ from cluster.analytics.listing import (
     text_files,
 )
 from cluster.analytics.parquet_files import widened_table, with_every_nan
-from cluster.analytics.partitions import Keys, is_matched_with, is_named, parsed_names
-from cluster.analytics.results import started, until_stopped
+from cluster.analytics.partitions import Keys, uses_of
+from cluster.analytics.results import Result, until_stopped, ways_to_run
 from cluster.analytics.rows import UNREAD, Unread, schema_of, with_columns
 from cluster.analytics.s3 import explained, is_address, s3_table
 from cluster.analytics.segments import (
@@ -61,6 +63,7 @@ from cluster.analytics.segments import (
 )
 from cluster.analytics.source import Source
 from cluster.analytics.syntax import quoted
+from cluster.analytics.tree import COMPARISONS, Wrap, tree_of, wrapped
 from cluster.analytics.view_rows import typed_rows, unpacked
 from cluster.analytics.views import query_of
 from cluster.analytics.windows import State
@@ -128,56 +131,103 @@ def plan(
     *,
     only: Container[str] | None = None,
 ) -> datafusion.DataFrame:
-    """Plan a query that only reads. An unknown table may be a file; `only` limits that to some names.
+    """Plan a query that only reads. An unknown table may be a file; `only` limits that to some names."""
+    return next(_Planner(context, files, warnings, only).plans(query))[1]
 
-    The keys of directories get their types, except the fewest that must be text, as in `day LIKE '2026-%'`.
-    """
-    tables: dict[str, tuple[datafusion.DataFrame, Keys]] = {}
 
-    def planned(as_text: frozenset[str]) -> datafusion.DataFrame:
+@dataclass
+class _Planner:
+    """Opens the files of one query, and chooses the types of their directories' keys."""
+
+    context: datafusion.SessionContext
+    files: Files
+    warnings: list[str]
+    only: Container[str] | None
+    tables: dict[str, tuple[datafusion.DataFrame, Keys]] = field(default_factory=dict)
+
+    def plans(self, query: str) -> Iterator[tuple[str, datafusion.DataFrame]]:
+        """Yield the query with each plan that has valid types, first that with the fewest keys as text."""
         while True:
-            for name, (rows, keys) in tables.items():
-                context.deregister_table(quoted(name))
-                context.register_view(quoted(name), keys.typed(rows, query, as_text))
-            try:
-                return context.sql_with_options(query, overflow.READING)
-            except Exception as error:  # DataFusion raises plain exceptions
-                found = _NOT_FOUND.search(str(error))
-                if not found or found[1] in tables or (only is not None and found[1] not in only):
-                    raise
-            tables[found[1]] = _file_table(found[1], context, files, warnings, keys := Keys()), keys
+            count, errors, is_planned = len(self.tables), [], False
+            for text, as_text in self._choices(query):
+                try:
+                    frame = self._planned(text, dict.fromkeys(as_text, pa.string()))
+                    if any(keys.types for _, keys in self.tables.values()):
+                        frame.optimized_logical_plan()  # it checks the types
+                except Exception as error:  # DataFusion raises plain exceptions
+                    errors.append(error)
+                    if self._opens_missing_table(str(error)):
+                        break
+                else:
+                    known, is_planned = len(self.warnings), True
+                    for name, (_, keys) in self.tables.items():
+                        self.warnings += keys.warnings(name, as_text)
+                    yield text, frame
+                    del self.warnings[known:]
+            if is_planned:
+                return
+            if count == len(self.tables):
+                raise errors[0]
 
-    choices, errors = [parsed_names(query)], []
-    for as_text in islice(choices, _TEXT_CHOICES_MAX):
+    def _opens_missing_table(self, error: str) -> bool:
+        found, keys = _NOT_FOUND.search(error), Keys()
+        if (
+            not found
+            or found[1] in self.tables
+            or (self.only is not None and found[1] not in self.only)
+        ):
+            return False
+        self.tables[found[1]] = (
+            _file_table(found[1], self.context, self.files, self.warnings, keys),
+            keys,
+        )
+        return True
+
+    def _planned(self, query: str, types: dict[str, pa.DataType]) -> datafusion.DataFrame:
+        for name, (rows, keys) in self.tables.items():
+            self.context.deregister_table(quoted(name))
+            self.context.register_view(quoted(name), keys.typed(rows, query, types))
+        return self.context.sql_with_options(query, overflow.READING)
+
+    def _choices(self, query: str) -> Iterator[tuple[str, set[str]]]:
+        """Yield the query with the keys that are text. A key that is also a number gets casts instead."""
+        typed = [(x, keys) for _, keys in self.tables.values() for x in keys.types]
+        if not typed:
+            yield query, set()
+            return
+        self._planned("SELECT 1", {})
+        schemas = [
+            self.context.table(quoted(x)).schema() for x in self.context.catalog().schema().names()
+        ]
+        texts = {x.name.lower() for schema in schemas for x in schema if x.type in _TEXT_TYPES}
+        tree = tree_of(query) or exp.Null()
+        uses = [(key, x) for key, keys in typed for x in keys.text_uses(key, tree, texts)]
+        named = {x.name.lower() for x in tree.find_all(exp.Identifier)}
+        names = sorted({x for x, _ in typed if x.lower() in named or not tree_of(query)})
+        days = {x for x, keys in typed if x in keys.days}
+        subsets = chain.from_iterable(combinations(names, n) for n in range(len(names) + 1))
+        choices = [*map(set, islice(subsets, _TEXT_CHOICES_MAX)), {x for x, _ in typed}]
+        needed = {x for x, _ in uses} if tree_of(query) else days
+        for as_text in dict.fromkeys(frozenset(x | needed) for x in choices):
+            if not self._counts_days(query, as_text, days - as_text):
+                yield query, set(as_text)
+        uses += [
+            (key, x) for key in days for x, user in uses_of(key, tree) if user.key in COMPARISONS
+        ]
+        casts = {id(x): Wrap(x, "CAST(", " AS VARCHAR)") for _, x in uses if "span" in x.meta}
+        text = wrapped(query, casts.values())
+        for chosen in choices if uses or days else []:
+            yield text, chosen
+
+    def _counts_days(self, query: str, as_text: frozenset[str], days: set[str]) -> bool:
+        """Tell whether the engine would take a key such as 20260203 for days since 1970. It refuses a float."""
         try:
-            frame = planned(as_text)
-            # The engine would convert the other column, and fail at its first word.
-            if matched := _matched_with_text(query, context, [x for _, x in tables.values()]):
-                frame = planned(as_text := as_text | matched)
-            if any(keys.types for _, keys in tables.values()):
-                frame.optimized_logical_plan()  # it checks the types
-        except QueryError:
-            raise
+            if days:
+                types = dict.fromkeys(days, pa.float64()) | dict.fromkeys(as_text, pa.string())
+                self._planned(query, types).execution_plan()
         except Exception as error:  # DataFusion raises plain exceptions
-            errors.append(error)
-            typed = {x for _, keys in tables.values() for x in keys.types if is_named(x, query)}
-            choices += [y for x in sorted(typed) if (y := as_text | {x}) not in choices]
-        else:
-            for name, (_, keys) in tables.items():
-                warnings += keys.warnings(name, query, as_text)
-            return frame
-    raise errors[0]
-
-
-def _matched_with_text(
-    query: str, context: datafusion.SessionContext, found: Sequence[Keys]
-) -> set[str]:
-    """Return the typed keys that a query matches with a column of text."""
-    if not (typed := {x for keys in found for x in keys.types if is_named(x, query)}):
-        return set()
-    schemas = [context.table(quoted(x)).schema() for x in context.catalog().schema().names()]
-    texts = {x.name for schema in schemas for x in schema if x.type in _TEXT_TYPES}
-    return {key for key in typed if is_matched_with(key, texts, query)}
+            return "Float64" in str(error) and "Date" in str(error)
+        return False
 
 
 def _file_table(
@@ -293,11 +343,11 @@ class Warehouse(Closing):
 
     @contextlib.contextmanager
     def execute(self, query: str) -> Iterator[tuple[pa.Schema, datafusion.RecordBatchStream]]:
-        """Yield the columns, and the engine's own stream, which a caller can await and cancel."""
+        """Yield the columns, and a stream of the engine's, which a caller can await and cancel."""
         check_type("query", query, str, "a str")
-        check_depth(query)
         logs = self._logs() if self._connection and not self._reads_only_files(query) else {}
         query, uses = uses_in(query, logs)
+        check_depth(query)
         context, self.warnings = _plain_engine(self._threads, spills=not self._only_logs), []
         with contextlib.ExitStack() as stack:
             for log in {use.log for use in uses.values()}:
@@ -307,11 +357,11 @@ class Warehouse(Closing):
                         context.register_view(f'"{name}"', table_of(use))
             with _as_query_error(logs):
                 only = () if self._only_logs else None
-                frame = plan(query, context, self._files, self.warnings, only=only)
-                schema, parts = started(query, frame, context, self.warnings)
-            if not schema.names:
+                plans = _Planner(context, self._files, self.warnings, only).plans(query)
+                parts = Result(ways_to_run(plans, context, self.warnings))
+            if not parts.schema.names:
                 raise QueryError("the query has no columns; begin it with SELECT")
-            yield schema, parts
+            yield parts.schema, parts
 
     def _open(
         self, context: datafusion.SessionContext, log: LogSpec, stack: contextlib.ExitStack
@@ -346,6 +396,10 @@ class Warehouse(Closing):
     def _reads_only_files(self, query: str) -> bool:
         """Such a query asks no node, so it also works without a quorum."""
         if self._only_logs or not (strings := strings_in(query)):
+            return False
+        try:
+            check_depth(query := uses_in(query, ())[0])
+        except UnknownTableError:  # AS OF and MATCHING need a log
             return False
         try:
             plan(query, _plain_engine(1), self._files, [], only=strings)
@@ -501,13 +555,11 @@ def _current_rows(
 @contextlib.contextmanager
 def _as_query_error(logs: Sequence[str] | dict[str, LogSpec]) -> Iterator[None]:
     try:
-        yield
+        with overflow.panics_as_errors():
+            yield
     except QueryError:
         raise
-    except BaseException as error:
-        # DataFusion raises plain exceptions. Its panic is none, and no module exports that class.
-        if not isinstance(error, Exception) and type(error).__name__ != "PanicException":
-            raise
+    except Exception as error:  # DataFusion raises plain exceptions
         text = str(error).removeprefix("DataFusion error: ").replace("datafusion.public.", "")
         text = overflow.explained(explained(text))
         if "table" in text and "not found" in text:

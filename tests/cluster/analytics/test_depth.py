@@ -26,6 +26,8 @@ def balanced(count):
 
 CHAINS = {
     "sum": lambda n: f"SELECT {'1+' * n}1",
+    "second statement": lambda n: f"SELECT 1; SELECT {'1+' * n}1",
+    "setting": lambda n: f"SET a = {'1+' * n}(1)",
     "casts": lambda n: f"SELECT a{'::int' * n} FROM {TABLE}",
     "tests": lambda n: f"SELECT a{' IS NULL' * n} FROM {TABLE}",
     "type": lambda n: f"SELECT NULL::int{'[]' * n}",

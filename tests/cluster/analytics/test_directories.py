@@ -84,6 +84,10 @@ def keyed(query):
         ("SELECT min(to_date(t.ymd, '%Y%m%d')) FROM 't' t", [date(2023, 2, 1)], ["ymd"]),
         ("SELECT max(month) FROM 't' WHERE month > '9' AND ymd >= '20240101'", [10], []),
         ("SELECT n FROM 't' JOIN 'names.parquet' o ON o.name = month", [1], ["month"]),
+        ("SELECT n FROM 't' WHERE month IN (SELECT lower(name) FROM 'names.parquet')", [1], ["month"]),
+        ("SELECT n FROM 't' JOIN 'names.parquet' o(month) USING (month)", [1], ["month"]),
+        ("SELECT max(coalesce(month, name)) FROM 'names.parquet' LEFT JOIN 't' ON n = 7", ["all"], ["month"]),
+        ("SELECT max(month) FROM 't' -- to_date(month, '%m')", [10], []),
     ],
 )  # fmt: skip
 def test_a_key_is_text_for_a_query_that_uses_it_as_text(query, values, keys):
@@ -93,10 +97,25 @@ def test_a_key_is_text_for_a_query_that_uses_it_as_text(query, values, keys):
 
 
 @pytest.mark.parametrize(
-    "test", ["ymd < '202410'", "'2024' <= ymd", "ymd BETWEEN '2024' AND '2025'"]
-)
-def test_a_number_key_that_is_compared_with_a_prefix_gets_a_warning(test):
-    assert "compared as a number" in keyed(f"SELECT count(*) FROM 't' WHERE {test}")[1][0]
+    "test",
+    [
+        "ymd BETWEEN '2024' AND '202410'", "'2024' <= ymd AND ymd < '202410'",
+        "CAST(ymd AS DATE) = @", "ymd::DATE = @", "ymd = @", "ymd IN (SELECT @)", "to_date(ymd) = @",
+        "arrow_cast(ymd, 'Date32') = @", "ymd = day AND month = 9",
+        "day = (SELECT to_date(max(ymd), '%Y%m%d') FROM 't' WHERE month < 10)",
+        "day IN (SELECT to_date(a, '%Y%m%d') FROM (SELECT ymd FROM 't' WHERE n = 1) u(a))",
+        "ymd % 100 = 5", "ymd % 100 > 1 AND ymd::DATE <= @", "ymd % 100 = 5 AND ymd = day",
+        "DATE '2024-08-31' + ymd % 100 = @", "CAST(month AS DATE) = DATE '1970-01-10'",
+    ],
+)  # fmt: skip
+def test_a_key_of_digits_works_as_text_as_a_number_and_as_a_date(test):
+    test = test.replace("@", "DATE '2024-09-05'")
+    assert keyed(f"SELECT n FROM 't' WHERE {test}")[0] == [1]
+
+
+def test_a_timestamp_key_that_is_used_as_text_keeps_its_spelling():
+    write("t/k=2026-10-01 12%3A00%3A00/a.csv")
+    assert read("t", "left(k, 13) AS x")[0] == {"x": ["2026-10-01 12"]}
 
 
 @pytest.mark.parametrize(

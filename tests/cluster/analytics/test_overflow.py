@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from datetime import date, timedelta
 from decimal import Decimal
 
@@ -10,6 +11,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from cluster.analytics import overflow
+from cluster.analytics.incremental import Incremental
 from cluster.analytics.warehouse import Warehouse
 from cluster.dlog.errors import QueryError
 
@@ -54,6 +57,9 @@ def answer(path, query):
         "sum(span)", "day + big", "(day - DATE '2000-01-01') * big", "[big][1] + 1",
         "(SELECT max(big) FROM @) + 1", "CASE WHEN id > 0 THEN big END + 1", "big" + " + id" * 60,
         "by + 1", "by * 2", "sum(0 + by)", "sum(by ORDER BY by)", "rank() OVER (ORDER BY by + 1)",
+        f"(SELECT max(column1) FROM (VALUES {'(1), ' * 6}(abs({MAX}) + 1)))",
+        "(SELECT count(*) FROM @ WHERE id = 1 AND big + 1 > 0)", f"id IN ({'0, ' * 200}big + 1)",
+        "coalesce(coalesce(coalesce(big + 1, 0) + 1, 0) + 1, 0)",
     ],
 )  # fmt: skip
 def test_a_result_beyond_its_type_is_an_error(path, expression):
@@ -83,6 +89,9 @@ def test_a_result_beyond_its_type_is_an_error(path, expression):
         ("SELECT sum(DISTINCT id) OVER (ORDER BY id ROWS UNBOUNDED PRECEDING) FROM @", [1, 3]),
         ("SELECT f * 2 f FROM (SELECT f * 2 f FROM (SELECT f * 2 f FROM @) WHERE f > 1)", [12]),
         ("SELECT a b, b a FROM (SELECT a b, b a FROM (SELECT id a, big b FROM @))", [MAX, MAX - 1]),
+        ("SELECT id FROM @ WHERE by < 9 AND by * 2 > 0", [2]),
+        ("SELECT id FROM @ WHERE by > 9 OR id > 0 AND by * 2 > 0", [1, 2]),
+        ("SELECT CASE WHEN by < 9 THEN by * 2 END FROM @", [None, 2]),
         ("SELECT isnan(max(odd)) FROM @", [True]),
         ("SELECT sum(narrow) FROM @, range(3)", [6 * (10**9 - 1)]),
         ("SELECT avg(span) = max(span) FROM @", [True]),
@@ -134,11 +143,64 @@ def test_the_check_changes_no_name_type_or_value(path, query):
 )
 def test_nested_arithmetic_ends(path, template, start):
     """If the work doubled with each level, this would take hours."""
-    text = start
-    for _ in range(22):
-        text = template.format(text)
+    text = nested(template, 22, start)
     table, warnings = answer(path, text if "@" in text else f"SELECT {text} FROM @")
     assert (table[0].to_pylist(), warnings) == ([23, 24], [])
+
+
+def nested(template, count, text="id"):
+    for _ in range(count):
+        text = template.format(text)
+    return text
+
+
+@pytest.mark.parametrize(
+    ("query", "added"),
+    [
+        (f"SELECT {nested('coalesce({} + 1, 0)', 7)} FROM @", 7),
+        (f"SELECT {nested('abs({} + 1)', 14)} FROM @", 14),
+        (f"SELECT {nested('{} + 1', 100)} FROM @", 100),
+        (f"SELECT {', '.join(f'id + {n}' for n in range(301))} FROM @", 0),
+        (nested("SELECT coalesce(id + 1, 0) id FROM ({}) WHERE id > 0", 7, "SELECT id FROM @"), 7),
+        ("SELECT like + 1 FROM (SELECT id AS like FROM @)", 1),
+    ],
+    ids=["coalesce", "calls", "chain", "columns", "subqueries", "no tree"],
+)
+def test_a_query_beyond_the_check_runs_as_written_with_a_warning(path, query, added):
+    table, warnings = answer(path, query)
+    assert (table[0].to_pylist(), warnings) == ([1 + added, 2 + added], [overflow.UNCHECKED])
+
+
+@pytest.mark.parametrize("stop", [None, threading.Event()], ids=["plain", "awaited"])
+@pytest.mark.parametrize(
+    "wide",
+    ["no type", "BOOLEAN", "INT) / CAST(id - id AS INT"],
+    ids=["parsing", "planning", "running"],
+)
+def test_a_check_that_fails_leaves_the_answer_and_a_warning(path, monkeypatch, wide, stop):
+    monkeypatch.setattr(overflow, "_WIDE", wide)
+    with (
+        Warehouse() as warehouse,
+        warehouse.stream(f"SELECT id * 2 FROM '{path}'", stop=stop) as rows,
+    ):
+        assert (rows.read_all()[0].to_pylist(), warehouse.warnings) == (
+            [2, 4],
+            [overflow.UNCHECKED],
+        )
+
+
+def test_a_view_whose_check_cannot_be_planned_runs_as_written(monkeypatch):
+    monkeypatch.setattr(overflow, "_WIDE", "BOOLEAN")
+    view = Incremental("SELECT count(*) + 1 AS n FROM log", "log", {})
+    rows, _ = view.results(view.merged(None))
+    assert (rows.to_pydict(), view.warnings) == ({"n": [1]}, [overflow.UNCHECKED])
+
+
+@pytest.mark.parametrize("end", ["", "LIMIT 2"])
+def test_groups_sort_by_a_checked_distance_on_two_threads(end):
+    query = f"SELECT count(*) n FROM range(20001) GROUP BY value % 2 ORDER BY abs(n - 20000) {end}"
+    with Warehouse(threads=2) as warehouse:
+        assert (warehouse.sql(query)[0].to_pylist(), warehouse.warnings) == ([10_001, 10_000], [])
 
 
 def test_the_advice_for_an_overflow_fits_any_operation(path):
@@ -177,7 +239,6 @@ def test_a_join_holds_its_smaller_side_in_memory(path, tmp_path):
         ("SELECT sum(INTERVAL '1 hour')", "not checked for overflow"),
         ("SELECT sum(DISTINCT id) OVER (ORDER BY id ROWS 1 PRECEDING) FROM @", "not checked"),
         ("SELECT 18446744073709551617", "18446744073709551617 is rounded"),
-        (f"VALUES {'(1), ' * 6}(abs({MAX}) + 1)", "cannot be checked for overflow"),
     ],
 )
 def test_what_cannot_be_checked_gets_a_warning(path, query, warning):
