@@ -3,7 +3,7 @@
     cd EMPTY && PYTHONPATH=CHECKOUT python -P store.py [keys|sample]
 
 `keys` stores only the keys, for the commits that introduced snapshot formats 2 and 3 and `CLUSTER.json` 2.
-`sample` adds what takes long or needs Go: views, the directories of runs, and BadgerDB.
+`sample` adds what takes long or needs Go: views, the directories of runs, BadgerDB, and a cluster on packets.
 """
 
 import json
@@ -36,6 +36,15 @@ GET = "import os, http.client as h; c = h.HTTPConnection(os.environ['RAFTDECK_EN
 RECIPE = """\
 ports = ["client"]
 run = [{ command = ["python3", "-m", "http.server", "--bind", "127.0.0.1", "{listen.client}"] }]
+"""
+UPGRADED = """\
+ports = { client = 8000 }
+run = [{ command = ["sh", "-c", "echo $@ >> starts; exec python3 -m http.server -b {host} {listen.client}", "sh", "{host}", "{args}"] }]
+start = [{ when = "first", args = "first" }, { when = "later", args = "later" }]
+
+[faults.upgrade]
+begin = [{ node = "restart", args = "upgraded" }]
+prove = { command = "grep upgraded starts" }
 """
 
 
@@ -198,6 +207,16 @@ def store_runs():
              "--", "sh", "-c", "echo new > f", code=1)  # fmt: skip
 
 
+def store_packets():
+    """Only the data directory knows the network, and that a declared fault has changed the arguments of n2."""
+    Path("upgraded.toml").write_text(UPGRADED)
+    raftdeck("up", "--detach", "--server", "upgraded.toml", "--network", "packets", "-n", "2", "--data", "packets")  # fmt: skip
+    try:
+        raftdeck("node", "fault", "n2", "upgrade")
+    finally:
+        raftdeck("down")
+
+
 def main():
     if sys.argv[1:] == ["keys"]:
         with cluster_with_keys("memory", nodes=1):
@@ -225,6 +244,8 @@ def main():
         store_replaced_members()
         store_queue()
         store_program_schedule()
+    if sys.argv[1:] == ["sample"] and find_spec("cluster.switch"):  # 0.9.0 brought it
+        store_packets()
     if sys.argv[1:] == ["sample"] and find_spec("node.engines.go_program"):  # 0.6.0 brought it
         store_views()
         store_runs()

@@ -6,7 +6,7 @@ import os
 import pytest
 
 from dashboard.cli.main import main
-from tests.releases.history import git, skip_without
+from tests.releases.history import RELEASES, git, skip_without
 
 
 @pytest.fixture
@@ -41,7 +41,7 @@ def test_a_quick_run_that_only_its_command_shows_gives_no_verdict(results, tmp_p
     assert rows["scattered-copysets"]["undecided"] == "inconclusive"
 
 
-@pytest.mark.parametrize("release", ["a8dceb0", "01cf2b89"])
+@pytest.mark.parametrize("release", RELEASES[1:])
 def test_the_results_of_each_earlier_release_are_complete(release, tmp_path, capfd):
     skip_without(release)
     names = git("ls-tree", "-r", "--name-only", release).split()

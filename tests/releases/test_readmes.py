@@ -19,7 +19,7 @@ from tests.repo.pages import Block, Command, steps_of
 pytestmark = pytest.mark.long("packaging")
 
 SYNOPSIS = Command("raftdeck dash [CLUSTER]")
-COMMANDS_MIN = {"b5828a6": 11, "c2ccc13": 11, "3b16d36": 11}
+COMMANDS_MIN = {"b5828a6": 11, "c2ccc13": 11, "3b16d36": 11, "3d4768f": 11}
 EXAMPLE_DATA = Path("/tmp/mine")
 """The first README's example keeps its data here."""
 

@@ -9,6 +9,7 @@ from contextlib import contextmanager
 import pytest
 from kafka import KafkaConsumer
 
+from cluster.bench.children import free_ports
 from cluster.client.types import Range
 from cluster.local import LocalCluster
 from cluster.recording.reader import list_recordings
@@ -21,6 +22,7 @@ from node.config import BADGER, DISK_ENGINES
 from tests.cluster.gateways.etcd.auth.caller import Caller
 from tests.releases.history import KEYS, RELEASES, store_with, unpack
 from tests.support.commands import run_raftdeck
+from tests.support.packets import needs_packets
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.process, pytest.mark.long("packaging", "extended")]
@@ -97,16 +99,18 @@ def test_users_compressed_records_and_offsets_of_a_release_are_served(release, t
 
 
 @pytest.mark.parametrize("engine", [BADGER])
-def test_the_files_of_badger_open_without_a_rebuild(engine, tmp_path):
-    with with_all_keys(unpack("3b16d36", tmp_path) / engine) as cluster:
+@pytest.mark.parametrize("release", RELEASES[5:])
+def test_the_files_of_badger_open_without_a_rebuild(release, engine, tmp_path):
+    with with_all_keys(unpack(release, tmp_path) / engine) as cluster:
         assert cluster.spec.engine == engine
 
 
-def test_views_continue_from_their_state_and_a_schema_stays(tmp_path):
+@pytest.mark.parametrize("release", RELEASES[5:])
+def test_views_continue_from_their_state_and_a_schema_stays(release, tmp_path):
     def rows(query):
         return [x.split(",") for x in raftdeck("sql", query, "--format", "csv").splitlines()[1:]]
 
-    with with_all_keys(unpack("3b16d36", tmp_path) / "views"):
+    with with_all_keys(unpack(release, tmp_path) / "views"):
         raftdeck("dlog", "produce", "orders", '{"dish": "pizza", "price": 13}')
         raftdeck("dlog", "consume", "dear", "--follow", "--count", 3)
         raftdeck("dlog", "consume", "sales", "--follow", "--count", 2)
@@ -118,15 +122,17 @@ def test_views_continue_from_their_state_and_a_schema_stays(tmp_path):
         assert "Order" in raftdeck("dlog", "schema", "dishes-value")
 
 
-def test_a_backup_with_records_is_restored_whole(tmp_path):
-    backup = unpack("c2ccc13", tmp_path) / "ledger.backup"
+@pytest.mark.parametrize("release", RELEASES[4:])
+def test_a_backup_with_records_is_restored_whole(release, tmp_path):
+    backup = unpack(release, tmp_path) / "ledger.backup"
     raftdeck("snapshot", "restore", backup, "--data", tmp_path / "copy")
     with with_all_keys(tmp_path / "copy"):
         check_logs(raftdeck)
 
 
-def test_groups_that_only_changed_their_members_take_logs_and_further_members(tmp_path):
-    with with_all_keys(unpack("c2ccc13", tmp_path) / "replaced") as cluster:
+@pytest.mark.parametrize("release", RELEASES[4:])
+def test_groups_that_only_changed_their_members_take_logs_and_further_members(release, tmp_path):
+    with with_all_keys(unpack(release, tmp_path) / "replaced") as cluster:
         cluster.node.replace("n2")
         raftdeck("dlog", "create", "wide", "--partitions", 16)
         raftdeck("dlog", "produce", "wide", "tea")
@@ -135,8 +141,9 @@ def test_groups_that_only_changed_their_members_take_logs_and_further_members(tm
         assert raftdeck("dlog", "consume", "orders").split() == ["pizza", "soup"]
 
 
-def test_a_programs_schedule_gives_the_run_that_it_gave_in_its_release(tmp_path):
-    text = (unpack("c2ccc13", tmp_path) / "program-schedule.json").read_text()
+@pytest.mark.parametrize("release", RELEASES[4:])
+def test_a_programs_schedule_gives_the_run_that_it_gave_in_its_release(release, tmp_path):
+    text = (unpack(release, tmp_path) / "program-schedule.json").read_text()
     with Processes(command_for([sys.executable, "-S", tmp_path / "raft.py"], 60)) as processes:
         outcome = run_guest(decode_as(GuestPlan, text), processes)
     assert f"digest {outcome.digest}" == json.loads(text)["expect"]
@@ -156,6 +163,22 @@ def test_a_schedule_of_a_release_infers_no_roles_and_spares_own_files(tmp_path):
     with Processes(command_for([sys.executable, "-S", tmp_path / "raft.py"], 60)) as processes:
         outcome = run_guest(decode_as(GuestPlan, json.dumps(document)), processes)
     assert outcome.digest == 351132658  # what that release gives
+
+
+@needs_packets
+@pytest.mark.parametrize("release", RELEASES[6:])
+def test_servers_on_packets_restart_with_their_addresses_and_changed_arguments(release, tmp_path):
+    data = unpack(release, tmp_path) / "packets"
+    ports = json.loads((data / "ports.json").read_text())
+    for node, door in zip(ports.values(), free_ports(2), strict=True):
+        node["client"][0] = door  # the stored one may be taken on this machine
+    (data / "ports.json").write_text(json.dumps(ports))
+    raftdeck("up", "--detach", "--server", tmp_path / "upgraded.toml", "--data", data)
+    raftdeck("down")
+    assert [(data / x / "files/starts").read_text().splitlines() for x in ("n1", "n2")] == [
+        ["10.77.0.1 first", "10.77.0.1 later"],
+        ["10.77.0.2 first", "10.77.0.2 upgraded later", "10.77.0.2 upgraded later"],
+    ]
 
 
 def check_logs(run):

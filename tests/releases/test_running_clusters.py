@@ -17,6 +17,7 @@ def test_the_version_is_that_of_the_distribution():
 @pytest.mark.parametrize(
     ("release", "version"),
     [
+        pytest.param("3d4768f", "0.9.1", marks=pytest.mark.long("packaging")),
         pytest.param("3b16d36", "0.6.0", marks=pytest.mark.long("extended")),
         pytest.param("c2ccc13", "0.3.0 or 0.4.0", marks=pytest.mark.long("packaging")),
     ],
@@ -30,4 +31,4 @@ def test_commands_work_on_an_older_cluster_and_name_both_versions(release, versi
         down = run_raftdeck("down")
     assert (got.stdout, put.returncode, down.returncode) == ("v", 0, 0)
     note = f"cluster 'deck' runs raftdeck {version}, and this is raftdeck {VERSION};"
-    assert [x.stderr.count(note) for x in (put, got, up)] == [1, 1, 1]
+    assert [x.stderr.count(note) for x in (put, got, up)] == [int(version != VERSION)] * 3

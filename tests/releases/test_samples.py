@@ -10,6 +10,7 @@ from cluster.check.formats.detect import read_history
 from cluster.client.types import KeyValue
 from cluster.dlog.errors import LogError
 from cluster.dlog.map import decoded
+from cluster.kinds.server.changes import Change, read_changes
 from cluster.operate.backup.archive import Backup
 from cluster.recording.reader import Recording, list_recordings
 from cluster.recording.schema import RunHeader
@@ -144,8 +145,9 @@ def test_a_queue_has_its_live_records_and_continues_their_indexes(tmp_path):
         assert log.append(b"next") == 10
 
 
-def test_a_queue_with_a_bookmark_opens_and_still_notices_a_lost_end(tmp_path):
-    queue = unpack("3b16d36", tmp_path) / "queue"
+@pytest.mark.parametrize("release", RELEASES[5:])
+def test_a_queue_with_a_bookmark_opens_and_still_notices_a_lost_end(release, tmp_path):
+    queue = unpack(release, tmp_path) / "queue"
     assert (queue / "BOOKMARK").read_bytes().startswith(b"RDMARK01")
     short = shutil.copytree(queue, tmp_path / "short")
     (short / "SEALED").unlink(missing_ok=True)
@@ -163,14 +165,22 @@ def test_a_queue_with_a_bookmark_opens_and_still_notices_a_lost_end(tmp_path):
     ("kind", "verdict"),
     [("own", "pass"), ("simulated", "pass"), ("program", "pass"), ("server", "pass"), ("crash", "fail")],
 )  # fmt: skip
-def test_the_directory_of_a_run_gets_its_verdict_again(kind, verdict, tmp_path, capsys):
-    (run,) = (unpack("3b16d36", tmp_path) / "runs" / kind).iterdir()
+@pytest.mark.parametrize("release", RELEASES[5:])
+def test_the_directory_of_a_run_gets_its_verdict_again(release, kind, verdict, tmp_path, capsys):
+    (run,) = (unpack(release, tmp_path) / "runs" / kind).iterdir()
     before = json.loads((run / "results.json").read_text())
     main(["check", str(run), "--json", "--html", str(tmp_path / "report.html")])
     after = json.loads(capsys.readouterr().out)
     assert before["verdict"] == after["verdict"] == verdict
     assert before.keys() <= after.keys()
     assert {x["name"] for x in before["checks"]} <= {x["name"] for x in after["checks"]}
+
+
+@pytest.mark.parametrize("release", RELEASES[6:])
+def test_a_server_keeps_its_network_and_the_changes_of_declared_faults(release, tmp_path):
+    data = unpack(release, tmp_path) / "packets"
+    assert load_spec(data).kind_name == "packets"
+    assert read_changes(data) == [Change(2, "upgrade", "begin 1")]
 
 
 def test_the_archive_has_its_rows(second):
