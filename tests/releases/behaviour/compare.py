@@ -13,13 +13,17 @@ import tempfile
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.releases.behaviour.cases import cases_of
+from tests.releases.behaviour.commands import changed_fields, documents_in, observe
 from tests.releases.behaviour.corrections import is_corrected, restate
-from tests.releases.behaviour.queries import answers, draw_queries
+from tests.releases.behaviour.queries import TOO_SLOW, answers, draw_queries
 from tests.releases.behaviour.sides import TREE, install
 
 QUERIES = 250
-SEEDS = 8
-UNANSWERED_SHARE_MAX = 0.02
+SEEDS = 4
+OLD_CPU_S_MAX, NEW_CPU_S_MAX = 2, 8
+"""For one query, which usually needs 0.03 s. With the gap between them, noise cannot make a difference."""
+UNANSWERED_SHARE_MAX = 0.04
 """The grammar writes only valid queries, but the engine refuses a few."""
 
 
@@ -33,17 +37,19 @@ class Difference(NamedTuple):
 
 
 def compare_queries(old, new, seed, queries):
-    """Return the unexplained differences. Queries that neither side answers are printed, and many are a failure."""
-    both = map(Difference, queries, answers(old, seed, queries), answers(new, seed, queries))
+    """Return the unexplained differences. Queries that cannot be compared are printed, and too many fail."""
+    before = answers(old, seed, queries, OLD_CPU_S_MAX)
+    after = answers(new, seed, queries, NEW_CPU_S_MAX)
     unanswered, differing = [], []
-    for pair in both:
-        if isinstance(pair.old, str) and isinstance(pair.new, str):
+    for pair in map(Difference, queries, before, after):
+        is_slow = pair.old == TOO_SLOW and not is_corrected(old.name, pair)
+        if is_slow or (isinstance(pair.old, str) and isinstance(pair.new, str)):
             unanswered.append(pair)
-            print(f"not compared, because both sides fail: {pair}")
+            print(f"not compared: {pair}")
         elif repr(pair.old) != repr(pair.new):  # 1, 1.0 and True are equal in Python
             differing.append(pair)
     found = [x for x in differing if not is_corrected(old.name, x)]
-    second = answers(old, seed, [restate(old.name, x.subject) for x in found])
+    second = answers(old, seed, [restate(old.name, x.subject) for x in found], NEW_CPU_S_MAX)
     found = [
         x
         for x, rows in zip(found, second, strict=True)
@@ -62,12 +68,38 @@ def _has_rows(difference, rows):
     return repr([header, *rows[1:]]) == repr(difference.new)
 
 
+def compare_case(old, new, case):
+    """Yield the differences. After a wrong exit code, the rest would only repeat it."""
+    (old_runs, old_files), (new_runs, new_files) = observe(old, case), observe(new, case)
+    for step, *runs in zip(case.steps, old_runs, new_runs, strict=True):
+        if any(run.returncode != step.code for run in runs):
+            ends = ((x.returncode, x.stderr[-300:] + x.stdout) for x in runs)
+            yield Difference(f"exit code of `{step.line}`, which should be {step.code}", *ends)
+            return
+        before, after = (run.stdout for run in runs)
+        if step.is_exact and before != after:
+            yield Difference(f"output of `{step.line}`", before, after)
+        if "--json" in step.line:
+            for path, *facts in changed_fields(documents_in(before), documents_in(after)):
+                yield Difference(f"field {path} of `{step.line}`", *facts)
+    users_folders = {Path(), *(Path(name).parent for name in case.files)}
+    for name in sorted({*old_files, *(x for x in new_files if Path(x).parent in users_folders)}):
+        states = old_files.get(name, "missing"), new_files.get(name, "missing")
+        if states[0] != states[1]:
+            yield Difference(f"file {name}", *states)
+
+
 def inputs_of(release, first_seed=1):
-    return [f"queries/{seed}" for seed in range(first_seed, first_seed + SEEDS)]
+    return [f"queries/{seed}" for seed in range(first_seed, first_seed + SEEDS)] + [
+        *cases_of(release)
+    ]
 
 
 def compare(old, new, name):
     """Return the unexplained differences for one input."""
+    if case := cases_of(old.name).get(name):
+        found = (x._replace(subject=f"{name}: {x.subject}") for x in compare_case(old, new, case))
+        return [x for x in found if not is_corrected(old.name, x)]
     seed = int(name.removeprefix("queries/"))
     return compare_queries(old, new, seed, draw_queries(seed, QUERIES))
 

@@ -42,7 +42,27 @@ CORRECTIONS = (
     Correction(
         "3d4768f",
         "the check for overflow took exponential time for nested expressions",
-        r"old: 'no answer in .*\n  new: \[",
+        r"old: 'no answer .*\n  new: \[",
+    ),
+    Correction(
+        "3b16d36",
+        "a run inherited the files that an earlier one had written into the current directory",
+        r"^habits/writes/\w+: file (unnamed.txt|logs/.earlier.log.before-raftdeck)\n",
+    ),
+    Correction(
+        "3d4768f",
+        "files that the command line names did not reach the user's directory",
+        r"^habits/writes/\w+: file (events.txt|logs/\S+|out)\n  old: '(missing|unchanged)'",
+    ),
+    Correction(
+        "3d4768f",
+        "a program failed if it expected its own file in the current directory",
+        r"^habits/reads/\w+: exit code.*\n  old: \(1, .*\n  new: \(0, ",
+    ),
+    Correction(
+        "3d4768f",
+        "a right Raft failed if its status used the field `voters` for something else",
+        r"^programs/raft-with-more-status: exit code.*\n  old: \(1, .*\n  new: \(0, ",
     ),
 )
 

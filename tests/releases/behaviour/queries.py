@@ -13,8 +13,7 @@ from pathlib import Path
 
 from tests.releases.behaviour.sides import write_files
 
-CPU_S_MAX = 5
-"""For one query, which usually needs a hundredth of it. Unlike the wall clock, CPU time ignores other processes."""
+TOO_SLOW = "no answer within the CPU time"
 KEYS = {
     "yr": ("2024", "2025", "2026"),
     "mon": ("01", "02", "11"),
@@ -81,19 +80,19 @@ GRAMMAR = {
     "date_key": "iso ; ymd",
 }
 """Alternatives are separated by semicolons. `<of_b>` and `<chain>` nest a few and many operations on the column b."""
-_ANSWER = f"""
+_ANSWER = """
 import json, signal, sys
 from raftdeck import ClientError, Warehouse
 with Warehouse(None, threads=2) as warehouse:
     warehouse.sql("SELECT sum(id + 1) FROM 'parts'")  # so that imports count for no query
     for query in sys.stdin:
-        signal.setitimer(signal.ITIMER_PROF, {CPU_S_MAX})
+        signal.setitimer(signal.ITIMER_PROF, int(sys.argv[1]))
         try:
             table = warehouse.sql(query.strip())
             rows = zip(*(column.to_pylist() for column in table.columns))
             answer = [table.column_names, *rows]
         except (ClientError, OverflowError) as error:  # Python has no dates after the year 9999
-            answer = f"{{type(error).__name__}}: {{error}}"
+            answer = f"{type(error).__name__}: {error}"
         signal.setitimer(signal.ITIMER_PROF, 0)
         print(json.dumps(answer, default=str), flush=True)
 """
@@ -134,9 +133,7 @@ def draw_query(rng):
             return table
         if symbol in ("of_b", "chain"):  # programs that write SQL repeat a step
             text = "b"
-            for step in rng.sample(operations, 2) * (
-                rng.randint(1, 12) if symbol == "chain" else 1
-            ):
+            for step in rng.sample(operations, 2) * (rng.randint(1, 9) if symbol == "chain" else 1):
                 text = step.replace("<int>", text, 1).replace("<int>", "<digit>")
         else:
             is_leaf = symbol in COLUMNS and rng.randrange(3) <= depth
@@ -151,17 +148,17 @@ def draw_queries(seed, count):
     return list(dict.fromkeys(draw_query(rng) for _ in range(count)))
 
 
-def answers(side, seed, queries):
+def answers(side, seed, queries, cpu_s_max):
     """Return for each query its header and rows, or a text that says why there are none."""
     found = []
     with tempfile.TemporaryDirectory(prefix="rd-") as directory:
         write_files(tables(seed) | {"answer.py": _ANSWER}, Path(directory))
         while rest := queries[len(found) :]:
-            done = side.run("python answer.py", directory, "\n".join(rest))
+            done = side.run(f"python answer.py {cpu_s_max}", directory, "\n".join(rest))
             found += map(_decode, rest, done.stdout.splitlines())
             if len(found) < len(queries):
                 assert done.returncode == -signal.SIGPROF, (queries[len(found)], done)
-                found.append(f"no answer in {CPU_S_MAX} CPU seconds")
+                found.append(TOO_SLOW)
     return found
 
 

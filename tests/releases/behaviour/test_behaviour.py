@@ -1,0 +1,91 @@
+"""The working tree behaves as the last releases did, and the comparison notices when it does not."""
+
+import subprocess
+import tempfile
+from functools import cache
+from pathlib import Path
+
+import pytest
+
+from tests.releases.behaviour.commands import Case, Step, changed_fields
+from tests.releases.behaviour.compare import compare, compare_case, compare_queries, inputs_of
+from tests.releases.behaviour.sides import TREE, install
+from tests.releases.history import RELEASES
+
+IN_CI = (
+    "queries/1",
+    "habits/writes/simulated",
+    "habits/reads/simulated",
+    "programs/raft-with-more-status",
+    "scripts/careless-save",
+    "examples/python/journal.py",
+    "examples/recipes",
+)
+
+
+@pytest.fixture(scope="module")
+def side():
+    with tempfile.TemporaryDirectory(prefix="rd-") as directory:
+        yield cache(lambda commit: install(commit, Path(directory, commit)))
+
+
+def all_inputs():
+    try:
+        return [(release, name) for release in RELEASES[-2:] for name in inputs_of(release)]
+    except (OSError, subprocess.CalledProcessError):
+        return [pytest.param("", "", marks=pytest.mark.skip("no git history in this checkout"))]
+
+
+def report(old, new, name):
+    return "\n".join(map(str, compare(old, new, name)))
+
+
+@pytest.mark.linux
+@pytest.mark.long("extended")
+@pytest.mark.parametrize("name", IN_CI)
+def test_a_core_input_behaves_as_in_the_last_release(name, side):
+    assert not (found := report(side(RELEASES[-1]), side(TREE), name)), found
+
+
+@pytest.mark.linux
+@pytest.mark.long("packaging")
+@pytest.mark.parametrize(("release", "name"), all_inputs())
+def test_every_input_behaves_as_in_a_release(release, name, side):
+    assert not (found := report(side(release), side(TREE), name)), found
+
+
+@pytest.mark.long("packaging")
+@pytest.mark.parametrize(
+    ("name", "signs"),
+    [
+        ("queries/3", ["57440", "new: 'QueryError: SanityCheckPlan"]),
+        ("habits/writes/simulated", ["file events.txt"]),
+        ("habits/reads/simulated", ["new: (1, ", "AssertionError"]),
+        ("programs/raft-with-more-status", ["old: (0, ", "new: (1, ", "voters"]),
+    ],
+)
+def test_the_comparison_finds_what_0_9_1_broke(name, signs, side):
+    found = report(side("3b16d36"), side("3d4768f"), name)
+    print(found)
+    assert [sign for sign in signs if sign not in found] == []
+
+
+@pytest.mark.long("packaging")
+def test_an_input_that_fails_on_both_sides_is_reported(side):
+    same = side(RELEASES[-1])
+    assert compare_queries(same, same, 1, ["SELECT 1", "SELECT absent"])
+    assert list(compare_case(same, same, Case({}, [Step("raftdeck frobnicate")])))
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "paths"),
+    [
+        ({"n": 1}, {"n": 2.5, "more": 1}, []),
+        ({"runs": [{"n": 1}], "last": {"n": 1}}, {"runs": [], "last": None}, []),
+        ({"n": 1, "last": None}, {"n": "1"}, [".last", ".n"]),
+        ({"runs": [{"verdict": "pass"}]}, {"runs": [{"verdict": "fail"}]}, [".runs.*.verdict"]),
+        ({"checks": [{"name": "a"}]}, {"checks": [{"name": "b"}]}, [".checks.a"]),
+    ],
+)
+def test_json_differs_by_a_lost_field_another_type_or_another_verdict(old, new, paths):
+    assert [path for path, *_ in changed_fields([old], [new])] == paths
