@@ -76,12 +76,17 @@ class _Operation(NamedTuple):
 def checked(query: str, context: datafusion.SessionContext, warnings: list[str]) -> str:
     """Return a query that fails where this one would wrap around, or else this one, and add to `warnings`.
 
-    `context` must be able to plan the query. It gets the setting `NESTING`.
+    `context` must be able to plan the query. It gets the settings that the result needs.
     """
     with contextlib.suppress(Exception), panics_as_errors():  # the check may not stop the query
         if (tree := tree_of(query)) is not None and _is_affordable(tree):
             context.sql("SET {} = {}".format(*NESTING))
             wraps = list(_checks(*_typed_operations(tree, query, context), warnings))
+            distinct = {function_of(x.parent) for x in tree.find_all(exp.Distinct)}
+            has_sum = any(function_of(x) == "sum" for x in tree.dfs())
+            if wraps and has_sum and distinct <= {"", "count", "min", "max", "sum"}:
+                # This rule changes the type of a sum of decimals. Other DISTINCT aggregates need it.
+                context.remove_optimizer_rule("single_distinct_aggregation_to_group_by")
             # If sqlglot found the operands as the engine does, brackets around them change no plan.
             texts = query, wrapped(query, {id(x): Wrap(x, "(", ")") for x, _, _ in wraps}.values())
             plans = (context.sql_with_options(x, READING).logical_plan() for x in texts)

@@ -92,6 +92,8 @@ def test_a_result_beyond_its_type_is_an_error(path, expression):
         ("SELECT id FROM @ WHERE by < 9 AND by * 2 > 0", [2]),
         ("SELECT id FROM @ WHERE by > 9 OR id > 0 AND by * 2 > 0", [1, 2]),
         ("SELECT CASE WHEN by < 9 THEN by * 2 END FROM @", [None, 2]),
+        ("SELECT count(DISTINCT code) FROM @ GROUP BY low HAVING sum(id) > 2", [2]),
+        ("SELECT stddev_pop(DISTINCT f), sum(id) FROM @", [0.625]),
         ("SELECT isnan(max(odd)) FROM @", [True]),
         ("SELECT sum(narrow) FROM @, range(3)", [6 * (10**9 - 1)]),
         ("SELECT avg(span) = max(span) FROM @", [True]),
