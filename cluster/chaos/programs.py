@@ -87,6 +87,7 @@ def in_mirror(
     command = msgspec.json.decode(str(program.options["command"]), type=Command)
     with tempfile.TemporaryDirectory(prefix="raftdeck-") as place:
         mirror = Mirror(command, Path(place))
+        mirror.announce_hidden(logging.getLogger(__name__).warning)
         entered = json.dumps(msgspec.to_builtins(mirror.entered(command)))
         try:
             yield replace(program, options={**program.options, "command": entered})

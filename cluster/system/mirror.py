@@ -17,8 +17,8 @@ import os
 import re
 import shutil
 import stat
-from collections import deque
-from collections.abc import Collection, Iterable, Iterator
+from collections import ChainMap, deque
+from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import lru_cache
 from itertools import islice
 from pathlib import Path
@@ -26,7 +26,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.system.outputs import deliver, is_output, locked, original_of
+from cluster.system.outputs import Version, deliver, is_output, locked, original_of, version_of
 from cluster.system.scripts import Scripts
 from cluster.system.text import printable
 from node.disk import tree
@@ -63,6 +63,7 @@ _CURRENT_PATH: Final = re.compile(
 )
 """A script that matches both may compare its own path with the current directory."""
 _BETWEEN_PATHS: Final = re.compile(r"""[\s=,:;<>|&"']+""")
+_HIDDEN: Final = "note: the program does not see what earlier runs wrote to {}; to make a file an input, touch it"
 _NAMES_SHOWN: Final = 20
 _SCRIPT_BYTES: Final = 8 << 10
 _OF_TOOLS: Final = frozenset((".git", "__pycache__", "node_modules"))
@@ -91,6 +92,10 @@ class Mirror:
         self._outputs |= {script.parent for script in self._scripts}
         self._stamps: dict[Path, dict[Path, _Stamp]] = {self._home: {}}
         """For the user's directory and each of its parents: the copies that were made for it."""
+        self._seen: dict[Path, Version] = {}
+        """The versions of the user's named files that the run began with."""
+        self._may_deliver = False
+        """False after a delivery, and after Ctrl-C in `restore`, whose partial copies look like written files."""
         self.path = self._place_of(self._home)
         self._made_ns = clock.time_ns()
         self.restore()
@@ -109,6 +114,7 @@ class Mirror:
         """Undo what a program has changed, and tell whether there was anything. The directory keeps its inode."""
         if not self._is_used:
             return False
+        self._may_deliver = False
         levels, is_changed = [*reversed(self._home.parents), self._home], False
         for level, inner in zip(levels, [*levels[1:], None], strict=True):
             if not self._stamps.get(level) or self._has_changed(level):
@@ -119,18 +125,29 @@ class Mirror:
                 for path in filter(Path.is_dir, copies):
                     os.utime(path, (0, 0))  # so that a change within the clock's tick shows too
                 self._stamps[level] = {path: _stamp(path) for path in copies}
+        self._may_deliver = True
         return is_changed
 
     def deliver(self) -> None:
-        """Give the user the written files that the command names. Call it once, before a `restore` or at the end."""
-        if not self._outputs or self._without:
+        """Give the user the written files that the command names. Call it before a `restore` or at the end."""
+        if not self._outputs or self._without or not self._may_deliver:
             return
+        self._may_deliver = False
         for path in filter(self._is_for_user, self._written()):
             try:
                 with locked(self._home):
-                    deliver(self._place_of(path), path)
+                    warning = deliver(self._place_of(path), path, self._seen.get(path))
             except OSError as error:
-                _warn_once(printable(f"cannot write the program's file {path}: {error.strerror}"))
+                warning = f"cannot write the program's file {path}: {error.strerror}"
+            if warning:
+                _warn_once(printable(warning))
+
+    def announce_hidden(self, say: Callable[[str], object]) -> None:
+        """Name the results of earlier commands that the program does not see. Call it before the first run."""
+        copied = ("/" / x.relative_to(self._top) for x in self._stamps[self._home])
+        paths = {*self._seen, *(x / name for x in copied for name in _names(x))}
+        if names := [os.path.relpath(x, self._home) for x in paths if is_output(x)]:
+            say(_HIDDEN.format(listed_files(names)))
 
     def undelivered(self) -> list[str]:
         """Return the other written files, relative to the user's directory."""
@@ -176,7 +193,7 @@ class Mirror:
         """Yield the user's path for each file that a program has made or changed."""
         if not (levels := list(filter(self._has_changed, self._stamps))):
             return
-        stamps, top = self._stamps[self._home], self._place_of(min(levels))
+        stamps, top = ChainMap(*self._stamps.values()), self._place_of(min(levels))
         with contextlib.suppress(OSError):  # a program that still runs has removed a directory
             for path, status in tree.walk(top):
                 is_written = stat.S_ISREG(status.st_mode) and stamps.get(path) != _stamp(path)
@@ -210,12 +227,19 @@ class Mirror:
         if len(names) > _LINKS_MAX:
             files = _files(inner.parent)[:_LINKS_MAX] if inner == self._home else []
             names = list({*files, *self._named.intersection(names)})
-        delivered = {x for x in self._named.intersection(names) if is_output(inner.parent / x)}
-        for name in names:
-            if name != inner.name and name not in delivered:
-                os.symlink(os.path.join(inner.parent, name), os.path.join(place, name))
+        copies = [place]
+        for name in set(names) - {inner.name}:
+            if name in self._named:
+                path = inner.parent / name
+                self._seen[path] = version_of(path)
+                if is_output(path):
+                    if original := original_of(path):
+                        shutil.copy2(original, place / name)
+                        copies.append(place / name)
+                    continue
+            os.symlink(os.path.join(inner.parent, name), os.path.join(place, name))
         self._place_of(inner).mkdir(exist_ok=True)
-        return [place]
+        return copies
 
     def _fill(self) -> list[Path]:
         """Work breadth first, so that the limits strike the farthest files."""
@@ -225,6 +249,8 @@ class Mirror:
                 continue
             place, size = self._place_of(path), _size_to_copy(path)
             original = original_of(path) or path
+            if self._is_for_user(path):
+                self._seen[path] = version_of(path)
             can_copy = len(copies) < _COPIES_MAX and not _may_hold_secrets(path)
             must_copy = original != path or path in self._scripts
             if must_copy or (can_copy and size is not None and size <= room):

@@ -38,7 +38,9 @@ _INIT: Final = (
 
 
 def adapted(command: Command, say: Callable[[str], object]) -> Command:
-    """Return the command with an adapter if it needs one, and announce that. Raises `UsageError`."""
+    """Return the command with an adapter if it needs one, and announce how it runs. Raises `UsageError`."""
+    with tempfile.TemporaryDirectory(prefix="raftdeck-sim-") as directory:
+        Mirror(command, Path(directory)).announce_hidden(say)
     for name, adapter in ADAPTERS.items():
         if adapter.wrap(command.arguments) is not None:
             given = AdaptedCommand(**asdict(command), adapter=name)

@@ -252,6 +252,81 @@ def test_each_run_starts_with_the_users_own_version_of_a_named_file(how, result)
         run_in_mirror('test "$(cat notes)" = edited; echo x > notes', "notes")
 
 
+@pytest.mark.parametrize(
+    ("name", "before", "written", "after"),
+    [
+        ("a.csv", "", "op,p99\nget,1\n", "op,p99\nget,1\n"), ("a.csv", "", "get,1\n", "get,1\nget,1\n"),
+        ("a.csv", "ms\n", "ms\n1\n", "ms\n1\n1\n"), ("a.yaml", "", "a: 1\n", "a: 1\n"),
+        ("a.toml", "a=1\n", "a=1\nb=2\n", "a=1\nb=2\n"), ("count", "1", "12", "12"),
+    ],
+)  # fmt: skip
+def test_two_runs_are_joined_only_in_a_log(name, before, written, after):
+    Path(name).write_text(before)
+    for _ in range(2):
+        run_in_mirror(f"printf '{written}' > {name}", name)
+    assert Path(name).read_text() == after
+
+
+@pytest.mark.parametrize("name", ["notes", "new"])
+def test_an_edit_during_a_run_is_kept(name, home, caplog):
+    run_in_mirror(f"echo ran >> {name}; printf edited > {home / name}", name)
+    assert Path(name).read_text() == "edited"
+    assert Path(f"{name}.from-raftdeck").read_text().endswith("ran\n")
+    assert f"{name}.from-raftdeck" in caplog.text
+
+
+def test_no_run_inherits_a_file_where_times_are_whole_seconds(monkeypatch):
+    def utime(path, times=None, *, ns=(), real=os.utime, **more):
+        real(path, times or tuple(x // 10**9 for x in ns) or None, **more)
+
+    monkeypatch.setattr(os, "utime", utime)
+    for _ in range(2):
+        run_in_mirror('test "$(cat notes*)" = mine; echo x > notes', "notes")
+    assert Path("notes.from-raftdeck").read_text() == "x\n"
+
+
+@pytest.mark.parametrize("step", ["restore", "deliver"])
+def test_ctrl_c_in_a_copy_leaves_the_users_file_whole(step, home, tmp_path, monkeypatch):
+    def copy(source, target, real=shutil.copyfile, **more):
+        real(source, target, **more)
+        if source == (home if step == "restore" else mirror.path) / "notes":
+            os.truncate(target, 1)
+            raise KeyboardInterrupt
+
+    mirror, before = mirror_in(tmp_path, "notes"), content(home)
+    (mirror.path / "notes").write_text("ours")
+    with monkeypatch.context() as patch:
+        patch.setattr(shutil, "copyfile", copy)
+        with pytest.raises(KeyboardInterrupt):
+            getattr(mirror, step)()
+    mirror.deliver()
+    assert content(home) == before
+
+
+@pytest.mark.parametrize("line", ["mv notes notes2", "rm .notes.before-raftdeck"])
+def test_a_result_is_an_input_after_a_move_or_without_its_backup(line):
+    run_in_mirror("echo x > notes", "notes")
+    subprocess.run(line.split(), check=True)
+    run_in_mirror("grep x notes*")
+
+
+@pytest.mark.parametrize("link", [os.link, os.symlink])
+@pytest.mark.parametrize("name", ["alias", "../alias"])
+def test_a_delivery_to_a_link_hides_neither_of_its_names(link, name, home):
+    link(home / "notes", name)
+    line = f'grep mine notes; test "$(cat {name})" = mine; echo mine2 > new; mv new {name}'
+    for _ in range(2):
+        run_in_mirror(line, name)
+    assert Path(name).read_text().startswith("mine2")
+
+
+def test_a_later_command_names_the_results_that_it_hides(home):
+    run_in_mirror("echo x | tee notes data/state ../trace", "notes", "data", "../trace")
+    said = []
+    adapted(Command(("/nowhere/node", "../trace"), str(home), None, 10), said.append)
+    assert "earlier runs wrote to ../trace, data/state, notes;" in said[0]
+
+
 def test_parallel_runs_lose_no_line_of_a_named_log():
     line = "mkdir logs; echo ran >> logs/n0"
     with ThreadPoolExecutor(4) as pool:
@@ -269,11 +344,13 @@ def test_parallel_runs_lose_no_line_of_a_named_log():
         "test --seconds=2",
     ],
 )
-def test_each_command_delivers_named_state_and_starts_without_it(words):
+def test_each_command_delivers_named_state_and_starts_without_it(words, caplog):
     run_in_mirror(f"echo '{LEFT_OVER}' > data/state.json", "data")
     program = ("--bin", sys.executable, "--", "store.py", "--data=data")
     answer = call_raftdeck(*words.split(), "-w", "lin-kv", "-n1", "--rate=30", *program)
-    assert (answer.returncode, "state.json" in answer.stderr) == (Exit.HELD, False), answer
+    assert answer.returncode == Exit.HELD, answer
+    said = answer.stderr + caplog.text
+    assert said.count("state.json") == said.count("earlier runs wrote to data/state.json") == 1
     assert "-1" not in Path("data/state.json").read_text()
 
 
