@@ -63,7 +63,5 @@ def offers_changes(message: Envelope) -> bool:
     """Tell whether an `init_ok` offers changes of the members."""
     try:
         return msgspec.json.decode(message.body, type=_InitReply).changes_members
-    except (
-        msgspec.DecodeError
-    ):  # a program for an earlier release means something else by the field
+    except msgspec.DecodeError:  # an older program may mean something else by the field
         return False

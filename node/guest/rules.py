@@ -236,7 +236,7 @@ class Rules:
                 del self._terms[next(iter(self._terms))]
             term = self._terms[claim.term] = _Term()
         self._are_voters_certain |= claim.voters is not None and claim.are_voters_certain
-        is_own_vote = claim.role != "leader" and claim.voters == (claim.node,)
+        is_own_vote = claim.role != "leader" and len(claim.voters or ()) == 1
         if not self._are_voters_certain and (self._ignores_voters or is_own_vote):
             claim = _without_voters(claim)
         before, self.latest[claim.node] = self.latest.get(claim.node), claim

@@ -61,9 +61,10 @@ def test_two_forgotten_votes_of_five_pass_although_the_leader_lists_three():
     assert not cluster.rules.breaches
 
 
-def test_a_candidate_that_lists_its_own_vote_is_not_excused_as_a_lone_voter():
+@pytest.mark.parametrize(("role", "vote"), [("candidate", "1"), ("follower", "3")])
+def test_a_node_that_lists_its_own_vote_is_not_excused_by_a_lone_voter(role, vote):
     cluster = Statuses()
-    cluster.send(1, "candidate", "1")
+    cluster.send(1, role, vote)
     cluster.send(2, "leader", "234", 1, term=2, vote="n2")
     assert list(cluster.rules.breaches) == [LEADER_COMPLETE]
 
