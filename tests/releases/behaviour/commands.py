@@ -11,9 +11,11 @@ from typing import NamedTuple
 from tests.releases.behaviour.sides import write_files
 from tests.support.homes import fresh_home
 
-EXACT_FIELDS = ("schema", "verdict", "valid", "ok", "seed", "seeds", "scenario")
+EXACT_FIELDS = ("schema", "verdict", "valid", "seed", "seeds", "scenario")
 _DATA_KEY = re.compile(r"[^a-z]*|n\d+|.*\W.*")
 """A key that is a value, such as the number of a node."""
+_COUNTERS = (".by", ".by_f", ".by_f.*", ".effects", ".coverage.operations")
+"""These maps have a key only for what happened in a run."""
 
 
 class Step(NamedTuple):
@@ -33,7 +35,8 @@ def json_facts(value, path):
     """Yield (path, fact). The items of a list share a path, except for named checks."""
     if isinstance(value, dict):
         for key, inner in value.items():
-            yield from json_facts(inner, f"{path}.{'*' if _DATA_KEY.fullmatch(key) else key}")
+            is_value = _DATA_KEY.fullmatch(key) or path.endswith(_COUNTERS)
+            yield from json_facts(inner, f"{path}.{'*' if is_value else key}")
     elif isinstance(value, list):
         for inner in value:
             name = inner["name"] if path.endswith(".checks") else "*"

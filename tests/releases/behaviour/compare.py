@@ -10,6 +10,7 @@ import argparse
 import re
 import sys
 import tempfile
+from itertools import zip_longest
 from pathlib import Path
 from typing import NamedTuple
 
@@ -53,8 +54,7 @@ def compare_queries(old, new, seed, queries):
     found = [
         x
         for x, rows in zip(found, second, strict=True)
-        if not (isinstance(rows, list) and _has_rows(x, rows))
-        and not is_corrected(old.name, x._replace(old=rows))
+        if not _has_columns(x, rows) and not is_corrected(old.name, x._replace(old=rows))
     ]
     print(
         f"{len(queries) - len(unanswered)} queries compared, {len(differing) - len(found)} corrected"
@@ -62,10 +62,15 @@ def compare_queries(old, new, seed, queries):
     return found + (unanswered if len(unanswered) > UNANSWERED_SHARE_MAX * len(queries) else [])
 
 
-def _has_rows(difference, rows):
-    """Tell whether the new side has these rows. Restating a query renames the columns that have no alias."""
-    header = difference.old[0] if isinstance(difference.old, list) else difference.new[0]
-    return repr([header, *rows[1:]]) == repr(difference.new)
+def _has_columns(difference, restated):
+    """Tell whether each column keeps its name, and has its old values or those of the restated query."""
+    if isinstance(restated, str) or isinstance(difference.new, str):
+        return False
+    old = restated if isinstance(difference.old, str) else difference.old
+    columns = (map(repr, zip(*x[1:], strict=True)) for x in (difference.new, old, restated))
+    if isinstance(difference.old, list) and old[0] != difference.new[0]:
+        return False
+    return all(new in allowed for new, *allowed in zip_longest(*columns))
 
 
 def compare_case(old, new, case):

@@ -30,6 +30,12 @@ CORRECTIONS = (
     ),
     Correction(
         "3d4768f",
+        "a query that used a key such as 20260115 as a date read it as a number, also for `*`",
+        r"\* (?=FROM 'parts'.*ymd( AS DATE| \S+ DATE|, '%Y))",
+        "* REPLACE (ymd::VARCHAR AS ymd) ",
+    ),
+    Correction(
+        "3d4768f",
         "a directory's key such as 20260115, used as a date, counted days since 1970",
         r"ymd(?= AS DATE| \S+ DATE|, '%Y)",
         "CAST(ymd AS VARCHAR)",
