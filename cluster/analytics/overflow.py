@@ -17,7 +17,7 @@ from __future__ import annotations
 import contextlib
 import re
 from collections import defaultdict
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Container, Hashable, Iterator
 from functools import lru_cache
 from typing import Final, NamedTuple
 
@@ -73,15 +73,21 @@ class _Operation(NamedTuple):
     operands: list[exp.Expr]
 
 
-def checked(query: str, context: datafusion.SessionContext, warnings: list[str]) -> str:
+def checked(
+    query: str,
+    context: datafusion.SessionContext,
+    warnings: list[str],
+    exact_in: Container[str] = (),
+) -> str:
     """Return a query that fails where this one would wrap around, or else this one, and add to `warnings`.
 
-    `context` must be able to plan the query. It gets the settings that the result needs.
+    `context` must be able to plan the query. It gets the settings that the result needs. An operand of the nodes
+    in `exact_in` keeps all its digits, so it need not fit its type.
     """
     with contextlib.suppress(Exception), panics_as_errors():  # the check may not stop the query
         if (tree := tree_of(query)) is not None and _is_affordable(tree):
             context.sql("SET {} = {}".format(*NESTING))
-            wraps = list(_checks(*_typed_operations(tree, query, context), warnings))
+            wraps = list(_checks(*_typed_operations(tree, query, context), warnings, exact_in))
             distinct = {function_of(x.parent) for x in tree.find_all(exp.Distinct)}
             has_sum = any(function_of(x) == "sum" for x in tree.dfs())
             if wraps and has_sum and distinct <= {"", "count", "min", "max", "sum"}:
@@ -111,6 +117,20 @@ def panics_as_errors() -> Iterator[None]:
         if type(error).__name__ != "PanicException":
             raise
         raise RuntimeError(str(error)) from None
+
+
+def with_fenced_tables(query: str) -> str:
+    """Give a LIMIT to each subquery that drops rows. The engine moves no outer filter below a LIMIT."""
+    wraps = [
+        Wrap(x, "", f" LIMIT {1 << 62}")
+        for x in (tree_of(query) or exp.Null()).find_all(exp.Select)
+        if x.parent
+        and (x.parent.key == "cte" or isinstance(x.parent.parent, exp.From | exp.Join))
+        and any(map(x.args.get, ("where", "having", "joins")))
+        and not any(map(x.args.get, ("limit", "order")))
+        and "span" in x.meta
+    ]
+    return wrapped(query, wraps)
 
 
 def with_lazy_filters(query: str) -> str | None:
@@ -188,6 +208,11 @@ def _bare(node: exp.Expr) -> exp.Expr:
     return _bare(node.this) if isinstance(node, exp.Paren) else node
 
 
+def _user_of(node: exp.Expr) -> str:
+    user = node.parent or exp.Null()
+    return _user_of(user) if user.key == "paren" else user.key
+
+
 def _constant(node: exp.Expr, values: dict[int, int]) -> int | None:
     """Return the value of an integer literal, or of arithmetic on the constants in `values`."""
     match node.key, [values.get(id(x)) for x in node.iter_expressions()]:
@@ -223,7 +248,7 @@ def _typed_operations(
     if len(probes) > _PROBES_MAX:
         raise LookupError("the types of the operands need too many probes")
     for operands in probes.values():
-        types.update(_probe(query, operands, context))
+        types.update(types_of(query, operands, context))
     has_ranks = any(function_of(x) in _RANKS for x in nodes)
     for name, node, operands in (x for x in operations if x.name in _SIGNS):
         kind = _result_type(_SIGNS[name], *(types[id(x)] for x in operands))
@@ -236,10 +261,13 @@ def _is_sign(node: exp.Expr) -> bool:
     return node.key in _SIGNS and not any(x.key == "interval" for x in node.iter_expressions())
 
 
-def _probe(
+def types_of(
     query: str, operands: list[exp.Expr], context: datafusion.SessionContext
 ) -> dict[int, str]:
-    """Expressions of SELECT must match those of GROUP BY, so equal operands share a number if they can."""
+    """Return Arrow's name of each operand's type, by the `id` of its node. Raises LookupError.
+
+    Expressions of SELECT must match those of GROUP BY, so equal operands share a number if they can.
+    """
     found = defaultdict[int, set[str]](set)
 
     def note(number: pa.Array, kind: pa.Array) -> pa.Array:
@@ -279,7 +307,10 @@ def _result_type(sign: str, *operands: str) -> str:
 
 
 def _checks(
-    operations: list[_Operation], types: dict[int, str], warnings: list[str]
+    operations: list[_Operation],
+    types: dict[int, str],
+    warnings: list[str],
+    exact_in: Container[str],
 ) -> Iterator[Wrap]:
     """Yield the casts, the inner ones first."""
     chains: dict[int, list[int]] = {}  # the links of a chain such as a + b - c share one list
@@ -290,6 +321,7 @@ def _checks(
             chains[id(node)] = chains.get(id(node.this), [])
             chains[id(node)].append(id(node))
     wide = {x for x, chain in chains.items() if len(chain) > _CHAIN_MAX and x != chain[-1]}
+    wide |= {id(x.node) for x in operations if _user_of(x.node) in exact_in}
     for name, node, operands in operations:
         kinds = [types[id(x)] for x in operands]
         if id(node) in chains:

@@ -41,7 +41,8 @@ _PARSERS: Final = ("to_date", "to_time", "to_unixtime")
 _CHOOSERS: Final = (
     "min", "max", "coalesce", "nvl", "ifnull", "nullif", "greatest", "least", "any_value", "first_value",
     "last_value", "nth_value", "lag", "lead", "paren", "alias", "window", "filter", "order", "ignorenulls",
-    "distinct", "subquery", "select", "case", "if", "array", "array_agg", "unnest", "bracket",
+    "distinct", "subquery", "select", "case", "if", "array", "array_agg", "unnest", "bracket", "nvl2",
+    "make_array", "struct", "named_struct", "propertyeq", "dot", "union", "intersect", "except",
 )  # fmt: skip
 """The functions and nodes whose value is one of their operands."""
 _MAKE_NULL: Final = ("trycast", "null", "case", "regexp_match", "array", "list_", "bracket")
@@ -75,6 +76,15 @@ class Keys:
             for x in numbers
         }
         return {x for x, values in dashed.items() if _type_of(values) == pa.date32()}
+
+    @cached_property
+    def periods(self) -> dict[str, int]:
+        """The keys of one width that begin with a year, such as 202602, each with that width."""
+        values = {x: self._values[x].difference(_NULLS) for x in self.types}
+        widths = {
+            x: set(map(len, y)) for x, y in values.items() if all(map(_FROM_YEAR.fullmatch, y))
+        }
+        return {x: min(y) for x, y in widths.items() if len(y) == 1}
 
     def typed(
         self, frame: datafusion.DataFrame, query: str, types: Mapping[str, pa.DataType]
@@ -117,8 +127,6 @@ class Keys:
 
         `texts` are the names of the columns of text, in lower case.
         """
-        values = self._values[key].difference(_NULLS)
-        widths = set(map(len, values)) if all(map(_FROM_YEAR.fullmatch, values)) else set()
         for node, user in uses_of(key, tree):
             others, call = (
                 [x.unnest() for x in user.iter_expressions() if x is not node],
@@ -134,7 +142,7 @@ class Keys:
                 is_text = True
             elif user.key in ORDERINGS:  # as in day < '202410'
                 strings = [x.name for x in others if x.is_string and _FROM_YEAR.fullmatch(x.name)]
-                is_text = len(widths) == 1 and any(len(x) not in widths for x in strings)
+                is_text = key in self.periods and any(len(x) != self.periods[key] for x in strings)
             else:
                 is_text = (call or user.key) in _SPELLERS and pa.types.is_timestamp(self.types[key])
             defaults = node.expressions if function_of(node) == "coalesce" else []
@@ -147,17 +155,37 @@ def uses_of(key: str, tree: exp.Expr) -> Iterator[tuple[exp.Expr, exp.Expr]]:
     columns, names = defaultdict[str, list[exp.Expr]](list), [key.lower()]
     for column in tree.find_all(exp.Column):
         columns[column.name.lower()].append(column)
+    for source in tree.find_all(exp.Table, exp.Select):
+        if source.key == "table" or any(x.is_star for x in source.expressions):
+            names += _new_names(source, slice(None))  # the position of the key is unknown
     while names:
         for node in columns.pop(names.pop(), []):
             while (user := node.parent) and (function_of(user) or user.key) in _CHOOSERS:
                 if user.key in ("case", "window") and (node is user.this) == (user.key == "case"):
                     break  # the key only chooses the branch or the partition
-                if user.key == "select" and (table := user.find_ancestor(exp.CTE, exp.Subquery)):
-                    names += map(str.lower, table.alias_column_names[node.index :][:1])
+                if user.key == "select" and node.index is not None:
+                    names += _new_names(user, slice(node.index, node.index + 1))
                 yield node, user
                 names.append((node := user).alias.lower())
             if user:
                 yield node, user
+
+
+def _new_names(source: exp.Expr, places: slice) -> list[str]:
+    """Return the names that a UNION or an alias such as `t(a, b)` gives to some columns of a table."""
+    names = source.alias_column_names[places]
+    while isinstance(above := source.parent, exp.SetOperation | exp.Subquery | exp.CTE):
+        if isinstance(above, exp.SetOperation) and source is above.expression:
+            names += [x.alias_or_name for x in above.selects[places]]
+        names += (source := above).alias_column_names[places]
+    return [x.lower() for x in names]
+
+
+def comparisons_of(key: str, tree: exp.Expr) -> Iterator[tuple[exp.Expr, exp.Expr]]:
+    """Yield each use of a key in a comparison, with each other operand."""
+    for node, user in uses_of(key, tree):
+        if user.key in (*COMPARISONS, "nullsafeeq", "nullsafeneq"):
+            yield from ((node, x) for x in user.iter_expressions() if x is not node)
 
 
 def _is_date(node: exp.Expr) -> bool:

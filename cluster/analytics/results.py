@@ -16,7 +16,7 @@ from sqlglot import exp
 from cluster.analytics import overflow
 from cluster.analytics.doubts import doubts_about
 from cluster.analytics.syntax import quoted
-from cluster.analytics.tree import function_of, spelling, tree_of
+from cluster.analytics.tree import COMPARISONS, function_of, spelling, tree_of
 from cluster.dlog.errors import QueryError
 
 _STOP_POLL_S: Final = 0.1
@@ -94,13 +94,19 @@ def _checked_ways(
         if not overflow.is_overflow(str(error)):
             warnings.append(overflow.UNCHECKED)
             return
-        with contextlib.suppress(Exception):  # it may be in a row that another condition drops
-            lazy = overflow.with_lazy_filters(query)
-            if lazy and (text := overflow.checked(lazy, context, [])) != lazy:
-                yield _started(
-                    lazy, context.sql_with_options(text, overflow.READING), declared, context
-                )
+        for again in _second_checks(query, text, context):
+            with contextlib.suppress(Exception):
+                frame = context.sql_with_options(again, overflow.READING)
+                yield _started(query, frame, declared, context)
         raise
+
+
+def _second_checks(query: str, first: str, context: datafusion.SessionContext) -> Iterator[str]:
+    """Yield other checked forms of a query, because the overflow may be in a row that a condition drops."""
+    fenced = overflow.with_fenced_tables(query)
+    for form in dict.fromkeys((query, fenced, overflow.with_lazy_filters(fenced) or query)):
+        if (text := overflow.checked(form, context, [], COMPARISONS)) not in (form, first):
+            yield text
 
 
 @overflow.panics_as_errors()

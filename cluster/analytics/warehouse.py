@@ -11,6 +11,7 @@ import os
 import re
 import tempfile
 import threading
+from collections import defaultdict
 from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -49,7 +50,7 @@ from cluster.analytics.listing import (
     text_files,
 )
 from cluster.analytics.parquet_files import widened_table, with_every_nan
-from cluster.analytics.partitions import Keys, uses_of
+from cluster.analytics.partitions import Keys, comparisons_of
 from cluster.analytics.results import Result, until_stopped, ways_to_run
 from cluster.analytics.rows import UNREAD, Unread, schema_of, with_columns
 from cluster.analytics.s3 import explained, is_address, s3_table
@@ -63,7 +64,7 @@ from cluster.analytics.segments import (
 )
 from cluster.analytics.source import Source
 from cluster.analytics.syntax import quoted
-from cluster.analytics.tree import COMPARISONS, Wrap, tree_of, wrapped
+from cluster.analytics.tree import ORDERINGS, Wrap, tree_of, wrapped
 from cluster.analytics.view_rows import typed_rows, unpacked
 from cluster.analytics.views import query_of
 from cluster.analytics.windows import State
@@ -84,6 +85,12 @@ _NOT_FOUND: Final = re.compile(r"table '(?:datafusion\.)?(?:public\.)?(.*)' not 
 _TEXT_TYPES: Final = (pa.string(), pa.large_string(), pa.string_view())
 _TEXT_CHOICES_MAX: Final = 64
 """These are all sets of six keys. A wrong query is planned once for each."""
+_OPERANDS_MAX: Final = 100
+"""The engine is asked for the types of at most so many uses of keys."""
+_COUNTS_DAYS: Final = (
+    "the query uses a key such as 20260203 as a number and as a date, so the date may count days since"
+    " 1970; where it is a date, write CAST(key AS DATE)"
+)
 
 
 class _Pinned(NamedTuple):
@@ -149,7 +156,7 @@ class _Planner:
         """Yield the query with each plan that has valid types, first that with the fewest keys as text."""
         while True:
             count, errors, is_planned = len(self.tables), [], False
-            for text, as_text in self._choices(query):
+            for text, as_text, doubts in self._choices(query):
                 try:
                     frame = self._planned(text, dict.fromkeys(as_text, pa.string()))
                     if any(keys.types for _, keys in self.tables.values()):
@@ -162,6 +169,7 @@ class _Planner:
                     known, is_planned = len(self.warnings), True
                     for name, (_, keys) in self.tables.items():
                         self.warnings += keys.warnings(name, as_text)
+                    self.warnings += doubts
                     yield text, frame
                     del self.warnings[known:]
             if is_planned:
@@ -189,45 +197,90 @@ class _Planner:
             self.context.register_view(quoted(name), keys.typed(rows, query, types))
         return self.context.sql_with_options(query, overflow.READING)
 
-    def _choices(self, query: str) -> Iterator[tuple[str, set[str]]]:
-        """Yield the query with the keys that are text. A key that is also a number gets casts instead."""
+    def _choices(self, query: str) -> Iterator[tuple[str, frozenset[str], list[str]]]:
+        """Yield the query, the keys that are text, and warnings. A key that is also a number gets casts."""
         typed = [(x, keys) for _, keys in self.tables.values() for x in keys.types]
         if not typed:
-            yield query, set()
+            yield query, frozenset(), []
             return
+        tree = tree_of(query)
+        named = {x.name.lower() for x in (tree or exp.Null()).find_all(exp.Identifier)}
+        names = sorted({x for x, _ in typed if x.lower() in named or not tree})
+        days = {x for x, keys in typed if x in keys.days}
+        subsets = chain.from_iterable(combinations(names, n) for n in range(len(names) + 1))
+        choices = [*map(frozenset, islice(subsets, _TEXT_CHOICES_MAX)), frozenset(dict(typed))]
+        needed, plain, cast = self._uses(query, tree, typed) if tree else (days, query, query)
+        for as_text in dict.fromkeys(x | needed for x in choices):
+            if not self._date_error(plain, as_text, days - as_text):
+                yield plain, as_text, []
+        for as_text in choices if needed or days else []:
+            error = self._date_error(cast, as_text, days - as_text)
+            adds_days = "arithmetic" in error or "temporal operation" in error
+            yield cast, as_text, [_COUNTS_DAYS] if error and not adds_days else []
+
+    def _uses(
+        self, query: str, tree: exp.Expr, typed: list[tuple[str, Keys]]
+    ) -> tuple[set[str], str, str]:
+        """Return the keys that a query uses as text, the query for them as text, and that for typed keys.
+
+        The tree finds the uses by name. The engine's types tell which of them are other columns.
+        """
         self._planned("SELECT 1", {})
         schemas = [
             self.context.table(quoted(x)).schema() for x in self.context.catalog().schema().names()
         ]
         texts = {x.name.lower() for schema in schemas for x in schema if x.type in _TEXT_TYPES}
-        tree = tree_of(query) or exp.Null()
         uses = [(key, x) for key, keys in typed for x in keys.text_uses(key, tree, texts)]
-        named = {x.name.lower() for x in tree.find_all(exp.Identifier)}
-        names = sorted({x for x, _ in typed if x.lower() in named or not tree_of(query)})
-        days = {x for x, keys in typed if x in keys.days}
-        subsets = chain.from_iterable(combinations(names, n) for n in range(len(names) + 1))
-        choices = [*map(set, islice(subsets, _TEXT_CHOICES_MAX)), {x for x, _ in typed}]
-        needed = {x for x, _ in uses} if tree_of(query) else days
-        for as_text in dict.fromkeys(frozenset(x | needed) for x in choices):
-            if not self._counts_days(query, as_text, days - as_text):
-                yield query, set(as_text)
-        uses += [
-            (key, x) for key in days for x, user in uses_of(key, tree) if user.key in COMPARISONS
+        periods = {x for x, keys in typed if x in keys.periods or x in keys.days}
+        pairs = [
+            x for key in sorted(periods) for x in comparisons_of(key, tree) if not x[1].is_number
         ]
-        casts = {id(x): Wrap(x, "CAST(", " AS VARCHAR)") for _, x in uses if "span" in x.meta}
-        text = wrapped(query, casts.values())
-        for chosen in choices if uses or days else []:
-            yield text, chosen
+        asked = [x for _, x in uses if x.key in ("column", "bracket", "dot")]
+        asked += [
+            x for pair in pairs if not pair[1].is_string for x in pair if x.arg_key != "query"
+        ]
+        types = defaultdict[int, str](str)
+        with contextlib.suppress(Exception), overflow.panics_as_errors():  # then the names decide
+            if 0 < len(asked) <= _OPERANDS_MAX:
+                types |= overflow.types_of(
+                    query, [*{id(x): x for x in asked}.values()], self.context
+                )
+        own = {x: str(keys.types[x]) for x, keys in typed}  # "timestamp[us]" is "Timestamp(µs)"
+        uses = [
+            (key, x)
+            for key, x in uses
+            if own[key].startswith(types[id(x)].lower().partition("(")[0])
+        ]
+        prefixes = [  # as in dt < to_char(now(), '%Y%m')
+            x
+            for x, other in pairs
+            if x.parent
+            and x.parent.key in ORDERINGS
+            and types[id(x)] == "Int64"
+            and "Utf8" in types[id(other)]
+        ]
+        mixed = [
+            x
+            for x, other in pairs
+            if types[id(x)] in ("", "Int64") and "Int" not in types[id(other)]
+        ]
+        mixed += [x for _, x in uses]
+        return set(dict(uses)), _as_text(query, prefixes), _as_text(query, mixed)
 
-    def _counts_days(self, query: str, as_text: frozenset[str], days: set[str]) -> bool:
-        """Tell whether the engine would take a key such as 20260203 for days since 1970. It refuses a float."""
+    def _date_error(self, query: str, as_text: frozenset[str], days: set[str]) -> str:
+        """The engine takes a key such as 20260203 for days since 1970, but refuses a float. Return that error."""
         try:
             if days:
                 types = dict.fromkeys(days, pa.float64()) | dict.fromkeys(as_text, pa.string())
                 self._planned(query, types).execution_plan()
         except Exception as error:  # DataFusion raises plain exceptions
-            return "Float64" in str(error) and "Date" in str(error)
-        return False
+            return str(error) if "Float64" in str(error) and "Date" in str(error) else ""
+        return ""
+
+
+def _as_text(query: str, nodes: list[exp.Expr]) -> str:
+    casts = {id(x): Wrap(x, "CAST(", " AS VARCHAR)") for x in nodes if "span" in x.meta}
+    return wrapped(query, casts.values())
 
 
 def _file_table(

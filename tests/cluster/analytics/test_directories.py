@@ -105,12 +105,26 @@ def test_a_key_is_text_for_a_query_that_uses_it_as_text(query, values, keys):
         "day = (SELECT to_date(max(ymd), '%Y%m%d') FROM 't' WHERE month < 10)",
         "day IN (SELECT to_date(a, '%Y%m%d') FROM (SELECT ymd FROM 't' WHERE n = 1) u(a))",
         "ymd % 100 = 5", "ymd % 100 > 1 AND ymd::DATE <= @", "ymd % 100 = 5 AND ymd = day",
+        "n = 1 AND ymd > to_char(@, '%Y') AND NOT ymd > (SELECT '202410')",
+        "ymd % 100 = 5 AND ymd IS NOT DISTINCT FROM @", "to_date(make_array(ymd)[1]) = @",
+        "n IN (SELECT m FROM (SELECT * FROM (SELECT n, ymd FROM 't')) u(m, k) WHERE to_date(k) = @)",
+        "n IN (SELECT m FROM (SELECT 0 m, NULL k UNION SELECT n, ymd FROM 't') WHERE to_date(k) = @)",
         "DATE '2024-08-31' + ymd % 100 = @", "CAST(month AS DATE) = DATE '1970-01-10'",
     ],
 )  # fmt: skip
 def test_a_key_of_digits_works_as_text_as_a_number_and_as_a_date(test):
     test = test.replace("@", "DATE '2024-09-05'")
     assert keyed(f"SELECT n FROM 't' WHERE {test}")[0] == [1]
+
+
+def test_a_key_that_counts_days_since_1970_gets_a_warning():
+    assert "1970" in keyed("SELECT ymd % 100 FROM 't' WHERE greatest(ymd, day) > day")[1][0]
+    assert not keyed("SELECT day + ymd % 100 FROM 't'")[1]
+
+
+def test_a_column_that_only_shares_its_name_with_a_key_leaves_the_key_a_number():
+    query = "SELECT min(t.ymd) FROM 't' t, (SELECT '2024-01-01' ymd) u WHERE u.ymd::DATE > day"
+    assert keyed(query) == ([20230201], [])
 
 
 def test_a_timestamp_key_that_is_used_as_text_keeps_its_spelling():
