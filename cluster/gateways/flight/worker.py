@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from concurrent import futures
+from itertools import chain, islice
 from pathlib import Path
+from typing import Final
 
 import msgspec
 import pyarrow.dataset  # noqa: F401 - the engine loads it for its first table, and the forker shall do that once
@@ -15,6 +18,9 @@ from cluster.gateways.flight import wire
 from cluster.gateways.flight.failures import failure_of
 from cluster.gateways.flight.forker import Frame, Job
 from cluster.local import LocalCluster
+
+_FIRST_ROWS_WAIT_S: Final = 0.5
+"""A query may get a warning until its first rows. But a client cannot cancel it until it has the schema."""
 
 
 def answer(run_dir: Path, job: Job, send: Callable[[Frame, bytes], None]) -> None:
@@ -32,14 +38,20 @@ def answer(run_dir: Path, job: Job, send: Callable[[Frame, bytes], None]) -> Non
 def _messages(cluster: LocalCluster, job: Job) -> Iterator[bytes]:
     remove_stale_pins(cluster.spec.data_dir / DIRECTORY)  # those of killed queries
     try:
-        with Warehouse(cluster, only_logs=True) as warehouse, warehouse.stream(job.sql) as batches:
-            told = list(warehouse.warnings)
-            schema = wire.with_warnings(batches.schema, told)
+        with (
+            Warehouse(cluster, only_logs=True) as warehouse,
+            warehouse.stream(job.sql) as batches,
+            futures.ThreadPoolExecutor(1) as pool,
+        ):
             if job.only_schema:
+                schema = wire.with_warnings(batches.schema, warehouse.warnings)
                 yield schema.serialize().to_pybytes()
                 return
-            yield wire.schema_message(schema)
-            for batch in batches:
+            schema, first = batches.schema, pool.submit(lambda: list(islice(batches, 1)))
+            futures.wait([first], _FIRST_ROWS_WAIT_S)
+            told = list(warehouse.warnings)
+            yield wire.schema_message(wire.with_warnings(schema, told))
+            for batch in chain(first.result(), batches):
                 yield from wire.batch_messages(batch)
             if late := [each for each in warehouse.warnings if each not in told]:
                 raise QueryError(f"the result may be wrong: {'; '.join(late)}")

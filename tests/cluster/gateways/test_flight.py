@@ -12,13 +12,15 @@ import pytest
 from pyarrow import flight
 
 from cluster import ClusterSpec, LocalCluster
+from cluster.analytics import overflow
 from cluster.analytics.archiver import Archiver
 from cluster.analytics.catalog import DIRECTORY, Catalog, id_of
 from cluster.analytics.tables import archive
 from cluster.dlog.admin import Admin
 from cluster.dlog.producer import Producer
+from cluster.gateways.flight import worker
 from cluster.gateways.flight.failures import CallError, MissingRecordsError
-from cluster.gateways.flight.forker import Job
+from cluster.gateways.flight.forker import Frame, Job
 from cluster.gateways.flight.limits import QUERIES, READS, REQUEST_BYTES_MAX
 from cluster.gateways.flight.queries import Queries
 from cluster.gateways.flight.reads import LogStream, Read
@@ -198,6 +200,24 @@ def queries_of(cluster):
 
 def stream_of(cluster, admin, log, **fields):
     return LogStream(admin, cluster.spec.data_dir / DIRECTORY, Read(log, **fields))
+
+
+@pytest.mark.long("dlog")
+def test_a_query_whose_check_fails_at_run_time_is_answered_with_a_warning(cluster, monkeypatch):
+    monkeypatch.setattr(overflow, "_WIDE", "INT) / CAST(value - value AS INT")
+    monkeypatch.setattr(worker, "_FIRST_ROWS_WAIT_S", 60)
+    frames = []
+    worker.answer(
+        cluster.run_dir, Job("SELECT value * 2 FROM range(2)"), lambda *x: frames.append(x)
+    )
+    assert [kind for kind, _ in frames] == [Frame.MESSAGE, Frame.MESSAGE, Frame.DONE]
+    assert overflow.UNCHECKED.encode() in frames[0][1]
+
+
+@pytest.mark.long("dlog")
+def test_groups_sort_by_a_checked_distance(client):
+    table = get(client, "SELECT count(*) n FROM orders GROUP BY dish ORDER BY abs(n - 2)")
+    assert (table["n"].to_pylist(), table.schema.metadata) == ([2, 1, 1], None)
 
 
 @pytest.mark.long("extended")
