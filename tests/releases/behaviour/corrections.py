@@ -47,6 +47,11 @@ CORRECTIONS = (
     ),
     Correction(
         "3d4768f",
+        "the check for overflow broke a sum in HAVING beside a count of distinct values",
+        r"HAVING.*\n  old: .*Invalid comparison operation: Decimal128.*\n  new: \[",
+    ),
+    Correction(
+        "3d4768f",
         "the check for overflow took exponential time for nested expressions",
         r"old: 'no answer .*\n  new: \[",
     ),
