@@ -1,4 +1,7 @@
-"""The distributed log in the simulator: clean seeds, and the bugs that it must find."""
+"""The distributed log in the simulator: clean seeds, and the bugs that it must find.
+
+`test_new_seeds.py` runs the seeds from 1 on of each profile.
+"""
 
 from __future__ import annotations
 
@@ -11,13 +14,11 @@ from cluster.sim.campaigns.campaign import SeedFailure, run_seed, trace_of
 from cluster.sim.world.plan import draw_plan
 from cluster.sim.world.world import World
 from tests.planted.dlog_bugs import PROFILES, planted
-from tests.support.suites import first_by_default
 from wal.common.quantities import SECOND
 
 
-@pytest.mark.parametrize("seed", first_by_default(range(6)))
-def test_a_log_keeps_its_promises(seed):
-    outcome = run_seed(seed, profile="dlog")
+def test_a_log_keeps_its_promises():
+    outcome = run_seed(0, profile="dlog")
     assert not isinstance(outcome, SeedFailure), outcome
 
 
@@ -43,15 +44,13 @@ def test_a_planted_bug_is_found(bug):
     assert not isinstance(run_seed(found.seed, profile=PROFILES[bug]), SeedFailure)
 
 
-@pytest.mark.parametrize("seed", first_by_default(range(3)))
-def test_transactions_keep_their_promises(seed):
-    outcome = run_seed(seed, profile="transactions")
+def test_transactions_keep_their_promises():
+    outcome = run_seed(0, profile="transactions")
     assert not isinstance(outcome, SeedFailure), outcome
 
 
-@pytest.mark.parametrize("seed", first_by_default(range(3)))
-def test_no_node_acts_on_old_settings(seed):
-    outcome = run_seed(seed, profile="settings")
+def test_no_node_acts_on_old_settings():
+    outcome = run_seed(0, profile="settings")
     assert not isinstance(outcome, SeedFailure), outcome
 
 

@@ -61,8 +61,9 @@ def real(plan):
 def test_a_simulated_fault_and_its_real_one_have_one_shape(kind, victims, size):
     fault = replace(RING, kind=FaultKind(kind), victims=victims)
     plan = replace(draw_plan(1), nodes=size, faults=(fault,))
-    assert simulated(plan)
-    assert reached(simulated(plan), size) == reached(real(plan), size)
+    cuts = simulated(plan)
+    assert cuts
+    assert reached(cuts, size) == reached(real(plan), size)
 
 
 def without_rings(plan):
