@@ -21,7 +21,7 @@ from cluster.dlog.admin import Admin
 from cluster.gateways.registry.api import RestError, answer
 from cluster.gateways.registry.server import BODY_BYTES_MAX, CONNECTIONS_MAX
 from cluster.gateways.services import probe
-from tests.support.commands import run_raftdeck
+from tests.support.commands import call_raftdeck
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.long("kafka")]
@@ -230,11 +230,11 @@ def test_the_keys_of_an_earlier_release_keep_their_ids(cluster, client):
 
 
 def test_produce_takes_only_a_registered_id(cluster, client):
-    refused = run_raftdeck("dlog", "produce", "marked", "x", "--schema", "999999")
+    refused = call_raftdeck("dlog", "produce", "marked", "x", "--schema", "999999")
     assert refused.returncode
     assert "no schema has the id 999999" in refused.stderr
     number = client.register_schema("marked", FIRST)
-    done = run_raftdeck("dlog", "produce", "marked", "x", "--schema", str(number))
+    done = call_raftdeck("dlog", "produce", "marked", "x", "--schema", str(number))
     assert done.returncode == 0
     assert "created marked" in done.stderr
 

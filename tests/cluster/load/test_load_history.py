@@ -4,7 +4,6 @@ import contextlib
 import json
 import signal
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,16 +13,11 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import Exit
-from dashboard.cli.main import main
+from tests.support.commands import RAFTDECK, call_raftdeck
 from tests.support.paths import PLANTED
 
 pytestmark = pytest.mark.process
 
-RAFTDECK = [
-    sys.executable,
-    "-c",
-    "import sys; from dashboard.cli.main import main; sys.exit(main())",
-]
 DEADLINE_S = 60.0
 LOAD = ("--keys", "40", "--value-bytes", "64", "--outstanding", "16", "--timeout", "20")
 
@@ -59,18 +53,15 @@ def wait_for_lines(cluster: LocalCluster, path: Path, more: int) -> None:
     cluster.wait_for(lambda _: lines_of(path) >= wanted, DEADLINE_S, f"{more} lines more")
 
 
-def judged(path: Path, capfd: pytest.CaptureFixture[str], *arguments: str) -> dict:
-    capfd.readouterr()
-    code = main(["check", str(path), "--model", "register", "--json", *arguments])
-    document: dict = json.loads(capfd.readouterr().out)
+def judged(path: Path, *arguments: str) -> dict:
+    code, out, _ = call_raftdeck("check", path, "--model", "register", "--json", *arguments)
+    document: dict = json.loads(out)
     assert code == {"pass": Exit.HELD, "fail": Exit.FAILED}[document["verdict"]]
     return document
 
 
 @pytest.mark.long("faults")
-def test_a_load_whose_leader_is_killed_is_linearizable(
-    home: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
-) -> None:
+def test_a_load_whose_leader_is_killed_is_linearizable(tmp_path: Path) -> None:
     path = tmp_path / "h.jsonl"
     with three_nodes(tmp_path) as cluster, load(path, "--seconds", "600") as process:
         wait_for_lines(cluster, path, 400)
@@ -83,7 +74,7 @@ def test_a_load_whose_leader_is_killed_is_linearizable(
         assert process.returncode == Exit.INTERRUPTED, told
         assert f"raftdeck check {path}\n" in told
     for way in ("witness", "wgl"):
-        document = judged(path, capfd, "--by", way)
+        document = judged(path, "--by", way)
         assert document["verdict"] == "pass", document["checks"]
         assert document["operations"]["ok"] > 500
     text = path.read_text()
@@ -92,23 +83,19 @@ def test_a_load_whose_leader_is_killed_is_linearizable(
 
 
 @pytest.mark.long("faults")
-def test_a_node_that_answers_an_old_value_is_found(
-    home: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
-) -> None:
+def test_a_node_that_answers_an_old_value_is_found(tmp_path: Path) -> None:
     path = tmp_path / "h.jsonl"
     planted = NodeProgram("old_value_node", (str(PLANTED),))
     with three_nodes(tmp_path, planted), load(path, "--ops", "2000") as process:
         _, told = process.communicate(timeout=DEADLINE_S)
         assert process.returncode == Exit.HELD, told
-    document = judged(path, capfd)
+    document = judged(path)
     assert document["verdict"] == "fail"
     assert "read 'h" in " ".join(document["checks"][0]["lines"])
 
 
 @pytest.mark.long("faults")
-def test_a_second_load_is_judged_by_itself_and_bulks_have_an_outcome_each(
-    home: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
-) -> None:
+def test_a_second_load_is_judged_by_itself_and_bulks_have_an_outcome_each(tmp_path: Path) -> None:
     with three_nodes(tmp_path):
         for number in (1, 2):
             path = tmp_path / f"{number}.jsonl"
@@ -116,21 +103,20 @@ def test_a_second_load_is_judged_by_itself_and_bulks_have_an_outcome_each(
                 out, told = process.communicate(timeout=DEADLINE_S)
                 assert process.returncode == Exit.HELD, told
             report = json.loads(out)
-            document = judged(path, capfd, "--by", "witness")
+            document = judged(path, "--by", "witness")
             assert document["verdict"] == "pass", document["checks"]
             assert document["operations"]["all"] == report["operations"]
             assert document["operations"]["ok"] == report["acked"]
 
 
 @pytest.mark.long("extended")
-def test_a_place_that_takes_no_history_is_named(
-    home: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
-) -> None:
+def test_a_place_that_takes_no_history_is_named(tmp_path: Path) -> None:
     with three_nodes(tmp_path):
         for place, code in (
             ("/dev/full", Exit.USAGE),
             (str(tmp_path), Exit.USAGE),
             ("/nonexistent/h.jsonl", Exit.UNFIT),
         ):
-            assert main(["load", "--ops", "1", "--history", place]) == code
-            assert place in capfd.readouterr().err
+            refused = call_raftdeck("load", "--ops", "1", "--history", place)
+            assert refused.returncode == code
+            assert place in refused.stderr

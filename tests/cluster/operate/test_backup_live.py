@@ -23,7 +23,7 @@ from cluster.spec import ClusterSpec, load_spec
 from cluster.system.exits import CommandError, Exit
 from cluster.system.paths import SPEC_FILE
 from node.kv.machine import KeyValueMachine
-from tests.support.commands import run_raftdeck
+from tests.support.commands import call_raftdeck
 from tests.support.hand import START_S
 
 pytestmark = pytest.mark.process
@@ -75,7 +75,7 @@ def test_a_backup_under_load_has_all_that_was_acknowledged_before_it(
             before = dict(acknowledged)
             totals = save(cluster, tmp_path / "backup", TIMEOUT_S)
         assert [each.group for each in totals] == [0, 1]
-    done = run_raftdeck(
+    done = call_raftdeck(
         "snapshot", "restore", tmp_path / "backup", "--data", tmp_path / "new", "-n", 2
     )
     assert done.returncode == 0, done.stderr
@@ -107,20 +107,20 @@ def test_a_minority_that_is_left_becomes_a_cluster_that_lost_nodes_cannot_join(
             cluster.act("stop", "n1")
             client.put(b"late", b"2", TIMEOUT_S)
             cluster.wait_for(lambda frame: len(frame.caught_up()) == 4, TIMEOUT_S)
-        running = run_raftdeck("recover", spec.data_dir, "--yes")
+        running = call_raftdeck("recover", spec.data_dir, "--yes")
         assert (running.returncode, "is in use" in running.stderr) == (Exit.UNFIT, True)
-    needless = run_raftdeck("recover", spec.data_dir, "--yes")
+    needless = call_raftdeck("recover", spec.data_dir, "--yes")
     assert needless.returncode == Exit.FAILED
     assert "5 of 5 nodes can start" in needless.stderr
     (tmp_path / "lost").mkdir()
     for node in (3, 4, 5):
         spec.node_dir(node).rename(tmp_path / "lost" / f"n{node}")
-    unsure = run_raftdeck("recover", spec.data_dir)
+    unsure = call_raftdeck("recover", spec.data_dir)
     assert unsure.returncode == Exit.USAGE
     assert "LOST" in unsure.stderr
     assert load_spec(spec.data_dir) == spec, "nothing was changed"
 
-    done = run_raftdeck("recover", spec.data_dir, "-n", 3, "--yes", "--json")
+    done = call_raftdeck("recover", spec.data_dir, "-n", 3, "--yes", "--json")
     assert done.returncode == 0, done.stderr
     assert "latest log that is left (n2)" in done.stderr
     assert json.loads(done.stdout)["left"] == [1, 2]
@@ -196,6 +196,6 @@ def test_new_nodes_that_never_got_a_vote_do_not_stand_in_the_way_of_recovery(
         shutil.rmtree(spec.node_dir(node) / "wal")
     with LocalCluster.launch(changing) as cluster:
         cluster.wait_for(lambda frame: frame.reachable() == (1, 4, 5), START_S)
-    done = run_raftdeck("recover", spec.data_dir, "--yes", "--json")
+    done = call_raftdeck("recover", spec.data_dir, "--yes", "--json")
     assert done.returncode == 0, done.stderr
     assert json.loads(done.stdout)["nodes"] == 3

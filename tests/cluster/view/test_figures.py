@@ -9,7 +9,7 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.view.figures import figure_lines, figures_of
 from node.system.counters import written_bytes
-from tests.support.commands import run_raftdeck
+from tests.support.commands import call_raftdeck
 
 pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
 
@@ -59,6 +59,6 @@ def test_the_records_of_a_distributed_log_count_as_writes(tmp_path):
         cluster.wait_ready(WAIT_S)
         acked = []
         for records in ("a", "bcdefgh"):  # the first call also creates the log
-            run_raftdeck("dlog", "produce", "orders", *records, "-c", "one")
+            call_raftdeck("dlog", "produce", "orders", *records, "-c", "one")
             acked.append(cluster.frame().node(1).snapshot.writes.acked)
         assert acked[1] - acked[0] == 7
