@@ -6,10 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from cluster.client.core import ClientCore
-from cluster.client.types import (
-    ClientConfig,
-    Outgoing,
-)
+from cluster.client.types import ClientConfig, Outgoing
 from node.kv import commands
 from node.kv.machine import KeyValueMachine
 from node.kv.outcomes import Outcomes
@@ -94,6 +91,16 @@ class Script:
             parts = encode_write_reply(origin, self.apply(sent))
         else:
             parts = encode_read_reply(origin, self.machine.query_all(sent.request.queries))
+        self.core.receive(sent.node, parts, self.now)
+        return self.done()
+
+    def answer(self, sent: Sent, results: list):
+        """Deliver made-up outcomes or results, in a reply that names n1 as the leader."""
+        origin = self.origin(sent, 1, 1)
+        if isinstance(sent.request, WriteRequest):
+            parts = encode_write_reply(origin, Outcomes(results))
+        else:
+            parts = encode_read_reply(origin, results)
         self.core.receive(sent.node, parts, self.now)
         return self.done()
 

@@ -22,10 +22,7 @@ from tests.support.commands import RAFTDECK, call_raftdeck, run_raftdeck
 GOOD = "0 :invoke :write 1\n0 :ok :write 1\n0 :invoke :read\n0 :ok :read 1\n"
 BAD = GOOD.replace(":ok :read 1", ":ok :read 2")
 
-
-@pytest.fixture
-def call():
-    return partial(call_raftdeck, "check")
+call = partial(call_raftdeck, "check")
 
 
 @pytest.fixture
@@ -58,9 +55,7 @@ def test_the_choices_of_the_command_are_the_ones_there_are():
         ("0 :invoke :add 1\n0 :ok :add 1\n", "set", "unknown", Exit.UNKNOWN),
     ],
 )
-def test_a_verdict_is_an_exit_code_a_line_and_a_document(
-    call, file, text, *, model, verdict, exit_code
-):
+def test_a_verdict_is_an_exit_code_a_line_and_a_document(file, text, *, model, verdict, exit_code):
     path = file(text)
     code, out, _ = call(path, "--model", model)
     assert code == exit_code
@@ -72,7 +67,7 @@ def test_a_verdict_is_an_exit_code_a_line_and_a_document(
     assert document["checks"][0]["verdict"] == verdict
 
 
-def test_a_failure_says_what_and_where(call, file):
+def test_a_failure_says_what_and_where(file):
     _, out, _ = call(file(BAD), "--model", "cas")
     assert "read → 2 (process 0, line 3): finds 1" in out
     _, out, _ = call(file(BAD), "--model", "cas", "--json")
@@ -81,7 +76,7 @@ def test_a_failure_says_what_and_where(call, file):
 
 
 @pytest.mark.parametrize("key", ["{[1 2] 3}", "#{1 2}", "[:a {#{1} 2}]"])
-def test_a_failing_key_may_be_anything(call, file, key):
+def test_a_failing_key_may_be_anything(file, key):
     events = [("invoke", "read", "nil"), ("ok", "read", "3")]
     text = "\n".join(
         f"{{:process 0, :type :{type_}, :f :{f}, :key {key}, :value {value}}}"
@@ -93,12 +88,12 @@ def test_a_failing_key_may_be_anything(call, file, key):
 
 
 @pytest.mark.parametrize("way", ["auto", "zones", "wgl"])
-def test_each_way_of_deciding_gives_the_same_verdict(call, file, way):
+def test_each_way_of_deciding_gives_the_same_verdict(file, way):
     assert call(file(GOOD), "--model", "register", "--by", way)[0] == Exit.HELD
     assert call(file(BAD), "--model", "register", "--by", way)[0] == Exit.FAILED
 
 
-def test_a_way_that_does_not_apply_is_unknown(call, file):
+def test_a_way_that_does_not_apply_is_unknown(file):
     code, out, _ = call(file(GOOD), "--model", "register", "--by", "witness")
     assert code == Exit.UNKNOWN
     assert "position" in out
@@ -115,7 +110,7 @@ def test_a_way_that_does_not_apply_is_unknown(call, file):
         ("0 :ok :read", "begun"),
     ],
 )
-def test_a_bad_history_is_a_usage_error_with_its_line(call, file, text, words):
+def test_a_bad_history_is_a_usage_error_with_its_line(file, text, words):
     path = file(text)
     code, out, err = call(path, "--model", "register", "--json")
     assert (code, out) == (Exit.USAGE, "")
@@ -123,7 +118,7 @@ def test_a_bad_history_is_a_usage_error_with_its_line(call, file, text, words):
     assert words in err
 
 
-def test_a_file_that_is_not_there_is_a_usage_error(call, tmp_path):
+def test_a_file_that_is_not_there_is_a_usage_error(tmp_path):
     code, _, err = call(tmp_path / "none.edn", "--model", "register")
     assert code == Exit.USAGE
     assert "no such file" in err
@@ -131,7 +126,7 @@ def test_a_file_that_is_not_there_is_a_usage_error(call, tmp_path):
 
 
 @pytest.mark.usefixtures("heeds_permissions")
-def test_a_file_that_may_not_be_read_is_the_environments_fault(call, file):
+def test_a_file_that_may_not_be_read_is_the_environments_fault(file):
     path = file(GOOD)
     path.chmod(0)
     assert call(path, "--model", "register")[0] == Exit.UNFIT
@@ -140,14 +135,14 @@ def test_a_file_that_may_not_be_read_is_the_environments_fault(call, file):
 @pytest.mark.parametrize(
     "arguments", [(), ("--model", "stack"), ("--model", "set", "--timeout", "0")]
 )
-def test_bad_arguments_name_the_good_ones(call, file, arguments):
+def test_bad_arguments_name_the_good_ones(file, arguments):
     code, _, err = call(file(GOOD), *arguments)
     assert code == Exit.USAGE
     assert "--help" in err or "--model register|cas" in err
 
 
 @pytest.mark.parametrize("kind", EXPORTS)
-def test_an_export_is_judged_like_its_original(call, file, tmp_path, kind):
+def test_an_export_is_judged_like_its_original(file, tmp_path, kind):
     for text, exit_code in ((GOOD, Exit.HELD), (BAD, Exit.FAILED)):
         target = tmp_path / f"out.{kind}"
         code, _, err = call(file(text), "--model", "register", "--export", kind, target)
@@ -156,7 +151,7 @@ def test_an_export_is_judged_like_its_original(call, file, tmp_path, kind):
         assert call(target, "--model", "register")[0] == exit_code
 
 
-def test_a_history_that_names_its_model_needs_no_option(call, file, tmp_path):
+def test_a_history_that_names_its_model_needs_no_option(file, tmp_path):
     target = tmp_path / "out.jsonl"
     call(file(BAD), "--model", "register", "--export", "jsonl", target)
     assert json.loads(target.read_text().splitlines()[0])["model"] == "register"
@@ -168,7 +163,7 @@ def test_a_history_that_names_its_model_needs_no_option(call, file, tmp_path):
 
 
 @pytest.mark.long("extended")
-def test_standard_input_is_a_file_too(call, file):
+def test_standard_input_is_a_file_too():
     answer = run_raftdeck("check", "-", "--model", "register", input=BAD.encode(), text=False)
     assert answer.returncode == Exit.FAILED
     assert answer.stdout.startswith(b"fail")
@@ -182,7 +177,6 @@ class _Page(HTMLParser):
         super().__init__()
         self.tags: list[str] = []
         self.outside: list[str] = []
-        self.depth = 0
         self.bad_bars = 0
 
     def handle_starttag(self, tag, attrs):
@@ -190,13 +184,9 @@ class _Page(HTMLParser):
         self.outside += [value for name, value in attrs if name in ("src", "href") and value]
         classes = dict(attrs).get("class") or ""
         self.bad_bars += tag == "rect" and "bad" in classes
-        self.depth += tag not in ("meta", "rect", "line", "br")
-
-    def handle_endtag(self, tag):
-        self.depth -= tag not in ("rect", "line")
 
 
-def test_the_picture_stands_alone_and_shows_the_culprit(call, file, tmp_path):
+def test_the_picture_stands_alone_and_shows_the_culprit(file, tmp_path):
     target = tmp_path / "why.html"
     text = BAD.replace(":write 1", ':write "<b>"').replace("0 :invoke :read", "1 :invoke :read")
     text = text.replace("0 :ok :read", "1 :ok :read")
@@ -214,7 +204,7 @@ def test_the_picture_stands_alone_and_shows_the_culprit(call, file, tmp_path):
     assert "prefers-color-scheme: dark" in content
 
 
-def test_there_is_nothing_to_draw_of_a_pass(call, file, tmp_path):
+def test_there_is_nothing_to_draw_of_a_pass(file, tmp_path):
     target = tmp_path / "why.html"
     code, _, err = call(file(GOOD), "--model", "cas", "--html", target)
     assert code == Exit.HELD
@@ -259,7 +249,7 @@ def test_memory_is_bounded_by_a_flag():
     assert 40 < most / 2**20 < bound_mib * 1.2
 
 
-def test_thinking_time_is_bounded_by_a_flag(call, tmp_path):
+def test_thinking_time_is_bounded_by_a_flag(tmp_path):
     path = tmp_path / "hard.txt"
     hard_history(path)
     code, out, _ = call(path, "--model", "counter", "--timeout", "0.3")
@@ -271,7 +261,7 @@ def test_thinking_time_is_bounded_by_a_flag(call, tmp_path):
 
 
 @pytest.mark.parametrize("kind", ["register", "kv-append", "counter"])
-def test_a_sample_passes_as_a_file(call, tmp_path, kind):
+def test_a_sample_passes_as_a_file(tmp_path, kind):
     from cluster.check.formats.exports import export_history
 
     path = tmp_path / "history.jsonl"
@@ -334,7 +324,7 @@ def test_every_labelled_history_is_judged_as_it_is_labelled(tmp_path, capfd):
 
 @pytest.mark.parametrize("device", ["/dev/full", "/dev/zero", "/dev/null"])
 @pytest.mark.linux
-def test_a_device_is_no_history(call, device):
+def test_a_device_is_no_history(device):
     code, _, err = call(device, "--model", "register")
     assert code == Exit.USAGE
     assert f"{device}: this is a device" in err

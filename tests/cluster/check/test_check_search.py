@@ -26,8 +26,7 @@ KINDS = {
 
 
 def search(history, model, way=Method.SEARCH):
-    finding, example = check_linearizable(history, model, Budget(30, 4096), way)
-    return finding, example
+    return check_linearizable(history, model, Budget(30, 4096), way)
 
 
 def small(kind, seed, operations=9, crash_percent=20):
@@ -53,6 +52,13 @@ def mutated(spec, stream):
     return build_history(events)
 
 
+def mutants(kind, seeds, stream, **size):
+    """Yield each seed whose small history has a read to change, with the changed history."""
+    for seed in range(seeds):
+        if (history := mutated(small(kind, seed, **size), stream)) is not None:
+            yield seed, history
+
+
 @pytest.mark.parametrize("kind", first_by_default(KINDS))
 def test_a_real_run_is_linearizable_whatever_overlaps_and_crashes(kind):
     for seed in range(60):
@@ -63,12 +69,8 @@ def test_a_real_run_is_linearizable_whatever_overlaps_and_crashes(kind):
 
 @pytest.mark.parametrize("kind", first_by_default(KINDS))
 def test_the_search_agrees_with_the_definition_on_mutated_histories(kind):
-    stream = random.Random(kind)
     verdicts = []
-    for seed in range(500):
-        history = mutated(small(kind, seed), stream)
-        if history is None:
-            continue
+    for seed, history in mutants(kind, 500, random.Random(kind)):
         expected = is_linearizable(history.operations, KINDS[kind])
         finding, _ = search(history, KINDS[kind])
         assert (finding.verdict is Verdict.PASS) == expected, (kind, seed, finding)
@@ -80,12 +82,8 @@ def test_the_search_agrees_with_the_definition_on_mutated_histories(kind):
 @pytest.mark.parametrize("kind", ["register", "unique"])
 @pytest.mark.long("extended")
 def test_histories_with_many_open_writes_agree_with_the_definition(kind):
-    stream = random.Random(7)
     verdicts = set()
-    for seed in range(250):
-        history = mutated(small(kind, seed, operations=10, crash_percent=55), stream)
-        if history is None:
-            continue
+    for seed, history in mutants(kind, 250, random.Random(7), operations=10, crash_percent=55):
         expected = is_linearizable(history.operations, RegisterModel)
         assert (search(history, RegisterModel)[0].verdict is Verdict.PASS) == expected, seed
         verdicts.add(expected)
@@ -93,12 +91,8 @@ def test_histories_with_many_open_writes_agree_with_the_definition(kind):
 
 
 def test_zones_agree_with_the_definition_on_unique_values():
-    stream = random.Random(5)
     verdicts = []
-    for seed in range(600):
-        history = mutated(small("unique", seed), stream)
-        if history is None:
-            continue
+    for seed, history in mutants("unique", 600, random.Random(5)):
         assert applies(history.operations)
         expected = is_linearizable(history.operations, RegisterModel)
         assert (check_zones(history.operations) is None) == expected, seed
@@ -360,12 +354,10 @@ class _Plain(RegisterModel):
 
 
 def test_the_hints_of_a_model_change_the_work_and_not_the_verdict():
-    stream = random.Random(11)
     steps = {RegisterModel: 0, _Plain: 0}
-    for seed in range(150):
-        history = mutated(small("register", seed, operations=16, crash_percent=25), stream)
-        if history is None:
-            continue
+    for seed, history in mutants(
+        "register", 150, random.Random(11), operations=16, crash_percent=25
+    ):
         verdicts = set()
         for model in steps:
             found = Search(history.operations, model)
@@ -463,12 +455,8 @@ def test_the_longest_prefix_ends_at_the_read_that_nothing_explains(log):
 
 
 def test_what_is_told_is_the_longest_of_all_orders_that_were_found():
-    stream = random.Random(2)
     longer = 0
-    for seed in range(120):
-        history = mutated(small("register", seed), stream)
-        if history is None:
-            continue
+    for _, history in mutants("register", 120, random.Random(2)):
         searches = [cls(history.operations, RegisterModel) for cls in (Search, Explainer)]
         found = {each.advance(10**6, Budget(30, 4096)) for each in searches}
         assert len(found) == 1

@@ -30,34 +30,19 @@ from cluster.load.workload import synthetic
 from node.kv import commands
 from node.kv.commands import OutcomeCode
 from node.kv.outcomes import Outcome
-from node.lanes.client_wire import (
-    ReadRequest,
-    WriteRequest,
-)
+from node.lanes.client_wire import ReadRequest, WriteRequest
 from node.limits import VALUE_BYTES_MAX
 from node.raft.types import GroupId, NodeId
 from tests.cluster.fake_cluster import CLUSTER, GENEROUS_S, FakeCluster, Fate, held, is_put, running
 from tests.support.paths import ROOT
+
+pytestmark = pytest.mark.usefixtures("no_thread_is_left")
 
 SILENCE_NS = 100_000_000_000
 PATIENT = ClientConfig(request_timeout_ns=SILENCE_NS, request_timeout_ns_max=SILENCE_NS)
 """Sends no request again only because its answer takes long."""
 SHORT_S = 0.5
 """For an operation that is never answered: enough to send it over a connection that stands."""
-
-
-@pytest.fixture
-def cluster() -> Iterator[FakeCluster]:
-    with running() as fake:
-        yield fake
-
-
-@pytest.fixture(autouse=True)
-def _no_thread_is_left():
-    before = set(threading.enumerate())
-    yield
-    left = [thread for thread in threading.enumerate() if thread not in before]
-    assert left == []
 
 
 @pytest.fixture
@@ -69,23 +54,22 @@ def patient_goodbye(monkeypatch):
 # --- every verb ---------------------------------------------------------------------------
 
 
-def test_every_verb_of_the_client(cluster):
-    with Client(cluster.endpoints, GENEROUS_S) as client:
-        assert client.put(b"a", b"1") == Outcome(OutcomeCode.OK, 1)
-        assert client.cas(b"a", b"1", b"2").code == OutcomeCode.OK
-        assert client.cas(b"a", b"1", b"3") == Outcome(OutcomeCode.CONFLICT, 2, b"2")
-        assert client.cas(b"b", None, b"x").code == OutcomeCode.OK
-        assert client.get(b"a") == GetResult(3, KeyValue(b"a", b"2", 1, 2, 2))
-        operations = [commands.put(b"c", b"y"), commands.delete(b"b")]
-        assert client.batch(operations).code == OutcomeCode.OK
-        aborted = client.batch([commands.put(b"d", b""), commands.cas(b"a", b"?", b"")])
-        assert aborted.code == OutcomeCode.BATCH_ABORTED
-        assert client.delete(b"zz").code == OutcomeCode.ABSENT
-        result = client.range(Range())
-        assert [(item.key, item.value) for item in result.items] == [(b"a", b"2"), (b"c", b"y")]
-        assert client.range(Range(b"b", b"", 1)).items[0].key == b"c"
-        assert client.get(b"a", node=NodeId(3)).item == KeyValue(b"a", b"2", 1, 2, 2)
-        assert client.range(Range(), node=NodeId(2)).items == result.items
+def test_every_verb_of_the_client(client):
+    assert client.put(b"a", b"1") == Outcome(OutcomeCode.OK, 1)
+    assert client.cas(b"a", b"1", b"2").code == OutcomeCode.OK
+    assert client.cas(b"a", b"1", b"3") == Outcome(OutcomeCode.CONFLICT, 2, b"2")
+    assert client.cas(b"b", None, b"x").code == OutcomeCode.OK
+    assert client.get(b"a") == GetResult(3, KeyValue(b"a", b"2", 1, 2, 2))
+    operations = [commands.put(b"c", b"y"), commands.delete(b"b")]
+    assert client.batch(operations).code == OutcomeCode.OK
+    aborted = client.batch([commands.put(b"d", b""), commands.cas(b"a", b"?", b"")])
+    assert aborted.code == OutcomeCode.BATCH_ABORTED
+    assert client.delete(b"zz").code == OutcomeCode.ABSENT
+    result = client.range(Range())
+    assert [(item.key, item.value) for item in result.items] == [(b"a", b"2"), (b"c", b"y")]
+    assert client.range(Range(b"b", b"", 1)).items[0].key == b"c"
+    assert client.get(b"a", node=NodeId(3)).item == KeyValue(b"a", b"2", 1, 2, 2)
+    assert client.range(Range(), node=NodeId(2)).items == result.items
 
 
 def test_every_verb_of_the_async_client(cluster):
@@ -119,13 +103,12 @@ def test_many_threads_share_one_client(cluster):
         assert client.get(b"7-39").revision == 320
 
 
-def test_operations_that_wait_together_travel_together(cluster):
-    with Client(cluster.endpoints, GENEROUS_S) as client:
-        client.put(b"k", b"")
-        before = len(cluster.seen)
-        futures = [client.put_nowait(b"k%d" % i, bytes(100)) for i in range(5_000)]
-        assert all(future.result().code == OutcomeCode.OK for future in futures)
-        assert len(cluster.seen) - before <= 1_000
+def test_operations_that_wait_together_travel_together(cluster, client):
+    client.put(b"k", b"")
+    before = len(cluster.seen)
+    futures = [client.put_nowait(b"k%d" % i, bytes(100)) for i in range(5_000)]
+    assert all(future.result().code == OutcomeCode.OK for future in futures)
+    assert len(cluster.seen) - before <= 1_000
 
 
 def test_groups_are_served_side_by_side():
@@ -140,13 +123,12 @@ def test_groups_are_served_side_by_side():
             client.batch([commands.put(key, b"") for key in keys])
 
 
-def test_large_values_survive(cluster):
+def test_large_values_survive(client):
     value = bytes(range(256)) * (VALUE_BYTES_MAX // 256)
-    with Client(cluster.endpoints, GENEROUS_S) as client:
-        client.put(b"large", value)
-        item = client.get(b"large").item
-        assert item is not None
-        assert item.value == value
+    client.put(b"large", value)
+    item = client.get(b"large").item
+    assert item is not None
+    assert item.value == value
 
 
 # --- faults -------------------------------------------------------------------------------
@@ -325,16 +307,15 @@ def test_a_full_client_refuses_definitely(cluster):
 # --- futures ------------------------------------------------------------------------------
 
 
-def test_a_wait_that_times_out_leaves_the_operation_running(cluster):
+def test_a_wait_that_times_out_leaves_the_operation_running(cluster, client):
     held(cluster)
-    with Client(cluster.endpoints, GENEROUS_S) as client:
-        future = client.put_nowait(b"k", b"v")
-        with pytest.raises(TimeoutError):
-            future.result(timeout=0.01)
-        assert not future.done()
-        cluster.released.set()
-        assert future.result() == Outcome(OutcomeCode.OK, 1)
-        assert future.exception() is None
+    future = client.put_nowait(b"k", b"v")
+    with pytest.raises(TimeoutError):
+        future.result(timeout=0.01)
+    assert not future.done()
+    cluster.released.set()
+    assert future.result() == Outcome(OutcomeCode.OK, 1)
+    assert future.exception() is None
 
 
 def test_callbacks_run_once_whether_before_or_after_the_end(cluster):
@@ -512,18 +493,17 @@ def test_a_group_beyond_the_first_opens_its_own_session():
 # --- bulks --------------------------------------------------------------------------------
 
 
-def test_many_puts_under_one_future_over_real_sockets(cluster):
+def test_many_puts_under_one_future_over_real_sockets(client):
     pairs = [(b"k%d" % n, b"v%d" % n) for n in range(5_000)]
-    with Client(cluster.endpoints, GENEROUS_S) as client:
-        assert [o.revision for o in client.put_many(pairs)] == list(range(1, 5_001))
-        future = client.submit_many([commands.delete(b"k1"), commands.delete(b"none")])
-        assert [outcome.code for outcome in future.result()] == [0, 1]
-        assert client.get(b"k1").item is None
-        found = client.get(b"k4999").item
-        assert found is not None
-        assert found.value == b"v4999"
-        with pytest.raises(DefiniteError, match="a key must have"):
-            client.put_many([(b"", b"")])
+    assert [o.revision for o in client.put_many(pairs)] == list(range(1, 5_001))
+    future = client.submit_many([commands.delete(b"k1"), commands.delete(b"none")])
+    assert [outcome.code for outcome in future.result()] == [0, 1]
+    assert client.get(b"k1").item is None
+    found = client.get(b"k4999").item
+    assert found is not None
+    assert found.value == b"v4999"
+    with pytest.raises(DefiniteError, match="a key must have"):
+        client.put_many([(b"", b"")])
 
 
 def test_a_bulk_that_was_committed_and_whose_answer_was_lost_is_applied_once(cluster):

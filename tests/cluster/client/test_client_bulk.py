@@ -8,16 +8,11 @@ import pytest
 
 from cluster.client.bulk import BULK_OPERATIONS_MAX, BulkResult, OperationList, PutList, Writes
 from cluster.client.core import group_of
-from cluster.client.types import (
-    Completion,
-    DefiniteError,
-    IndefiniteError,
-    NoQuorumDefiniteError,
-)
+from cluster.client.types import Completion, DefiniteError, IndefiniteError, NoQuorumDefiniteError
 from node.kv import commands
 from node.kv.commands import EncodeError, OutcomeCode
-from node.kv.outcomes import Outcome, Outcomes
-from node.lanes.client_wire import Status, encode_write_reply
+from node.kv.outcomes import Outcome
+from node.lanes.client_wire import Status
 from node.limits import KEY_BYTES_MAX, REPLIES_PER_SESSION_MAX, VALUE_BYTES_MAX
 from tests.cluster.client_script import MS, SECOND, Script, opened, script
 
@@ -148,10 +143,8 @@ def test_operations_fail_one_by_one_and_the_others_hold():
 def test_an_operation_that_the_node_cannot_read_is_an_error_at_its_place():
     s = opened()
     submit(s, puts(3))
-    sent = s.poll_one()
-    outcomes = Outcomes([Outcome(0, 2), Outcome(OutcomeCode.BAD_OPERATION, 2), Outcome(0, 3)])
-    s.core.receive(sent.node, encode_write_reply(s.origin(sent, 1, 1), outcomes), s.now)
-    (completion,) = s.done()
+    outcomes = [Outcome(0, 2), Outcome(OutcomeCode.BAD_OPERATION, 2), Outcome(0, 3)]
+    (completion,) = s.answer(s.poll_one(), outcomes)
     result = result_of(completion)
     assert (result[0], result[2]) == (Outcome(0, 2), Outcome(0, 3))
     assert list(result.errors) == [1]
@@ -167,11 +160,9 @@ def test_an_operation_that_the_node_cannot_read_is_an_error_at_its_place():
 def test_operations_of_an_expired_session_are_sent_again_in_their_order():
     s = opened()
     submit(s, puts(4))
-    sent = s.poll_one()
     expired = Outcome(OutcomeCode.SESSION_EXPIRED, 1)
-    outcomes = Outcomes([Outcome(0, 2), expired, expired, Outcome(0, 3)])
-    s.core.receive(sent.node, encode_write_reply(s.origin(sent, 1, 1), outcomes), s.now)
-    assert s.done() == []
+    outcomes = [Outcome(0, 2), expired, expired, Outcome(0, 3)]
+    assert s.answer(s.poll_one(), outcomes) == []
     assert s.core.pending == 2
     s.ok(s.poll_one())  # a session
     again = s.poll_one()
@@ -187,10 +178,8 @@ def test_an_expired_session_after_doubt_says_nothing_definite():
     first = s.poll_one()
     s.refuse(first, Status.LEAD_LOST)
     s.sleep()
-    again = s.poll_one()
-    outcomes = Outcomes([Outcome(OutcomeCode.SESSION_EXPIRED, 1)] * 2)
-    s.core.receive(again.node, encode_write_reply(s.origin(again, 1, 1), outcomes), s.now)
-    (completion,) = s.done()
+    outcomes = [Outcome(OutcomeCode.SESSION_EXPIRED, 1)] * 2
+    (completion,) = s.answer(s.poll_one(), outcomes)
     assert {type(error) for error in result_of(completion).errors.values()} == {IndefiniteError}
 
 

@@ -14,18 +14,9 @@ from cluster.client.types import (
 )
 from node.kv.commands import OutcomeCode
 from node.kv.machine import KeyValueMachine
-from node.kv.outcomes import Outcome, Outcomes
-from node.lanes.client_wire import (
-    Status,
-    encode_write_reply,
-)
-from tests.cluster.client_script import (
-    MS,
-    SECOND,
-    expired,
-    opened,
-    script,
-)
+from node.kv.outcomes import Outcome
+from node.lanes.client_wire import Status
+from tests.cluster.client_script import MS, SECOND, expired, opened, script
 
 
 def test_a_write_that_was_never_sent_fails_definitely():
@@ -137,12 +128,7 @@ def test_a_full_disk_while_opening_a_session_fails_the_waiting_writes():
 def test_bad_operation_is_definite():
     s = opened()
     s.put()
-    sent = s.poll_one()
-    parts = encode_write_reply(
-        s.origin(sent, 1, 1), Outcomes([Outcome(OutcomeCode.BAD_OPERATION, 0)])
-    )
-    s.core.receive(sent.node, parts, s.now)
-    (completion,) = s.done()
+    (completion,) = s.answer(s.poll_one(), [Outcome(OutcomeCode.BAD_OPERATION, 0)])
     assert type(completion.error) is DefiniteError
 
 
@@ -175,20 +161,14 @@ def test_an_expired_session_after_an_unanswered_attempt_is_indefinite():
 def test_stale_is_indefinite():
     s = opened()
     s.put()
-    sent = s.poll_one()
-    parts = encode_write_reply(s.origin(sent, 1, 1), Outcomes([Outcome(OutcomeCode.STALE, 0)]))
-    s.core.receive(sent.node, parts, s.now)
-    (completion,) = s.done()
+    (completion,) = s.answer(s.poll_one(), [Outcome(OutcomeCode.STALE, 0)])
     assert type(completion.error) is IndefiniteError
 
 
 def test_an_answer_that_does_not_fit_is_indefinite():
     s = opened()
     s.put()
-    sent = s.poll_one()
-    parts = encode_write_reply(s.origin(sent, 1, 1), Outcomes([Outcome(0, 1), Outcome(0, 2)]))
-    s.core.receive(sent.node, parts, s.now)
-    (completion,) = s.done()
+    (completion,) = s.answer(s.poll_one(), [Outcome(0, 1), Outcome(0, 2)])
     assert type(completion.error) is IndefiniteError
 
 

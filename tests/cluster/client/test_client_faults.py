@@ -8,7 +8,6 @@ import queue
 import signal
 import sys
 import threading
-from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
@@ -20,21 +19,9 @@ from node.kv import commands
 from node.kv.commands import OutcomeCode
 from node.lanes.client_wire import ReadRequest
 from node.limits import KEY_BYTES_MAX
-from tests.cluster.fake_cluster import GENEROUS_S, FakeCluster, held, is_put, running
+from tests.cluster.fake_cluster import GENEROUS_S, held, is_put
 
-
-@pytest.fixture
-def cluster() -> Iterator[FakeCluster]:
-    with running() as fake:
-        yield fake
-
-
-@pytest.fixture(autouse=True)
-def _no_thread_is_left():
-    before = set(threading.enumerate())
-    yield
-    left = [thread for thread in threading.enumerate() if thread not in before]
-    assert left == []
+pytestmark = pytest.mark.usefixtures("no_thread_is_left")
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
@@ -65,10 +52,9 @@ def test_a_core_that_fails_anywhere_blocks_no_caller(cluster, monkeypatch, broke
     client.close()
 
 
-def test_a_callback_that_exits_does_not_end_the_client(cluster):
-    with Client(cluster.endpoints, GENEROUS_S) as client:
-        client.put_nowait(b"k", b"v").add_done_callback(lambda _: sys.exit(1))
-        assert client.get(b"k").revision >= 0
+def test_a_callback_that_exits_does_not_end_the_client(client):
+    client.put_nowait(b"k", b"v").add_done_callback(lambda _: sys.exit(1))
+    assert client.get(b"k").revision >= 0
 
 
 TEXT: Any = "text"
@@ -157,53 +143,47 @@ def test_clients_may_be_closed_by_each_others_callbacks(cluster, caplog):
 
 
 @pytest.mark.parametrize("seconds", [float("nan"), float("inf"), 1e30])
-def test_a_timeout_that_is_no_time_is_refused(cluster, seconds):
-    with (
-        Client(cluster.endpoints, GENEROUS_S) as client,
-        pytest.raises(ValueError, match="timeout"),
-    ):
+def test_a_timeout_that_is_no_time_is_refused(client, seconds):
+    with pytest.raises(ValueError, match="timeout"):
         client.get(b"k", seconds)
 
 
-def test_a_limit_of_any_size_is_understood(cluster):
-    with Client(cluster.endpoints, GENEROUS_S) as client:
-        client.put(b"k", b"v")
-        assert len(client.range(Range(limit=1 << 80)).items) == 1
+def test_a_limit_of_any_size_is_understood(client):
+    client.put(b"k", b"v")
+    assert len(client.range(Range(limit=1 << 80)).items) == 1
 
 
 @pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
-def test_a_forked_child_is_told_at_once_and_the_parent_goes_on(cluster):
+def test_a_forked_child_is_told_at_once_and_the_parent_goes_on(cluster, client):
     held(cluster)
-    with Client(cluster.endpoints, GENEROUS_S) as client:
-        waiting = client.put_nowait(b"k", b"v")
-        cluster.wait_for_fate(1, "hold")
-        child = os.fork()
-        if not child:
-            code = 1
-            try:
-                signal.alarm(30)  # ends a child that waits for ever
-                for call in (
-                    waiting.result,
-                    lambda: client.put(b"k", b"v"),
-                    lambda: client.get(b"k"),
-                ):
-                    with pytest.raises(ClientError, match="forked"):
-                        call()
-                client.close()
-                code = 0
-            finally:
-                os._exit(code)
-        _, status = os.waitpid(child, 0)
-        assert os.waitstatus_to_exitcode(status) == 0
-        cluster.released.set()
-        assert waiting.result().code == OutcomeCode.OK
+    waiting = client.put_nowait(b"k", b"v")
+    cluster.wait_for_fate(1, "hold")
+    child = os.fork()
+    if not child:
+        code = 1
+        try:
+            signal.alarm(30)  # ends a child that waits for ever
+            for call in (
+                waiting.result,
+                lambda: client.put(b"k", b"v"),
+                lambda: client.get(b"k"),
+            ):
+                with pytest.raises(ClientError, match="forked"):
+                    call()
+            client.close()
+            code = 0
+        finally:
+            os._exit(code)
+    _, status = os.waitpid(child, 0)
+    assert os.waitstatus_to_exitcode(status) == 0
+    cluster.released.set()
+    assert waiting.result().code == OutcomeCode.OK
 
 
-def test_a_scan_goes_on_behind_the_longest_keys(cluster):
+def test_a_scan_goes_on_behind_the_longest_keys(client):
     """A page ends at 1 MiB; the first key behind one of the longest is no longer than it."""
     keys = [bytes([first]) * KEY_BYTES_MAX for first in (1, 2, 254, 255)]
-    with Client(cluster.endpoints, GENEROUS_S) as client:
-        client.put_many([(key, bytes(600 << 10)) for key in keys])
-        assert [item.key for item in client.scan(Range())] == keys
-        assert [item.key for item in client.scan(Range(limit=3))] == keys[:3]
-        assert [item.key for item in client.scan(Range(end=keys[2]))] == keys[:2]
+    client.put_many([(key, bytes(600 << 10)) for key in keys])
+    assert [item.key for item in client.scan(Range())] == keys
+    assert [item.key for item in client.scan(Range(limit=3))] == keys[:3]
+    assert [item.key for item in client.scan(Range(end=keys[2]))] == keys[:2]

@@ -10,7 +10,7 @@ from cluster.client.api import AsyncClient, Client
 from cluster.client.bulk import BulkResult, KeyList
 from cluster.client.types import FOLLOWER, LEASE, DefiniteError, Get, GetResult, read_mode, stale
 from node.kv.commands import EncodeError
-from node.lanes.client_wire import Consistency, Status, encode_read_reply
+from node.lanes.client_wire import Consistency, Status
 from node.limits import KEY_BYTES_MAX
 from node.raft.types import NodeId
 from tests.cluster.client_script import MS, SECOND, Script, opened, script
@@ -60,8 +60,7 @@ def test_what_a_full_reply_left_out_is_asked_again():
     s.read(Get(b"k3"))
     sent = s.poll_one()
     results = s.machine.query_all(sent.request.queries)[:2]
-    s.core.receive(sent.node, encode_read_reply(s.origin(sent, 1, 1), results), s.now)
-    assert s.done() == []
+    assert s.answer(sent, results) == []
     again = s.poll_one()
     assert again.request.queries == ([1, b"k2"], [1, b"k3"])
     bulk, single = s.ok(again)
@@ -84,9 +83,7 @@ def test_gets_without_an_answer_fail_together_and_definitely():
 def test_a_range_is_no_answer_to_gets():
     s = with_keys(1)
     get_many(s, b"k0")
-    sent = s.poll_one()
-    s.core.receive(sent.node, encode_read_reply(s.origin(sent, 1, 1), [[1, [], False]]), s.now)
-    (completion,) = s.done()
+    (completion,) = s.answer(s.poll_one(), [[1, [], False]])
     assert isinstance(completion.result, BulkResult)
     assert "a different kind" in str(completion.result.errors[0])
 
@@ -135,8 +132,7 @@ def test_a_client_forgets_the_ages_that_earlier_reads_allowed():
     s = script()
     for age_ms in range(1, 4_000):
         s.read(Get(b"k"), mode=stale(age_ms / 1000))
-        sent = s.poll_one()
-        s.core.receive(sent.node, encode_read_reply(s.origin(sent, 1, 1), [[1, None]]), s.now)
+        s.answer(s.poll_one(), [[1, None]])
         s.poll()
     assert len(s.core._lanes) <= 1_024
 
@@ -148,7 +144,7 @@ def test_follower_reads_leave_the_leader_once_and_stay_with_the_node_that_answer
         s.read(Get(b"k"), mode=FOLLOWER)
         sent = s.poll_one()
         asked.append(sent.node)
-        s.core.receive(sent.node, encode_read_reply(s.origin(sent, 1, 1), [[1, None]]), s.now)
+        s.answer(sent, [[1, None]])
     assert asked == [1, 2, 2]
 
 
@@ -161,9 +157,7 @@ def test_without_followers_the_leader_answers_follower_reads():
             (sent,) = s.poll()
             asked.append(sent.node)
             if sent.node == 1:
-                s.core.receive(
-                    NodeId(1), encode_read_reply(s.origin(sent, 1, 1), [[1, None]]), s.now
-                )
+                s.answer(sent, [[1, None]])
                 break
             s.core.not_sent(sent.outgoing, s.now)
             s.sleep()

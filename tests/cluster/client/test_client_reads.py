@@ -22,18 +22,9 @@ from node.kv import commands, machine
 from node.kv.machine import KeyValueMachine
 from node.kv.model import unpack_read
 from node.kv.outcomes import Outcome, Outcomes
-from node.lanes.client_wire import (
-    Status,
-    encode_read_reply,
-    encode_write_reply,
-)
+from node.lanes.client_wire import Status, encode_write_reply
 from node.raft.types import BatchMeta, Index, NodeId, Term
-from tests.cluster.client_script import (
-    MS,
-    expired,
-    opened,
-    script,
-)
+from tests.cluster.client_script import MS, expired, opened, script
 
 
 def test_reads_travel_together_and_come_back_as_values():
@@ -88,10 +79,8 @@ def test_a_short_answer_to_a_read_is_asked_for_the_rest():
     answered = []
     while s.core.pending:
         sent = s.poll_one()
-        origin = s.origin(sent, 1, 1)
         results = s.machine.query_all(sent.request.queries[:2])
-        s.core.receive(sent.node, encode_read_reply(origin, results), s.now)
-        answered += [c.ticket for c in s.done()]
+        answered += [c.ticket for c in s.answer(sent, results)]
     assert answered == tickets
 
 
@@ -99,9 +88,7 @@ def test_a_short_answer_to_a_read_is_asked_for_the_rest():
 def test_a_read_answer_that_does_not_fit_is_definite(results):
     s = opened()
     s.read(Get(b"first"))
-    sent = s.poll_one()
-    s.core.receive(sent.node, encode_read_reply(s.origin(sent, 1, 1), results), s.now)
-    (completion,) = s.done()
+    (completion,) = s.answer(s.poll_one(), results)
     assert type(completion.error) is DefiniteError
 
 

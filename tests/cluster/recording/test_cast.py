@@ -13,30 +13,14 @@ from cluster.view.narrator import marks
 from dashboard.presenter.view import Size
 from dashboard.screen.film import Film as Screen
 from dashboard.screen.svg import svg_of
+from tests.cluster.recording.failover import BEGIN, failover
 
-BEGIN = 1_795_000_000_000
 SMALL = Film(60, 9)
 
 
 @pytest.fixture
-def story(make_frame, make_node):
-    """n1 leads, is killed, n2 leads; nothing else moves."""
-    killed = Event(1, BEGIN + 250, "user", "killed", 1, "n1 killed (signal SIGKILL)", "exit -9")
-    leads = Event(2, BEGIN + 390, "system", "leader", 2, "n2 elected leader", "121 ms leaderless")
-    healthy = make_frame(make_node(1, role="leader"), make_node(2), make_node(3))
-    dead = make_frame(make_node(1, "killed"), make_node(2, leader=0), make_node(3, leader=0))
-    led = make_frame(
-        make_node(1, "killed"),
-        make_node(2, role="leader", leader=2, term=4),
-        make_node(3, leader=2, term=4),
-    )
-    shown = [(healthy, ())] * 2 + [(dead, (killed,))] * 2 + [(led, (killed, leads))] * 3
-    frames = [
-        replace(frame, sequence=n + 1, unix_ms=BEGIN + 100 * n, events=events)
-        for n, (frame, events) in enumerate(shown)
-    ]
-    frames[2] = replace(frames[2], unix_ms=BEGIN + 255)
-    return frames, (killed, leads)
+def story():
+    return failover(with_candidate=False)
 
 
 def film(story, made=SMALL, **options):

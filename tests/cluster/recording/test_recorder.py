@@ -50,11 +50,11 @@ class Story:
         self.events.append(event)
         return event
 
-    def tell(self, count, *, every=100, happens=()):
+    def tell(self, count, *, happens=()):
         """Record `count` frames; before those whose number is in `happens` an event."""
         for number in range(count):
             last = self.frames[-1] if self.frames else self.frame
-            moment = last.unix_ms + every
+            moment = last.unix_ms + 100
             new = [self.event("killed", moment - 1)] if number in happens else []
             nodes = tuple(self.moved(part) for part in last.nodes)
             shown = tuple(self.events[-EVENTS_MAX:])
@@ -64,6 +64,12 @@ class Story:
             self.frames.append(frame)
             while not self.recorder.record(frame.encode(), new):
                 threading.Event().wait(0.001)
+
+    def finish(self, count, *, happens=()):
+        """Record the last `count` frames, and close the recorder."""
+        self.tell(count, happens=happens)
+        self.recorder.close()
+        return self
 
     def moved(self, part):
         group = part.snapshot.groups[0]
@@ -81,7 +87,7 @@ def place(tmp_path):
 
 @pytest.fixture
 def begin(healthy_frame, place):
-    """Begin a recording in the place; `begin.end()` ends the last one."""
+    """Begin a recording in the place."""
     stories = []
 
     def make(header=HEADER, bytes_max=BOUND):
@@ -94,13 +100,16 @@ def begin(healthy_frame, place):
         story.recorder.close()
 
 
+def frames_in(*where):
+    with Recording.open(*where) as recording:
+        return list(recording.frames_since(0))
+
+
 # --- there and back -------------------------------------------------------------------
 
 
 def test_frames_and_events_come_back_as_they_were(begin, tmp_path, place):
-    story = begin()
-    story.tell(2 * CHAIN_MAX + 7, happens={0, 3, 60})
-    story.recorder.close()
+    story = begin().finish(2 * CHAIN_MAX + 7, happens={0, 3, 60})
     with Recording.open(tmp_path) as recording:
         assert list(recording.frames_since(0)) == story.frames
         assert recording.events() == tuple(story.events)
@@ -113,9 +122,7 @@ def test_frames_and_events_come_back_as_they_were(begin, tmp_path, place):
 
 
 def test_any_moment_is_found_at_once(begin, tmp_path):
-    story = begin()
-    story.tell(3 * CHAIN_MAX, happens={20, 90})
-    story.recorder.close()
+    story = begin().finish(3 * CHAIN_MAX, happens={20, 90})
     with Recording.open(tmp_path) as recording:
         order = list(range(len(story.frames)))
         random.Random(3).shuffle(order)
@@ -148,9 +155,7 @@ def test_a_recording_is_read_while_it_is_written(begin, tmp_path):
 
 
 def test_any_sqlite_tool_can_ask_what_happened(begin, place):
-    story = begin()
-    story.tell(20, happens={4, 9})
-    story.recorder.close()
+    begin().finish(20, happens={4, 9})
     with closing(sqlite3.connect(place / RECORDING_FILE)) as database:
         query = "SELECT name, node, text FROM events JOIN runs ON run = id WHERE kind = 'killed'"
         assert database.execute(query).fetchall() == [("deck", 2, "n2 killed")] * 2
@@ -179,9 +184,7 @@ def test_the_oldest_goes_and_the_bound_holds(begin, tmp_path, place):
 
 def test_the_runs_of_a_cluster_are_told_apart_and_the_oldest_goes_first(begin, tmp_path):
     for run in range(1, 4):
-        story = begin(replace(HEADER, started_unix_ms=run))
-        story.tell(10 * run)
-        story.recorder.close()
+        begin(replace(HEADER, started_unix_ms=run)).finish(10 * run)
     assert [run.number for run in list_recordings(tmp_path)] == [1, 2, 3]
     for run in (1, 2, 3):
         with Recording.open(tmp_path, run) as recording:
@@ -191,23 +194,18 @@ def test_the_runs_of_a_cluster_are_told_apart_and_the_oldest_goes_first(begin, t
     with pytest.raises(CommandError, match="no run 4; there are 3") as caught:
         Recording.open(tmp_path, 4)
     assert caught.value.exit_code is Exit.UNKNOWN
-    small = begin(replace(HEADER, started_unix_ms=4), bytes_max=1 << 10)
-    small.tell(10)
-    small.recorder.close()
+    begin(replace(HEADER, started_unix_ms=4), bytes_max=1 << 10).finish(10)
     assert [run.header.started_unix_ms for run in list_recordings(tmp_path)] == [4]
 
 
 @pytest.mark.long("extended")
 def test_deleted_runs_give_their_room_back_while_the_next_one_is_written(begin, tmp_path, place):
-    old = begin()
-    old.tell(300)
-    old.recorder.close()
+    begin().finish(300)
     size = (place / RECORDING_FILE).stat().st_size
     story = begin(replace(HEADER, supervisor_pid=100))
     story.tell(20)
     delete_runs(place / RECORDING_FILE, 1)
-    story.tell(20)
-    story.recorder.close()
+    story.finish(20)
     assert (place / RECORDING_FILE).stat().st_size < size / 2
     with Recording.open(tmp_path, 1) as recording:
         assert list(recording.frames_since(0)) == story.frames
@@ -223,8 +221,7 @@ def test_a_reader_passes_over_frames_that_were_deleted_meanwhile(begin, tmp_path
         assert wait_until(lambda: len(recording) == 60)
         frames = recording.frames_since(0)
         assert next(frames) == story.frames[0]
-        story.tell(1_000)
-        story.recorder.close()
+        story.finish(1_000)
         assert len(list(frames)) < 59
         assert recording.latest() == story.frames[-1]
 
@@ -256,12 +253,9 @@ def test_a_killed_recorder_leaves_a_whole_file_and_the_next_one_goes_on(begin, t
     with Recording.open(tmp_path) as recording:
         assert recording.damage == ()
         assert len(recording) >= 100
-    story = begin()
-    story.tell(5)
-    story.recorder.close()
+    story = begin().finish(5)
     assert [run.number for run in list_recordings(tmp_path)] == [1, 2]
-    with Recording.open(tmp_path) as recording:
-        assert list(recording.frames_since(0)) == story.frames
+    assert frames_in(tmp_path) == story.frames
 
 
 def change(place, query, *parameters):
@@ -271,22 +265,16 @@ def change(place, query, *parameters):
 
 @pytest.mark.long("extended")
 def test_a_damaged_frame_costs_at_most_those_that_were_compressed_after_it(begin, tmp_path, place):
-    story = begin()
-    story.tell(103)
-    story.recorder.close()
+    story = begin().finish(103)
     bomb = compress(b"\xdb\x7f\xff\xff\xff" + bytes(4 * FRAME_BYTES_MAX), b"")
     for key, data in ((52, b"rubbish"), (100, bomb)):
         change(place, "UPDATE frames SET data = ?, base = NULL WHERE id = ?", data, key)
-    with Recording.open(tmp_path) as recording:
-        kept = list(recording.frames_since(0))
-    assert kept == story.frames[:51] + story.frames[100:]
+    assert frames_in(tmp_path) == story.frames[:51] + story.frames[100:]
 
 
 @pytest.mark.long("extended")
 def test_of_a_damaged_file_the_rest_is_shown_and_the_damage_named(begin, tmp_path, place):
-    story = begin()
-    story.tell(300)
-    story.recorder.close()
+    begin().finish(300)
     whole = bytearray((place / RECORDING_FILE).read_bytes())
     frame_pages = [at for at in range(12 * PAGE_BYTES, len(whole), PAGE_BYTES) if whole[at] == 0x0D]
     begin_of_page = frame_pages[len(frame_pages) // 2]
@@ -302,9 +290,7 @@ def test_of_a_damaged_file_the_rest_is_shown_and_the_damage_named(begin, tmp_pat
 
 
 def test_a_newer_version_is_refused_and_a_foreign_file_named(begin, tmp_path, place):
-    story = begin()
-    story.tell(1)
-    story.recorder.close()
+    begin().finish(1)
     change(place, "PRAGMA user_version = 4")
     with pytest.raises(CommandError, match="version 4 is newer than 3") as caught:
         Recording.open(tmp_path)
@@ -322,14 +308,11 @@ def test_a_newer_version_is_refused_and_a_foreign_file_named(begin, tmp_path, pl
 def test_a_recorder_sets_a_file_aside_that_is_no_recording(begin, tmp_path, place):
     place.mkdir()
     (place / RECORDING_FILE).write_bytes(b"rubbish" * 999)
-    story = begin()
-    story.tell(5)
-    story.recorder.close()
+    story = begin().finish(5)
     assert "not recorded: file is not a database" in story.recorder.news()
     assert story.recorder.news() == "recording resumed: 1 frames are missing"
     assert (place / "unreadable.db").read_bytes() == b"rubbish" * 999
-    with Recording.open(tmp_path) as recording:
-        assert list(recording.frames_since(0)) == story.frames[1:]
+    assert frames_in(tmp_path) == story.frames[1:]
 
 
 def test_where_nothing_is_recorded_that_is_said(tmp_path, place):
@@ -354,8 +337,7 @@ def test_a_failing_disk_is_counted_told_once_and_tried_again(begin, tmp_path, pl
     assert "not recorded: File exists: " in story.recorder.news()
     assert story.recorder.news() is None
     place.unlink()
-    story.tell(5)
-    story.recorder.close()
+    story.finish(5)
     assert story.recorder.works
     assert story.recorder.news() == "recording resumed: 5 frames are missing"
     with Recording.open(tmp_path) as recording:
@@ -367,8 +349,7 @@ def test_a_failing_disk_is_counted_told_once_and_tried_again(begin, tmp_path, pl
 def _frames_of(data_dir):
     """Count the frames that are recorded so far; 0 while there is no recording."""
     try:
-        with Recording.open(data_dir) as recording:
-            return len(list(recording.frames_since(0)))
+        return len(frames_in(data_dir))
     except CommandError:
         return 0
 
@@ -385,8 +366,7 @@ def test_a_file_that_goes_while_sqlite_writes_is_called_removed(
         raise sqlite3.OperationalError("disk I/O error")
 
     monkeypatch.setattr(cluster.recording.writer._Writer, "_insert", lost)
-    story.tell(1)
-    story.recorder.close()
+    story.finish(1)
     assert "not recorded: the file was removed or replaced" in story.recorder.news()
 
 
@@ -396,20 +376,16 @@ def test_a_removed_file_is_created_again(begin, tmp_path, place, monkeypatch):
     story.tell(3)
     assert wait_until(lambda: _frames_of(tmp_path) == 3)
     shutil.rmtree(place)
-    story.tell(5)
-    story.recorder.close()
+    story.finish(5)
     assert "not recorded: the file was removed or replaced" in story.recorder.news()
-    with Recording.open(tmp_path) as recording:
-        assert list(recording.frames_since(0))[-1] == story.frames[-1]
+    assert frames_in(tmp_path)[-1] == story.frames[-1]
 
 
 def test_an_older_copy_that_replaces_the_file_is_noticed_and_gets_a_run_of_its_own(
     begin, tmp_path, place, monkeypatch
 ):
     monkeypatch.setattr(cluster.recording.writer, "RETRY_S", 0.0)
-    earlier = begin()
-    earlier.tell(3)
-    earlier.recorder.close()
+    earlier = begin().finish(3)
     copy = (place / RECORDING_FILE).read_bytes()
     shutil.rmtree(place)
     story = begin(replace(HEADER, supervisor_pid=100))
@@ -418,12 +394,10 @@ def test_an_older_copy_that_replaces_the_file_is_noticed_and_gets_a_run_of_its_o
     for path in place.iterdir():
         path.unlink()
     (place / RECORDING_FILE).write_bytes(copy)
-    story.tell(5)
-    story.recorder.close()
+    story.finish(5)
     assert "not recorded: the file was removed or replaced" in story.recorder.news()
     assert [run.header.supervisor_pid for run in list_recordings(tmp_path)] == [99, 100]
-    with Recording.open(tmp_path, 1) as recording:
-        assert list(recording.frames_since(0)) == earlier.frames
+    assert frames_in(tmp_path, 1) == earlier.frames
     with Recording.open(tmp_path) as recording:
         assert recording.latest() == story.frames[-1]
 
@@ -434,16 +408,13 @@ def test_a_file_that_lost_its_log_is_begun_again(begin, tmp_path, place, monkeyp
     story.tell(3)
     assert wait_until(lambda: _frames_of(tmp_path) == 3)
     (place / f"{RECORDING_FILE}-wal").unlink()
-    story.tell(5)
-    story.recorder.close()
+    story.finish(5)
     with Recording.open(tmp_path) as recording:
         assert recording.latest() == story.frames[-1]
 
 
 def test_a_flipped_bit_in_a_text_costs_no_more_than_that_text(begin, tmp_path, place):
-    story = begin()
-    story.tell(3, happens={1, 2})
-    story.recorder.close()
+    begin().finish(3, happens={1, 2})
     path = place / RECORDING_FILE
     path.write_bytes(path.read_bytes().replace(b"n2 killed", b"n2 \xebilled", 1))
     with Recording.open(tmp_path) as recording:
@@ -451,17 +422,13 @@ def test_a_flipped_bit_in_a_text_costs_no_more_than_that_text(begin, tmp_path, p
 
 
 def test_a_flipped_bit_in_the_tables_is_reported_and_a_new_file_is_begun(begin, tmp_path, place):
-    story = begin()
-    story.tell(3)
-    story.recorder.close()
+    begin().finish(3)
     path = place / RECORDING_FILE
     damaged = path.read_bytes().replace(b"tableeventsevents", b"table\xe5ventsevents")
     path.write_bytes(damaged)
     with pytest.raises(CommandError):
         Recording.open(tmp_path)
-    again = begin(replace(HEADER, supervisor_pid=100))
-    again.tell(3)
-    again.recorder.close()
+    again = begin(replace(HEADER, supervisor_pid=100)).finish(3)
     assert (place / "unreadable.db").read_bytes() == damaged
     with Recording.open(tmp_path) as recording:
         assert recording.latest() == again.frames[-1]
@@ -471,9 +438,7 @@ def test_a_disk_that_stays_full_costs_nothing_of_what_was_recorded_before(
     begin, tmp_path, monkeypatch
 ):
     monkeypatch.setattr(cluster.recording.writer, "RETRY_S", 0.0)
-    story = begin()
-    story.tell(10)
-    story.recorder.close()
+    story = begin().finish(10)
 
     def full(self, database, frame):
         database.execute("DELETE FROM frames")
@@ -481,13 +446,10 @@ def test_a_disk_that_stays_full_costs_nothing_of_what_was_recorded_before(
 
     with monkeypatch.context() as patch:
         patch.setattr(cluster.recording.writer._Writer, "_insert", full)
-        again = begin()
-        again.tell(60)
-        again.recorder.close()
+        again = begin().finish(60)
     assert again.recorder.failures == 60
     assert "not recorded: database or disk is full" in again.recorder.news()
-    with Recording.open(tmp_path) as recording:
-        assert list(recording.frames_since(0)) == story.frames
+    assert frames_in(tmp_path) == story.frames
 
 
 @pytest.mark.long("extended")
@@ -501,16 +463,12 @@ def test_a_disk_that_is_full_now_and_then_is_not_told_of_for_ever(begin, tmp_pat
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), "somewhere")
 
     monkeypatch.setattr(cluster.recording.writer._Writer, "_insert", moody)
-    story = begin()
-    story.tell(200)
-    story.recorder.close()
+    story = begin().finish(200)
     assert story.recorder.failures == 66
     told = [words for _ in range(100) if (words := story.recorder.news())]
     about_the_disk = [words for words in told if "gaps in" not in words]
     assert len(about_the_disk) == cluster.recording.writer.NEWS_MAX
-    with Recording.open(tmp_path) as recording:
-        kept = list(recording.frames_since(0))
-    assert kept == [frame for at, frame in enumerate(story.frames) if at % 3 != 2]
+    assert frames_in(tmp_path) == [frame for at, frame in enumerate(story.frames) if at % 3 != 2]
 
 
 def test_a_disk_that_hangs_delays_nothing_else(begin, place, monkeypatch):
@@ -549,9 +507,7 @@ def test_messages_come_back_with_their_last_fates_and_damage_is_a_gap(begin, tmp
 def test_version_2_has_no_messages_and_keeps_its_runs_when_a_writer_adds_them(
     begin, tmp_path, place
 ):
-    old = begin()
-    old.tell(3, happens={1})
-    old.recorder.close()
+    old = begin().finish(3, happens={1})
     change(place, "DROP TABLE messages")
     change(place, "PRAGMA user_version = 2")
     with Recording.open(tmp_path) as recording:

@@ -16,35 +16,12 @@ from cluster.view.events import Event
 from cluster.view.narrator import clock_ms, clock_text, marks, narrate, words
 from dashboard.cli.common.running import State
 from dashboard.cli.main import raftdeck
-
-BEGIN = 1_795_000_000_000
+from tests.cluster.recording.failover import BEGIN, failover
 
 
 @pytest.fixture
-def story(make_frame, make_node):
-    """n1 leads, is killed, n2 leads; nothing else moves."""
-    killed = Event(1, BEGIN + 250, "user", "killed", 1, "n1 killed (signal SIGKILL)", "exit -9")
-    leads = Event(2, BEGIN + 390, "system", "leader", 2, "n2 elected leader", "121 ms leaderless")
-    healthy = make_frame(make_node(1, role="leader"), make_node(2), make_node(3))
-    dead = make_frame(make_node(1, "killed"), make_node(2, leader=0), make_node(3, leader=0))
-    calls = make_frame(
-        make_node(1, "killed"),
-        make_node(2, role="candidate", leader=0, term=4),
-        make_node(3, leader=0),
-    )
-    led = make_frame(
-        make_node(1, "killed"),
-        make_node(2, role="leader", leader=2, term=4),
-        make_node(3, leader=2, term=4),
-    )
-    shown = [(healthy, ()), (healthy, ()), (dead, (killed,)), (calls, (killed,))]
-    shown += [(led, (killed, leads))] * 3
-    frames = [
-        replace(frame, sequence=n + 1, unix_ms=BEGIN + 100 * n, events=events)
-        for n, (frame, events) in enumerate(shown)
-    ]
-    frames[2] = replace(frames[2], unix_ms=BEGIN + 255)
-    return frames, (killed, leads)
+def story():
+    return failover(with_candidate=True)
 
 
 def test_a_mark_stands_in_its_nodes_column(make_frame, make_node):

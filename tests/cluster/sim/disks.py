@@ -1,6 +1,14 @@
 """Writes and reads simulated disks."""
 
+import json
+
+from cluster.sim.guests.storage import SimWal
 from cluster.sim.world.disk import SimDisk
+from cluster.sim.world.driver import DiskTimes
+from cluster.sim.world.heap import EventHeap
+from node.guest.wire import decode_line, envelope_of
+from wal.common.quantities import SECOND
+from wal.faults.draws import Stream
 
 
 def written(disk: SimDisk, path: str, content: bytes, *, synced: bool) -> None:
@@ -15,3 +23,17 @@ def written(disk: SimDisk, path: str, content: bytes, *, synced: bool) -> None:
 def content_of(disk: SimDisk, path: str) -> bytes:
     file = disk.open_read(path)
     return file.pread(file.size(), 0)
+
+
+def asked_wal(seed=1):
+    """Return the service `wal` of a program, and a function that sends a request and returns the reply."""
+    heap, replies = EventHeap(), []
+    wal = SimWal(heap, DiskTimes(), Stream(seed), replies.append)
+
+    def ask(kind, **fields):
+        request = envelope_of("n0", "wal", {"type": kind, "msg_id": 1, **fields})
+        wal.take(*decode_line(request.line()))
+        heap.run_until(heap.now + SECOND)
+        return json.loads(bytes(replies.pop().body))
+
+    return wal, ask

@@ -127,21 +127,20 @@ def test_a_step_under_a_debugger_has_no_time_limit(capsys):
     assert "hello from" in capsys.readouterr().err
 
 
-def test_a_breakpoint_under_the_adapter_opens_pdb():
+def stopped_in_pdb():
     Path("stops.py").write_text(STOPS)
-    with started(
-        "replay", "1", *ONE, "--debugger", "--bin", sys.executable, "--", "stops.py"
-    ) as replay:
+    return started("replay", "1", *ONE, "--debugger", "--bin", sys.executable, "--", "stops.py")
+
+
+def test_a_breakpoint_under_the_adapter_opens_pdb():
+    with stopped_in_pdb() as replay:
         story, shown = replay.communicate('p body["node_ids"]\ncontinue\n')
     assert "(Pdb) ['n0']" in shown
     assert story.endswith("every check held\n")
 
 
 def test_quitting_pdb_ends_the_replay_without_a_verdict():
-    Path("stops.py").write_text(STOPS)
-    with started(
-        "replay", "1", *ONE, "--debugger", "--bin", sys.executable, "--", "stops.py"
-    ) as replay:
+    with stopped_in_pdb() as replay:
         story, _ = replay.communicate("q\n")
     assert (story, replay.returncode) == ("", Exit.INTERRUPTED)
 

@@ -12,7 +12,6 @@ from cluster.sim.checks.coverage import Coverage, Mark
 from cluster.sim.record import record_run
 from cluster.sim.world.atlas import FaultAtlas, Flip, provable_frames, turn_bits
 from cluster.sim.world.disk import SimDisk
-from cluster.sim.world.node import SimNode
 from cluster.sim.world.plan import Plan, draw_plan
 from cluster.sim.world.plan_file import decode_plan, encode_plan
 from cluster.sim.world.schedule import DAMAGE, LIVES, FaultKind, ScheduledFault
@@ -45,10 +44,6 @@ def ran(plan: Plan) -> tuple[World, Coverage]:
     outcome = outcome_of(world)
     assert not isinstance(outcome, SeedFailure), str(outcome)
     return world, coverage
-
-
-def boot(node: SimNode) -> None:
-    node.boot()
 
 
 def out(world: World) -> list[str]:
@@ -260,7 +255,7 @@ def test_a_node_that_refuses_an_undamaged_disk_is_a_bug() -> None:
     world = World(QUIET)
     world.heap.at(SECOND, world.nodes[NodeId(1)].kill)
     world.heap.at(SECOND + 1, world.nodes[NodeId(1)].disk.wipe)
-    world.heap.at(SECOND + 2, boot, world.nodes[NodeId(1)])
+    world.heap.at(SECOND + 2, world.nodes[NodeId(1)].boot)
     with pytest.raises(AssertionError, match="node 1 refuses a disk that nobody damaged"):
         world.run()
 

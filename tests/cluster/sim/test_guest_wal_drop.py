@@ -1,26 +1,11 @@
 """The request `drop` of the service `wal`, under the simulator's kills and power cuts."""
 
-import json
-
-from cluster.sim.guests.storage import SimWal
-from cluster.sim.world.driver import DiskTimes
-from cluster.sim.world.heap import EventHeap
-from node.guest.wire import decode_line, envelope_of
-from wal.common.quantities import SECOND
-from wal.faults.draws import Stream
+from tests.cluster.sim.disks import asked_wal
 
 
 def survivors(*, is_synced=False, torn=None, seed=1):
     """Replace the entry "o" by the snapshot "s", and crash. Without `torn`, it is only a kill."""
-    heap, replies = EventHeap(), []
-    wal = SimWal(heap, DiskTimes(), Stream(seed), replies.append)
-
-    def ask(kind, **fields):
-        request = envelope_of("n0", "wal", {"type": kind, "msg_id": 1, **fields})
-        wal.take(*decode_line(request.line()))
-        heap.run_until(heap.now + SECOND)
-        return json.loads(bytes(replies.pop().body))
-
+    wal, ask = asked_wal(seed)
     ask("append", entries=["o"])
     ask("sync")
     ask("append", entries=["s" * (1 + 13 * seed)])

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 import sys
 from dataclasses import replace
@@ -16,23 +15,19 @@ from cluster.sim.campaigns.programs import GuestProfile, checked
 from cluster.sim.guests.plan import GuestPlan, draw_guest_plan
 from cluster.sim.guests.processes import NotOptedInError, Processes, command_for
 from cluster.sim.guests.schedule import CHANGES, NEMESES, GuestFault
-from cluster.sim.guests.storage import SimWal
 from cluster.sim.guests.story import whole_story
 from cluster.sim.guests.world import run_guest
-from cluster.sim.world.driver import DiskTimes
-from cluster.sim.world.heap import EventHeap
 from cluster.sim.world.plan import draw_plan
 from cluster.sim.world.plan_file import ScheduleError, decode_plan, encode_plan
 from cluster.sim.world.schedule import FaultKind, ScheduledFault
 from cluster.system.exits import UsageError
 from dashboard.course.own_raft import REFERENCE, copy
 from node.guest.journal import Step
-from node.guest.wire import decode_line, envelope_of
+from tests.cluster.sim.disks import asked_wal
 from tests.planted.own_raft_bugs import SEND, edited
 from tests.support.paths import ROOT
 from tests.support.waiting import has_ended, until
 from wal.common.quantities import MS, SECOND
-from wal.faults.draws import Stream
 
 pytestmark = pytest.mark.process
 slow = pytest.mark.long("simulator")
@@ -210,16 +205,7 @@ def test_a_run_without_a_request_has_a_verdict(reference):
 
 
 def test_a_power_cut_keeps_exactly_the_synced_changes_and_a_kill_keeps_all():
-    heap, replies = EventHeap(), []
-    wal = SimWal(heap, DiskTimes(), Stream(1), replies.append)
-
-    def ask(kind, **fields):
-        wal.take(
-            *decode_line(envelope_of("n0", "wal", {"type": kind, "msg_id": 1, **fields}).line())
-        )
-        heap.run_until(heap.now + SECOND)
-        return json.loads(bytes(replies.pop().body))
-
+    wal, ask = asked_wal()
     ask("append", entries=[1, 2])
     ask("truncate", **{"from": 2})
     ask("append", entries=[3])

@@ -316,18 +316,13 @@ def test_a_slow_stop_delays_no_other_request(spec):
     deaf = replace(spec, stop_timeout_ms=60_000)
     with launch(deaf, deaf_node=2) as cluster, LocalCluster.attach("deck") as other:
         cluster.wait_ready()
-        cluster._control._socket.send(_raw_act("stop", "n2"))
+        stop = encode_request(10_000, "act", {"action": "stop", "selector": "n2"})
+        cluster._control._socket.send(stop)
         assert cluster_is_busy(other)
         assert other.act("kill", "n3").states == {"n3": "killed"}
         still = truth(other, 2)
         assert still.state is ProcessState.RUNNING
         os.kill(still.pid, signal.SIGKILL)  # or the end would wait for it
-
-
-def _raw_act(action, selector):
-    from node.lanes.admin import encode_request
-
-    return encode_request(10_000, "act", {"action": action, "selector": selector})
 
 
 def cluster_is_busy(cluster):

@@ -17,13 +17,18 @@ def leading(node, term, *, led_ms=None, commit=20, log=(), group=0):
     return NodeSnapshot(node, 1, 100 + node, 10**9, (state,))
 
 
+@pytest.fixture
+def leads():
+    leads = Vacancies()
+    leads.seen(leading(1, 3), 10.0)
+    return leads
+
+
 def test_the_first_leader_ends_no_time_without_a_leader():
     assert Vacancies().seen(leading(1, 3), 10.0) == [Takeover(0, 3, 1, "", 10.0)]
 
 
-def test_the_gap_ends_when_the_new_leader_says_that_it_began():
-    leads = Vacancies()
-    leads.seen(leading(1, 3), 10.0)
+def test_the_gap_ends_when_the_new_leader_says_that_it_began(leads):
     assert leads.lost(1, 20.0) == 1
     [taken] = leads.seen(leading(2, 4, led_ms=79, commit=21, log=(1, 3, 21, 4)), 20.2)
     assert taken.effect == "121 ms leaderless · commits again within 200 ms"
@@ -38,38 +43,28 @@ def test_an_election_is_told_at_the_time_when_it_was_and_in_order():
     assert soon.unix_ms == killed.unix_ms
 
 
-def test_without_a_commit_of_the_new_term_none_is_claimed():
-    leads = Vacancies()
-    leads.seen(leading(1, 3), 10.0)
+def test_without_a_commit_of_the_new_term_none_is_claimed(leads):
     leads.lost(1, 20.0)
     [taken] = leads.seen(leading(2, 4, led_ms=79, commit=20, log=(1, 3, 21, 4)), 20.2)
     assert taken.effect == "121 ms leaderless"
 
 
-def test_a_leader_that_does_not_say_since_when_it_leads_gives_an_upper_bound():
-    leads = Vacancies()
-    leads.seen(leading(1, 3), 10.0)
+def test_a_leader_that_does_not_say_since_when_it_leads_gives_an_upper_bound(leads):
     leads.lost(1, 20.0)
     assert leads.seen(leading(2, 4), 20.2)[0].effect == "at most 200 ms leaderless"
 
 
-def test_an_unseen_loss_has_no_duration():
-    leads = Vacancies()
-    leads.seen(leading(1, 3), 10.0)
+def test_an_unseen_loss_has_no_duration(leads):
     assert leads.seen(leading(2, 4, led_ms=5), 20.2)[0].effect == "after n1 in term 3"
 
 
-def test_a_frozen_leader_that_leads_on_was_not_lost():
-    leads = Vacancies()
-    leads.seen(leading(1, 3), 10.0)
+def test_a_frozen_leader_that_leads_on_was_not_lost(leads):
     leads.lost(1, 20.0)
     assert leads.seen(leading(1, 3), 20.05) == []
     assert leads.seen(leading(2, 4, led_ms=5), 30.0)[0].effect == "after n1 in term 3"
 
 
-def test_an_old_leader_that_wakes_up_takes_no_lead():
-    leads = Vacancies()
-    leads.seen(leading(1, 3), 10.0)
+def test_an_old_leader_that_wakes_up_takes_no_lead(leads):
     leads.lost(1, 20.0)
     leads.seen(leading(2, 4, led_ms=5), 20.2)
     assert leads.seen(leading(1, 3), 21.0) == []
@@ -96,10 +91,8 @@ def test_a_step_is_the_cause_of_what_its_verb_does_and_of_nothing_else():
 
 
 @pytest.mark.parametrize("reaped_s", [20.19, None])
-def test_a_busy_supervisor_takes_the_end_of_a_leader_from_its_follower(reaped_s):
+def test_a_busy_supervisor_takes_the_end_of_a_leader_from_its_follower(leads, reaped_s):
     """The nodes may have elected a new leader before the supervisor sees that the old one has ended."""
-    leads = Vacancies()
-    leads.seen(leading(1, 3), 10.0)
     if reaped_s is not None:
         leads.lost(1, reaped_s)
     status = leading(2, 4, led_ms=79)

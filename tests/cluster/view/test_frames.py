@@ -18,6 +18,16 @@ from node.status.metrics import LinkSnapshot, PeerSnapshot
 from node.status.status import RUNS_MAX
 
 
+def with_wal(part, **changes):
+    wal = replace(part.snapshot.wal, **changes)
+    return replace(part, snapshot=replace(part.snapshot, wal=wal))
+
+
+def with_group(part, **changes):
+    group = replace(part.group(0), **changes)
+    return replace(part, snapshot=replace(part.snapshot, groups=(group,)))
+
+
 def test_a_frame_survives_msgpack_and_json(healthy_frame, make_frame, make_node):
     dead = make_frame(make_node(1, "crashed"), make_node(2, "frozen", age_ms=9_000))
     for frame in (healthy_frame, dead):
@@ -257,17 +267,12 @@ def test_a_lost_quorum_names_the_missing_nodes_and_what_to_do(make_frame, make_n
 
 
 def test_the_table_tells_of_a_full_disk_and_of_a_node_whose_log_is_gone(make_frame, make_node):
-    leader, full, behind = make_node(1, role="leader"), make_node(2), make_node(3)
-    [group] = leader.snapshot.groups
     peers = (
         PeerSnapshot(2, 20, 21, "replicate"),
         PeerSnapshot(3, 4, 5, ProgressState.COMPACTED.value),
     )
-    leader = replace(
-        leader, snapshot=replace(leader.snapshot, groups=(replace(group, peers=peers),))
-    )
-    wal = replace(full.snapshot.wal, disk_full=True)
-    full = replace(full, snapshot=replace(full.snapshot, wal=wal))
+    leader = with_group(make_node(1, role="leader"), peers=peers)
+    full, behind = with_wal(make_node(2), disk_full=True), make_node(3)
     rows = status_table(make_frame(leader, full, behind)).splitlines()
     assert rows[1].endswith("running")
     assert rows[2].endswith("running, disk full")
@@ -277,10 +282,6 @@ def test_the_table_tells_of_a_full_disk_and_of_a_node_whose_log_is_gone(make_fra
 
 
 def test_a_node_that_cannot_store_entries_is_not_healthy(make_frame, make_node):
-    def with_wal(part, **changes):
-        wal = replace(part.snapshot.wal, **changes)
-        return replace(part, snapshot=replace(part.snapshot, wal=wal))
-
     leader, full = make_node(1, role="leader"), with_wal(make_node(2), disk_full=True)
     stalled = with_wal(make_node(3), stalled_ns=STALLED_NS + 1)
     busy = with_wal(make_node(4), stalled_ns=STALLED_NS)
@@ -304,11 +305,9 @@ def test_a_node_that_cannot_store_entries_is_not_healthy(make_frame, make_node):
 def test_a_failing_disk_is_named_and_not_the_lag_that_it_causes(
     make_frame, make_node, disk, obstacle
 ):
-    leader, behind = make_node(1, role="leader"), make_node(2)
-    group = replace(leader.group(0), last=50_000, peers=(PeerSnapshot(2, 20, 21, "replicate"),))
-    leader = replace(leader, snapshot=replace(leader.snapshot, groups=(group,)))
-    wal = replace(behind.snapshot.wal, **disk)
-    behind = replace(behind, snapshot=replace(behind.snapshot, wal=wal))
+    peers = (PeerSnapshot(2, 20, 21, "replicate"),)
+    leader = with_group(make_node(1, role="leader"), last=50_000, peers=peers)
+    behind = with_wal(make_node(2), **disk)
     assert make_frame(leader, behind).obstacle(2) is obstacle
 
 
@@ -318,10 +317,7 @@ def test_a_failing_disk_is_named_and_not_the_lag_that_it_causes(
 def test_a_full_disk_is_also_named_while_a_snapshot_is_loaded(
     make_frame, make_node, is_full, obstacle
 ):
-    loading = make_node(2)
-    group = replace(loading.group(0), applied=5, start=10)
-    wal = replace(loading.snapshot.wal, disk_full=is_full)
-    loading = replace(loading, snapshot=replace(loading.snapshot, groups=(group,), wal=wal))
+    loading = with_wal(with_group(make_node(2), applied=5, start=10), disk_full=is_full)
     assert make_frame(make_node(1, role="leader"), loading).obstacle(2) is obstacle
 
 
@@ -335,8 +331,7 @@ def test_a_narrow_terminal_sees_fewer_columns_and_no_line_that_wraps(healthy_fra
 
 def test_joint_consensus_needs_a_majority_of_the_old_voters_too(make_frame, make_node):
     def joint(part):
-        state = replace(part.group(0), voters=(1, 2, 3, 4, 5), outgoing=(1, 2, 3))
-        return replace(part, snapshot=replace(part.snapshot, groups=(state,)))
+        return with_group(part, voters=(1, 2, 3, 4, 5), outgoing=(1, 2, 3))
 
     dead = [make_node(node, "killed") for node in (1, 2)]
     frame = make_frame(*dead, *(joint(make_node(node)) for node in (3, 4, 5)))

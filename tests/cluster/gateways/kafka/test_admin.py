@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import secrets
-import socket
 import time
 import uuid
 
@@ -17,8 +16,8 @@ from kafka.protocol.producer import InitProducerIdRequest
 
 from cluster import Record
 from cluster.dlog.errors import LogError
-from cluster.gateways.kafka.wire import built
 from dashboard.cli.main import main
+from tests.cluster.gateways.kafka.raw import ask_at
 from tests.support.dlog import WAIT_S, launched, read, write
 
 pytestmark = pytest.mark.process
@@ -29,11 +28,6 @@ def shared(module_home):
     settings = {"dlog_groups": 3, "strict": True, "kafka_partitions": 2}
     with launched(module_home, kafka=True, kafka_port=0, **settings) as both:
         yield both
-
-
-@pytest.fixture
-def admin(shared):
-    return shared[1]
 
 
 @pytest.fixture(scope="module")
@@ -69,14 +63,7 @@ def own_configs(client, topic):
 
 
 def ask(servers, kind, version, node=1, **fields):
-    request = built(kind, fields)
-    request.API_VERSION = version
-    request.with_header(correlation_id=1)
-    host, port = servers.split(",")[node - 1].split(":")
-    with socket.create_connection((host, int(port)), WAIT_S) as link, link.makefile("rb") as stream:
-        link.sendall(request.encode(header=True, framed=True))
-        answer = stream.read(int.from_bytes(stream.read(4)))
-    return request.header.get_response_class().decode(answer, header=True)
+    return ask_at(servers.split(",")[node - 1], kind, version, **fields)
 
 
 @pytest.mark.long("extended")

@@ -34,16 +34,6 @@ def shared(module_home):
 
 
 @pytest.fixture
-def admin(shared):
-    return shared[1]
-
-
-@pytest.fixture
-def servers(shared):
-    return shared[0].kafka_bootstrap()
-
-
-@pytest.fixture
 def topic(admin):
     return admin.create(f"topic-{secrets.token_hex(4)}").name
 

@@ -17,15 +17,7 @@ from dashboard.cli.main import main
 from tests.cluster.gateways.kafka.consumers import consumer_of, values_of
 from tests.cluster.gateways.kafka.raw import ask, coordinator_of
 from tests.cluster.gateways.requests import proof
-from tests.support.dlog import (
-    WAIT_S,
-    launched,
-    leaders,
-    numbered,
-    read,
-    settled_leaders,
-    write,
-)
+from tests.support.dlog import WAIT_S, launched, leaders, numbered, read, settled_leaders, write
 from tests.support.hand import PATIENT
 
 pytestmark = [pytest.mark.process, pytest.mark.long("kafka")]
@@ -45,11 +37,6 @@ def cluster(shared):
     yield shared[0]
     shared[0].node.heal()
     shared[0].wait_for("healthy=all", WAIT_S)
-
-
-@pytest.fixture
-def admin(shared):
-    return shared[1]
 
 
 @pytest.fixture

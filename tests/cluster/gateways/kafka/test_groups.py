@@ -35,16 +35,6 @@ def shared(module_home):
 
 
 @pytest.fixture
-def admin(shared):
-    return shared[1]
-
-
-@pytest.fixture
-def servers(shared):
-    return shared[0].kafka_bootstrap()
-
-
-@pytest.fixture
 def name(admin):
     """Of a topic with three records, and also of a group and a transactional id."""
     log = admin.create(f"t-{secrets.token_hex(4)}")
