@@ -16,6 +16,7 @@ from tests.node.raft.kit import (
     make_config,
     make_log,
 )
+from tests.node.raft.letters import ack
 
 
 class Lone(Node):
@@ -89,3 +90,14 @@ def make_candidate(voters: int) -> Node:
     assert core.role is Role.CANDIDATE
     node.take(START)
     return node
+
+
+def lone_leader(voters: int = 3, log: tuple[int, ...] = (), **config: int) -> Lone:
+    """A leader whose peers are the test; its empty batch is durable and acknowledged by all."""
+    lone = Lone(voters, make_log(log), **config)
+    lone.lead()
+    lone.sync()
+    for peer in range(2, voters + 1):
+        lone.step(ack((peer, 1), lone.core.term, lone.core.log.last_index))
+    assert lone.core.commit == lone.core.log.last_index
+    return lone

@@ -8,7 +8,7 @@ from node.raft.progress import Progress
 from node.raft.types import Index, Role
 from tests.node.raft.kit import MS, Cluster
 from tests.node.raft.letters import ack, heartbeat_reply, refusal
-from tests.node.raft.lone import Lone
+from tests.node.raft.lone import Lone, lone_leader
 
 
 def make(match: int, sends: tuple[int, ...] = ()) -> Progress:
@@ -103,16 +103,6 @@ def test_a_follower_that_needs_a_snapshot_is_alive_by_its_heartbeats():
 # ---- whole leaders -------------------------------------------------------------------------------
 
 
-def make_leader(voters: int = 3) -> Lone:
-    """A leader of term 1; all have its only entry."""
-    lone = Lone(voters)
-    lone.lead()
-    lone.sync()
-    for peer in lone.config.voters[1:]:
-        lone.step(ack((peer, 1), 1, 1))
-    return lone
-
-
 def leads(lone: Lone) -> bool:
     return lone.core.role is Role.LEADER
 
@@ -129,7 +119,7 @@ def pass_check(lone: Lone, *peers: int, received: int = 1) -> bool:
 
 def test_a_leader_whose_appends_do_not_arrive_steps_down_though_heartbeats_are_answered():
     """Votes and heartbeats have a lane of their own: it would lead for ever and commit nothing."""
-    lone = make_leader()
+    lone = lone_leader()
     assert pass_check(lone, 2, 3)
     lone.propose()
     lone.sync()
@@ -142,7 +132,7 @@ def test_a_leader_whose_appends_do_not_arrive_steps_down_though_heartbeats_are_a
 
 
 def test_a_leader_whose_followers_have_slow_disks_leads_on():
-    lone = make_leader()
+    lone = lone_leader()
     lone.propose()
     lone.sync()
     assert all(pass_check(lone, 2, 3, received=2) for _ in range(10))
@@ -151,7 +141,7 @@ def test_a_leader_whose_followers_have_slow_disks_leads_on():
 
 def test_what_followers_had_received_before_their_restart_does_not_keep_the_leader():
     """On a full disk they restart to drop an entry, and then refuse to take it again."""
-    lone = make_leader()
+    lone = lone_leader()
     lone.propose()
     lone.sync()
     assert pass_check(lone, 2, 3, received=2)
@@ -161,7 +151,7 @@ def test_what_followers_had_received_before_their_restart_does_not_keep_the_lead
 
 
 def test_one_follower_with_entries_arriving_is_a_quorum_of_three():
-    lone = make_leader()
+    lone = lone_leader()
     lone.propose()
     lone.sync()
     for _ in range(6):
@@ -171,7 +161,7 @@ def test_one_follower_with_entries_arriving_is_a_quorum_of_three():
 
 @pytest.mark.parametrize("answer", [refusal((2, 1), 1, 1), ack((2, 1), 1, 1)])
 def test_followers_that_answer_appends_keep_the_lead_while_they_catch_up(answer):
-    lone = make_leader()
+    lone = lone_leader()
     lone.propose()
     lone.sync()
     for _ in range(6):
@@ -184,7 +174,7 @@ def test_followers_that_answer_appends_keep_the_lead_while_they_catch_up(answer)
 
 def stall(voters: int, *synced: int, ns: int = 300 * MS) -> Lone:
     """The leader's disk hangs with an entry that these peers have synced; time passes."""
-    lone = make_leader(voters)
+    lone = lone_leader(voters)
     lone.propose()
     started = lone.now
     for peer in synced:
@@ -232,7 +222,7 @@ def test_a_stall_shorter_than_the_longest_timeout_is_ignored():
 
 
 def test_a_stretched_timeout_gives_a_disk_more_time():
-    lone = make_leader()
+    lone = lone_leader()
     lone.core.timeouts = type(lone.core.timeouts)(500 * MS, 1000 * MS)
     lone.propose()
     started = lone.now
@@ -274,7 +264,7 @@ def test_a_leader_stays_if_its_disk_leaves_a_shared_stall_a_moment_after_the_oth
 
 
 def test_later_unsynced_entries_do_not_excuse_the_oldest():
-    lone = make_leader()
+    lone = lone_leader()
     lone.propose()
     lone.propose()
     for peer in (2, 3):
@@ -285,7 +275,7 @@ def test_later_unsynced_entries_do_not_excuse_the_oldest():
 
 def test_the_oldest_entry_that_waits_is_what_counts():
     """A disk that is always behind, but works, is no stall."""
-    lone = make_leader()
+    lone = lone_leader()
     for number in range(2, 30):
         lone.propose()
         for peer in (2, 3):

@@ -10,7 +10,7 @@ from node.raft.progress import releasable
 from node.raft.types import Index, LogStart, NodeId, Term
 from tests.node.raft.kit import Cluster, make_log, make_view
 from tests.node.raft.letters import ack
-from tests.node.raft.lone import Lone
+from tests.node.raft.lone import Lone, lone_leader
 
 
 def indexes(*values: int) -> list[Index]:
@@ -44,12 +44,8 @@ def test_what_is_kept_behind_a_release_is_never_less_than_asked(count, limit, by
 
 def test_a_leader_with_a_slow_disk_does_not_count_itself_as_having_what_it_committed() -> None:
     """Otherwise it releases entries that it needs again after a power cut."""
-    lone = Lone(3, make_log([1, 1]))
-    lone.lead()
-    lone.sync()
+    lone = lone_leader(log=(1, 1))
     stored = lone.core.durable_index
-    for peer in (2, 3):
-        lone.step(ack((peer, 1), lone.core.term, stored))
     lone.propose()
     last = lone.core.log.last_index
     for peer in (2, 3):

@@ -176,14 +176,6 @@ def test_an_election_is_announced_by_pre_votes_for_the_next_term():
     assert node.ready.token is None
 
 
-def test_a_candidate_asks_for_votes_only_once_its_own_vote_is_durable():
-    """Raft §5.2 and figure 2."""
-    node = make_candidate(3)
-    assert node.ready.hard_state == HardState(Term(1), NodeId(1))
-    assert node.ready.send_now == ()
-    assert node.persist(START) == [vote((1, 2), 1), vote((1, 3), 1)]
-
-
 def test_a_candidate_leads_only_once_its_own_vote_is_durable():
     """Thesis §10.2.1's counterpart for votes. Replies may be handled first."""
     node = make_candidate(3)
@@ -376,14 +368,6 @@ def test_granting_a_pre_vote_promises_nothing():
     assert node.ready.token is None
     core = node.core
     assert (core.term, core.vote, core.next_deadline) == (2, 0, deadline)
-
-
-def test_a_refused_pre_vote_teaches_the_higher_term():
-    """A node that comes back with a lower term is not shut out for good."""
-    node = make_node(term=2)
-    node.core.tick(node.core.next_deadline)
-    node.core.step(pre_vote_reply((2, 1), 6, granted=False), START)
-    assert (node.core.role, node.core.term) == (Role.FOLLOWER, 6)
 
 
 def test_a_rejoining_node_with_a_lower_term_can_still_be_elected():

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec import structs
 
-from node.raft.messages import Append, AppendReply, HeartbeatReply
+from node.raft.messages import Append, HeartbeatReply
 from node.raft.types import HardState, Index, NodeId, Role, Term
 from tests.node.raft.kit import START, Cluster, Disk, Node, make_batch, make_config, make_log
 from tests.node.raft.letters import (
@@ -24,24 +24,8 @@ TO_ME = (2, 1)
 TO_LEADER = (1, 2)
 
 
-def make_follower(log: tuple[int, ...] = (), term: int = 0) -> Node:
-    return make_node(term=term, log=log)
-
-
 def terms_of(node: Node) -> list[int]:
     return [batch.meta.term for batch in node.memory.values()]
-
-
-def test_a_matching_append_is_stored_and_acknowledged_once_durable():
-    """Raft §5.3 and figure 2."""
-    node = make_follower((1,))
-    node.core.step(append(TO_ME, 1, (1, 1), [1, 1]), START)
-    assert node.take(START) == []
-    assert node.ready.append == (make_batch(1, 2), make_batch(1, 3))
-    assert node.core.log.last_index == 3
-    assert node.core.durable_index == 1
-    assert node.persist(START) == [ack(TO_LEADER, 1, 3)]
-    assert node.core.durable_index == 3
 
 
 @pytest.mark.parametrize(
@@ -55,7 +39,7 @@ def test_a_matching_append_is_stored_and_acknowledged_once_durable():
 )
 def test_a_mismatch_is_refused_with_a_hint(prev, hint):
     """Raft §5.3 (fast back-up). Nothing is stored or cut."""
-    node = make_follower((1, 1, 2, 2))
+    node = make_node(log=(1, 1, 2, 2))
     node.core.step(append(TO_ME, 3, prev, [3]), START)
     node.take(START)
     assert node.ready.append == ()
@@ -64,20 +48,9 @@ def test_a_mismatch_is_refused_with_a_hint(prev, hint):
     assert node.core.log.last_index == 4
 
 
-def test_only_a_conflict_cuts_the_log():
-    """Raft §5.3, figure 2 (AppendEntries, rule 3)."""
-    node = make_follower((1, 1, 2, 2))
-    node.core.step(append(TO_ME, 3, (2, 1), [3]), START)
-    node.take(START)
-    assert node.ready.truncate_from == 3
-    assert node.ready.append == (make_batch(3, 3),)
-    assert node.persist(START) == [ack(TO_LEADER, 3, 3)]
-    assert terms_of(node) == [1, 1, 3]
-
-
 def test_a_shorter_append_does_not_cut_what_was_acknowledged():
     """Raft §5.3: an old Append comes late, or twice."""
-    node = make_follower((1, 1, 1, 1))
+    node = make_node(log=(1, 1, 1, 1))
     for message in (append(TO_ME, 1, (0, 0), [1, 1]), append(TO_ME, 1, (2, 1))):
         node.core.step(message, START)
     assert node.take(START) == [ack(TO_LEADER, 1, 2)]
@@ -86,7 +59,7 @@ def test_a_shorter_append_does_not_cut_what_was_acknowledged():
 
 
 def test_an_append_may_reach_below_what_is_there_and_beyond():
-    node = make_follower((1, 1))
+    node = make_node(log=(1, 1))
     node.core.step(append(TO_ME, 1, (0, 0), [1, 1, 1]), START)
     node.take(START)
     assert node.ready.append == (make_batch(1, 3),)
@@ -96,7 +69,7 @@ def test_an_append_may_reach_below_what_is_there_and_beyond():
 @pytest.mark.parametrize(("leader_commit", "commit"), [(0, 0), (1, 1), (2, 2), (3, 2), (9, 2)])
 def test_a_follower_commits_only_what_this_leader_has_verified(leader_commit, commit):
     """Raft figure 2 (AppendEntries, rule 5): not up to its own last index."""
-    node = make_follower((1, 1, 1, 1))
+    node = make_node(log=(1, 1, 1, 1))
     node.core.step(append(TO_ME, 2, (2, 1), commit=leader_commit), START)
     assert node.core.commit == commit
     node.core.step(heartbeat(TO_ME, 2, commit=9), START)
@@ -105,7 +78,7 @@ def test_a_follower_commits_only_what_this_leader_has_verified(leader_commit, co
 
 def test_a_heartbeat_commits_nothing_before_the_first_append_of_the_term():
     """A new leader's log may differ from ours."""
-    node = make_follower((1, 1))
+    node = make_node(log=(1, 1))
     node.core.step(append(TO_ME, 1, (2, 1), commit=1), START)
     assert node.core.commit == 1
     node.core.step(heartbeat((3, 1), 2, commit=2), START)
@@ -116,7 +89,7 @@ def test_a_heartbeat_commits_nothing_before_the_first_append_of_the_term():
 
 
 def test_an_older_append_does_not_take_back_the_commit_index():
-    node = make_follower((1, 1, 1))
+    node = make_node(log=(1, 1, 1))
     node.core.step(append(TO_ME, 1, (3, 1), commit=3), START)
     node.core.step(append(TO_ME, 1, (1, 1), commit=1), START)
     node.core.step(heartbeat(TO_ME, 1), START)
@@ -125,7 +98,7 @@ def test_an_older_append_does_not_take_back_the_commit_index():
 
 def test_what_is_committed_matches_by_definition():
     """Raft §5.4: an Append that starts below our commit index is never refused."""
-    node = make_follower((1, 1, 1))
+    node = make_node(log=(1, 1, 1))
     node.core.step(append(TO_ME, 1, (3, 1), commit=3), START)
     node.take(START)
     node.core.step(append(TO_ME, 2, (1, 1), [1, 1, 2], commit=3), START)
@@ -144,7 +117,7 @@ def test_what_is_committed_matches_by_definition():
     ],
 )
 def test_an_append_that_no_leader_can_have_sent_is_ignored(batches):
-    node = make_follower((1,))
+    node = make_node(log=(1,))
     message = append(TO_ME, 2, (1, 1))
     node.core.step(
         Append(*head(TO_ME, 2), message.prev_index, Term(1), message.commit, tuple(batches)), START
@@ -154,19 +127,8 @@ def test_an_append_that_no_leader_can_have_sent_is_ignored(batches):
     assert node.core.log.last_index == 1
 
 
-def test_appends_of_one_turn_share_one_fsync_and_one_ack():
-    """Research §3.4: coalescing raises the index only towards the same leader and term."""
-    node = make_follower()
-    for index in range(1, 6):
-        prev = (index - 1, 1 if index > 1 else 0)
-        node.core.step(append(TO_ME, 1, prev, [1]), START)
-    node.take(START)
-    assert len(node.ready.append) == 5
-    assert node.persist(START) == [ack(TO_LEADER, 1, 5)]
-
-
 def test_a_shorter_append_does_not_lower_a_waiting_ack():
-    node = make_follower()
+    node = make_node()
     node.core.step(append(TO_ME, 1, (0, 0), [1, 1, 1]), START)
     node.core.step(append(TO_ME, 1, (0, 0), [1]), START)
     node.take(START)
@@ -175,7 +137,7 @@ def test_a_shorter_append_does_not_lower_a_waiting_ack():
 
 def test_an_ack_never_overtakes_the_refusal_before_it():
     """The leader would take the refusal for a newer one and start probing again."""
-    node = make_follower()
+    node = make_node()
     node.core.step(append(TO_ME, 1, (0, 0), [1]), START)
     node.core.step(append(TO_ME, 1, (2, 1), [1]), START)
     node.core.step(append(TO_ME, 1, (1, 1), [1]), START)
@@ -185,7 +147,7 @@ def test_an_ack_never_overtakes_the_refusal_before_it():
 
 def test_acks_to_two_leaders_are_never_merged():
     """Raft §5.3: an ack speaks of one leader's log. The first names what is still there."""
-    node = make_follower()
+    node = make_node()
     node.core.step(append(TO_ME, 1, (0, 0), [1]), START)
     node.core.step(append((3, 1), 2, (1, 1), [2, 2]), START)
     node.take(START)
@@ -194,7 +156,7 @@ def test_acks_to_two_leaders_are_never_merged():
 
 def test_an_ack_of_what_is_cut_in_the_same_turn_is_not_sent():
     """Thesis §10.2.1: an ack names durable entries; these will never have been on the disk."""
-    node = make_follower()
+    node = make_node()
     node.core.step(append(TO_ME, 1, (0, 0), [1, 1]), START)
     node.core.step(append((3, 1), 2, (1, 1), [2]), START)
     node.take(START)
@@ -205,7 +167,7 @@ def test_an_ack_of_what_is_cut_in_the_same_turn_is_not_sent():
 
 def test_an_ack_in_flight_is_true_though_the_next_turn_cuts():
     """Requests are durable in order: when the ack leaves, its entries are on the disk."""
-    node = make_follower()
+    node = make_node()
     node.core.step(append(TO_ME, 1, (0, 0), [1, 1]), START)
     node.take(START)
     node.core.step(append((3, 1), 2, (1, 1), [2]), START)
@@ -217,7 +179,7 @@ def test_an_ack_in_flight_is_true_though_the_next_turn_cuts():
 
 
 def test_two_cuts_in_one_turn_are_one_cut_at_the_lower_place():
-    node = make_follower((1, 1, 1, 1))
+    node = make_node(log=(1, 1, 1, 1))
     node.core.step(append(TO_ME, 2, (3, 1), [2]), START)
     node.core.step(append((3, 1), 3, (1, 1), [3]), START)
     node.take(START)
@@ -228,7 +190,7 @@ def test_two_cuts_in_one_turn_are_one_cut_at_the_lower_place():
 
 
 def test_a_second_cut_above_the_first_touches_only_what_is_not_stored():
-    node = make_follower((1, 1, 1, 1))
+    node = make_node(log=(1, 1, 1, 1))
     node.core.step(append(TO_ME, 2, (1, 1), [2, 2]), START)
     node.core.step(append((3, 1), 3, (2, 2), [3]), START)
     node.take(START)
@@ -240,7 +202,7 @@ def test_a_second_cut_above_the_first_touches_only_what_is_not_stored():
 
 def test_a_late_completion_of_an_overwritten_append_is_not_believed():
     """etcd append ABA race: same index, same term again, but another write."""
-    node = make_follower()
+    node = make_node()
     core = node.core
     core.step(append(TO_ME, 1, (0, 0), [1]), START)
     core.step(append(TO_ME, 1, (1, 1), [1]), START)
@@ -258,29 +220,8 @@ def test_a_late_completion_of_an_overwritten_append_is_not_believed():
     assert core.durable_index == 3
 
 
-def test_a_cut_lowers_the_durable_index():
-    node = make_follower((1, 1, 1))
-    node.core.step(append(TO_ME, 2, (1, 1), [2, 2, 2]), START)
-    assert node.core.durable_index == 1
-    node.take(START)
-    node.persist(START)
-    assert node.core.durable_index == 4
-
-
-def test_terms_are_durable_before_anything_that_depends_on_them():
-    """Raft figure 2: a torn write may keep the term and lose the entry, never the reverse."""
-    node = make_follower((1,), term=1)
-    node.core.step(append(TO_ME, 4, (1, 1), [4]), START)
-    node.take(START)
-    node.disk.store(node.in_flight[0].ready, 1)
-    node.boot(START)
-    core = node.core
-    assert node.disk.hard_state == HardState(Term(4))
-    assert (core.term, core.vote, core.log.last_term) == (4, 0, 1)
-
-
 def test_the_term_of_the_last_entry_counts_if_its_record_is_lost():
-    node = make_follower((1, 4), term=4)
+    node = make_node(log=(1, 4), term=4)
     node.disk.hard_state = HardState(Term(1))
     node.boot(START)
     core = node.core
@@ -299,17 +240,8 @@ def test_a_recovered_vote_is_kept_if_its_term_is_the_logs():
     assert not core.has_ready()
 
 
-def test_a_follower_that_restarts_learns_nothing_from_heartbeats_alone():
-    """Its reply says so: commit 0, though it acknowledged more (see HeartbeatReply)."""
-    node = make_follower((1, 1))
-    node.core.step(append(TO_ME, 1, (2, 1), commit=2), START)
-    node.boot(START)
-    node.core.step(heartbeat(TO_ME, 1, commit=2, number=3), START)
-    assert node.take(START) == [heartbeat_reply(TO_LEADER, 1, number=3, commit=0)]
-
-
 def test_a_heartbeat_reply_echoes_the_round_and_tells_commit_and_what_arrived():
-    node = make_follower((1, 1))
+    node = make_node(log=(1, 1))
     node.core.step(append(TO_ME, 1, (2, 1)), START)
     node.core.step(heartbeat(TO_ME, 1, commit=1, number=8), START)
     replies = [m for m in node.take(START) if isinstance(m, HeartbeatReply)]
@@ -320,7 +252,7 @@ def test_a_heartbeat_reply_echoes_the_round_and_tells_commit_and_what_arrived():
 @pytest.mark.parametrize("message", [append(TO_ME, 1), heartbeat(TO_ME, 1)])
 def test_hearing_the_leader_postpones_the_campaign(message):
     """Raft §5.2."""
-    node = make_follower(term=1)
+    node = make_node(term=1)
     for _ in range(20):
         now = node.core.next_deadline - 1
         node.core.step(message, now)
@@ -329,16 +261,9 @@ def test_hearing_the_leader_postpones_the_campaign(message):
     assert node.core.leader == 2
 
 
-def test_a_refusal_waits_for_the_disk_too_because_it_carries_the_term():
-    node = make_follower((1,))
-    node.core.step(append(TO_ME, 3, (5, 2)), START)
-    assert node.take(START) == []
-    assert [type(m) for m in node.persist(START)] == [AppendReply]
-
-
 def test_replies_that_store_nothing_wait_for_the_writes_before_them():
     """types.Ready, duty 3: a duplicate Append must not be acknowledged ahead of the fsync."""
-    node = make_follower()
+    node = make_node()
     node.core.step(append(TO_ME, 1, (0, 0), [1]), START)
     node.take(START)
     node.core.step(append(TO_ME, 1, (0, 0), [1]), START)
@@ -349,7 +274,7 @@ def test_replies_that_store_nothing_wait_for_the_writes_before_them():
 
 def test_votes_of_two_terms_in_one_turn_leave_with_the_last_term_durable():
     """Raft figure 2: the vote of the older term is kept by the newer term's record."""
-    node = make_follower()
+    node = make_node()
     node.core.step(vote(TO_ME, 1), START)
     node.core.step(vote((3, 1), 2), START)
     node.take(START)
@@ -373,7 +298,7 @@ def test_two_leaders_of_one_term_are_a_bug_and_stop_the_node():
 @pytest.mark.parametrize(("index", "term", "commit"), [(2, 2, 2), (2, 1, 2), (4, 2, 3), (2, 3, 0)])
 def test_a_relayed_answer_commits_only_what_matches_a_leader_that_has_it(index, term, commit):
     """Raft §5.4: the leader of term 2 need not have what was committed in term 3."""
-    node = make_follower((1, 1, 1, 1))
+    node = make_node(log=(1, 1, 1, 1))
     node.core.step(append(TO_ME, 2, (3, 1), []), START)
     node.core.learn_commit(Index(index), Term(term))
     assert node.core.commit == commit

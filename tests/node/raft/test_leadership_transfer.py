@@ -59,7 +59,7 @@ def test_a_node_that_lacks_entries_gets_them_first(three):
     assert three.core(3).log.last_index == 3
 
 
-def test_the_clients_of_the_old_leader_get_their_answers_first(three):
+def test_the_clients_of_the_old_leader_get_their_answers_first():
     """The target has everything, but the last entry is not committed yet."""
     lone = Lone(3, quiescence=True)
     lone.lead()

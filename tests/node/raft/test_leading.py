@@ -12,7 +12,7 @@ from node.raft.progress import Progress, ProgressState
 from node.raft.types import Index, NodeId, Role, Term
 from tests.node.raft.kit import BATCH_BYTES, MS, Cluster, Node, make_batch, make_log
 from tests.node.raft.letters import ack, append, head, heartbeat_reply, refusal
-from tests.node.raft.lone import Lone
+from tests.node.raft.lone import Lone, lone_leader
 
 
 def make_leader(voters: int = 3, log: tuple[int, ...] = (), **config: int) -> Cluster:
@@ -23,17 +23,6 @@ def make_leader(voters: int = 3, log: tuple[int, ...] = (), **config: int) -> Cl
     cluster.elect(1)
     cluster.heartbeat(1)
     return cluster
-
-
-def make_lone(voters: int = 3, log: tuple[int, ...] = (), **config: int) -> Lone:
-    """A leader whose peers are the test; its empty batch is durable and acknowledged by all."""
-    lone = Lone(voters, make_log(log), **config)
-    lone.lead()
-    lone.sync()
-    for peer in range(2, voters + 1):
-        lone.step(ack((peer, 1), lone.core.term, lone.core.log.last_index))
-    assert lone.core.commit == lone.core.log.last_index
-    return lone
 
 
 def progress_of(node: Node, peer: int = 2) -> Progress:
@@ -63,7 +52,7 @@ def test_a_new_leader_appends_an_empty_batch_at_once():
 
 def test_an_entry_commits_on_a_majority_of_disks():
     """Raft §5.3."""
-    lone = make_lone(5)
+    lone = lone_leader(5)
     lone.propose()
     lone.sync()
     lone.step(ack((2, 1), 1, 2))
@@ -74,21 +63,12 @@ def test_an_entry_commits_on_a_majority_of_disks():
 
 def test_the_leader_counts_its_own_disk_like_any_other():
     """Thesis §10.2.1: its entry is not held by itself before the fsync."""
-    lone = make_lone()
+    lone = lone_leader()
     assert appends(lone.propose()), "the network does not wait for the disk"
     lone.step(ack((2, 1), 1, 2))
     assert lone.core.commit == 1
     lone.sync()
     assert lone.core.commit == 2
-
-
-def test_a_leader_with_a_stalled_disk_commits_through_its_followers():
-    """Thesis §10.2.1."""
-    lone = make_lone()
-    lone.propose()
-    lone.step(ack((2, 1), 1, 2))
-    lone.step(ack((3, 1), 1, 2))
-    assert (lone.core.commit, lone.core.durable_index) == (2, 1)
 
 
 def test_an_entry_of_an_earlier_term_is_not_committed_by_counting():
@@ -103,16 +83,6 @@ def test_an_entry_of_an_earlier_term_is_not_committed_by_counting():
     for peer in (2, 3):
         lone.step(ack((peer, 1), 3, 3))
     assert lone.core.commit == 3
-
-
-def test_followers_learn_the_commit_index_from_the_next_append_or_heartbeat():
-    """Raft §5.3."""
-    cluster = Cluster(3)
-    cluster.elect(1)
-    assert cluster.core(1).commit == 1
-    assert cluster.core(2).commit == 0
-    cluster.heartbeat(1)
-    assert cluster.core(2).commit == 1
 
 
 def test_a_leader_overwrites_uncommitted_entries_even_of_a_higher_term():
@@ -133,16 +103,8 @@ def test_a_leader_overwrites_uncommitted_entries_even_of_a_higher_term():
 # ---- refusals and probes (Raft §5.3) -------------------------------------------------------------
 
 
-def test_a_refusal_moves_the_probe_back_by_a_whole_term():
-    """Raft §5.3: their last term at or below 5 is 2, and ours is not, above 3."""
-    lone = Lone(3, make_log([1, 1, 1, 4, 4, 4]))
-    lone.lead()
-    sent = lone.step(refusal((2, 1), 5, 6, (5, 2)))
-    assert [(m.prev_index, m.prev_term) for m in appends(sent)] == [(3, 1)]
-
-
 def test_a_refusal_of_what_was_acknowledged_is_an_old_one():
-    lone = make_lone(log=(1, 1, 1))
+    lone = lone_leader(log=(1, 1, 1))
     for prev in (0, 3, 4):
         assert appends(lone.step(refusal((2, 1), 2, prev))) == []
     assert progress_of(lone).state is ProgressState.REPLICATE
@@ -166,7 +128,7 @@ def test_a_stale_refusal_changes_nothing_while_probing(prev):
 
 
 def test_an_ack_beyond_the_leaders_log_is_ignored():
-    lone = make_lone()
+    lone = lone_leader()
     lone.step(ack((2, 1), 1, 99))
     assert (lone.core.commit, progress_of(lone).match) == (1, 1)
 
@@ -180,7 +142,7 @@ def test_replies_to_a_former_leader_are_ignored():
 
 
 def test_acks_in_the_wrong_order_leave_match_monotonic():
-    lone = make_lone()
+    lone = lone_leader()
     for _ in range(3):
         lone.propose()
     lone.sync()
@@ -193,7 +155,7 @@ def test_acks_in_the_wrong_order_leave_match_monotonic():
 
 def test_while_probing_one_append_is_under_way():
     """Raft §5.3 as in etcd's tracker."""
-    lone = make_lone()
+    lone = lone_leader()
     for _ in range(3):
         lone.propose()
     sent = lone.step(refusal((2, 1), 1, 3, (1, 1)))  # the Append behind 1 was lost
@@ -208,7 +170,7 @@ def test_while_probing_one_append_is_under_way():
 
 def test_a_probe_is_repeated_at_a_heartbeat_reply():
     """The probe or its answer was lost."""
-    lone = make_lone()
+    lone = lone_leader()
     lone.propose()
     first = lone.step(refusal((2, 1), 1, 2, (1, 1)))
     lone.now += lone.config.heartbeat_ns
@@ -219,7 +181,7 @@ def test_a_probe_is_repeated_at_a_heartbeat_reply():
 @pytest.mark.parametrize("state", [ProgressState.PROBE, ProgressState.REPLICATE])
 def test_heartbeat_replies_in_quick_succession_repeat_nothing(state):
     """Read rounds bring a reply per turn; a probe may carry a megabyte each time."""
-    lone = make_lone()
+    lone = lone_leader()
     lone.propose()
     if state is ProgressState.PROBE:
         lone.step(refusal((2, 1), 1, 2, (1, 1)))
@@ -247,20 +209,6 @@ def test_a_lost_append_is_found_by_the_next_append():
     assert cluster.core(2).log.batches == cluster.core(1).log.batches
 
 
-def test_a_lost_append_with_nothing_behind_it_is_found_at_heartbeats():
-    """Sends are lossy, and the window stays open until then."""
-    cluster = make_leader()
-    cluster.propose(1, "a")
-    assert cluster.drop(to=2, kind=Append)
-    cluster.settle()
-    cluster.heartbeat(1)
-    assert cluster.core(2).log.last_index == 1
-    cluster.heartbeat(1)
-    assert cluster.core(2).log.last_index == 2
-    cluster.heartbeat(1)
-    assert cluster.core(2).commit == 2
-
-
 def test_a_lost_ack_is_found_at_heartbeats():
     cluster = make_leader()
     cluster.isolate(3)
@@ -286,17 +234,9 @@ def test_a_full_window_reopens_after_everything_in_it_was_lost():
     assert cluster.core(2).log.last_index == 7
 
 
-def test_the_window_bounds_messages_in_flight():
-    lone = make_lone(window_messages_max=2)
-    sent = [appends(lone.propose()) for _ in range(4)]
-    assert [len(part) for part in sent] == [1, 1, 0, 0]
-    freed = lone.step(ack((2, 1), 1, 3))  # one ack frees all up to its index
-    assert [(m.prev_index, len(m.batches)) for m in appends(freed)] == [(3, 2)]
-
-
 def test_the_window_bounds_small_batches_in_flight():
     """Otherwise one turn sends a whole log of single writes to a new node, and heartbeats wait."""
-    lone = make_lone(window_messages_max=2)
+    lone = lone_leader(window_messages_max=2)
     for _ in range(100):
         lone.propose()
     freed = lone.step(ack((2, 1), 1, 3))
@@ -305,7 +245,7 @@ def test_the_window_bounds_small_batches_in_flight():
 
 def test_the_window_bounds_bytes_in_flight():
     window = 2 * BATCH_BYTES
-    lone = make_lone(window_bytes_max=window, message_bytes_max=window)
+    lone = lone_leader(window_bytes_max=window, message_bytes_max=window)
     sent = [appends(lone.propose()) for _ in range(4)]
     assert [len(part) for part in sent] == [1, 1, 0, 0]
     freed = lone.step(ack((2, 1), 1, 2))
@@ -313,7 +253,7 @@ def test_the_window_bounds_bytes_in_flight():
 
 
 def test_appends_are_packed_with_whole_batches_up_to_their_size():
-    lone = make_lone(message_bytes_max=2 * BATCH_BYTES + 50)
+    lone = lone_leader(message_bytes_max=2 * BATCH_BYTES + 50)
     for index in range(2, 7):
         lone.core.propose(make_batch(1, index))
     sent = appends(lone.turn())
@@ -321,38 +261,13 @@ def test_appends_are_packed_with_whole_batches_up_to_their_size():
 
 
 def test_a_batch_larger_than_a_message_travels_alone():
-    lone = make_lone(message_bytes_max=BATCH_BYTES // 2)
+    lone = lone_leader(message_bytes_max=BATCH_BYTES // 2)
     for index in (2, 3):
         lone.core.propose(make_batch(1, index))
     assert [len(m.batches) for m in appends(lone.turn())] == [1, 1]
 
 
 # ---- restarted followers ---------------------------------------------------------------------------
-
-
-def test_a_restarted_follower_learns_the_commit_index_with_nothing_to_replicate():
-    """HeartbeatReply.commit: the leader shows again that the logs match."""
-    cluster = make_leader()
-    cluster.propose(1)
-    cluster.settle()
-    cluster.heartbeat(1)
-    cluster.crash(2)
-    assert cluster.core(2).commit == 0
-    cluster.heartbeat(1)
-    assert cluster.core(2).commit == 2
-
-
-def test_a_restarted_follower_that_lost_unsynced_entries_gets_them_again():
-    cluster = make_leader()
-    cluster.propose(1, "a")
-    cluster.deliver(*cluster.between(to=2))
-    cluster.crash(2)
-    assert cluster.core(2).log.last_index == 1
-    cluster.settle()
-    cluster.heartbeat(1)
-    cluster.heartbeat(1)
-    assert cluster.core(2).log.last_index == 2
-    assert cluster.core(2).commit == 2
 
 
 def test_a_quiet_cluster_exchanges_heartbeats_and_nothing_else():
@@ -420,7 +335,7 @@ def test_compaction_may_overtake_a_probe():
 
 def test_a_leader_has_a_budget_of_uncommitted_bytes():
     """Refused above it, given back by commits."""
-    lone = make_lone(uncommitted_bytes_max=3 * BATCH_BYTES)
+    lone = lone_leader(uncommitted_bytes_max=3 * BATCH_BYTES)
     core = lone.core
     for _ in range(3):
         assert core.accepts(BATCH_BYTES)

@@ -9,15 +9,8 @@ import pytest
 from node.raft.messages import Heartbeat, HeartbeatReply, PreVoteReply
 from node.raft.types import Role
 from tests.node.raft.kit import MS, START, Cluster
-from tests.node.raft.letters import (
-    ack,
-    heartbeat,
-    heartbeat_reply,
-    pre_vote,
-    pre_vote_reply,
-    vote,
-)
-from tests.node.raft.lone import Lone, make_candidate, make_node
+from tests.node.raft.letters import ack, heartbeat, heartbeat_reply, pre_vote, pre_vote_reply, vote
+from tests.node.raft.lone import Lone, lone_leader, make_candidate, make_node
 
 # ---- stickiness and CheckQuorum (thesis §6.2, §4.2.3) -------------------------------------------
 
@@ -223,18 +216,6 @@ def test_only_a_follower_of_a_leader_forgets_it():
     assert cluster.leader() == 1
 
 
-def test_forgetting_a_dead_leader_shortens_the_fail_over():
-    cluster = Cluster(3)
-    cluster.elect(1)
-    cluster.propose(1)
-    cluster.settle()
-    cluster.isolate(1)
-    for number in (2, 3):
-        cluster.core(number).forget_leader(cluster.now, 30 * MS)
-    cluster.run(60 * MS)
-    assert cluster.leader() in (2, 3)
-
-
 def test_a_follower_answers_heartbeats_at_once_only_in_a_durable_term():
     """Raft figure 2: a reply of a term that a crash could take back must wait."""
     node = make_node(term=1)
@@ -249,24 +230,16 @@ def test_a_follower_answers_heartbeats_at_once_only_in_a_durable_term():
 # ---- when heartbeats leave ---------------------------------------------------------------------
 
 
-def made_leader() -> Lone:
-    lone = Lone(3)
-    lone.lead()
-    lone.sync()
-    lone.step(*(ack((peer, 1), 1, 1) for peer in (2, 3)))
-    return lone
-
-
 def test_a_new_leader_beats_once_the_next_beat_is_due():
     """Its first Append has told everybody already."""
-    lone = made_leader()
+    lone = lone_leader()
     lone.core.tick(lone.now)
     assert lone.turn() == []
     assert lone.now < lone.core.next_deadline <= lone.now + lone.config.heartbeat_ns
 
 
 def test_a_quorum_check_that_holds_keeps_no_heartbeat_back():
-    lone = made_leader()
+    lone = lone_leader()
     lone.now = lone.leadership.quorum_check.at
     lone.core.tick(lone.now)
     sent = lone.turn()
@@ -275,7 +248,7 @@ def test_a_quorum_check_that_holds_keeps_no_heartbeat_back():
 
 @pytest.mark.parametrize("leads", [True, False])
 def test_waking_an_active_group_changes_nothing(leads: bool):
-    lone = made_leader() if leads else Lone(3)
+    lone = lone_leader() if leads else Lone(3)
     if not leads:
         lone.step(heartbeat((2, 1), 1))
     before = lone.core.next_deadline

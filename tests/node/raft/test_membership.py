@@ -144,11 +144,7 @@ def test_a_removed_node_cannot_win_an_election(cluster: Cluster) -> None:
 def test_a_membership_that_only_a_dead_leader_knows_is_undone(cluster: Cluster) -> None:
     """hashicorp/raft #535."""
     cluster.isolate(1)
-    cluster.core(1).change_voters(
-        ids(
-            1,
-        )
-    )
+    cluster.core(1).change_voters(ids(1))
     cluster.turn(1)
     cluster.persist(1)
     assert cluster.core(1).membership.outgoing == ids(1, 2, 3)
@@ -182,7 +178,6 @@ def test_a_new_leader_finishes_a_change(cluster: Cluster) -> None:
 
 
 def test_a_change_survives_a_restart_and_a_torn_one_does_not_count(cluster: Cluster) -> None:
-    cluster.core(2)
     cluster.core(1).change_voters(ids(1, 2))
     cluster.turn(1)
     arriving = cluster.between(1, 2, Append)

@@ -22,23 +22,6 @@ def test_any_two_majorities_share_a_voter():
         assert 2 * quorum_size(voters) > voters >= quorum_size(voters)
 
 
-@pytest.mark.parametrize(
-    ("acknowledged", "index"),
-    [
-        ([7], 7),
-        ([7, 3], 3),
-        ([7, 3, 5], 5),
-        ([7, 7, 0], 7),
-        ([9, 7, 5, 3], 5),  # three of four
-        ([9, 9, 3, 3], 3),  # half is not enough
-        ([1, 2, 3, 4, 5], 3),
-        ([0, 0, 0, 9, 9], 0),
-    ],
-)
-def test_the_quorum_index_of_a_table(acknowledged, index):
-    assert quorum_index(acknowledged) == index
-
-
 def test_the_quorum_index_is_the_highest_that_a_majority_has_reached():
     for voters in range(1, 6):
         for values in product(range(4), repeat=voters):

@@ -10,18 +10,7 @@ from node.raft.ready import ReadGrant
 from node.raft.types import Index, ReadContext, Role
 from tests.node.raft.kit import Cluster
 from tests.node.raft.letters import ack, append, heartbeat_reply
-from tests.node.raft.lone import Lone
-
-
-def make_leader(voters: int = 3) -> Lone:
-    """A leader of term 1 whose empty batch (index 1) is committed; the disk is idle."""
-    lone = Lone(voters)
-    lone.lead()
-    lone.sync()
-    for peer in lone.config.voters[1:]:
-        lone.step(ack((peer, 1), 1, 1))
-    lone.grants.clear()
-    return lone
+from tests.node.raft.lone import Lone, lone_leader
 
 
 def ask(lone: Lone, *contexts: int) -> list[Message]:
@@ -44,7 +33,7 @@ def rounds(messages: list[Message]) -> list[int]:
 
 def test_a_read_is_granted_at_its_commit_index_once_a_quorum_confirms_the_lead():
     """Thesis §6.4, steps 2 and 3."""
-    lone = make_leader(5)
+    lone = lone_leader(5)
     assert rounds(ask(lone, 70)) == [1, 1, 1, 1]
     lone.step(heartbeat_reply((2, 1), 1, 1))
     assert granted(lone) == []
@@ -53,7 +42,7 @@ def test_a_read_is_granted_at_its_commit_index_once_a_quorum_confirms_the_lead()
 
 
 def test_reads_of_one_turn_share_a_round():
-    lone = make_leader()
+    lone = lone_leader()
     assert rounds(ask(lone, 1, 2, 3)) == [1, 1]
     lone.step(heartbeat_reply((2, 1), 1, 1))
     assert granted(lone) == [(1, 1, True), (2, 1, True), (3, 1, True)]
@@ -61,7 +50,7 @@ def test_reads_of_one_turn_share_a_round():
 
 def test_an_answer_to_an_older_round_proves_nothing_for_a_newer_read():
     """etcd#20418: late, repeated and reordered answers."""
-    lone = make_leader()
+    lone = lone_leader()
     ask(lone, 1)
     ask(lone, 2)
     for _ in range(3):
@@ -73,7 +62,7 @@ def test_an_answer_to_an_older_round_proves_nothing_for_a_newer_read():
 
 
 def test_an_answer_to_a_newer_round_proves_the_older_reads_too():
-    lone = make_leader()
+    lone = lone_leader()
     ask(lone, 1)
     ask(lone, 2)
     lone.step(heartbeat_reply((3, 1), 1, 2))
@@ -81,7 +70,7 @@ def test_an_answer_to_a_newer_round_proves_the_older_reads_too():
 
 
 def test_one_voters_answers_do_not_make_a_quorum():
-    lone = make_leader(5)
+    lone = lone_leader(5)
     ask(lone, 1)
     for _ in range(4):
         lone.step(heartbeat_reply((2, 1), 1, 1))
@@ -89,7 +78,7 @@ def test_one_voters_answers_do_not_make_a_quorum():
 
 
 def test_a_lost_round_is_repeated_by_the_next_heartbeat():
-    lone = make_leader()
+    lone = lone_leader()
     ask(lone, 1)
     lone.now = lone.core.next_deadline
     lone.core.tick(lone.now)
@@ -111,7 +100,7 @@ def test_a_read_waits_for_the_first_commit_of_the_term():
 
 
 def test_a_read_sees_what_was_committed_before_it_was_asked():
-    lone = make_leader()
+    lone = lone_leader()
     lone.propose()
     lone.sync()
     lone.step(ack((2, 1), 1, 2))
@@ -122,7 +111,7 @@ def test_a_read_sees_what_was_committed_before_it_was_asked():
 
 def test_reads_are_refused_when_the_lead_is_lost():
     """Those that wait for a round and those that wait for a commit."""
-    lone = make_leader()
+    lone = lone_leader()
     ask(lone, 1)
     lone.core.read(ReadContext(2))
     lone.step(append((2, 1), 2, (1, 1)))
@@ -142,7 +131,7 @@ def test_a_leader_that_steps_down_for_want_of_a_quorum_refuses_its_reads():
 
 def test_answers_of_an_earlier_leadership_do_not_count():
     """Rounds start anew with each term; messages carry the term."""
-    lone = make_leader()
+    lone = lone_leader()
     ask(lone, 1)
     lone.step(append((2, 1), 2, (1, 1)))
     lone.sync()
@@ -166,7 +155,7 @@ def test_only_a_leader_grants_reads():
 
 
 def test_a_single_voter_grants_at_once():
-    lone = make_leader(1)
+    lone = lone_leader(1)
     assert ask(lone, 5) == []
     assert granted(lone) == [(5, 1, True)]
 

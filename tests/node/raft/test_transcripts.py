@@ -13,8 +13,6 @@ import pytest
 
 from tests.node.raft.transcript_files import PAGE, SCENARIOS, perform
 
-"""Who runs a file, by its first command."""
-
 
 def headings(path: Path) -> list[tuple[str, str]]:
     """Return the title of each scenario in a file, and its source."""
