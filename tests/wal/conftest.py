@@ -1,4 +1,4 @@
-"""A log that the tools look at."""
+"""A log that the tools look at, and an empty disk in memory."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import pytest
 
 from tests.wal.support import batch, fill_segments, open_log
 from wal import hard_state_record
+from wal.faults.memory_disk import MemoryDisk
 
 
 @pytest.fixture
@@ -19,3 +20,8 @@ def node(tmp_path: Path) -> Path:
     log.append([batch(10, 3)])
     log.abort()
     return tmp_path / "n3"
+
+
+@pytest.fixture
+def fs() -> MemoryDisk:
+    return MemoryDisk()

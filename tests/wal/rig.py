@@ -2,17 +2,9 @@
 
 from __future__ import annotations
 
-from tests.wal.support import (
-    DIRECTORY,
-    IDENTITY,
-    SMALL,
-    StepDriver,
-    batch,
-    spans,
-    uids,
-)
-from wal import AppendHandle, JobRunner, Log, OpenOptions, SyncPolicy, recover
-from wal.driver import OnComplete
+from tests.wal.stepped import open_stepped
+from tests.wal.support import DIRECTORY, SMALL, batch, spans, uids
+from wal import AppendHandle, SyncPolicy, recover
 from wal.faults.memory_disk import MemoryDisk
 from wal.policy import policy_of_text
 
@@ -28,18 +20,11 @@ class Rig:
         self.fs = fs or MemoryDisk()
         self.now_ns = 0
         self.done: list[str] = []
-        drivers: list[StepDriver] = []
-
-        def make(runner: JobRunner, on_complete: OnComplete) -> StepDriver:
-            drivers.append(StepDriver(runner, on_complete))
-            return drivers[0]
-
-        options = OpenOptions(policy(text), make, uids(), clock=lambda: self.now_ns)
-        self.log, self.found = Log.open(self.fs, DIRECTORY, IDENTITY, options)
-        (self.driver,) = drivers
+        self.log, self.found, self.driver = open_stepped(
+            self.fs, policy(text), draw_uid=uids(), clock=lambda: self.now_ns
+        )
         self.committer = self.driver.runner.committer
-        while self.driver.pump():
-            pass
+        self.driver.drain()
         self.next_index = 1 + max((last for _, _, last in spans(self.found)), default=0)
         self.fs.before = lambda operation, path: self.done.append(operation)
 

@@ -25,6 +25,7 @@ from wal import (
 from wal.driver import InlineDriver, OnComplete
 from wal.faults.draws import Stream
 from wal.faults.memory_disk import MemoryDisk
+from wal.faults.power_cut import PowerCut
 
 DIRECTORY = "/log"
 IDENTITY = LogIdentity(bytes(range(16)), 3)
@@ -47,9 +48,13 @@ class StepDriver:
         self.runner.committer.retry()
 
     def close(self) -> None:
+        self.drain()
+        self.runner.io.close()
+
+    def drain(self) -> None:
+        """Perform jobs until none is left."""
         while self.pump():
             pass
-        self.runner.io.close()
 
     def pump(self) -> bool:
         """Perform one job; False if there is none."""
@@ -163,3 +168,22 @@ def lie(fs: MemoryDisk) -> None:
 
 def wal_names(fs: Filesystem, directory: str = DIRECTORY) -> Sequence[str]:
     return [name for name in fs.listdir(directory) if name != "LOCK"]
+
+
+def cut_after(fs: MemoryDisk, left: int) -> None:
+    """Let so many changes of the disk pass; each later one raises `PowerCut`."""
+    passed = itertools.count()
+
+    def before(operation: str, path: str) -> None:
+        if next(passed) >= left:
+            raise PowerCut
+
+    fs.before = before
+
+
+def overwrite(fs: MemoryDisk, path: str, data: bytes, offset: int) -> MemoryDisk:
+    """Put bytes into a file."""
+    content = bytearray(fs.read(path))
+    content[offset : offset + len(data)] = data
+    fs.put(path, bytes(content))
+    return fs

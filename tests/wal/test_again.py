@@ -6,7 +6,16 @@ import random
 
 import pytest
 
-from tests.wal.support import batch, cut_power, fill_segments, open_log, opened, spans, wal_names
+from tests.wal.support import (
+    batch,
+    cut_after,
+    cut_power,
+    fill_segments,
+    open_log,
+    opened,
+    spans,
+    wal_names,
+)
 from wal import CorruptLogError, Log, Record, ReleasedError, hard_state_record
 from wal.faults.memory_disk import MemoryDisk
 from wal.faults.power_cut import PowerCut
@@ -35,8 +44,7 @@ def quiet_tail(fs: MemoryDisk) -> list[bytes]:
     return headers
 
 
-def test_a_quiet_group_pins_every_segment_until_its_tail_is_appended_again() -> None:
-    fs = MemoryDisk()
+def test_a_quiet_group_pins_every_segment_until_its_tail_is_appended_again(fs: MemoryDisk) -> None:
     with opened(fs) as log:
         log.append([hard_state_record(7, 3, 2), *QUIET])
         one_busy_group(fs, log)
@@ -54,8 +62,7 @@ def test_a_quiet_group_pins_every_segment_until_its_tail_is_appended_again() -> 
     assert quiet_tail(fs) == [record.header for record in QUIET]
 
 
-def test_the_hard_state_of_a_quiet_group_is_in_every_checkpoint() -> None:
-    fs = MemoryDisk()
+def test_the_hard_state_of_a_quiet_group_is_in_every_checkpoint(fs: MemoryDisk) -> None:
     with opened(fs) as log:
         log.append([hard_state_record(7, 3, 2, b"config"), *QUIET])
         one_busy_group(fs, log)
@@ -68,8 +75,7 @@ def test_the_hard_state_of_a_quiet_group_is_in_every_checkpoint() -> None:
     assert min(found.segments) > 1
 
 
-def test_the_old_place_is_readable_until_the_copy_is_durable_and_given_back_then() -> None:
-    fs = MemoryDisk()
+def test_the_old_place_is_readable_until_the_copy_is_durable_and_given_back_then(fs):
     with opened(fs) as log:
         log.append(QUIET)
         one_busy_group(fs, log)
@@ -82,8 +88,7 @@ def test_the_old_place_is_readable_until_the_copy_is_durable_and_given_back_then
     log.abort()
 
 
-def test_half_a_tail_appended_again_keeps_the_segment_of_the_other_half() -> None:
-    fs = MemoryDisk()
+def test_half_a_tail_appended_again_keeps_the_segment_of_the_other_half(fs: MemoryDisk) -> None:
     with opened(fs) as log:
         log.append(QUIET)
         one_busy_group(fs, log)
@@ -96,9 +101,8 @@ def test_half_a_tail_appended_again_keeps_the_segment_of_the_other_half() -> Non
     assert quiet_tail(fs) == [record.header for record in QUIET]
 
 
-def test_copies_in_any_order_over_segments_that_are_gone_are_put_in_order() -> None:
+def test_copies_in_any_order_over_segments_that_are_gone_are_put_in_order(fs: MemoryDisk) -> None:
     """The later half moves first, then the head rolls, then the earlier half: nothing is in order."""
-    fs = MemoryDisk()
     with opened(fs) as log:
         log.append(QUIET)
         following = one_busy_group(fs, log)
@@ -121,8 +125,7 @@ def test_copies_in_any_order_over_segments_that_are_gone_are_put_in_order() -> N
     assert spans(found, 7) == [(3, 1, 1), (3, 2, 2), (4, 3, 3)]
 
 
-def test_a_copy_whose_segment_is_missing_is_missed() -> None:
-    fs = MemoryDisk()
+def test_a_copy_whose_segment_is_missing_is_missed(fs: MemoryDisk) -> None:
     with opened(fs) as log:
         log.append(QUIET)
         following = one_busy_group(fs, log)
@@ -223,13 +226,7 @@ def test_a_crash_at_every_operation_of_appending_again_finds_the_same_tail() -> 
 
 def cut_at(fs: MemoryDisk, log: Log, at: int, following: int) -> bool:
     """Append again in two halves, with the busy group in between; False if it all went well."""
-    last = fs.changes + at
-
-    def cut(operation: str, path: str) -> None:
-        if fs.changes > last:
-            raise PowerCut
-
-    fs.before = cut
+    cut_after(fs, at)
     try:
         log.append_again(QUIET[:3])
         following = fill_segments(log, following, 6)

@@ -12,6 +12,7 @@ from tests.wal.support import (
     fill_segments,
     open_log,
     opened,
+    overwrite,
     spans,
     wal_names,
 )
@@ -82,8 +83,7 @@ def test_a_missing_first_segment_is_corruption() -> None:
     assert error.position == 2 << 32, "the start of the oldest segment that is left"
 
 
-def test_a_missing_first_segment_is_noticed_even_if_nothing_of_the_group_follows() -> None:
-    fs = MemoryDisk()
+def test_a_missing_first_segment_is_noticed_even_if_nothing_of_the_group_follows(fs):
     with opened(fs) as log:
         log.append([batch(1, 5, group=4)])
         fill_segments(log, 1, 10)
@@ -95,8 +95,7 @@ def test_a_missing_first_segment_is_noticed_even_if_nothing_of_the_group_follows
     )
 
 
-def test_a_group_that_lived_only_in_the_missing_first_segment_is_noticed() -> None:
-    fs = MemoryDisk()
+def test_a_group_that_lived_only_in_the_missing_first_segment_is_noticed(fs: MemoryDisk) -> None:
     with opened(fs) as log:
         log.append([batch(1, 5, group=4)])
         fill_segments(log, 1, 10)
@@ -105,8 +104,7 @@ def test_a_group_that_lived_only_in_the_missing_first_segment_is_noticed() -> No
     assert "group 4: entries 1 to 5 are missing" in refused(fs).reason
 
 
-def test_segments_that_a_release_freed_are_not_missed() -> None:
-    fs = MemoryDisk()
+def test_segments_that_a_release_freed_are_not_missed(fs: MemoryDisk) -> None:
     with opened(fs) as log:
         log.append([hard_state_record(4, 9, 1), batch(1, 5, group=4)])
         fill_segments(log, 1, 10)
@@ -166,9 +164,8 @@ def test_a_first_segment_of_another_node_is_named_as_such() -> None:
     assert not fs.locked
 
 
-def test_frames_behind_a_clean_stop_are_refused() -> None:
+def test_frames_behind_a_clean_stop_are_refused(fs: MemoryDisk) -> None:
     """A copy of an older SEALED cannot make a longer log pass as cleanly stopped."""
-    fs = MemoryDisk()
     log, _ = open_log(fs)
     log.append([batch(1)])
     log.seal_and_close()
@@ -179,9 +176,8 @@ def test_frames_behind_a_clean_stop_are_refused() -> None:
     assert "stopped cleanly" in refused(fs).reason
 
 
-def test_a_damaged_checkpoint_cannot_hide_the_later_jobs_of_its_segment() -> None:
+def test_a_damaged_checkpoint_cannot_hide_the_later_jobs_of_its_segment(fs: MemoryDisk) -> None:
     """The first sector shows an older use of the file; what follows it is still evidence."""
-    fs = MemoryDisk()
     with opened(fs) as log:
         fill_segments(log, 1, 17)
         log.release(0, 15, 1)
@@ -208,11 +204,8 @@ def planted_frame(fs: MemoryDisk, *, uid: int = 0, sequence: int = 0) -> None:
     prefix = FramePrefix(
         found.uid + uid, found.sequence + sequence, found.end, 96 + len(record.body)
     )
-    content = bytearray(fs.read(SEGMENTS[1]))
-    offset = found.end & 0xFFFF_FFFF
     frame = frame_head(*prefix, record.header) + record.body
-    content[offset : offset + len(frame)] = frame
-    fs.put(SEGMENTS[1], bytes(content))
+    overwrite(fs, SEGMENTS[1], frame, found.end & 0xFFFF_FFFF)
 
 
 @pytest.mark.parametrize(
@@ -248,9 +241,8 @@ def test_what_was_cut_off_never_comes_back_behind_a_frame_of_the_same_size(
         log.abort()
 
 
-def test_a_segment_that_was_only_just_created_proves_that_the_one_before_was_durable() -> None:
+def test_a_segment_that_was_only_just_created_proves_that_the_one_before_was_durable(fs):
     """No frame says so yet: the damage is in the last flush. But a log rolls only when synced."""
-    fs = MemoryDisk()
     with opened(fs) as log:
         log.append([batch(1)])
         log.append([batch(2)])
@@ -263,9 +255,8 @@ def test_a_segment_that_was_only_just_created_proves_that_the_one_before_was_dur
     assert error.position >> 32 == 1
 
 
-def test_a_checkpoint_of_the_newest_segment_whose_body_alone_was_torn_is_a_torn_tail() -> None:
+def test_a_checkpoint_of_the_newest_segment_whose_body_alone_was_torn_is_a_torn_tail(fs):
     """Its head is whole and is the only trace: the rest of the write did not arrive."""
-    fs = MemoryDisk()
     with opened(fs) as log:
         fill_segments(log, 1, 9)
     assert recover(fs, DIRECTORY).number == 2
@@ -298,9 +289,8 @@ def test_the_first_write_of_a_log_that_arrived_in_part_is_a_torn_tail(offset: in
     assert spans(recover(fs, DIRECTORY)) == [(1, 1, 1)]
 
 
-def test_a_write_into_a_recycled_segment_whose_beginning_is_lost_is_a_torn_tail() -> None:
+def test_a_write_into_a_recycled_segment_whose_beginning_is_lost_is_a_torn_tail(fs):
     """Where it began still stands what an earlier use left; only its later frame shows it."""
-    fs = MemoryDisk()
     with opened(fs) as log:
         fill_segments(log, 1, 17)
         log.release(0, 16, 1)

@@ -23,6 +23,7 @@ from tests.wal.support import (
     fill_segments,
     opened,
     options,
+    overwrite,
     spans,
     wal_names,
 )
@@ -77,15 +78,11 @@ def one_write_of_three() -> MemoryDisk:
     """Batch 1 durable; 2, 3 and 4 in one write."""
     fs = MemoryDisk()
     log, driver = step_log(fs)
-    while driver.pump():
-        pass
     log.append([batch(1)])
-    while driver.pump():
-        pass
+    driver.drain()
     for index in (2, 3, 4):
         log.append([batch(index)])
-    while driver.pump():
-        pass
+    driver.drain()
     fs.kill()
     return fs
 
@@ -107,16 +104,8 @@ def without(fs: MemoryDisk, path: str) -> MemoryDisk:
     return fs
 
 
-def with_bytes(fs: MemoryDisk, path: str, data: bytes, offset: int) -> MemoryDisk:
-    """Put bytes into a file."""
-    content = bytearray(fs.read(path))
-    content[offset : offset + len(data)] = data
-    fs.put(path, bytes(content))
-    return fs
-
-
 def garbage_behind(fs: MemoryDisk) -> MemoryDisk:
-    return with_bytes(fs, FIRST, b"\xa5" * 300, end_of(fs) + 64)
+    return overwrite(fs, FIRST, b"\xa5" * 300, end_of(fs) + 64)
 
 
 def empty_newest() -> MemoryDisk:
@@ -190,7 +179,7 @@ ROWS: Mapping[str, Row] = {
         lambda: flipped(segments(), 2), refused="proved durable by segment 00000002.wal"
     ),
     "start of a middle segment": Row(
-        lambda: with_bytes(segments(), SECOND, bytes(200), 0), refused="proved durable by"
+        lambda: overwrite(segments(), SECOND, bytes(200), 0), refused="proved durable by"
     ),
     "start of the newest segment": Row(torn_newest, torn="CRC"),
     "newest segment empty": Row(empty_newest, last=3),
@@ -203,7 +192,7 @@ ROWS: Mapping[str, Row] = {
         lambda: without(segments(2, sealed=True), SECOND), refused="00000002.wal is missing"
     ),
     "zeros behind the end": Row(
-        lambda: with_bytes(three_flushes(), FIRST, bytes(9000), end_of(three_flushes())), last=3
+        lambda: overwrite(three_flushes(), FIRST, bytes(9000), end_of(three_flushes())), last=3
     ),
     "garbage behind the end": Row(lambda: garbage_behind(three_flushes()), last=3, torn="CRC"),
     "garbage behind the end, stopped": Row(
@@ -211,7 +200,7 @@ ROWS: Mapping[str, Row] = {
     ),
     "stale frames behind the end": Row(stale_behind),
     "SEALED damaged": Row(
-        lambda: with_bytes(three_flushes(sealed=True), SEALED, b"\xff", 9),
+        lambda: overwrite(three_flushes(sealed=True), SEALED, b"\xff", 9),
         refused="the file SEALED, which records a clean stop, is damaged",
     ),
 }

@@ -102,11 +102,9 @@ def test_a_full_disk_delays_records_and_loses_none(operation: str, nth: int) -> 
     assert reopened(fs) == [(1, index, index) for index in range(1, 25)]
 
 
-def test_a_disk_that_fills_up_really_is_survived_and_reading_goes_on() -> None:
+def test_a_disk_that_fills_up_really_is_survived_and_reading_goes_on(fs: MemoryDisk) -> None:
     """Not an injected error but a capacity: partial writes, then no room at all."""
-    fs = MemoryDisk()
-    log, found = open_log(fs)
-    del found
+    log, _ = open_log(fs)
     fs.capacity = 150_000
     handles = [log.append([batch(index, size=8000)]) for index in range(1, 30)]
     assert log.disk_full
@@ -126,8 +124,7 @@ def test_a_disk_that_fills_up_really_is_survived_and_reading_goes_on() -> None:
     assert log.seal_and_close()
 
 
-def test_a_full_disk_at_a_sync_is_poison_because_the_pages_may_be_gone() -> None:
-    fs = MemoryDisk()
+def test_a_full_disk_at_a_sync_is_poison_because_the_pages_may_be_gone(fs: MemoryDisk) -> None:
     log, _ = open_log(fs)
     fs.before = Refusal("datasync", errno.ENOSPC)
     handle = log.append([batch(1)])
@@ -135,8 +132,7 @@ def test_a_full_disk_at_a_sync_is_poison_because_the_pages_may_be_gone() -> None
     assert not log.disk_full
 
 
-def test_a_directory_sync_that_failed_is_never_repeated() -> None:
-    fs = MemoryDisk()
+def test_a_directory_sync_that_failed_is_never_repeated(fs: MemoryDisk) -> None:
     log, _ = open_log(fs)
     fill_segments(log, 1, 8)
     fs.before = refusal = Refusal("sync_dir", errno.ENOSPC)
@@ -153,8 +149,7 @@ def test_what_waits_for_the_disk_is_bounded() -> None:
     with pytest.raises(DiskFullError, match="waiting for the disk"):
         log.append([batch(2, size=2_000)], context="b")
     assert log.queued_bytes == 18_000 + 100 + 4, "a frame, its header and one length, padded"
-    while driver.pump():
-        pass
+    driver.drain()
     assert log.queued_bytes == 0
     log.append([batch(2, size=50_000)], context="c")
     assert driver.pump(), "one append larger than the bound travels alone"
@@ -170,8 +165,7 @@ def test_a_record_that_no_segment_can_hold_is_refused(monkeypatch: pytest.Monkey
     assert log.append(several).durable, "the limit is of one record, not of an append"
 
 
-def test_a_log_can_be_opened_on_a_full_disk() -> None:
-    fs = MemoryDisk()
+def test_a_log_can_be_opened_on_a_full_disk(fs: MemoryDisk) -> None:
     with opened(fs) as log:
         log.append([batch(1)])
     fs.capacity = 0
@@ -187,8 +181,7 @@ def test_a_log_can_be_opened_on_a_full_disk() -> None:
 # ---- a failed sync -----------------------------------------------------------------------
 
 
-def test_a_failed_sync_poisons_the_log_for_all_callers() -> None:
-    fs = MemoryDisk()
+def test_a_failed_sync_poisons_the_log_for_all_callers(fs: MemoryDisk) -> None:
     log, driver = step_log(fs, SyncPolicy(segment_bytes=65536, fill_step_bytes=4096))
     told: list[AppendHandle] = []
     log.on_complete = told.extend
@@ -213,8 +206,7 @@ def test_a_failed_sync_poisons_the_log_for_all_callers() -> None:
     assert "SEALED" not in wal_names(fs)
 
 
-def test_waiters_of_a_poisoned_log_are_told() -> None:
-    fs = MemoryDisk()
+def test_waiters_of_a_poisoned_log_are_told(fs: MemoryDisk) -> None:
     log, _ = open_log(fs)
     fs.before = Refusal("pwritev", errno.EIO)
     handle = log.append([batch(1)])
@@ -222,8 +214,7 @@ def test_waiters_of_a_poisoned_log_are_told() -> None:
         handle.wait(0)
 
 
-def test_a_failure_of_the_logs_own_record_is_told_to_its_user() -> None:
-    fs = MemoryDisk()
+def test_a_failure_of_the_logs_own_record_is_told_to_its_user(fs: MemoryDisk) -> None:
     log, _ = open_log(fs)
     told: list[AppendHandle] = []
     log.on_complete = told.extend
@@ -232,9 +223,8 @@ def test_a_failure_of_the_logs_own_record_is_told_to_its_user() -> None:
     assert [type(handle.error) for handle in told] == [PoisonedLogError]
 
 
-def test_what_a_failed_sync_left_in_the_page_cache_is_made_durable_before_it_is_believed() -> None:
+def test_what_a_failed_sync_left_in_the_page_cache_is_made_durable_before_it_is_believed(fs):
     """fsyncgate at the restart: the pages are clean and readable, and not on the disk."""
-    fs = MemoryDisk()
     log, _ = open_log(fs)
     log.append([batch(1)])
     fs.before = Refusal("datasync", errno.EIO)
@@ -311,8 +301,7 @@ def test_closing_a_log_that_waits_for_space_ends_all_waits(end: Callable[[Log], 
     assert not fs.locked
 
 
-def test_a_clean_stop_tries_once_more_whether_space_has_returned() -> None:
-    fs = MemoryDisk()
+def test_a_clean_stop_tries_once_more_whether_space_has_returned(fs: MemoryDisk) -> None:
     log, _ = open_log(fs)
     fs.before = refusal = Refusal("pwritev", errno.ENOSPC)
     handle = log.append([batch(1)])
@@ -324,9 +313,8 @@ def test_a_clean_stop_tries_once_more_whether_space_has_returned() -> None:
 
 
 @pytest.mark.parametrize("operation", ["create", "pwritev"])
-def test_a_seal_that_finds_no_space_leaves_an_unsealed_log(operation: str) -> None:
+def test_a_seal_that_finds_no_space_leaves_an_unsealed_log(fs: MemoryDisk, operation: str) -> None:
     """SEALED is a file of its own: it may be what the disk has no room for."""
-    fs = MemoryDisk()
     log, _ = open_log(fs)
     handle = log.append([batch(1)])
     # The SEAL record itself is written; only the file finds no room.
@@ -341,8 +329,7 @@ def test_a_seal_that_finds_no_space_leaves_an_unsealed_log(operation: str) -> No
     assert log.seal_and_close(), "what the first attempt left behind is no obstacle"
 
 
-def test_a_seal_that_fails_otherwise_is_an_error_and_still_closes_the_log() -> None:
-    fs = MemoryDisk()
+def test_a_seal_that_fails_otherwise_is_an_error_and_still_closes_the_log(fs: MemoryDisk) -> None:
     log, _ = open_log(fs)
     log.append([batch(1)])
     fs.before = Refusal("sync", errno.EIO)
@@ -368,13 +355,11 @@ def test_a_release_is_taken_behind_a_full_queue_because_it_frees_space() -> None
     with pytest.raises(DiskFullError):
         log.append([batch(2)], context="refused")
     release = log.release(0, 1, 1)
-    while driver.pump():
-        pass
+    driver.drain()
     assert release.durable
 
 
-def test_a_bug_under_the_inline_driver_ends_the_log_instead_of_leaving_it_deaf() -> None:
-    fs = MemoryDisk()
+def test_a_bug_under_the_inline_driver_ends_the_log_instead_of_leaving_it_deaf(fs):
     log, _ = open_log(fs)
 
     def fail(operation: str, path: str) -> None:
@@ -389,8 +374,7 @@ def test_a_bug_under_the_inline_driver_ends_the_log_instead_of_leaving_it_deaf()
     assert not log.seal_and_close()
 
 
-def test_an_open_that_fails_at_its_first_record_leaves_nothing_open_or_locked() -> None:
-    fs = MemoryDisk()
+def test_an_open_that_fails_at_its_first_record_leaves_nothing_open_or_locked(fs):
 
     def fail(operation: str, path: str) -> None:
         if operation == "datasync":
@@ -410,8 +394,7 @@ def test_a_cluster_id_has_sixteen_bytes() -> None:
             LogIdentity(bytes(length), 1)
 
 
-def test_a_closed_log_refuses_and_closing_it_again_does_nothing() -> None:
-    fs = MemoryDisk()
+def test_a_closed_log_refuses_and_closing_it_again_does_nothing(fs: MemoryDisk) -> None:
     log, _ = open_log(fs)
     log.append([batch(1)])
     assert log.seal_and_close()
@@ -425,8 +408,7 @@ def test_a_closed_log_refuses_and_closing_it_again_does_nothing() -> None:
 
 
 @pytest.mark.parametrize("operation", ["truncate", "sync", "sync_dir", "unlink"])
-def test_an_open_that_fails_leaves_nothing_open_or_locked(operation: str) -> None:
-    fs = MemoryDisk()
+def test_an_open_that_fails_leaves_nothing_open_or_locked(fs: MemoryDisk, operation: str) -> None:
     with opened(fs) as log:
         fill_segments(log, 1, 9)
     fs.put(f"{DIRECTORY}/00000003.wal", b"\0" * 512)

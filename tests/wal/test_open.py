@@ -18,10 +18,12 @@ from tests.wal.support import (
     DIRECTORY,
     IDENTITY,
     batch,
+    cut_after,
     cut_power,
     fill_segments,
     open_log,
     opened,
+    overwrite,
     spans,
     wal_names,
 )
@@ -113,8 +115,7 @@ def test_a_lock_goes_with_its_process(tmp_path: Path) -> None:
     log.abort()
 
 
-def test_a_log_belongs_to_one_node_of_one_cluster() -> None:
-    fs = MemoryDisk()
+def test_a_log_belongs_to_one_node_of_one_cluster(fs: MemoryDisk) -> None:
     with opened(fs) as log:
         log.append([batch(1)])
     for stranger in (LogIdentity(IDENTITY.cluster_id, 4), LogIdentity(bytes(16), 3)):
@@ -138,10 +139,7 @@ def newer_record(fs: MemoryDisk) -> None:
     body = batch(2).body
     prefix = FramePrefix(found.uid, found.sequence, found.end, 96 + len(body))
     frame = frame_head(*prefix, header) + body
-    content = bytearray(fs.read(FIRST))
-    offset = found.end & 0xFFFF_FFFF
-    content[offset : offset + len(frame)] = frame
-    fs.put(FIRST, bytes(content))
+    overwrite(fs, FIRST, frame, found.end & 0xFFFF_FFFF)
 
 
 def newer_checkpoint(fs: MemoryDisk) -> None:
@@ -172,8 +170,7 @@ def test_a_newer_format_is_refused_and_left_alone(
     assert not fs.locked
 
 
-def test_a_newer_record_behind_a_torn_one_is_not_cut_away() -> None:
-    fs = MemoryDisk()
+def test_a_newer_record_behind_a_torn_one_is_not_cut_away(fs: MemoryDisk) -> None:
     with opened(fs) as log:
         log.append([batch(1)])
     newer_record(fs)
@@ -214,11 +211,8 @@ def test_records_that_contradict_the_log_are_corruption(kind, count, index, body
     found = recover(fs, DIRECTORY)
     record = record_of(RecordHeader(kind, 0, count, 1, index), body)
     prefix = FramePrefix(found.uid, found.sequence, found.end, 96 + len(body))
-    content = bytearray(fs.read(FIRST))
-    offset = found.end & 0xFFFF_FFFF
     frame = frame_head(*prefix, record.header) + body
-    content[offset : offset + len(frame)] = frame
-    fs.put(FIRST, bytes(content))
+    overwrite(fs, FIRST, frame, found.end & 0xFFFF_FFFF)
     with pytest.raises(CorruptLogError, match=reason) as caught:
         open_log(fs)
     assert caught.value.position == found.end
@@ -257,10 +251,8 @@ def forge_checkpoint(
         sequence=frame.sequence + sequence,
         frame_len=96 + len(record.body),
     )
-    content = bytearray(fs.read(SECOND))
     head = frame_head(*prefix, record.header) + record.body
-    content[: len(head) + -len(head) % 8] = head + bytes(-len(head) % 8)
-    fs.put(SECOND, bytes(content))
+    overwrite(fs, SECOND, head + bytes(-len(head) % 8), 0)
 
 
 @pytest.mark.parametrize(
@@ -325,8 +317,7 @@ def test_a_checkpoint_that_cannot_be_read_a_second_time_is_corruption(number: in
     assert caught.value.cause is not None
 
 
-def test_a_checkpoint_that_does_not_add_up_is_corruption() -> None:
-    fs = MemoryDisk()
+def test_a_checkpoint_that_does_not_add_up_is_corruption(fs: MemoryDisk) -> None:
     record = record_of(RecordHeader(Kind.CHECKPOINT, base_index=1), b"\1\0\0\0rest")
     prefix = FramePrefix(5, 0, 1 << 32, 96 + len(record.body))
     frame = frame_head(*prefix, record.header) + bytes(record.body)
@@ -338,8 +329,7 @@ def test_a_checkpoint_that_does_not_add_up_is_corruption() -> None:
 # ---- a clean stop ------------------------------------------------------------------------
 
 
-def test_a_clean_stop_is_recognised_once() -> None:
-    fs = MemoryDisk()
+def test_a_clean_stop_is_recognised_once(fs: MemoryDisk) -> None:
     log, _ = open_log(fs)
     log.append([batch(1)])
     assert log.seal_and_close()
@@ -351,9 +341,8 @@ def test_a_clean_stop_is_recognised_once() -> None:
     assert not open_log(fs)[1].sealed
 
 
-def test_a_sealed_segment_goes_on_in_place() -> None:
+def test_a_sealed_segment_goes_on_in_place(fs: MemoryDisk) -> None:
     """Its blocks are prepared already: a restart after a clean stop costs no zero-filling."""
-    fs = MemoryDisk()
     log, _ = open_log(fs)
     log.append([batch(1)])
     assert log.seal_and_close()
@@ -382,12 +371,7 @@ def crash_everywhere(build: Callable[[MemoryDisk], object], seeds: int) -> int:
     for change in range(total):
         for seed in range(seeds):
             fs = MemoryDisk()
-
-            def cut(operation: str, path: str, fs: MemoryDisk = fs, at: int = change) -> None:
-                if fs.changes > at:
-                    raise PowerCut
-
-            fs.before = cut
+            cut_after(fs, change)
             with pytest.raises(PowerCut):
                 build(fs)
             cut_power(fs, random.Random(seed))
@@ -429,8 +413,7 @@ def test_a_power_cut_at_any_step_of_rolling_loses_nothing() -> None:
     assert crash_everywhere(roll_release_and_recycle, 2) > 50
 
 
-def test_what_a_crash_leaves_of_writing_sealed_is_removed() -> None:
-    fs = MemoryDisk()
+def test_what_a_crash_leaves_of_writing_sealed_is_removed(fs: MemoryDisk) -> None:
     with opened(fs) as log:
         log.append([batch(1)])
     fs.put(f"{SEALED}.tmp", b"half")
@@ -462,8 +445,7 @@ def test_frames_are_found_on_both_sides_of_every_chunk_edge(
             assert not rest.blank
 
 
-def test_a_scan_sees_blank_blocks_short_files_and_magic_without_a_frame() -> None:
-    fs = MemoryDisk()
+def test_a_scan_sees_blank_blocks_short_files_and_magic_without_a_frame(fs: MemoryDisk) -> None:
     for content, blank in ((b"", True), (bytes(5000), True), (b"RDB1" * 3000, False)):
         fs.put(FIRST, content)
         rest = Rest()
@@ -471,8 +453,7 @@ def test_a_scan_sees_blank_blocks_short_files_and_magic_without_a_frame() -> Non
         assert rest.blank is blank
 
 
-def test_a_record_longer_than_a_chunk_is_read_whole() -> None:
-    fs = MemoryDisk()
+def test_a_record_longer_than_a_chunk_is_read_whole(fs: MemoryDisk) -> None:
     with opened(fs) as log:
         log.append([batch(1), batch(2, size=CHUNK_BYTES + 5), batch(3)])
     assert spans(recover(fs, DIRECTORY)) == [(1, 1, 1), (1, 2, 2), (1, 3, 3)]

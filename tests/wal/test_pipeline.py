@@ -12,7 +12,7 @@ import pytest
 
 from tests.wal.gate import PATIENCE_S, Gate
 from tests.wal.support import DIRECTORY, IDENTITY, SMALL, batch, spans
-from wal import AppendHandle, Log, OpenOptions, PoisonedLogError, SyncPolicy, recover
+from wal import AppendHandle, Log, OpenOptions, OsFilesystem, PoisonedLogError, SyncPolicy, recover
 from wal.committer import JOBS_MAX
 
 PIPELINE = replace(SMALL, driver="pipeline")
@@ -221,8 +221,6 @@ def test_a_bug_on_either_thread_ends_all_waits() -> None:
 
 
 def test_the_pipeline_is_what_the_policy_names(tmp_path) -> None:
-    from wal import OsFilesystem
-
     log, _ = Log.open(OsFilesystem(), str(tmp_path / "wal"), IDENTITY, OpenOptions(PIPELINE))
     names = {thread.name for thread in threading.enumerate()}
     assert {"wal", "wal-sync"} <= names

@@ -3,28 +3,31 @@
 from __future__ import annotations
 
 import errno
+import random
+import time
 from pathlib import Path
 
 import pytest
 
 from tests.wal.rig import Rig, policy
+from tests.wal.stepped import step_log
 from tests.wal.support import (
     DIRECTORY,
     IDENTITY,
     POLICIES,
     SMALL,
-    StepDriver,
     batch,
     cut_power,
     open_log,
     spans,
     uids,
 )
-from wal import JobRunner, Log, OpenOptions, OsFilesystem, SyncPolicy, recover
-from wal.driver import OnComplete
+from wal import Log, OpenOptions, OsFilesystem, SegmentIO, SyncPolicy, recover
+from wal.committer import JOBS_MAX
 from wal.faults.memory_disk import MemoryDisk, MemoryFile
 from wal.operations import DropCache, StartWriteback, Sync, Write
 from wal.policy import needs, policy_of_text, with_fallbacks
+from wal.surroundings import DROP_STEP_BYTES
 
 MS = 1_000_000
 Advice = tuple[str, int, int]
@@ -185,8 +188,6 @@ def test_a_clean_stop_of_a_buffered_log_is_durable() -> None:
     rig.append(3)
     assert rig.log.seal_and_close()
     rig.fs.before = lambda operation, path: None
-    import random
-
     cut_power(rig.fs, random.Random(1))
     found = recover(rig.fs, DIRECTORY)
     assert found.sealed
@@ -283,21 +284,10 @@ def test_what_is_durable_leaves_the_page_cache_and_the_tail_block_stays(
     log.abort()
 
 
-def test_what_waits_for_a_sync_stays_in_the_page_cache() -> None:
-    from wal.surroundings import DROP_STEP_BYTES
-
-    fs = MemoryDisk()
+def test_what_waits_for_a_sync_stays_in_the_page_cache(fs: MemoryDisk) -> None:
     text = "driver=pipeline,page_cache=drop,prepare=append"
     big = policy_of_text(text, SyncPolicy(segment_bytes=8 << 20))
-    drivers: list[StepDriver] = []
-
-    def make(runner: JobRunner, on_complete: OnComplete) -> StepDriver:
-        drivers.append(StepDriver(runner, on_complete))
-        return drivers[0]
-
-    log, _ = Log.open(fs, DIRECTORY, IDENTITY, OpenOptions(big, make, uids()))
-    while drivers[0].pump():
-        pass
+    log, _ = step_log(fs, big, draw_uid=uids())
     jobs = []
     for index in range(1, 4):
         log.append([batch(index, size=DROP_STEP_BYTES)], context="c")
@@ -349,8 +339,6 @@ def test_a_segment_begins_only_when_nothing_is_under_way() -> None:
 
 
 def test_so_many_jobs_are_under_way_and_no_more() -> None:
-    from wal.committer import JOBS_MAX
-
     rig = Rig("driver=pipeline")
     for _ in range(JOBS_MAX):
         rig.append()
@@ -427,8 +415,6 @@ def test_a_directory_that_cannot_be_tried_says_so(tmp_path: Path) -> None:
 @pytest.mark.parametrize("name", POLICIES)
 def test_every_policy_holds_a_log_on_the_real_file_system(name: str, tmp_path: Path) -> None:
     """Whatever of it works there: what does not is named, and the log is whole all the same."""
-    import time
-
     wanted, fs = policy(POLICIES[name]), OsFilesystem()
     options = OpenOptions(wanted, clock=time.monotonic_ns)
     log, _ = Log.open(fs, str(tmp_path / "wal"), IDENTITY, options)
@@ -483,8 +469,6 @@ def test_a_full_disk_keeps_the_job_under_every_policy(name: str) -> None:
 
 
 def test_advice_is_an_operation_that_needs_a_file_that_takes_it(advice: list[Advice]) -> None:
-    from wal import SegmentIO
-
     fs = MemoryDisk()
     fs.mkdirs(DIRECTORY)
     fs.put(f"{DIRECTORY}/a", b"x" * 8192)

@@ -33,9 +33,8 @@ def use_up(fs: MemoryDisk, log: Log, index: int) -> int:
 
 
 @pytest.mark.parametrize("before", range(1, 18, 2))
-def test_terms_are_stored_on_a_full_disk_also_after_a_crash(before: int) -> None:
+def test_terms_are_stored_on_a_full_disk_also_after_a_crash(fs: MemoryDisk, before: int) -> None:
     """Wherever the head stands in its segment."""
-    fs = MemoryDisk()
     log, _ = open_log(fs)
     use_up(fs, log, fill_segments(log, 1, before))
     for life in range(3):
@@ -47,8 +46,7 @@ def test_terms_are_stored_on_a_full_disk_also_after_a_crash(before: int) -> None
         assert found.groups[0].term == 10 * life + 10
 
 
-def test_the_reserve_takes_as_many_records_as_the_policy_says() -> None:
-    fs = MemoryDisk()
+def test_the_reserve_takes_as_many_records_as_the_policy_says(fs: MemoryDisk) -> None:
     policy = SyncPolicy(fill_step_bytes=4096, reserve_bytes=1 << 20)
     log, _ = open_log(fs, policy=policy)
     log.append([batch(1)])
@@ -59,8 +57,7 @@ def test_the_reserve_takes_as_many_records_as_the_policy_says() -> None:
     assert log.stats().bytes_written > policy.reserve_bytes - 8192
 
 
-def test_a_record_that_would_use_up_the_reserve_waits_for_space() -> None:
-    fs = MemoryDisk()
+def test_a_record_that_would_use_up_the_reserve_waits_for_space(fs: MemoryDisk) -> None:
     log, _ = open_log(fs)
     index = use_up(fs, log, 1)
     waiting = log.append([batch(index, size=10_000)])
@@ -76,9 +73,8 @@ def test_a_record_that_would_use_up_the_reserve_waits_for_space() -> None:
     assert spans(open_log(fs)[1])[-1] == (1, index, index)
 
 
-def test_the_disk_is_full_until_the_reserve_is_whole_again() -> None:
+def test_the_disk_is_full_until_the_reserve_is_whole_again(fs: MemoryDisk) -> None:
     """Nothing else asks for space, as the owner refuses writes meanwhile."""
-    fs = MemoryDisk()
     log, _ = open_log(fs)
     use_up(fs, log, 1)
     log.retry()
@@ -104,9 +100,8 @@ def test_spare_files_are_given_up_when_only_the_reserve_of_the_disk_is_free(
     assert log.prepared_bytes >= SMALL.reserve
 
 
-def test_space_that_runs_out_while_the_writer_plans_changes_nothing_in_that_plan(monkeypatch):
+def test_space_that_runs_out_while_the_writer_plans_changes_nothing_in_that_plan(fs, monkeypatch):
     """Another thread looks at the disk. A second spare of one name would be missing at its turn."""
-    fs = MemoryDisk()
     policy = SyncPolicy(fill_step_bytes=4096)
     log, _ = open_log(fs, policy=policy)
     log.append([batch(1)])
@@ -160,8 +155,7 @@ def test_a_release_overtakes_records_that_wait_for_its_space(before: int, sizes:
     assert spans(open_log(fs)[1]) == [(1, i, i) for i in range(first, first + len(sizes))]
 
 
-def test_a_release_does_not_overtake_the_entries_that_it_releases() -> None:
-    fs = MemoryDisk()
+def test_a_release_does_not_overtake_the_entries_that_it_releases(fs: MemoryDisk) -> None:
     log, _ = open_log(fs)
     index = use_up(fs, log, 1)
     log.append([batch(index, size=40_000)])
@@ -215,8 +209,7 @@ def test_batches_that_begin_a_segment_leave_space_for_deletes_and_a_release(size
     assert release.durable
 
 
-def test_a_spare_that_got_no_space_is_no_reserve_after_a_restart():
-    fs = MemoryDisk()
+def test_a_spare_that_got_no_space_is_no_reserve_after_a_restart(fs):
     fs.capacity = SMALL.segment_bytes
     log, _ = open_log(fs)
     while not log.disk_full:
@@ -226,8 +219,7 @@ def test_a_spare_that_got_no_space_is_no_reserve_after_a_restart():
     assert open_log(fs)[0].disk_full
 
 
-def test_batches_leave_space_for_a_release_in_a_small_reserve():
-    fs = MemoryDisk()
+def test_batches_leave_space_for_a_release_in_a_small_reserve(fs):
     log, _ = open_log(fs)
     index = use_up(fs, log, 1)
     # The first batch is small enough to be admitted, and the second shares its write.

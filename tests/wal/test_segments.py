@@ -7,6 +7,7 @@ from contextlib import suppress
 
 import pytest
 
+from tests.wal.stepped import step_log
 from tests.wal.support import (
     DIRECTORY,
     SMALL,
@@ -48,8 +49,7 @@ def checkpoint(fs: MemoryDisk, number: int) -> SegmentCheckpoint:
     return decode_checkpoint(frame.body)
 
 
-def test_a_segment_begins_with_what_must_not_be_lost_with_the_ones_before() -> None:
-    fs = MemoryDisk()
+def test_a_segment_begins_with_what_must_not_be_lost_with_the_ones_before(fs: MemoryDisk) -> None:
     with opened(fs) as log:
         log.append([hard_state_record(7, 3, 2, b"voters"), batch(1, 4, group=7)])
         log.release(7, 4, 2)
@@ -73,8 +73,7 @@ def test_a_release_can_be_waited_for() -> None:
         assert release.durable
 
 
-def test_a_released_prefix_frees_its_segments_and_the_hard_state_survives() -> None:
-    fs = MemoryDisk()
+def test_a_released_prefix_frees_its_segments_and_the_hard_state_survives(fs: MemoryDisk) -> None:
     with opened(fs, WITHOUT_RESERVE) as log:
         log.append([hard_state_record(0, 7, 2, b"c")])
         fill_segments(log, 1, 40)
@@ -89,8 +88,7 @@ def test_a_released_prefix_frees_its_segments_and_the_hard_state_survives() -> N
     assert (found.groups[0].term, found.groups[0].vote, found.groups[0].config) == (7, 2, b"c")
 
 
-def test_a_group_that_needs_an_old_segment_keeps_it() -> None:
-    fs = MemoryDisk()
+def test_a_group_that_needs_an_old_segment_keeps_it(fs: MemoryDisk) -> None:
     with opened(fs) as log:
         log.append([batch(1, group=5)])
         fill_segments(log, 1, 20)
@@ -101,8 +99,7 @@ def test_a_group_that_needs_an_old_segment_keeps_it() -> None:
     assert spans(open_log(fs)[1], 5) == []
 
 
-def test_a_released_segment_is_used_again_and_written_in_place() -> None:
-    fs = MemoryDisk()
+def test_a_released_segment_is_used_again_and_written_in_place(fs: MemoryDisk) -> None:
     with opened(fs) as log:
         fill_segments(log, 1, 17)
         log.release(0, 16, 1)
@@ -114,9 +111,8 @@ def test_a_released_segment_is_used_again_and_written_in_place() -> None:
         assert len(inode.content) == SMALL.segment_bytes
 
 
-def test_a_recycled_segment_never_replays_the_valid_records_of_its_earlier_use() -> None:
+def test_a_recycled_segment_never_replays_the_valid_records_of_its_earlier_use(fs):
     """The stale frames hold CRCs, sequence and all: only the uid is of another use."""
-    fs = MemoryDisk()
     with opened(fs) as log:
         fill_segments(log, 1, 17)
         log.release(0, 16, 1)
@@ -170,8 +166,7 @@ def test_a_stale_frame_exactly_at_the_head_of_a_recycled_segment_is_not_read() -
     assert met >= 10, f"the head stood at a valid stale frame {met} times only"
 
 
-def test_an_oversized_record_gets_a_segment_of_its_own_which_is_not_kept_as_a_spare() -> None:
-    fs = MemoryDisk()
+def test_an_oversized_record_gets_a_segment_of_its_own_which_is_not_kept_as_a_spare(fs):
     with opened(fs) as log:
         log.append([batch(1)])
         log.append([batch(2, size=300_000)])
@@ -182,8 +177,7 @@ def test_an_oversized_record_gets_a_segment_of_its_own_which_is_not_kept_as_a_sp
     assert spans(open_log(fs)[1]) == []
 
 
-def test_a_first_record_that_is_oversized_is_read_back() -> None:
-    fs = MemoryDisk()
+def test_a_first_record_that_is_oversized_is_read_back(fs: MemoryDisk) -> None:
     with opened(fs) as log:
         log.append([batch(1, size=200_000), batch(2)])
     log, found = open_log(fs)
@@ -207,8 +201,7 @@ def test_every_way_of_preparing_blocks_holds_the_same_log(prepare: Prepare) -> N
     assert spans(open_log(fs, policy=policy)[1])[-1] == (1, 35, 35)
 
 
-def test_spares_that_a_policy_has_no_use_for_are_removed_at_the_next_open() -> None:
-    fs = MemoryDisk()
+def test_spares_that_a_policy_has_no_use_for_are_removed_at_the_next_open(fs: MemoryDisk) -> None:
     with opened(fs) as log:
         fill_segments(log, 1, 40)
         log.release(0, 39, 1)
@@ -223,9 +216,8 @@ def test_spares_that_a_policy_has_no_use_for_are_removed_at_the_next_open() -> N
     log.abort()
 
 
-def test_segments_are_given_back_one_by_one_each_before_the_next() -> None:
+def test_segments_are_given_back_one_by_one_each_before_the_next(fs: MemoryDisk) -> None:
     """Whatever a crash keeps of the directory's changes, no segment is missing in the middle."""
-    fs = MemoryDisk()
     log, _ = open_log(fs, policy=WITHOUT_RESERVE)
     fill_segments(log, 1, 40)
     done: list[str] = []
@@ -236,13 +228,10 @@ def test_segments_are_given_back_one_by_one_each_before_the_next() -> None:
 
 
 def test_appends_are_not_delayed_by_the_freeing_of_many_segments() -> None:
-    from tests.wal.stepped import step_log
-
     log, driver = step_log(MemoryDisk())
     for index in range(1, 60):
         log.append([batch(index, size=8000)], context=index)
-        while driver.pump():
-            pass
+        driver.drain()
     log.release(0, 58, 1)
     driver.pump()
     handle = log.append([batch(60)], context=60)
@@ -252,8 +241,7 @@ def test_appends_are_not_delayed_by_the_freeing_of_many_segments() -> None:
     assert log.stats().segments > 4
 
 
-def test_a_batch_of_a_freed_segment_is_refused_and_its_file_is_closed() -> None:
-    fs = MemoryDisk()
+def test_a_batch_of_a_freed_segment_is_refused_and_its_file_is_closed(fs: MemoryDisk) -> None:
     log, _ = open_log(fs)
     fill_segments(log, 1, 9)
     log.abort()
@@ -267,8 +255,7 @@ def test_a_batch_of_a_freed_segment_is_refused_and_its_file_is_closed() -> None:
     assert not [handle for handle in fs.handles if handle.path == path(1)]
 
 
-def test_a_batch_is_read_back_with_its_checksums_or_not_at_all() -> None:
-    fs = MemoryDisk()
+def test_a_batch_is_read_back_with_its_checksums_or_not_at_all(fs: MemoryDisk) -> None:
     with opened(fs) as log:
         log.append([batch(1), batch(2)])
     log, found = open_log(fs)
@@ -285,8 +272,7 @@ def test_a_batch_is_read_back_with_its_checksums_or_not_at_all() -> None:
     assert log.read(0, second) == batch(2)
 
 
-def test_a_cut_suffix_is_never_seen_again() -> None:
-    fs = MemoryDisk()
+def test_a_cut_suffix_is_never_seen_again(fs: MemoryDisk) -> None:
     with opened(fs) as log:
         fill_segments(log, 1, 12)
         log.append([truncate_record(0, 6), batch(6, term=2)])
@@ -302,8 +288,7 @@ def test_a_cut_suffix_is_never_seen_again() -> None:
     assert spans(found)[:3] == [(1, 1, 1), (3, 2, 2), (1, 3, 3)]
 
 
-def test_a_release_never_goes_back() -> None:
-    fs = MemoryDisk()
+def test_a_release_never_goes_back(fs: MemoryDisk) -> None:
     with opened(fs) as log:
         log.append([batch(1, 2), batch(3, 2)])
         log.release(0, 2, 1)
@@ -314,8 +299,7 @@ def test_a_release_never_goes_back() -> None:
     assert spans(found) == [(1, 3, 4)]
 
 
-def test_a_release_ahead_of_the_log_makes_room_for_a_snapshot() -> None:
-    fs = MemoryDisk()
+def test_a_release_ahead_of_the_log_makes_room_for_a_snapshot(fs: MemoryDisk) -> None:
     with opened(fs) as log:
         log.append([batch(1, 2)])
         log.release(0, 100, 4)
@@ -338,9 +322,8 @@ def test_only_an_unstarted_first_segment_is_an_empty_log() -> None:
         assert spans(open_log(fs)[1]) == [(1, 1, 1)]
 
 
-def test_blocks_are_zeroed_ahead_of_the_head_in_steps() -> None:
+def test_blocks_are_zeroed_ahead_of_the_head_in_steps(fs: MemoryDisk) -> None:
     """And again behind an unclean stop, which cut them off."""
-    fs = MemoryDisk()
     log, _ = open_log(fs, policy=WITHOUT_RESERVE)
     done: list[str] = []
     fs.before = lambda operation, path: done.append(operation)
@@ -357,9 +340,8 @@ def test_blocks_are_zeroed_ahead_of_the_head_in_steps() -> None:
     log.abort()
 
 
-def test_creating_an_existing_file_empties_it() -> None:
+def test_creating_an_existing_file_empties_it(fs: MemoryDisk) -> None:
     """A job whose creation succeeded, and whose writing found no space, is performed once more."""
-    fs = MemoryDisk()
     fs.mkdirs(DIRECTORY)
     io = SegmentIO(fs, DIRECTORY)
     io.perform(Create("00000001.wal"))

@@ -13,27 +13,11 @@ from random import Random
 import hypothesis.strategies as st
 import pytest
 from hypothesis import HealthCheck, settings
-from hypothesis.stateful import (
-    RuleBasedStateMachine,
-    initialize,
-    invariant,
-    precondition,
-    rule,
-)
+from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from tests.wal.support import DIRECTORY, IDENTITY, StepDriver, cut_power, lie, uids
-from wal import (
-    AppendHandle,
-    CorruptLogError,
-    JobRunner,
-    Log,
-    OpenOptions,
-    Record,
-    SyncPolicy,
-    batch_record,
-    hard_state_record,
-)
-from wal.driver import OnComplete
+from tests.wal.stepped import open_stepped
+from tests.wal.support import cut_after, cut_power, lie, uids
+from wal import AppendHandle, CorruptLogError, Record, SyncPolicy, batch_record, hard_state_record
 from wal.faults.memory_disk import MemoryDisk
 from wal.faults.power_cut import PowerCut
 from wal.frame import RecordHeader, release_record, split_batch_body, truncate_record
@@ -115,15 +99,7 @@ class LogMachine(RuleBasedStateMachine):
     # ---- a life ------------------------------------------------------------------------------
 
     def open(self) -> None:
-        drivers: list[StepDriver] = []
-
-        def make(runner: JobRunner, on_complete: OnComplete) -> StepDriver:
-            drivers.append(StepDriver(runner, on_complete))
-            return drivers[0]
-
-        options = OpenOptions(POLICY, make, self.draw_uid)
-        self.log, self.found = Log.open(self.fs, DIRECTORY, IDENTITY, options)
-        self.driver = drivers[0]
+        self.log, self.found, self.driver = open_stepped(self.fs, POLICY, draw_uid=self.draw_uid)
         self.fs.before = lambda operation, path: None
         self.now = self.acked.copy()
         self.places = {
@@ -204,15 +180,8 @@ class LogMachine(RuleBasedStateMachine):
 
     def power_cut(self, rng: Random, left: int) -> None:
         """Cut before some change to the disk, while the log works, or later in its next opening."""
-        remaining = left
-
-        def before(operation: str, path: str) -> None:
-            nonlocal remaining
-            remaining -= 1
-            if remaining < 0:
-                raise PowerCut
-
-        self.fs.before = before
+        cut_after(self.fs, left)
+        before = self.fs.before  # its count goes on after the cut
         with suppress(PowerCut):
             while self.driver.pump():
                 self.settle()

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.wal.cwal.sample import bytes_of
-from tests.wal.support import cut_power, lie
+from tests.wal.support import cut_after, cut_power, lie
 from wal import ClosedLogError, DiskFullError, OsFilesystem, PoisonedLogError
 from wal.cwal.format import CHUNK_BYTES, CwalError, CwalStop, checksum, read_entries
 from wal.cwal.reader import MappedReader, MirrorReader, read_file
@@ -49,8 +49,7 @@ def write(fs: MemoryDisk, entries: Sequence[bytes], options: CwalOptions = APPEN
 # ---- the layout --------------------------------------------------------------------------
 
 
-def test_the_bytes_are_those_of_cwal() -> None:
-    fs = MemoryDisk()
+def test_the_bytes_are_those_of_cwal(fs: MemoryDisk) -> None:
     write(fs, [b"123456789", b"a"])
     assert fs.read(PATH).hex(" ") == (
         "09 00 00 00 00 00 00 00 31 32 33 34 35 36 37 38 39 26 39 f4 cb"
@@ -77,8 +76,7 @@ def test_entries_larger_than_a_chunk_and_on_its_edges_are_read() -> None:
     assert read(fs)[0] == entries
 
 
-def test_a_writer_goes_on_where_the_last_one_ended() -> None:
-    fs = MemoryDisk()
+def test_a_writer_goes_on_where_the_last_one_ended(fs: MemoryDisk) -> None:
     write(fs, ENTRIES[:2])
     write(fs, ENTRIES[2:])
     assert fs.read(PATH) == bytes_of(*ENTRIES)
@@ -177,15 +175,13 @@ def test_a_torn_tail_is_cut_before_anything_is_appended() -> None:
 # ---- CWal's batched mode -----------------------------------------------------------------
 
 
-def test_a_batch_overwrites_the_one_before_without_cutting() -> None:
-    fs = MemoryDisk()
+def test_a_batch_overwrites_the_one_before_without_cutting(fs: MemoryDisk) -> None:
     write(fs, [b"aaaa", b"bbbb", b"cccc", b"dddd", b"eeee"], CwalOptions(1, overwrite_every=2))
     assert fs.read(PATH) == bytes_of(b"eeee", b"dddd"), "the fifth lies over the third"
 
 
-def test_the_older_batch_cannot_be_told_from_the_newer_one() -> None:
+def test_the_older_batch_cannot_be_told_from_the_newer_one(fs: MemoryDisk) -> None:
     """The mode's price, and the reason why the older batch must be needed no more."""
-    fs = MemoryDisk()
     write(fs, [b"old1", b"old2", b"old3", b"new1"], CwalOptions(1, overwrite_every=3))
     assert read(fs) == ([b"new1", b"old2", b"old3"], CwalStop(48, "", 0))
     write(fs, [b"a longer one"], CwalOptions(1, overwrite_every=3))
@@ -279,8 +275,7 @@ def test_a_length_that_became_nothing_is_not_believed_if_another_copy_says_more(
         assert [each.path for each in mirror.damages] == [PATH]
 
 
-def test_copies_are_written_alike_and_mended_at_the_next_opening() -> None:
-    fs = MemoryDisk()
+def test_copies_are_written_alike_and_mended_at_the_next_opening(fs: MemoryDisk) -> None:
     writer = CwalWriter(fs, COPIES[:2])
     writer.append_all(ENTRIES)
     writer.close()
@@ -309,8 +304,7 @@ def failing(fs: MemoryDisk, wanted: str, *paths: str) -> None:
 
 
 @pytest.mark.parametrize("operation", ["pwritev", "datasync"])
-def test_a_copy_that_fails_is_lost_and_the_others_go_on(operation: str) -> None:
-    fs = MemoryDisk()
+def test_a_copy_that_fails_is_lost_and_the_others_go_on(fs: MemoryDisk, operation: str) -> None:
     writer = CwalWriter(fs, COPIES)
     writer.append(b"one")
     failing(fs, operation, COPIES[1])
@@ -324,8 +318,7 @@ def test_a_copy_that_fails_is_lost_and_the_others_go_on(operation: str) -> None:
     writer.abort()
 
 
-def test_a_full_disk_refuses_and_nothing_counts_as_appended() -> None:
-    fs = MemoryDisk()
+def test_a_full_disk_refuses_and_nothing_counts_as_appended(fs: MemoryDisk) -> None:
     writer = CwalWriter(fs, COPIES[:2])
     writer.append(b"one")
     fs.capacity = 50
@@ -341,8 +334,7 @@ def test_a_full_disk_refuses_and_nothing_counts_as_appended() -> None:
 # ---- asynchronous appends ----------------------------------------------------------------
 
 
-def test_asynchronous_appends_are_durable_when_their_handles_say_so() -> None:
-    fs = MemoryDisk()
+def test_asynchronous_appends_are_durable_when_their_handles_say_so(fs: MemoryDisk) -> None:
     writer = AsyncCwalWriter(fs, COPIES[:2])
     before = writer.writer.syncs
     with writer._changed:  # the writer's thread takes nothing until all are queued
@@ -371,8 +363,7 @@ def blocked(fs: MemoryDisk) -> tuple[threading.Event, threading.Event]:
     return began, go
 
 
-def test_what_gathers_during_a_sync_shares_the_next_one() -> None:
-    fs = MemoryDisk()
+def test_what_gathers_during_a_sync_shares_the_next_one(fs: MemoryDisk) -> None:
     writer = AsyncCwalWriter(fs, [PATH])
     began, go = blocked(fs)
     first = writer.append(b"first")
@@ -385,8 +376,7 @@ def test_what_gathers_during_a_sync_shares_the_next_one() -> None:
     writer.close()
 
 
-def test_an_asynchronous_writer_overwrites_too() -> None:
-    fs = MemoryDisk()
+def test_an_asynchronous_writer_overwrites_too(fs: MemoryDisk) -> None:
     writer = AsyncCwalWriter(fs, [PATH], CwalOptions(overwrite_every=2))
     began, go = blocked(fs)
     handles = [writer.append(b"%d" % n) for n in range(5)]
@@ -397,8 +387,7 @@ def test_an_asynchronous_writer_overwrites_too() -> None:
     assert fs.read(PATH) == bytes_of(b"4", b"3")
 
 
-def test_after_a_failed_sync_every_handle_ends_with_it_and_nothing_more_is_taken() -> None:
-    fs = MemoryDisk()
+def test_after_a_failed_sync_every_handle_ends_with_it_and_nothing_more_is_taken(fs):
     writer = AsyncCwalWriter(fs, [PATH])
     began, go = blocked(fs)
     first = writer.append(b"first")
@@ -484,17 +473,9 @@ def crashed(seed: int, lies: bool = False) -> Callable[[], None]:
     options = CwalOptions(rng.choice([1, 1, 3]), behind_damage="cut")
     paths = COPIES[: rng.choice([1, 2])]
     writer = CwalWriter(fs, paths, options)
-    left = rng.randint(1, 60)
-
-    def cut(operation: str, path: str) -> None:
-        nonlocal left
-        left -= 1
-        if left < 0:
-            raise PowerCut
-
+    cut_after(fs, rng.randint(1, 60))
     submitted: list[bytes] = []
     acked = 0
-    fs.before = cut
     try:
         while True:
             part = [rng.randbytes(rng.choice([1, 40, 700])) for _ in range(rng.choice([1, 2, 5]))]

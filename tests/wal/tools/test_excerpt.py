@@ -7,7 +7,7 @@ import os
 
 import pytest
 
-from tests.wal.support import DIRECTORY, IDENTITY, batch, opened, options
+from tests.wal.support import DIRECTORY, IDENTITY, batch, opened, options, overwrite
 from wal import CorruptLogError, FrameError, OtherFormatError, hard_state_record, recover
 from wal.checksum import reference
 from wal.faults.memory_disk import MemoryDisk
@@ -67,10 +67,7 @@ def test_a_frame_whose_length_is_not_its_records_is_refused() -> None:
     found = recover(fs, DIRECTORY)
     position = found.groups[0].by_base[1].position
     head = frame_head(found.uid, 3, 0, 96 + 5, batch(1).header)
-    content = bytearray(fs.read(FIRST))
-    place = position & 0xFFFF_FFFF
-    content[place : place + 96] = head
-    fs.put(FIRST, bytes(content))
+    overwrite(fs, FIRST, head, position & 0xFFFF_FFFF)
     with pytest.raises(FrameError, match="invalid frame length 101"):
         record_at(fs, DIRECTORY, position)
 
@@ -82,11 +79,8 @@ def test_a_record_of_a_newer_format_is_named_as_such() -> None:
     newer = bytearray(batch(1).header[:60])
     newer[4] = 3
     header = bytes(newer) + reference(bytes(newer)).to_bytes(4, "little")
-    content = bytearray(fs.read(FIRST))
-    place = position & 0xFFFF_FFFF
     prefix = FramePrefix(found.uid, 3, 0, 96 + len(batch(1).body))
-    content[place : place + 96] = frame_head(*prefix, header)
-    fs.put(FIRST, bytes(content))
+    overwrite(fs, FIRST, frame_head(*prefix, header), position & 0xFFFF_FFFF)
     with pytest.raises(OtherFormatError, match="record format 3 is newer"):
         record_at(fs, DIRECTORY, position)
 
@@ -114,8 +108,7 @@ def test_a_disk_without_room_for_the_new_log_is_told_and_nothing_stays_open(capa
     assert not fs.locked
 
 
-def test_a_disk_without_room_for_the_clean_stop_is_told_and_nothing_stays_open() -> None:
-    fs = MemoryDisk()
+def test_a_disk_without_room_for_the_clean_stop_is_told_and_nothing_stays_open(fs):
 
     def refuse(operation: str, path: str) -> None:
         if operation == "create" and "SEALED" in path:
@@ -128,8 +121,7 @@ def test_a_disk_without_room_for_the_clean_stop_is_told_and_nothing_stays_open()
     assert not fs.locked
 
 
-def test_a_group_of_which_nothing_is_left_is_no_part_of_the_state() -> None:
-    fs = MemoryDisk()
+def test_a_group_of_which_nothing_is_left_is_no_part_of_the_state(fs: MemoryDisk) -> None:
     with opened(fs) as log:
         log.append([*RECORDS, batch(1, group=7), truncate_record(7, 1)])
     found = recover(fs, DIRECTORY)

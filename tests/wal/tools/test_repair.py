@@ -8,7 +8,17 @@ from dataclasses import replace
 import pytest
 
 from tests.wal.model import Model, Workload
-from tests.wal.support import DIRECTORY, IDENTITY, SMALL, batch, cut_power, open_log, options, spans
+from tests.wal.support import (
+    DIRECTORY,
+    IDENTITY,
+    SMALL,
+    batch,
+    cut_after,
+    cut_power,
+    open_log,
+    options,
+    spans,
+)
 from wal import CorruptLogError, Log, LogIdentity, Recovered, hard_state_record
 from wal.errors import LockedError
 from wal.faults.memory_disk import MemoryDisk
@@ -51,8 +61,7 @@ def place_of(found: Recovered, index: int, group: int = 0) -> tuple[str, int]:
     return f"{DIRECTORY}/{segment_name(position >> 32)}", position & 0xFFFF_FFFF
 
 
-def test_an_intact_log_and_a_torn_tail_are_left_as_they_are() -> None:
-    fs = MemoryDisk()
+def test_an_intact_log_and_a_torn_tail_are_left_as_they_are(fs: MemoryDisk) -> None:
     logged(fs)
     before = content_of(fs, DIRECTORY)
     assert mend(fs) == Repair()
@@ -65,8 +74,7 @@ def test_an_intact_log_and_a_torn_tail_are_left_as_they_are() -> None:
     assert not fs.exists(COPY)
 
 
-def test_what_is_behind_a_gap_is_lost_to_its_group_and_to_no_other() -> None:
-    fs = MemoryDisk()
+def test_what_is_behind_a_gap_is_lost_to_its_group_and_to_no_other(fs: MemoryDisk) -> None:
     found = logged(fs)
     path, offset = place_of(found, 17)
     fs.flip(path, offset + 200)
@@ -90,8 +98,7 @@ def test_what_is_behind_a_gap_is_lost_to_its_group_and_to_no_other() -> None:
     assert len(recover(fs, DIRECTORY).groups[0].batches) == 17
 
 
-def test_a_segment_that_is_missing_costs_what_lay_in_it() -> None:
-    fs = MemoryDisk()
+def test_a_segment_that_is_missing_costs_what_lay_in_it(fs: MemoryDisk) -> None:
     found = logged(fs)
     fs.vanish(f"{DIRECTORY}/{segment_name(3)}")
     kept = [ref for ref in found.groups[0].batches if ref.position >> 32 < 3]
@@ -100,8 +107,7 @@ def test_a_segment_that_is_missing_costs_what_lay_in_it() -> None:
     assert len(recover(fs, DIRECTORY).groups[0].batches) == len(kept)
 
 
-def test_the_first_segment_missing_leaves_the_state_and_no_entries_that_do_not_join() -> None:
-    fs = MemoryDisk()
+def test_the_first_segment_missing_leaves_the_state_and_no_entries_that_do_not_join(fs):
     logged(fs)
     fs.vanish(f"{DIRECTORY}/{segment_name(1)}")
     done = mend(fs)
@@ -111,8 +117,7 @@ def test_the_first_segment_missing_leaves_the_state_and_no_entries_that_do_not_j
     assert done.losses[0] == Loss(0, 1, 40)
 
 
-def test_a_damaged_seal_costs_nothing() -> None:
-    fs = MemoryDisk()
+def test_a_damaged_seal_costs_nothing(fs: MemoryDisk) -> None:
     logged(fs)
     log, found = open_log(fs, policy=TINY)
     log.seal_and_close()
@@ -122,9 +127,8 @@ def test_a_damaged_seal_costs_nothing() -> None:
     assert state_of(recover(fs, DIRECTORY)) == state_of(found)
 
 
-def test_a_lost_cut_is_told_by_what_was_written_after_it() -> None:
+def test_a_lost_cut_is_told_by_what_was_written_after_it(fs: MemoryDisk) -> None:
     """Entries 3 to 6 of term 1 were cut, 3 to 5 written again in term 2; the cut cannot be read."""
-    fs = MemoryDisk()
     log, _ = open_log(fs, policy=TINY)
     log.append([batch(1), batch(2), batch(3), batch(4), batch(5), batch(6)])
     log.append([hard_state_record(0, 2, 1)])
@@ -140,8 +144,7 @@ def test_a_lost_cut_is_told_by_what_was_written_after_it() -> None:
     assert state_of(recover(fs, DIRECTORY)) == want
 
 
-def test_copies_stand_for_batches_that_cannot_be_read() -> None:
-    fs = MemoryDisk()
+def test_copies_stand_for_batches_that_cannot_be_read(fs: MemoryDisk) -> None:
     log, _ = open_log(fs, policy=TINY)
     records = [batch(index) for index in range(1, 6)]
     log.append(records)
@@ -156,8 +159,7 @@ def test_copies_stand_for_batches_that_cannot_be_read() -> None:
     assert state_of(recover(fs, DIRECTORY)) == want
 
 
-def test_a_release_is_kept() -> None:
-    fs = MemoryDisk()
+def test_a_release_is_kept(fs: MemoryDisk) -> None:
     logged(fs)
     log, _ = open_log(fs, policy=TINY)
     log.append([release_record(0, 30, 1)])
@@ -172,8 +174,7 @@ def test_a_release_is_kept() -> None:
     assert (again.released_index, again.last_index) == (30, 39)
 
 
-def test_a_log_in_use_is_not_repaired() -> None:
-    fs = MemoryDisk()
+def test_a_log_in_use_is_not_repaired(fs: MemoryDisk) -> None:
     logged(fs)
     lock = fs.lock(f"{DIRECTORY}/LOCK")
     with pytest.raises(LockedError):
@@ -181,8 +182,7 @@ def test_a_log_in_use_is_not_repaired() -> None:
     lock.release()
 
 
-def test_a_log_without_an_owner_or_with_two_is_refused_and_not_changed() -> None:
-    fs = MemoryDisk()
+def test_a_log_without_an_owner_or_with_two_is_refused_and_not_changed(fs: MemoryDisk) -> None:
     logged(fs, batches=3)
     other = MemoryDisk()
     log, _ = Log.open(other, DIRECTORY, LogIdentity(bytes(16), 9), options(TINY))
@@ -205,8 +205,7 @@ def test_a_log_without_an_owner_or_with_two_is_refused_and_not_changed() -> None
     assert not fs.locked
 
 
-def test_each_repair_keeps_a_copy_of_its_own() -> None:
-    fs = MemoryDisk()
+def test_each_repair_keeps_a_copy_of_its_own(fs: MemoryDisk) -> None:
     logged(fs)
     for number, index in [(1, 30), (2, 20)]:
         path, offset = place_of(recover(fs, DIRECTORY), index)
@@ -214,8 +213,7 @@ def test_each_repair_keeps_a_copy_of_its_own() -> None:
         assert mend(fs).copy == f"{DIRECTORY}.damaged-{number}"
 
 
-def test_an_interrupted_copy_is_made_again() -> None:
-    fs = MemoryDisk()
+def test_an_interrupted_copy_is_made_again(fs: MemoryDisk) -> None:
     logged(fs)
     path, offset = place_of(recover(fs, DIRECTORY), 30)
     fs.flip(path, offset + 200)
@@ -284,7 +282,7 @@ def test_power_cuts_at_every_step_lead_to_the_same_log(seed: int) -> None:
         rng.seed(rng.random())
         fs = restored(files)
         for left in (step, rng.randrange(steps)):
-            _cut_after(fs, left)
+            cut_after(fs, left)
             try:
                 mend(fs)
             except PowerCut:
@@ -302,18 +300,6 @@ def test_power_cuts_at_every_step_lead_to_the_same_log(seed: int) -> None:
             for copy in copies
         ]
         assert damaged in kept, "some copy is the original"
-
-
-def _cut_after(fs: MemoryDisk, left: int) -> None:
-    remaining = left
-
-    def before(operation: str, path: str) -> None:
-        nonlocal remaining
-        remaining -= 1
-        if remaining < 0:
-            raise PowerCut
-
-    fs.before = before
 
 
 def _check_refused_or_whole(fs: MemoryDisk, want: object) -> None:
