@@ -31,8 +31,9 @@ from node.storage.compaction import CompactionPolicy
 from node.storage.snapshots import SnapshotStore
 from node.storage.store import WalStore, stored_groups
 from node.storage.transfer import PIECE_BYTES
-from tests.wal.support import DIRECTORY, SMALL, StepDriver, uids
-from wal import Log, LogIdentity, OpenOptions, SegmentIO, SyncPolicy
+from tests.wal.stepped import open_stepped
+from tests.wal.support import SMALL, StepDriver, uids
+from wal import LogIdentity, SegmentIO, SyncPolicy
 from wal.faults.memory_disk import MemoryDisk
 
 CLUSTER = bytes(range(16))
@@ -88,15 +89,8 @@ def open_store(
     fs: MemoryDisk, node: int = 1, policy: SyncPolicy = SMALL
 ) -> tuple[WalStore, StepDriver, dict]:
     """Open the log of a disk; return the store, what drives it, and what recovery found."""
-    drivers: list[StepDriver] = []
-
-    def make(*arguments) -> StepDriver:
-        drivers.append(StepDriver(*arguments))
-        return drivers[-1]
-
-    options = OpenOptions(policy, make, uids())
-    log, found = Log.open(fs, DIRECTORY, LogIdentity(CLUSTER, node), options)
-    return WalStore(log, found, lambda: None), drivers[-1], stored_groups(found)
+    log, found, driver = open_stepped(fs, policy, LogIdentity(CLUSTER, node), draw_uid=uids())
+    return WalStore(log, found, lambda: None), driver, stored_groups(found)
 
 
 class Node:
@@ -140,8 +134,7 @@ class Node:
 
     def sync(self) -> None:
         """Perform every disk job that waits; the node hears of it in its next turn."""
-        while self.driver.pump():
-            pass
+        self.driver.drain()
 
     def run_until_idle(self) -> None:
         """Let disk and node act until neither has anything to do; no time passes."""

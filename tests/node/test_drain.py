@@ -2,20 +2,10 @@
 
 from __future__ import annotations
 
-import pytest
-
 from node.drain import DRAIN_NS_MAX, Drain
 from node.lanes.client_wire import Refusal, Status
 from node.raft.types import NodeId, Role
 from tests.node.rig import MS, SESSION, Cluster, write_of
-
-
-@pytest.fixture
-def three() -> Cluster:
-    """Three nodes; 1 leads, and everything is applied everywhere."""
-    cluster = Cluster(3)
-    cluster.elect(1)
-    return cluster
 
 
 def drain_of(cluster: Cluster, number: int) -> Drain:

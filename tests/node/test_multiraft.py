@@ -15,26 +15,9 @@ from node.lanes.ring import MessageRing
 from node.limits import FORGET_SPREAD_NS, LATE_MESSAGES_MAX, LATE_TURN_NS
 from node.raft.messages import Append, AppendReply, Heartbeat, PreVote, Vote
 from node.raft.types import FOREVER, Batch, GroupId, Index, NodeId, Role, Term
-from tests.node.rig import (
-    GROUP,
-    MS,
-    SESSION,
-    Cluster,
-    Node,
-    batch_of,
-    over_the_wire,
-    write_of,
-)
+from tests.node.rig import GROUP, MS, SESSION, Cluster, Node, batch_of, over_the_wire, write_of
 from wal import PoisonedLogError
 from wal.filesystem import Space
-
-
-@pytest.fixture
-def three() -> Cluster:
-    """Three nodes; 1 leads, and everything is applied everywhere."""
-    cluster = Cluster(3)
-    cluster.elect(1)
-    return cluster
 
 
 @pytest.fixture

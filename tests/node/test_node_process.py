@@ -13,7 +13,7 @@ import struct
 import subprocess
 import sys
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from itertools import cycle
 from pathlib import Path
@@ -142,7 +142,7 @@ def test_a_node_dies_with_its_parent_even_when_frozen(home: Path, frozen: bool) 
         assert hand.status()["pid"] == pid
         if frozen:
             os.kill(pid, signal.SIGSTOP)
-            wait_until_stopped(pid)
+            until(lambda: node.status() == psutil.STATUS_STOPPED)
         parent.kill()
         parent.wait()
         until(lambda: has_ended(node))
@@ -151,10 +151,6 @@ def test_a_node_dies_with_its_parent_even_when_frozen(home: Path, frozen: bool) 
             os.close(descriptor)
         assert parent.stdout is not None
         parent.stdout.close()
-
-
-def wait_until_stopped(pid: int) -> None:
-    until(lambda: psutil.Process(pid).status() == psutil.STATUS_STOPPED)
 
 
 @pytest.mark.long("extended")
@@ -386,10 +382,6 @@ def no_run_dir(hand: Hand) -> None:
     hand.config.run_dir.rmdir()
 
 
-def lane_is_a_directory(hand: Hand) -> None:
-    (hand.config.run_dir / "n1.client").mkdir()
-
-
 def bad_incarnation(hand: Hand) -> None:
     hand.config.data_dir.mkdir(parents=True)
     (hand.config.data_dir / "INCARNATION").write_text("-5\n")
@@ -416,52 +408,40 @@ def test_a_directory_that_cannot_be_used_is_73(
 ) -> None:
     hand = Hand(config_for(home))
     spoil(hand)
-    try:
+    with closing(hand):
         refused(hand.start(), 73, *words)
-    finally:
-        hand.close()
 
 
 @pytest.mark.long("extended")
 def test_a_lane_that_cannot_be_bound_is_73_and_leaves_no_other_lane_behind(home: Path) -> None:
     hand = Hand(config_for(home))
-    lane_is_a_directory(hand)
-    try:
+    (hand.config.run_dir / "n1.client").mkdir()
+    with closing(hand):
         hand.start()
         assert hand.wait() == 73
         [line] = hand.errors()
         assert "n1.client" in line
         assert "check the run directory" in line
         assert hand.sockets == ["n1.client"], "the directory itself"
-    finally:
-        hand.close()
 
 
 @pytest.mark.long("extended")
-def test_a_run_directory_too_long_for_sockets_is_73(home: Path) -> None:
+def test_a_run_directory_too_long_for_sockets_is_73(start: Start, home: Path) -> None:
     run = home / ("x" * 100)
     run.mkdir()
-    hand = Hand(replace(config_for(home), run_dir=run))
-    hand.path = home / "node.json"
-    hand.path.write_text(hand.config.to_json())
-    try:
-        refused(hand.start(), 73, "n1.control", "check the run directory")
-    finally:
-        hand.close()
+    refused(
+        start(replace(config_for(home), run_dir=run)), 73, "n1.control", "check the run directory"
+    )
 
 
 @pytest.mark.long("extended")
-def test_a_peers_socket_path_may_be_the_one_that_is_too_long(home: Path) -> None:
+def test_a_peers_socket_path_may_be_the_one_that_is_too_long(start: Start, home: Path) -> None:
     """Our own fits, that of node 10 is longer by one."""
     base = config_for(home, 1, (1, 1_000_000_000))
     room = 107 - len(str(home)) - len("//n1.control")
     run = home / ("x" * room)
     run.mkdir()
-    hand = Hand(replace(base, run_dir=run))
-    try:
-        refused(hand.start(), 73, str(run), "check the run directory")
-    finally:
-        hand.close()
+    refused(start(replace(base, run_dir=run)), 73, str(run), "check the run directory")
 
 
 @pytest.mark.long("extended")

@@ -37,14 +37,6 @@ def alone() -> Node:
     return node
 
 
-@pytest.fixture
-def three() -> Cluster:
-    """Three nodes; 1 leads, and everything is applied everywhere."""
-    cluster = Cluster(3)
-    cluster.elect(1)
-    return cluster
-
-
 def session_of(node: Node) -> int:
     """Open a session at a lone leader."""
     node.runtime.write(write_of(SESSION))

@@ -26,8 +26,7 @@ class Node:
     def __init__(self, kept_bytes: int, count: int) -> None:
         self.fs, self.now = MemoryDisk(), 0
         self.disk, driver, _ = open_store(self.fs)
-        while driver.pump():
-            pass
+        driver.drain()
         options = OpenOptions(SyncPolicy(segment_bytes=16 * MIB, driver="inline"))
         opened = Log.open(self.fs, "/dlog", IDENTITY, options)
         self.held = False

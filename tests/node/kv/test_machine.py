@@ -64,8 +64,12 @@ class Replica:
         return self.query([1, key])[1]
 
 
-def test_a_put_sets_value_revisions_and_version():
-    replica = Replica()
+@pytest.fixture
+def replica() -> Replica:
+    return Replica()
+
+
+def test_a_put_sets_value_revisions_and_version(replica):
     assert replica.one(commands.put(b"k", b"one")) == Outcome(OK, 1)
     assert replica.one(commands.put(b"x", b"")) == Outcome(OK, 2)
     assert replica.one(commands.put(b"k", b"two")) == Outcome(OK, 3)
@@ -73,8 +77,7 @@ def test_a_put_sets_value_revisions_and_version():
     assert replica.item(b"none") is None
 
 
-def test_a_delete_counts_as_a_revision_only_if_something_was_there():
-    replica = Replica()
+def test_a_delete_counts_as_a_revision_only_if_something_was_there(replica):
     assert replica.one(commands.delete(b"k")) == Outcome(ABSENT, 0)
     replica.one(commands.put(b"k", b"v"))
     assert replica.one(commands.delete(b"k")) == Outcome(OK, 2)
@@ -83,8 +86,7 @@ def test_a_delete_counts_as_a_revision_only_if_something_was_there():
     assert replica.item(b"k") == (b"k", b"again", 3, 3, 1)
 
 
-def test_a_cas_swaps_only_what_it_expects():
-    replica = Replica()
+def test_a_cas_swaps_only_what_it_expects(replica):
     assert replica.one(commands.cas(b"k", b"v", b"w")) == Outcome(ABSENT, 0)
     assert replica.one(commands.cas(b"k", None, b"v")) == Outcome(OK, 1)
     assert replica.one(commands.cas(b"k", None, b"w")) == Outcome(CONFLICT, 1, b"v")
@@ -94,14 +96,12 @@ def test_a_cas_swaps_only_what_it_expects():
     assert replica.item(b"k") == (b"k", b"w", 1, 2, 2)
 
 
-def test_the_detail_of_a_conflict_is_cut():
-    replica = Replica()
+def test_the_detail_of_a_conflict_is_cut(replica):
     replica.one(commands.put(b"k", b"v" * (DETAIL_BYTES_MAX + 1)))
     assert replica.one(commands.cas(b"k", None, b"")).detail == b"v" * DETAIL_BYTES_MAX
 
 
-def test_a_batch_is_one_revision():
-    replica = Replica()
+def test_a_batch_is_one_revision(replica):
     replica.do(commands.put(b"a", b"0"), commands.put(b"gone", b"0"))
     operation = commands.batch(
         [
@@ -121,8 +121,7 @@ def test_a_batch_is_one_revision():
     ]
 
 
-def test_a_failed_cas_aborts_the_whole_batch():
-    replica = Replica()
+def test_a_failed_cas_aborts_the_whole_batch(replica):
     replica.do(commands.put(b"a", b"0"), commands.put(b"b", b"0"))
     before = replica.query([2, b"", b"", 0])
     head = [commands.put(b"a", b"1"), commands.put(b"new", b"1"), commands.delete(b"b")]
@@ -133,42 +132,36 @@ def test_a_failed_cas_aborts_the_whole_batch():
     assert replica.query([2, b"", b"", 0]) == before
 
 
-def test_a_batch_that_changes_nothing_is_no_revision():
-    replica = Replica()
+def test_a_batch_that_changes_nothing_is_no_revision(replica):
     assert replica.one(commands.batch([commands.delete(b"k")])) == Outcome(OK, 0)
 
 
-def test_a_noop_changes_nothing():
-    replica = Replica()
+def test_a_noop_changes_nothing(replica):
     before = replica.machine.digest()
     assert replica.entries(commands.encode_noop()) == [Outcome(OK, 0)]
     assert replica.machine.digest() == before
 
 
-def test_a_session_id_is_the_index_of_its_entry():
-    replica = Replica()
+def test_a_session_id_is_the_index_of_its_entry(replica):
     outcomes = replica.entries(commands.encode_noop(), commands.encode_open_session())
     assert outcomes == [Outcome(OK, 0), Outcome(OK, 0, struct.pack("<Q", 3))]
     assert replica.session == 1
 
 
-def test_replicated_time_never_falls():
-    replica = Replica()
+def test_replicated_time_never_falls(replica):
     for time_ms, expected in ((5, 5), (3, 5), (9, 9)):
         replica.entries(commands.encode_noop(), time_ms=time_ms)
         assert replica.machine.leader_time_ms == expected
 
 
-def test_one_bad_entry_leaves_its_neighbours_alone():
-    replica = Replica()
+def test_one_bad_entry_leaves_its_neighbours_alone(replica):
     good = [encode(commands.put(b"k%d" % i, b"v"), replica.session, i, 1) for i in (1, 2)]
     codes = [o.code for o in replica.entries(good[0], b"\xff" * 40, b"", b"x", good[1])]
     assert codes == [OK, BAD, BAD, BAD, OK]
 
 
 @pytest.mark.parametrize("shift", [-4, -1, 1, 4])
-def test_a_body_that_does_not_add_up_is_bad_throughout(shift):
-    replica = Replica()
+def test_a_body_that_does_not_add_up_is_bad_throughout(replica, shift):
     entry = encode(commands.put(b"k", b"v" * 10), replica.session, 1, 1)
     body = struct.pack("<2I", len(entry), len(entry)) + entry + entry + bytes(max(0, shift))
     cut = body[: len(body) + min(0, shift)]
@@ -207,8 +200,7 @@ def test_apply_is_total_for_almost_valid_entries(data):
 
 
 @pytest.mark.parametrize("kind", [bytes, bytearray, memoryview])
-def test_stored_values_do_not_hang_on_to_the_body(kind):
-    replica = Replica()
+def test_stored_values_do_not_hang_on_to_the_body(replica, kind):
     entry = encode(commands.put(b"k", b"v"), 1, 1, 1)
     body = kind(struct.pack("<I", len(entry)) + entry)
     replica.machine.apply(BatchMeta(Term(1), Index(2), 1, 0), 0, body)
@@ -216,8 +208,7 @@ def test_stored_values_do_not_hang_on_to_the_body(kind):
     assert [type(part) for part in item[:2]] == [bytes, bytes]
 
 
-def test_a_range_is_ordered_half_open_and_bounded():
-    replica = Replica()
+def test_a_range_is_ordered_half_open_and_bounded(replica):
     for key in (b"b", b"d", b"a", b"c"):
         replica.one(commands.put(key, key))
 
@@ -240,8 +231,7 @@ def test_a_range_is_ordered_half_open_and_bounded():
     ]
 
 
-def test_a_range_reply_is_bounded_in_bytes_but_never_empty():
-    replica = Replica()
+def test_a_range_reply_is_bounded_in_bytes_but_never_empty(replica):
     value = bytes(RANGE_REPLY_BYTES_MAX // 2)
     replica.do(*[commands.put(b"k%d" % i, value) for i in range(3)])
     _, items, more = replica.query([2, b"", b"", 0])
@@ -259,8 +249,7 @@ def test_a_range_reply_is_bounded_in_items(monkeypatch):
     assert (len(items), more) == (3, True)
 
 
-def test_a_full_read_reply_answers_the_first_queries_only():
-    replica = Replica()
+def test_a_full_read_reply_answers_the_first_queries_only(replica):
     replica.one(commands.put(b"k", bytes(READ_REPLY_BYTES_TARGET // 2)))
     assert len(replica.machine.query_all([[1, b"k"]] * 5)) == 2
     assert len(replica.machine.query_all([[1, b"none"]] * 5)) == 5

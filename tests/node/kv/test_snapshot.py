@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import struct
+from contextlib import closing
 
 import pytest
 from hypothesis import given
@@ -76,15 +77,17 @@ def test_a_snapshot_is_the_state_of_the_moment_it_was_frozen(before, during, tar
     assert writer.machine.digest() == after
 
 
-def test_a_restored_machine_goes_on_like_the_original() -> None:
+def snapshot_of(count: int) -> tuple[Writer, list[bytes]]:
+    """Put so many keys; return their writer and a snapshot in small chunks."""
     writer = Writer()
-    for number in range(50):
+    for number in range(count):
         writer.do(commands.put(b"key %d" % number, b"value"))
-    frozen = writer.machine.freeze()
-    chunks = []
-    while (chunk := frozen.next_chunk(100)) is not None:
-        chunks.append(chunk)
-    frozen.close()
+    with closing(writer.machine.freeze()) as frozen:
+        return writer, list(iter(lambda: frozen.next_chunk(100), None))
+
+
+def test_a_restored_machine_goes_on_like_the_original() -> None:
+    writer, chunks = snapshot_of(50)
     original, restored = writer.machine, KeyValueMachine.restore(iter(chunks))
     for machine in (original, restored):
         writer.machine, writer.index, writer.seq = machine, 51, 50
@@ -112,13 +115,7 @@ def test_a_snapshot_from_before_the_engines_is_read(version) -> None:
     "damage", ["cut head", "cut table", "cut item", "missing chunk", "no chunks"]
 )
 def test_chunks_that_do_not_add_up_are_refused(damage) -> None:
-    writer = Writer()
-    for number in range(20):
-        writer.do(commands.put(b"key %d" % number, b"value"))
-    frozen = writer.machine.freeze()
-    chunks = []
-    while (chunk := frozen.next_chunk(100)) is not None:
-        chunks.append(chunk)
+    _, chunks = snapshot_of(20)
     broken = {
         "cut head": [chunks[0][:-1], *chunks[1:]],
         "cut table": [chunks[0], chunks[1][:-1], *chunks[2:]],

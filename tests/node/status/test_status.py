@@ -12,7 +12,7 @@ from node.raft.types import GroupId, Index, NodeId, Role, Term
 from node.status.metrics import NodeSnapshot, PeerSnapshot
 from node.status.status import group_row, links, row_key
 from node.status.wire import RowTable, encode_status
-from tests.node.rig import GROUP, MS, Cluster, Node
+from tests.node.rig import GROUP, MS, Node
 
 OWN = NodeSnapshot(1, 7, 4711, 10**9)
 NOW = 5 * 10**9
@@ -36,13 +36,6 @@ def look_again(node, table, view):
     table.look(node.multi.groups, node.clock.now)
     document = over_the_wire(encode_status(OWN, table, view.token, NOW))
     return document, view.take(document)
-
-
-@pytest.fixture
-def three():
-    cluster = Cluster(3)
-    cluster.elect(1)
-    return cluster
 
 
 # --- what it says ---------------------------------------------------------------------

@@ -4,20 +4,16 @@ from __future__ import annotations
 
 from dataclasses import replace
 from itertools import pairwise
-from typing import cast
 from unittest.mock import patch
 
 import pytest
 
-from node.config import NodeConfig
 from node.raft.messages import Append, AppendReply, Vote, VoteReply
 from node.raft.types import GroupId, HardState, Index, NodeId, Role, Term
 from node.status.status import wal_snapshot
 from node.storage.store import WalStore
 from tests.node.rig import MS, SESSION, SNAPSHOTS, batch_of, put_entry
 from tests.node.storage.follower import BUSY, EAGER, LEADER, ME, NEVER, QUIET, SEGMENT, Follower
-
-ANY_CONFIG = cast(NodeConfig, None)  # the log's part of a status does not look at it
 
 
 @pytest.fixture
@@ -188,9 +184,7 @@ def test_a_tail_larger_than_what_a_group_may_pin_is_not_copied(follower: Followe
     assert follower.store.log.stats().bytes_copied == 0
 
 
-def test_tails_that_fill_what_one_group_may_pin_do_not_chase_each_other(
-    follower: Follower,
-) -> None:
+def test_tails_that_fill_what_one_group_may_pin_do_not_chase_each_other() -> None:
     """Four groups of three segments each: copying one pushes the others out, without an end."""
     node = Follower(5, replace(EAGER, trailing_bytes=NEVER))
     node.append(BUSY, 1, SESSION)

@@ -16,7 +16,7 @@ from node.raft.ready import PersistToken
 from node.raft.types import Batch, GroupId, HardState, Index, Membership, NodeId, Term
 from node.storage.store import SLOT_BYTES, WalStore, batch_of_record
 from tests.node.rig import batch_of, open_store
-from tests.wal.support import DIRECTORY, SMALL, StepDriver
+from tests.wal.support import DIRECTORY, SMALL
 from wal import ClosedLogError, CorruptLogError, PoisonedLogError, Record, SegmentIO, SyncPolicy
 from wal.faults.memory_disk import MemoryDisk
 
@@ -45,8 +45,7 @@ class Rig:
         return self.store.append([GroupWrite(GROUP, from_index, batches, hard_state, TOKEN)])
 
     def sync(self) -> list[int]:
-        while self.driver.pump():
-            pass
+        self.driver.drain()
         return [done.number for done in self.store.completions()]
 
     def body(self, base: int) -> bytes:
@@ -83,8 +82,7 @@ def test_a_write_that_nobody_awaits_wakes_only_once_somebody_does(rig):
     wake = rig.store._wake = Mock()
     rig.store.await_writes(awaited=False)
     rig.append(batch_of(1, 1, b"one"))
-    while rig.driver.pump():
-        pass
+    rig.driver.drain()
     assert wake.call_count == 0
     rig.store.await_writes(awaited=True)
     assert wake.call_count == 1
@@ -345,10 +343,6 @@ def test_a_disk_that_was_full_for_the_logs_own_work_only_is_not_full_for_ever(ri
     assert not rig.store.disk_full
 
 
-def test_the_driver_of_this_file_is_the_one_by_hand(rig):
-    assert isinstance(rig.driver, StepDriver)
-
-
 # --- what pins segments, and moves ----------------------------------------------------
 
 QUIET = GroupId(7)
@@ -404,8 +398,7 @@ def test_a_batch_is_readable_while_the_log_gives_back_where_it_lay(rig, monkeypa
     rig.sync()
     assert rig.store.log.stats().segments > 4
     move(rig, 1, 2, 3)
-    while rig.driver.pump():
-        pass
+    rig.driver.drain()
     assert rig.store.log.stats().segments == 1
     assert rig.store.copying, "not told yet"
     assert quiet_bodies(rig) == [b"1", b"2", b"3"]
@@ -466,8 +459,7 @@ def test_a_batch_that_moves_is_not_forgotten_half_way(rig, monkeypatch):
     move(rig, 1, 2, 3)
     monkeypatch.setattr(node.storage.store, "CACHE_BYTES_MAX", 0)
     assert rig.store.completions() == []
-    while rig.driver.pump():
-        pass
+    rig.driver.drain()
     assert quiet_bodies(rig) == [b"1", b"2", b"3"]
     rig.store.completions()
     assert all(slot.batch is None for slot in rig.store._groups[QUIET].by_base.values())
