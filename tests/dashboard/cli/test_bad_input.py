@@ -20,7 +20,7 @@ from cluster.system.exits import Exit
 from cluster.view.frames import ClusterFrame
 from node.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
 from tests.support.children import child_process
-from tests.support.commands import RAFTDECK, run_raftdeck
+from tests.support.commands import RAFTDECK, call_raftdeck, run_raftdeck
 from tests.support.hand import SMALL
 from tests.support.homes import processes_naming
 from tests.support.paths import PLANTED, ROOT
@@ -35,10 +35,10 @@ SEGMENTS = ("--segment-bytes", str(1 << 20), "--fill-step-bytes", str(64 << 10))
 class Done:
     """A command that has ended."""
 
-    def __init__(self, done: subprocess.CompletedProcess[bytes]) -> None:
-        self.code = done.returncode
-        self.out = done.stdout
-        self.err = done.stderr.decode()
+    def __init__(self, code: int, out: bytes, err: str) -> None:
+        self.code = code
+        self.out = out
+        self.err = err
         assert "Traceback" not in self.err, self.err
 
     def must(self, code: Exit, *parts: str) -> Done:
@@ -50,11 +50,15 @@ class Done:
         return self
 
 
-def raftdeck(*arguments: object, stdin: bytes = b"", timeout_s: float = 90.0) -> Done:
+def raftdeck(*arguments: object, stdin: bytes = b"") -> Done:
     """Run a command. Unless it says otherwise, it has time for a start or an election on a busy machine."""
     if arguments[0] in ("up", "kv") and "--timeout" not in arguments:
         arguments += ("--timeout", WAIT_S)
-    return Done(run_raftdeck(*arguments, input=stdin, text=False, timeout=timeout_s))
+    if arguments[0] in ("up", "down") or stdin:  # only these need a process or a pipe
+        done = run_raftdeck(*arguments, input=stdin, text=False, timeout=90)
+        return Done(done.returncode, done.stdout, done.stderr.decode())
+    code, out, err = call_raftdeck(*arguments)
+    return Done(code, out.encode(errors="surrogateescape"), err)
 
 
 @pytest.fixture
@@ -133,7 +137,7 @@ def test_wrong_selectors_names_keys_and_values(deck: LocalCluster, home: Path) -
     raftdeck("kv", "put", "k", stdin=largest + b"x").must(Exit.USAGE, str(VALUE_BYTES_MAX))
     assert raftdeck("kv", "get", "k").out == b"v", "what was refused changed nothing"
     assert raftdeck("kv", "put", longest, stdin=largest).code == 0
-    assert raftdeck("kv", "get", longest).out == largest
+    assert run_raftdeck("kv", "get", longest, "--timeout", WAIT_S, text=False).stdout == largest
     raftdeck("kv", "get", "absent").must(Exit.FAILED, "absent")
     assert len(deck.wait_ready(WAIT_S).nodes) == 3
 

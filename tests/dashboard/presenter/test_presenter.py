@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
+from functools import cache
 
 import pytest
 
@@ -29,13 +30,7 @@ from dashboard.presenter.view import PAGES, Size, Slide, View
 from dashboard.screen.themes import names_of, style_of
 from node.status.metrics import LinkSnapshot, MapSnapshot
 from tests.dashboard.presenter.page_data import BESIDE
-from tests.dashboard.scenes import (
-    SCENES,
-    frames_of,
-    parts_of,
-    picture_of,
-    view_of,
-)
+from tests.dashboard.scenes import SCENES, frames_of, parts_of, picture_of, view_of
 from tests.dashboard.scenes import frame_of as make_frame
 
 
@@ -77,10 +72,15 @@ TITLES = {
 }
 
 
+@cache
+def picture_of_three(scene):
+    return picture_of(frames_of(scene, 3, end_ms=11_000))
+
+
 @pytest.mark.parametrize("page", PAGES)
 @pytest.mark.parametrize("scene", SCENES)
 def test_every_page_shows_every_scene(page, scene):
-    picture = picture_of(frames_of(scene, 3, end_ms=11_000))
+    picture = picture_of_three(scene)
     view = replace(view_of(scene), page=page)
     for size in (Size(80, 24), Size(120, 36)):
         header, _, *rest = screen_text(compose(picture, view, size, BESIDE)).splitlines()

@@ -108,8 +108,7 @@ def test_every_pane_shows_a_real_recording_as_of_the_cursor(recorded):
 @pytest.mark.long("dashboard")
 def test_a_recording_is_played_on_a_terminal(recorded):
     _, _, second = recorded
-    terminal = Terminal([*RAFTDECK, "dash", "--replay", str(recorded[0])])
-    try:
+    with closing(Terminal([*RAFTDECK, "dash", "--replay", str(recorded[0])])) as terminal:
         terminal.await_text("REPLAY")
         terminal.press("f")
         terminal.await_text("leader lost")
@@ -122,8 +121,6 @@ def test_a_recording_is_played_on_a_terminal(recorded):
         terminal.press("q")
         assert terminal.ends() == 0
         assert terminal.restored()
-    finally:
-        terminal.close()
 
 
 @pytest.mark.long("dashboard")
@@ -148,22 +145,16 @@ def test_what_is_no_recording_is_refused_in_words(recorded, home):
         (foreign, 2, "not a raftdeck recording"),
         (short, 4, "malformed"),
     ):
-        terminal = Terminal([*RAFTDECK, "dash", "--replay", str(place)])
-        try:
+        with closing(Terminal([*RAFTDECK, "dash", "--replay", str(place)])) as terminal:
             assert terminal.ends() == code, terminal.text
             assert words in terminal.text.replace("\r\n", " ")
             assert "Traceback" not in terminal.text
-        finally:
-            terminal.close()
-    terminal = Terminal([*RAFTDECK, "dash", "--replay", str(damaged)])
-    try:
+    with closing(Terminal([*RAFTDECK, "dash", "--replay", str(damaged)])) as terminal:
         terminal.await_text(r"a part of the recording cannot be read: .*damaged\.db")
         terminal.press("f")
         terminal.await_text("leader lost")
         terminal.press("q")
         assert terminal.ends() == 0
-    finally:
-        terminal.close()
 
 
 @pytest.mark.long("dashboard")
@@ -171,8 +162,7 @@ def test_a_simulated_run_is_watched_with_its_time_to_walk_about_in(home):
     crash = ScheduledFault(0, 2_000_000_000, FaultKind.CRASH, "leader", 900_000_000)
     schedule = home / "schedule.json"
     schedule.write_text(encode_plan(replace(draw_plan(3), faults=(crash,))))
-    terminal = Terminal([*RAFTDECK, "sim", "watch", str(schedule)])
-    try:
+    with closing(Terminal([*RAFTDECK, "sim", "watch", str(schedule)])) as terminal:
         terminal.await_text("REPLAY")
         terminal.press("f")
         terminal.await_text(r"crash n\d")
@@ -180,5 +170,3 @@ def test_a_simulated_run_is_watched_with_its_time_to_walk_about_in(home):
         terminal.press("q")
         assert terminal.ends() == 0
         assert terminal.restored()
-    finally:
-        terminal.close()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import threading
 import time
+from contextlib import closing
 from dataclasses import replace
 from typing import Any
 
@@ -65,8 +66,7 @@ def publisher(tmp_path_factory):
 def test_the_live_source_keeps_the_newest_frames_and_their_events(publisher):
     made, run_dir = publisher
     frames = frames_of("healthy", 3, end_ms=12_000)
-    source = LiveSource(run_dir)
-    try:
+    with closing(LiveSource(run_dir)) as source:
         made.await_subscriber()
         for frame in frames[::20]:
             made.publish(frame)
@@ -81,22 +81,17 @@ def test_the_live_source_keeps_the_newest_frames_and_their_events(publisher):
         made.socket.send_multipart([b"frame", b"rubbish"])
         made.publish(frames[-1])
         assert wait_until(lambda: source.latest() == frames[-1])
-    finally:
-        source.close()
 
 
 @pytest.mark.long("extended")
 def test_a_supervisor_that_is_gone_is_told_and_nothing_spins(publisher):
     _, run_dir = publisher
-    source = LiveSource(run_dir)
-    try:
+    with closing(LiveSource(run_dir)) as source:
         assert wait_until(lambda: source.problem)
         assert "gone" in str(source.problem)
         before = time.process_time()
         threading.Event().wait(0.5)
         assert time.process_time() - before < 0.25
-    finally:
-        source.close()
 
 
 def record(data_dir, frames, *, pid=99):
@@ -134,8 +129,9 @@ def test_who_comes_late_looks_back_into_the_recording(held):
     made, run_dir, data_dir = held
     frames = frames_of("frozen", 3, end_ms=20_000)
     record(data_dir, frames[:160])
-    source = attached(made, run_dir, replace(frames[150], events=frames[150].events[-1:]))
-    try:
+    with closing(
+        attached(made, run_dir, replace(frames[150], events=frames[150].events[-1:]))
+    ) as source:
         assert wait_until(lambda: (source.span() or (0, 0))[0] == START_MS)
         assert wait_until(
             lambda: [event.sequence for event in source.events()] == [1, 2, 3, 4, 5, 6]
@@ -155,8 +151,6 @@ def test_who_comes_late_looks_back_into_the_recording(held):
         made.publish(frames[170])
         assert wait_until(lambda: source.latest() == frames[170])
         assert len(list(source.between(START_MS, START_MS + 17_000))) == 151
-    finally:
-        source.close()
 
 
 @pytest.mark.long("extended")
@@ -164,8 +158,7 @@ def test_older_frames_come_from_the_recording_up_to_a_limit(held, monkeypatch):
     made, run_dir, data_dir = held
     monkeypatch.setattr("dashboard.sources.live.NEWEST_MAX", 10)
     frames = frames_of("healthy", 3, end_ms=40_000)
-    source = LiveSource(run_dir, back_ms=10_000)
-    try:
+    with closing(LiveSource(run_dir, back_ms=10_000)) as source:
         made.await_subscriber()
         for frame in frames[:200]:
             made.publish(frame)
@@ -179,8 +172,6 @@ def test_older_frames_come_from_the_recording_up_to_a_limit(held, monkeypatch):
         ]
         assert source.at(START_MS + 10_000) == frames[100]
         assert source.at(START_MS + 9_000) is None
-    finally:
-        source.close()
 
 
 @pytest.mark.parametrize("recorded", first_by_default(["nothing", "another life", "rubbish"]))
@@ -192,29 +183,23 @@ def test_without_a_recording_of_this_life_it_is_said_how_far_time_goes(held, rec
     elif recorded == "rubbish":
         (data_dir / RECORDING_DIRECTORY).mkdir()
         (data_dir / RECORDING_DIRECTORY / RECORDING_FILE).write_bytes(b"rubbish" * 99)
-    source = attached(made, run_dir, frames[60])
-    try:
+    with closing(attached(made, run_dir, frames[60])) as source:
         words = (
             "cannot be read: .*not a raftdeck recording" if recorded == "rubbish" else NOT_RECORDED
         )
         assert wait_until(lambda: re.search(words, source.edge)), source.edge
         assert source.span() == (frames[60].unix_ms, frames[60].unix_ms)
-    finally:
-        source.close()
 
 
 def test_after_a_restart_of_the_cluster_the_time_begins_again(held):
     made, run_dir, _ = held
     frames = frames_of("healthy", 3)
-    source = attached(made, run_dir, frames[60])
-    try:
+    with closing(attached(made, run_dir, frames[60])) as source:
         again = replace(frames[90], supervisor_pid=100, events=frames[90].events[:1])
         made.publish(again)
         assert wait_until(lambda: source.latest() == again)
         assert [event.sequence for event in source.events()] == [1]
         assert source.span() == (again.unix_ms, again.unix_ms)
-    finally:
-        source.close()
 
 
 class Script:
