@@ -121,7 +121,7 @@ class PipelineDriver:
         while (job := self._await_job()) is not None:
             started_ns = runner.clock()
             operations, sync = split_sync(job)
-            failure = runner.perform_each(operations)
+            failure = runner.perform_each(operations) or self._open_for(sync)
             victims: list[AppendHandle] = []
             with self._condition:
                 if runner.committer.state is CommitterState.POISONED:
@@ -132,6 +132,15 @@ class PipelineDriver:
                     victims = runner.finish(job, failure)
                 self._condition.notify_all()
             self._tell(victims)
+
+    def _open_for(self, sync: Sync | None) -> tuple[OSError, bool] | None:
+        """A flush writes nothing, so its file may be closed. Only this thread may open and close files."""
+        try:
+            if sync is not None:
+                self._runner.io.open_for(sync)
+        except OSError as error:
+            return error, True
+        return None
 
     def _await_job(self) -> Job | None:
         runner = self._runner

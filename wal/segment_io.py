@@ -89,6 +89,10 @@ class SegmentIO:
             case DropCache() | StartWriteback():
                 self._advise(operation)
 
+    def open_for(self, sync: Sync) -> None:
+        """Open the file of a sync that another thread will perform. Raises OSError."""
+        self._open(sync.name)
+
     def close(self) -> None:
         """Close the open file."""
         if self._file is not None:

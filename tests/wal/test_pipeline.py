@@ -226,3 +226,21 @@ def test_the_pipeline_is_what_the_policy_names(tmp_path) -> None:
     assert {"wal", "wal-sync"} <= names
     log.abort()
     assert not {"wal", "wal-sync"} & {thread.name for thread in threading.enumerate()}
+
+
+def test_the_syncing_thread_opens_no_file_for_a_flush(tmp_path):
+    """The writing thread may be opening that file too, and one would close it under the other."""
+    openers = set()
+
+    class Watched(OsFilesystem):
+        def open(self, *arguments, **options):
+            openers.add(threading.current_thread().name)
+            return super().open(*arguments, **options)
+
+    log, _ = Log.open(Watched(), str(tmp_path), IDENTITY, OpenOptions(PIPELINE))
+    for index in range(1, 40):
+        log.append([batch(index, size=2000)]).wait(PATIENCE_S)
+        log.flush().wait(PATIENCE_S)  # before one of these, the log prepares a spare file
+    log.abort()
+    assert "wal" in openers
+    assert "wal-sync" not in openers
