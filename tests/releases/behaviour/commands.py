@@ -16,6 +16,8 @@ _DATA_KEY = re.compile(r"[^a-z]*|n\d+|.*\W.*")
 """A key that is a value, such as the number of a node."""
 _COUNTERS = (".by", ".by_f", ".by_f.*", ".effects", ".coverage.operations")
 """These maps have a key only for what happened in a run."""
+_OMITTED_IF_EMPTY = ("notes",)
+"""A busy machine gives a run a note about its rate."""
 
 
 class Step(NamedTuple):
@@ -64,7 +66,7 @@ def changed_fields(old, new):
         if path in after:
             if facts and after[path] and facts != after[path]:
                 yield path, sorted(facts), sorted(after[path])
-        elif not path or (after.get(parent) and key != "*"):
+        elif not path or (after.get(parent) and key not in ("*", *_OMITTED_IF_EMPTY)):
             yield path, sorted(facts), "missing"
 
 
