@@ -212,9 +212,8 @@ def _listing(environment: Path, names: Set[str]) -> Iterator[List[str]]:
     entries = lock_entries(LOCK.read_text(encoding="utf-8"))
     listing = environment / "requirements.txt"
     listing.write_text("".join(entries[name] for name in sorted(names)), encoding="utf-8")
-    # A first run imports few of its modules, so it does not wait until all are compiled.
-    lazy = ["--no-compile"] if names <= packages_for(["pip"]) else []
-    yield ["--require-hashes", "--no-build-isolation", *lazy, "-r", str(listing)]
+    # A run imports few of these modules, so it does not wait until all are compiled.
+    yield ["--require-hashes", "--no-build-isolation", "--no-compile", "-r", str(listing)]
     listing.unlink()
 
 
