@@ -15,7 +15,8 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -50,21 +51,24 @@ _CLIENTS = (
     ("org.apache.kafka", "kafka-streams", KAFKA_VERSION),
     ("org.slf4j", "slf4j-simple", "1.7.36"),
 )
+_USERS_SETTINGS = {"XDG_CONFIG_HOME": os.environ.get("XDG_CONFIG_HOME", "")}
+"""They may name a mirror. A test that installs a tool has a directory of its own by then."""
 _TOOLS = {"go": "Go 1.26 or newer", "mvn": "Maven, and Java 17 or newer"}
 
 
 def _build_etcd(work: Path, home: Path) -> None:
     # `go install` refuses a module with `replace` lines, so a module of our own requires it.
-    _run(work, "go", "mod", "init", "servers")
-    _run(work, "go", "get", f"{_ETCD_MODULE}@v{ETCD_VERSION}")
+    run(work, "go", "mod", "init", "servers")
+    run(work, "go", "get", f"{_ETCD_MODULE}@v{ETCD_VERSION}")
     no_debug_data = ("-gcflags=all=-dwarf=false", "-ldflags=-s -w")
-    _run(work, "go", "build", "-buildvcs=false", *no_debug_data, f"-o={home}/etcd", _ETCD_MODULE)
+    run(work, "go", "build", "-buildvcs=false", *no_debug_data, f"-o={home}/etcd", _ETCD_MODULE)
 
 
-def _copy_jars(artifacts: Sequence[tuple[str, str, str]], work: Path, home: Path) -> None:
+def copy_jars(artifacts: Sequence[tuple[str, str, str]], work: Path, home: Path) -> None:
+    """Copy Maven's artifacts and all that they need into `home/libs`."""
     dependencies = "".join(_DEPENDENCY.format(*artifact) for artifact in artifacts)
     (work / "pom.xml").write_text(_POM.format(dependencies))
-    _run(work, "mvn", "--batch-mode", "--quiet", _COPY_JARS, f"-DoutputDirectory={home}/libs")
+    run(work, "mvn", "--batch-mode", "--quiet", _COPY_JARS, f"-DoutputDirectory={home}/libs")
 
 
 def _etcd() -> None:
@@ -73,42 +77,49 @@ def _etcd() -> None:
 
 
 def _kafka() -> None:
-    _provide(KAFKA_HOME, partial(_copy_jars, _BROKER))
+    _provide(KAFKA_HOME, partial(copy_jars, _BROKER))
     print(f"export KAFKA_HOME={shlex.quote(str(KAFKA_HOME))}", flush=True)
 
 
 def _go_libraries() -> None:
     for checksums in sorted((ROOT / "tests").rglob("go.sum")):
-        _run(checksums.parent, "go", "mod", "download")
+        run(checksums.parent, "go", "mod", "download")
 
 
 def _java_libraries() -> None:
-    _provide(CLIENT_JARS, partial(_copy_jars, _CLIENTS))
+    _provide(CLIENT_JARS, partial(copy_jars, _CLIENTS))
 
 
 SERVERS = {"etcd": _etcd, "kafka": _kafka}
-_PARTS = SERVERS | {"go": _go_libraries, "java": _java_libraries}
+PARTS = SERVERS | {"go": _go_libraries, "java": _java_libraries}
 
 
 def main(names: Sequence[str]) -> int:
     """Provide each part, by default the servers. One that fails does not stop the others."""
-    if unknown := [name for name in names if name not in _PARTS]:
-        print(f"cannot provide {unknown[0]!r}; choose from {', '.join(_PARTS)}", file=sys.stderr)
+    if unknown := [name for name in names if name not in PARTS]:
+        print(f"cannot provide {unknown[0]!r}; choose from {', '.join(PARTS)}", file=sys.stderr)
         return 2
     exit_code = 0
     for name in names or SERVERS:
         try:
-            _PARTS[name]()
+            PARTS[name]()
         except (SetupError, OSError) as error:
             print(f"cannot provide {name}: {error}", file=sys.stderr)
             exit_code = EXIT_UNFIT
     return exit_code
 
 
-def _provide(home: Path, make: Callable[[Path, Path], None]) -> None:
+@contextmanager
+def exclusive(name: str) -> Iterator[None]:
+    """Let one process at a time install the thing of this name."""
     DIRECTORY.mkdir(parents=True, exist_ok=True)
-    with (DIRECTORY / f".{home.name}.lock").open("w") as lock:
+    with (DIRECTORY / f".{name}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
+
+
+def _provide(home: Path, make: Callable[[Path, Path], None]) -> None:
+    with exclusive(home.name):
         if home.exists():
             return
         print(f"making {home}; this can take a few minutes", file=sys.stderr, flush=True)
@@ -118,13 +129,17 @@ def _provide(home: Path, make: Callable[[Path, Path], None]) -> None:
             made.rename(home)
 
 
-def _run(work: Path, *command: str) -> None:
+def run(work: Path, *command: str) -> str:
+    """Run an installer and return its output. Raises `SetupError`."""
     if shutil.which(command[0]) is None:
-        raise SetupError(f"{command[0]} is not on PATH; install {_TOOLS[command[0]]}")
-    environment = os.environ | {"CGO_ENABLED": "0", "GOWORK": "off", "GOGC": "400"}
+        raise SetupError(f"{command[0]} is not on PATH; install {_TOOLS.get(command[0], 'it')}")
+    environment = (
+        os.environ | _USERS_SETTINGS | {"CGO_ENABLED": "0", "GOWORK": "off", "GOGC": "400"}
+    )
     done = subprocess.run(
         command, cwd=work, env=environment, capture_output=True, text=True, check=False
     )
     if done.returncode:
         last = (done.stdout + done.stderr).splitlines()[-OUTPUT_LINES_MAX:]
         raise SetupError("\n    ".join([f"`{shlex.join(command)}` failed:", *last]))
+    return done.stdout
