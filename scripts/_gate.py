@@ -1,4 +1,4 @@
-"""The gate: static checks and tests, in CI also long suites and the wheel, counted into one closing line.
+"""The gate: static checks and tests, in CI also long tests and the wheel, counted into one closing line.
 
 Every tool runs as a child in the locked environment; this module itself needs only the standard
 library. A failing stage does not stop the later ones. The closing line is the last line printed:
@@ -23,18 +23,18 @@ from itertools import chain
 from pathlib import Path
 from xml.etree import ElementTree
 
-from scripts import _setup, _wheel
+from scripts import _setup, _suites, _tools, _wheel
 
 PYTEST_NOTHING_COLLECTED = 5
 SLOWEST_SHOWN = 30
-TAMPERING = ("PYTEST_ADDOPTS", "RAFTDECK_GOLDENS", "RAFTDECK_REWRITE")
+TAMPERING = ("PYTEST_ADDOPTS", "RAFTDECK_GOLDENS", "RAFTDECK_REWRITE", "TEST_FULL")
 """Variables that would choose other tests, or let tests rewrite what they compare with."""
 EXPECTED_SKIPS = (
     r"^needs Linux$",
     r"^the adapter needs Linux on x86-64",
     r"^(only root mounts an image|an? (image|small disk) cannot be mounted here|there are no loop devices)",
     r"^not installed: ",  # optional programs, such as kcat or tools that make an image
-    r"^(strace is not installed|strace may not trace here|tmux is not on PATH)",
+    r"^strace may not trace here",
     r"^(there is no|needs|no) /dev/(full|shm)",
     r"^no network namespaces: ",
     r"^less than 5 GiB are free",
@@ -44,7 +44,9 @@ EXPECTED_SKIPS = (
 )
 """Patterns of what a machine may lack. Whatever else is skipped fails."""
 GUARD_SKIPS = tuple(pattern for pattern in EXPECTED_SKIPS if pattern != "^not installed: ")
-"""What the guarding suites may lack in CI. `.ci/run` installs their tools, so a missing one fails."""
+"""What a run may lack that installs its tools: a missing tool fails."""
+PASSED = _setup.ROOT / "build" / "passed-tests.txt"
+"""The progress of `--all`."""
 STATIC_CHECKS = {
     "ruff check": ["ruff", "check", "."],
     "ruff format": ["ruff", "format", "--check", "."],
@@ -93,10 +95,16 @@ def main(arguments: Sequence[str]) -> int:
 
     With arguments the exit code is pytest's own: a filter that matches nothing is no success.
     """
-    if not arguments or arguments[0] == "--ci":
-        total, exit_code = _run_all(with_guards=bool(arguments)), 0
-        for python in arguments[1:]:
-            total += run_with(python)
+    started, exit_code = time.monotonic(), 0
+    cases: list[Case] = []
+    mode, *rest = arguments or [""]
+    modes = {"": _run_default, "--ci": _run_ci, "--share": _run_share, "--all": _run_all}
+    if mode in modes:
+        for name in TAMPERING:
+            os.environ.pop(name, None)
+        total = modes[mode](rest, cases)
+        total += judge_skips(cases, GUARD_SKIPS if mode else EXPECTED_SKIPS)
+        _summarize(cases, time.monotonic() - started)
     else:
         total, exit_code, _ = _run_pytest(with_suite(arguments))
     sys.stderr.flush()
@@ -105,7 +113,7 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def run_with(python: str) -> Tally:
-    """Run the default checks and tests with another Python, in a copy of the checkout that has its own `.venv`."""
+    """Run the tests that depend on the version with another Python, in a copy of the checkout."""
     found = shutil.which(python)
     if found is None:
         return count_checks([(python, "this Python is not installed")])
@@ -116,7 +124,7 @@ def run_with(python: str) -> Tally:
         copy = Path(directory) / "checkout"
         shutil.copytree(_setup.ROOT, copy, symlinks=True, ignore=_made_by_tools)
         last = ""
-        command = [found, "scripts/test"]
+        command = [found, "scripts/test", "-q", *workers(), *_suites.VERSION_DEPENDENT]
         with subprocess.Popen(command, cwd=copy, stdout=subprocess.PIPE, text=True) as gate:
             for last in gate.stdout or ():
                 print(f"| {last}", end="", flush=True)
@@ -191,11 +199,11 @@ def slowest(cases: Sequence[Case]) -> list[str]:
     return [f"{case.seconds:7.1f} s  {case.name}" for case in ordered[:SLOWEST_SHOWN]]
 
 
-def run_tests(arguments: Sequence[str], cases: list[Case]) -> Tally:
+def run_tests(arguments: Sequence[str], cases: list[Case], *, may_be_empty: bool = False) -> Tally:
     """Run a stage of tests and add them to `cases`; a stage that finds no test fails."""
     tally, _, found = _run_pytest(arguments)
     cases += found
-    return tally if tally != Tally() else Tally(failed=1)
+    return tally if may_be_empty or tally != Tally() else Tally(failed=1)
 
 
 def judge_skips(cases: Sequence[Case], allowed: Sequence[str] = EXPECTED_SKIPS) -> Tally:
@@ -203,11 +211,14 @@ def judge_skips(cases: Sequence[Case], allowed: Sequence[str] = EXPECTED_SKIPS) 
     _headline("skipped tests")
     for reason, count in Counter(case.skip for case in cases if case.skip).most_common():
         print(f"{count:4}  {reason}", flush=True)
-    expected = re.compile("|".join(allowed))
-    unexpected = [case for case in cases if case.skip and not expected.search(case.skip)]
+    unexpected = _unexpected_skips(cases, allowed)
     for case in unexpected:
         print(f"FAILED {case.name}: unexpected skip: {case.skip}", flush=True)
     return Tally(failed=len(unexpected), skipped=-len(unexpected))
+
+
+def _unexpected_skips(cases: Sequence[Case], allowed: Sequence[str]) -> list[Case]:
+    return [case for case in cases if case.skip and not re.search("|".join(allowed), case.skip)]
 
 
 def workers() -> list[str]:
@@ -221,25 +232,95 @@ def workers() -> list[str]:
     return ["-n", str(round(cores * 1.5)), "--dist", "worksteal"]
 
 
-def _run_all(*, with_guards: bool) -> Tally:
-    for name in TAMPERING:
-        os.environ.pop(name, None)
-    started = time.monotonic()
-    cases: list[Case] = []
-    total = _stage("tests", workers(), _static_checks(STATIC_CHECKS), cases)
-    total += judge_skips(cases)
-    if with_guards:
-        first_guard = len(cases)
-        checks = chain(_static_checks(CI_CHECKS), _wheel.checks())
-        total += _stage("guarding suites", ["--long=guards", *workers()], checks, cases)
-        total += judge_skips(cases[first_guard:], GUARD_SKIPS)
+def share_of_commit() -> int:
+    """Return the share that CI runs. Consecutive commits take turns, and an amended one keeps its share."""
+    count = _wheel.run(["git", "rev-list", "--count", "HEAD"], _setup.ROOT, _setup.VENV)[1]
+    return int(count or 0) % _suites.SHARES + 1
+
+
+def _run_default(options: Sequence[str], cases: list[Case]) -> Tally:
+    return _stage("tests", [*workers(), *options], _static_checks(STATIC_CHECKS), cases)
+
+
+def _run_ci(pythons: Sequence[str], cases: list[Case]) -> Tally:
+    share = share_of_commit()
+    repeat = f"share {share} of {_suites.SHARES}; to repeat it: scripts/test --share {share}"
+    _headline(repeat)
+    total = _install() + _run_default([], cases)
+    total += _run_long(f"core,share:{share}", [], _further_checks(), cases)
+    total += _run_with_others(pythons)
+    _headline(repeat)
+    return total
+
+
+def _run_share(words: Sequence[str], cases: list[Case]) -> Tally:
+    share, *options = words or [str(share_of_commit())]
+    if problem := _suites.problem_with(f"share:{share}"):
+        return count_checks([("--share", problem)])
+    return _install() + _run_long(f"share:{share}", options, iter(()), cases)
+
+
+def _run_all(options: Sequence[str], cases: list[Case]) -> Tally:
+    """Run what has not passed yet. Options that select tests leave out everything but those long tests."""
+    passed = PASSED.with_stem("passed-in-full") if "--full" in options else PASSED
+    passed.parent.mkdir(exist_ok=True)
+    if passed.exists():
+        _headline(f"continuing; to begin anew, delete {passed}")
+    total, continued = _install(), [f"--passed={passed}", *options]
+    if set(options) - {"--full"}:
+        return total + _run_long("all", continued, iter(()), cases)
+    total += _run_long("all", continued, _further_checks(), cases)
+    total += _run_default(options, cases) + _run_with_others([])
+    if not total.failed and not _unexpected_skips(cases, GUARD_SKIPS):
+        passed.unlink()
+    return total
+
+
+def _run_long(
+    name: str, options: Sequence[str], checks: Iterator[tuple[str, str]], cases: list[Case]
+) -> Tally:
+    """Run the tests that can share the machine, and then the others one by one."""
+    chosen, first = [f"--long={name}", *options], len(cases)
+    total = _stage(name, ["--alone=none", *workers(), *chosen], checks, cases, may_be_empty=True)
+    alone = [*chosen, "--alone=only", "-n0"]
+    total += _stage(f"{name}, alone", alone, iter(()), cases, may_be_empty=True)
+    if len(cases) == first and name != "all":  # there, all may have passed already
+        total += count_checks([(name, "no test has run")])
+    return total
+
+
+def _run_with_others(pythons: Sequence[str]) -> Tally:
+    if not pythons and (failure := _provide("newest-python")):
+        return count_checks([("the newest Python", failure)])
+    return sum(map(run_with, pythons or [os.environ["NEWEST"]]), Tally())
+
+
+def _further_checks() -> Iterator[tuple[str, str]]:
+    return chain(_static_checks(CI_CHECKS), _wheel.checks())
+
+
+def _install() -> Tally:
+    """Install the common tools, and let the tests install the others. A failure does not end the run."""
+    os.environ["TEST_INSTALL"] = "1"
+    os.environ.setdefault("PYTHONHASHSEED", "0")  # so that a result can be repeated
+    return count_checks([("tools", os.linesep.join(filter(None, map(_provide, _tools.COMMON))))])
+
+
+def _provide(tool: str) -> str:
+    try:
+        _tools.provide(tool)
+    except (_setup.SetupError, OSError) as error:
+        return f"cannot install {tool}: {error}"
+    return ""
+
+
+def _summarize(cases: Sequence[Case], seconds: float) -> None:
     _headline(f"the {SLOWEST_SHOWN} slowest tests")
     print(*slowest(cases), sep="\n", flush=True)
-    _headline(f"all stages: {time.monotonic() - started:.1f} s")
+    _headline(f"all stages: {seconds:.1f} s")
     for case in cases:
         if case.failed:
             print(f"FAILED {case.name}", flush=True)
-    return total
 
 
 def _static_checks(commands: Mapping[str, list[str]]) -> Iterator[tuple[str, str]]:
@@ -250,14 +331,19 @@ def _static_checks(commands: Mapping[str, list[str]]) -> Iterator[tuple[str, str
 
 
 def _stage(
-    name: str, options: Sequence[str], checks: Iterator[tuple[str, str]], cases: list[Case]
+    name: str,
+    options: Sequence[str],
+    checks: Iterator[tuple[str, str]],
+    cases: list[Case],
+    *,
+    may_be_empty: bool = False,
 ) -> Tally:
     """Run pytest once, and the checks beside it."""
     _headline(name)
     started = time.monotonic()
     with ThreadPoolExecutor(1) as beside:
         checked = beside.submit(lambda: list(checks))
-        tally = run_tests(["-q", *options], cases)
+        tally = run_tests(["-q", *options], cases, may_be_empty=may_be_empty)
     tally += count_checks(checked.result())
     _headline(f"{name}: {tally} in {time.monotonic() - started:.1f} s")
     return tally
@@ -269,7 +355,6 @@ def _headline(text: str) -> None:
 
 def count_checks(checks: Sequence[tuple[str, str]]) -> Tally:
     """Print and count checks, each given with its error message."""
-    _headline("checks")
     total = Tally()
     for name, failure in checks:
         print(f"{name}: {failure or 'ok'}", flush=True)

@@ -1,38 +1,103 @@
-"""The long suites: what each one tests, and which of them guard a promise and so run in CI."""
+"""Divides the long tests into shares for CI, and knows the names that `--long` accepts."""
 
-GUARDS = {
-    "extended": "the slower tests of every part, and the core of guests, lessons and packaging",
-    "crashes": "kills of all nodes, power cuts, restarts, damaged and full disks, backups",
-    "faults": "every fault on real processes, frozen leaders, changes of members",
-    "etcd": "etcd's API under faults, and the comparison with a real etcd",
-    "kafka": "Kafka's clients while brokers die",
-    "dlog": "the distributed log and its transactions",
-    "walk": "an operator's actions in a seeded random order, compared with a model",
-    "servers": "the real etcd and the real Kafka as nodes; scripts/servers provides them",
-    "pages": "the commands of the README and the pages, without benches and large downloads, and mypy on the examples",
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TypeVar
+
+Test = TypeVar("Test")
+
+COSTS = (1, 3, 10, 30, 100, 300, 1000)
+"""The seconds that a marker can give: the nearest to a test's time, with three workers on two slow cores."""
+CHEAP_S_MAX = 10
+SHARED_S_MAX = 300
+"""A longer test does not fit into CI. Only `--all` runs it."""
+ALONE_FACTOR = 3
+"""While a test runs alone, the other two workers wait."""
+SHARES = 120
+CHEAP_SHARES = 24
+"""It divides `SHARES`. A cheap test has its turn in one of this many consecutive shares."""
+
+VERSION_DEPENDENT = tuple(f"tests/{path}" for path in (
+    "cluster/bench/test_harness.py", "cluster/client", "cluster/proxy", "cluster/supervisor", "cluster/switch",
+    "cluster/system", "cluster/test_errors.py", "cluster/chaos/test_demo_command.py", "cluster/gateways/test_ports.py",
+    "cluster/operate/test_doctor.py", "cluster/sim/test_adapter_errors.py", "cluster/sim/test_adapters.py",
+    "cluster/sim/test_parallel.py", "cluster/sim/test_random_programs.py", "cluster/sim/test_replay.py",
+    "dashboard/cli/test_main.py", "dashboard/screen/test_app.py", "dashboard/test_first_use.py", "node/engines", "node/system",
+    "releases/test_compat.py", "repo/test_public.py", "repo/test_setup.py", "wal/common", "wal/test_shutdown.py",
+))  # fmt: skip
+"""The default tests that another Python repeats: forks, threads, asyncio, imports, adapters and compiled libraries."""
+
+GUARDS = ("extended", "crashes", "faults", "etcd", "kafka", "dlog", "walk", "servers", "pages")
+SUITES = {
+    "extended": "cluster/ dashboard/ node/ releases/ repo/ wal/",
+    "badger": "node/engines/badger",
+    "crashes": """cluster/faults/disk_faults cluster/faults/kill_all cluster/groups cluster/operate/backup_live
+        cluster/operate/set_aside cluster/supervisor/rolling_restart node/compressed node/engines/damage
+        node/engines/in_nodes node/lives node/storage/ wal/faults/ wal/plain_full_disk wal/tools/inspect
+        wal/tools/repair""",
+    "faults": """cluster/chaos/shared_cluster cluster/client/via cluster/faults/ cluster/gateways/client_faults
+        cluster/load/load_history cluster/pairs/ cluster/sim/schedule cluster/supervisor/members_live
+        cluster/view/health_live dashboard/cli/bad_input node/lanes/hostile_frames node/lives""",
+    "etcd": """cluster/bench/bench_counts cluster/bench/bench_start cluster/chaos/shared_cluster
+        cluster/gateways/comparison/etcd/etcd_comparison cluster/gateways/etcd/ cluster/gateways/ports""",
+    "kafka": """cluster/chaos/shared_cluster cluster/gateways/kafka/ cluster/gateways/ports
+        cluster/gateways/registry""",
+    "dlog": """cluster/analytics/gaps_and_changes cluster/analytics/live cluster/dlog/ cluster/gateways/flight
+        cluster/operate/backup_logs cluster/operate/backup_unsynced cluster/operate/lost_catalog""",
+    "walk": "cluster/walk/walk",
+    "servers": """cluster/chaos/command/command_runs cluster/gateways/comparison/kafka/kafka_comparison
+        cluster/kinds/server/host/real_bypasses cluster/kinds/server/real_disks
+        cluster/kinds/server/real_etcd_nodes cluster/kinds/server/real_kafka_nodes
+        cluster/kinds/server/real_stale_reads cluster/kinds/server/scenarios_on_servers releases/compat""",
+    "pages": "repo/pages repo/run_page repo/site repo/typed_examples",
+    "seeds": "cluster/sim/new_seeds node/disk/model",
+    "guests": """cluster/kinds/program/ cluster/sim/adapter_errors cluster/sim/adapters cluster/sim/current_directory
+        cluster/sim/wasi dashboard/course/own_raft dashboard/course/snapshot_stage
+        dashboard/screen/guest_dashboard node/guest/host""",
+    "programs": """cluster/analytics/s3 cluster/chaos/crash/ cluster/chaos/shared_cluster cluster/gateways/etcd/auth/
+        cluster/gateways/etcd/kubernetes cluster/gateways/etcd/patroni cluster/gateways/kafka/programs
+        cluster/gateways/kafka/realistic_records node/disk/accident node/disk/real_programs repo/mistakes""",
+    "clients": "cluster/gateways/clients/same_verdicts cluster/sim/library_stories cluster/sim/wasi repo/run_page",
+    "server-scenarios": """cluster/bench/bench_proxy cluster/gateways/comparison/ cluster/kinds/packets/
+        cluster/kinds/server/declared_examples cluster/kinds/server/declared_faults
+        cluster/kinds/server/host/real_bypasses cluster/kinds/server/real_disks
+        cluster/kinds/server/real_kafka_login cluster/kinds/server/scenarios_on_servers
+        cluster/kinds/server/starts cluster/kinds/server/systems_over_etcd cluster/switch/obstacles
+        repo/mistakes""",
+    "findings": "cluster/chaos/crash/well_known repo/findings",
+    "verdicts": "cluster/kinds/server/clients/real_verdicts repo/findings",
+    "simulator": """cluster/chaos/crash/own_files cluster/chaos/own_workload_runs cluster/sim/ node/disk/mappings
+        node/disk/model node/raft/explorer node/raft/soup wal/faults/crash_matrix wal/faults/crash_model
+        wal/wal_coverage""",
+    "scenarios": """cluster/analytics/live cluster/analytics/sql_views cluster/analytics/view_oracle
+        cluster/chaos/scenario cluster/chaos/scenarios_live cluster/dlog/transaction_steps
+        cluster/faults/figure_8 cluster/gateways/comparison/etcd/etcd_comparison
+        cluster/gateways/etcd/conformance cluster/kinds/program/small_nodes cluster/sim/fault_table
+        dashboard/course/ node/engines/in_nodes""",
+    "dashboard": """cluster/chaos/demo_command cluster/gateways/exporter cluster/gateways/services
+        cluster/operate/on_call cluster/recording/ cluster/supervisor/supervisor cluster/supervisor/watched
+        dashboard/cli/ dashboard/presenter/goldens dashboard/screen/dialogs dashboard/screen/message_page
+        dashboard/screen/painting dashboard/screen/replay_screen dashboard/screen/screen
+        dashboard/screen/soak dashboard/screen/tmux dashboard/web/serve node/node_process
+        wal/tools/tool_places""",
+    "manual": """dashboard/course/catalogue dashboard/course/from_zero dashboard/course/lessons
+        dashboard/course/what_if dashboard/screen/lab_lessons dashboard/screen/pages_live
+        dashboard/screen/write_lessons repo/pages repo/run_page repo/site""",
+    "packaging": """cluster/supervisor/hosts dashboard/cli/completion releases/ repo/first_run repo/gate repo/packaging
+        repo/public repo/typed_examples""",
+    "scale": """cluster/analytics/depth cluster/bench/bench_analytics cluster/bench/bench_kafka
+        cluster/bench/bench_split cluster/bench/bench_wal cluster/bench/claims
+        cluster/bench/failover_command cluster/bench/replication_command cluster/chaos/scenarios_live
+        cluster/check/check_isolation cluster/check/check_planted cluster/dlog/dlog
+        cluster/dlog/transactions cluster/eleven cluster/faults/freeze cluster/faults/kill_all
+        cluster/full_load cluster/gateways/flight cluster/groups cluster/large_state cluster/supervisor/idle
+        cluster/supervisor/members_live dashboard/true_figures node/engines/in_nodes
+        node/lanes/hostile_frames node/storage/small_disk""",
+    "rust": "cluster/sim/native cluster/sim/rust",
+    "kernel": "node/disk/real_ext4",
 }
-
-OTHERS = {
-    "seeds": "simulator seeds and examples of Hypothesis that are new in every run",
-    "guests": "other programs as nodes: their hosts, each workload, and each stage of the Raft track once",
-    "programs": "real programs under faults: kube-apiserver, Patroni, Quix Streams, aiokafka, the classic mistakes, and power cuts of databases",
-    "clients": "Go and Java programs with third-party libraries, which `scripts/servers go java` provides",
-    "badger": "the engine badger, also in the tests that CI runs with the other engines; the first build downloads Go modules",
-    "server-scenarios": "scenarios and classic mistakes on real servers, and the slower tests of packets and of declared faults",
-    "findings": "the published findings, on the servers and tools on PATH and with the libraries of the python3 there; it downloads redb and Badger",
-    "verdicts": "five runs each of wrong and right servers, small stand-ins and those of the findings",
-    "simulator": "large campaigns, planted bugs, crash points, models of Raft and of the log",
-    "scenarios": "every story, scenario and engine; a fault at each step of a transaction or the archiver; wrong guests, 20 seeds of each stage",
-    "dashboard": "refusals of commands, recordings, the screen on terminals and in a browser, the exporter",
-    "manual": "the commands of every page and every lesson",
-    "packaging": "the wheel with each Python and extra, data and READMEs of earlier releases, completion, Ray",
-    "scale": "soak tests, large states, many nodes and groups, benches",
-    "rust": "programs in Rust, C and C++ on virtual time; the first build downloads crates",
-    "kernel": "the model of power cuts against a real ext4 in QEMU",
-}
-
-SUITES = GUARDS | OTHERS
-
+"""Released names of suites, with the folders and files below tests/ that hold their tests. Add no name."""
 FORMER_NAMES = {
     "analytics": ("dlog", "scenarios"),
     "bench-wal": ("scale",),
@@ -68,11 +133,60 @@ FORMER_NAMES = {
     "wal-scan": ("scale",),
     "web": ("dashboard",),
 }
-"""Names that released versions of `--long` accept, with the suites that now hold their tests."""
+
+LISTING = f"""\
+all: every long test; narrow it with a path or -k
+core: those that every run of CI has
+share:N: one of the {SHARES} shares of the others
+default: the tests that are not long; commas join names, as in default,core
+These names of suites select folders and files, at their full size: guards, {", ".join(SUITES)}"""
+
+
+def share(number: int, tests: Mapping[Test, tuple[int, bool]]) -> list[Test]:
+    """Return the tests of a share, given the seconds of each test and whether it runs alone.
+
+    Neighbours stay together, because they share clusters, builds and tools.
+    """
+    cheap: dict[Test, int] = {}
+    costly: dict[Test, int] = {}
+    for test, (seconds, is_alone) in tests.items():
+        weight = seconds * ALONE_FACTOR if is_alone else seconds
+        if weight <= SHARED_S_MAX:
+            (cheap if weight <= CHEAP_S_MAX else costly)[test] = weight
+    return _slice(cheap, number, CHEAP_SHARES) + _slice(costly, number, SHARES)
+
+
+def _slice(weights: Mapping[Test, int], number: int, count: int) -> list[Test]:
+    total, before, chosen = sum(weights.values()), 0, []
+    for test, weight in weights.items():
+        if before * count // total == (number - 1) % count:
+            chosen.append(test)
+        before += weight
+    return chosen
+
+
+def problem_with(name: str) -> str:
+    """Return why `--long` refuses a name; empty if it accepts it."""
+    if name in ("all", "core", "default", *(f"share:{x + 1}" for x in range(SHARES))) or resolve(
+        name
+    ):
+        return ""
+    return f"no long suite {name!r}; choose all, core, or share:1 to share:{SHARES}"
 
 
 def resolve(name: str) -> frozenset[str]:
-    """Return the suites that `--long NAME` runs; none if the name is unknown."""
+    """Return the suites that a released name stands for; none for any other name."""
     if name == "guards":
         return frozenset(GUARDS)
     return frozenset([name] if name in SUITES else FORMER_NAMES.get(name, ()))
+
+
+def holds(name: str, test: str, seconds: int) -> bool:
+    """Tell whether a released name selects a long test, given pytest's id of it."""
+    place = test.partition(".py")[0].removeprefix("tests/").replace("/test_", "/")
+    return any(
+        place.startswith(path) if path.endswith("/") else place == path
+        for suite in resolve(name)
+        if suite not in GUARDS or seconds <= SHARED_S_MAX
+        for path in SUITES[suite].split()
+    )

@@ -159,7 +159,6 @@ _CONDA = {
     "kube-apiserver": ("kubernetes-server=1.34 kubernetes-client=1.34", "kube*"),
     "mongod": ("mongodb", "mongo*"),
     "mvn": ("maven", "mvn"),
-    "nats-server": ("nats-server", "nats-server"),
     "node": ("nodejs", "node npm npx"),
     "postgres": ("postgresql", "initdb pg* postgres psql"),
     "valkey-server": ("valkey-server", "valkey*"),
@@ -204,6 +203,7 @@ TOOLS: dict[str, Tool] = {
         {"LIBFAKETIME": "usr/lib/*/faketime/libfaketime.so.1"},
     ),
     "memcached": Tool((_debian("libevent-2.1-7 libsasl2-2"), _unpacked("memcached"))),
+    "nats-server": Tool((_unpacked("nats-server"),)),
     "newest-python": Tool(
         (_conda("python", ""),), 'test -x "$NEWEST"', {"NEWEST": "env/bin/python3"}
     ),

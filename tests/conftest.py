@@ -1,8 +1,4 @@
-"""What every test run shares: the long suites, the process marker, and the right packages.
-
-`@pytest.mark.long("crashes")` puts a test into the long suite `crashes`: it never runs by default,
-`--long crashes` runs exactly that suite, and `--long list` names the suites (scripts/_suites.py).
-"""
+"""What every test run shares: the right packages, a clean environment, and the plugins of tests/support."""
 
 from __future__ import annotations
 
@@ -13,7 +9,6 @@ import importlib
 import os
 import signal
 import sys
-from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -21,15 +16,19 @@ from pathlib import Path
 import hypothesis
 import pytest
 
-from scripts._suites import GUARDS, SUITES, resolve
 from tests.support.installing import require_badger, require_rocksdb
 from tests.support.paths import ROOT
 from tests.support.waiting import wait_until
 
-pytest_plugins = ["tests.support.fixtures", "tests.support.pinned", "tests.support.reader"]
+pytest_plugins = [
+    "tests.support.tools",  # first, because others import it
+    "tests.support.fixtures",
+    "tests.support.pinned",
+    "tests.support.reader",
+    "tests.support.selection",
+]
 
 PACKAGES = ("cluster", "node", "wal", "dashboard")
-LONG_SECONDS_MAX = 40 * 60  # for one long test that does not set its own timeout
 ID_LENGTH_MAX = 100
 
 CAPABILITIES_V3 = 0x20080522  # linux/capability.h
@@ -78,32 +77,19 @@ def progress_file(request: pytest.FixtureRequest) -> Callable[[str], Path]:
     return lambda name: directory / name
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption(
-        "--long",
-        metavar="SUITE",
-        help="run only the long suite SUITE; 'list' names the suites and runs nothing",
-    )
-
-
 def pytest_configure(config: pytest.Config) -> None:
-    """Refuse an unknown suite, and undo what a caller may have set and every child would inherit.
+    """Undo what a caller may have set and every child would inherit.
 
     Children must heed signals (`nohup` and a shell's `&` ignore some), buffer their output as a user's
     do, and store bytecode: a node that finds none compiles all modules, which doubles its start.
     """
-    wanted = config.getoption("--long")
-    if wanted not in (None, "list") and not resolve(wanted):
-        raise pytest.UsageError(f"no long suite {wanted!r}; the suites are {', '.join(SUITES)}")
-    config.addinivalue_line("markers", "linux: needs Linux itself, and is skipped elsewhere")
     # Two cores under eleven nodes make any per-example deadline a coin toss; the blob repeats a failure.
-    is_in_ci = wanted is None or resolve(wanted) <= GUARDS.keys()
     hypothesis.settings.register_profile(
         "raftdeck",
         deadline=None,
         suppress_health_check=[hypothesis.HealthCheck.too_slow],
         print_blob=True,
-        derandomize=is_in_ci,
+        derandomize=not config.getoption("--full") and config.getoption("--long") != "seeds",
     )
     hypothesis.settings.load_profile("raftdeck")
     os.environ.pop("PYTHONUNBUFFERED", None)
@@ -163,8 +149,13 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         _require_linux()
     if any(x.lower().startswith("rocksdb") for x in _text_parameters(item)):
         require_rocksdb()
-    if "badger" in _text_parameters(item) or "badger" in _suites(item):
+    if item.get_closest_marker("badger"):
         require_badger()
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if "badger" in _text_parameters(item):
+        item.add_marker("badger")
 
 
 def _text_parameters(item: pytest.Item) -> list[str]:
@@ -182,46 +173,3 @@ def pytest_runtest_logreport(report: pytest.TestReport) -> None:
 def _require_linux() -> None:
     if sys.platform != "linux":
         pytest.skip("needs Linux")
-
-
-def pytest_sessionfinish(session: pytest.Session, exitstatus: int) -> None:
-    listed = session.config.getoption("--long") == "list"
-    if listed and exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED:
-        session.exitstatus = pytest.ExitCode.OK
-
-
-@pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    wanted = config.getoption("--long")
-    selected = [item for item in items if _is_selected(item, wanted)]
-    for item in selected:
-        if wanted and item.get_closest_marker("timeout") is None:
-            item.add_marker(pytest.mark.timeout(LONG_SECONDS_MAX))
-    config.hook.pytest_deselected(items=[item for item in items if not _is_selected(item, wanted)])
-    if wanted == "list":
-        _list_suites(config, Counter(suite for item in items for suite in _suites(item)))
-    items[:] = selected
-
-
-def _is_selected(item: pytest.Item, wanted: str | None) -> bool:
-    suites = _suites(item)
-    if wanted == "seeds" and hypothesis.is_hypothesis_test(getattr(item, "obj", None)):
-        return suites <= GUARDS.keys()  # in other suites its examples are new anyway
-    return bool(suites & resolve(wanted)) if wanted else not suites
-
-
-def _suites(item: pytest.Item) -> frozenset[str]:
-    marks = list(item.iter_markers("long"))
-    names = frozenset(name for mark in marks for name in mark.args)
-    if marks and not (names and names <= SUITES.keys()):
-        raise pytest.UsageError(f"{item.nodeid}: name one of the suites: {', '.join(SUITES)}")
-    if "badger" in _text_parameters(item) and (not names or names & GUARDS.keys()):
-        return frozenset(["badger"])  # its first build needs the network
-    return names
-
-
-def _list_suites(config: pytest.Config, sizes: Counter[str]) -> None:
-    writer = config.get_terminal_writer()
-    writer.line()
-    for name, subject in SUITES.items():
-        writer.line(f"{name}: {sizes[name]} tests{', in CI' * (name in GUARDS)}; {subject}")

@@ -4,12 +4,15 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 2 * * 6,0"
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 
 jobs:
@@ -32,6 +35,34 @@ jobs:
           cache: pip
           cache-dependency-path: requirements.lock
       - run: scripts/test
+
+  everything:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-latest
+    container:
+      image: buildpack-deps:bookworm
+      options: --privileged --init # for namespaces and loop mounts
+    timeout-minutes: 360
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - run: git config --system safe.directory "$PWD"
+      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/cache/restore@v4
+        with:
+          path: build/passed-tests.txt
+          key: passed-${{ github.run_id }}
+          restore-keys: passed-
+      - run: .ci/run --all
+        timeout-minutes: 345 # the next run continues
+      - run: touch build/passed-tests.txt # an empty record begins the next round
+      - uses: actions/cache/save@v4
+        if: always()
+        with:
+          path: build/passed-tests.txt
+          key: passed-${{ github.run_id }}-${{ github.run_attempt }}
 
   site:
     runs-on: ubuntu-latest

@@ -13,7 +13,7 @@ from cluster.supervisor.children.processes import module_environment
     ("module", "code"),
     [("node", 64), ("cluster.supervisor.main", 4), ("dashboard.cli.main", 4)],
 )
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_a_program_without_assertions_says_so_and_ends(module, code):
     arguments = ["--spec", "-", "--data-dir", "/nowhere", "--run-dir", "/nowhere"]
     done = subprocess.run(

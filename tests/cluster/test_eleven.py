@@ -144,7 +144,8 @@ def watch(cluster: LocalCluster, history: History, stop: threading.Event) -> Non
         stream.close()
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(100)
+@pytest.mark.alone
 def test_eleven_nodes_under_load_change_their_term_only_after_a_recorded_stall(
     home: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

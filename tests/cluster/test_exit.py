@@ -31,7 +31,7 @@ def place(module_home):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 @pytest.mark.parametrize("how", ["del", "generator", "atexit", "never"])
 def test_a_program_exits_while_its_objects_are_open(place, how):
     command = [sys.executable, "-P", PROGRAM, how, place, *NAMES]
@@ -44,7 +44,7 @@ def test_a_program_exits_while_its_objects_are_open(place, how):
     until(lambda: sum(run.alive for run in list_runs()) == 2)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(30)
 def test_the_program_opens_every_public_class_that_can_be_closed():
     ours = (name for name, (module, _) in HOMES.items() if not module.startswith("wal."))
     ways = {"close", "__exit__", "__aexit__"}

@@ -35,7 +35,7 @@ def test_code_in_the_users_process_reads_no_clock_that_can_be_frozen():
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 @pytest.mark.parametrize("day", ["2001-01-01", "2101-01-01"])
 def test_waits_end_and_a_run_passes_while_the_time_is_frozen(home, day):
     with freeze_time(day), Deck(home).cluster(1) as cluster, cluster.client() as client:

@@ -126,8 +126,9 @@ def rss(windows: list[Window], name: str) -> float:
     return meters.median([window.rss[name] for window in windows])
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(1000)
 @pytest.mark.timeout(2400)
+@pytest.mark.alone
 def test_ten_minutes_of_full_load_stay_bounded_and_even(
     home: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

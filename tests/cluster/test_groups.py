@@ -1,6 +1,6 @@
 """Many groups on real processes: spread leaders, shared fsyncs, idle groups' logs, fail-over.
 
-`scripts/test --long scale -k groups -s` prints the figures: group-writes per fsync and a fail-over table.
+`scripts/test --long all -k groups -s` prints the figures: group-writes per fsync and a fail-over table.
 """
 
 from __future__ import annotations
@@ -114,7 +114,7 @@ def fail_over_s(cluster: LocalCluster) -> float:
     return taken
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_sixty_four_groups_spread_share_their_fsyncs_and_fail_over(tmp_path: Path) -> None:
     with running(tmp_path / "data", GROUPS) as cluster:
         frame = cluster.wait_for(is_spread, TIMEOUT_S, "the leaders are not spread")
@@ -223,7 +223,7 @@ def is_quiet(frame: ClusterFrame) -> bool:
     )
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long(10, core=True)
 def test_terms_and_votes_of_idle_groups_survive_twenty_segments_and_kill_9(
     aftermath: Aftermath,
 ) -> None:
@@ -242,7 +242,7 @@ def assert_kept(before: HardStates, after: HardStates) -> None:
         assert not same_term or state.vote == old.vote, f"{place}: it voted twice"
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_segments_are_released_though_idle_groups_never_write(aftermath: Aftermath) -> None:
     assert max(aftermath.segments.values()) <= SEGMENTS_MAX, aftermath.segments
 
@@ -250,8 +250,9 @@ def test_segments_are_released_though_idle_groups_never_write(aftermath: Afterma
 # ---- figures --------------------------------------------------------------------------------------
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(100)
 @pytest.mark.timeout(900)
+@pytest.mark.alone
 def test_fail_over_takes_as_long_with_many_groups_as_with_one(tmp_path: Path) -> None:
     """Prints a table: kill -9 to all groups led, with 1, 16 and 64 groups."""
     rounds = 7
@@ -265,8 +266,9 @@ def test_fail_over_takes_as_long_with_many_groups_as_with_one(tmp_path: Path) ->
     assert medians[GROUPS] <= medians[1] + 1.0, "it grows with the number of groups"
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(100)
 @pytest.mark.timeout(600)
+@pytest.mark.alone
 def test_many_groups_share_one_fsync(tmp_path: Path) -> None:
     """Prints group-writes per fsync of each node, 64 groups, one write per group and round."""
     with running(tmp_path / "data", GROUPS) as cluster:

@@ -115,7 +115,7 @@ def test_only_leading_columns_are_repeated_in_the_parts_of_a_wide_table():
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_jinja2_is_not_imported_before_a_page_is_rendered():
     program = "import sys, cluster.bench.page, cluster.chaos.report; print('jinja2' in sys.modules)"
     assert subprocess.check_output([sys.executable, "-c", program], text=True) == "False\n"

@@ -20,7 +20,7 @@ from cluster.load.workload import synthetic
 from cluster.view.frames import ClusterFrame
 from tests.support import meters
 
-pytestmark = [pytest.mark.process, pytest.mark.long("scale")]
+pytestmark = [pytest.mark.process, pytest.mark.long(300), pytest.mark.alone]
 VALUE_BYTES = 10_240
 WAIT_S = 180.0
 
@@ -45,6 +45,7 @@ def cluster(home: Path) -> Iterator[LocalCluster]:
         yield launched
 
 
+@pytest.mark.long(100)
 def test_a_large_state_causes_no_election_and_is_written_at_most_twice(cluster, capsys) -> None:
     small = loaded(cluster, 500, 30)
     nodes = [psutil.Process(part.process.pid) for part in cluster.frame().nodes]

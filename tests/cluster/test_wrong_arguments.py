@@ -86,6 +86,7 @@ WRONG = {
 }
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize(("error", "text"), [(e, text) for e in WRONG for text in WRONG[e]])
 def test_a_wrong_argument_is_named_and_the_clients_keep_working(live, error, text):
     with pytest.raises(error, match=text):
@@ -94,6 +95,7 @@ def test_a_wrong_argument_is_named_and_the_clients_keep_working(live, error, tex
     assert live.producer.send(b"v").result().partition == 0
 
 
+@pytest.mark.long(1)
 def test_unusual_arguments_that_can_do_the_job_are_accepted(live):
     with rd.Client(live.to, None, rd.ClientConfig(request_timeout_ns=1e9)) as client:
         assert client.get(b"k", Fraction(60), node=1.0).item is None
@@ -104,6 +106,7 @@ def test_unusual_arguments_that_can_do_the_job_are_accepted(live):
         rd.GroupConsumer(live.to, "log", "group", start="oldest").close()
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize("ttl_ms", [6e4, float("inf")])
 def test_a_lock_time_that_is_a_float_leaves_the_keys_readable(live, ttl_ms):
     with rd.Percolator(live.to, ttl_ms=ttl_ms) as store:
@@ -114,11 +117,13 @@ def test_a_lock_time_that_is_a_float_leaves_the_keys_readable(live, ttl_ms):
             assert (reading.get(b"a"), reading.get(b"b")) == (b"1", b"2")
 
 
+@pytest.mark.long(1, core=True)
 def test_a_cluster_is_found_by_the_path_of_its_data(live):
     with rd.LocalCluster.attach(live.cluster.spec.data_dir) as other:
         assert other.supervisor_pid == live.cluster.supervisor_pid
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("error", "call"),
     [
@@ -139,6 +144,7 @@ def test_a_handler_for_the_error_of_an_earlier_release_still_catches_it(live, er
         call(live)
 
 
+@pytest.mark.long(3, core=True)
 def test_a_wrong_default_timeout_fails_only_the_calls_that_need_it(live):
     with rd.Client(live.to, "5") as client:
         assert client.get(b"k", 60).item is None

@@ -242,13 +242,8 @@ def check_cpu(frames, first, last):
         assert min(shown) - 4 <= mean <= max(shown) + 4
 
 
-@pytest.mark.parametrize(
-    "load_type",
-    [  # records go through both logs of a node
-        pytest.param(kind, marks=pytest.mark.long("extended" if kind == "records" else "scale"))
-        for kind in KNOBS["load_type"].steps
-    ],
-)
+@pytest.mark.long(10)
+@pytest.mark.parametrize("load_type", KNOBS["load_type"].steps)
 def test_under_a_load_all_figures_agree_with_each_other_and_with_the_kernel(cluster, load_type):
     frames = []
     with closing(cluster.stream()) as stream:
@@ -292,7 +287,7 @@ def dozes(frame):
     return all(link.excused_ns > 500_000_000 for link in links)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_while_the_cluster_dozes_its_times_are_those_of_an_outside_clock(cluster):
     frame = until(cluster.last_frame, dozes)
     leader = frame.node(frame.leader())

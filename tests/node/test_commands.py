@@ -70,6 +70,7 @@ def test_noop_and_open_session_are_bare_headers():
         assert command[0] == entry[0]
 
 
+@pytest.mark.long(1, core=True)
 @given(OPERATIONS, U64, U64, st.sampled_from([bytes, bytearray, memoryview]), st.binary())
 def test_what_is_encoded_decodes_to_the_same_operation(operation, session, seq, kind, around):
     acked_below = max(1, seq // 2)

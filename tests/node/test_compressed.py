@@ -48,7 +48,7 @@ def check(client: Client, expected: dict[bytes, bytes]) -> None:
         assert item.value == value, key
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long(10, core=True)
 def test_nothing_is_lost_whatever_codec_each_life_writes_with(tmp_path: Path) -> None:
     """Each life overwrites the keys in bulks, and ends with kill -9 of all; then another codec."""
     policy = SyncPolicy(segment_bytes=MIB, fill_step_bytes=MIB // 4)

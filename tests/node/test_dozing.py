@@ -104,6 +104,7 @@ def test_while_one_follower_is_watched_the_leader_does_not_doze():
     assert len(beats) >= 75
 
 
+@pytest.mark.long(1, core=True)
 @GROUPS
 @pytest.mark.parametrize("seed", range(3))
 def test_uses_at_any_node_and_time_wake_no_group_and_the_nodes_doze_again(groups, seed):

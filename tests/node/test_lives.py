@@ -20,7 +20,7 @@ def followers_of(cluster: LocalCluster) -> list[int]:
     return [node for node in (1, 2, 3) if node != leader]
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long(3, core=True)
 @pytest.mark.parametrize("loss", ["the file", "an older copy"])
 def test_a_node_whose_count_of_starts_went_back_is_part_of_the_quorum(tmp_path: Path, loss) -> None:
     spec = ClusterSpec("deck", tmp_path / "data", nodes=3)
@@ -45,7 +45,7 @@ def test_a_node_whose_count_of_starts_went_back_is_part_of_the_quorum(tmp_path: 
         assert client.put(b"k", b"v", START_S).code == 0
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(3, core=True)
 def test_a_late_answer_to_an_earlier_process_confirms_no_follower_read(tmp_path: Path) -> None:
     # No election may drop the late answer by ending its term.
     spec = ClusterSpec("deck", tmp_path / "data", 3, election_ms_min=2_000, election_ms_max=4_000)

@@ -235,7 +235,7 @@ def test_a_log_with_too_much_queued_takes_no_batches_but_hears_its_leader(follow
     assert follower.core.log.last_index == 2
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_what_waits_for_a_stalled_disk_is_bounded_and_the_newest_is_kept(follower, monkeypatch):
     """A disk can stall for hours, and every heartbeat adds an answer."""
     batch = batch_of(1, 1, b"x")

@@ -40,13 +40,14 @@ def write(town: Town, group: int) -> int:
     return len(leader.replies.take())
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_all_groups_become_quiescent_each_led_by_its_preferred_node(town):
     assert [town.leader(group) for group in town.groups] == [g % 3 + 1 for g in town.groups]
     assert all(node.multi.next_deadline > town.now for node in town.nodes())
     assert not any(node.multi._awake for node in town.nodes())
 
 
+@pytest.mark.long(3, core=True)
 def test_an_idle_cluster_sends_one_beat_per_peer_and_interval_and_nothing_else(town):
     town.run(20 * BEAT)
     sent = town.take_sent()
@@ -69,7 +70,7 @@ def test_a_follower_of_everything_only_answers_now_and_then():
     assert 30 <= routes[False] <= 60, "every second or third beat of each"
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_one_group_works_while_the_others_stay_quiescent(town):
     assert write(town, 7) == 1
     assert not town.is_quiescent(7)
@@ -82,7 +83,7 @@ def test_one_group_works_while_the_others_stay_quiescent(town):
     assert town.all_quiescent()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_linearizable_read_wakes_its_group_and_is_answered(town):
     leader = town.cluster[town.leader(9)]
     leader.multi.groups[GroupId(9)].read(structs.replace(read_of([1, b"k"]), group=GroupId(9)))
@@ -93,7 +94,7 @@ def test_a_linearizable_read_wakes_its_group_and_is_answered(town):
     assert of_groups(town.take_sent()) == {9}
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_local_read_wakes_no_group(town):
     node = town.cluster[2]
     request = structs.replace(read_of([1, b"k"], local=True), group=GroupId(0))
@@ -106,7 +107,7 @@ def test_a_local_read_wakes_no_group(town):
 
 
 @pytest.mark.parametrize("noticed", [True, False], ids=["noticed", "silent"])
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_all_groups_of_a_dead_node_get_leaders_and_no_others_are_disturbed(town, noticed):
     before = {group: town.leader(group) for group in town.groups}
     terms = town.terms()
@@ -126,7 +127,7 @@ def test_all_groups_of_a_dead_node_get_leaders_and_no_others_are_disturbed(town,
     assert write(town, 0) == 1
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_peer_that_returns_wakes_only_the_groups_that_this_node_leads(town):
     """It may have missed anything, and nothing else would tell the leader."""
     node = town.cluster[1]
@@ -137,7 +138,7 @@ def test_a_peer_that_returns_wakes_only_the_groups_that_this_node_leads(town):
     assert of_groups(node.turn(beat)) == led
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_node_that_returns_gets_its_groups_back(town):
     town.kill(1, noticed=True)
     town.run(2000 * MS)
@@ -151,7 +152,7 @@ def test_a_node_that_returns_gets_its_groups_back(town):
     assert len(commits) == 1
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_an_unnoticed_restart_leaves_no_group_without_a_leader(town):
     """Its node is heard all the time: only its own campaign wakes the followers."""
     town.start(1)
@@ -160,7 +161,7 @@ def test_an_unnoticed_restart_leaves_no_group_without_a_leader(town):
     assert all(write(town, group) == 1 for group in town.groups)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_leader_that_is_cut_off_steps_down_in_its_quiescent_groups_and_they_fail_over(town):
     town.cluster.cut = {1}
     town.run(1000 * MS)
@@ -173,7 +174,7 @@ def test_a_leader_that_is_cut_off_steps_down_in_its_quiescent_groups_and_they_fa
     assert [town.leader(group) for group in town.groups] == [g % 3 + 1 for g in town.groups]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_peer_that_missed_a_write_to_a_quiescent_group_gets_it_when_it_returns(town):
     group = next(g for g in town.groups if town.leader(g) == 2)
     town.cluster.cut = {3}
@@ -189,7 +190,7 @@ def test_a_peer_that_missed_a_write_to_a_quiescent_group_gets_it_when_it_returns
 @pytest.mark.parametrize(
     ("full", "deaf", "leader"), [({1}, 0, 2), ({1}, 2, 3), ({1, 2}, 0, 1), ({1, 2, 3}, 0, 1)]
 )
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_an_idle_leader_with_a_full_disk_hands_over_once_if_a_quorum_has_space(
     monkeypatch, full, deaf, leader
 ):

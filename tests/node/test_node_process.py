@@ -49,7 +49,7 @@ pytestmark = pytest.mark.process
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP])
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_signal_stops_a_node_cleanly(start: Start, number: signal.Signals) -> None:
     hand = start().ready()
     assert hand.sockets == sorted(f"n1.{lane}" for lane in LANES)
@@ -65,6 +65,7 @@ def test_a_signal_stops_a_node_cleanly(start: Start, number: signal.Signals) -> 
         assert get(again, b"k") == b"kept"
 
 
+@pytest.mark.long(3)
 def test_the_admin_verb_stop_is_answered_and_then_done(start: Start) -> None:
     hand = start().ready()
     reply = ask(hand.config, "stop")
@@ -74,6 +75,7 @@ def test_the_admin_verb_stop_is_answered_and_then_done(start: Start) -> None:
     assert hand.sockets == []
 
 
+@pytest.mark.long(1)
 def test_the_end_of_the_lifeline_stops_a_node_cleanly(start: Start) -> None:
     hand = start().ready()
     hand.cut_lifeline()
@@ -82,7 +84,7 @@ def test_the_end_of_the_lifeline_stops_a_node_cleanly(start: Start) -> None:
     assert hand.sockets == []
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_further_signals_do_not_disturb_a_clean_stop(start: Start) -> None:
     hand = start().ready()
     for number in cycle((signal.SIGTERM, signal.SIGHUP, signal.SIGINT)):
@@ -131,7 +133,7 @@ def under_a_foster_parent(
 
 @pytest.mark.parametrize("frozen", [False, True], ids=["running", "frozen"])
 @pytest.mark.linux
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_node_dies_with_its_parent_even_when_frozen(home: Path, frozen: bool) -> None:
     """The lifeline stays open here: it is the kernel's parent-death signal that does it."""
     hand = Hand(config_for(home))
@@ -153,7 +155,7 @@ def test_a_node_dies_with_its_parent_even_when_frozen(home: Path, frozen: bool) 
         parent.stdout.close()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_a_node_whose_parent_is_another_does_nothing(home: Path) -> None:
     hand = Hand(config_for(home))
     done = subprocess.run(
@@ -198,7 +200,7 @@ def run_node(*arguments: str, **extra) -> subprocess.CompletedProcess[str]:
         (["--config", "/dev/null", "--fast"], "--fast"),
     ],
 )
-@pytest.mark.long("dashboard")
+@pytest.mark.long(1)
 def test_wrong_usage_is_64_and_one_line(arguments: list[str], words: str) -> None:
     done = run_node(*arguments)
     assert done.returncode == NodeExit.USAGE
@@ -208,7 +210,7 @@ def test_wrong_usage_is_64_and_one_line(arguments: list[str], words: str) -> Non
 
 
 @pytest.mark.linux
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_a_line_that_cannot_be_written_does_not_change_how_a_node_ends() -> None:
     """Its output is a file, and the disk may be full."""
     with open("/dev/full", "w") as full:
@@ -242,7 +244,7 @@ def filled(start: Start, home: Path, template: Path) -> Hand:
     return hand
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_damaged_segment_is_65_and_named_with_the_byte(start: Start, filled: Hand) -> None:
     segment = segment_of(filled)
     data = bytearray(segment.read_bytes())
@@ -256,7 +258,7 @@ def test_a_damaged_segment_is_65_and_named_with_the_byte(start: Start, filled: H
     assert filled.hashes() == before
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_damaged_segment_of_a_killed_node_is_65_too(start: Start) -> None:
     """Frames behind it prove that it was durable: no torn tail."""
     hand = start().ready()
@@ -272,7 +274,7 @@ def test_a_damaged_segment_of_a_killed_node_is_65_too(start: Start) -> None:
     assert hand.hashes() == before
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_torn_tail_is_cut_and_said(start: Start) -> None:
     hand = start().ready()
     put(hand, b"k", b"kept")
@@ -287,7 +289,7 @@ def test_a_torn_tail_is_cut_and_said(start: Start) -> None:
     assert get(again, b"k") == b"kept"
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_the_directory_of_another_cluster_is_78(start: Start, home: Path, filled: Hand) -> None:
     before = filled.hashes()
     foreign = replace(config_for(home), cluster_id="ee" * 16)
@@ -295,6 +297,7 @@ def test_the_directory_of_another_cluster_is_78(start: Start, home: Path, filled
     assert filled.hashes() == before
 
 
+@pytest.mark.long(3)
 def test_the_directory_of_another_node_is_78(start: Start, home: Path, filled: Hand) -> None:
     before = filled.hashes()
     other = replace(config_for(home, 2, (1, 2)), data_dir=filled.config.data_dir)
@@ -302,7 +305,7 @@ def test_the_directory_of_another_node_is_78(start: Start, home: Path, filled: H
     assert filled.hashes() == before
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_log_without_an_identity_is_78(start: Start, filled: Hand) -> None:
     (filled.config.data_dir / "IDENTITY.json").unlink()
     before = filled.hashes()
@@ -310,7 +313,7 @@ def test_a_log_without_an_identity_is_78(start: Start, filled: Hand) -> None:
     assert filled.hashes() == before
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_log_of_another_cluster_under_the_right_identity_is_78(
     start: Start, home: Path, filled: Hand
 ) -> None:
@@ -323,7 +326,7 @@ def test_a_log_of_another_cluster_under_the_right_identity_is_78(
     assert filled.hashes() == before
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_newer_identity_is_76(start: Start, filled: Hand) -> None:
     path = filled.config.data_dir / "IDENTITY.json"
     path.write_text(path.read_text().replace('"format": 1', '"format": 9'))
@@ -332,7 +335,7 @@ def test_a_newer_identity_is_76(start: Start, filled: Hand) -> None:
     assert filled.hashes() == before
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_newer_record_is_76(start: Start, filled: Hand) -> None:
     segment = segment_of(filled)
     data = bytearray(segment.read_bytes())
@@ -345,7 +348,7 @@ def test_a_newer_record_is_76(start: Start, filled: Hand) -> None:
     assert filled.hashes() == before
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_newer_configuration_is_76(home: Path) -> None:
     hand = Hand(config_for(home))
     hand.path.write_text(hand.path.read_text().replace('"format": 1', '"format": 9'))
@@ -354,7 +357,7 @@ def test_a_newer_configuration_is_76(home: Path) -> None:
     assert str(hand.path) in done.stderr
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_directory_in_use_is_75_and_its_user_goes_on(start: Start, home: Path) -> None:
     hand = start().ready()
     put(hand, b"k", b"v1")
@@ -402,7 +405,7 @@ def huge_incarnation(hand: Hand) -> None:
         (huge_incarnation, ["INCARNATION", "write a number into the file"]),
     ],
 )
-@pytest.mark.long("dashboard")
+@pytest.mark.long(1)
 def test_a_directory_that_cannot_be_used_is_73(
     home: Path, spoil: Callable[[Hand], None], words: list[str]
 ) -> None:
@@ -412,7 +415,7 @@ def test_a_directory_that_cannot_be_used_is_73(
         refused(hand.start(), 73, *words)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_lane_that_cannot_be_bound_is_73_and_leaves_no_other_lane_behind(home: Path) -> None:
     hand = Hand(config_for(home))
     (hand.config.run_dir / "n1.client").mkdir()
@@ -425,7 +428,7 @@ def test_a_lane_that_cannot_be_bound_is_73_and_leaves_no_other_lane_behind(home:
         assert hand.sockets == ["n1.client"], "the directory itself"
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_run_directory_too_long_for_sockets_is_73(start: Start, home: Path) -> None:
     run = home / ("x" * 100)
     run.mkdir()
@@ -434,7 +437,7 @@ def test_a_run_directory_too_long_for_sockets_is_73(start: Start, home: Path) ->
     )
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_a_peers_socket_path_may_be_the_one_that_is_too_long(start: Start, home: Path) -> None:
     """Our own fits, that of node 10 is longer by one."""
     base = config_for(home, 1, (1, 1_000_000_000))
@@ -444,7 +447,7 @@ def test_a_peers_socket_path_may_be_the_one_that_is_too_long(start: Start, home:
     refused(start(replace(base, run_dir=run)), 73, str(run), "check the run directory")
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_copied_directory_of_a_dead_node_starts_elsewhere(
     start: Start, home: Path, filled: Hand
 ) -> None:
@@ -455,7 +458,7 @@ def test_a_copied_directory_of_a_dead_node_starts_elsewhere(
     assert get(again, b"key 4") == b"value 4 " * 300
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_a_snapshot_directory_that_is_none_is_73(start: Start, filled: Hand) -> None:
     shutil.rmtree(filled.config.data_dir / "snap")
     (filled.config.data_dir / "snap").write_text("a file")

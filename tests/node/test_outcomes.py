@@ -20,6 +20,7 @@ OUTCOMES = st.lists(
 RUNS = st.lists(st.tuples(st.integers(0, 50), st.integers(1, 9)), max_size=6)
 
 
+@pytest.mark.long(1, core=True)
 @given(OUTCOMES, RUNS, st.data())
 def test_they_are_the_list_of_what_was_added(singles, runs, data):
     outcomes, expected = Outcomes(singles), list(singles)

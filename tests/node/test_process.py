@@ -34,7 +34,7 @@ def test_a_wake_up_is_seen_once_however_often_it_was_called(wake: Wake) -> None:
     assert is_awake(wake)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_many_wake_ups_neither_block_nor_fail(wake: Wake) -> None:
     """Whoever wakes may be a signal handler or the log's thread: neither may wait."""
     for _ in range(200_000):  # a pipe holds 65,536 bytes

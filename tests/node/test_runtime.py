@@ -119,6 +119,7 @@ def test_one_request_larger_than_the_target_is_a_batch_alone(alone):
     assert [status for _, status in statuses(alone)] == [Status.OK] * 3
 
 
+@pytest.mark.long(1, core=True)
 def test_no_batch_holds_more_entries_than_one_slice_can_apply(alone):
     for number in range(1, 6):
         alone.runtime.write(write_of(*[b""] * (BATCH_ENTRIES_MAX // 2), request_id=number))

@@ -14,6 +14,7 @@ from tests.wal.support import SMALL
 TIMEOUT = 160 * MS
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("sync_ms", "groups", "fields"),
     [

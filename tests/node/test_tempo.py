@@ -64,7 +64,7 @@ def test_a_follower_that_is_sped_up_keeps_its_long_promise():
     assert follower.role is Role.PRE_CANDIDATE
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_simulated_cluster_changes_its_pace_without_an_election(tmp_path):
     turns = ((1, "on"), (12, "off"), (13, "on"), (13.1, "off"))
     steps = tuple(Step(at=at, do=f"tune --slow {value}") for at, value in turns)

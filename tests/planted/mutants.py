@@ -56,7 +56,16 @@ class Subject:
 
 
 def _pytest(name: str, tests: tuple[str, ...], timeout_s: int) -> Judge:
-    arguments = ("-m", "pytest", "-x", "-q", "-p", "no:cacheprovider", *tests)
+    arguments = (
+        "-m",
+        "pytest",
+        "-x",
+        "-q",
+        "-p",
+        "no:cacheprovider",
+        "--long=default,core",
+        *tests,
+    )
     return Judge(name, arguments, timeout_s, ("FAILED", "ERROR"))
 
 
@@ -78,7 +87,8 @@ def _simulator(profile: str) -> Judge:
 
 
 def _wal(name: str, tests: str, timeout_s: int) -> Judge:
-    return _pytest(name, tuple(f"tests/wal/test_{each}.py" for each in tests.split()), timeout_s)
+    paths = [next((ROOT / "tests/wal").rglob(f"test_{each}.py")) for each in tests.split()]
+    return _pytest(name, tuple(str(path.relative_to(ROOT)) for path in paths), timeout_s)
 
 
 UNIT_OF_RAFT = (

@@ -23,6 +23,8 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
+
 from tests.planted.verdict_rows import RIGHT, ROWS, UNTESTABLE, WRONG
 from tests.support.paths import ROOT
 
@@ -43,6 +45,15 @@ NEEDS = {
     "PostgreSQL": ("postgres", "psycopg", None),
 }
 """The program on PATH, the library of the python3 there, and the variable that names the server's directory."""
+
+
+def on(system, *values):
+    """Return the parameters of a test that runs this real server, with markers for what it needs."""
+    marks = [pytest.mark.unprivileged] if system == "PostgreSQL" else []
+    if system:
+        tool = "zookeeper" if system == "ZooKeeper" else NEEDS[system][0]
+        marks.append(pytest.mark.needs(tool, "clients"))
+    return pytest.param(*values, marks=marks)
 
 
 def missing(system):

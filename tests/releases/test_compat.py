@@ -73,6 +73,7 @@ def test_the_old_verbs_of_a_cluster_act(verb):
     assert getattr(cluster, verb)("random", 7) == ((verb, "random"), {"seed": 7})
 
 
+@pytest.mark.long(3, core=True)
 @pytest.mark.process
 def test_a_program_for_the_first_cluster_runs(tmp_path):
     from cluster.client import Client
@@ -93,7 +94,7 @@ def test_a_program_for_the_first_cluster_runs(tmp_path):
         assert cluster.kill("n1").nodes == (1,)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_a_schedule_runs_as_in_an_old_repro_script(tmp_path, capsys):
     from cluster.sim.plan import draw_plan
     from cluster.sim.plan_file import encode_plan
@@ -106,6 +107,7 @@ def test_a_schedule_runs_as_in_an_old_repro_script(tmp_path, capsys):
     assert json.loads(capsys.readouterr().out)["schedule"] == str(file)
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.process
 @pytest.mark.parametrize(
     ("module", "word"),
@@ -118,7 +120,7 @@ def test_an_old_module_runs(module, word, pytestconfig):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_a_program_makes_a_run_of_a_cluster_its_evidence_and_a_directory(tmp_path):
     from cluster.chaos.evidence import Evidence
     from cluster.chaos.run import Run, spec_of
@@ -171,7 +173,7 @@ def test_a_program_for_the_first_workloads_of_guests_runs():
 
 
 @pytest.mark.process
-@pytest.mark.long("servers")
+@pytest.mark.long(1, core=True)
 def test_the_members_of_an_earlier_bench_elect_a_leader(pinned_etcd, tmp_path):
     from cluster.bench.peers.members import Members
 

@@ -65,7 +65,7 @@ def test_a_part_can_have_every_name_that_it_could_have(future_selector):
     assert refused(WORDS, read) == sorted(TAKEN_FROM_PARTS.split())
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_leaders_is_the_selector_until_a_step_takes_the_name(tmp_path):
     steps = """
         { at = 1, do = "net delay leaders --by 1ms --for 100ms" },

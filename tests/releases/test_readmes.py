@@ -16,7 +16,7 @@ from cluster.system.paths import default_data_dir
 from tests.releases.history import RELEASES, ROOT, git
 from tests.repo.pages import Block, Command, steps_of
 
-pytestmark = pytest.mark.long("packaging")
+pytestmark = pytest.mark.long(100)
 
 SYNOPSIS = Command("raftdeck dash [CLUSTER]")
 COMMANDS_MIN = {"b5828a6": 11, "c2ccc13": 11, "3b16d36": 11, "3d4768f": 11}
@@ -57,6 +57,7 @@ def test_the_commands_of_a_readme_run(release, person):
             person.runs(replace(command, output=()))
 
 
+@pytest.mark.long(30)
 @pytest.mark.parametrize("release", RELEASES[:3])
 def test_the_example_of_a_readme_runs(release, person):
     """Later READMEs save their example as a file, which one of their commands runs."""

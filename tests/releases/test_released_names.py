@@ -19,7 +19,7 @@ class NodeNames(_Base):
 """
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(30, core=True)
 def test_every_released_name_works_or_is_listed_as_gone():
     planted = names.modules_of({"cluster/system/names.py": PLANTED, "cluster/nothing.py": ""})
     assert {x.rpartition(":")[2].removeprefix("NodeNames") for x in names.lost(planted)} == {
@@ -33,7 +33,7 @@ def test_every_released_name_works_or_is_listed_as_gone():
     assert sorted(names.explained() - lost) == [], "these work again; remove them from gone.txt"
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_every_alias_serves_a_documented_name_or_one_of_a_release_up_to_c2ccc13():
     assert names.COMMITS[-1] == "c2ccc13", "later releases promise only the documented interface"
     for commit in names.COMMITS:

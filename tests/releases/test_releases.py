@@ -21,15 +21,18 @@ from cluster.spec import load_spec
 from node.config import BADGER, DISK_ENGINES
 from tests.cluster.gateways.etcd.auth.caller import Caller
 from tests.releases.history import KEYS, RELEASES, store_with, unpack
-from tests.support.commands import run_raftdeck
+from tests.support.commands import call_raftdeck, run_raftdeck
 from tests.support.packets import needs_packets
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.process, pytest.mark.long("packaging", "extended")]
+pytestmark = [pytest.mark.process, pytest.mark.long(10, core=True)]
 
 
 def raftdeck(*words):
-    done = run_raftdeck(*words, stdin=subprocess.DEVNULL, timeout=120)
+    if words[0] in ("check", "replay", "sim"):
+        done = call_raftdeck(*words)
+    else:  # `sql` forks, which a process with threads must not do
+        done = run_raftdeck(*words, stdin=subprocess.DEVNULL, timeout=120)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
@@ -70,6 +73,7 @@ def test_what_the_first_release_stored_opens(tmp_path):
     assert {path: path.read_bytes() for path in originals} == originals
 
 
+@pytest.mark.long(100)
 @pytest.mark.timeout(600)  # it starts many clusters, one after the other
 @pytest.mark.parametrize("release", RELEASES[1:])
 def test_what_a_later_release_stored_opens(release, tmp_path):
@@ -87,6 +91,7 @@ def test_what_a_later_release_stored_opens(release, tmp_path):
         assert raftdeck("kv", "get", "leased").strip() == "yes"
 
 
+@pytest.mark.long(3)
 @pytest.mark.parametrize("release", RELEASES[3:])
 def test_users_compressed_records_and_offsets_of_a_release_are_served(release, tmp_path):
     with with_all_keys(unpack(release, tmp_path) / "ports") as cluster:

@@ -17,9 +17,9 @@ def test_the_version_is_that_of_the_distribution():
 @pytest.mark.parametrize(
     ("release", "version"),
     [
-        pytest.param("3d4768f", "0.9.1", marks=pytest.mark.long("packaging")),
-        pytest.param("3b16d36", "0.6.0", marks=pytest.mark.long("extended")),
-        pytest.param("c2ccc13", "0.3.0 or 0.4.0", marks=pytest.mark.long("packaging")),
+        pytest.param("3d4768f", "0.9.1", marks=pytest.mark.long(30)),
+        pytest.param("3b16d36", "0.6.0", marks=pytest.mark.long(10, core=True)),
+        pytest.param("c2ccc13", "0.3.0 or 0.4.0", marks=pytest.mark.long(30)),
     ],
 )
 def test_commands_work_on_an_older_cluster_and_name_both_versions(release, version, home):

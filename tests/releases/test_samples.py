@@ -86,6 +86,7 @@ def second(tmp_path):
     return unpack("a8dceb0", tmp_path)
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(("commit", "version"), SNAPSHOT_FORMATS.items())
 def test_snapshot_and_log_have_all_keys(commit, version, tmp_path):
     data = unpack(commit, tmp_path) / "memory"
@@ -161,6 +162,7 @@ def test_a_queue_with_a_bookmark_opens_and_still_notices_a_lost_end(release, tmp
         assert log.append(b"next") == 10
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("kind", "verdict"),
     [("own", "pass"), ("simulated", "pass"), ("program", "pass"), ("server", "pass"), ("crash", "fail")],
@@ -201,6 +203,7 @@ def test_the_archive_has_its_rows(second):
     assert search(open_index(path), "soup") == [1]
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_history_is_read_and_judged(release, tmp_path):
     path = unpack(release, tmp_path) / "history.jsonl"
@@ -208,6 +211,7 @@ def test_a_history_is_read_and_judged(release, tmp_path):
     assert main(["check", str(path), "--model", "register"]) == 0
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_recording_has_every_frame_and_event(release, tmp_path):
     with Recording.open(unpack(release, tmp_path) / "memory", 1) as recording:
@@ -268,6 +272,7 @@ def test_damage_in_a_recording_of_version_1_is_named(first):
         Recording.open(path)
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("directory", "opened"),
     [

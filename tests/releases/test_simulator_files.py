@@ -28,6 +28,7 @@ def quiescent(document):
     return document["marks"].get("RESTED") or document["marks"]["QUIESCENT"]
 
 
+@pytest.mark.long(1, core=True)
 def test_a_schedule_keeps_its_faults(stored):
     text = (stored / "schedule.json").read_text()
     faults = json.loads(text)["plan"]["faults"]
@@ -35,6 +36,7 @@ def test_a_schedule_keeps_its_faults(stored):
     assert [asdict(x) | {"kind": x.kind.value} for x in decode_plan(text).faults] == faults
 
 
+@pytest.mark.long(1, core=True)
 def test_a_corpus_and_a_campaign_keep_their_seed(stored):
     assert read_corpus(stored / "corpus.json").of("lite") == [1]
     assert resumed(stored / "progress.json").seeds == 1

@@ -1,6 +1,6 @@
 """Reads the steps of the README and of the pages in docs/.
 
-    On the page                                   The suite `manual`
+    On the page                                   The test
     an indented block of commands, an `sh` block  runs each line and expects exit code 0
     a `console` block                             runs each line after `$`, and compares any output shown
     a `python` block                              runs it, with pytest if it contains a test

@@ -54,6 +54,7 @@ def circle(sources: Mapping[str, str]) -> list[str]:
     return []
 
 
+@pytest.mark.long(10, core=True)
 def test_no_modules_import_each_other_in_a_circle() -> None:
     sources = product()
     assert len(sources) > 100, "the search finds too few modules"

@@ -13,6 +13,7 @@ def counts(python="cpython-311", turn=50, built_in=100):
     )
 
 
+@pytest.mark.long(3, core=True)
 @pytest.mark.process
 def test_no_count_has_grown_by_more_than_two_percent(monkeypatch):
     monkeypatch.setenv("PYTHONHASHSEED", "0")

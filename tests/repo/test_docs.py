@@ -19,6 +19,7 @@ from tests.repo.pages import PAGES, Block, Command, commands_of, name_of, steps_
 from tests.support.paths import ROOT
 
 
+@pytest.mark.long(1, core=True)
 def test_the_reference_is_current():
     texts = {path.name: path.read_text("utf-8") for path in reference.DIRECTORY.glob("*.md")}
     written = {name: text for name, text in texts.items() if text.startswith(reference.NOTICE)}
@@ -92,6 +93,7 @@ def mistakes(page: Path) -> Iterator[str]:
                 yield f"{command.bare}: {error.format_message()}"
 
 
+@pytest.mark.long(1, core=True)
 def test_click_accepts_every_command_also_those_that_no_test_runs():
     assert [(name_of(page), mistake) for page in PAGES for mistake in mistakes(page)] == []
 

@@ -14,6 +14,7 @@ from tests.planted import verdict_rows, verdicts
 from tests.planted.verdict_rows import RIGHT, UNTESTABLE, WRONG
 from tests.planted.verdicts import EXAMPLES, NEEDS, copy_examples, missing
 from tests.support.paths import ROOT
+from tests.support.suites import sized
 
 PAGE = (ROOT / "docs/how-to/findings.md").read_text("utf-8")
 ROWS = re.findall(r"^\| (\w+) \| [\d.]+ \| `(.*?)` \| (pass|fail)(?:: `(.*?)`)?", PAGE, re.M)
@@ -38,8 +39,10 @@ def require(system, request):
 
 
 @pytest.mark.process
-@pytest.mark.long("findings")
-@pytest.mark.parametrize("row", ROWS, ids=lambda row: f"{row[0]}-{row[2]}")
+@pytest.mark.long(100)
+@pytest.mark.parametrize(
+    "row", [verdicts.on(x[0], x) for x in ROWS], ids=lambda row: f"{row[0]}-{row[2]}"
+)
 def test_a_command_of_the_table_has_its_result(row, home, request):
     system, command, verdict, anomaly = row
     require(system, request)
@@ -58,13 +61,21 @@ def test_a_command_of_the_table_has_its_result(row, home, request):
 
 
 @pytest.mark.process
-@pytest.mark.long("verdicts")
+@pytest.mark.long(100)
 @pytest.mark.timeout(2 * (verdicts.RUN_S_MAX + 60))
-@pytest.mark.parametrize("name", verdict_rows.ROWS)
-def test_a_wrong_server_fails_and_a_right_one_passes(name, request):
+@pytest.mark.parametrize(
+    "name", [verdicts.on(x.system, x.name) for x in verdict_rows.ROWS.values()]
+)
+def test_a_wrong_server_fails_and_a_right_one_passes(name, request, tmp_path):
+    """The short form ends after one right verdict. A wrong one counts among the five."""
     if system := verdict_rows.ROWS[name].system:
         require(system, request)
-    assert verdicts.main([name, "--jobs", "3"]) == 0
+    words = [name, "--jobs", "3", "--out", str(tmp_path)]
+    if verdicts.main([*words, *sized(["--seeds", "1"], [])]):
+        assert len(list(tmp_path.rglob("verdict.txt"))) == 1, (
+            "a run had no verdict, or all five ran"
+        )
+        assert verdicts.main(words) == 0
 
 
 def test_enough_servers_are_measured_and_half_of_the_planted_mistakes_have_a_report():
@@ -101,6 +112,7 @@ def test_a_server_that_is_not_installed_is_named_and_not_counted(tmp_path, monke
     assert capsys.readouterr().out.count("0 | 0 | 0 | **not run**: mongod is not on PATH") == 2
 
 
+@pytest.mark.long(1, core=True)
 def test_a_stopped_measurement_continues_with_its_kept_results(tmp_path, capsys):
     run = tmp_path / verdicts.fingerprint(ROOT) / "no-sync-1"
     run.mkdir(parents=True)

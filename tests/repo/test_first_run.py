@@ -16,7 +16,7 @@ from tests.support.installing import SHORT_DEMO, copy_checkout, require_index, r
 from tests.support.paths import ROOT
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long("packaging", "extended")]
+pytestmark = [pytest.mark.process, pytest.mark.long(10)]
 
 OFFLINE = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": "", "UV_OFFLINE": "1", "UV_NO_CACHE": "1"}
 INSTALLING = "raftdeck: installing"

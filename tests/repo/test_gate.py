@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts import _gate, _setup, _suites
+from scripts import _gate, _setup, _suites, _tools
 from tests.support.paths import ROOT
 
 LONG_TESTS = """
@@ -20,17 +20,19 @@ import pytest
 
 def test_short(): pass
 
-@pytest.mark.long("crashes")
-def test_restart(): pass
+@pytest.mark.long(3, core=["a"])
+@pytest.mark.parametrize("x", "ab")
+def test_long(x): pass
 
-@pytest.mark.long("crashes", "scale")
-def test_both(): pass
+@pytest.mark.long(30)
+@pytest.mark.alone
+def test_alone(): pass
 """
 
 
 def run_pytest(directory, *arguments, tests=LONG_TESTS):
     (directory / "test_planted.py").write_text(tests)
-    command = [sys.executable, "-m", "pytest", "-v", "-p", "tests.conftest"]
+    command = [sys.executable, "-m", "pytest", "-v", "-rs", "-p", "tests.conftest"]
     options = ["-p", "no:cacheprovider", "-c", str(ROOT / "pyproject.toml")]
     return subprocess.run(
         [*command, *options, *arguments, str(directory)],
@@ -38,26 +40,78 @@ def run_pytest(directory, *arguments, tests=LONG_TESTS):
         text=True,
         check=False,
         cwd=ROOT,
+        env={x: y for x, y in os.environ.items() if x != "TEST_INSTALL"},
     )
 
 
 def passed(answer: subprocess.CompletedProcess[str]) -> set[str]:
-    return set(re.findall(r"::(\w+) PASSED", answer.stdout))
+    return set(re.findall(r"::(\S+) PASSED", answer.stdout))
 
 
-@pytest.mark.long("extended")
-def test_long_tests_do_not_run_by_default(tmp_path: Path) -> None:
-    answer = run_pytest(tmp_path)
-    assert passed(answer) == {"test_short"}, answer.stdout + answer.stderr
+@pytest.mark.long(3, core=True)
+@pytest.mark.parametrize(
+    ("words", "tests"),
+    [
+        ("", "short"),
+        ("--long=core", "long[a]"),
+        ("--long=share:1", "long[b] alone"),
+        ("--long=core,share:1 --alone=none", "long[a] long[b]"),
+        ("--long=all --alone=only", "alone"),
+    ],
+)
+def test_a_selection_runs_exactly_its_tests(words, tests, tmp_path):
+    assert passed(run_pytest(tmp_path, *words.split())) == {f"test_{x}" for x in tests.split()}
 
 
-@pytest.mark.long("packaging")
-def test_a_long_suite_runs_exactly_its_tests(tmp_path: Path) -> None:
-    assert passed(run_pytest(tmp_path, "--long", "crashes")) == {"test_restart", "test_both"}
-    assert passed(run_pytest(tmp_path, "--long", "scale")) == {"test_both"}
+UNFINISHED_TESTS = """
+import pytest
+
+def test_good(): pass
+def test_bad(): assert 0
+def test_dirty(request): request.addfinalizer(lambda: 1 / 0)
+
+@pytest.mark.needs("no-such-tool")
+def test_unequipped(): pass
+"""
 
 
-@pytest.mark.long("packaging")
+@pytest.mark.long(3, core=True)
+def test_a_continued_run_omits_only_what_has_passed(tmp_path):
+    words = tmp_path, f"--passed={tmp_path}/passed"
+    assert "test_good" in passed(run_pytest(*words, tests=UNFINISHED_TESTS))
+    second = run_pytest(*words, tests=UNFINISHED_TESTS).stdout
+    assert "1 failed, 1 passed, 1 skipped, 1 deselected, 1 error" in second
+    assert "not installed: no-such-tool" in second
+
+
+@pytest.mark.parametrize(("seconds", "count"), [(3, _suites.CHEAP_SHARES), (100, _suites.SHARES)])
+def test_consecutive_shares_have_each_test_once_and_the_same_cost(seconds, count):
+    tests = {number: (seconds, number % 7 == 0) for number in range(1000)}
+    shares = [_suites.share(number, tests) for number in range(5, 5 + count)]
+    assert sorted(test for share in shares for test in share) == list(tests)
+    assert max(map(len, shares)) - min(map(len, shares)) <= 6
+
+
+def test_an_interrupted_installation_is_repeated_and_a_complete_one_is_not(tmp_path, monkeypatch):
+    def install(home):
+        (home / "data").touch(exist_ok=False)
+        if outcomes.pop():
+            raise KeyboardInterrupt
+
+    outcomes, tool = [False, True], _tools.Tool((install,), 'test -f "$TOY"', {"TOY": "d*"})
+    monkeypatch.setitem(_tools.TOOLS, "toy", tool)
+    monkeypatch.setattr(os, "environ", dict(os.environ))
+    for module in ("_tools", "_servers"):
+        monkeypatch.setattr(f"scripts.{module}.DIRECTORY", tmp_path)
+    with pytest.raises(KeyboardInterrupt):
+        _tools.provide("toy")
+    assert not _tools.find("toy")
+    _tools.provide("toy")
+    _tools.provide("toy")
+    assert os.environ["TOY"] == str(tmp_path / "toy/data")
+
+
+@pytest.mark.long(3)
 def test_ids_depend_neither_on_the_clock_nor_on_chance() -> None:
     """If two workers collect different ids, xdist runs no test at all."""
     command = [sys.executable, "-m", "pytest", "--collect-only", "-q", "-p", "no:cacheprovider"]
@@ -83,47 +137,50 @@ def test_new(x): assert not settings().derandomize
 """
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10, core=True)
 def test_examples_are_new_only_outside_ci(tmp_path: Path) -> None:
     assert passed(run_pytest(tmp_path, tests=SEEDED_TESTS)) == {"test_fixed"}
     assert passed(run_pytest(tmp_path, "--long=seeds", tests=SEEDED_TESTS)) == {"test_new"}
     assert "seeds" not in _suites.resolve("guards")
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_a_test_that_needs_linux_is_skipped_elsewhere(tmp_path: Path) -> None:
     tests = "import sys, pytest\nsys.platform = 'darwin'\n@pytest.mark.linux\ndef test_it(): pass"
     assert ": needs Linux" in run_pytest(tmp_path, "-rs", tests=tests).stdout
     assert _gate.judge_skips([_gate.Case("test_it", 0, "needs Linux")]).failed == 0
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_the_long_suites_can_be_listed(tmp_path: Path) -> None:
     answer = run_pytest(tmp_path, "--long", "list")
     assert answer.returncode == 0, answer.stdout + answer.stderr
-    assert "crashes: 2 tests, in CI; " in answer.stdout
-    assert "scale: 1 tests; " in answer.stdout
+    assert "extended, badger, crashes" in answer.stdout
     assert not passed(answer)
 
 
-@pytest.mark.long("extended")
-def test_an_unknown_long_suite_is_an_error_that_names_the_known_ones(tmp_path: Path) -> None:
-    answer = run_pytest(tmp_path, "--long", "restrat")
+@pytest.mark.long(3, core=True)
+@pytest.mark.parametrize(
+    ("name", "edit", "error"),
+    [
+        ("share:0", ("", ""), "no long suite 'share:0'; choose all, core"),
+        ("all", ("(30)", "('scale')"), "test_alone: give its seconds as one of"),
+        ("core", ('"ab"', '"bc"'), "test_long[a], which does not exist"),
+    ],
+)
+def test_a_name_or_marker_that_would_lose_tests_is_an_error(name, edit, error, tmp_path):
+    answer = run_pytest(tmp_path, "--long", name, tests=LONG_TESTS.replace(*edit))
     assert answer.returncode == pytest.ExitCode.USAGE_ERROR
-    assert "no long suite 'restrat'" in answer.stderr
-    assert "the suites are extended, crashes, faults, " in answer.stderr
-
-
-@pytest.mark.long("extended")
-def test_a_test_in_an_unknown_suite_is_an_error_because_nothing_would_run_it(tmp_path):
-    answer = run_pytest(tmp_path, tests=LONG_TESTS.replace('"scale"', '"sacle"'))
-    assert answer.returncode == pytest.ExitCode.USAGE_ERROR
-    assert "test_both: name one of the suites" in answer.stderr
+    assert error in answer.stderr
 
 
 def test_every_former_name_leads_to_suites_that_exist():
     assert _suites.resolve("docs") == {"manual"}
-    assert _suites.resolve("guards") == _suites.GUARDS.keys()
+    assert _suites.holds("docs", "tests/repo/test_pages.py::test_it[a.py]", 30)
+    assert not _suites.holds("kernel", "tests/node/disk/test_model.py::test_it", 30)
+    for path in " ".join(_suites.SUITES.values()).split():
+        assert (ROOT / "tests" / re.sub(r"(\w+)$", r"test_\1.py", path)).exists()
+    assert all((ROOT / path).exists() for path in _suites.VERSION_DEPENDENT)
     assert all(_suites.resolve(name) <= _suites.SUITES.keys() for name in _suites.FORMER_NAMES)
 
 
@@ -181,7 +238,7 @@ REPORT = """<a><testsuite>
 <testcase classname="tests.a" name="test_fast" time="0.1"/>
 <testcase classname="tests.a" name="test_slow" time="9.5"/>
 <testcase classname="tests.b" name="test_tool" time="0.2">
-  <skipped type="pytest.skip" message="tmux is not on PATH"/></testcase>
+  <skipped type="pytest.skip" message="not installed: tmux"/></testcase>
 <testcase classname="tests.b" name="test_lazy" time="0.3">
   <skipped type="pytest.skip" message="it is too hard"/></testcase>
 <testcase classname="tests.b" name="test_known_bug" time="0.4">
@@ -198,7 +255,7 @@ def test_the_slowest_tests_come_first_and_only_unexpected_skips_fail(
     assert _gate.slowest(cases)[0] == "    9.5 s  tests.a::test_slow"
     assert _gate.judge_skips(cases) == _gate.Tally(0, 1, -1), "a failure, and no longer a skip"
     printed = capsys.readouterr().out
-    assert "1  tmux is not on PATH" in printed
+    assert "1  not installed: tmux" in printed
     assert "FAILED tests.b::test_lazy: unexpected skip: it is too hard" in printed
 
 
@@ -267,6 +324,7 @@ def test_the_lock_holds_whatever_the_project_declares() -> None:
     assert names <= set(locked), "run scripts/lock"
 
 
+@pytest.mark.long(1, core=True)
 def test_a_library_of_which_private_modules_are_imported_has_an_upper_bound() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
     imports = re.compile(r"^\s*(?:from|import) (\w+)(?:\.\w+)*\._[a-z]", re.MULTILINE)

@@ -42,7 +42,7 @@ def test_a_log_that_an_earlier_release_stored_below_a_directory_named_tilde_is_o
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_a_deck_reports_into_the_home_directory_and_its_cluster_is_found_there(home, user):
     with Deck(Path("~/reports")).cluster(1) as cluster:
         where = Path("~") / cluster.spec.data_dir.relative_to(user)

@@ -54,11 +54,13 @@ def loaded_roots(module: str, cwd: Path) -> set[str]:
     return set(answer.stdout.split())
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("module", ["wal", "node", "dashboard.cli.main"])
 def test_importing_anything_headless_never_loads_textual(module: str, tmp_path: Path) -> None:
     assert "textual" not in loaded_roots(module, tmp_path)
 
 
+@pytest.mark.long(1, core=True)
 def test_the_probe_for_textual_can_see_it(tmp_path: Path) -> None:
     assert "textual" in loaded_roots("textual", tmp_path)
 
@@ -67,11 +69,13 @@ def test_importing_the_log_loads_neither_network_nor_messages(tmp_path: Path) ->
     assert not loaded_roots("wal", tmp_path) & {"zmq", "msgpack"}
 
 
+@pytest.mark.long(1, core=True)
 def test_the_fast_checksum_is_loaded_at_its_first_use(tmp_path: Path) -> None:
     code = "import sys; from wal import checksum; print('email' in sys.modules, checksum.active())"
     assert run("-c", code, cwd=tmp_path).stdout.split() == ["False", "crc32c"]
 
 
+@pytest.mark.long(1, core=True)
 def test_the_program_collects_garbage_late_and_then_as_usual(tmp_path: Path) -> None:
     code = """
 import gc, sys
@@ -85,12 +89,14 @@ print(gc.get_threshold() == usual, gc.callbacks, file=sys.stderr)
     assert run("-c", code, cwd=tmp_path).stderr.split() == ["True", "True", "[]"]
 
 
+@pytest.mark.long(1, core=True)
 def test_the_core_holds_no_forbidden_module(tmp_path: Path) -> None:
     answer = run("-c", PROBE_THE_CORE.format(core="node.raft"), FORBIDDEN_IN_THE_CORE, cwd=tmp_path)
     assert answer.returncode == 0, answer.stderr
     assert not answer.stdout, answer.stdout
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("line", ["import time", "from time import monotonic", "import zmq as z"])
 def test_the_probe_for_the_core_is_red_on_a_planted_import(line: str, tmp_path: Path) -> None:
     planted = tmp_path / "planted"
@@ -103,6 +109,7 @@ def test_the_probe_for_the_core_is_red_on_a_planted_import(line: str, tmp_path: 
     assert answer.stdout.startswith("planted.election ")
 
 
+@pytest.mark.long(1, core=True)
 def test_a_foreign_package_in_the_working_directory_does_not_hide_the_node(tmp_path: Path) -> None:
     """Children start with `-P`: without it, this directory's `node` would run instead."""
     (tmp_path / "node").mkdir()

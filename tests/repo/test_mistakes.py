@@ -46,13 +46,11 @@ def test_the_page_shows_the_code_of_every_example():
         ), name
 
 
+@pytest.mark.long(100)
 @pytest.mark.process
 @pytest.mark.parametrize(
     ("name", "server"),
-    [
-        *(pytest.param(x, "", marks=pytest.mark.long("programs"), id=x) for x in EXAMPLES),
-        *(pytest.param(*x, marks=pytest.mark.long("server-scenarios")) for x in REAL.items()),
-    ],
+    [*(pytest.param(x, "", marks=pytest.mark.long(100), id=x) for x in EXAMPLES), *REAL.items()],
 )
 def test_the_careless_program_fails_of_its_mistake_and_the_mended_one_passes(
     name, server, tmp_path, request
@@ -87,7 +85,7 @@ def on_real_servers(source, directory):
 
 
 @pytest.mark.process
-@pytest.mark.long("server-scenarios")
+@pytest.mark.long(100)
 def test_the_example_of_the_readme_passes_on_the_real_kafka(pinned_kafka, tmp_path):
     blocks = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text("utf-8"), re.S)
     said = on_real_servers(next(x for x in blocks if "raftdeck.kafka(" in x), tmp_path)
@@ -98,7 +96,7 @@ def test_the_example_of_the_readme_passes_on_the_real_kafka(pinned_kafka, tmp_pa
 
 
 @pytest.mark.process
-@pytest.mark.long("server-scenarios")
+@pytest.mark.long(100)
 @pytest.mark.parametrize("attempt", range(5))
 def test_the_real_kafka_loses_records_with_acks_1_every_time(attempt, pinned_kafka, tmp_path):
     said = on_real_servers((ROOT / "docs/examples/test_real_kafka.py").read_text("utf-8"), tmp_path)

@@ -2,6 +2,8 @@
 
 import re
 
+import pytest
+
 from tests.support.paths import ROOT
 
 BUILT_NAME = re.compile(r"""(?<![\w\\/])n(\{|%[ds]|["'] \+)""")
@@ -17,6 +19,7 @@ OWN_NODES_ONLY = {
 NAMES_OF_FILES = ("cluster/operate/bundle.py", "dashboard/cli/repair/wal.py")
 
 
+@pytest.mark.long(1, core=True)
 def test_no_text_builds_the_name_of_a_node_from_its_number():
     own = (f"{home}/{name}" for home, names in OWN_NODES_ONLY.items() for name in names.split())
     exempt = ("cluster/system/names.py", *own, *NAMES_OF_FILES)

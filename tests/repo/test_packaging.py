@@ -1,4 +1,4 @@
-"""The long suite `packaging`: the sdist, the wheel that is built from it, and real clusters from that wheel.
+"""The sdist, the wheel that is built from it, and real clusters from that wheel.
 
 It uses each Python of the classifiers that is on PATH or belongs to pyenv. pip chooses the newest
 dependencies, as it does for a user, and one test pins the oldest. So this suite needs a package index.
@@ -21,8 +21,9 @@ import pytest
 from tests.support.installing import PIP, PROJECT, SHORT_DEMO, copy_checkout, require_index, run
 from tests.support.paths import ROOT
 from tests.support.terminal import Terminal
+from tests.support.tools import need
 
-pytestmark = [pytest.mark.process, pytest.mark.long("packaging")]
+pytestmark = [pytest.mark.process, pytest.mark.long(10)]
 
 EXAMPLES = sorted((ROOT / "docs" / "examples" / "python").glob("*.py"))
 VERSIONS = re.findall(r"Python :: (3\.\d+)", " ".join(PROJECT["classifiers"]))
@@ -50,7 +51,7 @@ def find_python(version: str) -> str:
     for path in map(str, filter(None, found)):  # a shim of pyenv is on PATH even if it does not run
         if subprocess.run([path, "-V"], capture_output=True, check=False).returncode == 0:
             return path
-    pytest.skip(f"not installed: python{version}")
+    return os.path.realpath(need(f"python{version}"))
 
 
 @pytest.fixture(scope="module")
@@ -106,7 +107,7 @@ def test_the_examples_of_the_python_reference_pass_mypy(place: Path, tmp_path: P
     assert f"no issues found in {len(programs)} source" in run(*mypy, *programs, cwd=tmp_path)
 
 
-@pytest.mark.long("packaging", "extended")
+@pytest.mark.long(30)
 def test_the_demo_runs_from_the_wheel(place: Path):
     assert PROJECT["version"] in run("bin/raftdeck", "--version", cwd=place)
     assert run("bin/raftdeck", "docs", "tutorial", cwd=place).startswith("# Tutorial")
@@ -125,6 +126,7 @@ def test_the_demo_runs_from_a_git_url(tmp_path: Path):
     run("bin/raftdeck", "demo", *SHORT_DEMO, cwd=place)
 
 
+@pytest.mark.long(300)
 @pytest.mark.timeout(1800)
 def test_every_part_works_with_the_lowest_versions(wheel: Path, tmp_path: Path):
     extras = PROJECT["optional-dependencies"]
@@ -139,7 +141,7 @@ def test_every_part_works_with_the_lowest_versions(wheel: Path, tmp_path: Path):
     shutil.rmtree(place)
 
 
-@pytest.mark.long("packaging", "extended")
+@pytest.mark.long(1)
 def test_the_wheel_from_the_sdist_has_every_source_file(wheel: Path):
     with zipfile.ZipFile(wheel) as archive:
         packed = {name for name in archive.namelist() if ".dist-info/" not in name}
@@ -181,6 +183,7 @@ def use_cluster(installed: Path) -> None:
     assert "0 failed" in raftdeck("sim run --seeds 3 --jobs 2")
 
 
+@pytest.mark.long(100)
 def test_a_cluster_runs_from_the_wheel(installed: Path):
     use_cluster(installed)
     said = run("bin/raftdeck", "up", "--detach", "--etcd", cwd=installed, code=4)

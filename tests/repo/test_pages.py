@@ -1,6 +1,5 @@
 """The README and the pages in docs/, followed word for word, each in a copy of the checkout.
 
-They are the long suite `manual`. CI runs them as the suite `pages`, without those in `OUTSIDE_CI`.
 tests/repo/pages.py says what counts as a step, and when an output matches.
 """
 
@@ -25,10 +24,10 @@ from tests.support.reader import (
 
 pytestmark = pytest.mark.process
 
-OUTSIDE_CI = {
-    "engines.md": "it downloads Badger's Go modules",
-    "kubernetes.md": "it needs kube-apiserver",
-    "benchmarks.md": "its benches fill all cores for a quarter of an hour",
+MARKS = {
+    "engines.md": [pytest.mark.long(300)],
+    "kubernetes.md": [pytest.mark.long(100), pytest.mark.needs("kube-apiserver")],
+    "benchmarks.md": [pytest.mark.long(1000), pytest.mark.alone],
 }
 RUN = ROOT / "docs/how-to/run.md"
 """Its examples need Go, Java and Node.js, so test_run_page.py follows them one by one."""
@@ -73,13 +72,13 @@ def has_work(page: Path) -> bool:
     return any(isinstance(step, Block) or step.is_run for step in steps)
 
 
-@pytest.mark.long("manual", "pages")
+@pytest.mark.long(100, core=True)
 def test_every_command_does_what_the_readme_says(person: Person) -> None:
     assert has_work(PAGES[0])
     person.follows(PAGES[0].read_text(encoding="utf-8"))
 
 
-@pytest.mark.long("manual", "pages")
+@pytest.mark.long(10)
 def test_the_example_that_launches_a_cluster_works_twice(person: Person) -> None:
     page = (ROOT / "docs" / "how-to" / "operate.md").read_text(encoding="utf-8")
     (example,) = [step for step in steps_of(page) if isinstance(step, Block)]
@@ -87,7 +86,7 @@ def test_the_example_that_launches_a_cluster_works_twice(person: Person) -> None
     person.uses(example)
 
 
-@pytest.mark.long("manual", "pages")
+@pytest.mark.long(10)
 def test_the_examples_of_the_log_work_twice_in_one_directory(person: Person) -> None:
     for name in ("how-to/write-ahead-log.md", "explanation/wal.md"):
         for step in steps_of((ROOT / "docs" / name).read_text(encoding="utf-8")):
@@ -98,11 +97,11 @@ def test_the_examples_of_the_log_work_twice_in_one_directory(person: Person) -> 
                 person.runs(step)
 
 
-@pytest.mark.long("manual")
+@pytest.mark.long(30)
 @pytest.mark.parametrize(
     "page",
     [
-        pytest.param(page, marks=[] if page.name in OUTSIDE_CI else pytest.mark.long("pages"))
+        pytest.param(page, marks=MARKS.get(page.name, []))
         for page in PAGES[1:]
         if has_work(page) and page != RUN
     ],
@@ -117,7 +116,7 @@ def test_every_command_does_what_the_page_says(page: Path, request: pytest.Fixtu
     request.getfixturevalue("person").follows(text)
 
 
-@pytest.mark.long("manual", "pages")
+@pytest.mark.long(30, core=True)
 @pytest.mark.parametrize(
     "page",
     [

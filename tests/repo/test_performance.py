@@ -20,6 +20,7 @@ def renewed(name, rows):
     return replace(old, command=command, machine=old.machine | {performance.BUSY: 0}, rows=rows)
 
 
+@pytest.mark.long(1, core=True)
 def test_the_pages_show_the_stored_measurements():
     wanted = performance.pages(read_results(SHIPPED))
     stale = [path.name for path, text in wanted.items() if path.read_text("utf-8") != text]
@@ -45,6 +46,7 @@ def test_a_figure_that_a_bench_no_longer_prints_is_an_error():
         performance.pages(stored)
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("trouble", "code"),
     [(CommandError(performance.Exit.UNFIT, "no disk"), 3), (KeyboardInterrupt, 1)],

@@ -126,6 +126,7 @@ def run_pytest(directory, text):
     return python("-m", "pytest", "-q", "test_user.py", cwd=directory)
 
 
+@pytest.mark.long(1, core=True)
 def test_only_the_system_package_names_the_paths_and_addresses_of_linux():
     literal = re.compile(r"""["']/(proc|sys)[/"']|ipc://@|unix-abstract:""")
     homes = [ROOT / name for name in ("wal/common/system", "node/system", "node/disk")]
@@ -139,14 +140,14 @@ def test_only_the_system_package_names_the_paths_and_addresses_of_linux():
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_the_fixture_works_with_more_than_1024_open_files(tmp_path):
     assert "1 passed" in run_pytest(tmp_path, MANY_FILES)
 
 
 @pytest.mark.linux
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 class TestWithPosixOnly:
     @pytest.fixture(autouse=True)
     def proofs(self, home, tmp_path, monkeypatch):

@@ -101,6 +101,7 @@ def test_without_its_extra_warehouse_gives_the_hint(monkeypatch):
         from raftdeck import Warehouse  # noqa: F401
 
 
+@pytest.mark.long(1, core=True)
 def test_beside_a_foreign_cluster_the_program_runs_and_an_import_names_the_file(tmp_path: Path):
     (tmp_path / "cluster.py").write_text("raise SystemExit('it was imported')\n")
     assert python("-m", "raftdeck", "--version", cwd=tmp_path).stdout.startswith("raftdeck ")
@@ -136,7 +137,7 @@ cluster.disk.at("leader", action="kill")  # call-arg
 """
 
 
-@pytest.mark.long("packaging")
+@pytest.mark.long(30)
 def test_mypy_finds_the_mistakes_in_a_users_program(tmp_path: Path):
     (tmp_path / "mine.py").write_text(PROGRAM)
     said = python("-m", "mypy", "--strict", "mine.py", cwd=tmp_path).stdout

@@ -8,7 +8,7 @@ from scripts import reference
 from scripts.python_reference import pages
 from scripts.python_reference.interface import Interface
 
-pytestmark = pytest.mark.long("extended")
+pytestmark = pytest.mark.long(3, core=True)
 
 
 def test_whatever_a_public_function_takes_returns_or_raises_is_exported():

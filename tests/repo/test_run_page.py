@@ -11,8 +11,9 @@ import pytest
 from tests.repo.pages import Command
 from tests.support.paths import ROOT
 from tests.support.pinned import GO_CLIENTS, java_classpath, offline_go
+from tests.support.tools import need
 
-pytestmark = [pytest.mark.process, pytest.mark.long("manual", "clients")]
+pytestmark = [pytest.mark.process, pytest.mark.long(30)]
 
 
 def section(title):
@@ -21,10 +22,9 @@ def section(title):
     return found
 
 
-@pytest.mark.long("pages")
+@pytest.mark.long(3)
 def test_the_example_for_node_passes_alone_and_in_the_job_for_ci(person):
-    if not shutil.which("node"):
-        pytest.skip("not installed: node")
+    need("node")
     person.follows(section("Node.js"))
     person.runs(Command(re.search("run: (raftdeck .*)", section("A job for CI"))[1]))
     suite = ElementTree.parse(person.checkout / "raftdeck-runs/junit.xml").getroot()

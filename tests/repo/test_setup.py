@@ -84,6 +84,7 @@ def test_a_ready_environment_is_left_alone(installer, monkeypatch, capsys):
     assert capsys.readouterr().err == ""
 
 
+@pytest.mark.long(1, core=True)
 def test_changes_of_the_project_and_the_lock_remove_nothing(installer):
     edit(_setup.ROOT / "pyproject.toml", 'description = "', 'description = "New. ')
     assert installer.ensure() == {"raftdeck"}
@@ -100,6 +101,7 @@ def test_the_environment_of_an_earlier_release_is_upgraded(installer):
     assert "mine" in _setup._installed()
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("script", ["exit 1", f"echo {PYTHON} cpython vax", None])
 def test_another_interpreter_or_path_keeps_the_extras_and_names_the_rest(installer, script, capsys):
     if script is None:
@@ -113,6 +115,7 @@ def test_another_interpreter_or_path_keeps_the_extras_and_names_the_rest(install
     assert "Install these again: mine\n" in capsys.readouterr().err
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("written", [0, 1])
 def test_an_interrupted_extra_is_installed_again_only_when_it_is_needed(installer, written):
     installer.error, installer.error_after = KeyboardInterrupt(), written
@@ -125,6 +128,7 @@ def test_an_interrupted_extra_is_installed_again_only_when_it_is_needed(installe
     assert not _setup.PENDING.exists()
 
 
+@pytest.mark.long(1, core=True)
 def test_an_interrupted_upgrade_is_completed_by_any_run(installer):
     edit(_setup.LOCK, "\navro==", "\navro==9")
     edit(_setup.LOCK, "\nclick==", "\nclick==9")

@@ -12,6 +12,7 @@ from dashboard.cli.main import main, raftdeck
 from scripts import surface, surface_json
 
 
+@pytest.mark.long(1, core=True)
 def test_every_verb_option_and_name_of_the_list_is_still_there():
     facts = surface.listed()
     assert len(facts) > 3000, "the list has lost lines"
@@ -19,7 +20,7 @@ def test_every_verb_option_and_name_of_the_list_is_still_there():
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_every_json_field_of_the_list_is_still_there():
     found = surface_json.documents(main)
     assert list(found) == list(surface_json.LINES)

@@ -53,6 +53,8 @@ def many_parameters(source: str) -> Iterator[str]:
 
 
 def unfinished(source: str) -> Iterator[str]:
+    if not any(word in source for word in ("FIXME", "TODO", "XXX")):  # faster than the pattern
+        return
     for number, line in enumerate(source.splitlines(), 1):
         if UNFINISHED.search(line):
             yield f"line {number}: finish it, or remove the note: {line.strip()}"
@@ -92,6 +94,8 @@ def sleep(source: str) -> Iterator[str]:
 
 def stilted_message(source: str) -> Iterator[str]:
     """Search all strings but docstrings and the texts of assertions, which users do not see."""
+    if not re.search(r"\bno |whole|exists", source):  # visiting every expression is slow
+        return
     statements = statements_of(source)
     unseen = {node.value for node in statements if isinstance(node, ast.Expr)}
     for node in statements:

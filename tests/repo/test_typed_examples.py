@@ -32,7 +32,7 @@ def examples() -> Iterator[tuple[str, str | None, str]]:
                 yield f"{name_of(page)} step {number}", step.file, step.text
 
 
-@pytest.mark.long("packaging", "pages")
+@pytest.mark.long(30)
 def test_the_examples_of_the_manual_pass_mypy(tmp_path):
     for origin, file, text in examples():
         path = tmp_path / (file or "")

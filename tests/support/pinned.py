@@ -8,14 +8,16 @@ from contextlib import contextmanager
 
 import pytest
 
-from scripts._servers import CLIENT_JARS, ETCD_HOME, KAFKA_HOME
+from scripts._servers import CLIENT_JARS, ETCD_HOME, KAFKA_HOME, run
 from tests.support.paths import ROOT
+from tests.support.tools import download, need
 
 GO_CLIENTS = ROOT / "tests/cluster/gateways/clients/go"
 """A module that requires etcd's client and franz-go."""
 
 
-def _require(home):
+def _require(part, home):
+    download(part)
     if not home.exists():
         pytest.skip(f"not installed: {home.name}; run scripts/servers")
 
@@ -23,7 +25,7 @@ def _require(home):
 @contextmanager
 def etcd_on_path():
     """Yield the program, which is now the first `etcd` on PATH."""
-    _require(ETCD_HOME)
+    _require("etcd", ETCD_HOME)
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("PATH", str(ETCD_HOME), prepend=os.pathsep)
         patch.setenv("TEST_SERVERS_DIR", str(ETCD_HOME.parent))  # for a copy of the checkout
@@ -33,9 +35,8 @@ def etcd_on_path():
 @contextmanager
 def kafka_home():
     """Set and yield KAFKA_HOME. Other processes wait meanwhile, because three JVMs fill two cores."""
-    _require(KAFKA_HOME)
-    if not shutil.which("java"):
-        pytest.skip("not installed: java")
+    _require("kafka", KAFKA_HOME)
+    need("java")
     with pytest.MonkeyPatch.context() as patch, (KAFKA_HOME / "tests.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         patch.setenv("KAFKA_HOME", str(KAFKA_HOME))
@@ -44,11 +45,12 @@ def kafka_home():
 
 def offline_go(module):
     """Return the variables with which Go builds this module from its cache, or skip the test."""
-    if not shutil.which("go"):
-        pytest.skip("not installed: go")
+    need("go")
     variables = {"GOPROXY": "off", "GOWORK": "off", "CGO_ENABLED": "0"}
     # As for etcd itself, so that Go reuses the compiled packages.
     variables["GOFLAGS"] = "-buildvcs=false -gcflags=all=-dwarf=false"
+    if "TEST_INSTALL" in os.environ:
+        run(module, "go", "mod", "download")
     found = subprocess.run(
         ["go", "list", "-deps", "./..."],
         cwd=module,
@@ -64,8 +66,8 @@ def offline_go(module):
 
 def java_classpath():
     """Return the class path of Kafka's client and Kafka Streams, or skip the test."""
-    if not shutil.which("javac"):
-        pytest.skip("not installed: javac")
+    need("javac")
+    download("java")
     if not CLIENT_JARS.exists():
         pytest.skip("not installed: Java libraries; run scripts/servers java")
     return f"{CLIENT_JARS}/libs/*"

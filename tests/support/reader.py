@@ -17,6 +17,7 @@ from cluster.system.paths import list_runs
 from tests.repo.pages import Block, Command, steps_of
 from tests.support.paths import ROOT
 from tests.support.terminal import ALTERNATE_ON, ESCAPES, Terminal
+from tests.support.tools import need
 
 PROMPT = "what next?"
 ASKS = " and its cluster?"
@@ -132,8 +133,7 @@ class Person:
                 self.uses(step)
             elif step.is_run:
                 for program in OTHER_PROGRAMS.findall(step.bare):
-                    if shutil.which(program) is None:
-                        pytest.skip(f"not installed: {program}")
+                    need(program)
                 self.runs(step)
 
 

@@ -197,7 +197,7 @@ def test_a_batch_that_lies_in_the_log_already_is_no_append() -> None:
             log.append(QUIET[:1])
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_crash_at_every_operation_of_appending_again_finds_the_same_tail() -> None:
     """Power is cut before each change to the disk, and what is left differs by draw."""
     cuts = rolled = 0

@@ -26,6 +26,7 @@ def test_the_published_vectors_hold(data: bytes, expected: int) -> None:
     assert checksum.reference(data) == expected
 
 
+@pytest.mark.long(1, core=True)
 @given(st.binary(max_size=300), st.integers(0, 300))
 def test_the_active_implementation_is_the_reference_bit_for_bit(data: bytes, cut: int) -> None:
     expected = checksum.reference(data)

@@ -33,6 +33,7 @@ NOISE = random.Random(1).randbytes(200_000)
 every_codec = pytest.mark.parametrize("codec", REAL, ids=lambda codec: codec.name)
 
 
+@pytest.mark.long(1, core=True)
 @every_codec
 @given(body=st.binary(max_size=3000), times=st.integers(1, 40))
 @example(body=b"", times=1)

@@ -49,7 +49,7 @@ def flips(end: int, start: int = 0) -> Iterator[tuple[int, int]]:
             yield offset, mask
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_flip_before_the_last_flush_is_corruption_and_is_located() -> None:
     fs = small_log()
     starts = [frame.position & 0xFFFF_FFFF for frame in frames(fs)]
@@ -66,6 +66,7 @@ def test_a_flip_before_the_last_flush_is_corruption_and_is_located() -> None:
         fs.flip(FIRST, offset, mask)
 
 
+@pytest.mark.long(1, core=True)
 def test_a_flip_in_the_last_flush_is_a_torn_tail_and_is_located() -> None:
     fs = small_log()
     whole = recover(fs, DIRECTORY, IDENTITY)
@@ -123,6 +124,7 @@ def test_a_torn_tail_is_cut_before_anything_is_appended() -> None:
         assert found.torn is None
 
 
+@pytest.mark.long(1, core=True)
 def test_after_a_clean_stop_a_flip_at_any_byte_is_corruption() -> None:
     fs = MemoryDisk()
     log, _ = open_log(fs)

@@ -13,7 +13,7 @@ TOTAL = 24 << 20
 
 @pytest.mark.parametrize(("size", "least", "most"), [(1 << 20, 1.0, 1.4), (256 << 10, 1.9, 2.4)])
 @pytest.mark.linux
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_new_log_writes_large_records_once_and_keeps_its_reserve(tmp_path, size, least, most):
     place = OsFilesystem(), str(tmp_path), LogIdentity(bytes(16), 1)
     before = psutil.Process().io_counters().write_chars

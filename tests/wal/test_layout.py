@@ -135,6 +135,7 @@ def test_files_are_named_by_eight_digits_or_more() -> None:
 # ---- round trips -------------------------------------------------------------------------
 
 
+@pytest.mark.long(1, core=True)
 @given(st.builds(RecordHeader, st.sampled_from(Kind), U32, U32, U64, U64, U64, U32, U32))
 def test_a_header_survives_its_encoding(header: RecordHeader) -> None:
     packed = header.pack()
@@ -144,6 +145,7 @@ def test_a_header_survives_its_encoding(header: RecordHeader) -> None:
     assert fields_of(packed) == (*expected, header.payload_len)
 
 
+@pytest.mark.long(1, core=True)
 @given(U64, U64, U64, U32, BODIES)
 def test_a_prefix_survives_its_encoding_and_covers_the_header(
     uid: int, sequence: int, durable: int, length: int, body: bytes
@@ -187,6 +189,7 @@ def test_a_frame_of_an_older_format_is_refused_and_not_taken_for_damage() -> Non
         RecordHeader.unpack(old)
 
 
+@pytest.mark.long(1, core=True)
 @given(U32, U64, U64, st.lists(st.binary(max_size=40), min_size=1, max_size=12))
 def test_the_entries_of_a_batch_come_back(group, term, base, entries: list[bytes]) -> None:
     record = batch_record(group, term, base, entries)
@@ -214,7 +217,7 @@ def test_a_hard_state_comes_back(vote: int, config: bytes) -> None:
         ).map(tuple),
     )
 )
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_checkpoint_survives_its_encoding(checkpoint: SegmentCheckpoint) -> None:
     body = checkpoint.record().body
     assert decode_checkpoint(body) == checkpoint
@@ -315,6 +318,7 @@ def outcome(decode: Callable[[], tuple]) -> object:
         return type(error), str(error)
 
 
+@pytest.mark.long(1, core=True)
 @given(
     st.builds(FramePrefix, U64, U64, U64, U32),
     st.builds(RecordHeader, st.sampled_from(Kind), U32, U32, U64, U64, U64, U32, U32),

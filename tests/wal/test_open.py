@@ -101,6 +101,7 @@ def test_a_log_that_ends_before_its_known_end_is_refused_and_left_alone(
     assert found.end == end
 
 
+@pytest.mark.long(1, core=True)
 def test_a_lock_goes_with_its_process(tmp_path: Path) -> None:
     code = (
         "import os, sys; from wal import *; "
@@ -405,10 +406,12 @@ def open_and_close(fs: MemoryDisk) -> Recovered:
     return found
 
 
+@pytest.mark.long(1, core=True)
 def test_a_power_cut_at_any_step_of_a_clean_stop_loses_nothing() -> None:
     assert crash_everywhere(stop_cleanly_twice, 3) > 25
 
 
+@pytest.mark.long(1, core=True)
 def test_a_power_cut_at_any_step_of_rolling_loses_nothing() -> None:
     assert crash_everywhere(roll_release_and_recycle, 2) > 50
 

@@ -60,7 +60,8 @@ def faulty():
 
 
 @pytest.mark.parametrize(
-    "policy", first_by_default([*DRIVERS, "naive", "buffered", "gather_us=100", "io=direct"])
+    "policy",
+    first_by_default([*DRIVERS, "naive", "buffered", "gather_us=100", "io=direct"], core=True),
 )
 def test_a_log_matches_a_list_across_trims_and_restarts(policy, monkeypatch):
     monkeypatch.setattr("wal.sparse._SPAN_BITS", 13)
@@ -93,7 +94,7 @@ def test_indexes_continue_after_everything_was_trimmed():
                 log.replay(index)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_a_power_cut_at_any_operation_keeps_or_drops_only_the_call_in_flight():
     for operation in count(1):
         fs = MemoryDisk()
@@ -162,7 +163,7 @@ def test_a_replay_skips_what_is_trimmed_meanwhile_and_fails_after_close():
             call()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("driver", DRIVERS)
 def test_threads_append_replay_and_trim_until_the_log_is_closed(tmp_path, driver):
     written, taken = {}, {}
@@ -191,8 +192,9 @@ def test_threads_append_replay_and_trim_until_the_log_is_closed(tmp_path, driver
         assert taken | dict(log.replay()) == written
 
 
-@pytest.mark.parametrize("size", first_by_default([1000, 40_000]))
-@pytest.mark.parametrize("driver", first_by_default(DRIVERS))
+@pytest.mark.long(1, core=True)
+@pytest.mark.parametrize("size", [1000, 40_000])
+@pytest.mark.parametrize("driver", DRIVERS)
 def test_a_full_disk_refuses_appends_until_a_trim_frees_space(driver, size):
     fs, last = MemoryDisk(), 0
     fs.capacity = 300_000
@@ -226,7 +228,7 @@ def test_a_record_larger_than_a_segment_leaves_space_for_a_trim():
     assert content(fs) == []
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_a_partly_written_record_is_reported_and_stored_when_space_returns():
     fs = faulty()
     with opened(fs, "naive") as log:
@@ -290,7 +292,7 @@ def test_the_directory_of_a_node_is_refused_and_unchanged(node):
     assert before == {path: path.is_file() and path.read_bytes() for path in node.rglob("*")}
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_opening_and_replaying_keep_nothing_per_record(tmp_path):
     with open_wal(tmp_path, "buffered,driver=inline") as log:
         for _ in range(5_000):
@@ -323,7 +325,7 @@ while True:
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_a_killed_writer_loses_nothing_and_its_forked_child_keeps_no_lock(tmp_path):
     command, pipe = [sys.executable, "-c", FORKING_WRITER, tmp_path / "log"], subprocess.PIPE
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe) as writer:
@@ -341,7 +343,7 @@ def test_a_killed_writer_loses_nothing_and_its_forked_child_keeps_no_lock(tmp_pa
         writer.communicate()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 @pytest.mark.parametrize("driver", DRIVERS)
 def test_ctrl_c_at_any_call_of_an_append_or_trim_loses_nothing(driver, request):
     gc.disable()  # a finalizer would swallow the interrupt
@@ -369,7 +371,7 @@ def test_ctrl_c_at_any_call_of_an_append_or_trim_loses_nothing(driver, request):
 
 @pytest.mark.parametrize(
     "call",
-    first_by_default([Wal.flush, Wal.close, lambda log: log.submit([b"behind a hole"])]),
+    first_by_default([Wal.flush, Wal.close, lambda log: log.submit([b"behind a hole"])], core=True),
 )
 def test_the_next_call_reports_submitted_records_that_were_dropped(call):
     fs = MemoryDisk()

@@ -39,14 +39,12 @@ def full_queue():
     return fs
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("policy", "trims_per_life"),
     [
         ("driver=inline", 1000),
-        *(
-            pytest.param(*case, marks=pytest.mark.long("extended"))
-            for case in [("driver=thread", 1), ("driver=pipeline", 1000), ("buffered", 1000)]
-        ),
+        *[("driver=thread", 1), ("driver=pipeline", 1000), ("buffered", 1000)],
     ],
 )
 def test_single_trims_drain_a_full_disk_until_a_segment_is_free(policy, trims_per_life):
@@ -120,7 +118,7 @@ for _ in range(2):
 
 @pytest.mark.linux
 @pytest.mark.process
-@pytest.mark.long("crashes")
+@pytest.mark.long(10, core=True)
 def test_a_queue_drains_and_grows_again_on_a_full_tmpfs(tmp_path):
     mount = 'mount -t tmpfs -o size=1500k tmpfs "$0" && exec "$@"'
     command = ["unshare", "--mount", "--propagation", "private", "sh", "-c", mount, tmp_path]

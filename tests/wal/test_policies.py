@@ -412,6 +412,7 @@ def test_a_directory_that_cannot_be_tried_says_so(tmp_path: Path) -> None:
         OsFilesystem().capabilities(str(tmp_path / "absent"))
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("name", POLICIES)
 def test_every_policy_holds_a_log_on_the_real_file_system(name: str, tmp_path: Path) -> None:
     """Whatever of it works there: what does not is named, and the log is whole all the same."""

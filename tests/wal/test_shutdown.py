@@ -7,7 +7,6 @@ import sys
 
 import pytest
 
-from tests.support.suites import first_by_default
 from wal import OsFilesystem, open_wal, recover
 from wal.cwal.format import CwalStop
 from wal.cwal.reader import read_file
@@ -46,9 +45,8 @@ def records(place):
         return [record for _, record in log.replay()]
 
 
-@pytest.mark.parametrize(
-    "policy", first_by_default(["natural", "driver=pipeline", "buffered", "gather_us=900000"])
-)
+@pytest.mark.long(1, core=True)
+@pytest.mark.parametrize("policy", ["natural", "driver=pipeline", "buffered", "gather_us=900000"])
 def test_a_finalizer_can_append_trim_and_close(tmp_path, policy):
     before = f"log = wal.open_wal(place, {policy!r}); pending = log.submit([b'a', b'b'])"
     after = "pending.wait(); log.append(b'c'); log.trim(1); log.close()"
@@ -57,7 +55,7 @@ def test_a_finalizer_can_append_trim_and_close(tmp_path, policy):
     assert records(tmp_path) == [b"b", b"c"]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_finalizer_can_open_a_log(tmp_path):
     before = "wal.open_wal(place).close()"
     after = "log = wal.open_wal(place); log.append(b'a'); log.close()"
@@ -65,7 +63,7 @@ def test_a_finalizer_can_open_a_log(tmp_path):
     assert records(tmp_path) == [b"a"]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("driver", ["thread", "pipeline", "inline"])
 def test_closing_does_not_wait_for_a_thread_that_was_stopped_in_a_sync(tmp_path, driver):
     before = (
@@ -78,7 +76,7 @@ def test_closing_does_not_wait_for_a_thread_that_was_stopped_in_a_sync(tmp_path,
     assert records(tmp_path)[0] == b"kept"
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_a_finalizer_can_close_the_lower_level_writers(tmp_path):
     before = (
         "log, _ = wal.Log.open(fs, place, wal.LogIdentity(bytes(16), 1));"
@@ -92,6 +90,6 @@ def test_a_finalizer_can_close_the_lower_level_writers(tmp_path):
     assert [each.data for each in read_file(fs, f"{tmp_path}/cwal", CwalStop())] == [b"a"]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_a_read_does_not_wait_for_a_record_while_python_exits(tmp_path):
     assert "no record can arrive" in run(tmp_path, "log = wal.open_wal(place)", "log.read_next()")

@@ -250,7 +250,7 @@ LogMachine.TestCase.settings = settings(
 )
 
 
-TestLogAgainstAList = pytest.mark.long("extended")(LogMachine.TestCase)
+TestLogAgainstAList = pytest.mark.long(10)(LogMachine.TestCase)
 
 
 def test_the_machine_sees_a_disk_that_lies() -> None:

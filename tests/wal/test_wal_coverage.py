@@ -1,6 +1,6 @@
 """Every branch of what decides about bytes on disk is taken by the tests of `wal` alone.
 
-    scripts/test --long simulator -k coverage
+    scripts/test --long all -k coverage
 
 The tests run once more, under coverage, in a process of their own; what is not taken is named.
 """
@@ -55,13 +55,13 @@ def gaps(scratch: Path, tests: Sequence[str]) -> dict[str, str]:
     return found
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(300)
 def test_every_branch_of_frames_segments_and_recovery_is_taken(tmp_path: Path) -> None:
-    found = gaps(tmp_path, ["tests/wal"])
+    found = gaps(tmp_path, ["tests/wal", "--long=default,core"])
     assert not found, "\n".join(found.values())
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(10)
 def test_tests_that_leave_branches_out_are_caught(tmp_path: Path) -> None:
     """The control: the tests of the layouts alone recover nothing."""
     found = gaps(tmp_path, ["tests/wal/test_layout.py"])

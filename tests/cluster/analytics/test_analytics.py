@@ -199,7 +199,7 @@ def streamed(view, records):
 @settings(max_examples=40)
 @given(RECORDS)
 @pytest.mark.parametrize(("kind", "step"), [("tumble", 0), ("slide", 4), ("session", 0)])
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_windows_equal_a_count_over_all_records(kind, step, records):
     view = View("v", kind, ("log",), 10, step, ("k",), (("sum", "n"), ("min", "n"), ("avg", "n")))
     results, taken = streamed(view, records)
@@ -226,6 +226,7 @@ def test_windows_equal_a_count_over_all_records(kind, step, records):
     assert results == sorted(expected)
 
 
+@pytest.mark.long(1, core=True)
 @settings(max_examples=40)
 @given(RECORDS)
 def test_a_join_has_each_pair_once(records):

@@ -15,7 +15,7 @@ from cluster.analytics.views import create_sql_view
 from cluster.dlog.schemas import register
 from tests.cluster.analytics.orders import assert_equal, drain, write
 
-pytestmark = pytest.mark.long("extended")
+pytestmark = pytest.mark.long(10)
 
 
 @pytest.fixture

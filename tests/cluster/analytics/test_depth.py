@@ -55,7 +55,7 @@ def is_refused(query):
     return False
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 @pytest.mark.parametrize("chain", CHAINS)
 def test_a_long_chain_is_refused(chain):
     count = 600 if chain in ("except", "join", "tables", "windows", "with") else 5_200
@@ -63,6 +63,7 @@ def test_a_long_chain_is_refused(chain):
     assert not is_refused(CHAINS[chain](count // 10))
 
 
+@pytest.mark.long(1, core=True)
 def test_queries_and_views_have_the_same_limit():
     with Warehouse() as warehouse, pytest.raises(QueryError, match=r"too deep.*limit is 5,000"):
         warehouse.sql(CHAINS["type"](5_200))
@@ -70,6 +71,7 @@ def test_queries_and_views_have_the_same_limit():
         source_of(f"SELECT {'a+' * 5_200}1 FROM log", ["log"])
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     "query",
     [
@@ -92,7 +94,7 @@ def test_the_engine_sees_the_same_comments_as_the_limit(comment):
 
 
 @pytest.mark.process
-@pytest.mark.long("scale")
+@pytest.mark.long(100)
 @pytest.mark.timeout(3_600)
 @pytest.mark.parametrize("chain", CHAINS)
 def test_the_deepest_allowed_query_does_not_end_the_process(chain):

@@ -276,7 +276,7 @@ def test_only_a_result_of_a_whole_directory_is_marked(tmp_path):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 @pytest.mark.parametrize(("suffix", "rows"), [("csv", 1), ("parquet", 2)])
 def test_a_result_that_is_saved_beside_its_input_stays_out_or_says_so(home, suffix, rows):
     write(f"t/a.{suffix}")
@@ -286,8 +286,7 @@ def test_a_result_that_is_saved_beside_its_input_stays_out_or_says_so(home, suff
     assert ("now a part of the table 't'" in done.stderr) == (rows == 2)
 
 
-@pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(n, marks=pytest.mark.long("extended")) for n in range(1, 25))]
-)
+@pytest.mark.long(3, core=["0"])
+@pytest.mark.parametrize("seed", range(25))
 def test_generated_queries_of_generated_directories_equal_duckdb(seed):
     assert not list(differences(seed, starts_processes=False))

@@ -16,6 +16,7 @@ B = {"x": [1, 2, 2, 2, None, 5], "y": [1, None, 2, 2, 3, 1]}
 MATCHES = "FROM @b WHERE b.x = a.x"
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     "query",
     [

@@ -7,7 +7,7 @@ from cluster.analytics import segments
 from cluster.analytics.catalog import Table
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_the_directory_of_an_index_is_synced_after_its_last_rename(tmp_path, monkeypatch):
     """Tantivy syncs it only before it renames `meta.json`. With the older file, a search finds nothing."""
     synced = {}

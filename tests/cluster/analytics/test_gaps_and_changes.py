@@ -19,7 +19,6 @@ from cluster.dlog.groups import Offset, Progress, key_of
 from dashboard.cli.main import main
 from tests.cluster.analytics.orders import drain, numbers, orders
 from tests.support.dlog import WAIT_S, launched, settled_leaders
-from tests.support.suites import EXTENDED
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
@@ -34,7 +33,7 @@ def append(admin, records):
         producer.send_many(records, 0)
 
 
-@EXTENDED
+@pytest.mark.long(10)
 def test_an_archiver_with_outdated_settings_does_not_trim(cluster, admin):
     log, outdated = admin.log("log"), archive(admin, "log", {"n": "int"}, segment_s=0)
     archive(admin, "log", trim=False)
@@ -45,7 +44,7 @@ def test_an_archiver_with_outdated_settings_does_not_trim(cluster, admin):
     assert on_nodes(admin) == 10
 
 
-@EXTENDED
+@pytest.mark.long(3)
 def test_a_trim_that_arrives_after_no_trim_deletes_nothing(admin, work, monkeypatch):
     archive(admin, "log", segment_s=0)
     append(admin, orders(0, 10))
@@ -60,7 +59,7 @@ def test_a_trim_that_arrives_after_no_trim_deletes_nothing(admin, work, monkeypa
     assert on_nodes(admin) == before == 5
 
 
-@EXTENDED
+@pytest.mark.long(3)
 def test_a_group_holds_trimming_back_before_its_first_commit(admin, work):
     archive(admin, "log", segment_s=0)
     append(admin, orders(0, 10))
@@ -73,7 +72,7 @@ def test_a_group_holds_trimming_back_before_its_first_commit(admin, work):
     assert on_nodes(admin) == 0
 
 
-@EXTENDED
+@pytest.mark.long(30)
 def test_records_trimmed_before_the_archiver_came_are_reported(
     cluster, admin, work, warehouse, capfd
 ):
@@ -94,7 +93,7 @@ def test_records_trimmed_before_the_archiver_came_are_reported(
     assert len([*(cluster.spec.data_dir / DIRECTORY).glob(f"log-{view.ids[2]}-*.parquet")]) == 1
 
 
-@EXTENDED
+@pytest.mark.long(3)
 @pytest.mark.parametrize(("age_ms", "ahead_ms"), [(10**9, 10**9), (0, 10**9), (0, 70_000)])
 def test_a_future_timestamp_makes_no_record_late(admin, work, age_ms, ahead_ms):
     view = create_view(admin, View("counts", "tumble", ("log",), 1_000))
@@ -105,7 +104,7 @@ def test_a_future_timestamp_makes_no_record_late(admin, work, age_ms, ahead_ms):
     assert (state.late, "in the future" in str(state.warnings(""))) == (0, True)
 
 
-@EXTENDED
+@pytest.mark.long(3)
 @pytest.mark.parametrize(("size_ms", "ahead_ms"), [(1_000, 30_000), (3_600_000, 3_602_000)])
 def test_a_record_a_little_ahead_closes_the_last_window(admin, work, warehouse, size_ms, ahead_ms):
     create_view(admin, View("counts", "tumble", ("log",), size_ms))
@@ -116,7 +115,7 @@ def test_a_record_a_little_ahead_closes_the_last_window(admin, work, warehouse, 
     assert not warehouse.warnings
 
 
-@EXTENDED
+@pytest.mark.long(3)
 def test_a_view_of_release_0_2_still_follows_future_timestamps(admin, work, warehouse):
     create_view(admin, View("counts", "tumble", ("log",), 1_000))
     key = f"/archive/{admin.endpoints.cluster_id.hex()}/views/counts".encode()
@@ -129,7 +128,7 @@ def test_a_view_of_release_0_2_still_follows_future_timestamps(admin, work, ware
     assert warehouse.sql("SELECT count FROM counts")[0].to_pylist() == [2]
 
 
-@EXTENDED
+@pytest.mark.long(3)
 def test_the_warning_about_late_records_names_the_record_that_overtook_them(admin, work):
     view = create_view(admin, View("counts", "tumble", ("log",), 1_000))
     for times in ((1_000, 86_403_000, 2_000), (90_000_000, 3_000)):
@@ -139,7 +138,7 @@ def test_the_warning_about_late_records_names_the_record_that_overtook_them(admi
     assert "86,400.000 s older than offset 1 in partition 0 of log" in warning
 
 
-@EXTENDED
+@pytest.mark.long(3)
 def test_a_group_that_joins_before_a_trim_is_decided_prevents_it(admin, work, monkeypatch):
     archive(admin, "log", segment_s=0)
     append(admin, orders(0, 10))
@@ -155,7 +154,7 @@ def test_a_group_that_joins_before_a_trim_is_decided_prevents_it(admin, work, mo
         assert on_nodes(admin) == 10
 
 
-@EXTENDED
+@pytest.mark.long(3)
 def test_a_group_that_joins_after_a_trim_is_decided_begins_behind_it(admin, work, monkeypatch):
     archive(admin, "log", segment_s=0)
     append(admin, orders(0, 10))
@@ -166,7 +165,7 @@ def test_a_group_that_joins_after_a_trim_is_decided_begins_behind_it(admin, work
         assert [x.offset for x in until(consumer.poll)] == [10, 11]
 
 
-@EXTENDED
+@pytest.mark.long(1)
 def test_a_transaction_of_another_group_prevents_no_trim(admin):
     run, shared = admin.session.run, admin.session.map_of(admin.map)
     run(admin.groups.commit, Progress("copier", None, {1: Offset(0)}))
@@ -177,7 +176,7 @@ def test_a_transaction_of_another_group_prevents_no_trim(admin):
     assert not run(shared.change, guards, [])
 
 
-@EXTENDED
+@pytest.mark.long(3)
 def test_future_timestamps_close_windows_if_the_view_expects_them(cluster, admin, work, warehouse):
     line = f"view create counts --from log --window 1s --ahead 2d -c {cluster.spec.name}"
     assert main(line.split()) == 0
@@ -187,7 +186,7 @@ def test_future_timestamps_close_windows_if_the_view_expects_them(cluster, admin
     assert warehouse.sql("SELECT count FROM counts")[0].to_pylist() == [2]
 
 
-@EXTENDED
+@pytest.mark.long(3)
 def test_a_removed_view_writes_nothing_into_a_new_one_of_its_name(cluster, admin):
     append(admin, orders(0, 30))
     view = create_view(admin, View("counts", "tumble", ("log",), 1_000))
@@ -199,7 +198,7 @@ def test_a_removed_view_writes_nothing_into_a_new_one_of_its_name(cluster, admin
     assert not admin.offsets("counts")[0]
 
 
-@EXTENDED
+@pytest.mark.long(1)
 def test_removing_a_view_spares_a_new_log_of_its_name(admin):
     create_view(admin, View("counts", "tumble", ("log",), 1_000))
     admin.allowing_reserved().remove("counts")
@@ -208,7 +207,7 @@ def test_removing_a_view_spares_a_new_log_of_its_name(admin):
     assert [log.name for log in admin.logs()] == ["log", "counts"]
 
 
-@pytest.mark.long("dlog")
+@pytest.mark.long(30)
 @pytest.mark.parametrize("reader", ["archive", "view", "group and query"])
 def test_no_reader_skips_the_records_after_an_accepted_loss(home, reader):
     """The sequencer dies with the only copy, usually before its next periodic checkpoint."""

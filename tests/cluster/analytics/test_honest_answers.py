@@ -27,7 +27,7 @@ from tests.cluster.analytics.orders import drain, orders, records_of, write, wri
 from tests.support.dlog import WAIT_S
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.long("extended")
+pytestmark = pytest.mark.long(10)
 COUNT = "SELECT count(*) AS n FROM log"
 
 

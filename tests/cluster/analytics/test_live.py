@@ -40,17 +40,17 @@ from node.kv.reserved import Scope
 from tests.cluster.analytics.orders import drain, numbers, orders
 from tests.support.commands import RAFTDECK
 from tests.support.dlog import WAIT_S, launched, write
-from tests.support.suites import EXTENDED
+from tests.support.suites import sized
 
 pytestmark = pytest.mark.process
-
-long = pytest.mark.long("dlog")
-exhaustive = pytest.mark.long("scenarios")
 
 
 @pytest.mark.parametrize(
     "seed",
-    [pytest.param(0, marks=EXTENDED), *(pytest.param(n, marks=exhaustive) for n in range(1, 21))],
+    [
+        pytest.param(0, marks=pytest.mark.long(30)),
+        *(pytest.param(n, marks=pytest.mark.long(10)) for n in range(1, sized(4, 21))),
+    ],
 )
 def test_sql_equals_a_scan_of_all_records_whatever_the_archiver_has_done(
     admin, work, warehouse, seed
@@ -90,7 +90,7 @@ def test_sql_equals_a_scan_of_all_records_whatever_the_archiver_has_done(
     assert frame["value"].to_list() == [x.value.decode() for x in sent[3:]]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_segments_merge_have_their_indexes_and_go_with_their_log(cluster, admin, work, warehouse):
     directory = cluster.spec.data_dir / DIRECTORY
     archive(admin, "log", {"n": "int"}, bloom=("n",), segment_s=0, search=True)
@@ -138,7 +138,7 @@ def test_a_view_reads_segments_and_tail_and_drops_what_is_late(admin, work, ware
     assert state_of(admin, Catalog(admin).views()[0]).late == 1
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_the_verbs_answer_in_each_format(cluster, admin, work, tmp_path):
     def said(line, code=0, **options):
         command = [
@@ -161,7 +161,7 @@ def test_the_verbs_answer_in_each_format(cluster, admin, work, tmp_path):
     assert said("sql 'SELECT min(time) AS t FROM log' --json") == '{"t":"1970-01-01T00:00:01Z"}\n'
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_the_verbs_archive_and_make_views(cluster, admin, work, capfd):
     def said(line, code=0):
         assert main([*shlex.split(line), "-c", cluster.spec.name]) == code
@@ -186,7 +186,7 @@ def test_the_verbs_archive_and_make_views(cluster, admin, work, capfd):
     assert [log.name for log in admin.logs()] == ["log"]
 
 
-@pytest.mark.long("scenarios")
+@pytest.mark.long(100)
 def test_an_archiver_that_is_killed_at_any_step_loses_and_repeats_nothing(
     cluster, admin, warehouse
 ):
@@ -234,7 +234,7 @@ def test_an_archiver_that_is_killed_at_any_step_loses_and_repeats_nothing(
     assert warehouse.sql("SELECT count FROM counts")[0].to_pylist() == [10] * 60
 
 
-@long
+@pytest.mark.long(10)
 def test_telemetry_tells_of_kills_while_they_happen(home):
     with launched(home, telemetry=True) as (cluster, _), Warehouse(cluster) as warehouse:
 
@@ -262,7 +262,7 @@ def test_telemetry_tells_of_kills_while_they_happen(home):
     assert all(words in page for words in ("3 rows", "fsync_ms", "█"))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_new_log_of_the_same_name_is_not_trimmed_to_the_old_archive(cluster, admin, work):
     archive(admin, "log", segment_s=0)
     write(admin, orders(0, 10))
@@ -278,7 +278,7 @@ def test_a_new_log_of_the_same_name_is_not_trimmed_to_the_old_archive(cluster, a
 
 
 @pytest.mark.parametrize("prefix", ["/archive/{}/tables/", "/archive/", "/dlog/catalog"])
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_deleted_key_deletes_no_segment(cluster, admin, work, prefix):
     directory = cluster.spec.data_dir / DIRECTORY
     archive(admin, "log", segment_s=0)
@@ -299,7 +299,7 @@ def test_a_deleted_key_deletes_no_segment(cluster, admin, work, prefix):
     (directory / "mine.parquet").unlink()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_an_open_transaction_holds_the_watermark_and_odd_numbers_stop_no_view(
     admin, work, warehouse
 ):
@@ -339,7 +339,7 @@ ODD = [
 ]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_odd_records_count_in_the_tail_in_segments_and_in_views(admin, work, warehouse):
     write(admin, ODD)
     for _ in ("tail", "segments"):
@@ -360,7 +360,7 @@ def test_odd_records_count_in_the_tail_in_segments_and_in_views(admin, work, war
     ]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_segment_of_an_earlier_version_is_read_again(
     cluster, admin, work, warehouse, monkeypatch
 ):
@@ -385,7 +385,7 @@ def test_a_segment_of_an_earlier_version_is_read_again(
     assert {*warehouse.sql("SELECT price FROM log")[0].to_pylist()} == {"n/a", "100", "20", "3"}
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_any_name_of_a_field_has_a_column(admin, work, warehouse):
     names = ["first-name", "unit price", "A.b", '"', "_id", "key", "value.key", "_value", "", ".x"]
     write(admin, [Record(json.dumps({x: n for n, x in enumerate(names)}).encode())])
@@ -396,7 +396,7 @@ def test_any_name_of_a_field_has_a_column(admin, work, warehouse):
         drain(work)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_damaged_segment_gives_an_error_and_no_wrong_number(cluster, admin, work, warehouse):
     archive(admin, "log", segment_s=0)
     write(admin, orders(0, 10))
@@ -420,7 +420,7 @@ def test_search_finds_long_words_and_what_json_has_escaped(admin, warehouse):
     assert found == [[1], [1], []]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(30)
 def test_a_recovered_cluster_does_not_take_the_old_archive_for_its_own(admin):
     archive(admin, "log")
     other = copy.copy(admin)

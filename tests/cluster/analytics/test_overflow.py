@@ -47,6 +47,7 @@ def answer(path, query):
         return warehouse.sql(query.replace("@", f"'{path}'")), warehouse.warnings
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     "expression",
     [
@@ -113,6 +114,7 @@ def test_a_result_within_its_type_is_exact(path, query, values):
     assert (table[0].to_pylist(), warnings) == (values, [])
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     "query",
     [
@@ -143,6 +145,7 @@ def test_the_check_changes_no_name_type_or_value(path, query):
     )
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("template", "start"),
     [("({}) + 1", "id"), ("SELECT id + 1 id FROM ({})", "SELECT id FROM @")],

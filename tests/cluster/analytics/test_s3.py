@@ -11,9 +11,10 @@ import sys
 import pytest
 
 from cluster import Warehouse
-from cluster.analytics import s3, warehouse
+from cluster.analytics import planner, s3
 from cluster.dlog.errors import LogError, QueryError
 from tests.cluster.analytics.s3_server import SETTINGS
+from tests.support.tools import need
 
 SECRET = SETTINGS["AWS_SECRET_ACCESS_KEY"]
 QUERY = "SELECT * FROM 's3://shop/prices.parquet'"
@@ -35,8 +36,8 @@ def made(monkeypatch):
         monkeypatch.setenv(name, value)
     monkeypatch.setattr(s3, "AmazonS3", record)
     monkeypatch.setattr(socket, "create_connection", record)
-    for name in ("engine", "text_files", "parquet_files"):
-        monkeypatch.setattr(warehouse, name, record)
+    for name in ("plain_engine", "text_files", "parquet_files"):
+        monkeypatch.setattr(planner, name, record)
     return calls
 
 
@@ -111,11 +112,10 @@ def test_a_warehouse_of_only_logs_does_not_reach_s3(made):
     assert not made
 
 
-@pytest.mark.long("programs")
+@pytest.mark.long(100)
 @pytest.mark.timeout(900)
 def test_parquet_on_a_real_server_in_a_namespace_without_a_route():
-    if not shutil.which("weed"):
-        pytest.skip("needs SeaweedFS's program weed on PATH")
+    need("weed")
     isolated = ["unshare", "-rn"]
     if not shutil.which("unshare") or subprocess.run([*isolated, "true"], check=False).returncode:
         pytest.skip("needs user and network namespaces")

@@ -507,7 +507,7 @@ def test_the_warning_for_a_date_has_the_call_that_reads_it(read, day):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 @pytest.mark.parametrize(
     ("text", "code", "said"),
     [
@@ -525,7 +525,7 @@ def test_only_a_query_of_a_log_needs_a_cluster(tmp_path, text, code, said):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_query_of_a_file_needs_no_quorum(tmp_path):
     (tmp_path / "a.csv").write_text(CLEAN)
     with fresh_home(), LocalCluster.launch(ClusterSpec("files", tmp_path / "data", 1)) as cluster:
@@ -544,7 +544,7 @@ def test_a_warehouse_without_a_cluster_has_files_and_no_logs(tmp_path):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 @pytest.mark.parametrize("table", ["orders", "orders AS OF OFFSET 1"])
 def test_an_unknown_table_has_its_own_error_and_the_command_says_that_no_cluster_runs(table, home):
     text = f"SELECT * FROM {table}"

@@ -119,8 +119,8 @@ def check_seed(seed, cluster, admin, warehouse, monkeypatch):
 @pytest.mark.parametrize(
     "seed",
     [
-        pytest.param(0, marks=pytest.mark.long("extended")),
-        *(pytest.param(x, marks=pytest.mark.long("scenarios")) for x in range(1, 12)),
+        pytest.param(0, marks=pytest.mark.long(30)),
+        *(pytest.param(x, marks=pytest.mark.long(10)) for x in range(1, 12)),
     ],
 )
 def test_a_view_equals_its_query_over_a_log_with_aborts_splits_and_segments(
@@ -129,7 +129,7 @@ def test_a_view_equals_its_query_over_a_log_with_aborts_splits_and_segments(
     check_seed(seed, cluster, admin, warehouse, monkeypatch)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_random_queries_give_the_same_rows_in_steps_as_at_once(admin, warehouse):
     rng = random.Random(0)
     archive(admin, "log", COLUMNS)
@@ -191,7 +191,7 @@ def test_words_in_strings_and_other_uses_of_from_are_no_reason_to_refuse():
     assert not Incremental(query, source_of(query, ["A-b", "time"]), COLUMNS).is_grouped
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_the_log_of_a_view_has_each_change_and_a_tombstone_for_a_group_that_leaves(
     cluster, admin, work, warehouse, capfd
 ):
@@ -222,7 +222,7 @@ def test_the_log_of_a_view_has_each_change_and_a_tombstone_for_a_group_that_leav
         warehouse.sql("SELECT * FROM v AS OF OFFSET 1")
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_field_keeps_its_type_in_the_log_while_a_view_reads_it(admin, work, warehouse):
     query = "SELECT code, count(*) FROM log GROUP BY code"
     write_values(admin, {"code": "a"})
@@ -241,7 +241,7 @@ def test_a_field_keeps_its_type_in_the_log_while_a_view_reads_it(admin, work, wa
     assert archive(admin, "log", {"code": "float"}).columns == {"code": "float"}
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_query_that_fails_on_a_record_stops_its_view_and_warns_readers(cluster, admin, warehouse):
     write_values(admin, {"code": "1"})
     create_sql_view(admin, "v", "SELECT sum(CAST(code AS INT)) AS total FROM log")
@@ -256,7 +256,7 @@ def test_a_query_that_fails_on_a_record_stops_its_view_and_warns_readers(cluster
     assert "'many'" in told[0]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_query_warns_of_a_view_that_is_behind_while_no_archiver_runs(
     cluster, admin, work, warehouse, *, monkeypatch, capfd
 ):
@@ -284,7 +284,7 @@ def test_a_query_warns_of_a_view_that_is_behind_while_no_archiver_runs(
     assert "its log log was removed" in warnings()[0]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 @pytest.mark.parametrize(
     "view",
     [View("v", "tumble", ("log",), 10), View("v", "join", ("other", "log"), 10, keys=("dish",))],
@@ -313,7 +313,7 @@ def test_windows_joins_and_views_of_them_warn_when_they_are_out_of_date(
     assert "the view v: it is out of date, because its log log was removed" in warnings("total")
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_view_whose_log_was_removed_warns_readers(admin, work, warehouse):
     write(admin, orders(0, 3))
     create_sql_view(admin, "v", "SELECT count(*) AS n FROM log")
@@ -325,7 +325,7 @@ def test_a_view_whose_log_was_removed_warns_readers(admin, work, warehouse):
         assert "out of date, because its log log was removed" in warning
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(30)
 def test_a_reader_whose_state_is_trimmed_meanwhile_reads_the_next_one(admin, work, monkeypatch):
     write(admin, orders(0, 3))
     view = create_sql_view(admin, "v", TOTALS)
@@ -380,7 +380,7 @@ def create_both(admin):
     create_sql_view(admin, "copies", "SELECT n FROM log", COLUMNS)
 
 
-@pytest.mark.long("scenarios")
+@pytest.mark.long(100)
 def test_each_record_counts_once_if_the_archiver_is_killed_at_any_step(cluster, admin, warehouse):
     create_both(admin)
     for step in count(1):
@@ -394,7 +394,7 @@ def test_each_record_counts_once_if_the_archiver_is_killed_at_any_step(cluster, 
     assert_exactly_once(admin, warehouse, 3 * step)
 
 
-@pytest.mark.long("scenarios")
+@pytest.mark.long(10)
 def test_each_record_counts_once_while_nodes_are_killed(home):
     with (
         launched(home, archive=True) as (cluster, admin),

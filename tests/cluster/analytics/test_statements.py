@@ -41,7 +41,7 @@ def test_only_a_semicolon_outside_comments_and_quotes_ends_a_statement(script, s
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_script_from_windows_runs_each_of_its_queries_whole(home):
     script = "SELECT 1 AS a\n-- + 5;\nWHERE false; SELECT 'x;\ny' AS b;\n-- the end"
     given = script.replace("\n", "\r\n").encode("utf-16")
@@ -52,7 +52,7 @@ def test_a_script_from_windows_runs_each_of_its_queries_whole(home):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_ctrl_c_ends_a_join_that_the_engine_cannot_interrupt(home, tmp_path):
     (place := tmp_path / "query").mkdir()
     pq.write_table(pa.table({"x": pa.array(range(50_000), pa.float64())}), place / "v.parquet")

@@ -90,8 +90,8 @@ def differences(seed, cluster, admin, warehouse):
 @pytest.mark.parametrize(
     "seed",
     [
-        pytest.param(0, marks=pytest.mark.long("extended")),
-        *(pytest.param(x, marks=pytest.mark.long("scenarios")) for x in range(1, 30)),
+        pytest.param(0, marks=pytest.mark.long(30)),
+        *(pytest.param(x, marks=pytest.mark.long(3)) for x in range(1, 30)),
     ],
 )
 def test_a_view_equals_its_query_and_duckdb(seed, cluster, admin, warehouse):

@@ -11,7 +11,7 @@ from cluster.bench.analytics.run import AnalyticsBench, sections
 from cluster.bench.harness import run_bench
 from cluster.system.exits import CommandError
 
-pytestmark = pytest.mark.long("scale")
+pytestmark = pytest.mark.long(10)
 
 
 @pytest.fixture

@@ -23,6 +23,7 @@ def run(tmp_path, source=None, **changes):
     return run_bench(settings, said.append), said, data
 
 
+@pytest.mark.long(3, core=True)
 def test_text_shrinks_noise_does_not_and_nothing_is_left_behind(tmp_path):
     (tmp_path / "lines.log").write_text("081109 INFO dfs.DataNode: PacketResponder 1\n" * 500)
     report, said, data = run(tmp_path, tmp_path / "lines.log")
@@ -46,7 +47,7 @@ def test_text_shrinks_noise_does_not_and_nothing_is_left_behind(tmp_path):
     assert "LEFT PLAIN" in as_text(sections(report))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_without_a_package_its_rows_are_missing_and_the_goals_cannot_be_judged(
     tmp_path, monkeypatch
 ):
@@ -74,7 +75,7 @@ def test_the_help_says_what_is_measured():
     assert "raftdeck bench compression --quick" in help_text
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_directory_of_server_logs_shrinks_to_a_third(tmp_path):
     place, chance = tmp_path / "logs", random.Random(1)
     place.mkdir()

@@ -14,7 +14,7 @@ from dashboard.cli.main import main
 pytestmark = pytest.mark.process
 
 
-@pytest.mark.long("etcd")
+@pytest.mark.long(30)
 def test_every_case_has_a_count_or_a_reason_and_nothing_is_left(tmp_path, capfd):
     words = ["--requests", "20", "--top", "3", "--data", str(tmp_path), "--json"]
     assert main(["bench", "counts", *words]) == 0

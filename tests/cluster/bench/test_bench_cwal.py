@@ -14,6 +14,7 @@ from dashboard.cli.measure.bench import cwal_command
 ENTRIES = 60
 
 
+@pytest.mark.long(1, core=True)
 def test_every_variant_is_measured_and_nothing_is_left_behind(tmp_path, monkeypatch):
     monkeypatch.setattr("cluster.bench.wal.cwal.ENTRIES", ENTRIES)
     report = run_bench(

@@ -28,7 +28,8 @@ def test_each_single_put_has_a_new_key_and_a_sync_of_its_own(tmp_path, monkeypat
     assert len(synced) == 3
 
 
-@pytest.mark.long("badger")
+@pytest.mark.long(3)
+@pytest.mark.badger
 def test_the_ledger_in_go_writes_a_chain_that_the_engine_accepts(tmp_path):
     with _store("ledger-go", tmp_path) as store:
         store.grow(80)

@@ -9,7 +9,7 @@ from cluster.bench.kafka import client
 from cluster.bench.kafka.run import KafkaBench, sections
 from cluster.system.exits import CommandError, Exit
 
-pytestmark = pytest.mark.long("scale")
+pytestmark = [pytest.mark.long(30), pytest.mark.alone]
 
 
 def test_every_part_has_figures_and_none_has_a_goal(home, tmp_path):
@@ -40,6 +40,7 @@ def test_the_real_part_is_refused_without_a_kafka(tmp_path, monkeypatch):
     assert caught.value.exit_code is Exit.UNFIT
 
 
+@pytest.mark.long(100)
 def test_a_real_kafka_and_our_brokers_both_get_figures(pinned_kafka, home, tmp_path):
     bench = KafkaBench(tmp_path, parts=["real"], rounds=1, seconds=0.1, partitions=20)
     report = run_bench(bench, print)

@@ -70,6 +70,7 @@ def test_nine_tables_have_claimed_beside_measured():
     assert as_text(nine[8:]).split()[-7:] == ["11", "320", "1,050", "2.00", "111", "1,221", "777"]
 
 
+@pytest.mark.long(1, core=True)
 def test_the_first_program_prints_lines_per_second_and_the_second_bytes(tmp_path):
     first = next(programs.smr(tmp_path))
     assert (first.size, round(first.printed * first.seconds)) == (8_890, 1_000)

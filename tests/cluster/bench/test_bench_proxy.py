@@ -4,14 +4,13 @@ import pytest
 
 from cluster.bench.etcd.run import EtcdBench, sections
 from cluster.bench.harness import run_bench
-from cluster.bench.peers.etcd import find_etcd
 from node.disk.support import refusal
 from tests.support.packets import needs_packets
 
 
 @pytest.mark.process
-@pytest.mark.long("server-scenarios")
-@pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd")
+@pytest.mark.long(30)
+@pytest.mark.needs("etcdctl")
 def test_the_bench_of_the_proxy_has_every_figure_and_leaves_no_file(tmp_path):
     report = run_bench(EtcdBench(tmp_path, ["proxy"], rounds=1, seconds=1), print)
     assert [row[0] for row in next(sections(report)).rows] == ["direct", "proxied"]
@@ -20,8 +19,8 @@ def test_the_bench_of_the_proxy_has_every_figure_and_leaves_no_file(tmp_path):
 
 
 @pytest.mark.process
-@pytest.mark.long("server-scenarios")
-@pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd")
+@pytest.mark.long(30)
+@pytest.mark.needs("etcdctl")
 @pytest.mark.skipif(bool(refusal()), reason="needs the watcher of disks")
 def test_the_bench_of_the_watcher_compares_both_sides_and_leaves_no_file(tmp_path):
     report = run_bench(EtcdBench(tmp_path, ["watcher"], rounds=1, seconds=1), print)
@@ -31,8 +30,8 @@ def test_the_bench_of_the_watcher_compares_both_sides_and_leaves_no_file(tmp_pat
 
 
 @pytest.mark.process
-@pytest.mark.long("server-scenarios")
-@pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd")
+@pytest.mark.long(30)
+@pytest.mark.needs("etcdctl")
 @needs_packets
 def test_the_bench_of_packets_compares_both_sides_and_leaves_no_file(tmp_path):
     report = run_bench(EtcdBench(tmp_path, ["packets"], rounds=1, seconds=1), print)

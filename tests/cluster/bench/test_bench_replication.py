@@ -215,7 +215,7 @@ def test_the_bare_pipe_imports_none_of_the_four_packages():
     assert names - set(sys.stdlib_module_names) <= {"zmq", "crc32c", "crcmod"}
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_running_the_bare_pipe_loads_none_of_the_four_packages(tmp_path):
     program = (
         "import runpy, sys; runpy.run_path(sys.argv[1], run_name='pipe');"

@@ -27,7 +27,7 @@ def test_no_weight_is_negative():
     assert min(fit([(x, 10 - 5 / x.batch) for x in SHAPES], range(5))) == 0
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_the_errors_come_from_rows_that_were_not_fitted(tmp_path):
     rows = []
     for shape in SHAPES:
@@ -56,7 +56,7 @@ def test_the_errors_come_from_rows_that_were_not_fitted(tmp_path):
     assert "predicted, not measured" in as_text(sections(report))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_one_node_has_no_follower_and_a_slow_disk_is_not_simulated():
     path = ROOT / "docs/reference/replication.json"
     rows = scale(path, Hosts(disk_mb_per_s=1), [1], print).section("predicted")
@@ -72,6 +72,7 @@ def test_a_useless_report_is_refused_with_the_remedy(tmp_path, text):
         scale(tmp_path / "report", Hosts(), [3], print)
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("prices", "ops_per_s"),
     [

@@ -16,7 +16,8 @@ def test_each_kind_of_mistake_in_one_key_is_counted(numbers, wrong):
     assert mistakes(read, 2) == {"lost": 0, "duplicated": 0, "reordered": 0} | wrong
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(30)
+@pytest.mark.alone
 def test_a_producer_follows_splits_and_merges_without_a_mistake(home, tmp_path):
     report = run_bench(DlogBench(tmp_path, parts=["split"], rounds=2, seconds=0.4), print)
     (row,) = report.rows

@@ -11,7 +11,7 @@ from dashboard.cli.main import main
 pytestmark = pytest.mark.process
 
 
-@pytest.mark.long("etcd")
+@pytest.mark.long(30)
 def test_every_case_has_a_time_and_nothing_is_left(tmp_path, capfd):
     pytest.importorskip("aetcd", reason="not installed: the extra `etcd`")
     assert main(["bench", "start", "--rounds", "1", "--data", str(tmp_path), "--json"]) == 0

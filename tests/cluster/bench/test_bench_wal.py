@@ -31,6 +31,7 @@ from cluster.bench.wal.variants import ALL_TOGETHER, NAIVE, VARIANTS, Variant, W
 from cluster.system.exits import Exit
 from dashboard.cli.main import main
 from dashboard.cli.measure.execution import conclude
+from tests.support.tools import need
 from wal import SyncPolicy
 
 SMALL = WriteCase(40, 100, 10)
@@ -42,6 +43,7 @@ BUSY = 9.0
 # ---- what is measured ------------------------------------------------------------------------
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("name", "writes", "syncs"),
     [
@@ -132,7 +134,7 @@ def test_rounds_end_when_their_time_is_over_but_one_is_taken() -> None:
     assert list(Turns(5, 1e9)) == [1, 2, 3, 4, 5]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_preparations_and_cost_are_measured_on_logs_that_exist(tmp_path: Path) -> None:
     told: list[str] = []
     rows = wal_raw.preparations(tmp_path, Turns(1, 0), 5, told.append)
@@ -152,7 +154,7 @@ def test_recovery_reads_what_was_written(tmp_path: Path) -> None:
     assert not list(tmp_path.iterdir())
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 @pytest.mark.linux
 def test_a_large_log_is_scanned_by_a_process_of_its_own(tmp_path: Path) -> None:
     row = wal_raw.scan(tmp_path, 4 << 20, lambda text: None)
@@ -160,7 +162,7 @@ def test_a_large_log_is_scanned_by_a_process_of_its_own(tmp_path: Path) -> None:
     assert 5 < row["rss_mb"] < 200
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(30)
 @pytest.mark.linux
 def test_four_gib_are_scanned_in_64_mb(tmp_path: Path) -> None:
     import shutil
@@ -256,14 +258,12 @@ def test_a_trace_is_counted_by_calls_on_segments() -> None:
     assert counted(trace) == {"writes": 2, "syncs": 2}
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(30)
 def test_the_logs_own_counts_are_those_of_the_kernel(tmp_path: Path) -> None:
-    import shutil
 
     from cluster.bench.wal.strace import cross_check
 
-    if shutil.which("strace") is None:
-        pytest.skip("strace is not installed")
+    need("strace")
     rows = cross_check(tmp_path)
     if rows[0]["own"] is None:
         pytest.skip(f"strace may not trace here: {rows[0]['note']}")
@@ -314,7 +314,7 @@ def test_other_peers_write_all_records(name: str, tmp_path: Path) -> None:
     assert peer(tmp_path, SMALL.payloads(), 10) > 0
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_peers_that_are_not_installed_are_named(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setitem(PEERS, "Nobody", ("no_such_module", lambda *_: 0.0))
     told: list[str] = []
@@ -522,7 +522,7 @@ def test_quick_settings_write_less_than_full_ones() -> None:
     assert len(quick.shapes) < len(full.shapes)
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(100)
 @pytest.mark.linux
 def test_the_quick_bench_covers_every_section(tmp_path: Path) -> None:
     import subprocess

@@ -37,7 +37,7 @@ def changed(name, change, **where):
     return judge(CLAIMS[name], replace(run, rows=rows))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 @pytest.mark.parametrize("name", sorted(table().run))
 def test_a_missing_row_never_reverses_a_verdict(name):
     run = STORED[name]

@@ -121,7 +121,7 @@ def test_a_missing_peer_leaves_only_its_own_rows_empty(tmp_path, capfd):
     assert lost_claims("engines", read_results(SHIPPED)["engines"], without_badger()) == list(empty)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_failed_or_poorer_run_gives_no_verdict_and_keeps_the_earlier_result(
     tmp_path, capfd, monkeypatch
 ):
@@ -186,7 +186,7 @@ def test_wrong_arguments_are_refused_before_any_work(words, tmp_path, monkeypatc
     assert [path.read_text() for path in tmp_path.iterdir()] == ["mine"]
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(30)
 def test_a_quick_run_measures_a_document_and_its_results_can_be_shown_again(tmp_path, capfd):
     out = str(tmp_path / "results.json")
     assert main(["claims", "--run", "--quick", "cwal", "--out", out, "--data", str(tmp_path), "--json"]) == 0  # fmt: skip
@@ -196,7 +196,7 @@ def test_a_quick_run_measures_a_document_and_its_results_can_be_shown_again(tmp_
     assert printed(capfd) == measured
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(30)
 def test_ctrl_c_ends_the_nodes_and_removes_the_files(tmp_path):
     words = [*PROGRAM, "claims", "--run", "cwal", "--data", str(tmp_path)]
     with child_process(words, stderr=subprocess.PIPE, text=True, process_group=0) as child:

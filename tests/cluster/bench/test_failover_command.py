@@ -13,7 +13,8 @@ from cluster.bench.harness import run_bench
 pytestmark = pytest.mark.process
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(100)
+@pytest.mark.alone
 def test_one_round_measures_every_case_and_leaves_nothing(home: Path) -> None:
     data = home / "data"
     data.mkdir()

@@ -71,7 +71,7 @@ def test_options_come_before_quick_and_quick_before_the_defaults(words, fields, 
     assert not bench.directory.exists()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 @pytest.mark.parametrize("name", sorted(commands.BENCHES.keys() - {"scale", "peers"}))
 def test_every_option_is_a_field_of_its_bench(name, bench_of):
     command = getattr(commands, commands.BENCHES[name].attribute)
@@ -94,6 +94,7 @@ def test_a_bench_that_needs_linux_is_refused_by_name(name, tmp_path, monkeypatch
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("words", "is_quick"),
     [

@@ -8,7 +8,6 @@ import signal
 import subprocess
 import threading
 import time
-from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -21,6 +20,7 @@ from cluster.bench.replication.contestants import BareSide, Case, OurSide
 from cluster.bench.replication.run import ReplicationBench
 from cluster.system.exits import Exit
 from tests.support.commands import RAFTDECK
+from tests.support.tools import need
 
 pytestmark = [pytest.mark.process, pytest.mark.linux]
 
@@ -50,7 +50,7 @@ def none_left(text: Path, timeout_s: float = 90.0) -> list[int]:
     return left
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_both_sides_count_what_they_write_and_reads_write_nothing(home: Path) -> None:
     case = Case(1_000, 8, 8)
     with OurSide(1, home / "ours") as ours, BareSide(1, home / "bare") as bare:
@@ -61,7 +61,8 @@ def test_both_sides_count_what_they_write_and_reads_write_nothing(home: Path) ->
     assert (reads.ops_per_s > 0, reads.wal_mb_per_s, reads.trouble) == (True, 0, "")
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(100)
+@pytest.mark.alone
 def test_a_tiny_bench_runs_every_part_and_leaves_nothing(home: Path) -> None:
     """`home` is in the path of every socket and every file."""
     data = home / "data"
@@ -84,12 +85,12 @@ def test_a_tiny_bench_runs_every_part_and_leaves_nothing(home: Path) -> None:
     assert not list(data.iterdir())
 
 
-@pytest.mark.long("scale")
-@pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd")
+@pytest.mark.long(30)
+@pytest.mark.needs("etcdctl")
+@pytest.mark.alone
 def test_the_other_products_are_measured_and_named(home: Path) -> None:
     # Not imported: PySyncObj replaces `socket.inet_ntop` with a function that only works on Windows.
-    if find_spec("pysyncobj") is None:
-        pytest.skip("not installed: pysyncobj")
+    need("pysyncobj")
     (row,) = run_bench(ReplicationBench(home, ("peers",), rounds=1, seconds=1), print).rows
     assert all(
         row[name]["ops_per_s"] > 0 and row["versions"][name] for name in ("etcd", "pysyncobj")
@@ -97,8 +98,9 @@ def test_the_other_products_are_measured_and_named(home: Path) -> None:
     assert not processes_naming(home)
 
 
-@pytest.mark.long("scale")
-@pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd")
+@pytest.mark.long(30)
+@pytest.mark.needs("etcdctl")
+@pytest.mark.alone
 def test_etcd_recovers_from_each_failover_case(home: Path) -> None:
     with EtcdSide(find_etcd(), home / "etcd") as etcd:
         for case in ("kill", "freeze", "transfer"):
@@ -110,7 +112,8 @@ def test_etcd_recovers_from_each_failover_case(home: Path) -> None:
     assert not (home / "etcd").exists()
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(30)
+@pytest.mark.alone
 def test_the_papers_smr_syncs_each_entry_and_group_commit_does_not(home: Path) -> None:
     points: list[paper.Point] = []
     report = paper.smr_vs_wal(paper.PaperBench(home, (1, 3), 1, 0.1), print, points.append)
@@ -144,7 +147,8 @@ def start_and_await_both_sides(home: Path) -> subprocess.Popen[str]:
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-@pytest.mark.long("scale")
+@pytest.mark.long(30)
+@pytest.mark.alone
 def test_an_interrupted_bench_cleans_up(home: Path, number: signal.Signals) -> None:
     process = start_and_await_both_sides(home)
     # As a terminal does: the whole foreground group gets it.
@@ -158,7 +162,8 @@ def test_an_interrupted_bench_cleans_up(home: Path, number: signal.Signals) -> N
     assert not list(home.glob("bare-*"))
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(30)
+@pytest.mark.alone
 def test_no_process_outlives_a_bench_that_was_killed(home: Path) -> None:
     process = start_and_await_both_sides(home)
     assert len(processes_naming(home)) >= 9, "supervisor, nodes, client; leader, followers, client"

@@ -343,6 +343,7 @@ def test_a_writer_goes_on_after_its_input_until_it_is_told_to_finish() -> None:
     assert keys[9:11] == [b"key-00000009", b"#more:000000001"]
 
 
+@pytest.mark.long(3)
 @pytest.mark.process
 def test_a_long_tour_keeps_only_the_samples_in_which_a_node_changes(home, monkeypatch):
     monkeypatch.setattr("cluster.kinds.built_in.demo.inspector.CHARTED_SAMPLES", 1)
@@ -364,7 +365,7 @@ def test_a_long_tour_keeps_only_the_samples_in_which_a_node_changes(home, monkey
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_the_demo_keeps_watching_after_a_late_answer_of_the_supervisor(tmp_path):
     looks = []
 
@@ -383,7 +384,7 @@ def test_the_demo_keeps_watching_after_a_late_answer_of_the_supervisor(tmp_path)
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 @pytest.mark.parametrize(
     ("verb", "nodes"), [("kill", "leader"), ("pause", "leader"), ("kill", "all")]
 )
@@ -413,7 +414,7 @@ def writing_demo(home):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_a_lost_put_fails_the_demo_and_its_stored_run(writing_demo, home):
     writing_demo.writer.acknowledged.digests[b"never stored"] = digest(b"")
     assert writing_demo.finish().verdict == "fail"
@@ -424,7 +425,7 @@ def test_a_lost_put_fails_the_demo_and_its_stored_run(writing_demo, home):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 @pytest.mark.parametrize(("is_attended", "verdict"), [(True, "pass"), (False, "fail")])
 def test_a_kill_from_outside_is_only_a_note_if_a_person_attends(writing_demo, is_attended, verdict):
     cluster, evidence = writing_demo.cluster, writing_demo.evidence
@@ -438,7 +439,7 @@ def test_a_kill_from_outside_is_only_a_note_if_a_person_attends(writing_demo, is
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_program_for_the_demo_that_was_an_inspector_runs(writing_demo):
     from cluster.chaos.demo.judges import judge_demo
     from cluster.chaos.demo.report import Report
@@ -453,7 +454,7 @@ def test_a_program_for_the_demo_that_was_an_inspector_runs(writing_demo):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_the_run_calls_the_overrides_of_a_subclass(home):
     called = set()
 
@@ -485,7 +486,7 @@ def test_the_run_calls_the_overrides_of_a_subclass(home):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 @pytest.mark.parametrize(("name", "verdict"), [("faults.json", "fail"), ("report.html", "pass")])
 def test_a_demo_that_cannot_write_its_report_keeps_its_verdict(writing_demo, home, name, verdict):
     (home / "data" / "demo-run" / name).mkdir(parents=True)

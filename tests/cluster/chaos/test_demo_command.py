@@ -59,7 +59,7 @@ def test_the_demo_loses_nothing_and_says_so_in_one_document(tmp_path: Path, home
     assert not data.exists()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_ctrl_c_ends_the_demo_and_its_cluster_and_removes_its_data(
     tmp_path: Path, home: Path
 ) -> None:
@@ -82,7 +82,7 @@ def test_ctrl_c_ends_the_demo_and_its_cluster_and_removes_its_data(
     until(lambda: not processes_of(home))
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(100)
 @pytest.mark.timeout(400)
 def test_a_slow_demo_passes_with_few_puts_and_an_election_of_seconds(home: Path) -> None:
     command = [*RAFTDECK, "demo", "--slow", "--seconds", "30", "--json"]

@@ -25,6 +25,7 @@ FAULT = FaultTruth(1, "disk-fail", (2,), "disk fail n2", 1_000, 2_000, None, 1, 
 CRASH = Event(1, 1_500, "system", "crashed", 2, "n2 crashed", "exit 74 · leader lost")
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("forgetful", [False, True])
 @pytest.mark.parametrize(
     "kind",

@@ -151,6 +151,7 @@ class Model:
 """
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("key", ["client.number", '["a", "b"][client.number]'])
 def test_a_reader_asks_for_the_keys_of_the_ordinary_clients(key, tmp_path):
     answer = store(is_cut=lambda world: 1 < world.now < 4)
@@ -230,6 +231,7 @@ def test_each_client_has_its_own_limit_of_final_requests(tmp_path, monkeypatch):
     assert {one.verdict for one in world.evidence.found} == {"pass"}
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("is_own", [False, True])
 @pytest.mark.parametrize(("until_s", "found"), [(27, []), (99, [("writes resume", "fail")])])
 def test_a_store_must_accept_a_write_again_but_may_take_its_time(until_s, found, is_own, tmp_path):
@@ -257,6 +259,7 @@ def test_a_file_that_has_sent_all_its_writes_owes_no_further_one(tmp_path):
     assert world.now < 13
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("is_own", "fault_s", "reply", "is_excused"),
     [(True, 3, BUSY, True), (True, 0.9, BUSY, False), (True, 3, BUSY | {"text": "another"}, False),
@@ -301,6 +304,7 @@ def test_a_run_goes_on_for_a_kind_of_operation_that_has_not_succeeded(until_s):
     assert world.now < 14
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("limit_s", "bound", "is_read_in_part"),
     [(0.1, "0 s", True), (2, "2 s", False), (100, "1,000 requests", False)],

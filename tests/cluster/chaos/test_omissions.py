@@ -50,6 +50,7 @@ def assert_named(forms, *texts):
     assert [(form, text) for form in forms for text in texts if text not in forms[form]] == []
 
 
+@pytest.mark.long(1, core=True)
 def test_a_simulated_run_names_the_workload_the_settings_and_the_limits_that_it_drops():
     assert_named(
         verdicts("mine.toml", "--simulated"),
@@ -69,6 +70,7 @@ def test_the_simulator_follows_or_names_every_key(table, kind):
         assert found == ([] if key in followed else [f"{table}.{key} = 77 is ignored"])
 
 
+@pytest.mark.long(1, core=True)
 def test_the_scenarios_that_all_leaves_out_are_in_the_json_and_the_junit_file(monkeypatch):
     monkeypatch.setattr("dashboard.cli.testing.scenarios.names", lambda: ["figure-8", "mine.toml"])
     words = ("test", "all", "--simulated", "--seed", 1, "--junit", "junit.xml")
@@ -80,7 +82,7 @@ def test_the_scenarios_that_all_leaves_out_are_in_the_json_and_the_junit_file(mo
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_run_on_a_running_cluster_names_the_settings_that_it_cannot_have(home):
     with LocalCluster.launch(ClusterSpec(name="own", data_dir=home / "data", nodes=1)) as cluster:
         cluster.wait_ready(60)

@@ -5,7 +5,7 @@ import pytest
 from cluster.chaos.scenario import Nemesis, Scenario, ScenarioCluster
 from cluster.sim.scenario import simulate_scenario
 
-pytestmark = pytest.mark.long("extended")
+pytestmark = pytest.mark.long(3)
 
 
 def played(directory, seed, *kinds, seconds=8, **fields):

@@ -41,7 +41,7 @@ def call(*words):
     return code, json.loads(out) if out else err
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_broken_judge_gives_unknown_and_the_run_can_be_judged_again():
     Path("bag.py").write_text(MANUAL["bag.py"].replace("op.ok]", "op.okay]"))
     code, document = call("test", "kill.toml", *NODE)
@@ -53,7 +53,7 @@ def test_a_broken_judge_gives_unknown_and_the_run_can_be_judged_again():
     assert "What went wrong: lost" in Path("again.html").read_text()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_client_carries_the_workload_to_a_server_whose_memory_is_charted():
     Path("log.py").write_text(LOG.replace("FIRST", "1"))
     server = ("--server", STORE / "store.toml", "--client", STORE / "store_client.py")
@@ -65,7 +65,7 @@ def test_a_client_carries_the_workload_to_a_server_whose_memory_is_charted():
     assert call("check", report.parent)[0] == 1
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(10)
 def test_the_simulator_finds_a_failure_in_workers_shrinks_it_and_repeats_it():
     cluster = ("-w", "fifo.py", "--nodes", 2, "--nemesis", "none", "--rate", 2)
     assert call("sim", "run", *NODE, *cluster, "--seeds", 4, "--jobs", 2)[0] == 1
@@ -76,7 +76,7 @@ def test_the_simulator_finds_a_failure_in_workers_shrinks_it_and_repeats_it():
     assert "but Model answers" in "\n".join(first["story"])
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_the_simulator_stops_at_a_mistake_in_the_model():
     Path("fifo.py").write_text(MANUAL["fifo.py"].replace(".append", ".add"))
     code, told = call("sim", "run", *NODE, "-w", "fifo.py", "--nodes", 1, "--seeds", 4, "--jobs", 2)
@@ -84,7 +84,7 @@ def test_the_simulator_stops_at_a_mistake_in_the_model():
     assert "fifo.py:13: Model.enqueue raised AttributeError" in told
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_mistake_in_a_later_request_ends_the_run_at_once():
     Path("late.py").write_text(
         'def requests(client):\n    if (yield {"type": "dequeue"}).ok:\n        client.uniq()\n'

@@ -152,6 +152,7 @@ def clock(*, wraps=1_000):
     return lambda _: {"value": next(ticks) % wraps}
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("source", "service", "verdict", "reason"),
     [

@@ -86,6 +86,7 @@ def planned(line, capsys):
     return capsys.readouterr().err.splitlines()[-1]
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.skipif(bool(refusal()), reason="other systems leave out some faults")
 @pytest.mark.parametrize(
     ("line", "plan"), list(zip(LINES[::2], LINES[1::2], strict=True)), ids=LINES[::2]

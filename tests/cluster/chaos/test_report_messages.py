@@ -5,6 +5,8 @@ from __future__ import annotations
 import html
 import re
 
+import pytest
+
 from cluster.chaos import evidence as evidence_module
 from cluster.chaos.episodes import ELECTIONS_MAX, around_elections, around_failure
 from cluster.chaos.evidence import REPORT, Evidence, Sample
@@ -144,6 +146,7 @@ def test_the_timeline_has_the_terms_although_a_deposed_leader_claims_an_old_one(
     assert re.findall(r">(t\d+)<", page) == ["t1", "t1", "t3"]
 
 
+@pytest.mark.long(1, core=True)
 def test_a_simulated_run_draws_and_tells_a_refused_vote_and_a_repaired_log(tmp_path):
     (tmp_path / "mine.toml").write_text(
         'title = "A leader is cut off, and returns when its successor dies."\n'

@@ -25,6 +25,7 @@ def written(tmp_path: Path, text: str) -> Path:
     return path
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("name", names())
 def test_a_scenario_is_written_as_it_was_read_and_has_a_planted_bug(name, tmp_path):
     scenario = load(name).lasting(20)
@@ -39,6 +40,7 @@ def test_the_guide_has_the_planted_bug_of_every_scenario():
     assert sorted(row.split("`")[1] for row in table.splitlines() if "`" in row) == sorted(BUGS)
 
 
+@pytest.mark.long(1, core=True)
 def test_the_example_of_each_fault_parses_and_that_of_the_guide_passes(tmp_path):
     for action in ACTIONS:
         assert parse_command(action.example.partition(" --seed")[0]).verb is action
@@ -97,6 +99,7 @@ def test_a_scenario_takes_units_and_the_spellings_of_the_command_line(tmp_path):
     assert (step.at, step.do) == (1, "net partition N1,N2 --peer n3 --for 2s")
 
 
+@pytest.mark.long(1, core=True)
 def test_a_fault_that_outlasts_its_scenario_gets_a_warning(tmp_path, capfd):
     path = written(tmp_path, '[[step]]\nat = 1\ndo = "net isolate n1 --for 5s"')
     main(["test", str(path), "--simulated", "--out", str(tmp_path)])
@@ -117,6 +120,7 @@ def test_a_longer_run_stretches_the_steps_and_draws_more_of_a_mix(tmp_path):
     assert 70 < len(mix.steps_of(1)) < 120
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("step", "code", "tag"),
     [
@@ -138,7 +142,7 @@ def test_the_verdict_is_in_the_exit_code_and_in_every_file(tmp_path, capsys, ste
     assert main(["check", str(report.parent)]) == code
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_simulated_run_repeats_exactly(tmp_path):
     histories = []
     for seed in (1, 1, 2):
@@ -147,13 +151,13 @@ def test_a_simulated_run_repeats_exactly(tmp_path):
     assert histories[0] == histories[1] != histories[2]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_leader_whose_disk_alone_is_full_hands_over(tmp_path):
     result = simulate_scenario(load("enospc-rolling"), 1, tmp_path)
     assert result.verdict == "pass", str(result)
 
 
-@pytest.mark.long("scenarios")
+@pytest.mark.long(3)
 @pytest.mark.parametrize("name", [name for name in names() if not load(name).cluster.hold])
 def test_every_scenario_passes_in_the_simulator(name, tmp_path):
     for seed in range(1, 6):

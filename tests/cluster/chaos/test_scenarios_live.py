@@ -7,7 +7,6 @@ import re
 import statistics
 import subprocess
 import sys
-from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -19,6 +18,8 @@ from cluster.chaos.workloads import BUILT_IN_WORKLOADS
 from dashboard.cli.main import main
 from tests.planted.chaos_table import ROOT, run_with_bug
 from tests.support import meters
+from tests.support.suites import sized
+from tests.support.tools import need
 
 pytestmark = pytest.mark.process
 
@@ -28,7 +29,7 @@ SCRIPTS = sorted((ROOT / "scripts" / "chaos").glob("[!_]*.py"))
 
 @pytest.mark.parametrize(
     "name",
-    [CORE[0], *(pytest.param(name, marks=pytest.mark.long("extended")) for name in CORE[1:])],
+    [CORE[0], *(pytest.param(name, marks=pytest.mark.long(10)) for name in CORE[1:])],
 )
 def test_a_scenario_passes_and_leaves_its_report(name, tmp_path):
     assert main(["test", name, "--seconds=3", "--nodes=3", "--seed=1", f"--out={tmp_path}"]) == 0
@@ -42,7 +43,7 @@ def test_a_scenario_passes_and_leaves_its_report(name, tmp_path):
     assert (results["schema"], results["kind"]) == ("raftdeck.test/1", "scenario")
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 @pytest.mark.parametrize(
     ("kind", "api"), [(kind, api) for kind, one in BUILT_IN_WORKLOADS.items() for api in one.apis]
 )
@@ -56,7 +57,7 @@ def test_each_workload_passes_through_each_of_its_apis(kind, api, tmp_path):
     assert result.verdict == "pass", str(result)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10, core=True)
 def test_the_canary_fails_a_leader_that_answers_reads_without_a_quorum(tmp_path):
     result = run_with_bug(load("pause-leader-read").lasting(5), 1, tmp_path)
     assert (result.verdict, result.problems[0].judge) == ("fail", "linearizable")
@@ -65,7 +66,7 @@ def test_the_canary_fails_a_leader_that_answers_reads_without_a_quorum(tmp_path)
     assert main(["check", str(result.directory)]) == 1
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10, core=True)
 def test_the_plugin_finds_the_bug_of_the_example_and_names_the_report(tmp_path):
     example = (ROOT / "docs" / "examples" / "test_tickets.py").read_text()
     (tmp_path / "test_tickets.py").write_text(example)
@@ -77,20 +78,15 @@ def test_the_plugin_finds_the_bug_of_the_example_and_names_the_report(tmp_path):
     assert "<title>fail" in Path(re.findall(r"report: (/.+html)", said)[0]).read_text()
 
 
-@pytest.mark.long("scenarios")
+@pytest.mark.long(30)
 @pytest.mark.parametrize("name", names())
-@pytest.mark.parametrize("seed", range(1, 6))
-def test_every_scenario_passes_with_five_seeds(name, seed, tmp_path, progress_file):
-    """A run that has passed is not repeated while the sources stay the same."""
-    passed = progress_file(f"{name}-{seed}")
-    if not passed.exists():
-        result = run_scenario(load(name), seed, tmp_path)
-        assert result.verdict == "pass", str(result)
-        passed.write_text(str(result))
-    print(passed.read_text())
+@pytest.mark.parametrize("seed", sized([1], range(1, 6)))
+def test_every_scenario_passes_on_real_processes(name, seed, tmp_path):
+    result = run_scenario(load(name), seed, tmp_path)
+    assert result.verdict == "pass", str(result)
 
 
-@pytest.mark.long("scenarios")
+@pytest.mark.long(30)
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda path: path.stem)
 def test_a_script_tells_its_story_to_the_end(script, home):
     assert len(script.read_text().splitlines()) < 60
@@ -103,7 +99,7 @@ def test_a_script_tells_its_story_to_the_end(script, home):
     assert not list((home / "raftdeck").iterdir())
 
 
-@pytest.mark.long("scenarios")
+@pytest.mark.long(30)
 def test_all_faults_end_when_their_controller_is_killed(home):
     lines = ("node kill n1", "node pause n2", "file wipe n3", "disk stall n4", "net isolate all", "clock drift n5 --speed 0", "node throttle n5")  # fmt: skip
     steps = "".join(f'[[step]]\ndo = "{line} --for 15s"\n' for line in lines)
@@ -123,7 +119,8 @@ def test_all_faults_end_when_their_controller_is_killed(home):
         assert client.get(b"before").item is not None
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(1000)
+@pytest.mark.alone
 def test_fifteen_minutes_of_random_faults_lose_nothing_and_leak_nothing(tmp_path, capsys):
     result = run_scenario(load("random").lasting(900), 1, tmp_path)
     figures = {}
@@ -144,11 +141,11 @@ def test_fifteen_minutes_of_random_faults_lose_nothing_and_leak_nothing(tmp_path
     assert all(late <= 1.1 * early for early, late in figures.values())
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(100)
+@pytest.mark.alone
 def test_three_products_run_the_same_scenario(tmp_path, capsys):
     # Not imported: PySyncObj replaces `socket.inet_ntop` with a function that only works on Windows.
-    if find_spec("pysyncobj") is None:
-        pytest.skip("not installed: pysyncobj")
+    need("pysyncobj")
     assert (
         main(["bench", "peers", "--chaos", "power-cut-partition", "--json", f"--out={tmp_path}"])
         == 0
@@ -160,7 +157,7 @@ def test_three_products_run_the_same_scenario(tmp_path, capsys):
     )
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda path: path.stem)
 def test_a_script_starts_from_a_python_without_packages(script, tmp_path):
     said = subprocess.check_output([sys.executable, "-ES", script, "--help"], cwd=tmp_path)

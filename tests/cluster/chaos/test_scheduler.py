@@ -134,6 +134,7 @@ def test_every_workload_has_a_judge():
     assert {workload.model for workload in WORKLOADS.values()} <= set(JUDGES)
 
 
+@pytest.mark.long(1, core=True)
 def test_the_names_of_the_workloads_are_known_without_importing_one():
     program = "import sys, cluster.chaos.scenario; print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()

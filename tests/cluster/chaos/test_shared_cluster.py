@@ -33,6 +33,7 @@ def story(deck):
     return " ".join(text for _, text in deck.results[-1].evidence.story)
 
 
+@pytest.mark.long(10)
 def test_the_next_test_gets_the_same_cluster_empty_and_healthy(deck):
     with deck.cluster(3, shared=True) as first, first.client() as client:
         store = Store(client)
@@ -64,7 +65,7 @@ def test_sharing_needs_the_fixture(tmp_path):
         pass
 
 
-@pytest.mark.long("programs")
+@pytest.mark.long(10)
 def test_a_node_is_replaced_after_an_earlier_test_had_a_log(deck):
     with deck.cluster(3, shared=True) as cluster, Admin(cluster.endpoints()) as admin:
         admin.create("old")
@@ -74,7 +75,7 @@ def test_a_node_is_replaced_after_an_earlier_test_had_a_log(deck):
     assert "was emptied" in story(deck)
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(3)
 def test_the_keys_of_all_groups_are_removed(deck):
     pids = set()
     for _ in range(2):
@@ -85,7 +86,7 @@ def test_the_keys_of_all_groups_are_removed(deck):
     assert len(pids) == 1
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(3)
 @pytest.mark.parametrize(
     ("act", "settings", "reason"),
     [
@@ -103,7 +104,7 @@ def test_what_cannot_be_undone_leads_to_a_new_cluster(deck, act, settings, reaso
     assert reason in story(deck)
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(3)
 def test_the_idle_cluster_does_not_keep_its_name_from_a_test_that_does_not_share(deck):
     with deck.cluster(1, shared=True, name="mine") as first:
         pass
@@ -111,7 +112,7 @@ def test_the_idle_cluster_does_not_keep_its_name_from_a_test_that_does_not_share
         assert not psutil.pid_exists(first.supervisor_pid)
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(3)
 def test_a_cluster_that_ended_between_two_tests_is_replaced(deck):
     with deck.cluster(1, shared=True) as first:
         supervisor = psutil.Process(first.supervisor_pid)
@@ -122,7 +123,7 @@ def test_a_cluster_that_ended_between_two_tests_is_replaced(deck):
     assert "could not be emptied" in story(deck)
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(3)
 def test_a_run_that_does_not_pass_stops_the_cluster_and_keeps_its_data(deck):
     with pytest.raises(VerdictError, match="no effect"), deck.cluster(1, shared=True) as cluster:
         cluster.disk.at("n1", "snap.rename.before", "kill")  # it writes no snapshot
@@ -130,7 +131,7 @@ def test_a_run_that_does_not_pass_stops_the_cluster_and_keeps_its_data(deck):
     assert (deck.results[0].directory / "data/n1/wal").is_dir()
 
 
-@pytest.mark.long("etcd")
+@pytest.mark.long(10)
 def test_etcd_is_emptied_and_a_forgotten_client_does_not_reach_the_next_test(deck):
     pytest.importorskip("aetcd", reason="not installed: the extra `etcd`")
     from cluster.chaos.etcd_client import Gateway
@@ -150,7 +151,7 @@ def test_etcd_is_emptied_and_a_forgotten_client_does_not_reach_the_next_test(dec
     assert "still connected" in story(deck)
 
 
-@pytest.mark.long("kafka")
+@pytest.mark.long(10)
 def test_topics_groups_and_transactions_of_kafka_are_removed(deck):
     kafka = pytest.importorskip("confluent_kafka", reason="not installed: the extra `peers`")
     from confluent_kafka.admin import AdminClient
@@ -204,7 +205,7 @@ def test_it(deck, number):
 """
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(30)
 def test_workers_of_xdist_share_until_a_test_fails_and_leave_no_process(tmp_path):
     (tmp_path / "test_mine.py").write_text(USERS_TESTS)
     command = [sys.executable, "-m", "pytest", "-q", "-n2", "--dist=each", "--basetemp=base"]
@@ -237,7 +238,7 @@ def test_passes(deck):
 """
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(10)
 def test_the_report_of_a_fixtures_cluster_names_the_failure_of_the_test(tmp_path):
     (tmp_path / "test_mine.py").write_text(FAILING_TESTS)
     command = [sys.executable, "-m", "pytest", "-q", "--basetemp=base", "--raftdeck-out=out"]

@@ -13,7 +13,6 @@ from cluster.check.linearizable.methods import Method
 from cluster.check.linearizable.models import RegisterModel
 from cluster.check.linearizable.proofs import find_proof
 from tests.cluster.check.random_runs import OPEN, answered, as_jsonl, has_order, run
-from tests.support.suites import first_by_default
 
 MODELS = {
     "register": (None, ("read", "read", "write")),
@@ -89,7 +88,8 @@ def anomalies(ops):
         yield "lost update", second, {"arg": pair, "res": pair}
 
 
-@pytest.mark.parametrize("model", first_by_default(MODELS))
+@pytest.mark.long(1, core=True)
+@pytest.mark.parametrize("model", MODELS)
 def test_a_right_history_with_one_anomaly_passes_no_method(model):
     tried = Counter()
     for seed in range(25):
@@ -142,7 +142,8 @@ def check_explanation(example, ops, initial):
     return True
 
 
-@pytest.mark.parametrize("model", first_by_default(MODELS))
+@pytest.mark.long(1, core=True)
+@pytest.mark.parametrize("model", MODELS)
 def test_verdicts_and_explanations_of_small_histories_agree_with_brute_force(model):
     initial, seen = MODELS[model][0], Counter()
     for seed in range(150):

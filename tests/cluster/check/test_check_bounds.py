@@ -131,6 +131,7 @@ def test_the_picture_is_bounded_and_the_failure_stays_one(check, monkeypatch, en
     assert not target.exists()
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("way", ["zones", "wgl"])
 def test_a_failure_stays_one_where_nothing_is_left_to_explain_it(
     check, monkeypatch, endless, tmp_path, way

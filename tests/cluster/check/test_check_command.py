@@ -162,7 +162,7 @@ def test_a_history_that_names_its_model_needs_no_option(file, tmp_path):
     assert (code, "--model register|cas" in err) == (Exit.USAGE, True)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_standard_input_is_a_file_too():
     answer = run_raftdeck("check", "-", "--model", "register", input=BAD.encode(), text=False)
     assert answer.returncode == Exit.FAILED
@@ -222,7 +222,7 @@ def hard_history(path: Path, writers: int = 26) -> None:
     path.write_text("\n".join(lines))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_memory_is_bounded_by_a_flag():
     """Measured from outside: the most that the process ever held, reading what has no end."""
     bound_mib = 80
@@ -260,6 +260,7 @@ def test_thinking_time_is_bounded_by_a_flag(tmp_path):
 # ---- whole histories -----------------------------------------------------------------------------
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("kind", ["register", "kv-append", "counter"])
 def test_a_sample_passes_as_a_file(tmp_path, kind):
     from cluster.check.formats.exports import export_history
@@ -275,6 +276,7 @@ def test_a_sample_passes_as_a_file(tmp_path, kind):
 # ---- the bench -----------------------------------------------------------------------------------
 
 
+@pytest.mark.long(1, core=True)
 def test_the_bench_judges_what_it_makes_and_labelled_histories(tmp_path, capfd):
     (tmp_path / "a.log").write_text(GOOD)
     (tmp_path / "b.log").write_text(BAD)

@@ -168,7 +168,7 @@ OBJECTS: dict[str, tuple[Any, ...]] = {
 
 @pytest.mark.parametrize("way", [Method.AUTO, Method.SEARCH], ids=["auto", "wgl"])
 @pytest.mark.parametrize("model", OBJECTS)
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_judge_agrees_with_the_definition(model, way):
     draw, step, initial, look = OBJECTS[model]
     seen: Counter[Hashable] = Counter()
@@ -258,7 +258,7 @@ def transaction_step(state, op):
 
 
 @pytest.mark.parametrize("consistency", [Consistency.STRICT, Consistency.SERIALIZABLE])
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_transactions_agree_with_the_definition(consistency):
     """Exactly: appends that nobody read are traced by the transactions that made them."""
     seen: Counter[Hashable] = Counter()
@@ -333,7 +333,7 @@ def without(state, taken):
     return tuple(left)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_queues_agree_with_the_definition():
     """A failure is no bag; what is not one has no value that was doubled, invented, or out too early."""
     seen: Counter[Hashable] = Counter()

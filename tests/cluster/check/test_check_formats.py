@@ -315,7 +315,7 @@ TEXTS = st.text(alphabet='{}[]()#_:;<>"\\ \n,abc019.+-\t', max_size=60)
 @example("{: ),", 1)
 @example("[1\n: ]", 1)
 @given(TEXTS, st.integers(1, 9))
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_edn_means_the_same_wherever_its_pieces_end(text, size):
     def outcome(pieces):
         try:
@@ -357,6 +357,7 @@ VALUES = st.recursive(
 )  # fmt: skip
 
 
+@pytest.mark.long(1, core=True)
 @given(VALUES)
 def test_a_value_survives_edn_and_json(value):
     frozen = freeze(value)
@@ -371,6 +372,7 @@ def test_bytes_survive_json(value):
     assert back == value or (isinstance(back, str) and back.encode() == value)
 
 
+@pytest.mark.long(1, core=True)
 @given(TEXTS)
 def test_any_text_is_read_or_refused_with_its_line(text):
     line = 0

@@ -59,6 +59,7 @@ def future_reads(operations, unanswered):
     return future
 
 
+@pytest.mark.long(1, core=True)
 def test_reads_that_must_fail_agree_with_the_definition():
     stream = random.Random(6)
     answers = []

@@ -12,10 +12,12 @@ from cluster.check.budget import Budget
 from cluster.check.data_types.cycles import Consistency
 from cluster.check.history import History, Operation, Status
 from cluster.check.judge import Rules, judge
-from tests.support.suites import EXTENDED
 
 RU, RC, SI, SER, STRICT = Consistency
-SIZES = [pytest.param(250, marks=EXTENDED), pytest.param(8000, marks=pytest.mark.long("scale"))]
+SIZES = [
+    pytest.param(250, marks=pytest.mark.long(1)),
+    pytest.param(8000, marks=pytest.mark.long(10)),
+]
 
 
 def concurrent(transactions, ends=None):

@@ -292,7 +292,7 @@ def run_of_a_database(stream, size, processes=6, crash_percent=5):
     return events
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_real_run_has_no_anomaly_and_one_with_a_changed_read_mostly_does():
     stream = random.Random(8)
     caught = 0

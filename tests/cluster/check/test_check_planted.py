@@ -20,7 +20,6 @@ from cluster.check.history import NEVER, History, HistoryError, Operation, Statu
 from cluster.check.judge import Rules, judge
 from cluster.check.replicas import Replica, check_replicas
 from tests.cluster.check.random_runs import answered, has_order, run
-from tests.support.suites import EXTENDED
 
 FAILED = {"status": "fail"}
 
@@ -207,11 +206,13 @@ def passed_anomalies(model, story, level=Consistency.STRICT):
     return passed
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("model", STORIES)
 def test_no_planted_anomaly_passes(model):
     assert not passed_anomalies(model, STORIES[model])
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("level", Consistency)
 def test_no_planted_anomaly_of_transactions_passes(level):
     story = partial(transactions_story, level=level)
@@ -376,7 +377,11 @@ RUNS = {
 
 
 @pytest.mark.parametrize(
-    "size", [pytest.param(300, marks=EXTENDED), pytest.param(8000, marks=pytest.mark.long("scale"))]
+    "size",
+    [
+        pytest.param(300, marks=pytest.mark.long(1, core=True)),
+        pytest.param(8000, marks=pytest.mark.long(30)),
+    ],
 )
 @pytest.mark.parametrize("model", RUNS)
 def test_a_judge_fails_exactly_if_no_order_explains_the_answers(model, size):

@@ -91,6 +91,7 @@ class _SetModel(Model):
         return action[0] == "read"
 
 
+@pytest.mark.long(1, core=True)
 def test_the_judge_of_sets_agrees_with_the_definition():
     """Registers that are only written become sets; what one read saw is then changed."""
     stream = random.Random(1)

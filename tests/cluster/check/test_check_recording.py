@@ -20,7 +20,6 @@ from cluster.sim.world.plan import draw_plan
 from cluster.sim.world.world import World
 from node.kv.commands import OutcomeCode
 from node.kv.outcomes import Outcome
-from tests.support.suites import first_by_default
 
 
 def test_what_a_client_was_told_is_read_back_as_operations():
@@ -73,8 +72,8 @@ def world(request):
     return world
 
 
-@pytest.mark.parametrize("way", first_by_default([Method.WITNESS, Method.SEARCH]))
-@pytest.mark.long("extended")
+@pytest.mark.parametrize("way", [Method.WITNESS, Method.SEARCH])
+@pytest.mark.long(1)
 def test_a_simulated_world_is_linearizable_by_its_revisions_and_by_search(world, way):
     history = history_of(op for client in world.clients for op in client.history)
     assert history.count(Status.OK) > 20
@@ -82,7 +81,7 @@ def test_a_simulated_world_is_linearizable_by_its_revisions_and_by_search(world,
     assert judgement.verdict is Verdict.PASS, judgement.findings[0]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_the_replicas_of_a_healed_world_are_equal_and_one_that_differs_is_named(world):
     for group in world.groups:
         replicas = replicas_of(world, group)
@@ -93,6 +92,7 @@ def test_the_replicas_of_a_healed_world_are_equal_and_one_that_differs_is_named(
         assert finding.facts["differing"] == ["n9"]
 
 
+@pytest.mark.long(1, core=True)
 def test_a_simulated_world_that_forgets_a_write_is_not(world):
     history = history_of(op for client in world.clients for op in client.history)
     reads = [

@@ -178,7 +178,7 @@ def test_a_failure_without_operations_shows_its_evidence():
     assert "bad CRC\nremedy: repair it" in history_page("deck", History(), Judgement([failed]))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_the_page_of_100_000_operations_and_50_000_losses_is_small():
     def numbered(n, f, argument, result, status):
         return Operation(

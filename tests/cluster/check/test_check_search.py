@@ -67,7 +67,8 @@ def test_a_real_run_is_linearizable_whatever_overlaps_and_crashes(kind):
         assert finding.verdict is Verdict.PASS, (spec, finding.reason)
 
 
-@pytest.mark.parametrize("kind", first_by_default(KINDS))
+@pytest.mark.long(1, core=True)
+@pytest.mark.parametrize("kind", KINDS)
 def test_the_search_agrees_with_the_definition_on_mutated_histories(kind):
     verdicts = []
     for seed, history in mutants(kind, 500, random.Random(kind)):
@@ -80,7 +81,7 @@ def test_the_search_agrees_with_the_definition_on_mutated_histories(kind):
 
 
 @pytest.mark.parametrize("kind", ["register", "unique"])
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_histories_with_many_open_writes_agree_with_the_definition(kind):
     verdicts = set()
     for seed, history in mutants(kind, 250, random.Random(7), operations=10, crash_percent=55):
@@ -289,7 +290,8 @@ def placed_somehow(kind, seed):
     return history
 
 
-@pytest.mark.parametrize("kind", first_by_default(KINDS))
+@pytest.mark.long(1, core=True)
+@pytest.mark.parametrize("kind", KINDS)
 def test_a_witness_says_no_only_where_no_place_for_the_unknown_ones_explains_it(kind):
     """And where it cannot tell, `--by witness` says so instead of `fail`."""
     met = dict.fromkeys(("pass", "fail", "unknown"), 0)
@@ -367,7 +369,7 @@ def test_the_hints_of_a_model_change_the_work_and_not_the_verdict():
     assert steps[RegisterModel] < steps[_Plain]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_search_in_slices_ends_as_one_in_one_go():
     spec = SampleSpec(60, processes=8, crash_percent=10, seed=4)
     events = list(sample_events(spec))
@@ -393,7 +395,7 @@ class _Blind(KvAppendModel):
     can_reach = Model.can_reach
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_search_out_of_time_or_memory_is_unknown_and_no_pass(log):
     lines = []
     for n in range(40):

@@ -126,6 +126,7 @@ def test_the_final_reads_of_maelstrom_are_judged(model):
     assert (verdict(text % 2, model), verdict(text % 0, model)) == ("pass", "fail")
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("field", ["process", "key", "value", "f", "error", "type", "\x1b[2J"])
 def test_text_of_a_history_reaches_the_terminal_escaped(tmp_path, field):
     odd = "\x1b[2J\x9b\r\npass\ud800"

@@ -103,6 +103,7 @@ def test_many_threads_share_one_client(cluster):
         assert client.get(b"7-39").revision == 320
 
 
+@pytest.mark.long(1, core=True)
 def test_operations_that_wait_together_travel_together(cluster, client):
     client.put(b"k", b"")
     before = len(cluster.seen)
@@ -358,7 +359,7 @@ def test_many_waiters_of_one_future_all_wake(cluster):
     assert results == [Outcome(OutcomeCode.OK, 1)] * 8
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_no_wake_up_is_lost_between_a_waiter_and_the_end():
     """Races `result` against `complete`; a lost wake-up would hang one of the waits."""
     from cluster.client.types import Completion, Get, Ticket
@@ -427,7 +428,7 @@ def test_an_async_close_ends_what_is_pending(cluster):
     asyncio.run(story())
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_no_call_is_forgotten_when_a_close_overtakes_it(cluster):
     for _ in range(20):
         client = Client(cluster.endpoints, GENEROUS_S)
@@ -466,6 +467,7 @@ def test_an_address_that_cannot_be_is_a_definite_error():
         Client(Endpoints(CLUSTER, {NodeId(1): f"ipc:///tmp/{'x' * 200}"}))
 
 
+@pytest.mark.long(1, core=True)
 def test_a_program_that_forgets_to_close_still_exits():
     program = (
         "from cluster.client.api import Client, Endpoints\n"
@@ -517,7 +519,7 @@ def test_a_bulk_that_was_committed_and_whose_answer_was_lost_is_applied_once(clu
     assert {cluster.version(b"k%d" % n) for n in range(100)} == {1}
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_bulk_that_cannot_be_answered_says_so_for_each_operation(cluster):
     with connected(cluster) as client:
         muted(cluster)

@@ -78,6 +78,7 @@ WRONG = {
 }
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("call", WRONG.values(), ids=WRONG.keys())
 def test_a_wrong_type_is_a_type_error_at_once_and_nothing_is_submitted(cluster, call):
     with Client(cluster.endpoints, GENEROUS_S) as client:

@@ -42,7 +42,7 @@ def true_replies(s: Script, sent: Sent) -> list[Frame]:
 
 
 @pytest.mark.parametrize("seed", range(3))
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=["2"])
 def test_no_reply_ends_a_client(seed: int) -> None:
     s = Script(ClientCore(CLUSTER, NODES, 1, ClientConfig(request_timeout_ns=20 * MS)))
     fates: Counter[str] = Counter()
@@ -72,7 +72,7 @@ def test_no_reply_ends_a_client(seed: int) -> None:
     assert s.core.pending == 0, "everything ends by its deadline"
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_no_answer_of_a_node_or_a_supervisor_raises_anything_but_its_error() -> None:
     """The supervisor reads the snapshots of nodes, everybody else reads the supervisor's frames."""
     frame = ClusterFrame(1, 2, "0f" * 16, "deck", 3, 1, ()).encode()

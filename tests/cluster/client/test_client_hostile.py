@@ -190,7 +190,7 @@ def run_hostile(seed: int, steps: int) -> Counter[str]:
     return ends
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_acknowledged_is_once_definite_is_never_and_indefinite_is_at_most_once():
     ends: Counter[str] = Counter()
     for seed in range(150):

@@ -128,6 +128,7 @@ def test_each_mode_is_a_request_of_its_own():
     ]
 
 
+@pytest.mark.long(1, core=True)
 def test_a_client_forgets_the_ages_that_earlier_reads_allowed():
     s = script()
     for age_ms in range(1, 4_000):

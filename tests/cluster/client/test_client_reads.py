@@ -156,6 +156,7 @@ class Groups:
             yield from self.s.ok(sent)
 
 
+@pytest.mark.long(1, core=True)
 @example(keys=[b"\x01", b"\x1f", b"O"], groups=2, limits=(0, 1), start=b"", end=b"")
 @given(
     st.sets(st.binary(min_size=1, max_size=2), max_size=40).map(sorted),

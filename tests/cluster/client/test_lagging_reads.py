@@ -6,7 +6,7 @@ from cluster import ClusterSpec, LocalCluster
 from cluster.system.exits import Exit
 from dashboard.cli.main import main
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3)]
 
 
 def test_a_read_that_times_out_exits_with_6_and_blocks_no_local_read(home, capfd):

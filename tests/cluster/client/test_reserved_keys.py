@@ -54,6 +54,7 @@ def value(client, key=KEY):
     return (item := client.get(key).item) and item.value
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)
 def test_a_write_to_a_reserved_key_is_refused_unless_it_is_allowed(client, write):
     revision = client.get(KEY).revision
@@ -67,6 +68,7 @@ def test_a_write_to_a_reserved_key_is_refused_unless_it_is_allowed(client, write
     assert value(client) != b"old"
 
 
+@pytest.mark.long(1)
 def test_an_async_client_refuses_it_too(client):
     async def run():
         async with AsyncClient(client.endpoints, WAIT_S) as own:
@@ -77,6 +79,7 @@ def test_an_async_client_refuses_it_too(client):
     asyncio.run(run())
 
 
+@pytest.mark.long(1)
 def test_a_reserved_key_outlives_range_deletes_and_the_revocation_of_its_lease(client):
     own, store = Store(client, scope=Scope.INTERNAL), Store(client)
     with own.lease(60) as lease:
@@ -88,6 +91,7 @@ def test_a_reserved_key_outlives_range_deletes_and_the_revocation_of_its_lease(c
         assert value(client) == b"old"
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize("command", ["del {}", "put {} new", "cas {} old new"])
 def test_a_command_keeps_the_old_value_beyond_the_history(cluster, client, command):
     words = command.format(KEY.decode()).split()
@@ -98,6 +102,7 @@ def test_a_command_keeps_the_old_value_beyond_the_history(cluster, client, comma
     assert value(client) == b"old"
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize(("flags", "left"), [([], b"old"), (["--yes"], None)])
 def test_a_command_asks_on_a_terminal(cluster, client, call, monkeypatch, *, flags, left):
     monkeypatch.setattr("sys.stdin.isatty", lambda: True)
@@ -106,6 +111,7 @@ def test_a_command_asks_on_a_terminal(cluster, client, call, monkeypatch, *, fla
     assert (code, value(client)) == (int(bool(left)), left)
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize("command", ["txn --then 'del {}'", "lock {}"])
 def test_other_commands_refuse_a_reserved_key(cluster, client, command):
     words = shlex.split(command.format(KEY.decode()))

@@ -22,6 +22,7 @@ def client(module_home):
         yield client
 
 
+@pytest.mark.long(3)
 def test_only_the_winner_of_a_compare_and_set_is_true(client):
     assert [x for x in (b"ada", b"bob") if client.cas(b"lock", None, x, WAIT_S)] == [b"ada"]
     assert not client.cas(b"no lock", b"ada", b"bob")
@@ -31,12 +32,14 @@ def test_only_the_winner_of_a_compare_and_set_is_true(client):
     assert list(map(bool, bulk)) == [False, True]
 
 
+@pytest.mark.long(1)
 def test_a_read_that_finds_nothing_is_true(client):
     assert client.get(b"absent", timeout=WAIT_S)
     assert client.range(Range(b"absent", b"absenz"))
     assert Store(client, WAIT_S).do(Select(b"absent"))
 
 
+@pytest.mark.long(1, core=True)
 def test_the_results_of_an_async_client_have_the_same_truth(client):
     async def results():
         async with AsyncClient(client.endpoints, WAIT_S) as own:
@@ -45,6 +48,7 @@ def test_the_results_of_an_async_client_have_the_same_truth(client):
     assert list(map(bool, asyncio.run(results()))) == [True, False]
 
 
+@pytest.mark.long(1)
 def test_a_transaction_and_each_of_its_steps_have_their_own_truth(client):
     store, absent = Store(client, WAIT_S), [Compare(b"owner", "version", "=", 0)]
     create = Txn(absent, [Put(b"owner", b"me")])
@@ -54,6 +58,7 @@ def test_a_transaction_and_each_of_its_steps_have_their_own_truth(client):
     assert list(map(bool, lost.results)) == [True, True, False, True]
 
 
+@pytest.mark.long(1)
 def test_a_false_result_of_the_store_is_otherwise_an_ordinary_one(client):
     result = Store(client, WAIT_S).do(Txn([Compare(b"never", "version", "=", 1)]))
     plain = StoreResult(*astuple(result))

@@ -14,7 +14,7 @@ from node.limits import VALUE_BYTES_MAX
 from tests.support.hand import PATIENT
 from wal.common.quantities import SECOND
 
-pytestmark = [pytest.mark.process, pytest.mark.long("faults")]
+pytestmark = [pytest.mark.process, pytest.mark.long(1)]
 WAIT_S = 30
 NEVER_RETRIES = ClientConfig(request_timeout_ns=99 * SECOND, request_timeout_ns_max=99 * SECOND)
 

@@ -7,7 +7,7 @@ from cluster.dlog.errors import AbortedError
 from tests.support.dlog import WAIT_S, launched, read
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long("dlog")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3)]
 
 
 def test_an_expired_transaction_ends_without_a_consumer_and_a_slow_one_commits(home):

@@ -36,7 +36,7 @@ def retain(cluster, admin, seconds):
     client.incremental_alter_configs([resource])[resource].result(WAIT_S)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 @pytest.mark.parametrize("port", [{}, {"kafka": True, "kafka_port": 0}], ids=["own", "kafka"])
 def test_a_restart_with_a_backlog_ignores_a_retention_that_was_switched_off(home, port):
     spec = ClusterSpec("retention", home / "data", 3, **port)
@@ -56,6 +56,7 @@ def test_a_restart_with_a_backlog_ignores_a_retention_that_was_switched_off(home
         assert sorted(read(admin)) == list(range(200))
 
 
+@pytest.mark.long(3, core=True)
 def test_no_trim_passes_an_open_transaction(home, capsys):
     with (
         launched(home, 1, dlog_groups=1) as (cluster, admin),
@@ -84,7 +85,7 @@ def test_no_trim_passes_an_open_transaction(home, capsys):
         cluster.wait_for(lambda _: admin.offsets("log")[0].start == 4, WAIT_S)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_new_node_is_caught_up_when_it_has_the_records_of_the_smaller_cluster(home):
     with launched(home, dlog_groups=1) as (cluster, admin):
         admin.create("log")
@@ -95,7 +96,7 @@ def test_a_new_node_is_caught_up_when_it_has_the_records_of_the_smaller_cluster(
 
 
 @pytest.mark.parametrize("command", ["kv put /dlog/catalog oops", "kv del /dlog/catalog"])
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_records_outlive_a_lost_catalog_and_keep_their_node(home, capsys, command):
     with launched(home, 1, dlog_groups=1) as (cluster, admin):
         admin.create("log")
@@ -114,7 +115,7 @@ def test_records_outlive_a_lost_catalog_and_keep_their_node(home, capsys, comman
         assert read(admin) == [0, 1, 2, 3]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_a_sequencer_that_cannot_reach_the_leader_of_group_0_hands_over(home):
     with launched(home, dlog_groups=1) as (cluster, admin):
         admin.create("log")
@@ -126,7 +127,7 @@ def test_a_sequencer_that_cannot_reach_the_leader_of_group_0_hands_over(home):
         assert read(admin) == [0, 1]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_catalog_that_is_deleted_after_its_logs_is_not_missed(home):
     """This is how a shared cluster is emptied."""
     with launched(home, 1, dlog_groups=1) as (cluster, admin):
@@ -139,7 +140,7 @@ def test_a_catalog_that_is_deleted_after_its_logs_is_not_missed(home):
         run(cluster, "node replace n1")
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_a_node_is_caught_up_when_it_has_the_copies_of_the_open_epoch(home):
     with launched(home, dlog_groups=1) as (cluster, admin):
         admin.create("log")
@@ -150,7 +151,7 @@ def test_a_node_is_caught_up_when_it_has_the_copies_of_the_open_epoch(home):
         assert dlog.reports(cluster.wait_for(CAUGHT_UP, WAIT_S))[3].copysets == (((1, 2, 3), 200),)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_removed_log_takes_no_records_although_its_sequencer_lags(home):
     with launched(home, dlog_groups=1) as (cluster, admin):
         admin.create("log", nodes=(2,))
@@ -164,7 +165,7 @@ def test_a_removed_log_takes_no_records_although_its_sequencer_lags(home):
                 producer.send(b"1").result()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_status_names_the_node_for_which_retention_waits(home):
     with launched(home, dlog_groups=1) as (cluster, admin):
         admin.create("log", nodes=(3,))
@@ -179,7 +180,7 @@ def test_status_names_the_node_for_which_retention_waits(home):
         cluster.wait_for(lambda x: not admin.offsets("log")[0] and not dlog.troubles(x), WAIT_S)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_repeating_an_interrupted_seal_moves_groups_back_to_the_loss(home, monkeypatch):
     async def interrupt(*_):
         raise ClientError("interrupted")

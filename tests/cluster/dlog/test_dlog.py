@@ -53,8 +53,6 @@ from wal.checksum import crc32c
 
 pytestmark = pytest.mark.process
 
-long = pytest.mark.long("dlog")
-
 
 @pytest.fixture(scope="module")
 def shared(module_home):
@@ -226,7 +224,7 @@ def test_of_two_holders_of_a_number_only_one_can_raise_its_mark(admin):
         old.raise_to(6)
 
 
-@long
+@pytest.mark.long(3, core=["19"])
 @pytest.mark.parametrize("blow", [signal.SIGKILL, signal.SIGSTOP])
 def test_only_the_keys_of_a_failed_coordinator_move(home, blow, monkeypatch):
     # A client takes a coordinator for failed after 200 ms, which a busy machine can exceed.
@@ -254,7 +252,7 @@ def test_only_the_keys_of_a_failed_coordinator_move(home, blow, monkeypatch):
     assert moves == {(0, 0), (1, 1), (2, 0), (2, 1)}
 
 
-@long
+@pytest.mark.long(10)
 @pytest.mark.parametrize("how", [Replication(), Replication(1, 1, 1, "record")])
 def test_records_survive_if_all_nodes_are_replaced(home, how):
     with launched(home) as (cluster, admin):
@@ -266,7 +264,7 @@ def test_records_survive_if_all_nodes_are_replaced(home, how):
         assert read(admin) == list(range(30_001))
 
 
-@long
+@pytest.mark.long(3, core=True)
 def test_a_node_whose_records_were_deleted_does_not_start(home):
     with launched(home) as (cluster, admin):
         admin.create("log", replication=Replication(3, 3))
@@ -277,7 +275,7 @@ def test_a_node_whose_records_were_deleted_does_not_start(home):
             cluster.node.start("n2")
 
 
-@long
+@pytest.mark.long(3)
 def test_errors_say_whether_a_record_may_be_in_the_log(home):
     with launched(home, preferred_leader=1, **PATIENT) as (cluster, admin):
         admin.create("log", replication=Replication(3, 3))
@@ -293,7 +291,8 @@ def test_errors_say_whether_a_record_may_be_in_the_log(home):
         assert read(admin) in ([0, 2], [2])
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(30)
+@pytest.mark.alone
 def test_the_lab_loses_what_it_must_and_the_benches_run(home, capfd):
     def report(line):
         main([*line.split(), "--json", "--data", str(home)])
@@ -307,7 +306,7 @@ def test_the_lab_loses_what_it_must_and_the_benches_run(home, capfd):
     assert [row["worked"] for row in rows] == [[n > 0 for n in row["promised"][1:]] for row in rows]
 
 
-@long
+@pytest.mark.long(10)
 @pytest.mark.parametrize("is_sealed", [False, True])
 def test_a_node_that_has_the_only_copies_leaves_only_after_it_has_answered(home, is_sealed):
     with launched(home, 4) as (cluster, admin):
@@ -328,7 +327,7 @@ def test_a_producer_learns_of_the_partitions_of_a_split(admin):
         assert producer.send(b"1", partition=2).result() == (2, 0)
 
 
-@long
+@pytest.mark.long(10)
 def test_records_also_leave_the_node_that_has_taken_them_over(home):
     with launched(home, 5) as (cluster, admin):
         admin.create("log", nodes=(1,))
@@ -340,7 +339,7 @@ def test_records_also_leave_the_node_that_has_taken_them_over(home):
         assert read(admin) == list(range(100))
 
 
-@long
+@pytest.mark.long(3, core=True)
 def test_a_log_can_be_read_if_too_few_nodes_are_left_to_write(home):
     with launched(home) as (cluster, admin):
         admin.create("log")
@@ -351,7 +350,7 @@ def test_a_log_can_be_read_if_too_few_nodes_are_left_to_write(home):
         assert read(admin) == list(range(10))
 
 
-@long
+@pytest.mark.long(3)
 def test_dead_nodes_that_a_log_needs_leave_only_if_the_loss_is_accepted(home, capfd):
     with launched(home, 5, preferred_leader=1, **PATIENT) as (cluster, admin):
         admin.create("log")
@@ -375,7 +374,7 @@ def test_dead_nodes_that_a_log_needs_leave_only_if_the_loss_is_accepted(home, ca
         assert read(admin) == list(range(11))
 
 
-@long
+@pytest.mark.long(3)
 def test_a_log_survives_two_deaths_with_a_new_epoch_between_them(home):
     with launched(home, 5) as (cluster, admin):
         admin.create("log")
@@ -388,7 +387,7 @@ def test_a_log_survives_two_deaths_with_a_new_epoch_between_them(home):
         write(admin, numbered(0, 1))
 
 
-@long
+@pytest.mark.long(10)
 def test_a_leaving_node_that_dies_with_the_only_copies_is_waited_for(home):
     with launched(home, 5) as (cluster, admin), ThreadPoolExecutor(1) as pool:
         admin.create("log", nodes=(1,))

@@ -17,7 +17,7 @@ from tests.support.dlog import WAIT_S, launched
 from tests.support.waiting import until
 from wal.common.quantities import MS, SECOND
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
+pytestmark = [pytest.mark.process, pytest.mark.long(1)]
 TIMEOUT_MS, FOR_EVER_NS = 600_000, 3_600 * SECOND
 
 

@@ -10,7 +10,7 @@ import pytest
 from cluster import Admin, ClusterSpec, Consumer, LocalCluster, TransactionalProducer
 from cluster.dlog.errors import AbortedError
 
-pytestmark = [pytest.mark.process, pytest.mark.long("dlog")]
+pytestmark = [pytest.mark.process, pytest.mark.long(10)]
 WAIT_S = 60
 LOGS = ("debits", "credits")
 
@@ -57,6 +57,7 @@ def deck(home):
         deck.cluster.down()
 
 
+@pytest.mark.long(10, core=["restore-credits"])
 @pytest.mark.parametrize(("how", "log"), [("keep", "credits"), *(("restore", x) for x in LOGS)])
 def test_an_own_transaction_is_whole_or_absent(deck, how, log):
     endpoints = deck.cluster.endpoints()

@@ -92,10 +92,12 @@ def is_valid(text):
     return True
 
 
+@pytest.mark.long(3, core=True)
 def test_a_schema_is_valid_if_java_parses_it():
     assert [x for x in JAVA if "schema" in x and is_valid(x["schema"]) != x["valid"]] == []
 
 
+@pytest.mark.long(3, core=True)
 def test_a_schema_can_read_another_if_java_says_so():
     pairs = [
         (json.loads(x["reader"]), json.loads(x["writer"]), x["fits"]) for x in JAVA if "fits" in x

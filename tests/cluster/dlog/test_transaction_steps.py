@@ -26,7 +26,7 @@ from cluster.check.verdict import Verdict
 from tests.cluster.dlog.stepped_client import ACCOUNTS, LISTS, TTL_MS, attempt, transfer
 from tests.support.dlog import WAIT_S, launched, read, write
 
-pytestmark = [pytest.mark.process, pytest.mark.long("scenarios")]
+pytestmark = [pytest.mark.process, pytest.mark.long(100)]
 FAULTS = [
     ("client", "kill"),
     ("client", "freeze"),

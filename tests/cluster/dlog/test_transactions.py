@@ -79,6 +79,7 @@ def polled(consumer, count):
     return [int(entry.value) for entry in entries]
 
 
+@pytest.mark.long(10)
 def test_consumers_wait_at_an_open_transaction_and_skip_an_aborted_one(admin, producer_for):
     first, second = producer_for("first"), producer_for("second")
     with first.transaction():
@@ -93,6 +94,7 @@ def test_consumers_wait_at_an_open_transaction_and_skip_an_aborted_one(admin, pr
     assert (read(admin), read(admin, start={0: 1})) == ([1, 3, 4], [3, 4])
 
 
+@pytest.mark.long(3)
 def test_a_new_producer_fences_the_old_one_and_aborts_its_transaction(admin, producer_for):
     zombie = producer_for()
     transaction = left_open(zombie, b"1")
@@ -104,7 +106,7 @@ def test_a_new_producer_fences_the_old_one_and_aborts_its_transaction(admin, pro
     assert read(admin) == [2]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_consumer_aborts_an_expired_transaction_and_its_producer_goes_on(admin, producer_for):
     slow = producer_for(expire_s=2)
     transaction = left_open(slow, b"1")
@@ -117,7 +119,7 @@ def test_a_consumer_aborts_an_expired_transaction_and_its_producer_goes_on(admin
     assert read(admin) == [2, 3]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_split_waits_for_a_transaction_whose_producer_is_gone(admin, producer_for):
     transaction = left_open(producer_for(expire_s=1), b"1")
     admin.split("log", 0)
@@ -127,6 +129,7 @@ def test_a_split_waits_for_a_transaction_whose_producer_is_gone(admin, producer_
         transaction.close()
 
 
+@pytest.mark.long(1)
 def test_compaction_lets_no_aborted_record_replace_a_committed_one(cluster, admin, producer_for):
     admin.remove("log")
     admin.create("log", compact=True)
@@ -140,6 +143,7 @@ def test_compaction_lets_no_aborted_record_replace_a_committed_one(cluster, admi
     cluster.wait_for(lambda _: read(admin) == [2, 4], WAIT_S)
 
 
+@pytest.mark.long(3)
 def test_offsets_commit_with_the_records_unless_the_group_has_moved_on(admin, producer_for):
     admin.create("in", 2)
     write(admin, numbered(0, 20), "in")
@@ -160,7 +164,7 @@ def test_offsets_commit_with_the_records_unless_the_group_has_moved_on(admin, pr
         assert (third.poll(WAIT_S), third.has_ended) == ([], True)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_the_verbs_commit_and_continue(cluster, admin, capfd):
     def said(line):
         assert main(["dlog", *shlex.split(line), "-c", cluster.spec.name]) == 0
@@ -174,6 +178,7 @@ def test_the_verbs_commit_and_continue(cluster, admin, capfd):
     assert any("verb" in x and "committed" in x for x in said("transactions").splitlines())
 
 
+@pytest.mark.long(3)
 @pytest.mark.parametrize("source", SOURCES)
 def test_percolator_reads_a_snapshot_and_the_first_committer_wins(cluster, source):
     with Percolator(cluster.endpoints(), source, timeout=WAIT_S) as store:
@@ -197,7 +202,8 @@ def test_percolator_reads_a_snapshot_and_the_first_committer_wins(cluster, sourc
                 last.put(b"a", bytes(10_000))
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(30)
+@pytest.mark.alone
 def test_only_independent_clocks_break_snapshot_isolation(home, capfd):
     def rows(line):
         main([*line.split(), "--json", "--data", str(home)])
@@ -209,7 +215,7 @@ def test_only_independent_clocks_break_snapshot_isolation(home, capfd):
     assert all(row["p50_ms"] > 0 for row in rows("bench exactly-once --rounds 1"))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_records_of_an_earlier_generation_cannot_commit_in_a_later_one(admin, producer_for):
     write(admin, numbered(0, 3))
     with GroupConsumer(admin.endpoints, "log", "twice", session_s=WAIT_S) as consumer:
@@ -222,7 +228,7 @@ def test_records_of_an_earlier_generation_cannot_commit_in_a_later_one(admin, pr
         consumer.commit()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_an_idle_member_reads_the_map_only_when_it_is_told_of_a_change(admin, monkeypatch):
     admin.create("two", 2)
     with GroupConsumer(admin.endpoints, "two", "told", session_s=WAIT_S) as first:
@@ -238,7 +244,7 @@ def test_an_idle_member_reads_the_map_only_when_it_is_told_of_a_change(admin, mo
                 first.poll(0.05)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_group_chooses_the_latest_offset_only_once(admin):
     write(admin, numbered(0, 1))
     with GroupConsumer(admin.endpoints, "log", "latest", start="latest") as consumer:
@@ -247,7 +253,7 @@ def test_a_group_chooses_the_latest_offset_only_once(admin):
         assert [entry.value for entry in consumer.poll(WAIT_S / 4)] == [b"1"]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_one_group_reads_two_logs_and_waits_for_the_share_of_a_dead_member(admin):
     admin.create("wide", 2)
     write(admin, numbered(0, 20), "wide")
@@ -262,7 +268,7 @@ def test_one_group_reads_two_logs_and_waits_for_the_share_of_a_dead_member(admin
 
 
 @pytest.mark.parametrize("compacts", [False, True])
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_all_pages_of_a_prefix_are_read_at_one_revision(admin, compacts):
     keys = [b"/pages/%d" % n for n in range(8)]
     for key in keys:
@@ -287,7 +293,7 @@ def test_all_pages_of_a_prefix_are_read_at_one_revision(admin, compacts):
 
 
 @pytest.mark.parametrize("later", [0, 1])
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_commit_fails_if_the_cluster_has_forgotten_the_transaction(admin, producer_for, later):
     """The key of the transactional id goes back, as in a restore. It tells of an earlier commit."""
     producer, key = producer_for("restored"), b"/dlog/transactions/%d" % producer_of("restored")
@@ -304,7 +310,7 @@ def test_a_commit_fails_if_the_cluster_has_forgotten_the_transaction(admin, prod
 
 
 @pytest.mark.parametrize("has_failed", [False, True])
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_producer_is_fenced_although_a_restore_gives_its_epoch_to_another(
     admin, producer_for, monkeypatch, has_failed
 ):
@@ -324,7 +330,7 @@ def test_a_producer_is_fenced_although_a_restore_gives_its_epoch_to_another(
 
 
 @pytest.mark.parametrize("lost", ["a record", "the last write before the decision"])
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_transaction_is_aborted_if_a_restore_takes_back_a_part(
     admin, producer_for, monkeypatch, lost
 ):
@@ -348,7 +354,7 @@ def test_a_transaction_is_aborted_if_a_restore_takes_back_a_part(
     assert read(admin) == [2]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_member_cannot_commit_in_another_generation_with_the_same_number(admin):
     write(admin, numbered(0, 3))
     with GroupConsumer(admin.endpoints, "log", "again", session_s=WAIT_S) as old:
@@ -361,7 +367,7 @@ def test_a_member_cannot_commit_in_another_generation_with_the_same_number(admin
                 old.commit()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_percolator_aborts_if_its_counter_has_gone_back(admin):
     shared = admin.session.map_of(admin.map)
     timestamps = Timestamps(shared, "central")
@@ -373,7 +379,7 @@ def test_percolator_aborts_if_its_counter_has_gone_back(admin):
         admin.session.run(transaction.commit)
 
 
-@pytest.mark.long("dlog")
+@pytest.mark.long(10)
 def test_open_clients_take_nothing_of_a_restored_cluster_for_their_own(home):
     data, copy = home / "data", home / "copy"
     with launched(home) as (cluster, admin):
@@ -405,7 +411,7 @@ def test_open_clients_take_nothing_of_a_restored_cluster_for_their_own(home):
 HOUR_MS = 3_600_000
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_group_member_does_not_carry_its_offsets_into_a_new_log_of_the_same_name(admin):
     write(admin, numbered(0, 5))
     with GroupConsumer(admin.endpoints, "log", "renewed", session_s=WAIT_S) as member:
@@ -418,7 +424,7 @@ def test_a_group_member_does_not_carry_its_offsets_into_a_new_log_of_the_same_na
         assert [int(x.value) for x in until(member.poll)] == [*range(7)]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_transaction_expires_although_its_producers_clock_is_ahead(admin):
     run = admin.session.run
     ahead = admin.transactions.through(admin.session.map_of(admin.map).ahead(HOUR_MS))
@@ -445,7 +451,7 @@ def commit(admin, transaction, **values):
     admin.session.run(transaction.commit)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 @pytest.mark.parametrize("source", SOURCES[1:])
 def test_a_version_from_a_clock_that_is_ahead_blocks_no_key(admin, source):
     run = admin.session.run
@@ -461,7 +467,7 @@ def test_a_version_from_a_clock_that_is_ahead_blocks_no_key(admin, source):
     assert run(percolating(admin, source)().get, b"future") == b"2"
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 @pytest.mark.parametrize("source", ["central", "hlc"])
 def test_the_lock_of_a_dead_client_expires_although_its_clock_was_ahead(admin, source):
     expires_ms = int(1000 * time.time()) + HOUR_MS
@@ -472,7 +478,7 @@ def test_the_lock_of_a_dead_client_expires_although_its_clock_was_ahead(admin, s
     assert admin.session.run(begin().get, b"dead") == b"free"
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_trim_passes_a_transaction_only_when_it_has_expired(admin, producer_for):
     with left_open(producer_for(), b"1"):
         assert admin.trim("log", 0, 1) == 0
@@ -480,7 +486,7 @@ def test_a_trim_passes_a_transaction_only_when_it_has_expired(admin, producer_fo
         until(lambda: admin.trim("log", 0, 3) == 3)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(30)
 def test_a_commit_wait_client_warns_once_when_it_continues_as_hlc(admin, caplog):
     commit(admin, percolating(admin, "commit-wait", HOUR_MS)(), warns=b"1")
     with Percolator(dataclasses.replace(admin.endpoints, groups=1), "commit-wait") as store:

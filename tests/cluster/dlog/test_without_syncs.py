@@ -5,7 +5,7 @@ import pytest
 from cluster import GroupConsumer, TransactionalProducer
 from tests.support.dlog import WAIT_S, launched, numbered, read, write
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
+pytestmark = [pytest.mark.process, pytest.mark.long(10)]
 
 
 @pytest.fixture

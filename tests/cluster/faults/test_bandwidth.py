@@ -12,7 +12,7 @@ from tests.support.hand import PATIENT
 from tests.support.waiting import until
 from wal import SyncPolicy
 
-pytestmark = [pytest.mark.process, pytest.mark.long("faults")]
+pytestmark = [pytest.mark.process, pytest.mark.long(10)]
 WAIT_S = 60
 
 

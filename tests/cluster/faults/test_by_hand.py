@@ -28,7 +28,7 @@ def timers(frame):
     return [part.group().timer_ns / 1e9 for part in frame.nodes if part.fresh]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_held_cluster_stays_healthy_takes_writes_and_serves_no_stale_lease_read(raftdeck):
     # The leader must stay until the second hold. With longer timeouts, a follower would count as stuck later.
     settings = {"pre_vote": False, "election_ms_min": 500, "election_ms_max": 1_000}
@@ -65,7 +65,7 @@ def test_a_held_cluster_stays_healthy_takes_writes_and_serves_no_stale_lease_rea
             client.get(b"key", 0.3, mode=LEASE, node=old)
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(10)
 def test_a_slow_cluster_works_with_the_defaults_and_its_followers_wait_for_their_timers(raftdeck):
     with raftdeck.cluster(5, slow=True) as cluster, cluster.client() as client:
         client.put(b"key", b"1")
@@ -82,7 +82,7 @@ def test_a_slow_cluster_works_with_the_defaults_and_its_followers_wait_for_their
         client.put(b"key", b"3")
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_node_lead_asks_a_later_leader_and_the_end_of_the_cluster_loses_what_is_held(tmp_path):
     timers = {"election_ms_min": 5_000, "election_ms_max": 5_000}
     spec = ClusterSpec(
@@ -105,7 +105,7 @@ def test_node_lead_asks_a_later_leader_and_the_end_of_the_cluster_loses_what_is_
     assert not any(fate.startswith("held") for fate in fates)
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(10)
 @pytest.mark.parametrize("api", ["raftdeck", "etcd"])
 def test_the_clients_of_a_slow_scenario_wait_long_enough(api, tmp_path):
     scenario = Scenario(

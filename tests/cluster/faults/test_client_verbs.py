@@ -95,7 +95,7 @@ def test_an_error_of_offsets_belongs_to_the_group_or_to_each_partition(error, to
     assert (len(fields["topics"]), "error_code" in fields) == (topics, not topics)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_every_version_of_every_kafka_request_can_fail():
     broker = MagicMock()
     broker.metadata.answer.return_value = {"brokers": [], "topics": [{"name": "t"}]}

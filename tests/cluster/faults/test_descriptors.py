@@ -17,7 +17,7 @@ from cluster.system.paths import control_path
 from node.config import lane_path
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3)]
 
 LIMIT = 1_024
 WAIT_S = 60.0

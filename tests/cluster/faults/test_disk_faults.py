@@ -27,7 +27,6 @@ from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.obstacles import Obstacle
 from tests.cluster.faults.lines import endless_lines
 from tests.support.paths import PLANTED
-from tests.support.suites import EXTENDED
 from wal import Log, LogIdentity, OsFilesystem, SyncPolicy
 from wal.segment import position_at
 
@@ -105,7 +104,7 @@ def load(tmp_path: Path) -> Iterator[Load]:
         yield running
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_nodes_that_cannot_store_entries_are_not_called_healthy(load: Load) -> None:
     """They were: "3 of 3 nodes healthy", while no write could succeed."""
     cluster, follower = load.cluster, load.follower()
@@ -128,6 +127,7 @@ def test_nodes_that_cannot_store_entries_are_not_called_healthy(load: Load) -> N
     assert f"n{follower} is not healthy: disk stalled" in told
 
 
+@pytest.mark.long(10, core=True)
 def test_nothing_acknowledged_is_lost_when_all_nodes_lose_their_power_at_once(load: Load) -> None:
     for _ in range(3):
         load.more_acks()
@@ -145,7 +145,7 @@ def test_nothing_acknowledged_is_lost_when_all_nodes_lose_their_power_at_once(lo
     load.nothing_is_lost()
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long(3, core=True)
 def test_nothing_acknowledged_is_lost_when_the_power_of_the_leader_fails_at_work(
     load: Load,
 ) -> None:
@@ -166,7 +166,7 @@ def test_nothing_acknowledged_is_lost_when_the_power_of_the_leader_fails_at_work
     load.nothing_is_lost()
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long(3, core=True)
 def test_a_strict_node_refuses_its_torn_tail_until_it_is_cut(tmp_path: Path) -> None:
     with loaded(tmp_path, recovery="strict") as load:
         victim, refusal = 0, ""
@@ -194,7 +194,7 @@ def test_a_strict_node_refuses_its_torn_tail_until_it_is_cut(tmp_path: Path) -> 
         load.nothing_is_lost()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_follower_whose_sync_fails_ends_with_74_and_comes_back(load: Load) -> None:
     victim = load.follower()
     load.cluster.act("disk-fail", f"n{victim}", times=1)
@@ -208,7 +208,7 @@ def test_a_follower_whose_sync_fails_ends_with_74_and_comes_back(load: Load) -> 
     load.nothing_is_lost()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_full_disks_refuse_writes_and_take_them_again(load: Load) -> None:
     load.cluster.act("disk-full", "all", for_ms=60_000)
     load.wait(lambda f: any(n.snapshot and n.snapshot.wal.disk_full for n in f.nodes), "not full")
@@ -222,7 +222,7 @@ def test_full_disks_refuse_writes_and_take_them_again(load: Load) -> None:
     load.nothing_is_lost()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_a_leader_whose_disk_stalls_makes_room_and_comes_back(load: Load) -> None:
     old = load.leader()
     load.cluster.act("disk-stall", f"n{old}", for_ms=60_000)
@@ -234,7 +234,7 @@ def test_a_leader_whose_disk_stalls_makes_room_and_comes_back(load: Load) -> Non
     load.nothing_is_lost()
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long(3, core=True)
 def test_faults_end_in_the_node_by_themselves_and_a_short_write_is_written_again(
     load: Load,
 ) -> None:
@@ -250,7 +250,7 @@ def test_faults_end_in_the_node_by_themselves_and_a_short_write_is_written_again
     load.nothing_is_lost()
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long(3, core=True)
 def test_a_node_with_a_flipped_bit_refuses_its_log_until_it_is_repaired(load: Load) -> None:
     victim = load.follower()
     place = {"segment": 1, "offset": 5000, "bit": 3}
@@ -279,9 +279,9 @@ def test_a_node_with_a_flipped_bit_refuses_its_log_until_it_is_repaired(load: Lo
 @pytest.mark.parametrize(
     "point",
     [
-        pytest.param("wal.sync.before", marks=EXTENDED),
-        pytest.param("wal.write.after", marks=pytest.mark.long("crashes")),
-        pytest.param("wal.sync.after", marks=pytest.mark.long("crashes")),
+        pytest.param("wal.sync.before", marks=pytest.mark.long(3)),
+        pytest.param("wal.write.after", marks=pytest.mark.long(10, core=True)),
+        pytest.param("wal.sync.after", marks=pytest.mark.long(10, core=True)),
     ],
 )
 def test_a_leader_killed_at_a_point_of_its_write_path_loses_nothing(load: Load, point: str) -> None:
@@ -297,7 +297,7 @@ def test_a_leader_killed_at_a_point_of_its_write_path_loses_nothing(load: Load, 
     load.nothing_is_lost()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_what_a_cluster_cannot_do_is_refused_in_words(tmp_path: Path) -> None:
     with loaded(tmp_path, power_loss=False, nodes=1) as load:
         for fault in ("powercut", "torn"):
@@ -330,18 +330,18 @@ def shows_early_acks(tmp_path: Path, *, power_loss: bool) -> bool:
         return bool(load.findings().lost)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_a_power_cut_shows_that_a_node_acknowledges_before_it_syncs(tmp_path: Path) -> None:
     assert shows_early_acks(tmp_path, power_loss=True)
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long(10, core=True)
 def test_a_kill_alone_does_not_show_it(tmp_path: Path) -> None:
     """Why power-loss mode exists: the same nodes, the same kill, and nothing is missing."""
     assert not shows_early_acks(tmp_path, power_loss=False)
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long(30)
 @pytest.mark.timeout(1200)
 def test_twenty_cuts_of_everything_lose_nothing(load: Load) -> None:
     """Whole and torn by turns, each torn one by a seed of its own."""

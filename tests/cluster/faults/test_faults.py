@@ -31,6 +31,7 @@ TIMED = [x for x in ACTIONS if "for_ms" in x.options and x.group != "client" and
 """The others need a client of an API, or a recipe: see test_client_faults.py and test_declared_faults.py."""
 
 
+@pytest.mark.long(3)
 def test_a_cut_is_shown_survives_a_restart_and_holds_for_a_new_node(raftdeck):
     with raftdeck.cluster(3) as cluster:
         (lonely,) = cluster.net.isolate("follower", seconds=600).nodes
@@ -46,7 +47,7 @@ def test_a_cut_is_shown_survives_a_restart_and_holds_for_a_new_node(raftdeck):
             cluster.net.delay("all", bye=1)
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(10, core=["net-jam", "net-bandwidth", "net-hold"])
 @pytest.mark.parametrize("action", TIMED, ids=lambda action: action.name)
 def test_a_fault_strikes_and_ends_by_itself(raftdeck, action):
     line = OWN_LINES.get(action.name, action.example.partition(" --seed")[0])
@@ -64,7 +65,7 @@ def test_a_fault_strikes_and_ends_by_itself(raftdeck, action):
         assert [one.strikes > 0 for one in cluster.faults() if one.action == action.name] == [True]
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(3)
 def test_the_end_of_a_fault_does_not_undo_a_later_one(raftdeck):
     with raftdeck.cluster(3) as cluster:
         cluster.node.throttle(1, seconds=2)
@@ -83,7 +84,7 @@ def test_the_end_of_a_fault_does_not_undo_a_later_one(raftdeck):
         cluster.wait_for("healthy=all", WAIT_S)
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(3)
 def test_node_lead_asks_again_if_the_node_needs_longer_than_one_transfer(home):
     # A transfer ends after 2 s, also on a busy machine. The command waits for 6 s.
     spec = ClusterSpec("lead", home / "data", 3, election_ms_min=1_500, election_ms_max=2_000)
@@ -95,7 +96,7 @@ def test_node_lead_asks_again_if_the_node_needs_longer_than_one_transfer(home):
         assert cluster.node.lead(late).notes == (f"n{late} leads now",)
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(3)
 def test_a_node_without_a_descriptor_for_its_next_segment_says_so_and_loses_nothing(home):
     spec = ClusterSpec("descriptors", home / "data", 1, wal=SMALL)
     with LocalCluster.launch(spec) as cluster, cluster.client() as client:
@@ -112,7 +113,7 @@ def test_a_node_without_a_descriptor_for_its_next_segment_says_so_and_loses_noth
         assert all(client.get(key, WAIT_S).item for key in (b"first", *acknowledged))
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(1)
 def test_overlapping_limits_end(home):
     with LocalCluster.launch(ClusterSpec("limits", home / "data", 1)) as cluster:
         process = psutil.Process(cluster.wait_ready(WAIT_S).node(1).process.pid)
@@ -123,7 +124,7 @@ def test_overlapping_limits_end(home):
         assert process.rlimit(psutil.RLIMIT_NOFILE) == usual
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(3)
 @pytest.mark.parametrize("end", [signal.SIGTERM, signal.SIGKILL])
 def test_damaged_files_return_although_the_supervisor_ends(home, end):
     spec = ClusterSpec("files", home / "data", 1)

@@ -17,7 +17,6 @@ from cluster.view.logs import log_text
 from cluster.view.messages import merged
 from dashboard.presenter.pages.messages.sequence import lines_of
 from tests.planted.chaos_table import ROOT
-from tests.support.suites import EXTENDED
 
 pytestmark = pytest.mark.process
 
@@ -40,13 +39,8 @@ def shown(record):
     return [record.sender, record.receiver, record.kind, fields["term"], index, answer]
 
 
-@pytest.mark.parametrize(
-    "name",
-    [
-        pytest.param("figure-8", marks=EXTENDED),
-        pytest.param("figure-8-commit", marks=pytest.mark.long("scenarios")),
-    ],
-)
+@pytest.mark.long(30)
+@pytest.mark.parametrize("name", ["figure-8", "figure-8-commit"])
 def test_the_logs_are_those_of_the_figure_and_the_page_shows_what_was_sent(name, tmp_path):
     scenario, tap = load(name), tmp_path / "tap.jsonl"
     program = NodeProgram("tests.planted.tapped_node", (str(ROOT),), {"tap": str(tap)})

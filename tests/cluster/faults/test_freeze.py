@@ -17,6 +17,7 @@ from cluster.client.types import ClientError, NoQuorumError
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from node.raft.types import NodeId
+from tests.support.suites import sized
 
 pytestmark = pytest.mark.process
 
@@ -84,14 +85,14 @@ def run_rounds(tmp_path: Path, rounds: int) -> None:
         assert min(terms) > rounds, "every freeze must have cost the leader its lead"
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(3)
 def test_a_leader_that_slept_never_answers_a_read_with_an_old_value(tmp_path: Path) -> None:
     """Two rounds; fifty in the long suite."""
     run_rounds(tmp_path, 2)
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(100)
 @pytest.mark.timeout(900)
-def test_fifty_frozen_leaders_answer_no_stale_read(tmp_path: Path) -> None:
-    """Fifty rounds."""
-    run_rounds(tmp_path, 50)
+@pytest.mark.alone
+def test_many_frozen_leaders_answer_no_stale_read(tmp_path: Path) -> None:
+    run_rounds(tmp_path, sized(15, 50))

@@ -9,7 +9,7 @@ from cluster.spec import ClusterSpec
 from tests.support.waiting import until
 from wal import SyncPolicy
 
-pytestmark = [pytest.mark.process, pytest.mark.long("faults")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3)]
 
 
 @pytest.mark.parametrize("verb", ["disk-heal", "heal"])

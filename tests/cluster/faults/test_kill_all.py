@@ -18,6 +18,7 @@ from cluster.load.workload import Workload
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from tests.cluster.faults.lines import endless_lines
+from tests.support.suites import sized
 from tests.support.wal_facts import assert_election_safety, read_facts
 from wal import SyncPolicy
 
@@ -71,7 +72,7 @@ def run_rounds(cluster: LocalCluster, workload: Workload, rounds: int) -> None:
     assert_election_safety(facts)
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long(10, core=True)
 def test_nothing_acknowledged_is_lost_when_all_nodes_are_killed_at_once(
     cluster: LocalCluster, tmp_path: Path
 ) -> None:
@@ -79,10 +80,10 @@ def test_nothing_acknowledged_is_lost_when_all_nodes_are_killed_at_once(
     run_rounds(cluster, endless_lines(tmp_path), rounds=5)
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(100)
 @pytest.mark.timeout(2400)
-def test_fifty_rounds_of_killing_all_nodes_lose_nothing(
+@pytest.mark.alone
+def test_many_rounds_of_killing_all_nodes_lose_nothing(
     cluster: LocalCluster, tmp_path: Path
 ) -> None:
-    """Fifty rounds."""
-    run_rounds(cluster, endless_lines(tmp_path), rounds=50)
+    run_rounds(cluster, endless_lines(tmp_path), rounds=sized(15, 50))

@@ -24,8 +24,6 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
 
-long = pytest.mark.long("faults")
-
 
 @pytest.fixture(scope="module")
 def shared(module_home):
@@ -72,7 +70,7 @@ def watch(channel, key, **fields):
     return responses
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_count_spans_all_ports_and_both_transports(cluster, channels, key):
     fault = cluster.client.fail("all", "Put", error="ErrNoSpace", times=2, seconds=WAIT_S)
     with pytest.raises(grpc.RpcError, match=r"(?s)RESOURCE_EXHAUSTED.*database space exceeded"):
@@ -86,7 +84,7 @@ def test_a_count_spans_all_ports_and_both_transports(cluster, channels, key):
     cluster.wait_for(lambda frame: not frame.faults, WAIT_S / 2)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_request_whose_reply_is_lost_is_applied(cluster, channels, key):
     fault = cluster.client.lose_reply("all", "Put")
     lost = stubs.KVStub(channels[1]).Put.future(pb.PutRequest(key=key))
@@ -96,7 +94,7 @@ def test_a_request_whose_reply_is_lost_is_applied(cluster, channels, key):
     assert proof(cluster, fault) == 1
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_write_of_the_chosen_key_is_applied_and_then_fails(cluster, channels, key):
     fault = cluster.client.fail_after("all", "Put,Txn", key=key[:-1], times=2, seconds=WAIT_S)
     store = stubs.KVStub(channels[1])
@@ -111,7 +109,7 @@ def test_a_write_of_the_chosen_key_is_applied_and_then_fails(cluster, channels, 
     assert (version(channels[1], key), proof(cluster, fault)) == (2, 2)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_etcd_reports_some_errors_of_watches_inside_the_stream(cluster, channels, key):
     put(channels[1], key)
     for prefix, error in ((key, "ErrCompacted"), (b"secret", "ErrInvalidAuthToken")):
@@ -131,7 +129,7 @@ def test_etcd_reports_some_errors_of_watches_inside_the_stream(cluster, channels
     assert later == {1: (now, 0), 2: (0, 1)}
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_etcd_reports_a_missing_lease_by_its_time_to_live(cluster, channels):
     leases = stubs.LeaseStub(channels[1])
     lease = leases.LeaseGrant(pb.LeaseGrantRequest(TTL=600)).ID
@@ -142,7 +140,7 @@ def test_etcd_reports_a_missing_lease_by_its_time_to_live(cluster, channels):
     assert [(x.ID, x.TTL) for x in replies] == [(lease, -1), (lease, 0), (lease, 600)]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_renewal_on_an_open_stream_can_fail(cluster, channels):
     leases = stubs.LeaseStub(channels[1])
     lease, go_on = leases.LeaseGrant(pb.LeaseGrantRequest(TTL=600)).ID, []
@@ -159,7 +157,7 @@ def test_a_renewal_on_an_open_stream_can_fail(cluster, channels):
         next(responses)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_only_the_chosen_watches_end(cluster, channels, key):
     chosen, other_key, other_port = (
         watch(channels[1], key + b"/a"), watch(channels[1], key), watch(channels[2], key + b"/a"),
@@ -172,7 +170,7 @@ def test_only_the_chosen_watches_end(cluster, channels, key):
     assert next(other_port).events
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_compacted_watch_has_really_missed_its_revisions(cluster, channels, key):
     responses = watch(channels[1], key)
     fault = cluster.client.compact(1, seconds=WAIT_S)
@@ -187,7 +185,7 @@ def test_a_compacted_watch_has_really_missed_its_revisions(cluster, channels, ke
     assert next(idle).compact_revision
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_only_the_lease_of_the_chosen_key_expires(cluster, channels, key):
     for name in (b"/a", b"/b"):
         lease = stubs.LeaseStub(channels[1]).LeaseGrant(pb.LeaseGrantRequest(TTL=600)).ID
@@ -198,7 +196,7 @@ def test_only_the_lease_of_the_chosen_key_expires(cluster, channels, key):
     assert version(channels[2], key + b"/b") == 0
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_hang_holds_one_port_until_it_is_healed(cluster, channels, key):
     fault = cluster.client.hang(1, api="etcd", seconds=WAIT_S)
     held = stubs.KVStub(channels[1]).Put.future(pb.PutRequest(key=key))
@@ -208,7 +206,7 @@ def test_a_hang_holds_one_port_until_it_is_healed(cluster, channels, key):
     held.result(WAIT_S)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_reset_breaks_a_stream(cluster, channels, key):
     responses = watch(channels[1], key)
     assert proof(cluster, cluster.client.reset(1))
@@ -233,13 +231,13 @@ def produce(cluster, topic, **settings):
     return errors[0] and errors[0].name(), end
 
 
-@long
+@pytest.mark.long(3)
 def test_a_kafka_producer_gets_the_error(cluster, key):
     cluster.client.fail("all", "Produce", error="MESSAGE_TOO_LARGE", times=1, seconds=WAIT_S)
     assert produce(cluster, key.decode()) == ("MSG_SIZE_TOO_LARGE", 0)
 
 
-@long
+@pytest.mark.long(3)
 @pytest.mark.parametrize(("is_idempotent", "records"), [(False, 2), (True, 1)])
 def test_a_lost_reply_repeats_a_record_without_idempotence(cluster, key, is_idempotent, records):
     cluster.client.lose_reply("all", "Produce", times=1, seconds=WAIT_S)
@@ -247,7 +245,7 @@ def test_a_lost_reply_repeats_a_record_without_idempotence(cluster, key, is_idem
     assert produce(cluster, key.decode(), **settings) == (None, records)
 
 
-@long
+@pytest.mark.long(3)
 @pytest.mark.parametrize(
     ("verb", "error", "is_idempotent", "records"),
     [
@@ -267,7 +265,7 @@ def test_an_error_after_the_append_repeats_a_record_of_the_chosen_topic(
     assert proof(cluster, fault) == 1
 
 
-@long
+@pytest.mark.long(1)
 def test_a_cut_outlasts_a_restart_of_the_node(cluster, key):
     fault = cluster.client.cut(3, seconds=WAIT_S)
     cluster.node.restart(3)
@@ -283,7 +281,7 @@ def test_a_cut_outlasts_a_restart_of_the_node(cluster, key):
     put_json(cluster.etcd_endpoints()[3], key)
 
 
-@long
+@pytest.mark.long(3)
 def test_a_fault_that_hit_nothing_is_unknown_and_a_missing_api_is_named(raftdeck):
     def story():
         with raftdeck.etcd(1) as etcd:
@@ -296,9 +294,9 @@ def test_a_fault_that_hit_nothing_is_unknown_and_a_missing_api_is_named(raftdeck
     assert caught.value.result.verdict == "unknown"
 
 
-@long
+@pytest.mark.long(10)
 def test_the_test_of_the_manual_passes_without_the_retry_bug(tmp_path):
-    """The suite `pages` sees it fail with the bug."""
+    """The test of its page sees it fail with the bug."""
     page = (ROOT / "docs" / "how-to" / "test-your-program.md").read_text(encoding="utf-8")
     source = page.partition("`test_orders.py`:\n\n```python\n")[2].partition("```")[0]
     (tmp_path / "test_orders.py").write_text(source.replace("uuid.uuid4()", "7"))
@@ -307,7 +305,7 @@ def test_the_test_of_the_manual_passes_without_the_retry_bug(tmp_path):
     assert "1 passed" in said
 
 
-@long
+@pytest.mark.long(30)
 def test_the_workload_of_a_scenario_can_use_etcds_ports(raftdeck, tmp_path):
     lines = [
         "lose-reply all Put", "fail all Put,Range --odds 30 --for 1s", "cut leader --for 1s",

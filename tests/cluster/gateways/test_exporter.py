@@ -1,7 +1,6 @@
 """The exporter beside a real cluster, and a real Prometheus that reads it."""
 
 import json
-import shutil
 import socket
 import subprocess
 import urllib.error
@@ -15,9 +14,10 @@ import pytest
 from cluster import ClusterSpec, LocalCluster
 from tests.support.commands import run_raftdeck
 from tests.support.paths import ROOT
+from tests.support.tools import need
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.process, pytest.mark.long("dashboard")]
+pytestmark = [pytest.mark.process, pytest.mark.long(10)]
 
 DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
@@ -44,8 +44,7 @@ def cluster(home):
 @pytest.fixture
 def query(cluster, home):
     """Start Prometheus with the example's settings. Return a function: query → value by instance."""
-    if shutil.which("prometheus") is None:
-        pytest.skip("not installed: prometheus")
+    need("prometheus")
     text = (ROOT / "docs" / "examples" / "prometheus.yml").read_text()
     text = text.replace("http://127.0.0.1:9464", cluster.metrics_url().removesuffix("/metrics"))
     (home / "p.yml").write_text(text.replace(": 5s", ": 1s"))

@@ -88,7 +88,7 @@ def server_of(cluster):
     )
 
 
-@pytest.mark.long("dlog")
+@pytest.mark.long(3)
 def test_a_log_arrives_byte_for_byte(admin, client):
     admin.create("bytes")
     headers = (("trace", b"\xff"), ("empty", None))
@@ -105,7 +105,7 @@ def test_a_log_arrives_byte_for_byte(admin, client):
     assert [b"bytes"] in [each.descriptor.path for each in client.list_flights()]
 
 
-@pytest.mark.long("dlog")
+@pytest.mark.long(1)
 def test_a_ticket_chooses_partition_and_offset(client):
     def places(**fields):
         table = get(client, log="orders", **fields)
@@ -116,7 +116,7 @@ def test_a_ticket_chooses_partition_and_offset(client):
     assert places(partition=0, start=3) == []
 
 
-@pytest.mark.long("dlog")
+@pytest.mark.long(3)
 def test_a_query_answers_with_its_own_types(client):
     query = "SELECT arrow_cast(dish, 'Dictionary(Int32, Utf8)') AS dish, count(*) AS n FROM orders GROUP BY 1 ORDER BY 1"
     described = client.get_flight_info(flight.FlightDescriptor.for_command(query))
@@ -126,7 +126,7 @@ def test_a_query_answers_with_its_own_types(client):
     assert get(client, "SELECT dish FROM orders WHERE false").column_names == ["dish"]
 
 
-@pytest.mark.long("dlog")
+@pytest.mark.long(3)
 def test_a_query_reaches_no_file(client, tmp_path):
     (mine := tmp_path / "mine.csv").write_text("word\nprivate\n")
     for query in (
@@ -143,7 +143,7 @@ def test_a_query_reaches_no_file(client, tmp_path):
     assert list(tmp_path.iterdir()) == [mine]
 
 
-@pytest.mark.long("dlog")
+@pytest.mark.long(1)
 def test_wrong_requests_say_what_is_wrong(client):
     for ticket, text in {
         "nobody": "no log",
@@ -161,7 +161,7 @@ def test_wrong_requests_say_what_is_wrong(client):
         list(client.do_action("drop"))
 
 
-@pytest.mark.long("dlog")
+@pytest.mark.long(1, core=True)
 def test_trimmed_records_are_left_out_only_on_request(admin, client):
     admin.create("trimmed")
     write(admin, "trimmed", [Record(b"%d" % n) for n in range(5)])
@@ -176,7 +176,7 @@ def test_trimmed_records_are_left_out_only_on_request(admin, client):
     assert not warnings_in(get(client, log="trimmed", start=3))
 
 
-@pytest.mark.long("dlog")
+@pytest.mark.long(1)
 def test_a_stream_has_the_archived_records_and_the_tail(cluster, admin, client):
     log, values = admin.create("archived"), [b"\xff%d" % n for n in range(6)]
     write(admin, "archived", [*map(Record, values[:4])])
@@ -202,7 +202,7 @@ def stream_of(cluster, admin, log, **fields):
     return LogStream(admin, cluster.spec.data_dir / DIRECTORY, Read(log, **fields))
 
 
-@pytest.mark.long("dlog")
+@pytest.mark.long(3)
 def test_a_query_whose_check_fails_at_run_time_is_answered_with_a_warning(cluster, monkeypatch):
     monkeypatch.setattr(overflow, "_WIDE", "INT) / CAST(value - value AS INT")
     monkeypatch.setattr(worker, "_FIRST_ROWS_WAIT_S", 60)
@@ -214,13 +214,13 @@ def test_a_query_whose_check_fails_at_run_time_is_answered_with_a_warning(cluste
     assert overflow.UNCHECKED.encode() in frames[0][1]
 
 
-@pytest.mark.long("dlog")
+@pytest.mark.long(100)
 def test_groups_sort_by_a_checked_distance(client):
     table = get(client, "SELECT count(*) n FROM orders GROUP BY dish ORDER BY abs(n - 2)")
     assert (table["n"].to_pylist(), table.schema.metadata) == ([2, 1, 1], None)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_query_ends_when_its_client_leaves(cluster, client):
     readers = [client.do_get(flight.Ticket(ENDLESS_JOIN)) for _ in range(2)]
     assert len(queries_of(cluster)) == 2
@@ -232,7 +232,7 @@ def test_a_query_ends_when_its_client_leaves(cluster, client):
     assert get(client, "SELECT 1 AS one").to_pydict() == {"one": [1]}
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_crash_of_the_engine_ends_only_its_own_query(cluster, client):
     other = client.do_get(flight.Ticket("SELECT * FROM range(10000000)"))
     before = queries_of(cluster)
@@ -246,14 +246,14 @@ def test_a_crash_of_the_engine_ends_only_its_own_query(cluster, client):
     assert sum(len(chunk.data) for chunk in other) == 10_000_000
 
 
-@pytest.mark.long("dlog")
+@pytest.mark.long(3)
 def test_queries_are_answered_after_their_forker_was_killed(cluster, client):
     (forker,) = server_of(cluster).children()
     forker.kill()
     assert len(get(client, "SELECT 1")) == 1
 
 
-@pytest.mark.long("dlog")
+@pytest.mark.long(3)
 @pytest.mark.parametrize(
     ("limit", "query", "text"),
     [
@@ -276,7 +276,7 @@ def test_a_query_beyond_a_limit_is_stopped_and_told_why(cluster, admin, limit, q
         asyncio.run(read())
 
 
-@pytest.mark.long("dlog")
+@pytest.mark.long(10)
 @pytest.mark.parametrize("capacity", [QUERIES, READS], ids=["queries", "logs"])
 def test_unread_streams_on_many_connections_keep_no_other_client_out(cluster, admin, capacity):
     ticket, small = ENDLESS_RESULT, "SELECT * FROM orders"
@@ -308,7 +308,7 @@ def test_unread_streams_on_many_connections_keep_no_other_client_out(cluster, ad
         assert ["the stream is incomplete" in each for each in problems] == [True]
 
 
-@pytest.mark.long("dlog")
+@pytest.mark.long(3)
 def test_status_says_when_the_port_does_not_answer(cluster):
     def health():
         done = run_raftdeck("status", "--json", "-c", cluster.spec.name)
@@ -322,7 +322,7 @@ def test_status_says_when_the_port_does_not_answer(cluster):
         server.resume()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_records_that_are_trimmed_during_a_stream_end_it_with_an_error(cluster, admin):
     admin.create("passed", 2)
     for number in range(2):
@@ -334,7 +334,7 @@ def test_records_that_are_trimmed_during_a_stream_end_it_with_an_error(cluster, 
         list(batches)
 
 
-@pytest.mark.long("dlog")
+@pytest.mark.long(1)
 def test_records_that_were_trimmed_before_the_archive_had_them_are_missing(admin, client):
     admin.create("unarchived")
     write(admin, "unarchived", [Record(b"%d" % n) for n in range(5)])
@@ -344,7 +344,7 @@ def test_records_that_were_trimmed_before_the_archive_had_them_are_missing(admin
         get(client, "unarchived")
 
 
-@pytest.mark.long("dlog")
+@pytest.mark.long(1, core=True)
 def test_a_key_that_is_compacted_during_a_stream_arrives_with_its_newer_value(cluster, admin):
     admin.create("latest", compact=True)
     write(admin, "latest", [Record(b"old", b"a"), Record(b"old", b"b")])
@@ -355,7 +355,7 @@ def test_a_key_that_is_compacted_during_a_stream_arrives_with_its_newer_value(cl
     assert {x["key"]: x["value"] for x in rows} == {b"a": b"new", b"b": b"old"}
 
 
-@pytest.mark.long("dlog")
+@pytest.mark.long(3)
 def test_the_log_of_a_view_that_is_out_of_date_says_so(cluster, client):
     query = "SELECT dish FROM orders"
     done = run_raftdeck("view", "create", "dishes", "--sql", query, "-c", cluster.spec.name)
@@ -364,14 +364,14 @@ def test_the_log_of_a_view_that_is_out_of_date_says_so(cluster, client):
         assert "no archiver runs" in warnings_in(get(client, ticket))
 
 
-@pytest.mark.long("dlog")
+@pytest.mark.long(1)
 def test_a_new_epoch_during_a_stream_changes_nothing(cluster, admin):
     stream = stream_of(cluster, admin, "orders")
     admin.seal("orders")
     assert sum(map(len, stream.batches())) == 4
 
 
-@pytest.mark.long("dlog")
+@pytest.mark.long(30)
 def test_an_offset_that_a_later_epoch_has_taken_ends_a_stream_with_an_error(cluster, admin):
     admin.create("rewritten")
     write(admin, "rewritten", [Record(b"kept")])
@@ -384,7 +384,7 @@ def test_an_offset_that_a_later_epoch_has_taken_ends_a_stream_with_an_error(clus
         list(stream.batches())
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(30)
 def test_a_slow_client_and_the_server_hold_only_a_part_of_a_log(cluster, admin, client):
     admin.create("large")
     for _ in range(48):

@@ -33,10 +33,12 @@ HELLO = {
 }
 """What a server answers without its node: HTTP/2's settings, and ApiVersions."""
 SILENCE_S = 0.2
-long = pytest.mark.long("etcd")
-long_kafka = pytest.mark.long("kafka")
 each_api = pytest.mark.parametrize(
-    "api", [pytest.param("etcd", marks=long), pytest.param("kafka", marks=long_kafka)]
+    "api",
+    [
+        pytest.param("etcd", marks=pytest.mark.long(1, core=True)),
+        pytest.param("kafka", marks=pytest.mark.long(1, core=True)),
+    ],
 )
 
 
@@ -68,6 +70,7 @@ def process_of(cluster, api, node):
     return port
 
 
+@pytest.mark.long(10)
 def test_the_ports_of_a_frozen_node_answer_nothing_until_it_thaws(cluster):
     cluster.node.pause("n2")
     assert not any(answers(cluster, api, 2, SILENCE_S) for api in HELLO)
@@ -76,6 +79,7 @@ def test_the_ports_of_a_frozen_node_answer_nothing_until_it_thaws(cluster):
     assert all(answers(cluster, api, 2) for api in HELLO)
 
 
+@pytest.mark.long(3)
 def test_the_ports_of_a_killed_node_break_and_refuse_and_return_with_it(cluster):
     before = [cluster.api_endpoints(api) for api in HELLO]
     with connect(cluster, "etcd", 2) as etcd, connect(cluster, "kafka", 2) as kafka:
@@ -95,13 +99,14 @@ def test_the_ports_of_a_killed_node_break_and_refuse_and_return_with_it(cluster)
     assert [cluster.api_endpoints(api) for api in HELLO] == before
 
 
+@pytest.mark.long(1)
 @pytest.mark.linux
 def test_a_port_is_a_fork_with_a_name_of_its_own(cluster):
     assert [process_of(cluster, api, 3).name() for api in HELLO] == ["etcd-n3", "kafka-n3"]
     assert "forker" not in (cluster.spec.data_dir / "supervisor.log").read_text()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_verb_returns_only_when_the_port_has_followed(cluster):
     port = process_of(cluster, "etcd", 1)
     with ThreadPoolExecutor(1) as pool:
@@ -156,7 +161,7 @@ def test_a_port_that_crashes_is_reported_and_starts_again(cluster, api):
     assert f"the {api} port of n1 ended" in event.text
 
 
-@long
+@pytest.mark.long(3)
 @pytest.mark.linux
 def test_ports_come_and_go_with_their_nodes_and_none_outlives_the_supervisor(home):
     with LocalCluster.launch(ClusterSpec("fate", home / "fate", 2, **BOTH)) as cluster:
@@ -175,6 +180,7 @@ def test_ports_come_and_go_with_their_nodes_and_none_outlives_the_supervisor(hom
         assert all(x.status() == psutil.STATUS_ZOMBIE for x in psutil.wait_procs(family, 5)[1])
 
 
+@pytest.mark.long(10)
 def test_a_group_has_one_coordinator_and_the_other_brokers_refuse_it(cluster):
     coordinator = coordinator_of(cluster, "one", [1, 2, 3])
     for node in (1, 2, 3):
@@ -183,7 +189,7 @@ def test_a_group_has_one_coordinator_and_the_other_brokers_refuse_it(cluster):
         assert beat.error_code == error.errno
 
 
-@long_kafka
+@pytest.mark.long(3)
 @pytest.mark.parametrize("verb", ["kill", "pause"])
 def test_a_group_moves_to_another_coordinator_and_back_without_a_rebalance(shared, cluster, verb):
     admin, name = shared[1], f"moving-{verb}"
@@ -210,7 +216,7 @@ def test_a_group_moves_to_another_coordinator_and_back_without_a_rebalance(share
         assert admin.session.run(admin.groups.generation, name)[0] == number
 
 
-@long_kafka
+@pytest.mark.long(1)
 def test_a_broker_that_is_cut_off_sends_a_commit_to_the_new_coordinator(cluster):
     first = coordinator_of(cluster, "cut", [1, 2, 3])
     cluster.net.isolate(f"n{first}")
@@ -219,14 +225,14 @@ def test_a_broker_that_is_cut_off_sends_a_commit_to_the_new_coordinator(cluster)
     assert answer.topics[0].partitions[0].error_code == errors.NotCoordinatorError.errno
 
 
-@long_kafka
+@pytest.mark.long(1)
 def test_a_broker_names_the_brokers_without_reading_the_catalog(cluster):
     cluster.net.isolate("n2")
     cluster.node.restart("n2")  # the new port has no catalog, and cannot read one
     assert ask(cluster, 2, MetadataRequest, 12, topics=[]).brokers
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(30)
 def test_an_offset_goes_to_the_topic_that_has_the_name_now(shared, cluster):
     admin, node = shared[1], coordinator_of(cluster, "again", [1, 2, 3])
     for offset in (1, 2):

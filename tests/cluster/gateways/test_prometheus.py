@@ -2,7 +2,6 @@
 
 import json
 import re
-import shutil
 import subprocess
 from dataclasses import replace
 from pathlib import Path
@@ -16,6 +15,7 @@ from cluster.spec import ClusterSpec
 from cluster.system.exits import CommandError
 from node.status.metrics import CATALOGUE, LaneSnapshot, TrafficSnapshot, WalSnapshot
 from tests.support.paths import ROOT
+from tests.support.tools import need
 
 RULES = ROOT / "cluster" / "gateways" / "metrics" / "alerts.yml"
 
@@ -51,8 +51,7 @@ def busy_frame(make_frame, make_node):
 
 
 def promtool(*arguments, text=None):
-    if shutil.which("promtool") is None:
-        pytest.skip("not installed: promtool")
+    need("promtool")
     done = subprocess.run(["promtool", *arguments], input=text, capture_output=True, check=False)
     assert done.returncode == 0, (done.stdout + done.stderr).decode()
 
@@ -141,6 +140,7 @@ def test_promtool_accepts_every_name(busy_frame):
     promtool("check", "metrics", text=text_of([*all_points(busy_frame), *declared]))
 
 
+@pytest.mark.long(1, core=True)
 def test_promtool_accepts_the_rules_and_each_one_fires_in_its_case():
     promtool("check", "rules", str(RULES))
     cases = Path(__file__).with_name("alert_cases.yml")

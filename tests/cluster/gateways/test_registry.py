@@ -24,7 +24,7 @@ from cluster.gateways.services import probe
 from tests.support.commands import call_raftdeck
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long("kafka")]
+pytestmark = [pytest.mark.process, pytest.mark.long(1)]
 
 JSON = {"Content-Type": "application/json"}
 
@@ -74,6 +74,7 @@ def ask(url, method, path, body=None, headers=JSON):
     return document if response.status == 200 else document["error_code"]
 
 
+@pytest.mark.long(3, core=True)
 def test_a_schema_is_found_by_id_version_and_text(url, client):
     first, second = (client.register_schema("found", each) for each in (FIRST, OPTIONAL))
     client.clear_caches()

@@ -46,7 +46,7 @@ def listener(cluster, url):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_the_services_return_after_a_kill_and_after_down(home):
     flags = [word for name in SERVICES for word in (f"--{name}", f"--{name}-port", "0")]
     try:
@@ -64,7 +64,7 @@ def test_the_services_return_after_a_kill_and_after_down(home):
 
 
 @pytest.mark.process
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 @pytest.mark.parametrize("name", SERVICES)
 def test_up_says_that_the_port_of_a_service_is_taken(home, name):
     with socket.create_server(("127.0.0.1", 0)) as taken:

@@ -102,6 +102,7 @@ def test_a_toy_kind_is_refused_what_it_does_not_declare(toy, tmp_path):
         check(changed(scenario, cluster=changed(scenario.cluster, groups=2)))
 
 
+@pytest.mark.long(10, core=True)
 @pytest.mark.process
 def test_a_toy_kind_from_one_file_runs_under_the_supervisor(toy, home):
     with LocalCluster.launch(ClusterSpec("toy", home / "data", 2, kind_name="toy")) as cluster:
@@ -119,7 +120,7 @@ def test_a_toy_kind_from_one_file_runs_under_the_supervisor(toy, home):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(10, core=True)
 @pytest.mark.parametrize(("verb", "verdict"), [("pause", Verdict.PASS), ("kill", Verdict.FAIL)])
 def test_a_toy_kind_is_judged_through_its_own_transport(toy, home, verb, verdict):
     (home / "result").mkdir(exist_ok=True)

@@ -18,7 +18,7 @@ from tests.support.commands import RAFTDECK, call_raftdeck
 from tests.support.waiting import wait_until
 from wal import SyncPolicy
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended"), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.process, pytest.mark.long(3), pytest.mark.timeout(600)]
 
 SMALL_SEGMENTS = SyncPolicy(segment_bytes=1 << 20, fill_step_bytes=256 << 10)
 KEYS = {b"key%d" % number: b"value%d" % number for number in range(40)}
@@ -81,6 +81,7 @@ def test_one_node_keeps_history_lease_and_watch_through_the_engines_and_a_restar
     assert sorted(x.name for x in (data / "n1/engine").iterdir()) == ["0.ended-1", "0.key"]
 
 
+@pytest.mark.long(3, core=True)
 def test_the_head_of_a_ledger_that_has_ended_is_no_sign_of_damage(tmp_path):
     data, head = tmp_path / "data", tmp_path / "head.json"
     verify = "ledger", "verify", "--cluster", data, "--since", head
@@ -122,6 +123,7 @@ def test_a_dead_node_refuses_the_change_before_any_restart(tmp_path):
         assert_whole(cluster, "memory")
 
 
+@pytest.mark.long(3, core=True)
 def test_a_missing_extra_or_a_full_disk_refuses_the_change(tmp_path, monkeypatch):
     (outdated := tmp_path / "site/rocksdict-0.0.1.dist-info").mkdir(parents=True)
     (outdated / "METADATA").write_text("Metadata-Version: 2.1\nName: rocksdict\nVersion: 0.0.1\n")
@@ -137,6 +139,7 @@ def test_a_missing_extra_or_a_full_disk_refuses_the_change(tmp_path, monkeypatch
         assert_whole(cluster, "memory")
 
 
+@pytest.mark.long(3, core=True)
 def test_too_many_groups_refuse_an_engine_on_disk(tmp_path):
     with filled(tmp_path, nodes=1, groups=17) as cluster:
         with pytest.raises(UsageError, match="at most 16"):

@@ -7,7 +7,7 @@ from cluster.spec import ClusterSpec
 from cluster.system.exits import CommandError
 from tests.support.commands import call_raftdeck
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3, core=True)]
 SECOND = 10**9
 
 

@@ -3,7 +3,6 @@
 import json
 import os
 import re
-import shutil
 import signal
 import subprocess
 
@@ -15,7 +14,7 @@ from cluster.client.types import FOLLOWER
 from cluster.system.exits import UnavailableError
 from dashboard.cli.main import main
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3)]
 WAIT_S = 60
 
 
@@ -51,7 +50,7 @@ def kept(cluster, *keys):
         ]
 
 
-@pytest.mark.skipif(not shutil.which("strace"), reason="strace is not installed")
+@pytest.mark.needs("strace")
 def test_strace_counts_the_fsyncs_that_frames_show(tmp_path):
     with launched(tmp_path / "c") as cluster:
         for knobs, size in (({"sync": "naive"}, 1), ({"sync": "group", "batch": 10}, 10)):
@@ -91,6 +90,7 @@ def test_a_power_cut_loses_only_writes_since_syncs_were_last_on(tmp_path):
             assert (log.policy, log.sync_delay_us) == ("commit=buffered", 1000)
 
 
+@pytest.mark.long(3, core=["ledger"])
 @pytest.mark.parametrize("engine", ["memory", "ledger"])
 def test_a_survivor_forgets_the_writes_that_the_majority_has_lost(tmp_path, engine):
     timers = {"election_ms_min": 1000, "election_ms_max": 2000}
@@ -108,6 +108,7 @@ def test_a_survivor_forgets_the_writes_that_the_majority_has_lost(tmp_path, engi
         assert logs(cluster.frame())[0].policy == "commit=buffered"
 
 
+@pytest.mark.long(10, core=True)
 def test_with_syncs_on_a_survivor_stops_and_keeps_the_writes_that_the_majority_has_lost(tmp_path):
     timers = {"election_ms_min": 1000, "election_ms_max": 2000}
     with launched(tmp_path / "c", power_loss=True, **timers) as cluster:

@@ -11,7 +11,7 @@ from cluster.view import dlog
 from dashboard.screen import log_verbs
 from wal import SyncPolicy
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
+pytestmark = [pytest.mark.process, pytest.mark.long(10)]
 
 
 @pytest.fixture

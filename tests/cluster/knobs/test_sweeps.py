@@ -110,7 +110,7 @@ def cluster(home):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_a_sweep_measures_by_turns_and_leaves_nothing_behind(cluster, tmp_path):
     before = cluster.tune()
     with pytest.raises(UsageError, match="--unsafe"):
@@ -146,7 +146,7 @@ def test_a_sweep_measures_by_turns_and_leaves_nothing_behind(cluster, tmp_path):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_the_settings_return_however_a_sweep_ends(cluster):
     before = cluster.tune()
 
@@ -178,7 +178,7 @@ def test_the_settings_return_however_a_sweep_ends(cluster):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_sweep_never_ends_a_ledger(cluster):
     cluster.tune(engine="ledger")
     with pytest.raises(UsageError, match="would end this cluster's ledger"):
@@ -186,7 +186,7 @@ def test_a_sweep_never_ends_a_ledger(cluster):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_a_sweep_checks_the_logs_first_and_says_if_it_ends_without_durability(cluster):
     cluster.tune(nodes=3)
     subprocess.run([*RAFTDECK, "dlog", "produce", "orders", "a"], check=True)

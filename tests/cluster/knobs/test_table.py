@@ -115,7 +115,7 @@ def simulated(directory, *steps):
     return simulate_scenario(scenario, 1, directory)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_the_simulator_adds_nodes_and_refuses_the_load_by_name(tmp_path):
     result = simulated(
         tmp_path, Step(do="tune --nodes 5", expect="healthy=5"), Step(do="tune --load on")
@@ -126,7 +126,7 @@ def test_the_simulator_adds_nodes_and_refuses_the_load_by_name(tmp_path):
     )
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_batch_wait_delays_simulated_writes(tmp_path):
     gaps = []
     for wait_ms in (1, 140):

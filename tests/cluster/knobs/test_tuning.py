@@ -19,7 +19,7 @@ from dashboard.screen.writer import LiveWriter
 from tests.support.commands import call_raftdeck
 from wal import SyncPolicy
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3)]
 
 
 @pytest.fixture

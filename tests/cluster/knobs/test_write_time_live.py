@@ -6,7 +6,7 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from tests.support.commands import call_raftdeck
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended"), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.process, pytest.mark.long(10), pytest.mark.timeout(600)]
 
 
 def test_a_slow_sync_a_batch_wait_a_queue_and_a_delay_appear_in_their_parts(tmp_path):

@@ -60,7 +60,7 @@ def judged(path: Path, *arguments: str) -> dict:
     return document
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(10)
 def test_a_load_whose_leader_is_killed_is_linearizable(tmp_path: Path) -> None:
     path = tmp_path / "h.jsonl"
     with three_nodes(tmp_path) as cluster, load(path, "--seconds", "600") as process:
@@ -82,7 +82,7 @@ def test_a_load_whose_leader_is_killed_is_linearizable(tmp_path: Path) -> None:
     assert text.count('"write"') > 100
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(10, core=True)
 def test_a_node_that_answers_an_old_value_is_found(tmp_path: Path) -> None:
     path = tmp_path / "h.jsonl"
     planted = NodeProgram("old_value_node", (str(PLANTED),))
@@ -94,7 +94,7 @@ def test_a_node_that_answers_an_old_value_is_found(tmp_path: Path) -> None:
     assert "read 'h" in " ".join(document["checks"][0]["lines"])
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(10)
 def test_a_second_load_is_judged_by_itself_and_bulks_have_an_outcome_each(tmp_path: Path) -> None:
     with three_nodes(tmp_path):
         for number in (1, 2):
@@ -109,7 +109,7 @@ def test_a_second_load_is_judged_by_itself_and_bulks_have_an_outcome_each(tmp_pa
             assert document["operations"]["ok"] == report["acked"]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_place_that_takes_no_history_is_named(tmp_path: Path) -> None:
     with three_nodes(tmp_path):
         for place, code in (

@@ -47,6 +47,7 @@ def test_a_directory_gives_its_files_in_order(tmp_path):
     assert (source.items, source.value_bytes) == (4, 4)
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("size", [0, 1, CHUNK_BYTES, CHUNK_BYTES + 1, 3 * CHUNK_BYTES])
 def test_a_large_file_comes_in_numbered_parts(tmp_path, size):
     content = bytes(i * 31 % 251 for i in range(size))
@@ -91,6 +92,7 @@ def test_a_file_gives_its_lines(tmp_path):
     assert (source.items, source.value_bytes) == (4, 10)
 
 
+@pytest.mark.long(1, core=True)
 @given(st.binary(min_size=1, max_size=60).map(lambda b: b.replace(b"\x01", b"\n")))
 @example(b"12345678\n")
 @example(b"1234567890123456\nx")

@@ -87,7 +87,7 @@ def test_a_restored_cluster_has_the_same_state_on_every_node_and_a_new_id(backup
             assert machine.digest() == machine_of(state.group).digest()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_every_damaged_byte_is_noticed(backup):
     content = backup.read_bytes()
     with tarfile.open(backup) as archive:
@@ -202,6 +202,7 @@ write_backup(Path("backup"), load_spec(Path("deck").absolute()), [], logs=lambda
 """
 
 
+@pytest.mark.long(3, core=True)
 @pytest.mark.process
 @pytest.mark.parametrize("how", ["unnamed", "named"])
 def test_a_killed_save_leaves_at_most_a_file_that_the_next_one_removes(spec, tmp_path, how):

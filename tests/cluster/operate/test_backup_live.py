@@ -94,7 +94,7 @@ def test_a_backup_under_load_has_all_that_was_acknowledged_before_it(
             cluster.act("start", "n2")
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long(10, core=True)
 def test_a_minority_that_is_left_becomes_a_cluster_that_lost_nodes_cannot_join(
     home: Path, tmp_path: Path
 ) -> None:
@@ -138,7 +138,7 @@ def test_a_minority_that_is_left_becomes_a_cluster_that_lost_nodes_cannot_join(
             cluster.act("start", "n3")
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long(100)
 def test_backups_while_leaders_die_have_all_that_was_acknowledged(
     home: Path, tmp_path: Path
 ) -> None:
@@ -178,7 +178,7 @@ def holds(backup: Backup, wanted: dict[bytes, int]) -> bool:
     return all(found[key] >= wanted[key] for key in KEYS)
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long(10, core=True)
 def test_new_nodes_that_never_got_a_vote_do_not_stand_in_the_way_of_recovery(
     tmp_path: Path,
 ) -> None:

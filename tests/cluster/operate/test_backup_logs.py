@@ -35,7 +35,6 @@ from tests.support.dlog import WAIT_S, launched, numbered, read, write
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
-long = pytest.mark.long("dlog")
 
 
 @pytest.fixture
@@ -161,7 +160,8 @@ def assert_all_is_there(data, retain_s=9_000):
         assert_clicks_continue(cluster, admin, 10)
 
 
-@pytest.mark.parametrize("nodes", [1, pytest.param(5, marks=long)])
+@pytest.mark.long(10)
+@pytest.mark.parametrize("nodes", [1, 5])
 def test_a_restore_keeps_all_data_on_any_number_of_nodes(original, tmp_path, ask, nodes):
     told = ask("snapshot", "restore", original / "backup", "--data", tmp_path / "new", "-n", nodes)
     assert told["logs"][0] == {"name": "log", "partitions": 1, "records": 7, "archived_rows": 0}
@@ -170,7 +170,7 @@ def test_a_restore_keeps_all_data_on_any_number_of_nodes(original, tmp_path, ask
     assert_all_is_there(tmp_path / "new")
 
 
-@long
+@pytest.mark.long(10)
 def test_recovery_keeps_all_data_of_one_survivor(data, ask):
     drop_majority(data)
     told = ask("recover", data, "--yes")
@@ -180,7 +180,7 @@ def test_recovery_keeps_all_data_of_one_survivor(data, ask):
     assert_all_is_there(data, retain_s=0)
 
 
-@long
+@pytest.mark.long(3)
 def test_a_damaged_group_of_partitions_does_not_discard_the_survivor(data, ask):
     ask("recover", drop_majority(data), "--yes")
     for path in drop_majority(data).glob("n3/snap/00000[12]-*"):
@@ -191,7 +191,7 @@ def test_a_damaged_group_of_partitions_does_not_discard_the_survivor(data, ask):
         assert (read(admin), read(admin, "debits")) == (list(range(9)), [1])
 
 
-@long
+@pytest.mark.long(3)
 def test_a_backup_waits_for_slow_disks(home, ask, call):
     with launched(home, 1, dlog_groups=1) as (_, admin):
         admin.create("log")
@@ -201,7 +201,7 @@ def test_a_backup_waits_for_slow_disks(home, ask, call):
     assert told["logs"][0]["records"] == 5
 
 
-@long
+@pytest.mark.long(1)
 def test_recovery_loses_only_the_batch_that_is_damaged_on_every_node(data, ask):
     for node in ("n1", "n2", "n3"):
         flip(min(data.glob(f"{node}/dlog/*.wal")), b"5".ljust(40))
@@ -212,7 +212,7 @@ def test_recovery_loses_only_the_batch_that_is_damaged_on_every_node(data, ask):
         assert read(admin, start={0: 7}) == [7, 8]
 
 
-@long
+@pytest.mark.long(3)
 @pytest.mark.parametrize(("start", "end"), [(0, 4), (4, 7)])
 def test_recovery_names_a_damaged_segment_and_keeps_the_others(data, ask, start, end):
     drop_majority(data)
@@ -224,7 +224,7 @@ def test_recovery_names_a_damaged_segment_and_keeps_the_others(data, ask, start,
         assert column(cluster) == [*range(start), *range(end, 10)]
 
 
-@long
+@pytest.mark.long(10)
 def test_recovery_from_an_outdated_survivor_keeps_the_newer_archive(data, ask):
     with started(data) as (cluster, admin):
         cluster.act("stop", "n3")
@@ -240,6 +240,7 @@ def test_recovery_from_an_outdated_survivor_keeps_the_newer_archive(data, ask):
         assert_clicks_continue(cluster, admin, 20)
 
 
+@pytest.mark.long(3)
 @pytest.mark.parametrize(
     ("files", "needle", "finding"),
     [
@@ -257,6 +258,7 @@ def test_check_finds_a_changed_bit_in_each_store(data, ask, files, needle, findi
     assert failed["lines"][-1].startswith("remedy: ")
 
 
+@pytest.mark.long(3)
 def test_check_finds_deleted_records_and_segments(data, ask):
     shutil.rmtree(data / "n1/dlog")
     min(data.glob("archive/*.parquet")).unlink()
@@ -264,7 +266,7 @@ def test_check_finds_deleted_records_and_segments(data, ask):
     assert [x["name"] for x in checks if x["verdict"] != "pass"] == ["records of n1", "archive"]
 
 
-@long
+@pytest.mark.long(1)
 def test_a_damaged_or_missing_member_of_a_backup_is_refused(original, tmp_path, call):
     content = (original / "backup").read_bytes()
     with tarfile.open(original / "backup") as tar:
@@ -281,7 +283,7 @@ def test_a_damaged_or_missing_member_of_a_backup_is_refused(original, tmp_path, 
     assert not list(tmp_path.glob("*new*"))
 
 
-@long
+@pytest.mark.long(30)
 def test_what_happens_after_group_0_is_saved_does_not_tear_a_backup(data, ask, monkeypatch):
     """Transactions commit, logs are trimmed, split and removed, and the archiver merges its files."""
 
@@ -324,7 +326,7 @@ def copy_orders(admin, is_done, *, follow):
                         producer.send_many(log, [Record(x.value, x.key) for x in entries])
 
 
-@long
+@pytest.mark.long(30, core=True)
 def test_processing_stays_exactly_once_across_backups_under_load(home, ask):
     done, written, promised = threading.Event(), [0], []
 
@@ -358,7 +360,7 @@ def test_processing_stays_exactly_once_across_backups_under_load(home, ask):
             assert sorted(read(admin, "debits")) == sorted(read(admin, "credits")) == orders
 
 
-@long
+@pytest.mark.long(3)
 def test_the_only_copy_is_saved_from_a_stopped_node(home, ask):
     with launched(home, dlog_groups=1) as (cluster, admin):
         admin.create("log", nodes=(3,))
@@ -371,7 +373,7 @@ def test_the_only_copy_is_saved_from_a_stopped_node(home, ask):
         assert read(admin) == list(range(6))
 
 
-@long
+@pytest.mark.long(3)
 def test_a_backup_without_records_lets_no_group_or_archive_skip(tmp_path, ask):
     old = unpack("a8dceb0", tmp_path) / "ledger.backup"
     told = ask("snapshot", "restore", old, "--data", tmp_path / "new")
@@ -384,7 +386,7 @@ def test_a_backup_without_records_lets_no_group_or_archive_skip(tmp_path, ask):
         assert column(cluster, "SELECT price FROM orders ORDER BY 1") == [0, 1, 2]
 
 
-@long
+@pytest.mark.long(3)
 def test_the_states_of_a_backup_bring_its_records_along(original, tmp_path, caplog):
     backup = Backup(original / "backup")
     create_cluster(new_cluster(backup.spec, "new", tmp_path / "new", 1), backup.states())
@@ -392,12 +394,13 @@ def test_the_states_of_a_backup_bring_its_records_along(original, tmp_path, capl
     assert_all_is_there(tmp_path / "new")
 
 
+@pytest.mark.long(1)
 def test_check_takes_the_name_of_a_cluster(original, home, ask):
     made = ask("snapshot", "restore", original / "backup", "--name", "second", "-n", 1)
     assert ask("check", "second")["file"] == made["data_dir"]
 
 
-@long
+@pytest.mark.long(3)
 def test_check_does_not_pass_an_engine_that_it_has_not_read(home, ask):
     with launched(home, 1, dlog_groups=1, engine="ledger"):
         told = ask("check", home / "data")
@@ -405,7 +408,7 @@ def test_check_does_not_pass_an_engine_that_it_has_not_read(home, ask):
     assert "engine of n1 is not checked" in told["warnings"][0]
 
 
-@long
+@pytest.mark.long(3)
 def test_schemas_keep_their_ids_and_versions(home, ask):
     def register(cluster, *texts):
         with cluster.client() as client:
@@ -421,7 +424,7 @@ def test_schemas_keep_their_ids_and_versions(home, ask):
     assert third.id > before[1].id
 
 
-@long
+@pytest.mark.long(3)
 def test_progress_names_its_phases(home):
     shown = []
     with launched(home, 1, dlog_groups=1) as (cluster, admin):
@@ -435,7 +438,7 @@ def test_progress_names_its_phases(home):
     ]
 
 
-@long
+@pytest.mark.long(3)
 def test_a_backup_fails_with_the_cause_of_a_failed_snapshot(home, call):
     with launched(home, 1, dlog_groups=1) as (cluster, _):
         for index in range(1, 50):  # a file cannot replace a directory
@@ -445,7 +448,7 @@ def test_a_backup_fails_with_the_cause_of_a_failed_snapshot(home, call):
     assert "n1 cannot write a snapshot: " in error
 
 
-@long
+@pytest.mark.long(3, core=True)
 def test_a_process_that_is_paused_with_the_lock_hangs_no_command(home, call, monkeypatch, request):
     monkeypatch.setattr(hold, "WAIT_S", 0.1)
     with launched(home, 1, dlog_groups=1):

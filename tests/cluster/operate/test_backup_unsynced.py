@@ -12,7 +12,7 @@ from tests.cluster.operate.restored import consumed, started
 from tests.support.commands import call_raftdeck
 from tests.support.dlog import launched, numbered, read, write
 
-pytestmark = [pytest.mark.process, pytest.mark.long("dlog")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3)]
 
 
 def ask(*words):

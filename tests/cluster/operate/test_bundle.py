@@ -39,7 +39,7 @@ def bundled(path: Path, *options: str) -> dict[str, str]:
         return {name: file.read().decode() for name, file in files.items() if file}
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10, core=True)
 def test_no_planted_secret_is_in_the_bundle_of_a_running_or_stopped_cluster(home, monkeypatch):
     monkeypatch.setenv("HOME", str(home / "ann smith"))
     monkeypatch.setenv("API_TOKEN", "tok-5ecret")
@@ -86,7 +86,7 @@ def test_no_planted_secret_is_in_the_bundle_of_a_running_or_stopped_cluster(home
     assert newest == stopped["frames.jsonl"].splitlines(keepends=True)[-1].encode()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_broken_directory_gives_what_can_be_read_and_no_file_is_overwritten(home, capsys):
     (home / "data" / "n1").mkdir(parents=True)
     (home / "data" / "CLUSTER.json").write_text("{zebra")
@@ -105,6 +105,7 @@ def redactor() -> Redactor:
     return Redactor(Path("/srv/deck"))
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize(
     ("text", "cleaned"),
     [

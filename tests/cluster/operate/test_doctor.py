@@ -118,6 +118,7 @@ def test_a_check_that_breaks_is_unfit_and_says_how(tmp_path, monkeypatch):
     assert found == Diagnosis("ipc", "unfit", "OSError: [Errno 38] Function not implemented")
 
 
+@pytest.mark.long(1, core=True)
 def test_the_verb_exits_with_4_on_an_unfit_machine(home, tmp_path, monkeypatch, capsys):
     assert main(["doctor", "--data", str(tmp_path), "--json"]) == 0
     assert json.loads(capsys.readouterr().out)["schema"] == "raftdeck.doctor/1"
@@ -129,6 +130,7 @@ def test_the_verb_exits_with_4_on_an_unfit_machine(home, tmp_path, monkeypatch, 
     assert "prctl: another kernel" in captured.err
 
 
+@pytest.mark.long(3, core=True)
 def test_doctor_runs_where_zmq_is_missing(tmp_path):
     """The one who needs a doctor may lack a library: it is named, not a traceback."""
     program = (

@@ -55,6 +55,7 @@ def gathered(tmp_path):
     return gathered
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("state", "second", "live", "markers", "told"),
     [

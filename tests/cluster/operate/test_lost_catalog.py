@@ -8,7 +8,7 @@ from node.dlog.catalog import CATALOG_KEY, UNLISTED
 from tests.support.commands import call_raftdeck
 from tests.support.dlog import WAIT_S, launched, numbered, read, write
 
-pytestmark = [pytest.mark.process, pytest.mark.long("dlog")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3, core=True)]
 
 
 def test_no_new_catalog_replaces_a_lost_one_until_its_records_are_forgotten(home):

@@ -59,7 +59,7 @@ def leave(screen: Terminal) -> None:
     assert screen.restored()
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 @pytest.mark.linux
 def test_a_full_disk_stops_the_recording_and_nothing_else(cluster, dashboard):
     screen = dashboard()
@@ -84,7 +84,7 @@ def test_a_full_disk_stops_the_recording_and_nothing_else(cluster, dashboard):
     assert told[1].startswith("recording resumed")
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_who_is_called_afterwards_goes_back_to_what_happened(cluster, dashboard):
     old = cluster.act("kill", "leader").nodes[0]
     cluster.wait_for(lambda frame: frame.leader() not in (None, old), 60)
@@ -106,7 +106,7 @@ def test_who_is_called_afterwards_goes_back_to_what_happened(cluster, dashboard)
     leave(screen)
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_a_hanging_supervisor_is_shown_and_delays_no_key(cluster, dashboard):
     first, second = dashboard(), dashboard("--readonly")
     for screen in (first, second):
@@ -130,7 +130,7 @@ def test_a_hanging_supervisor_is_shown_and_delays_no_key(cluster, dashboard):
     leave(second)
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_a_supervisor_that_is_gone_is_told_and_its_last_picture_stays(cluster, dashboard):
     first, second = dashboard(), dashboard("--readonly")
     for screen in (first, second):

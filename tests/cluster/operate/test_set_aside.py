@@ -15,7 +15,7 @@ from tests.cluster.operate.restored import started
 from tests.support.commands import call_raftdeck
 from tests.support.dlog import launched
 
-pytestmark = [pytest.mark.process, pytest.mark.long("crashes")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3, core=True)]
 
 
 @pytest.fixture

@@ -39,7 +39,7 @@ def stopped(home):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_the_same_program_goes_on_with_its_cluster_and_rm_leaves_nothing_of_it(
     call, home, tmp_path
 ):
@@ -206,7 +206,7 @@ def test_rm_asks_and_an_unknown_name_lists_the_known_ones(call, stopped, monkeyp
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_cluster_that_no_command_finds_any_more_ends_by_itself(home):
     spec = ClusterSpec(name="deck", data_dir=home / "data", nodes=1, wal=SMALL)
     with LocalCluster.launch_detached(spec) as cluster:

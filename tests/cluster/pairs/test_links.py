@@ -20,7 +20,6 @@ from node.lanes.paced import PacedLinks
 from node.raft.messages import Append, NodeBeat
 from tests.cluster.pairs.plan import HOUR_MS, LASTING, can_be_mild, fault_of
 from tests.node.rig import CLUSTER
-from tests.support.suites import first_by_default
 from wal.common.quantities import MS
 
 MEMBERS = (1, 2, 3, 4, 5)
@@ -125,7 +124,8 @@ Random(1).shuffle(LINK_PAIRS)
 PARTS = 12
 
 
-@pytest.mark.parametrize("part", first_by_default(range(PARTS)))
+@pytest.mark.long(1, core=["0", "1"])
+@pytest.mark.parametrize("part", range(PARTS))
 def test_a_link_carries_what_it_would_under_the_staying_fault_alone(part):
     wrong = []
     for ending, staying, ending_is_first in LINK_PAIRS[part::PARTS]:

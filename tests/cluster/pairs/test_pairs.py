@@ -6,7 +6,7 @@ from cluster.faults.actions import ACTIONS_BY_NAME
 from tests.cluster.pairs.plan import Pair, Plan, fault_of
 from tests.cluster.pairs.run import try_pairs, try_seed
 
-pytestmark = [pytest.mark.process, pytest.mark.long("faults"), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.process, pytest.mark.long(10), pytest.mark.timeout(600)]
 
 
 @pytest.mark.parametrize(("seed", "count"), [(3, 3), (68, 4)])
@@ -16,6 +16,7 @@ def test_when_one_of_two_faults_ends_the_cluster_behaves_as_under_the_other(seed
         pytest.fail(f"{failure}\nevidence: {tmp_path}\nto repeat: {again}", pytrace=False)
 
 
+@pytest.mark.long(10, core=True)
 def test_the_pairs_that_once_failed_pass_whatever_the_seeds_draw(tmp_path):
     def fault(name, *, is_mild=False, **options):
         return fault_of(ACTIONS_BY_NAME[name], 1, 3, is_mild=is_mild, **options)

@@ -10,7 +10,7 @@ from tests.support.servers import ask, servers, toy_recipe
 
 pytestmark = [
     pytest.mark.process,
-    pytest.mark.long("faults"),
+    pytest.mark.long(10, core=True),
     pytest.mark.skipif(bool(refusal()), reason=str(refusal())),
 ]
 ENDING = ("kill", "stop", "crashloop", "disk-powercut", "disk-torn")

@@ -21,7 +21,7 @@ def is_idle(frame):
     return len(frame.caught_up()) == 3 and all(part.group().quiescent for part in frame.nodes)
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_appends_are_recorded_while_watched_and_votes_outlive_their_nodes(tmp_path):
     spec = ClusterSpec(name="ring", data_dir=tmp_path / "data", nodes=3, wal=SMALL, **PATIENT)
     with LocalCluster.launch(spec) as cluster, cluster.client() as client:

@@ -108,6 +108,7 @@ def frames_in(*where):
 # --- there and back -------------------------------------------------------------------
 
 
+@pytest.mark.long(1, core=True)
 def test_frames_and_events_come_back_as_they_were(begin, tmp_path, place):
     story = begin().finish(2 * CHAIN_MAX + 7, happens={0, 3, 60})
     with Recording.open(tmp_path) as recording:
@@ -121,6 +122,7 @@ def test_frames_and_events_come_back_as_they_were(begin, tmp_path, place):
             assert len(recording) == len(story.frames)
 
 
+@pytest.mark.long(1, core=True)
 def test_any_moment_is_found_at_once(begin, tmp_path):
     story = begin().finish(3 * CHAIN_MAX, happens={20, 90})
     with Recording.open(tmp_path) as recording:
@@ -164,7 +166,7 @@ def test_any_sqlite_tool_can_ask_what_happened(begin, place):
 # --- bounds ---------------------------------------------------------------------------
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_the_oldest_goes_and_the_bound_holds(begin, tmp_path, place):
     bound = 512 << 10
     story = begin(bytes_max=bound)
@@ -198,7 +200,7 @@ def test_the_runs_of_a_cluster_are_told_apart_and_the_oldest_goes_first(begin, t
     assert [run.header.started_unix_ms for run in list_recordings(tmp_path)] == [4]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_deleted_runs_give_their_room_back_while_the_next_one_is_written(begin, tmp_path, place):
     begin().finish(300)
     size = (place / RECORDING_FILE).stat().st_size
@@ -212,7 +214,7 @@ def test_deleted_runs_give_their_room_back_while_the_next_one_is_written(begin, 
         assert recording.damage == ()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_a_reader_passes_over_frames_that_were_deleted_meanwhile(begin, tmp_path):
     story = begin(bytes_max=256 << 10)
     story.tell(60)
@@ -243,6 +245,7 @@ while True:
 """
 
 
+@pytest.mark.long(1, core=True)
 def test_a_killed_recorder_leaves_a_whole_file_and_the_next_one_goes_on(begin, tmp_path, place):
     with child_process(
         [sys.executable, "-c", ENDLESS, str(place)], stdout=subprocess.PIPE
@@ -263,7 +266,7 @@ def change(place, query, *parameters):
         database.execute(query, parameters)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_damaged_frame_costs_at_most_those_that_were_compressed_after_it(begin, tmp_path, place):
     story = begin().finish(103)
     bomb = compress(b"\xdb\x7f\xff\xff\xff" + bytes(4 * FRAME_BYTES_MAX), b"")
@@ -272,7 +275,7 @@ def test_a_damaged_frame_costs_at_most_those_that_were_compressed_after_it(begin
     assert frames_in(tmp_path) == story.frames[:51] + story.frames[100:]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_of_a_damaged_file_the_rest_is_shown_and_the_damage_named(begin, tmp_path, place):
     begin().finish(300)
     whole = bytearray((place / RECORDING_FILE).read_bytes())
@@ -452,7 +455,7 @@ def test_a_disk_that_stays_full_costs_nothing_of_what_was_recorded_before(
     assert frames_in(tmp_path) == story.frames
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_disk_that_is_full_now_and_then_is_not_told_of_for_ever(begin, tmp_path, monkeypatch):
     monkeypatch.setattr(cluster.recording.writer, "RETRY_S", 0.0)
     real, turn = cluster.recording.writer._Writer._insert, iter(range(10_000))

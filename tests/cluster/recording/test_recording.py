@@ -25,7 +25,7 @@ def round_trips_are_known(frame, leader):
     return snapshot is not None and all(link.rtt_ns > 0 for link in snapshot.links)
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_a_killed_leader_is_told_with_cause_and_effect_and_is_recorded(tmp_path):
     with launch(tmp_path / "data") as cluster:
         first = cluster.wait_ready(START_S).leader()
@@ -77,7 +77,7 @@ def test_a_killed_leader_is_told_with_cause_and_effect_and_is_recorded(tmp_path)
         assert sum("by step 1: the leader dies → exit -9" in line for line in lines) == 1
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_without_a_recorder_nothing_is_written_and_all_else_is_the_same(tmp_path):
     with launch(tmp_path / "data", recording_bytes=0) as cluster:
         cluster.wait_ready(START_S)
@@ -89,7 +89,7 @@ def test_without_a_recorder_nothing_is_written_and_all_else_is_the_same(tmp_path
     assert not (tmp_path / "data" / "recording").exists()
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_a_recording_that_cannot_be_written_does_not_hurt_the_cluster(tmp_path):
     data = tmp_path / "data"
     with launch(data) as cluster:

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import shutil
 import sys
 from pathlib import Path
 
-import pytest
 from msgspec.structs import asdict
 
 from cluster.chaos.scenario import Traffic
@@ -15,6 +13,7 @@ from cluster.sim.guests.plan import GuestPlan
 from cluster.sim.guests.processes import Processes, command_for
 from cluster.sim.guests.world import run_guest
 from tests.support.paths import ROOT
+from tests.support.tools import need
 from wal.common.quantities import SECOND
 
 NODES = ROOT / "tests/cluster/kinds/program/nodes"
@@ -29,7 +28,7 @@ require("readline").createInterface({ input: process.stdin }).on("line", (line) 
 def interpreter(path):
     if str(path).endswith(".py"):
         return sys.executable
-    return shutil.which("node") or pytest.skip("not installed: Node.js")
+    return need("node")
 
 
 def under_adapter(path, *arguments, timeout_s=60):

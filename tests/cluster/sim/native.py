@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import subprocess
 import tempfile
 from contextlib import closing
@@ -16,6 +15,7 @@ from msgspec.structs import asdict
 from cluster.sim.guests.adapters.runtimes import AdaptedCommand
 from cluster.sim.guests.processes import Process, command_for
 from tests.cluster.sim.adapted import NODES
+from tests.support.tools import need
 
 INIT = b'{"src":"c0","dest":"n1","body":{"type":"init","msg_id":1,"node_id":"n1","node_ids":["n1"],"seed":%d},"id":0,"now":0}\n'
 TICK = b'{"src":"raftdeck","dest":"n1","body":{"type":"tick"},"id":0,"now":%d}\n'
@@ -25,14 +25,10 @@ ONLY_HERE = pytest.mark.skipif(
 )
 
 
-def tool(name):
-    return shutil.which(name) or pytest.skip(f"not installed: {name}")
-
-
 def compiled(source, *flags, compiler="cc"):
     """Build `program` in the current directory. The source may use all that echo.h has."""
     language = "c++" if compiler == "c++" else "c"
-    command = [tool(compiler), "-x", language, "-", "-pthread", f"-I{NODES / 'c'}", *flags]
+    command = [need(compiler), "-x", language, "-", "-pthread", f"-I{NODES / 'c'}", *flags]
     text = f'#include "echo.h"\n{source}'
     subprocess.run([*command, "-o", "program"], input=text, text=True, check=True)
     return str(Path("program").absolute())

@@ -14,7 +14,6 @@ from tests.cluster.sim.adapted import run_source, short, under_adapter
 from tests.support.commands import call_raftdeck
 
 pytestmark = pytest.mark.process
-guard, slow = pytest.mark.long("extended"), pytest.mark.long("simulator")
 BEGIN = """import os, queue, select, sys, threading, time
 scheduler = sys.modules["cluster.sim.guests.adapters.python.scheduler"].scheduler
 def caught(job):
@@ -45,11 +44,12 @@ def assert_is_unknown(run, words):
     assert words in run.unknown
 
 
+@pytest.mark.long(1, core=True)
 def test_an_error_of_the_adapter_is_unknown_although_a_thread_catches_it():
     assert_is_unknown(run_source("x.py", IN_A_THREAD), "TypeError")
 
 
-@slow
+@pytest.mark.long(3)
 @pytest.mark.parametrize(
     ("name", "source", "words"),
     [
@@ -83,7 +83,7 @@ MODULE = """(module
 BEYOND_MEMORY = "(drop (call $random (i32.const 65535) (i32.const 8)))"
 
 
-@slow
+@pytest.mark.long(3)
 @pytest.mark.parametrize(
     ("body", "words"), [(BEYOND_MEMORY, "_random"), ("(call $start)", "nested")]
 )
@@ -93,7 +93,7 @@ def test_an_error_of_the_adapter_for_wasi_is_unknown(body, words):
         assert_is_unknown(run_guest(short("echo", 1), processes), words)
 
 
-@pytest.mark.long("guests")
+@pytest.mark.long(3)
 @pytest.mark.parametrize(
     ("body", "code"), [(BEYOND_MEMORY, Exit.UNKNOWN), ("unreachable", Exit.FAILED)]
 )
@@ -131,7 +131,7 @@ for (const call of [() => setTimeout(1), () => randomBytes(-1), () => randomFill
 setTimeout(() => null.field, 5);"""
 
 
-@guard
+@pytest.mark.long(3)
 @pytest.mark.parametrize(
     ("name", "source", "words"),
     [("x.py", BEGIN + WRONG_CALLS, "RuntimeError"), ("x.js", WRONG_CALLS_JS, "null.field")],
@@ -144,7 +144,7 @@ def test_a_wrong_call_is_an_error_of_the_program(name, source, words):
     assert words in run.failure.text
 
 
-@slow
+@pytest.mark.long(3)
 def test_a_thread_that_spins_is_unknown_only_if_another_could_run():
     spin = "import threading\nnews = []\n{}\nwhile not news: pass"
     run = run_source(
@@ -156,7 +156,7 @@ def test_a_thread_that_spins_is_unknown_only_if_another_could_run():
     assert run_source("x.py", spin.format(""), timeout_s=10).failure.kind == "hang"
 
 
-@slow
+@pytest.mark.long(3)
 def test_a_campaign_ends_as_unknown_at_the_first_error_of_its_adapter():
     Path("x.py").write_text(
         "import json, sys, time\n"
@@ -175,7 +175,7 @@ def test_a_campaign_ends_as_unknown_at_the_first_error_of_its_adapter():
     assert "elections" not in answer.stdout
 
 
-@slow
+@pytest.mark.long(3)
 @pytest.mark.parametrize("others", [0, 1])
 def test_a_wait_in_native_code_is_a_hang_only_without_other_threads(others):
     source = f"""{BEGIN}import socket
@@ -198,7 +198,7 @@ for _ in range({others}): threading.Timer(0.001, lock.release).start()
 assert lock.acquire(timeout=2)"""
 
 
-@slow
+@pytest.mark.long(3)
 @pytest.mark.parametrize("others", [0, 1])
 @pytest.mark.parametrize("source", [LOCKED, TAKEN], ids=["sqlite", "semaphore"])
 def test_a_crash_after_a_wait_on_real_time_counts_only_without_other_threads(source, others):
@@ -208,7 +208,7 @@ def test_a_crash_after_a_wait_on_real_time_counts_only_without_other_threads(sou
     assert source.splitlines()[-1] in (run.unknown or run.failure.text)
 
 
-@slow
+@pytest.mark.long(3)
 def test_a_wait_on_real_time_spoils_no_pass():
     Path("x.py").write_text(
         f"{BEGIN}import json\ncaught(lambda: exec({LOCKED.format(others=1)!r}, globals()))\n"

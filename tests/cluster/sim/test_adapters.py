@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import re
-import shutil
-import subprocess
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -19,11 +17,10 @@ from cluster.system.exits import Exit
 from dashboard.course import own_raft
 from tests.cluster.sim.adapted import ECHO_JS, NODES, interpreter, run_source, short, under_adapter
 from tests.support.commands import call_raftdeck
+from tests.support.tools import need
 from wal.common.quantities import SECOND
 
 pytestmark = pytest.mark.process
-slow = pytest.mark.long("simulator")
-guard = pytest.mark.long("extended")
 PROGRAMS = {
     "ordinary/ids.py": "unique-ids",
     "ordinary/streams.py": "broadcast",
@@ -58,13 +55,14 @@ def assert_repeats(command, plan):
 
 
 @pytest.mark.parametrize(
-    "name", [pytest.param(x, marks=() if "streams" in x else guard) for x in PROGRAMS]
+    "name",
+    [pytest.param(x, marks=() if "streams" in x else pytest.mark.long(10)) for x in PROGRAMS],
 )
 def test_an_ordinary_program_passes_and_repeats_its_history_after_a_reset(name):
     assert assert_repeats(under_adapter(NODES / name), short(PROGRAMS[name])) == 2
 
 
-@pytest.mark.long("guests")
+@pytest.mark.long(3)
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_the_same_program_passes_on_real_time(name):
     flags = "-w", PROGRAMS[name], "--nodes=2", "--time-limit=2", "--rate=20", "--settle=2"
@@ -72,12 +70,12 @@ def test_the_same_program_passes_on_real_time(name):
     assert answer.returncode == 0, answer.stdout
 
 
-@slow
+@pytest.mark.long(3)
 def test_a_loop_around_select_gets_its_timeouts():
     assert_repeats(under_adapter(NODES / "small.py", "g-set"), short("g-set"))
 
 
-@slow
+@pytest.mark.long(3)
 @pytest.mark.parametrize("has_gevent", [True, False])
 @pytest.mark.parametrize("way", ["reader", "executor", "pool", "to_thread"])
 def test_asyncio_can_read_stdin_in_each_usual_way(way, has_gevent, request):
@@ -86,13 +84,13 @@ def test_asyncio_can_read_stdin_in_each_usual_way(way, has_gevent, request):
     assert_repeats(under_adapter(NODES / "ordinary/streams.py", way), short("broadcast", 1))
 
 
-@slow
+@pytest.mark.long(3)
 def test_a_global_that_cannot_be_removed_gives_each_life_a_new_process():
     Path("x.js").write_text(f"Object.defineProperty(globalThis, 'x', {{ value: [] }});{ECHO_JS}")
     assert assert_repeats(under_adapter("x.js"), short("echo", 1)) == 3
 
 
-@guard
+@pytest.mark.long(1)
 @pytest.mark.parametrize(
     ("name", "source", "words"),
     [
@@ -109,7 +107,7 @@ def test_what_cannot_be_simulated_is_refused_with_its_line(name, source, words, 
         run_source(name, source)
 
 
-@slow
+@pytest.mark.long(3)
 def test_an_endless_loop_is_a_hang_whose_advice_does_not_ask_for_done():
     failure = run_source("x.js", "for (;;);", timeout_s=1).failure
     assert failure.kind == "hang"
@@ -117,7 +115,7 @@ def test_an_endless_loop_is_a_hang_whose_advice_does_not_ask_for_done():
     assert "done" not in failure.text
 
 
-@slow
+@pytest.mark.long(3)
 def test_a_crash_ends_with_the_programs_own_error():
     source = "import asyncio\nasync def main(): 1 / 0\nasyncio.run(main())"
     assert re.search(r"(?s)code 1.*division by zero$", run_source("x.py", source).failure.text)
@@ -145,6 +143,7 @@ def test_the_adapter_goes_between_the_users_interpreter_and_script(line, expecte
     assert (found and re.sub(adapter, "@", "\0".join(found)).replace("\0", " ")) == expected
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize(
     ("name", "is_adapted"),
     [("virtual.py", False), ("missing.py", False), ("ordinary/ids.py", True)],
@@ -155,7 +154,7 @@ def test_only_a_program_that_needs_an_adapter_gets_one(name, is_adapted):
     assert ["adapter for Python" in text for text in said] == [True] * is_adapted
 
 
-@slow
+@pytest.mark.long(3)
 def test_a_campaign_announces_the_adapter_and_finds_the_bug_of_an_unchanged_program():
     program = "--bin", interpreter("x.js"), "--", str(NODES / "broadcast.js"), "wrong"
     flags = "-w", "broadcast", "--nodes=2", "--nemesis=partition", "--rate=2", "--jobs=1"
@@ -165,7 +164,7 @@ def test_a_campaign_announces_the_adapter_and_finds_the_bug_of_an_unchanged_prog
     assert "raftdeck sim replay" in answer.stdout
 
 
-@slow
+@pytest.mark.long(3)
 def test_the_javascript_skeleton_has_the_methods_of_the_lessons_and_elects_nobody():
     path = own_raft.copy("skeleton-js", Path())
     for name in own_raft.methods(own_raft.skeleton()):
@@ -174,14 +173,14 @@ def test_the_javascript_skeleton_has_the_methods_of_the_lessons_and_elects_nobod
         assert "n1 is follower in term 0" in run_guest(short("lin-kv"), processes).failure.text
 
 
-@slow
+@pytest.mark.long(3)
 def test_a_sleep_of_a_minute_takes_a_minute_of_virtual_time():
     failure = run_source("x.py", "import time\ntime.sleep(60)\nraise SystemExit(4)").failure
     assert "exited with code 4" in failure.text
     assert failure.at_ns == 60 * SECOND
 
 
-@guard
+@pytest.mark.long(3, core=["refused"])
 @pytest.mark.parametrize(
     ("suffix", "source"),
     [
@@ -210,26 +209,26 @@ def test_a_late_first_done_from_an_imported_module_still_opts_in(suffix, source,
     assert adapted(command, print) is command
 
 
-@guard
+@pytest.mark.long(3)
 def test_asyncio_in_a_second_thread_is_refused():
     source = "import asyncio, threading\ndef run(): asyncio.run(asyncio.sleep(1))\n"
     with pytest.raises(RefusedError, match="two threads"):
         run_source("x.py", f"{source}threading.Thread(target=run).start()\nrun()")
 
 
-@guard
+@pytest.mark.long(3)
 def test_a_script_is_the_main_module_in_each_life():
     Path("x.js").write_text(f"#!/usr/bin/env node\nif (require.main === module) {{{ECHO_JS}}}")
     assert assert_repeats(under_adapter("x.js"), short("echo", 1)) == 1
 
 
-@guard
+@pytest.mark.long(1)
 def test_a_program_that_can_do_without_uvloop_runs():
     optional = "try: import uvloop\nexcept ImportError: raise SystemExit(4)"
     assert "exited with code 4" in run_source("x.py", optional).failure.text
 
 
-@guard
+@pytest.mark.long(3)
 def test_a_set_of_futures_has_a_fixed_order():
     source = """
 import asyncio
@@ -241,12 +240,10 @@ raise SystemExit(4 if asyncio.run(main()) else 5)"""
     assert "exited with code 4" in run_source("x.py", source).failure.text
 
 
-@slow
+@pytest.mark.long(3)
 @pytest.mark.parametrize("name", ["python3.9", "python3.14"])
 def test_the_oldest_and_the_newest_python_run_under_the_adapter(name, monkeypatch):
-    python = shutil.which(name)
-    if not python or subprocess.call([python, "-c", "import gevent"]):
-        pytest.skip(f"not installed: {name} with gevent")
+    python = need(name)
     monkeypatch.setattr("tests.cluster.sim.adapted.interpreter", lambda _: python)
     assert_repeats(under_adapter(NODES / "ordinary/threads.py"), short("g-set"))
     test_a_set_of_futures_has_a_fixed_order()
@@ -258,7 +255,7 @@ def test_the_oldest_and_the_newest_python_run_under_the_adapter(name, monkeypatc
     assert run.steps == 3
 
 
-@guard
+@pytest.mark.long(3)
 def test_a_program_may_name_its_modules_like_those_of_the_adapter():
     for name in ("cluster", "scheduler"):
         Path(f"{name}.py").write_text("code = 2")

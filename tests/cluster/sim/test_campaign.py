@@ -10,7 +10,7 @@ from cluster.sim.campaigns.parallel import Task, run_task
 from cluster.sim.world.plan import PROFILES, Profile, draw_plan
 from cluster.sim.world.schedule import GUESTS_ONLY, FaultKind
 from node.raft import voter
-from tests.support.suites import first_by_default
+from tests.support.suites import first_by_default, sized
 from wal.common.quantities import SECOND
 
 SEEDS = {"lite": 25, "swarm": 25}
@@ -42,7 +42,7 @@ def told(campaign: Campaign) -> str:
 
 
 @pytest.mark.parametrize(("profile", "first"), CHUNKS)
-@pytest.mark.long("simulator")
+@pytest.mark.long(10)
 def test_every_seed_holds(profile, first: int) -> None:
     run = partial(run_seed, profile=profile)
     campaign = run_campaign(range(first, first + CHUNK), run=run)
@@ -53,13 +53,13 @@ def test_every_seed_holds(profile, first: int) -> None:
 
 
 @pytest.mark.parametrize(("profile", "seed"), REGRESSIONS)
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_a_seed_that_once_failed_holds(profile: Profile, seed: int) -> None:
     outcome = run_seed(seed, profile=profile)
     assert not isinstance(outcome, SeedFailure), str(outcome)
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(30)
 def test_a_long_seed_holds() -> None:
     outcome = run_seed(1, profile="soak")
     assert not isinstance(outcome, SeedFailure), str(outcome)
@@ -67,13 +67,14 @@ def test_a_long_seed_holds() -> None:
     assert outcome.faults >= 30
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(100)
 @pytest.mark.timeout(2400)
 @pytest.mark.parametrize(
-    ("profile", "seeds"), [("lite", 10_000), ("swarm", 2_000), ("syncs", 1_000)]
+    ("profile", "seeds"),
+    [("lite", sized(500, 10_000)), ("swarm", sized(200, 2_000)), ("syncs", sized(100, 1_000))],
 )
 def test_a_campaign_holds(profile, seeds: int, progress_file) -> None:
-    """Ended before its end it goes on where it was; `scripts/test --long simulator` prints the figures."""
+    """Ended before its end it goes on where it was; `-s` prints the figures."""
     task = Task(1_000_001, seeds, profile)
 
     def tell(total: Campaign, failed: list[SeedFailure]) -> None:
@@ -88,7 +89,7 @@ def test_a_campaign_holds(profile, seeds: int, progress_file) -> None:
     )
     assert not total.failures, told(total)
     assert total.seeds == seeds
-    if profile == "swarm":
+    if (profile, seeds) == ("swarm", 2_000):
         assert not total.coverage.missing()
 
 
@@ -110,6 +111,7 @@ def test_a_profile_that_does_not_exist_is_refused() -> None:
         draw_plan(1, "huge")  # type: ignore[arg-type]
 
 
+@pytest.mark.long(1, core=True)
 def test_seeds_differ_in_all_that_a_plan_may_draw() -> None:
     plans = [draw_plan(seed, "swarm") for seed in range(1, 201)]
     assert {plan.nodes for plan in plans} == {1, 2, 3, 5, 7}
@@ -130,7 +132,7 @@ def test_seeds_differ_in_all_that_a_plan_may_draw() -> None:
     assert all(plan.clients * plan.operations >= 60 for plan in plans)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_a_fault_left_out_leaves_the_others_as_they_were() -> None:
     seed = 3
     faults = draw_plan(seed).faults
@@ -141,7 +143,7 @@ def test_a_fault_left_out_leaves_the_others_as_they_were() -> None:
         assert outcome.faults == len(faults) - 1
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 @pytest.mark.parametrize("first", [1, 1_001, 2_001])
 def test_a_few_failover_seeds_find_votes_that_ignore_terms(first, monkeypatch) -> None:
     with monkeypatch.context() as planted:

@@ -30,7 +30,7 @@ from node.guest.journal import Sent, Step
 from tests.support.commands import call_raftdeck
 from wal.common.quantities import MS, SECOND
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3)]
 NODES = Path(__file__).parents[1] / "kinds" / "program" / "nodes"
 VOTER = (sys.executable, "-S", str(NODES / "voter.py"))
 ONE = ("-w", "echo", "--nodes=1", "--nemesis=none", "--rate=1")

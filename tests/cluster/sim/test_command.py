@@ -23,7 +23,7 @@ def test_a_summary_of_seeds_that_hold() -> None:
     assert "tuples" not in answer.stdout  # words of the simulator: they are in --json
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_one_json_document() -> None:
     answer = run("run", "--seeds", "2", "--json")
     document = json.loads(answer.stdout)
@@ -32,7 +32,7 @@ def test_one_json_document() -> None:
     assert document["acked"] > 60
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_trace_and_the_faults_it_was_made_with() -> None:
     number = draw_plan(4).faults[0].number
     answer = run("replay", "4", "--without", str(number))
@@ -78,7 +78,7 @@ def test_a_failure_in_json_and_in_a_trace(failing: None) -> None:
     assert "FAILED" in traced.stdout
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_crash_points_have_their_own_seeds_and_traces() -> None:
     answer = run("run", "--crash-points", "--seed", "43", "--seeds", "2", "--json")
     document = json.loads(answer.stdout)

@@ -15,7 +15,7 @@ SEEDS = 6
 
 
 @pytest.mark.parametrize("codec", [Codec.LZ4, Codec.ZSTD], ids=lambda codec: codec.name)
-@pytest.mark.long("simulator")
+@pytest.mark.long(10)
 def test_every_seed_holds_with_compressed_batches(codec: Codec) -> None:
     batches = 0
     for seed in range(1, SEEDS + 1):

@@ -59,7 +59,7 @@ def reached_by(corpus: Corpus) -> Coverage:
     return whole
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(30)
 def test_the_seeds_that_bring_most_hold() -> None:
     corpus = kept_seeds(SLICE)
     assert set(corpus.profiles()) == {"lite", "swarm"}
@@ -67,7 +67,7 @@ def test_the_seeds_that_bring_most_hold() -> None:
     assert whole.tuples > 50
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(300)
 @pytest.mark.timeout(1200)
 def test_the_whole_corpus_holds_and_hits_every_mark() -> None:
     missing = reached_by(kept_seeds(None)).missing()
@@ -144,7 +144,7 @@ def test_a_file_that_is_no_corpus_is_refused_and_kept(tmp_path: Path, text: str)
     assert path.read_text() == text
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(10)
 def test_what_is_known_is_not_new_and_profiles_do_not_count_for_each_other(tmp_path: Path) -> None:
     path = tmp_path / "corpus.json"
     corpus = Corpus([Kept("swarm", 9, run_chunk("lite", [1]).coverage)])
@@ -157,7 +157,7 @@ def test_what_is_known_is_not_new_and_profiles_do_not_count_for_each_other(tmp_p
     assert again == corpus
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(10)
 def test_the_command_replays_goes_on_and_minimises(
     tmp_path: Path,
 ) -> None:

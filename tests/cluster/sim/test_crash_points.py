@@ -21,12 +21,13 @@ from cluster.sim.campaigns.crash_points import (
 from cluster.sim.world.disk import KINDS
 from tests.cluster.sim.hunt import find, load_planted
 from tests.planted.clues import CRASH_POINT_CLUES
+from tests.support.suites import sized
 
 POINTS = 100
 """Enough for every kind of operation, directory and death."""
 DEFAULT_POINTS = 20
 CHUNK = 20
-LONG_POINTS = 4_000
+LONG_POINTS = sized(400, 4_000)
 LONG_CHUNK = 200
 
 bugs = load_planted("storage_bugs.py")
@@ -47,7 +48,7 @@ def run_points(first: int, count: int) -> list[CrashPointWorld]:
 
 
 @pytest.mark.parametrize("first", range(0, DEFAULT_POINTS, CHUNK))
-@pytest.mark.long("extended")
+@pytest.mark.long(30)
 def test_a_node_that_is_hit_at_an_operation_of_its_disk_loses_nothing(first: int) -> None:
     worlds = run_points(first, CHUNK)
     assert all(world.struck.startswith(world.point.directory) for world in worlds)
@@ -71,14 +72,14 @@ def test_the_points_cover_every_kind_of_operation_in_both_directories_with_every
         assert len({getattr(point, choice) for point in points}) > 1, choice
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_the_same_seed_hits_the_same_place_to_the_same_effect() -> None:
     (one, first), (other, second) = run_point(7), run_point(7)
     assert first == second
     assert (one.struck, one.heap.steps) == (other.struck, other.heap.steps)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_point_that_is_not_reached_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(CrashPointWorld, "_arm", lambda self: None)
     outcome = outcome_at(1)
@@ -89,19 +90,20 @@ def test_a_point_that_is_not_reached_is_a_failure(monkeypatch: pytest.MonkeyPatc
 REGRESSIONS = {43: "a process died between the rename of a snapshot and the sync of its directory"}
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("seed", REGRESSIONS)
 def test_a_point_that_once_failed_holds(seed: int) -> None:
     run_points(seed, 1)
 
 
 @pytest.mark.parametrize("name", bugs.STORAGE)
-@pytest.mark.long("simulator")
+@pytest.mark.long(10)
 def test_a_planted_bug_of_the_storage_is_found(name: str) -> None:
     clue = CRASH_POINT_CLUES[name]
     find(bugs.STORAGE[name], clue, range(clue.seed + 1, clue.seed + POINTS), runs=(outcome_at,))
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(30)
 @pytest.mark.parametrize("first", range(POINTS, POINTS + LONG_POINTS, LONG_CHUNK))
 def test_many_more_points_hold(first: int) -> None:
     run_points(first, LONG_CHUNK)

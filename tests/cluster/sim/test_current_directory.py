@@ -22,7 +22,6 @@ from node.guest.program import Command
 from tests.cluster.sim.adapted import short, under_adapter
 from tests.support.commands import call_raftdeck
 
-guard, slow = pytest.mark.long("extended"), pytest.mark.long("simulator")
 STORE = """
 import json, os, sys
 assert json.load(open("../settings.json")) == json.load(open("config/node.json")) == 7
@@ -63,6 +62,7 @@ def mirror_in(tmp_path, *arguments):
     return Mirror(command_for([sys.executable, "store.py", *arguments]), tmp_path / "place")
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     "change",
     [
@@ -145,6 +145,7 @@ def test_a_tool_that_builds_the_project_stays_in_the_users_directory(words, stay
     assert (Mirror(command, tmp_path).entered(command) == command) == stays
 
 
+@pytest.mark.long(1)
 @pytest.mark.process
 def test_each_run_of_a_store_starts_without_the_file_of_the_last(home):
     before = content(home)
@@ -155,7 +156,7 @@ def test_each_run_of_a_store_starts_without_the_file_of_the_last(home):
     assert content(home) == before
 
 
-@slow
+@pytest.mark.long(10)
 @pytest.mark.process
 def test_a_file_that_an_earlier_run_left_to_the_user_is_named_and_kept():
     Path("data/state.json").write_text(LEFT_OVER)
@@ -168,7 +169,7 @@ def test_a_file_that_an_earlier_run_left_to_the_user_is_named_and_kept():
     assert Path("data/state.json").read_text() == LEFT_OVER
 
 
-@slow
+@pytest.mark.long(10)
 @pytest.mark.process
 def test_a_failure_names_a_file_that_the_program_keeps_beside_its_script():
     Path("store.py").write_text("open(__file__ + '.state', 'w').close()")
@@ -176,7 +177,7 @@ def test_a_failure_names_a_file_that_the_program_keeps_beside_its_script():
     assert run_seeds(profile, [1]).warnings[0].startswith("store.py.state changed in your")
 
 
-@slow
+@pytest.mark.long(10)
 @pytest.mark.process
 def test_parallel_seeds_and_a_replay_have_their_own_files(home):
     before, program = (
@@ -190,7 +191,7 @@ def test_parallel_seeds_and_a_replay_have_their_own_files(home):
     assert content(home) == before
 
 
-@pytest.mark.long("guests")
+@pytest.mark.long(10)
 @pytest.mark.process
 def test_a_test_on_real_processes_starts_clean_and_keeps_the_files_in_its_report(
     home, tmp_path, caplog
@@ -334,7 +335,7 @@ def test_parallel_runs_lose_no_line_of_a_named_log():
     assert Path("logs/n0").read_text() == "ran\n" * 12
 
 
-@guard
+@pytest.mark.long(3, core=True)
 @pytest.mark.process
 @pytest.mark.parametrize(
     "words",
@@ -354,7 +355,7 @@ def test_each_command_delivers_named_state_and_starts_without_it(words, caplog):
     assert "-1" not in Path("data/state.json").read_text()
 
 
-@guard
+@pytest.mark.long(3, core=True)
 @pytest.mark.process
 @pytest.mark.parametrize("script", ["store.py", "src/store.py"])
 def test_a_script_finds_itself_below_the_current_directory_and_writes_beside_itself(script):
@@ -379,7 +380,7 @@ OPENER = """(module
       (i64.const {rights}) (i64.const 0) (i32.const 0) (i32.const 8))))))"""
 
 
-@guard
+@pytest.mark.long(1)
 @pytest.mark.process
 @pytest.mark.parametrize(("path", "create"), [("store.py", 0), ("code/x.py", 0), ("state", 1)])
 def test_webassembly_reads_the_users_files_and_writes_to_the_mirror(path, create, home):

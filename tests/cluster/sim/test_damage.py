@@ -19,7 +19,6 @@ from cluster.sim.world.world import World
 from cluster.view.frames import ProcessState
 from node.raft.types import NodeId
 from tests.cluster.sim.disks import content_of, written
-from tests.support.suites import first_by_default
 from wal import CorruptLogError, recover
 from wal.common.quantities import MS, SECOND
 from wal.faults.draws import Stream
@@ -128,7 +127,7 @@ def test_a_directory_in_the_wrong_place_is_not_damaged_nor_swapped_again() -> No
     assert atlas.may_swap(NodeId(3))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_over_a_whole_run_a_quorum_of_disks_stays_whole() -> None:
     many = [
         (kind, 400 + 250 * n, 100, n % 2) for n, kind in enumerate(2 * DAMAGE + 2 * DAMAGE[1:3])
@@ -140,7 +139,8 @@ def test_over_a_whole_run_a_quorum_of_disks_stays_whole() -> None:
         assert not world.play.atlas.swapped
 
 
-@pytest.mark.parametrize("seed", first_by_default(range(4)))
+@pytest.mark.long(1, core=True)
+@pytest.mark.parametrize("seed", range(4))
 def test_a_bit_that_may_turn_over_is_corruption_and_one_that_may_not_would_be_cut(
     seed: int,
 ) -> None:
@@ -191,7 +191,7 @@ def test_snapshots_rot_too() -> None:
 # ---- each fault bites --------------------------------------------------------------------
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_write_that_found_no_space_half_way_is_made_again() -> None:
     world, coverage = ran(plan_with((FaultKind.SHORT_WRITE, 1000, 1000, 0)))
     assert coverage.marks[Mark.SHORT_MENDED]
@@ -199,14 +199,15 @@ def test_a_write_that_found_no_space_half_way_is_made_again() -> None:
     assert not out(world)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_write_that_fails_half_way_ends_the_process_and_its_next_life_goes_on() -> None:
     world, coverage = ran(plan_with((FaultKind.SHORT_WRITE, 1000, 1000, 1)))
     assert coverage.marks[Mark.EXITED]
     assert not out(world)
 
 
-@pytest.mark.parametrize("seed", first_by_default(range(1, 7)))
+@pytest.mark.long(1, core=True)
+@pytest.mark.parametrize("seed", range(1, 7))
 def test_a_start_refuses_what_has_rotted_and_the_others_go_on(seed: int) -> None:
     plan = plan_with((FaultKind.ROT, 2000, 100, 2), (FaultKind.ROT, 3000, 100, 1))
     world, coverage = ran(replace(plan, seed=seed))
@@ -220,7 +221,7 @@ def test_a_start_refuses_what_has_rotted_and_the_others_go_on(seed: int) -> None
 @pytest.mark.parametrize(
     ("amount", "words"), [(0, "IDENTITY.json is missing"), (1, "wal: the log is gone")]
 )
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_wiped_node_stays_out(amount: int, words: str) -> None:
     world, coverage = ran(plan_with((FaultKind.WIPE, 1500, 100, amount)))
     [reason] = out(world)
@@ -233,7 +234,7 @@ def test_a_wiped_node_stays_out(amount: int, words: str) -> None:
 @pytest.mark.parametrize(
     ("amount", "words"), [(0, "belongs to node n"), (1, "00000001.wal belongs to node n")]
 )
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_swapped_directory_is_refused_until_it_is_put_back(amount: int, words: str) -> None:
     world, coverage = ran(plan_with((FaultKind.SWAP, 1500, 500, amount)))
     assert coverage.marks[Mark.SWAP_REFUSED] == 2
@@ -244,7 +245,7 @@ def test_a_swapped_directory_is_refused_until_it_is_put_back(amount: int, words:
     assert all(words in line for line in refusals)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_swap_that_still_stands_ends_when_the_world_heals() -> None:
     world, coverage = ran(plan_with((FaultKind.SWAP, 5500, 5000, 0)))
     assert coverage.marks[Mark.SWAP_REFUSED]
@@ -271,6 +272,7 @@ def test_damage_moves_no_other_fault() -> None:
         assert all((f.kind in DAMAGE) == (f.number >= first) for f in faults)
 
 
+@pytest.mark.long(1, core=True)
 def test_every_profile_draws_every_kind_of_damage() -> None:
     for profile in ("lite", "swarm", "soak"):
         plans = [draw_plan(seed, profile) for seed in range(1, 101)]
@@ -283,7 +285,7 @@ def test_damage_is_kept_in_a_schedule() -> None:
     assert decode_plan(encode_plan(plan)) == plan
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_a_recording_shows_which_nodes_stay_out_and_why(tmp_path: Path) -> None:
     plan = plan_with((FaultKind.WIPE, 1500, 100, 0))
     assert not isinstance(record_run(plan, tmp_path / "run"), SeedFailure)
@@ -298,7 +300,7 @@ def test_a_recording_shows_which_nodes_stay_out_and_why(tmp_path: Path) -> None:
     assert "IDENTITY.json is missing" in truth.last_log[0]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_schedule_of_damage_is_replayed_to_the_byte(tmp_path: Path) -> None:
     plan = plan_with(*((kind, 600 + 400 * n, 300, 1) for n, kind in enumerate(DAMAGE)))
     first, _ = ran(plan)

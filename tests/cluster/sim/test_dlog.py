@@ -17,12 +17,13 @@ from tests.planted.dlog_bugs import PROFILES, planted
 from wal.common.quantities import SECOND
 
 
+@pytest.mark.long(3, core=True)
 def test_a_log_keeps_its_promises():
     outcome = run_seed(0, profile="dlog")
     assert not isinstance(outcome, SeedFailure), outcome
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_seed_repeats_exactly():
     assert trace_of(7, profile="dlog") == trace_of(7, profile="dlog")
 
@@ -33,7 +34,7 @@ def test_the_planted_bugs_still_fit_the_code():
             pass
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(30)
 @pytest.mark.parametrize("bug", PROFILES)
 def test_a_planted_bug_is_found(bug):
     with planted(bug):
@@ -44,16 +45,19 @@ def test_a_planted_bug_is_found(bug):
     assert not isinstance(run_seed(found.seed, profile=PROFILES[bug]), SeedFailure)
 
 
+@pytest.mark.long(1, core=True)
 def test_transactions_keep_their_promises():
     outcome = run_seed(0, profile="transactions")
     assert not isinstance(outcome, SeedFailure), outcome
 
 
+@pytest.mark.long(3, core=True)
 def test_no_node_acts_on_old_settings():
     outcome = run_seed(0, profile="settings")
     assert not isinstance(outcome, SeedFailure), outcome
 
 
+@pytest.mark.long(1, core=True)
 def test_retention_and_compaction_leave_an_idle_group_0_quiescent():
     world = World(replace(draw_plan(0, "dlog"), faults=()))
     settings = {"retain_s": 3_600, "retain_bytes": 1 << 30, "compact": True}

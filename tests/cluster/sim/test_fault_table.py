@@ -30,7 +30,7 @@ def test_the_table_names_exactly_the_kinds_of_a_schedule():
     assert named == {kind.value for kind in FaultKind if kind not in GUESTS_ONLY}
 
 
-@pytest.mark.long("scenarios")
+@pytest.mark.long(3)
 @pytest.mark.parametrize("verb", FAULTS, ids=lambda verb: verb.name)
 def test_the_simulator_plays_a_fault_or_refuses_it_by_name(verb, tmp_path):
     line = verb.example.removeprefix("raftdeck ").partition(" --seed")[0]
@@ -75,6 +75,7 @@ def test_the_options_choose_the_simulated_kind(line, kind):
     assert verb.simulation.kind_for(options) == kind
 
 
+@pytest.mark.long(1, core=True)
 def test_an_ignored_option_is_on_the_terminal_and_in_the_results(tmp_path, capsys):
     path = tmp_path / "mine.toml"
     path.write_text('title = "x"\nseconds = 1\n[[step]]\ndo = "disk slow leader --odds 5"\n')

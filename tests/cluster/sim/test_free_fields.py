@@ -85,7 +85,7 @@ def program(request, tmp_path):
     return edited({SENT: f"{SENT} | {MEANINGS[request.param]}"}, tmp_path)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 @pytest.mark.process
 def test_a_right_raft_with_other_voters_passes_in_the_simulator(program):
     with Processes(command_for([sys.executable, "-S", program], 60)) as processes:
@@ -94,7 +94,7 @@ def test_a_right_raft_with_other_voters_passes_in_the_simulator(program):
             assert (run.failure, run.unknown) == (None, "")
 
 
-@pytest.mark.long("guests")
+@pytest.mark.long(10)
 @pytest.mark.process
 def test_a_right_raft_with_other_voters_passes_a_stage(program, monkeypatch):
     monkeypatch.chdir(program.parent)

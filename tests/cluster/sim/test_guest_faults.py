@@ -34,7 +34,6 @@ from wal.common.quantities import MS, SECOND
 from wal.faults.draws import Stream
 
 pytestmark = pytest.mark.process
-slow = pytest.mark.long("simulator")
 NODES = ROOT / "tests/cluster/kinds/program/nodes"
 PRIMARY = NODES / "primary.py"
 ABSENCE = GuestFault(9, 0, FaultKind.CUT, "leader", 0, after=HEALING)
@@ -69,12 +68,14 @@ def reference():
         yield processes
 
 
+@pytest.mark.long(1)
 def test_a_schedule_of_version_1_gives_the_run_that_it_gave_when_it_was_written():
     text = (ROOT / "tests/releases/guest-schedule-1.json").read_text()
     outcome = run(decode_as(GuestPlan, text), PRIMARY, "opaque")
     assert f"digest {outcome.digest}" == json.loads(text)["expect"]
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize("kind", [FaultKind.CUT, FaultKind.PAUSE, FaultKind.CRASH])
 def test_a_raft_elects_a_leader_and_writes_with_a_bare_majority(reference, kind):
     outcome = run_guest(short(replace(ABSENCE, kind=kind)), reference, journal=True)
@@ -83,7 +84,7 @@ def test_a_raft_elects_a_leader_and_writes_with_a_bare_majority(reference, kind)
     assert times["healed"] > times["majority"] + 250 * MS
 
 
-@slow
+@pytest.mark.long(10)
 def test_a_raft_that_needs_all_nodes_fails_and_shrinks_to_the_absence(tmp_path, monkeypatch):
     monkeypatch.setattr("cluster.sim.guests.world.LIVENESS_S", 3)
     profile = GuestProfile(
@@ -95,7 +96,7 @@ def test_a_raft_that_needs_all_nodes_fails_and_shrinks_to_the_absence(tmp_path, 
     assert "a majority (n0, n2)" in profile.run_fresh(stored(shrunk.plan)).failure.text
 
 
-@slow
+@pytest.mark.long(10)
 def test_a_quiet_healing_catches_a_leader_that_repairs_only_with_new_entries(tmp_path, monkeypatch):
     monkeypatch.setattr("cluster.sim.guests.world.LIVENESS_S", 3)
     edits = {
@@ -109,19 +110,21 @@ def test_a_quiet_healing_catches_a_leader_that_repairs_only_with_new_entries(tmp
     assert run(replace(plan, quiet_healing=True), program).failure.kind == "followers catch up"
 
 
+@pytest.mark.long(1)
 def test_a_store_with_a_fixed_primary_only_gets_a_warning_without_it():
     outcome = run(short(replace(ABSENCE, nodes=(3,))), PRIMARY, "plain")
     assert (outcome.failure, outcome.unknown) == (None, "")
     assert "a bare majority" in outcome.warnings[0]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_forced_power_cut_that_can_reach_no_data_gives_a_warning():
     cut = GuestFault(0, SECOND, FaultKind.POWER, "one", MS, nodes=(1,))
     outcome = run(short(cut, kills="always"), PRIMARY, "plain")
     assert any("the program stores nothing" in text for text in outcome.warnings)
 
 
+@pytest.mark.long(1)
 def test_the_user_can_demand_progress_of_a_majority(monkeypatch):
     monkeypatch.setattr("cluster.sim.guests.world.LIVENESS_S", 3)
     assert GuestProfile(python(PRIMARY), ("primary",), majority=True).plan(1).demands_majority
@@ -138,13 +141,13 @@ def test_the_user_can_demand_progress_of_a_majority(monkeypatch):
         (("--nemesis", "loss"), "needs partition, pause, kill or powercut"),
     ],
 )
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_majority_that_no_seed_could_test_is_refused(options, text):
     answer = call_raftdeck("sim", "replay", "1", "--majority", *options, "--bin", sys.executable, "--", str(REFERENCE))  # fmt: skip
     assert (answer.returncode, text in answer.stderr) == (2, True), answer
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_fault_does_not_wait_forever_for_a_field_that_a_late_status_lacks(tmp_path):
     edits = {"node.report()": "node.term and node.report()", '"vote": self.vote, "last": self.last, ': ""}  # fmt: skip
     fault = GuestFault(0, 0, FaultKind.PAUSE, "one", MS, after="append")
@@ -152,6 +155,7 @@ def test_a_fault_does_not_wait_forever_for_a_field_that_a_late_status_lacks(tmp_
     assert len(run(plan, edited(edits, tmp_path)).struck) == 1
 
 
+@pytest.mark.long(3)
 @pytest.mark.parametrize(
     ("operations", "made"),
     [(1, ["append"]), (2, ["append"] * 2), (3, ["append", "append", "sync"])],
@@ -168,7 +172,7 @@ def test_a_crash_interrupts_a_vote_after_any_operation_of_wal(reference, operati
     assert run_guest(pinned, reference).digest == outcome.digest
 
 
-@slow
+@pytest.mark.long(10)
 @pytest.mark.parametrize(("operations", "kind"), [(1, "committed entries are kept"), (2, None)])
 def test_a_raft_fails_if_a_crash_leaves_its_wal_empty(tmp_path, operations, kind):
     edits = {
@@ -180,7 +184,7 @@ def test_a_raft_fails_if_a_crash_leaves_its_wal_empty(tmp_path, operations, kind
     assert (outcome.exercised.interrupted, outcome.failure and outcome.failure.kind) == (1, kind)
 
 
-@slow
+@pytest.mark.long(3)
 @pytest.mark.parametrize("moment", MOMENTS)
 def test_a_fault_waits_for_each_moment(reference, moment):
     plan = short(
@@ -194,7 +198,7 @@ def test_a_fault_waits_for_each_moment(reference, moment):
     assert [fault.at_ns > SECOND for fault in outcome.struck if fault.number == 2] == [True]
 
 
-@slow
+@pytest.mark.long(3)
 @pytest.mark.parametrize("seed", range(1, 9))
 def test_the_stored_faults_of_a_run_repeat_it(reference, seed):
     plan = draw_guest_plan(seed, clock_drift=30)
@@ -231,6 +235,7 @@ def test_a_clock_keeps_what_it_has_lost_and_never_rings_early():
     assert clock.when(150) == 384
 
 
+@pytest.mark.long(1)
 def test_a_node_with_a_slow_clock_gets_its_ticks_later():
     drift = GuestFault(0, 0, FaultKind.CLOCK_RATE, "one", 800 * MS, 500, nodes=(1,))
     steps = [x for x in run(short(drift), PRIMARY, "plain").journal if isinstance(x, Step)]
@@ -240,6 +245,7 @@ def test_a_node_with_a_slow_clock_gets_its_ticks_later():
     assert ticks[:3] == [(400, 200), (800, 400), (1000, 600)]
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize(
     ("mode", "rule", "copied"),
     [
@@ -253,6 +259,7 @@ def test_an_encoded_request_is_duplicated_only_on_request(mode, rule, copied):
     assert {sent.kind for sent in messages(outcome) if len(sent.arrivals) > 1} == copied
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize("mode", ["relayed", "wrapped", "sealed"])
 def test_a_request_is_not_duplicated_in_a_relay_or_an_envelope(mode):
     traffic = Traffic(kind="lin-kv", rate=6, concurrency=3)
@@ -270,7 +277,7 @@ def test_selective_noise_hits_only_some_types_and_its_copies_come_late(reference
     assert max(sent.arrivals[1] - sent.at_ns for sent in copied) > 200 * MS
 
 
-@slow
+@pytest.mark.long(10)
 @pytest.mark.parametrize(
     ("program", "nemesis", "code", "start"),
     [
@@ -286,6 +293,7 @@ def test_a_fault_without_an_effect_gives_no_plain_pass(program, nemesis, code, s
     assert f"fault hits: {nemesis} " in answer.stdout
 
 
+@pytest.mark.long(1)
 def test_the_counts_of_a_run_agree_with_its_journal(reference):
     plan = short(GuestFault(0, SECOND, FaultKind.POWER, "all", MS))
     outcome = run_guest(plan, reference, journal=True)
@@ -313,7 +321,7 @@ def test_a_schedule_with_an_impossible_fault_is_refused(change, words):
         decode_as(GuestPlan, json.dumps(document))
 
 
-@slow
+@pytest.mark.long(10)
 def test_a_cut_off_leader_serves_a_stale_read_only_if_its_clock_is_slow(tmp_path):
     drift = GuestFault(0, SECOND, FaultKind.CLOCK_RATE, "leader", SECOND, 300)
     cut = GuestFault(1, SECOND, FaultKind.CUT, "leader", SECOND)
@@ -333,7 +341,7 @@ def failing_seed(program, fits, **options):
     return seed
 
 
-@slow
+@pytest.mark.long(100)
 @pytest.mark.timeout(900)
 def test_a_lease_fails_only_with_clock_drift(tmp_path):
     program = edited(LEASE, tmp_path)
@@ -344,7 +352,7 @@ def test_a_lease_fails_only_with_clock_drift(tmp_path):
     assert run(replace(plan, faults=others), program).failure is None
 
 
-@slow
+@pytest.mark.long(100)
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", MISTAKES)
 def test_a_mistake_that_needs_a_rare_fault_is_found(name, tmp_path):
@@ -354,6 +362,7 @@ def test_a_mistake_that_needs_a_rare_fault_is_found(name, tmp_path):
     )
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize(("kind", "is_told"), [(FaultKind.POWER, True), (FaultKind.CRASH, False)])
 def test_a_simulated_cut_says_that_it_spares_the_own_files_of_a_node(kind, is_told):
     fault = GuestFault(0, SECOND, kind, "all", 100 * MS)

@@ -22,10 +22,10 @@ from node.guest.wire import RAFTDECK
 from tests.planted.disguises import STYLES, disguise
 from tests.planted.own_raft_bugs import edited
 from tests.support.paths import GUEST_NODES
+from tests.support.suites import sized
 from wal.common.quantities import MS, SECOND
 
 pytestmark = pytest.mark.process
-extended = pytest.mark.long("extended")
 AT_WINNER = GuestFault(0, 0, FaultKind.PAUSE, "one", 100 * MS, after="leader")
 AT_LEADER = GuestFault(1, 1500 * MS, FaultKind.CUT, "leader", 400 * MS)
 
@@ -57,7 +57,7 @@ def appends(outcome):
 
 
 @pytest.mark.parametrize(("node", "style"), [("reference", "kebab"), ("full", "pascal")])
-@extended
+@pytest.mark.long(1)
 def test_faults_hit_the_inferred_leader_and_its_appends_may_arrive_twice(tmp_path, node, style):
     copies = GuestFault(2, 0, FaultKind.DUPLICATE, "all", 2 * SECOND, 1000)
     outcome = run(short(AT_WINNER, AT_LEADER, copies), stranger(tmp_path, style, node))
@@ -69,7 +69,7 @@ def test_faults_hit_the_inferred_leader_and_its_appends_may_arrive_twice(tmp_pat
     assert any(x.count and b'"key"' in x.body and x.arrivals[1:] for x in sent)
 
 
-@extended
+@pytest.mark.long(1)
 def test_a_fault_meets_a_vote_that_is_the_first_message_of_its_node(tmp_path):
     at_vote = GuestFault(0, 0, FaultKind.PAUSE, "one", 100 * MS, after="vote")
     outcome = run(short(at_vote), stranger(tmp_path, "pascal"))
@@ -85,14 +85,14 @@ def test_a_fault_meets_a_vote_that_is_the_first_message_of_its_node(tmp_path):
     ],
     ids=["not stored", "not restored"],
 )
-@extended
+@pytest.mark.long(10, core=True)
 def test_rivals_turn_a_forgotten_vote_into_a_wrong_answer(tmp_path, edits):
     with started(stranger(tmp_path, "pascal", edits=edits)) as processes:
         failures = (run_guest(draw_guest_plan(x), processes).failure for x in (10, 11, 13, 26))
         assert next(x.kind for x in failures if x) == "linearizable"
 
 
-@extended
+@pytest.mark.long(1)
 def test_a_schedule_from_before_the_inference_is_not_aimed(tmp_path):
     document = json.loads(encode_plan(short(AT_WINNER)))
     del document["plan"]["infers_roles"]
@@ -100,7 +100,7 @@ def test_a_schedule_from_before_the_inference_is_not_aimed(tmp_path):
     assert [fault.at_ns for fault in outcome.struck] == [0]
 
 
-@extended
+@pytest.mark.long(1)
 def test_a_status_wins_over_the_messages():
     plan = replace(draw_guest_plan(3, nodes=3), safety_ns=3 * SECOND)
     with started(REFERENCE) as processes:
@@ -108,7 +108,7 @@ def test_a_status_wins_over_the_messages():
     assert runs[0].digest == runs[1].digest
 
 
-@extended
+@pytest.mark.long(1)
 def test_a_store_with_a_fixed_primary_has_no_leader_and_still_gets_its_faults():
     outcome = run(
         replace(short(AT_WINNER), safety_ns=3 * SECOND), GUEST_NODES / "primary.py", "wrapped"
@@ -117,7 +117,7 @@ def test_a_store_with_a_fixed_primary_has_no_leader_and_still_gets_its_faults():
     assert not any(sent.purpose for sent in messages(outcome))
 
 
-@extended
+@pytest.mark.long(3)
 def test_two_inferred_leaders_of_a_term_give_a_warning_and_no_failure(tmp_path):
     edits = {"len(self.votes) >= self.majority": "True"}
     plan = short(GuestFault(0, 0, FaultKind.CUT, "one", 700 * MS))
@@ -129,7 +129,7 @@ def test_two_inferred_leaders_of_a_term_give_a_warning_and_no_failure(tmp_path):
     assert any("both seem to lead term 1, as inferred" in text for text in outcome.warnings)
 
 
-@extended
+@pytest.mark.long(3, core=True)
 def test_a_recording_shows_the_inferred_leader(tmp_path):
     outcome = run(plan := short(), stranger(tmp_path, "kebab"))
     record_guest_run(plan, outcome, tmp_path / "film")
@@ -140,12 +140,12 @@ def test_a_recording_shows_the_inferred_leader(tmp_path):
     assert (elected.node, elected.text.endswith("(inferred)")) == (frame.leader(), True)
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(30)
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("style", STYLES)
 @pytest.mark.parametrize("node", ["reference", "full"])
 def test_a_right_raft_passes_in_disguise_without_a_warning(tmp_path, node, style):
     with started(stranger(tmp_path, style, node)) as processes:
-        for seed in range(1, 31):
+        for seed in range(1, sized(11, 31)):
             outcome = run_guest(draw_guest_plan(seed), processes)
             assert (outcome.failure, outcome.warnings) == (None, []), f"seed {seed}"

@@ -17,6 +17,7 @@ from node.guest.journal import Step
 from wal.common.quantities import MS, SECOND
 
 
+@pytest.mark.long(1)
 @pytest.mark.process
 @pytest.mark.parametrize("is_ordered", [True, False])
 def test_late_messages_are_overtaken_only_on_unordered_links(is_ordered):

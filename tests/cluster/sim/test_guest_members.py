@@ -19,9 +19,9 @@ from node.guest.rules import CHANGES_KEPT
 from tests.planted.member_bugs import AT_COMMIT, JOINT
 from tests.planted.own_raft_bugs import edited
 from tests.planted.real_raft_schedules import ADD, REMOVE, fault, plan
+from tests.support.suites import sized
 
 pytestmark = pytest.mark.process
-slow = pytest.mark.long("simulator")
 
 
 def python(program):
@@ -37,6 +37,7 @@ def changes(outcome):
     return [(x.amount, *x.nodes) for x in outcome.struck if x.kind is FaultKind.MEMBERS]
 
 
+@pytest.mark.long(1)
 def test_members_leave_and_return_but_two_voters_stay():
     removals = [fault("members", (node,), 400 + 100 * node, amount=REMOVE) for node in (5, 4, 3, 2)]
     schedule = plan(1200, *removals, fault("members", (2,), 1100, amount=ADD), rate=5)
@@ -49,7 +50,7 @@ def test_members_leave_and_return_but_two_voters_stay():
     assert "Only the links of n1 work" in story
 
 
-@slow
+@pytest.mark.long(10)
 @pytest.mark.parametrize(("removed", "absent"), [((), (1, 2)), ((5,), (1,)), ((3, 4, 5), ())])
 def test_the_bare_majority_is_one_of_the_voters(removed, absent):
     removals = [fault("members", (node,), 500 + 100 * node, amount=REMOVE) for node in removed]
@@ -58,7 +59,7 @@ def test_the_bare_majority_is_one_of_the_voters(removed, absent):
     assert next((x.nodes for x in outcome.struck if x.after == HEALING), ()) == absent
 
 
-@slow
+@pytest.mark.long(10)
 def test_a_change_that_is_acknowledged_before_its_commit_and_then_lost_fails(tmp_path, monkeypatch):
     monkeypatch.setattr("cluster.sim.guests.world.GuestWorld._reaches.__defaults__", (5,))
     proposal = '"request": request, "voters": voters})'
@@ -71,7 +72,7 @@ def test_a_change_that_is_acknowledged_before_its_commit_and_then_lost_fails(tmp
     assert "remove_member n0 was acknowledged at 1.001 s" in failure.text
 
 
-@slow
+@pytest.mark.long(10)
 @pytest.mark.parametrize("reply", ['{"type": "add_member_ok"}', '{"type": "error", "code": "x"}'])
 def test_a_reply_that_does_not_fit_its_change_gets_a_warning(reply, tmp_path):
     line = "        if not self.has_own_commit():  # an earlier leader's change"
@@ -82,7 +83,7 @@ def test_a_reply_that_does_not_fit_its_change_gets_a_warning(reply, tmp_path):
     assert "was not checked, because its reply was" in "".join(outcome.warnings)
 
 
-@slow
+@pytest.mark.long(10)
 def test_a_program_that_does_not_offer_changes_gets_the_same_run_without_them():
     drawn = draw_guest_plan(3)
     others = [x for x in drawn.faults if x.kind is not FaultKind.MEMBERS and x.after != VOTERS]
@@ -90,14 +91,14 @@ def test_a_program_that_does_not_offer_changes_gets_the_same_run_without_them():
     assert run(drawn, REFERENCE).digest == run(replace(drawn, faults=others), REFERENCE).digest
 
 
-@slow
+@pytest.mark.long(10)
 def test_the_nemesis_members_is_unknown_for_a_program_that_does_not_offer_it():
     campaign = run_seeds(GuestProfile(python(REFERENCE), ("raft",), nemesis=("members",)), [1])
     assert campaign.exercised.is_incomplete
     assert "must offer changes_members" in campaign.exercised.caveat
 
 
-@slow
+@pytest.mark.long(3)
 @pytest.mark.parametrize("seed", [3, 12, 24])
 def test_the_stored_faults_of_a_run_with_changes_or_transfers_repeat_it(seed):
     drawn = draw_guest_plan(seed)
@@ -107,12 +108,12 @@ def test_the_stored_faults_of_a_run_with_changes_or_transfers_repeat_it(seed):
     assert (first.failure, run(stored).digest) == (None, first.digest)
 
 
-@slow
+@pytest.mark.long(30)
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("edits", [AT_COMMIT, JOINT], ids=["commit", "joint"])
 def test_other_right_ways_to_change_the_members_pass(edits, tmp_path):
     profile = GuestProfile(python(edited(edits, tmp_path, "full")), ("raft",))
-    campaign = run_seeds(profile, range(1, 101))
+    campaign = run_seeds(profile, range(1, sized(21, 101)))
     assert (campaign.failures, campaign.undecided) == ([], 0)
     assert campaign.exercised.effects["members"] > 10
 

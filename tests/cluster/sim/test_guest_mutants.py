@@ -47,7 +47,7 @@ def test_the_tables_name_real_mutants_and_at_most_one_wrong_mutant_in_twenty_esc
 
 
 @pytest.mark.process
-@pytest.mark.long("simulator")
+@pytest.mark.long(30)
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", [name for name in WRONG if name not in names(ESCAPING)])
 def test_a_wrong_mutant_is_caught(name, tmp_path):
@@ -62,7 +62,7 @@ def test_a_wrong_mutant_is_caught(name, tmp_path):
 
 
 @pytest.mark.process
-@pytest.mark.long("simulator")
+@pytest.mark.long(10)
 @pytest.mark.parametrize("name", names(HARMLESS))
 def test_a_harmless_mutant_passes(name, tmp_path):
     assert failing_seed(program(name, tmp_path), 3) is None

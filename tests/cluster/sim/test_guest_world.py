@@ -30,7 +30,6 @@ from tests.support.waiting import has_ended, until
 from wal.common.quantities import MS, SECOND
 
 pytestmark = pytest.mark.process
-slow = pytest.mark.long("simulator")
 NODES = ROOT / "tests/cluster/kinds/program/nodes"
 VIRTUAL = NODES / "virtual.py"
 POWER_CUT = GuestFault(0, 1500 * MS, FaultKind.POWER, "all", 10 * MS)
@@ -60,6 +59,7 @@ def reference():
         yield processes
 
 
+@pytest.mark.long(3)
 def test_a_seed_gives_the_same_run_again_and_with_its_faults_as_they_struck(reference):
     plan = replace(draw_guest_plan(3, nodes=3), safety_ns=4 * SECOND)
     first = run_guest(plan, reference)
@@ -83,6 +83,7 @@ def test_a_fault_waits_for_a_new_leader_and_hits_it(reference):
     assert next(later) == won.at_ns + 1 + SECOND
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize(
     ("kind", "is_struck"),
     [
@@ -99,6 +100,7 @@ def test_noise_strikes_only_the_links_of_its_victims_while_it_lasts(reference, k
     assert all(x.at_ns <= SECOND and "n1" in (x.src, x.dest) and x.dest[0] == "n" for x in struck)
 
 
+@pytest.mark.long(1)
 def test_a_win_without_a_campaign_is_not_blamed_on_earlier_messages(tmp_path):
     edits = {"len(self.votes) >= self.majority": "len(self.votes) > 1 or self.term > 1"}
     plan = short("lin-kv", GuestFault(0, SECOND, FaultKind.CUT, "leader", SECOND))
@@ -108,6 +110,7 @@ def test_a_win_without_a_campaign_is_not_blamed_on_earlier_messages(tmp_path):
     assert second.endswith("of term 2 on a tick, without a status as its candidate")
 
 
+@pytest.mark.long(1)
 def test_a_program_that_stores_nothing_is_killed_only_on_request():
     plan = short("broadcast", POWER_CUT, nodes=1)
     spared = run(plan, python(VIRTUAL, "broadcast"))
@@ -115,6 +118,7 @@ def test_a_program_that_stores_nothing_is_killed_only_on_request():
     assert run(replace(plan, kills="always"), python(VIRTUAL, "broadcast")).failure
 
 
+@pytest.mark.long(1)
 def test_own_files_survive_a_real_kill_but_not_the_run():
     plan = short("g-set", POWER_CUT, nodes=1)
     with Processes(python(VIRTUAL, "g-set", "files")) as processes:
@@ -123,7 +127,7 @@ def test_own_files_survive_a_real_kill_but_not_the_run():
     assert second.digest == first.digest
 
 
-@slow
+@pytest.mark.long(3)
 def test_a_raft_that_never_syncs_gets_power_cuts_only_on_request(tmp_path):
     edits = {SEND: "emit(self.name, dest, body)", "node.flush()": "pass"}
     plan = short("lin-kv", POWER_CUT)
@@ -134,14 +138,15 @@ def test_a_raft_that_never_syncs_gets_power_cuts_only_on_request(tmp_path):
         assert run_guest(replace(plan, kills="always"), processes).failure
 
 
-@pytest.mark.parametrize("flag", ["leaky", *(pytest.param(x, marks=slow) for x in ("", "once"))])
+@pytest.mark.long(3, core=True)
+@pytest.mark.parametrize("flag", ["leaky", "", "once"])
 def test_a_reset_that_keeps_state_is_noticed(flag):
     profile, said = GuestProfile(python(VIRTUAL, "g-set", flag), (), "g-set", {"rate": 2}, 1), []
     assert checked(profile, 1, said.append).reuse == (flag != "leaky")
     assert ["second init" in text for text in said] == [True] * (flag == "leaky")
 
 
-@slow
+@pytest.mark.long(3)
 @pytest.mark.parametrize("flag", ["", "once"])
 def test_a_program_that_holds_but_is_not_deterministic_gets_a_warning(flag):
     command, said = python(VIRTUAL, "unique-ids", flag, "do=random.seed()"), []
@@ -149,7 +154,7 @@ def test_a_program_that_holds_but_is_not_deterministic_gets_a_warning(flag):
     assert ["not deterministic. Two runs of seed 1 diverge" in text for text in said] == [True]
 
 
-@slow
+@pytest.mark.long(3)
 def test_a_request_that_a_follower_wraps_and_forwards_arrives_once(tmp_path):
     edits = {
         'self.answer(client, request, error(11, "this node is not the leader"))':
@@ -164,7 +169,7 @@ def test_a_request_that_a_follower_wraps_and_forwards_arrives_once(tmp_path):
     assert ("relay", 2) not in copies
 
 
-@slow
+@pytest.mark.long(3)
 @pytest.mark.parametrize("wake", ["node.deadline", "50", "node.deadline * 1000 - 1"])
 def test_a_wake_in_seconds_or_as_a_duration_gets_a_warning(tmp_path, wake):
     program = edited({"node.deadline * 1000": wake}, tmp_path)
@@ -172,6 +177,7 @@ def test_a_wake_in_seconds_or_as_a_duration_gets_a_warning(tmp_path, wake):
     assert any("not a duration" in text for text in warnings) == ("1000" not in wake)
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("code", "kind", "words"),
     [
@@ -184,9 +190,13 @@ def test_a_wake_in_seconds_or_as_a_duration_gets_a_warning(tmp_path, wake):
             "protocol",
             "invalid done.*wak",
         ),
-        pytest.param("input()", "hang", "did not send done within 5 s", marks=slow),
-        pytest.param("os.close(1); os.read(0, 1)", "hang", "closed or redirected", marks=slow),
-        pytest.param("while 1: node.send('n0', {})", "hang", "endless loop", marks=slow),
+        pytest.param("input()", "hang", "did not send done within 5 s", marks=pytest.mark.long(3)),
+        pytest.param(
+            "os.close(1); os.read(0, 1)", "hang", "closed or redirected", marks=pytest.mark.long(3)
+        ),
+        pytest.param(
+            "while 1: node.send('n0', {})", "hang", "endless loop", marks=pytest.mark.long(3)
+        ),
     ],
 )
 def test_a_mistake_ends_the_run_with_advice(code, kind, words, monkeypatch):
@@ -197,6 +207,7 @@ def test_a_mistake_ends_the_run_with_advice(code, kind, words, monkeypatch):
     assert re.search(words, failure.text, re.DOTALL)
 
 
+@pytest.mark.long(1)
 def test_a_run_without_a_request_has_a_verdict(reference):
     plan = short("lin-kv", nodes=1)
     assert "n0 exited with code 3" in run(plan, command_for(["sh", "-c", "exit 3"])).failure.text
@@ -223,6 +234,7 @@ def test_a_power_cut_keeps_exactly_the_synced_changes_and_a_kill_keeps_all():
     assert ask("read")["entries"] == [1, 3, 5]
 
 
+@pytest.mark.long(1)
 def test_messages_that_go_round_end_the_wait_for_progress_early(monkeypatch):
     monkeypatch.setattr("cluster.sim.guests.world.LIVENESS_STEPS", 200)
     loop = "do=node.receive = lambda _, node=node: node.send('n0', {'type': 'again'})"
@@ -232,6 +244,7 @@ def test_messages_that_go_round_end_the_wait_for_progress_early(monkeypatch):
     assert outcome.steps < 1000
 
 
+@pytest.mark.long(1, core=True)
 def test_lines_and_stderr_may_be_larger_than_a_pipe():
     code = "do=sys.stderr.write('x' * 99_000); node.send('n0', {'in_reply_to': 0, 'type': 'x' * 200_000})"
     outcome = run(
@@ -240,6 +253,7 @@ def test_lines_and_stderr_may_be_larger_than_a_pipe():
     assert (outcome.failure, outcome.unknown) == (None, "")
 
 
+@pytest.mark.long(1)
 def test_the_child_of_a_wrapper_ends_with_the_processes(tmp_path):
     script = f'sleep 300 & echo $! > {tmp_path}/pid; "$@"'
     command = command_for(["sh", "-c", script, "sh", sys.executable, "-S", VIRTUAL, "echo"], 60)
@@ -249,20 +263,20 @@ def test_the_child_of_a_wrapper_ends_with_the_processes(tmp_path):
     until(lambda: has_ended(child))
 
 
-@slow
+@pytest.mark.long(3)
 def test_a_program_on_real_time_is_told_how_to_opt_in():
     with pytest.raises(NotOptedInError, match=r'(?s)small\.py.*"now".*"done".*tick'):
         run(short("echo", nodes=1), python(NODES / "small.py", "echo", timeout_s=5))
 
 
-@slow
+@pytest.mark.long(3)
 def test_the_skeleton_opts_in_and_makes_no_progress(tmp_path):
     failure = run(short("lin-kv"), python(copy("skeleton", tmp_path))).failure
     assert failure.kind == "progress"
     assert "n1 is follower in term 0" in failure.text
 
 
-@slow
+@pytest.mark.long(3)
 @pytest.mark.parametrize("workload", GUEST_WORKLOADS)
 def test_each_workload_passes_a_right_node_and_fails_a_wrong_one(workload):
     plans = [draw_guest_plan(seed, workload) for seed in range(1, 50)]
@@ -274,6 +288,7 @@ def test_each_workload_passes_a_right_node_and_fails_a_wrong_one(workload):
         assert any(run_guest(plan, wrong).failure for plan in plans)
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize("name", NEMESES)
 def test_a_named_nemesis_gives_every_seed_its_faults_and_no_others(name):
     for seed in range(20):
@@ -300,7 +315,7 @@ def test_a_schedule_of_the_built_in_node_refuses_a_fault_for_programs():
         decode_plan(encode_plan(plan))
 
 
-@slow
+@pytest.mark.long(3)
 @pytest.mark.parametrize("change", CHANGES)
 def test_a_fault_does_not_wait_for_a_change_that_the_statuses_never_show(change):
     status = "do=node.send('raftdeck', {'type': 'status', 'role': 'follower', 'term': 0})"
@@ -309,7 +324,8 @@ def test_a_fault_does_not_wait_for_a_change_that_the_statuses_never_show(change)
     assert run(plan, python(VIRTUAL, "echo", status)).struck
 
 
-@pytest.mark.parametrize("settle_s", [2, pytest.param(41, marks=slow)])  # 3 x 41 s > LIVENESS_S
+@pytest.mark.long(1, core=True)
+@pytest.mark.parametrize("settle_s", [2, 41])  # 3 x 41 s > LIVENESS_S
 def test_a_set_that_refuses_every_write_after_its_restart_fails(settle_s):
     refuse = "node.on_add = lambda _: {'type': 'error', 'code': 11}"
     flags = "g-set", "files", f"do=if now > 1500: {refuse}"
@@ -324,6 +340,7 @@ def test_a_set_that_refuses_every_write_after_its_restart_fails(settle_s):
     assert whole_story(plan, outcome)
 
 
+@pytest.mark.long(3)
 def test_a_read_under_another_name_does_not_make_up_for_a_refused_write(tmp_path):
     (path := tmp_path / "own.py").write_text(
         "def requests(client):\n"

@@ -33,6 +33,7 @@ def verdicts(world: World) -> dict[str, str]:
     return {finding.judge: finding.verdict.value for finding in findings_of(world)}
 
 
+@pytest.mark.long(1, core=True)
 def test_a_world_that_held_is_passed_by_every_judge(world: World) -> None:
     found = verdicts(world)
     assert set(found.values()) == {"pass"}
@@ -128,7 +129,7 @@ def first_failure(seeds: range) -> SeedFailure:
     pytest.fail(f"not found in {len(seeds)} seeds")
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10, core=True)
 def test_an_operation_that_is_applied_twice_is_found_by_the_judge_of_sessions() -> None:
     def forget(self: SessionTable, session: Session, *_: object) -> None:
         """Keep no answer."""
@@ -139,7 +140,7 @@ def test_an_operation_that_is_applied_twice_is_found_by_the_judge_of_sessions() 
     assert "duplicated: session " in failure.text
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10, core=True)
 def test_a_client_that_calls_what_is_in_doubt_refused_is_found_by_the_judge_of_sessions() -> None:
     complete = Lane._complete
 
@@ -152,7 +153,7 @@ def test_a_client_that_calls_what_is_in_doubt_refused_is_found_by_the_judge_of_s
     assert "refused and applied: session " in failure.text
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_the_turn_of_the_costly_judges_comes_with_the_seed() -> None:
     plan = plan_of(ALL_EVERY, "lite")
     for seed, asked in ((ALL_EVERY, True), (ALL_EVERY + 1, False)):

@@ -4,12 +4,11 @@ import pytest
 
 from cluster.sim.campaigns.campaign import SeedFailure, run_seed
 from node.assembly import assemble
-from tests.support.suites import EXTENDED
 
 
 @pytest.mark.parametrize(
     "seeds",
-    [pytest.param(4, marks=EXTENDED), pytest.param(400, marks=pytest.mark.long("simulator"))],
+    [pytest.param(4, marks=pytest.mark.long(3)), pytest.param(400, marks=pytest.mark.long(30))],
 )
 def test_the_paths_of_large_batches_survive_every_fault(seeds, monkeypatch):
     monkeypatch.setattr("node.storage.store.UNCACHED_BYTES_MIN", 0)

@@ -40,6 +40,7 @@ def starts(world):
     return sorted(node.incarnation for node in world.nodes.values())
 
 
+@pytest.mark.long(1, core=True)
 def test_held_frames_arrive_after_the_restart_of_their_receiver_and_of_their_sender(monkeypatch):
     monkeypatch.setattr("cluster.sim.world.lives._SET_BACK_PERMILLE", 0)
     world, marks = run(ScheduledFault(1, SECOND, FaultKind.HOLD, "one", 900 * MS, 400))
@@ -50,6 +51,7 @@ def test_held_frames_arrive_after_the_restart_of_their_receiver_and_of_their_sen
     assert any(op.kind == "get" and op.status == "ok" for op in world.probes[0].history)
 
 
+@pytest.mark.long(1, core=True)
 def test_a_reset_breaks_connections_and_kills_no_process():
     world, marks = run(ScheduledFault(0, SECOND, FaultKind.RESET, "leader", 400 * MS))
     assert marks[Mark.RESET] == 2
@@ -58,13 +60,14 @@ def test_a_reset_breaks_connections_and_kills_no_process():
 
 
 @pytest.mark.parametrize("back_ms", [0, 60_000])
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_node_rejoins_after_its_wall_clock_went_back(back_ms):
     world, marks = run(ScheduledFault(0, SECOND, FaultKind.WALL_CLOCK, "one", 50 * MS, back_ms))
     assert marks[Mark.LOWER_LIFE] == 1
     assert starts(world) == [1, 1, 2]
 
 
+@pytest.mark.long(1, core=True)
 def test_a_restore_takes_acknowledged_writes_back():
     world, marks = run(RESTORE)
     assert marks[Mark.RESTORED] == 1
@@ -81,7 +84,7 @@ def test_a_restore_takes_acknowledged_writes_back():
 
 
 @pytest.mark.parametrize("when", ["before", "after"])
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_a_put_that_was_never_stored_is_found_on_both_sides_of_a_restore(when):
     world, _ = run(RESTORE)
     operations = world.undone[0].operations if when == "before" else world.operations()
@@ -91,19 +94,21 @@ def test_a_put_that_was_never_stored_is_found_on_both_sides_of_a_restore(when):
         judge_run(world)
 
 
+@pytest.mark.long(1, core=True)
 def test_a_restore_is_left_out_if_the_members_have_changed_since_the_copy():
     world, marks = run(RESTORE, ScheduledFault(1, 1500 * MS, FaultKind.MEMBERS, "none", 0, 1))
     assert not marks[Mark.RESTORED]
     assert "restores nothing" in world.trace.text()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_leases_are_renewed_revoked_and_expire():
     _, marks = run(leases=True, safety_ns=12 * SECOND)
     for mark in (Mark.LEASE_RENEWED, Mark.LEASE_REVOKED, Mark.LEASE_EXPIRED, Mark.LEASE_GONE):
         assert marks[mark], mark
 
 
+@pytest.mark.long(1, core=True)
 def test_a_lease_id_that_comes_again_after_a_restore_is_found(monkeypatch):
     monkeypatch.setattr(ids, "lease_id", lambda session, seq, index: 7)
     monkeypatch.setattr("cluster.sim.world.holder.LeaseHolder._ended", lambda self, op: None)
@@ -117,6 +122,7 @@ def test_a_lease_id_that_comes_again_after_a_restore_is_found(monkeypatch):
         judge_run(world)
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("profile", PROFILES)
 def test_every_profile_draws_them_after_all_other_faults(profile):
     plans = [draw_plan(seed, profile) for seed in range(1, 61)]
@@ -136,6 +142,7 @@ def test_a_schedule_keeps_them():
     assert decode_plan(encode_plan(plan)) == plan
 
 
+@pytest.mark.long(1, core=True)
 def test_a_schedule_of_an_earlier_release_has_the_same_faults_and_replays():
     stored, drawn = decode_plan((STORED / "schedule.json").read_text()), draw_plan(4)
     others = tuple(fault for fault in drawn.faults if fault.kind not in LIVES)

@@ -14,7 +14,6 @@ from cluster.sim.world.schedule import LIVES, FaultKind, ScheduledFault
 from cluster.sim.world.world import World
 from node.raft.types import NodeId
 from node.storage.compaction import CompactionPolicy
-from tests.support.suites import first_by_default
 from wal.common.quantities import MS, SECOND
 
 QUIET = replace(draw_plan(1, "lite"), faults=(), codec=False, hold_bytes_max=0)
@@ -45,7 +44,7 @@ def assert_calm(world: World, coverage: Coverage) -> None:
     ("victims", "new", "count"),
     [("none", 2, 7), ("one", 0, 4), ("leader", 0, 4), ("minority", 1, 4), ("all", 1, 1)],
 )
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_the_voters_become_those_that_the_operator_wants(
     victims: str, new: int, count: int
 ) -> None:
@@ -60,6 +59,7 @@ def test_the_voters_become_those_that_the_operator_wants(
     assert stopped == [node for node in world.nodes if node not in world.operator.wish]
 
 
+@pytest.mark.long(1, core=True)
 def test_every_node_is_replaced_twice_and_nothing_is_lost() -> None:
     """Also the clients must find nodes that they did not know."""
     world, coverage = ran(members(0, 1000, "all", 5, 500), members(1, 3500, "all", 3, 500))
@@ -67,7 +67,7 @@ def test_every_node_is_replaced_twice_and_nothing_is_lost() -> None:
     assert coverage.marks[Mark.LEADER_REMOVED] == 2
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_removed_node_that_runs_on_does_no_harm() -> None:
     """It asks for votes, and the others have a leader (HomeStore #764)."""
     world, coverage = ran(members(0, 1000, "minority", 0, 60_000))
@@ -76,7 +76,7 @@ def test_a_removed_node_that_runs_on_does_no_harm() -> None:
     assert_calm(world, coverage)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_new_nodes_get_snapshots_without_an_election() -> None:
     """Large snapshots delayed heartbeats elsewhere (etcd #6753)."""
     plan = replace(QUIET, compaction=SMALL, value_bytes=(2500,), piece_bytes=500)
@@ -85,7 +85,8 @@ def test_new_nodes_get_snapshots_without_an_election() -> None:
     assert_calm(world, coverage)
 
 
-@pytest.mark.parametrize("seed", first_by_default([1, 2, 3, 4]))
+@pytest.mark.long(3, core=True)
+@pytest.mark.parametrize("seed", [1, 2, 3, 4])
 def test_a_node_that_returns_with_an_empty_directory_is_refused_and_replaced(seed: int) -> None:
     """It would have no data, and could vote twice (qdrant #1235)."""
     wiped = ScheduledFault(0, 1000 * MS, FaultKind.WIPE, "one", 100 * MS)
@@ -96,7 +97,8 @@ def test_a_node_that_returns_with_an_empty_directory_is_refused_and_replaced(see
     assert len(world.members()) == 5
 
 
-@pytest.mark.parametrize("seed", first_by_default(range(1, 9)))
+@pytest.mark.long(3, core=["1"])
+@pytest.mark.parametrize("seed", range(1, 9))
 def test_a_snapshot_may_be_ahead_of_the_log_after_a_power_cut(seed: int) -> None:
     """The leader applied what only the others had stored (PySyncObj #197)."""
     stalled = ScheduledFault(0, 2000 * MS, FaultKind.STALL_DISK, "leader", 1000 * MS, 600)
@@ -115,6 +117,7 @@ def test_damage_may_hit_a_minority_of_the_old_and_of_the_new_voters() -> None:
     assert atlas.is_sound(NODES[2:3], 3)
 
 
+@pytest.mark.long(1, core=True)
 def test_a_change_that_would_leave_too_few_good_disks_is_refused() -> None:
     wiped = ScheduledFault(0, 1000 * MS, FaultKind.WIPE, "one", 100 * MS)
     plan = replace(QUIET, nodes=3, seed=2)
@@ -141,7 +144,7 @@ def test_members_change_in_every_profile(profile: str) -> None:
     assert len(changing) > 8
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_change_goes_on_when_leaders_die() -> None:
     deaths = [
         ScheduledFault(number, (1000 + 400 * number) * MS, FaultKind.CRASH, "leader", SECOND)

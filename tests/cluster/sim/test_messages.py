@@ -59,7 +59,7 @@ def compare(plan):
     return messages
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_a_seed_is_recorded_message_by_message_and_its_result_does_not_change():
     messages = compare(draw_plan(18, "swarm"))
     assert {record.group for record in messages} >= {0, 1}
@@ -67,14 +67,14 @@ def test_a_seed_is_recorded_message_by_message_and_its_result_does_not_change():
     assert any(record.duplicate for record in messages)
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(3)
 @pytest.mark.parametrize("profile", ["lite", "swarm", "dlog"])
 @pytest.mark.parametrize("seed", range(4))
 def test_so_are_other_seeds(seed, profile):
     compare(draw_plan(seed, profile))
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(3)
 def test_the_command_prints_the_same_for_a_seed_and_for_its_recording(tmp_path, capsys):
     record_run(draw_plan(196), tmp_path)
     with Recording.open(tmp_path) as recording:

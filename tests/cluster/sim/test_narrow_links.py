@@ -80,7 +80,7 @@ def group(node):
 
 
 @pytest.mark.parametrize("rate", [20_000, 100_000, 500_000])
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_snapshot_fills_a_narrow_link_and_lets_heartbeats_pass(rate):
     story = Story(COMPACTING, rate)
     last, term = story.need_snapshot(6 * rate), group(story.lead).core.term
@@ -110,6 +110,7 @@ def test_an_append_that_takes_many_election_timeouts_reaches_the_quorum():
     assert story.sent[Append, story.late.node] < 310_000
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("rate", "size", "groups"),
     [(125_000, 200_000, 1), (125_000, 1 << 20, 1), (20_000, 100_000, 1), (125_000, 100_000, 9)],
@@ -127,6 +128,7 @@ def test_a_large_put_commits_in_the_time_of_its_bytes_and_crosses_once(rate, siz
     assert total < story.sent[Append, story.late.node] < 1.05 * total
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("size", [10, 500_000])
 def test_a_preferred_leader_whose_appends_are_lost_soon_makes_way_each_time(size):
     story = Story(replace(QUIET, groups=2), 1)
@@ -156,7 +158,7 @@ def test_a_learner_gets_no_vote_while_the_log_is_still_on_its_way():
     assert group(new).core.log.last_index >= last
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_batches_of_a_log_that_outlast_every_timeout_are_stored_and_repaired():
     plan = replace(LOG, operations=1, value_bytes=(100_000,))
     story = Story(plan, 20_000)
@@ -169,6 +171,7 @@ def test_batches_of_a_log_that_outlast_every_timeout_are_stored_and_repaired():
         assert story.sent[Parcel, node] < 1.2 * story.lead.records.live_bytes
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(("writes", "value_bytes"), [(6, 10_000), (1, 100_000)])
 def test_a_consumer_reads_over_a_narrow_link(writes, value_bytes):
     story = Story(replace(LOG, operations=writes, value_bytes=(value_bytes,)), 1)

@@ -19,11 +19,10 @@ from cluster.sim.guests.own_files import OwnFiles
 from cluster.sim.guests.processes import AT_SYNC, Process, Processes, RefusedError, command_for
 from cluster.sim.guests.world import run_guest
 from tests.cluster.sim.adapted import short
-from tests.cluster.sim.native import INIT, ONLY_HERE, TICK, compiled, run_alone, tool, under_adapter
+from tests.cluster.sim.native import INIT, ONLY_HERE, TICK, compiled, run_alone, under_adapter
+from tests.support.tools import need
 
 pytestmark = [pytest.mark.process, pytest.mark.linux, ONLY_HERE]
-slow = pytest.mark.long("rust")
-guard = pytest.mark.long("extended", "rust")
 ECHO = "int main() { pthread_t id; pthread_create(&id, 0, serve, 0); pthread_join(id, 0); }"
 SAY = r"""#define say(format, ...) (printf("{\"src\":\"n1\",\"dest\":\"c1\",\"body\":{\"type\":\"said\",\"text\":\"" \
   format "\"}}\n", __VA_ARGS__), fflush(stdout))
@@ -116,18 +115,19 @@ def assert_repeats(command):
     assert processes.started == 2
 
 
+@pytest.mark.long(3)
 def test_a_c_program_gets_the_adapter_and_repeats_its_run_after_a_reset():
     lines = []
     assert_repeats(adapted(command_for([compiled(ECHO)], 60), lines.append))
     assert lines == ["the program runs on virtual time through the adapter for Rust, C and C++"]
 
 
-@slow
+@pytest.mark.long(3)
 def test_a_cpp_program_with_threads_conditions_and_streams_repeats_its_run():
     assert_repeats(under_adapter(compiled(CPP, compiler="c++")))
 
 
-@guard
+@pytest.mark.long(10)
 def test_a_process_begins_a_new_life_under_another_name():
     source = "int main() { char line[4096]; for (int inits = 0; fgets(line, sizeof line, stdin); answer(line))"
     source += ' assert((inits += !!strstr(line, "node_ids")) == 1); }'
@@ -143,17 +143,17 @@ def times_of(waits):
     return dict(zip(waits, map(float, said(program)), strict=True))
 
 
-@guard
+@pytest.mark.long(1)
 def test_every_kind_of_wait_takes_exactly_its_time():
     assert times_of(WAITS) == pytest.approx(dict.fromkeys(WAITS, 30.005), abs=0.005)
 
 
-@guard
+@pytest.mark.long(1)
 def test_a_polling_loop_lets_time_pass_and_is_at_most_8_ms_late():
     assert times_of(LOOPS) == pytest.approx(dict.fromkeys(LOOPS, 34.5), abs=4.5)
 
 
-@guard
+@pytest.mark.long(1)
 def test_a_loop_that_polls_under_a_lock_does_not_starve_the_threads_that_wait_for_it(tmp_path):
     source = """pthread_mutex_t lock; pthread_t id;
 void *watch(void *_) { for (;; pthread_mutex_unlock(&lock)) pthread_mutex_lock(&lock), now_ms(); }
@@ -167,7 +167,7 @@ int main() {
     assert sum(len(messages) for messages, _ in steps) == 1
 
 
-@guard
+@pytest.mark.long(1)
 def test_the_virtual_ids_and_clocks_hold_in_rarer_calls():
     source = r"""#include <sys/resource.h>
 #include <sys/timeb.h>
@@ -187,7 +187,7 @@ int main() {
     assert said(compiled(SAY + source, "-w")) == ["300 3"]
 
 
-@guard
+@pytest.mark.long(1)
 def test_the_seed_alone_decides_random_numbers_addresses_and_the_order_of_threads(monkeypatch):
     program = compiled(SAY + CHANCE, "-w")
     first, other = said(program), said(program, 2)
@@ -204,7 +204,7 @@ def test_the_seed_alone_decides_random_numbers_addresses_and_the_order_of_thread
         os.sched_setaffinity(0, processors)
 
 
-@guard
+@pytest.mark.long(1)
 def test_an_unfinished_line_waits_for_its_end_in_a_later_step():
     half = r'printf("{\"src\":\"n1\",\"dest\":\"c1\","); fflush(stdout); sleep(5);'
     rest = r'dprintf(dup(1), "\"body\":{\"type\":\"late\"}}\n"); pause();'
@@ -212,7 +212,7 @@ def test_an_unfinished_line_waits_for_its_end_in_a_later_step():
     assert run_alone(under_adapter(program)) == ([{"type": "late"}], 5000)
 
 
-@guard
+@pytest.mark.long(3, core=True)
 def test_a_message_leaves_before_a_sync_and_a_life_can_end_there(tmp_path):
     sync = 'chdir(getenv("RAFTDECK_NODE_DIR")); int fd = creat("log", 0600); write(fd, "x", 1); fsync(fd)'
     program = compiled(f'{SAY}int main() {{ say("%d", 1); {sync}; say("%d", 2); pause(); }}')
@@ -227,7 +227,7 @@ def test_a_message_leaves_before_a_sync_and_a_life_can_end_there(tmp_path):
                 assert not process.is_busy
 
 
-@slow
+@pytest.mark.long(3)
 def test_a_program_that_does_not_fork_for_a_debugger_runs_the_same(monkeypatch):
     program = compiled(SAY + CHANCE, "-w")
     forked = said(program)
@@ -235,7 +235,7 @@ def test_a_program_that_does_not_fork_for_a_debugger_runs_the_same(monkeypatch):
     assert said(program) == forked
 
 
-@guard
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("body", "words"),
     [
@@ -249,42 +249,29 @@ def test_a_crash_is_the_programs_own(body, words):
     assert words in run_main(body).failure.text
 
 
-@guard
+@pytest.mark.long(1)
 def test_an_error_inside_the_adapter_is_unknown():
     run = run_main("for (int fd = 3; fd < 300; fd++) close(fd); pause()")
     assert run.failure is None
     assert "cannot read from the simulator" in run.unknown
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize(
     ("body", "words"),
     [
-        pytest.param("socket(AF_INET, SOCK_STREAM, 0)", "uses a socket", marks=guard),
-        pytest.param('system("true")', "another process", marks=guard),
-        pytest.param("fork()", "another process", marks=slow),
-        pytest.param("alarm(1)", "signal as a timer", marks=slow),
-        pytest.param("pthread_cancel(pthread_self())", "cancels a thread", marks=slow),
-        pytest.param(
-            "pthread_t id; pthread_create(&id, 0, serve, 0); pthread_kill(id, SIGUSR1)",
-            "signal to another thread",
-            marks=slow,
-        ),
-        pytest.param(
-            'pthread_setname_np(pthread_self(), "spinner"); for (;;)',
-            'thread "spinner" has computed for 2 s',
-            marks=guard,
-        ),
-        pytest.param(
-            'for (;;) flock(open("program", O_RDONLY), LOCK_EX)', "waits in the kernel", marks=slow
-        ),
-        pytest.param('for (;;) fputs("idle\\n", stderr)', "--release\n`raftdeck", marks=slow),
-        pytest.param(
-            "sigset_t all; sigfillset(&all); sigprocmask(SIG_BLOCK, &all, 0); kill(getpid(), SIGUSR1)",
-            "signal to another thread",
-            marks=slow,
-        ),
-        pytest.param("sigqueue(getpid(), SIGUSR1, (union sigval){0})", "signal", marks=slow),
-        pytest.param("fcntl(0, F_SETOWN, getpid())", "SIGIO", marks=slow),
+        ("socket(AF_INET, SOCK_STREAM, 0)", "uses a socket"),
+        ('system("true")', "another process"),
+        ("fork()", "another process"),
+        ("alarm(1)", "signal as a timer"),
+        ("pthread_cancel(pthread_self())", "cancels a thread"),
+        ("pthread_t id; pthread_create(&id, 0, serve, 0); pthread_kill(id, SIGUSR1)", "signal to another thread"),
+        ('pthread_setname_np(pthread_self(), "spinner"); for (;;)', 'thread "spinner" has computed for 2 s'),
+        ('for (;;) flock(open("program", O_RDONLY), LOCK_EX)', "waits in the kernel"),
+        ('for (;;) fputs("idle\\n", stderr)', "--release\n`raftdeck"),
+        ("sigset_t all; sigfillset(&all); sigprocmask(SIG_BLOCK, &all, 0); kill(getpid(), SIGUSR1)", "signal to another thread"),
+        ("sigqueue(getpid(), SIGUSR1, (union sigval){0})", "signal"),
+        ("fcntl(0, F_SETOWN, getpid())", "SIGIO"),
     ],
     ids=["socket", "system", "fork", "alarm", "cancel", "signal", "spin", "flock",
          "logging", "blocked", "queued", "sigio"],
@@ -294,13 +281,13 @@ def test_what_the_adapter_cannot_control_is_refused(body, words):
         run_main(body)
 
 
-@guard
+@pytest.mark.long(1)
 @pytest.mark.parametrize(
     ("flag", "words"),
     [
         ("-static", "is a static binary"),
         ("-Wl,--dynamic-linker=/lib/ld-musl-x86_64.so.1", "another C library"),
-        pytest.param("-fsanitize=address", "sanitizer", marks=slow),
+        ("-fsanitize=address", "sanitizer"),
     ],
 )
 def test_a_binary_that_cannot_load_the_adapter_is_refused(flag, words):
@@ -328,13 +315,14 @@ def test_the_interpreter_of_another_language_gets_no_native_adapter(name):
     assert ADAPTERS["Rust, C and C++"].wrap((name, "script")) is None
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize(
     "flags",
     [
-        pytest.param(["-DDELAY=0"], marks=guard),
-        pytest.param(["-DDELAY=1000000"], marks=slow),
-        pytest.param(["-DDELAY=1000000", "-static"], marks=slow),
-        pytest.param(["-DDELAY=3000000", "-static"], marks=slow),
+        ["-DDELAY=0"],
+        ["-DDELAY=1000000"],
+        ["-DDELAY=1000000", "-static"],
+        ["-DDELAY=3000000", "-static"],
     ],
 )
 def test_a_binary_that_opts_in_gets_no_adapter(flags):
@@ -342,20 +330,20 @@ def test_a_binary_that_opts_in_gets_no_adapter(flags):
     assert adapted(command, print) is command
 
 
-@guard
+@pytest.mark.long(1)
 def test_a_program_that_rejects_unknown_fields_is_adapted_or_refused_but_not_blamed():
     assert_repeats(adapted(command_for([compiled(STRICT)], 60), print))
     with pytest.raises(ObstacleError, match="static"):
         adapted(command_for([compiled(STRICT, "-static")], 60), print)
 
 
-@slow
+@pytest.mark.long(3)
 def test_a_static_program_that_crashes_anyway_keeps_its_own_mistake():
     command = command_for([compiled("int main() { return 1; }", "-static")], 60)
     assert adapted(command, print) is command
 
 
-@slow
+@pytest.mark.long(3)
 def test_a_static_program_is_refused_before_an_adapter_is_announced():
     lines, command = [], command_for([compiled(ECHO, "-static")])
     with pytest.raises(ObstacleError, match="static"):
@@ -363,7 +351,7 @@ def test_a_static_program_is_refused_before_an_adapter_is_announced():
     assert not any("through the adapter" in line for line in lines)
 
 
-@slow
+@pytest.mark.long(3)
 @pytest.mark.parametrize(
     ("source", "flags"),
     [
@@ -380,7 +368,7 @@ def test_a_refusal_does_not_wait_for_a_program_that_reads_on(source, flags):
         run_alone(adapted(command, print))
 
 
-@guard
+@pytest.mark.long(1)
 def test_a_missing_compiler_or_cache_is_named(monkeypatch, tmp_path):
     command = under_adapter(compiled(ECHO))
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "program"))
@@ -391,7 +379,7 @@ def test_a_missing_compiler_or_cache_is_named(monkeypatch, tmp_path):
         command.wrapped()
 
 
-@slow
+@pytest.mark.long(3)
 def test_parallel_builds_leave_one_adapter_that_works_from_a_path_with_spaces(
     monkeypatch, tmp_path
 ):
@@ -403,7 +391,7 @@ def test_parallel_builds_leave_one_adapter_that_works_from_a_path_with_spaces(
     assert_repeats(under_adapter(compiled(ECHO)))
 
 
-@guard
+@pytest.mark.long(1)
 def test_the_source_compiles_without_warnings():
     flags = "-std=gnu11", "-Wall", "-Wextra", "-Werror", "-fsyntax-only"
-    subprocess.run([tool("cc"), *flags, *building.SOURCE.glob("*.c")], check=True)
+    subprocess.run([need("cc"), *flags, *building.SOURCE.glob("*.c")], check=True)

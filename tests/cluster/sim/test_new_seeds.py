@@ -17,13 +17,13 @@ def assert_holds(task):
     assert total.acked > 10 * task.seeds
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(30, core=["dlog", "transactions", "settings", "syncs"])
 @pytest.mark.parametrize("profile", SEEDS)
 def test_fixed_seeds_hold(profile):
     assert_holds(Task(1, SEEDS[profile] // 2, profile))
 
 
-@pytest.mark.long("seeds")
+@pytest.mark.long(30)
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("profile", SEEDS)
 def test_new_seeds_hold(profile, capsys):

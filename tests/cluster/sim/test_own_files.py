@@ -23,7 +23,6 @@ from tests.support.paths import ROOT
 from wal.common.quantities import MS, SECOND
 
 pytestmark = pytest.mark.process
-slow, guard = pytest.mark.long("simulator"), pytest.mark.long("extended")
 TRAFFIC = Traffic(kind="g-set", rate=20, concurrency=1, settle_s=1)
 CUT = GuestFault(0, SECOND // 2, FaultKind.POWER, "all", 10 * MS, nodes=(1,))
 PLAN = GuestPlan(
@@ -51,7 +50,7 @@ def drawn(seed, **fields):
     return replace(draw_guest_plan(seed, TRAFFIC, nodes=1, nemesis=["powercut"]), **fields)
 
 
-@guard
+@pytest.mark.long(3, core=True)
 def test_a_cut_loses_unsynced_appends_and_a_kill_or_an_older_schedule_does_not():
     older = json.loads(encode_plan(PLAN))
     del older["plan"]["own_files"]
@@ -70,9 +69,8 @@ RELEASED = json.loads((ROOT / "tests/releases/own-files-schedules.json").read_te
 """Schedules that the release 3b16d369 has written, with what their runs did there."""
 
 
-@pytest.mark.parametrize(
-    "stored", [pytest.param(x, marks=guard if n == 0 else slow) for n, x in enumerate(RELEASED)]
-)
+@pytest.mark.long(3, core=["stored0"])
+@pytest.mark.parametrize("stored", [x for n, x in enumerate(RELEASED)])
 def test_a_released_schedule_replays_unchanged_beside_a_new_one(stored):
     plan = decode_as(GuestPlan, json.dumps(stored["schedule"]))
     plans = (replace(plan, own_files_version=2), plan)
@@ -87,8 +85,8 @@ def test_a_released_schedule_replays_unchanged_beside_a_new_one(stored):
 @pytest.mark.parametrize(
     "left_out",
     [
-        pytest.param("waiting", marks=guard),
-        *(pytest.param(word, marks=slow) for word in ("await", "callback")),
+        pytest.param("waiting", marks=pytest.mark.long(3, core=True)),
+        *(pytest.param(word, marks=pytest.mark.long(10)) for word in ("await", "callback")),
     ],
 )
 def test_a_cut_before_a_sync_finds_an_answer_that_did_not_wait_for_it(left_out):
@@ -100,7 +98,7 @@ def test_a_cut_before_a_sync_finds_an_answer_that_did_not_wait_for_it(left_out):
         assert run_guest(replace(early, faults=run.struck), processes).digest == run.digest
 
 
-@guard
+@pytest.mark.long(3)
 def test_a_mapped_file_leaves_the_verdict_unknown():
     with store("stores.py mapped") as processes:
         run = run_guest(PLAN, processes)
@@ -108,7 +106,7 @@ def test_a_mapped_file_leaves_the_verdict_unknown():
     assert "n0: set is mapped with mmap" in run.unknown
 
 
-@guard
+@pytest.mark.long(3)
 def test_data_in_the_temporary_directory_leaves_the_verdict_unknown():
     with store("stores.py append sync place") as processes:
         run, again = run_guest(PLAN, processes), run_guest(PLAN, processes)
@@ -118,7 +116,7 @@ def test_data_in_the_temporary_directory_leaves_the_verdict_unknown():
     assert again.unknown == run.unknown
 
 
-@slow
+@pytest.mark.long(10)
 def test_a_system_without_a_watcher_leaves_the_verdict_unknown(monkeypatch):
     monkeypatch.setattr(own_files, "refusal", lambda: "it needs Linux")
     with store("stores.py append sync") as processes:
@@ -127,7 +125,7 @@ def test_a_system_without_a_watcher_leaves_the_verdict_unknown(monkeypatch):
     assert "cannot be watched here (it needs Linux)" in run.unknown
 
 
-@slow
+@pytest.mark.long(10)
 def test_a_program_that_never_syncs_gets_cuts_only_on_request():
     plan = replace(PLAN, kills="stored")
     with store("stores.py append sync directory") as processes:
@@ -138,7 +136,7 @@ def test_a_program_that_never_syncs_gets_cuts_only_on_request():
         assert run_guest(plan, processes).failure.finding
 
 
-@slow
+@pytest.mark.long(30)
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(
     ("words", "model"),
@@ -164,7 +162,7 @@ def test_a_store_that_is_not_durable_fails_and_repeats_in_new_processes(words, m
     assert (pinned.digest, any(losses(pinned))) == (run.digest, True)
 
 
-@slow
+@pytest.mark.long(30)
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(
     "words",

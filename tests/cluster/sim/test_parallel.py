@@ -23,7 +23,7 @@ def sums(campaign: Campaign) -> tuple[object, ...]:
     )
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(10)
 def test_two_processes_find_what_one_does(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.sim.campaigns.parallel.CHUNK", 4)
     task = Task(1, 6, "lite")  # two chunks
@@ -34,7 +34,7 @@ def test_two_processes_find_what_one_does(monkeypatch: pytest.MonkeyPatch) -> No
     assert one.corpus[0] == 1, "the first seed is always new"
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(10)
 def test_what_is_done_is_not_done_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.sim.campaigns.parallel.CHUNK", 5)
     path = tmp_path / "progress.json"
@@ -75,7 +75,7 @@ def test_a_file_that_is_no_progress_is_refused_and_kept(tmp_path: Path, text: st
     assert path.read_text() == text
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_progress_of_another_campaign_is_refused(tmp_path: Path) -> None:
     path = tmp_path / "progress.json"
     run_task(Task(1, 1, "lite"), 1, lambda *_: None, path)
@@ -84,7 +84,7 @@ def test_progress_of_another_campaign_is_refused(tmp_path: Path) -> None:
         run_task(Task(1, 2, "lite"), 1, lambda *_: None, path)
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(300)
 def test_every_mark_is_reached() -> None:
     coverage = Coverage()
     seed = 1

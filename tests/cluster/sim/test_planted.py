@@ -34,18 +34,18 @@ def test_the_manual_lists_every_planted_bug_with_its_seed() -> None:
     assert listed == [(name, str(clue.seed)) for name, clue in clues.items()]
 
 
-@pytest.mark.parametrize("name", first_by_default(FREQUENT, 6))
+@pytest.mark.parametrize("name", first_by_default(FREQUENT, 6, core=True))
 def test_a_planted_bug_is_found(name: str) -> None:
     find(FREQUENT[name], CLUES[name], range(1, SEEDS_MAX + 1))
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(100)
 @pytest.mark.parametrize("name", bugs.RARE)
 def test_a_planted_bug_that_needs_a_coincidence_is_found(name: str) -> None:
     find(bugs.RARE[name], CLUES[name], range(1, RARE_SEEDS_MAX + 1))
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(10)
 @pytest.mark.parametrize("seed", sorted({CLUES[name].seed for name in lives.LIVES}))
 def test_the_seed_of_a_clue_holds_without_its_bug(seed: int) -> None:
     outcome = run_seed(seed)
@@ -61,7 +61,7 @@ def test_a_crash_of_the_planted_code_itself_is_no_finding() -> None:
 
 
 @pytest.mark.parametrize("name", damage.DAMAGE)
-@pytest.mark.long("simulator")
+@pytest.mark.long(10)
 def test_a_bug_about_damage_needs_damage_to_be_found(name: str) -> None:
     with damage.DAMAGE[name]():
         for seed in range(1, 5):
@@ -81,7 +81,7 @@ def test_a_found_bug_names_its_property_and_the_command_that_repeats_it() -> Non
     assert "raftdeck sim replay 1 --profile lite" in str(outcome)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_nothing_stays_planted() -> None:
     with bugs.ack_before_fsync():
         pass

@@ -16,14 +16,14 @@ bugs = load_planted("policy_bugs.py")
 run = partial(run_seed, profile="policies")
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 @pytest.mark.parametrize("seed", range(1, 13))
 def test_changes_of_the_policy_break_no_invariant(seed):
     outcome = run(seed)
     assert not isinstance(outcome, SeedFailure), str(outcome)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("bug", "finding"),
     [

@@ -25,7 +25,6 @@ from tests.cluster.sim.adapted import (
 from wal.common.quantities import MS
 
 pytestmark = pytest.mark.process
-slow, guard = pytest.mark.long("simulator"), pytest.mark.long("extended")
 
 
 @pytest.fixture(autouse=True)
@@ -48,23 +47,21 @@ def assert_answers_30_ms_late(command, latest_ms=40):
     assert run.steps < run.virtual_ns / (2 * MS)
 
 
+@pytest.mark.long(3)
 @pytest.mark.parametrize(
     ("name", "way"),
     [
-        pytest.param("polls.py", "select", marks=guard),
-        pytest.param("polls.cjs", "immediate", marks=guard),
-        *(
-            pytest.param("polls.py", way, marks=slow)
-            for way in ("read", "clock", "queue", "asyncio")
-        ),
-        *(pytest.param("polls.cjs", way, marks=slow) for way in ("promise", "clock", "read")),
+        ("polls.py", "select"),
+        ("polls.cjs", "immediate"),
+        *(("polls.py", way) for way in ("read", "clock", "queue", "asyncio")),
+        *(("polls.cjs", way) for way in ("promise", "clock", "read")),
     ],
 )
 def test_a_polling_loop_lets_time_pass_and_meets_its_deadlines(name, way):
     assert_answers_30_ms_late(under_adapter(NODES / "ordinary" / name, way))
 
 
-@slow
+@pytest.mark.long(3)
 @pytest.mark.parametrize(("name", "way"), [("polls.py", "select"), ("polls.cjs", "immediate")])
 def test_a_polling_loop_is_recognised_once_for_all_lives(name, way):
     command = command_for([interpreter(name), NODES / "ordinary" / name, way], 60)
@@ -73,26 +70,27 @@ def test_a_polling_loop_is_recognised_once_for_all_lives(name, way):
     assert_answers_30_ms_late(command)
 
 
-@slow
+@pytest.mark.long(3)
 def test_a_loop_that_sleeps_for_no_time_lets_time_pass():
     source = "import time\nend = time.time() + 1\nwhile time.time() < end: time.sleep(0)\nexit(4)"
     assert 990 * MS < run_source("x.py", source).failure.at_ns < 1010 * MS
 
 
-@guard
+@pytest.mark.long(1)
 def test_many_readings_of_the_clock_take_no_time_in_a_program_that_sleeps():
     source = "import time\nfor _ in range(90_000): time.time()\nraise SystemExit(4)"
     assert run_source("x.py", source).failure.at_ns == 0
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize(
     ("name", "source"),
     [
-        pytest.param("x.py", "print('no log', end='')", marks=guard),
-        pytest.param("x.py", "import os\nprint('no log')\nos._exit(0)", marks=slow),
-        pytest.param("x.py", "print('no log')\n1 / 0", marks=slow),
-        pytest.param("x.js", "console.log('no log'); process.exit()", marks=guard),
-        pytest.param("x.js", "console.log('no log'); throw 1", marks=slow),
+        ("x.py", "print('no log', end='')"),
+        ("x.py", "import os\nprint('no log')\nos._exit(0)"),
+        ("x.py", "print('no log')\n1 / 0"),
+        ("x.js", "console.log('no log'); process.exit()"),
+        ("x.js", "console.log('no log'); throw 1"),
     ],
 )
 def test_a_program_that_ends_shows_its_last_output(name, source):
@@ -102,7 +100,7 @@ def test_a_program_that_ends_shows_its_last_output(name, source):
     assert "unsent" not in failure.text
 
 
-@guard
+@pytest.mark.long(1)
 def test_temporary_files_last_for_one_run_and_count_as_no_storage(tmp_path, monkeypatch):
     (temporary := tmp_path / "temporary").mkdir()
     monkeypatch.setenv("TMPDIR", str(temporary))
@@ -115,7 +113,7 @@ def test_temporary_files_last_for_one_run_and_count_as_no_storage(tmp_path, monk
     assert os.listdir(temporary) == []
 
 
-@slow
+@pytest.mark.long(3)
 @pytest.mark.parametrize(
     ("name", "source"),
     [
@@ -138,7 +136,7 @@ def test_a_polling_loop_with_much_work_in_each_turn_is_no_hang(name, source):
     assert "exited with code 4" in failure.text
 
 
-@slow
+@pytest.mark.long(3)
 def test_a_loop_that_sends_in_each_turn_is_told_so():
     source = """import json
 while True:

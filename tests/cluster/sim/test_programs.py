@@ -39,7 +39,6 @@ from wal.common.quantities import SECOND
 pytestmark = pytest.mark.process
 NODES = Path(__file__).parents[1] / "kinds" / "program" / "nodes"
 LIGHT = ("-w", "echo", "--rate", "1", "--nemesis", "delay", "--nodes", "3")
-slow = pytest.mark.long("simulator")
 
 
 @pytest.fixture(autouse=True)
@@ -56,6 +55,7 @@ def sim(flaw, *words):
     return call_raftdeck("sim", *words, "--bin", name, "--", *arguments)
 
 
+@pytest.mark.long(10, core=True)
 def test_a_failure_becomes_a_story_whose_commands_repeat_it():
     answer = sim("old votes", "run", *LIGHT, "--jobs=1", "--json")
     document = json.loads(answer.stdout)
@@ -85,6 +85,7 @@ def test_a_failure_becomes_a_story_whose_commands_repeat_it():
     assert messages[-1].summary == verdict
 
 
+@pytest.mark.long(3)
 def test_a_failure_that_cannot_be_repeated_says_where_two_runs_part():
     answer = sim("random", "run", *LIGHT, "--jobs=1")
     assert answer.returncode == Exit.FAILED
@@ -93,7 +94,7 @@ def test_a_failure_that_cannot_be_repeated_says_where_two_runs_part():
     assert not Path("raftdeck-sim").exists()
 
 
-@slow
+@pytest.mark.long(10)
 def test_a_failure_that_needs_a_leaky_reset_is_only_a_warning():
     profile = GuestProfile(command_for(voter("leak")), voter("leak"), "echo", nemesis=())
     total = run_seeds(profile, [1, 2])
@@ -104,7 +105,7 @@ def test_a_failure_that_needs_a_leaky_reset_is_only_a_warning():
     assert "gets a new process" in answer.stderr
 
 
-@slow
+@pytest.mark.long(10)
 def test_a_pool_runs_the_seeds_and_names_a_host_without_the_program():
     profile = GuestProfile(command_for(voter("")), voter(""), "echo", nemesis=())
     absent = replace(profile, command=msgspec.structs.replace(profile.command, arguments=("/no",)))
@@ -115,14 +116,14 @@ def test_a_pool_runs_the_seeds_and_names_a_host_without_the_program():
             run_task(Task(1, 2, absent), pool, lambda *_: None)
 
 
-@slow
+@pytest.mark.long(10)
 def test_the_story_of_a_crash_ends_with_its_message_and_stderr():
     story, _, verdict = sim("crash", "run", *LIGHT, "--jobs=1").stdout.partition("FAILED")
     assert story.endswith("'s beg {era: 1}.\n")
     assert "no begging" in verdict
 
 
-@slow
+@pytest.mark.long(10)
 def test_a_program_that_ends_at_once_is_reported_without_a_story():
     answer = call_raftdeck("sim", "run", "--jobs=1", "--bin", "false")
     assert answer.returncode == Exit.FAILED
@@ -130,14 +131,14 @@ def test_a_program_that_ends_at_once_is_reported_without_a_story():
     assert not Path("raftdeck-sim").exists()
 
 
-@slow
+@pytest.mark.long(10)
 def test_without_shrinking_every_failing_seed_is_reported_with_its_options():
     answer = sim("wrong", "run", *LIGHT, "--seeds=2", "--no-shrink", "--json")
     _, second = json.loads(answer.stdout)["failures"]
     assert second["text"] in call_raftdeck(*shlex.split(second["command"])[1:]).stdout
 
 
-@slow
+@pytest.mark.long(10)
 def test_minimise_leaves_one_request_of_a_program_without_statuses():
     cut = GuestFault(7, 0, FaultKind.CUT, "one", 10 * SECOND, nodes=(1,))
     plan = replace(draw_guest_plan(1, "broadcast", nodes=5), faults=(cut,))
@@ -149,6 +150,7 @@ def test_minimise_leaves_one_request_of_a_program_without_statuses():
     assert sim("no retry", "replay", "cut.json", "--without=7").returncode == Exit.HELD
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize(
     ("line", "words"),
     [
@@ -184,11 +186,13 @@ def test_a_wrong_command_line_is_refused_with_a_remedy(line, words):
     assert words in answer.stderr
 
 
+@pytest.mark.long(1)
 def test_a_single_node_gets_no_faults_of_links():
     kinds = {fault.kind for seed in range(30) for fault in draw_guest_plan(seed, nodes=1).faults}
     assert kinds == {FaultKind.PAUSE, FaultKind.CRASH, FaultKind.POWER, FaultKind.SLOW_DISK}
 
 
+@pytest.mark.long(1)
 def test_a_fault_after_the_end_of_all_faults_gets_a_warning():
     late = GuestFault(7, 99 * SECOND, FaultKind.CUT, "one", SECOND)
     Path("late.json").write_text(encode_plan(replace(draw_guest_plan(1), faults=(late,))))
@@ -196,6 +200,7 @@ def test_a_fault_after_the_end_of_all_faults_gets_a_warning():
     assert "these faults never strike: 7;" in answer.stderr
 
 
+@pytest.mark.long(1)
 def test_a_directory_does_not_hide_a_program_on_the_path():
     Path("false").mkdir()
     assert command_for(["false"]).arguments == (shutil.which("false"),)
@@ -203,6 +208,7 @@ def test_a_directory_does_not_hide_a_program_on_the_path():
         command_for(["./false"])
 
 
+@pytest.mark.long(1)
 def test_junit_has_the_story_of_a_failure():
     check = Finding("simulator", Verdict.FAIL, "seed 2", ["n1 wins", "raftdeck sim replay 2"])
     run = {"scenario": "s", "seed": 1, "seconds": 0, "report": "", "verdict": "fail"}
@@ -210,6 +216,7 @@ def test_junit_has_the_story_of_a_failure():
     assert b'"simulator: seed 2">simulator: seed 2\nn1 wins\nraftdeck sim replay 2<' in text
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize("node", [0, 4])
 def test_a_fault_of_a_node_that_does_not_exist_is_refused(node):
     document = json.loads(encode_plan(draw_guest_plan(1, nodes=3)))
@@ -218,6 +225,7 @@ def test_a_fault_of_a_node_that_does_not_exist_is_refused(node):
         decode_as(GuestPlan, json.dumps(document))
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize(
     ("change", "words"),
     [
@@ -237,6 +245,7 @@ def test_a_schedule_with_an_impossible_value_is_refused(change, words):
         decode_as(GuestPlan, json.dumps(document))
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize("kind", [FaultKind.LOSS, FaultKind.LATE, FaultKind.DUPLICATE])
 def test_noise_for_more_than_all_messages_is_refused(kind):
     fault = GuestFault(0, 0, kind, "all", SECOND, 1000)
@@ -244,7 +253,7 @@ def test_noise_for_more_than_all_messages_is_refused(kind):
         replace(fault, amount=1001)
 
 
-@slow
+@pytest.mark.long(10)
 def test_a_seed_without_a_verdict_comes_with_its_command():
     answer = sim("mute", "run", *LIGHT, "--seed=7", "--seeds=1", "--jobs=1")
     again = shlex.split(answer.stdout.splitlines()[-1])
@@ -252,6 +261,7 @@ def test_a_seed_without_a_verdict_comes_with_its_command():
     assert call_raftdeck(*again[1:]).returncode == answer.returncode == 3
 
 
+@pytest.mark.long(10)
 def test_an_error_of_the_system_without_a_file_names_none(monkeypatch):
     def refuse(*_, **__):
         raise OSError(24, "Too many open files")
@@ -262,13 +272,14 @@ def test_an_error_of_the_system_without_a_file_names_none(monkeypatch):
     assert "Too many open files; run it again with --debug" in answer.stderr
 
 
+@pytest.mark.long(1)
 def test_a_schedule_keeps_the_whole_plan():
     plan = replace(draw_guest_plan(5), skipped=((1, 2),))
     assert decode_as(GuestPlan, encode_plan(plan)) == plan
 
 
-@slow
-@pytest.mark.skipif(not shutil.which("node"), reason="needs Node.js")
+@pytest.mark.long(10)
+@pytest.mark.needs("node")
 def test_the_javascript_raft_holds_and_a_seed_gives_the_same_history_twice():
     profile = GuestProfile(command_for([NODES / "raft.js"]), ("raft.js",))
     with Processes(profile.command) as processes:
@@ -279,7 +290,7 @@ def test_the_javascript_raft_holds_and_a_seed_gives_the_same_history_twice():
     assert (again.history, again.digest) == (runs[7].history, runs[7].digest)
 
 
-@slow
+@pytest.mark.long(10)
 def test_a_grade_has_the_story_of_a_log_that_is_cut_without_a_conflict(tmp_path):
     check = 'if index > self.last or self.log[index]["term"] != entry["term"]:'
     finding = grade([str(edited({check: "if True:"}, tmp_path))], range(1, 100), tmp_path)
@@ -287,7 +298,7 @@ def test_a_grade_has_the_story_of_a_log_that_is_cut_without_a_conflict(tmp_path)
     assert any("cuts its log back" in line for line in finding.lines)
 
 
-@slow
+@pytest.mark.long(10)
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
 def test_an_interrupted_campaign_leaves_no_process(number, tmp_path):
     name, *arguments = voter(str(tmp_path))
@@ -313,6 +324,6 @@ def test_an_interrupted_campaign_leaves_no_process(number, tmp_path):
             campaign.kill()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_a_crash_shows_its_last_output_also_without_a_story():
     assert "no begging" in sim("crash", "run", *LIGHT, "--seeds=1", "--no-shrink").stderr

@@ -9,7 +9,6 @@ import pytest
 from tests.cluster.sim.adapted import run_source
 
 pytestmark = pytest.mark.process
-slow = pytest.mark.long("simulator")
 BEGIN = """import asyncio, os, queue, signal, sys, threading, time
 def start(job, *args):
     (thread := threading.Thread(target=job, args=args, daemon=True)).start()
@@ -105,17 +104,18 @@ def assert_reaches_its_end(source):
     assert subprocess.run([sys.executable, Path("x.py")], check=False).returncode == 4
 
 
+@pytest.mark.long(1)
 def test_several_threads_wait_for_one_lock():
     assert_reaches_its_end(TWO_WAITERS)
 
 
-@slow
+@pytest.mark.long(3)
 @pytest.mark.parametrize("name", OTHERS)
 def test_a_program_ends_as_on_real_time(name):
     assert_reaches_its_end(OTHERS[name])
 
 
-@slow
+@pytest.mark.long(3)
 def test_several_threads_read_stdin():
     source = """import json
 def serve():

@@ -6,7 +6,6 @@ broken, a result that no order of events may change, and a trace of that order.
 
 import json
 import os
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -15,9 +14,10 @@ import pytest
 from cluster.sim.guests.choice import adapted
 from cluster.sim.guests.processes import Processes, command_for
 from tests.cluster.sim.adapted import interpreter, under_adapter
+from tests.support.suites import sized
+from tests.support.tools import need
 
 pytestmark = pytest.mark.process
-slow = pytest.mark.long("simulator")
 PROGRAMS = Path(__file__).with_name("random_programs")
 PROGRAM_MS = 30_000
 """Of virtual time. A program that takes longer has lost a signal, and waits for one of its long timeouts."""
@@ -75,31 +75,29 @@ def test_a_few_random_programs_behave_as_on_real_time(name):
     compare([interpreter(name), PROGRAMS / name], under_adapter(PROGRAMS / name), range(1, 7))
 
 
-@slow
+@pytest.mark.long(30)
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", ["threads.py", "events.cjs"])
 def test_many_random_programs_behave_as_on_real_time_and_repeat(name):
     words = [interpreter(name), PROGRAMS / name]
-    compare_and_repeat(words, under_adapter(PROGRAMS / name), range(500))
+    compare_and_repeat(words, under_adapter(PROGRAMS / name), range(sized(100, 500)))
 
 
-@slow
+@pytest.mark.long(30)
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", ["python3.9", "python3.13", "python3.14"])
 def test_random_programs_behave_as_on_real_time_in_other_pythons(name, monkeypatch):
-    python, path = shutil.which(name), PROGRAMS / "threads.py"
-    if not python or subprocess.call([python, "-c", "import gevent"]):
-        pytest.skip(f"not installed: {name} with gevent")
+    python, path = need(name), PROGRAMS / "threads.py"
     monkeypatch.setattr("tests.cluster.sim.adapted.interpreter", lambda _: python)
-    compare_and_repeat([python, path], under_adapter(path), range(150))
+    compare_and_repeat([python, path], under_adapter(path), range(sized(30, 150)))
 
 
-@slow
+@pytest.mark.long(30)
 @pytest.mark.timeout(900)
 def test_random_programs_in_go_behave_under_wasi_as_native_ones_do(tmp_path):
-    go = shutil.which("go") or pytest.skip("not installed: Go")
+    go = need("go")
     for name, target in (("native", {}), ("node.wasm", {"GOOS": "wasip1", "GOARCH": "wasm"})):
         build = [go, "build", "-buildvcs=false", "-o", tmp_path / name, "."]
         subprocess.run(build, cwd=PROGRAMS / "goroutines", env=os.environ | target, check=True)
     command = adapted(command_for([tmp_path / "node.wasm"], 60), print)
-    compare_and_repeat([tmp_path / "native"], command, range(300))
+    compare_and_repeat([tmp_path / "native"], command, range(sized(60, 300)))

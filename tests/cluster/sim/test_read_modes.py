@@ -39,13 +39,13 @@ def run(plan: Plan) -> None:
 @pytest.mark.parametrize(
     ("mode", "victims"), [("lease", "leader"), ("follower", "minority"), ("stale:0.2", "minority")]
 )
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_read_keeps_its_promise_while_its_node_is_cut_off(mode: str, victims: str) -> None:
     for seed in SEEDS:
         run(plan_with(seed, (mode,), replace(CUT, victims=victims)))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_lease_read_is_old_if_the_leaders_clock_is_too_slow() -> None:
     """The assumption about clocks, broken on purpose: judged by the full promise, a run fails."""
     with patch.object(Plan, "keeps_time", PropertyMock(return_value=True)):
@@ -54,7 +54,7 @@ def test_a_lease_read_is_old_if_the_leaders_clock_is_too_slow() -> None:
             run(plan_with(1, ("lease",), CUT, SLOW_CLOCK))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_leases_promise_less_when_a_fault_changes_clocks() -> None:
     for seed in SEEDS:
         run(plan_with(seed, ("lease", "stale:0.2"), CUT, SLOW_CLOCK))

@@ -12,6 +12,7 @@ from tests.planted.hunt import SEEDS, hunt, planted
 from tests.planted.own_raft_bugs import edited
 from tests.planted.real_raft_bugs import AS_IN_TIKV, BUGS, IN_THE_BACKGROUND
 from tests.planted.real_raft_schedules import SCHEDULES
+from tests.support.suites import sized
 
 PAGE = Path(__file__).parents[3] / "docs/reference/real-raft-bugs.md"
 
@@ -27,8 +28,8 @@ def test_a_bug_fits_the_full_raft_and_is_cited_in_the_manual(name, tmp_path):
 @pytest.mark.parametrize(
     "seeds",
     [
-        pytest.param(8, marks=pytest.mark.long("extended")),
-        pytest.param(SEEDS, marks=pytest.mark.long("simulator")),
+        pytest.param(8, marks=pytest.mark.long(30)),
+        pytest.param(sized(40, SEEDS), marks=pytest.mark.long(100)),
     ],
 )
 def test_the_full_raft_passes(seeds, tmp_path):
@@ -36,7 +37,7 @@ def test_the_full_raft_passes(seeds, tmp_path):
 
 
 @pytest.mark.process
-@pytest.mark.long("simulator")
+@pytest.mark.long(300)
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("name", [name for name, bug in BUGS.items() if not bug.escapes])
 def test_a_bug_is_found(name, tmp_path):
@@ -46,7 +47,7 @@ def test_a_bug_is_found(name, tmp_path):
 
 
 @pytest.mark.process
-@pytest.mark.long("simulator")
+@pytest.mark.long(3)
 @pytest.mark.parametrize("name", SCHEDULES)
 def test_a_schedule_by_hand_fails_only_with_the_bug(name, tmp_path_factory, monkeypatch):
     monkeypatch.setattr("cluster.sim.guests.world.LIVENESS_S", 5)
@@ -59,8 +60,9 @@ def test_a_schedule_by_hand_fails_only_with_the_bug(name, tmp_path_factory, monk
 
 
 @pytest.mark.process
-@pytest.mark.long("simulator")
+@pytest.mark.long(100)
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("design", [AS_IN_TIKV, IN_THE_BACKGROUND], ids=["tikv", "background"])
 def test_the_design_on_which_a_bug_builds_passes(design, tmp_path):
-    assert hunt(edited(design, tmp_path, "full"), 100).reason == "pass after 100 seeds"
+    seeds = sized(20, 100)
+    assert hunt(edited(design, tmp_path, "full"), seeds).reason == f"pass after {seeds} seeds"

@@ -19,7 +19,7 @@ from tests.support.commands import call_raftdeck
 MS = 1_000_000
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_a_run_is_recorded_with_its_faults_and_leaders(tmp_path: Path) -> None:
     crash = ScheduledFault(0, 2_000 * MS, FaultKind.CRASH, "leader", 700 * MS)
     plan = replace(draw_plan(3), faults=(crash,))
@@ -57,7 +57,7 @@ def test_a_run_is_recorded_with_its_faults_and_leaders(tmp_path: Path) -> None:
     assert snapshot.wal.fsync_p99_ns > 0
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_a_node_that_stays_out_is_shown_without_an_exit_code_that_it_does_not_have(
     tmp_path: Path,
 ) -> None:
@@ -72,7 +72,7 @@ def test_a_node_that_stays_out_is_shown_without_an_exit_code_that_it_does_not_ha
     assert "None" not in status_table(last)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_being_recorded_changes_nothing_of_the_run(tmp_path: Path) -> None:
     recorded = record_run(draw_plan(5), tmp_path)
     plain = run_seed(5)
@@ -86,7 +86,7 @@ def run(*arguments: str):
     return call_raftdeck("sim", *arguments)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_the_command_records_a_seed_or_a_schedule_into_an_empty_directory(tmp_path: Path) -> None:
     target = tmp_path / "run"
     answer = run("watch", "4", "--record", str(target))

@@ -9,7 +9,7 @@ import pytest
 from cluster.sim.campaigns.campaign import run_seed, trace_of
 from tests.support.commands import run_raftdeck
 from tests.support.paths import ROOT
-from tests.support.suites import first_by_default
+from tests.support.suites import first_by_default, sized
 
 
 @pytest.mark.parametrize("seed", first_by_default([1, 2, 17]))
@@ -21,13 +21,13 @@ def test_the_same_seed_gives_the_same_trace(seed: int) -> None:
     assert text.count("\n") > 100
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_tracing_changes_nothing() -> None:
     outcome, _ = trace_of(5)
     assert outcome == run_seed(5)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_different_seeds_give_different_traces() -> None:
     assert trace_of(1)[1] != trace_of(2)[1]
 
@@ -45,7 +45,7 @@ def traced_in_a_process(hash_seed: str) -> str:
     return answer.stdout
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_the_trace_does_not_depend_on_the_hash_seed() -> None:
     first = traced_in_a_process("1")
     assert first.count("\n") > 100
@@ -82,16 +82,16 @@ def digests(count: int) -> list[str]:
             process.wait()
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(10)
 def test_traces_are_the_same_under_different_hash_seeds() -> None:
     one, other = digests(8)
     assert one == other
     assert len(set(one.splitlines())) == 16
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(30)
 @pytest.mark.timeout(2400)
-def test_two_hundred_traces_are_the_same_under_different_hash_seeds() -> None:
-    one, other = digests(100)
+def test_many_traces_are_the_same_under_different_hash_seeds() -> None:
+    one, other = digests(sized(20, 100))
     assert one == other
-    assert len(set(one.splitlines())) == 200
+    assert len(set(one.splitlines())) == sized(40, 200)

@@ -15,10 +15,12 @@ from cluster.sim.guests.processes import Processes
 from cluster.sim.guests.world import run_guest
 from cluster.system.exits import Exit
 from tests.cluster.sim.adapted import NODES
-from tests.cluster.sim.native import ONLY_HERE, run_alone, tool, under_adapter
+from tests.cluster.sim.native import ONLY_HERE, run_alone, under_adapter
 from tests.support.commands import call_raftdeck
+from tests.support.suites import sized
+from tests.support.tools import need
 
-pytestmark = [pytest.mark.process, pytest.mark.long("rust"), pytest.mark.timeout(3600), ONLY_HERE]
+pytestmark = [pytest.mark.process, pytest.mark.long(100), pytest.mark.timeout(3600), ONLY_HERE]
 RAFTS = ["threads_raft", "tokio_raft", "tokio_raft current-thread"]
 ENVIRONMENT = dict(os.environ)
 """With cargo's caches in their usual places."""
@@ -29,7 +31,7 @@ def built(tmp_path_factory):
     """Return a function from a program's name and arguments to its command line."""
     place = shutil.copytree(NODES / "rust", tmp_path_factory.mktemp("rust") / "nodes")
     target = Path(ENVIRONMENT.get("CARGO_TARGET_DIR", place / "target")).absolute()
-    command = [tool("cargo"), "build", "-q", f"--target-dir={target}"]
+    command = [need("cargo"), "build", "-q", f"--target-dir={target}"]
     subprocess.run(command, cwd=place, env=ENVIRONMENT, check=True)
     return lambda line: (str(target / "debug" / line.split()[0]), *line.split()[1:])
 
@@ -59,8 +61,8 @@ def test_random_programs_give_the_results_of_real_time_and_repeat_their_traces(b
 
 
 @pytest.mark.parametrize("raft", RAFTS)
-def test_a_raft_passes_200_seeds(built, raft):
-    answer = campaign(built(raft), "--clock-drift=20")
+def test_a_raft_passes_a_campaign(built, raft):
+    answer = campaign(built(raft), "--clock-drift=20", f"--seeds={sized(20, 200)}")
     assert answer.returncode == Exit.HELD, answer
     assert "deterministic" not in answer.stderr.replace("that the program is deterministic", "")
 

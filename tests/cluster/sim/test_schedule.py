@@ -18,7 +18,7 @@ pytestmark = pytest.mark.process
 MS = 1_000_000
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(3)
 def test_the_faults_of_a_schedule_are_carried_out_and_nothing_is_lost(home: Path) -> None:
     faults = (
         ScheduledFault(0, 500 * MS, FaultKind.CRASH, "leader", 600 * MS),
@@ -35,6 +35,7 @@ def test_the_faults_of_a_schedule_are_carried_out_and_nothing_is_lost(home: Path
     ]
 
 
+@pytest.mark.long(1)
 def test_every_kind_of_simulated_fault_has_a_real_one() -> None:
     kinds = set()
     for plan in map(draw_plan, range(200)):

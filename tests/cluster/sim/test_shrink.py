@@ -28,6 +28,7 @@ bugs = importlib.util.module_from_spec(_SPEC)
 _SPEC.loader.exec_module(bugs)
 
 
+@pytest.mark.long(1, core=True)
 @given(st.sets(st.integers(0, 40)), st.integers(1, 60))
 def test_minimal_finds_exactly_what_is_needed(needed: set[int], size: int) -> None:
     items = list(range(max(size, 41)))
@@ -55,7 +56,7 @@ def first_failure(seeds: range) -> tuple[int, SeedFailure]:
     raise AssertionError("the planted bug was not found")
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_a_failing_plan_gets_small_and_fails_in_the_same_way(tmp_path: Path) -> None:
     with bugs.vote_not_persisted():
         seed, failure = first_failure(range(1, 100))
@@ -179,7 +180,7 @@ def test_the_hint_after_a_failing_schedule_names_its_file(words, tmp_path, monke
         assert f"the nodes differ\n  raftdeck sim replay {hint}\n" in result.output
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_an_operation_left_out_leaves_the_others_as_they_were() -> None:
     plan = replace(draw_plan(3), faults=())
     whole = World(plan)

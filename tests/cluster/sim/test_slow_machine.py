@@ -10,7 +10,7 @@ from cluster.sim.campaigns.programs import GuestProfile, run_seeds
 from cluster.sim.guests.processes import command_for
 from tests.support.paths import ROOT
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3, core=True)]
 ECHO = (sys.executable, "-S", str(ROOT / "tests/cluster/kinds/program/nodes/virtual.py"), "echo")
 # A thread has work for three seconds, but gets little of its processor.
 STARVED = """

@@ -38,7 +38,7 @@ def first_story(program, plans):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_a_stale_read_is_followed_from_its_write_to_its_rule(tmp_path):
     program = disguise(edited(MISTAKES["a read without a quorum"].edits, tmp_path), "kebab")
     plans = (draw_guest_plan(seed, nodes=3, nemesis=["partition"]) for seed in range(1, 20))
@@ -51,7 +51,7 @@ def test_a_stale_read_is_followed_from_its_write_to_its_rule(tmp_path):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("old", "new", "words"),
     [
@@ -77,7 +77,7 @@ def test_a_stall_is_told_with_the_step_that_is_missing(tmp_path, monkeypatch, ol
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 @pytest.mark.parametrize(("node", "style"), [("reference", "kebab"), ("full", "pascal")])
 def test_a_correct_raft_breaks_no_rule(tmp_path, node, style):
     program = disguise(edited({}, tmp_path, node), style)

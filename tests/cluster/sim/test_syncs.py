@@ -49,11 +49,13 @@ def assert_holds(outcome):
     assert not isinstance(outcome, SeedFailure), str(outcome)
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("profile", ["swarm", "dlog"])
 def test_a_loss_without_syncs_is_excused(profile):
     assert_holds(outcome_of(cut_of_all(profile, (0, "off"))))
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("profile", "finding"), [("swarm", "exactly-once: lost"), ("dlog", "is gone|one record per")]
 )
@@ -64,6 +66,7 @@ def test_the_same_loss_is_found_without_its_excuse(profile, finding):
     assert any(words in outcome.text for words in finding.split("|")), outcome.text
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("profile", ["swarm", "dlog"])
 def test_a_power_cut_after_the_switch_to_syncs_excuses_nothing(profile):
     world = cut_of_all(profile, (0, "off"), (700, "group"))
@@ -84,6 +87,7 @@ def test_a_leader_that_has_applied_lost_writes_restarts_and_follows_the_others()
     assert "exits: group 0: the cluster has lost entry" in trace
 
 
+@pytest.mark.long(1, core=True)
 def test_a_node_that_syncs_again_takes_no_snapshot_of_what_the_others_have_lost():
     faults = (
         ScheduledFault(0, 600 * MS, FaultKind.POWER, "followers", 120 * MS),
@@ -131,7 +135,7 @@ def test_the_planted_bugs_still_fit_the_code():
             pass
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10, core=True)
 @pytest.mark.parametrize("bug", BUGS)
 def test_a_planted_bug_is_found(bug):
     _, clue = BUGS[bug]

@@ -1,7 +1,6 @@
 """The adapter for WASI: with tiny modules, and with Go programs that know nothing of the simulator."""
 
 import os
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -16,12 +15,13 @@ from cluster.system.exits import Exit
 from node.guest.journal import Step
 from tests.support.commands import call_raftdeck
 from tests.support.pinned import offline_go
+from tests.support.suites import sized
+from tests.support.tools import need
 
 pytestmark = pytest.mark.process
 NODES = Path(__file__).parents[1] / "kinds" / "program" / "nodes"
 WASI = {"GOOS": "wasip1", "GOARCH": "wasm"}
 WORKLOADS = {"broadcast": "broadcast", "counter": "g-counter", "ids": "unique-ids"}
-extended, slow = pytest.mark.long("extended"), pytest.mark.long("guests")
 # It answers init. Then it copies stdin to stderr with blocking reads, and sleeps 250 ms after each.
 SLEEPER = r"""(module
   (import "wasi_snapshot_preview1" "fd_read" (func $read (param i32 i32 i32 i32) (result i32)))
@@ -70,8 +70,7 @@ def _in_own_directory(tmp_path, tmp_path_factory, monkeypatch):
 
 
 def built(directory, target, source="."):
-    if not shutil.which("go"):
-        pytest.skip("not installed: go")
+    need("go")
     program = str(Path("program").absolute())
     command = ["go", "build", "-buildvcs=false", "-o", program, source]
     subprocess.run(command, cwd=directory, env=ENVIRONMENT | target, check=True)
@@ -82,6 +81,7 @@ def profile_of(program, workload, **options):
     return GuestProfile(adapted(command_for([program]), print), (program,), workload, **options)
 
 
+@pytest.mark.long(1)
 def test_a_module_sleeps_on_virtual_time_and_sees_plain_messages():
     Path("sleeper").write_bytes(wat2wasm(SLEEPER))
     profile = profile_of("sleeper", "echo", nodes=1, nemesis=())
@@ -97,7 +97,7 @@ def test_a_module_sleeps_on_virtual_time_and_sees_plain_messages():
     assert (again.resets, again.digest) == (1, run.digest)
 
 
-@extended
+@pytest.mark.long(1)
 @pytest.mark.parametrize(
     "source",
     [
@@ -120,7 +120,7 @@ def test_a_module_can_make_its_files_durable_in_every_usual_way(source):
         assert "exited with code 100" in run_guest(profile.plan(1), processes).failure.text
 
 
-@extended
+@pytest.mark.long(1)
 @pytest.mark.parametrize(
     ("source", "code", "words"),
     [
@@ -140,7 +140,7 @@ def test_a_module_that_cannot_run_is_told_why(source, code, words):
     assert answer.returncode == code
 
 
-@slow
+@pytest.mark.long(30)
 @pytest.mark.parametrize("name", WORKLOADS)
 def test_a_go_program_holds_and_repeats_its_history_in_another_environment(name, monkeypatch):
     profile = profile_of(built(NODES / "go" / name, WASI), WORKLOADS[name], nodes=3)
@@ -152,7 +152,7 @@ def test_a_go_program_holds_and_repeats_its_history_in_another_environment(name,
     assert (again.history, again.digest) == (runs[2].history, runs[2].digest)
 
 
-@slow
+@pytest.mark.long(30)
 @pytest.mark.parametrize("target", [{}, WASI], ids=["native", "wasi"])
 @pytest.mark.parametrize("name", WORKLOADS)
 def test_a_go_program_holds_on_real_time(name, target):
@@ -161,7 +161,7 @@ def test_a_go_program_holds_on_real_time(name, target):
     assert answer.returncode == Exit.HELD, answer
 
 
-@slow
+@pytest.mark.long(10)
 @pytest.mark.parametrize(
     ("flaw", "words"),
     [
@@ -188,16 +188,18 @@ def test_a_go_program_that_cannot_run_is_told_why(flaw, words):
     assert answer.returncode != Exit.HELD
 
 
-@slow
+@pytest.mark.long(10)
 def test_the_go_skeleton_reports_its_status_and_makes_no_progress():
     assert "go build my_raft.go" in call_raftdeck("lesson", "--copy", "skeleton-go").stderr
     profile = profile_of(built(".", WASI, "my_raft.go"), "lin-kv", nodes=3, nemesis=())
     assert "n1 is follower in term 0" in profile.run_fresh(profile.plan(1)).failure.text
 
 
-@pytest.mark.long("clients")
+@pytest.mark.long(100)
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize(("target", "seeds"), [({}, 1000), (WASI, 3)], ids=["native", "wasi"])
+@pytest.mark.parametrize(
+    ("target", "seeds"), [({}, sized(50, 1000)), (WASI, 3)], ids=["native", "wasi"]
+)
 def test_a_node_around_etcds_raft_holds(target, seeds):
     program = built(NODES / "etcd_raft", target | offline_go(NODES / "etcd_raft"))
     answer = call_raftdeck("sim", "run", f"--seeds={seeds}", "--bin", program)

@@ -14,7 +14,7 @@ import pytest
 from cluster.system.exits import Exit
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3)]
 
 ENDLESS_CHUNKS = """
 from cluster.sim.campaigns import parallel

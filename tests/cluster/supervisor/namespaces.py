@@ -2,11 +2,12 @@
 
 import json
 import os
-import shutil
 import subprocess
 from pathlib import Path
 
 import pytest
+
+from tests.support.tools import need
 
 SUBNET = "10.77.0.0/24"
 HEAD = "10.77.0.2"
@@ -24,9 +25,7 @@ exit
 
 def run_isolated(*command, **options):
     """Run a command in new namespaces. Skip the test where that is impossible."""
-    for tool in ("unshare", "nsenter", "ip"):
-        if not shutil.which(tool):
-            pytest.skip(f"not installed: {tool}")
+    need("unshare", "nsenter", "ip")
     inside = [*_UNSHARE, "sh", "-c", _INIT, "init"]
     trial = "ip netns add one && ip link add type bridge && ip link add type veth"
     tried = subprocess.run(

@@ -37,7 +37,7 @@ from tests.support.reader import pattern_of
 from tests.support.waiting import has_ended, wait_until
 from wal import SyncPolicy
 
-pytestmark = [pytest.mark.process, pytest.mark.long("packaging")]
+pytestmark = [pytest.mark.process, pytest.mark.long(100)]
 
 HOSTS = (HEAD, "10.77.0.3", "10.77.0.4")
 COMMAND = [sys.executable, "-P", "-m", "dashboard.cli.main"]

@@ -21,13 +21,12 @@ from tests.support.puppets import PUPPET, running
 from tests.support.waiting import until, wait_until
 
 pytestmark = pytest.mark.process
-extended = pytest.mark.long("extended")
 
 ETCD, KAFKA = {"etcd": True, "etcd_port": 0}, {"kafka": True, "kafka_port": 0}
 BROKEN = "raise ImportError('too old:\\n  upgrade it')"
 
 
-@pytest.fixture(params=[pytest.param("native", marks=extended), "posix"])
+@pytest.fixture(params=[pytest.param("native", marks=pytest.mark.long(3, core=True)), "posix"])
 def system(request, monkeypatch):
     if request.param == "posix":
         monkeypatch.setenv("PYTHONPATH", str(ROOT / "tests/support/posix_only"), os.pathsep)
@@ -54,6 +53,7 @@ def survivors_of_a_kill(cluster, frozen):
     return list(survivors.values())
 
 
+@pytest.mark.long(3)
 def test_a_frozen_program_and_its_children_end_with_a_killed_supervisor(system, tmp_path):
     daemon = "import subprocess; subprocess.Popen(['sleep', '99'], start_new_session=True)"
     code = f"{daemon}; import os; os.execv({PUPPET[0]!r}, {PUPPET!r})"
@@ -63,7 +63,7 @@ def test_a_frozen_program_and_its_children_end_with_a_killed_supervisor(system, 
         assert not survivors_of_a_kill(cluster, frozen=5)
 
 
-@extended
+@pytest.mark.long(3, core=["posix"])
 def test_a_frozen_node_and_its_ports_end_with_a_killed_supervisor(system, tmp_path):
     spec = ClusterSpec("deck", tmp_path / "data", 1, metrics="0", **ETCD, **KAFKA)
     with LocalCluster.launch(spec) as cluster:
@@ -75,13 +75,14 @@ def test_a_frozen_node_and_its_ports_end_with_a_killed_supervisor(system, tmp_pa
         assert not survivors_of_a_kill(cluster, frozen=3)
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize(
     ("child", "library", "settings"),
     [
         ("the kafka port of n1", "kafka", KAFKA),
-        pytest.param("the etcd port of n1", "grpc", ETCD, marks=extended),
-        pytest.param("the exporter", "prometheus_client", {"metrics": "0"}, marks=extended),
-        pytest.param("the archiver", "pyarrow", {"archive": True}, marks=extended),
+        ("the etcd port of n1", "grpc", ETCD),
+        ("the exporter", "prometheus_client", {"metrics": "0"}),
+        ("the archiver", "pyarrow", {"archive": True}),
     ],
 )
 def test_a_child_that_cannot_start_gives_its_cause(tmp_path, monkeypatch, child, library, settings):
@@ -94,7 +95,7 @@ def test_a_child_that_cannot_start_gives_its_cause(tmp_path, monkeypatch, child,
     assert "Traceback" in (tmp_path / "data/supervisor.log").read_text()
 
 
-@extended
+@pytest.mark.long(3)
 def test_an_archiver_that_cannot_make_its_directory_gives_its_cause(tmp_path):
     spec = ClusterSpec("deck", tmp_path / "data", 1, archive=True)
     with LocalCluster.launch(spec) as cluster:
@@ -106,7 +107,7 @@ def test_an_archiver_that_cannot_make_its_directory_gives_its_cause(tmp_path):
         cluster.wait_ready(60)
 
 
-@extended
+@pytest.mark.long(1)
 def test_a_workload_that_cannot_start_gives_its_cause(tmp_path, monkeypatch):
     code = "import sys; sys.modules['cluster.chaos.clients'] = None"
     plant(monkeypatch, tmp_path, "sitecustomize", code)
@@ -117,14 +118,14 @@ def test_a_workload_that_cannot_start_gives_its_cause(tmp_path, monkeypatch):
         pass
 
 
-@extended
+@pytest.mark.long(1)
 def test_the_exporter_does_not_look_up_its_own_name(tmp_path, monkeypatch):
     plant(monkeypatch, tmp_path, "sitecustomize", "import socket; del socket.gethostbyaddr")
     with LocalCluster.launch(ClusterSpec("deck", tmp_path / "data", 1, metrics="0")) as cluster:
         assert cluster.metrics_url(60)
 
 
-@extended
+@pytest.mark.long(1, core=True)
 def test_children_do_not_inherit_the_signals_that_the_launcher_blocks(system, tmp_path):
     check = "import os, signal; assert not signal.pthread_sigmask(signal.SIG_BLOCK, ())"
     command = [*PUPPET[:2], "-c", f"{check}; os.execv({PUPPET[0]!r}, {PUPPET!r})"]
@@ -138,7 +139,7 @@ def test_children_do_not_inherit_the_signals_that_the_launcher_blocks(system, tm
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
-@extended
+@pytest.mark.long(3)
 def test_a_command_gets_the_exit_code_of_its_child_if_the_caller_ignores_sigchld(tmp_path):
     with LocalCluster.launch(ClusterSpec("deck", tmp_path / "data", 1)) as cluster:
         cluster.wait_ready(60)
@@ -149,7 +150,7 @@ def test_a_command_gets_the_exit_code_of_its_child_if_the_caller_ignores_sigchld
             signal.signal(signal.SIGCHLD, before)
 
 
-@extended
+@pytest.mark.long(1)
 @pytest.mark.parametrize(
     ("module", "code", "cause"),
     [
@@ -170,7 +171,7 @@ def test_the_cause_is_the_last_exception_or_else_the_last_line():
     assert cause_in(b"first\nlast\n") == "last"
 
 
-@extended
+@pytest.mark.long(3)
 def test_a_program_with_many_open_files_starts_and_ends_a_cluster(tmp_path):
     if raise_descriptor_limit() < 2_000:
         pytest.skip("the hard limit of descriptors is too low")
@@ -182,7 +183,7 @@ def test_a_program_with_many_open_files_starts_and_ends_a_cluster(tmp_path):
         assert not psutil.pid_exists(cluster.supervisor_pid)
 
 
-@extended
+@pytest.mark.long(3)
 def test_down_spares_a_later_process_with_the_supervisors_pid(tmp_path):
     with LocalCluster.launch(ClusterSpec("deck", tmp_path / "data", 1)) as cluster:
         cluster.down()

@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 from cluster.supervisor.children.environment import module_environment
 
 FORGETS = """
@@ -30,6 +32,7 @@ for make in (lambda: Control(Path.cwd()), lambda: FrameStream(Path.cwd()), conne
 """
 
 
+@pytest.mark.long(1, core=True)
 def test_a_forgotten_connection_in_a_reference_cycle_is_collected(tmp_path):
     command = [sys.executable, "-P", "-c", FORGETS]
     subprocess.run(command, cwd=tmp_path, env=module_environment(), timeout=60, check=True)

@@ -29,6 +29,7 @@ def spec(home, tmp_path):
     return ClusterSpec("deck", tmp_path / "data")
 
 
+@pytest.mark.long(3)
 def test_down_leaves_no_process_socket_or_lock_and_all_the_data(spec, home):
     cluster = LocalCluster.launch_detached(spec)
     cluster.wait_ready()
@@ -46,7 +47,7 @@ def test_down_leaves_no_process_socket_or_lock_and_all_the_data(spec, home):
     assert caught.value.exit_code is Exit.NO_CLUSTER
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_a_killed_supervisor_takes_every_node_with_it_even_frozen_ones(spec, home):
     cluster = LocalCluster.launch_detached(spec, STUB)
     cluster.wait_ready()
@@ -65,7 +66,7 @@ def test_a_killed_supervisor_takes_every_node_with_it_even_frozen_ones(spec, hom
         assert again.wait_ready().leader() == 1
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_leftovers_of_dead_supervisors_are_removed_by_name(spec, home):
     cluster = LocalCluster.launch_detached(spec, STUB)
     cluster.close()
@@ -91,7 +92,7 @@ sys.stdin.read()
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_a_cluster_ends_cleanly_with_its_launcher_however_that_dies(spec, home, number):
     launcher = subprocess.Popen(
         [sys.executable, "-P", "-c", LAUNCHER, spec.to_json(), str(spec.data_dir), str(PLANTED)],

@@ -1,6 +1,5 @@
 """Runs each test of `on_raylets.py` with a Ray of its own, in namespaces that have no route outside."""
 
-import importlib.util
 import sys
 
 import pytest
@@ -14,14 +13,13 @@ pytestmark = pytest.mark.linux
 
 
 @pytest.mark.process
-@pytest.mark.long("packaging")
+@pytest.mark.long(100)
 @pytest.mark.parametrize("name", [name for name in vars(on_raylets) if name.startswith("test_")])
+@pytest.mark.needs("ray")
 def test_on_ray(name, tmp_path):
-    if importlib.util.find_spec("ray") is None:
-        pytest.skip("not installed: ray")
     words = [
         "-q",
-        "--long=packaging",
+        "--long=all",
         f"--basetemp={tmp_path}/in",
         f"{on_raylets.__file__}::{name}",
     ]

@@ -23,7 +23,8 @@ SUPERVISOR_WAKEUPS_MAX = 20.0
 NODE_RSS_MAX = 60_000_000
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(30)
+@pytest.mark.alone
 def test_an_idle_cluster_costs_next_to_nothing(
     home: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -15,7 +15,7 @@ from tests.cluster.supervisor import fake_ray
 from tests.cluster.supervisor.fake_ray import HOSTS
 from tests.support.waiting import has_ended, until
 
-pytestmark = [pytest.mark.process, pytest.mark.linux, pytest.mark.long("extended")]
+pytestmark = [pytest.mark.process, pytest.mark.linux, pytest.mark.long(10)]
 
 
 @pytest.fixture
@@ -35,6 +35,7 @@ def mark(tmp_path):
     return lambda node, state: tmp_path / f"{HOSTS[node - 1]}.{state}"
 
 
+@pytest.mark.long(10, core=True)
 def test_silent_keepers_end_only_the_node_that_the_user_kills(cluster, mark):
     before = [psutil.Process(part.process.pid) for part in cluster.frame().nodes]
     for node in (1, 2, 3):
@@ -66,6 +67,7 @@ def test_a_lost_node_starts_when_its_host_returns_and_its_old_process_has_ended(
     assert has_ended(old)
 
 
+@pytest.mark.long(30, core=True)
 def test_new_nodes_go_to_a_free_host_or_come_with_a_warning(cluster, mark, capsys):
     def warnings(*words):
         assert main(["node", *words]) == 0

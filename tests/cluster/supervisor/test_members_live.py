@@ -21,6 +21,7 @@ from cluster.system.paths import SPEC_FILE
 from cluster.view.frames import ProcessState
 from cluster.view.obstacles import Obstacle
 from node.raft.types import NodeId
+from tests.support.suites import sized
 
 pytestmark = pytest.mark.process
 
@@ -74,7 +75,7 @@ def spec(home: Path) -> ClusterSpec:
     return ClusterSpec(name="members", data_dir=home / "data")
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(10)
 def test_every_node_of_a_cluster_is_replaced_while_clients_write(spec: ClusterSpec) -> None:
     with LocalCluster.launch(spec) as cluster:
         cluster.wait_ready()
@@ -95,16 +96,17 @@ def test_every_node_of_a_cluster_is_replaced_while_clients_write(spec: ClusterSp
         check(cluster, acknowledged)
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(100)
 @pytest.mark.timeout(1800)
+@pytest.mark.alone
 def test_a_cluster_grows_and_shrinks_under_load_with_a_kill_at_each_step(
     spec: ClusterSpec,
 ) -> None:
-    """3 → 5 → 7 → 3, twenty rounds; a node is killed in every step, and started again."""
+    """3 → 5 → 7 → 3, in many rounds; a node is killed in every step, and started again."""
     with LocalCluster.launch(spec) as cluster:
         cluster.wait_ready()
         with writes(cluster) as acknowledged:
-            for number in range(20):
+            for number in range(sized(4, 20)):
                 for step in ("grow", "grow", "shrink", "shrink"):
                     before = len(acknowledged)
                     # The newest node is not about to leave. In every second round, it leads.
@@ -131,7 +133,7 @@ def _kill_and_start(name: str, victim: str) -> None:
         other.act("start", victim)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_client_follows_the_members_and_keeps_nothing_of_a_removed_node(
     spec: ClusterSpec,
 ) -> None:
@@ -149,6 +151,7 @@ def test_a_client_follows_the_members_and_keeps_nothing_of_a_removed_node(
         assert client.put(b"k", b"w").revision
 
 
+@pytest.mark.long(3)
 def test_a_node_that_lost_its_data_is_replaced(spec: ClusterSpec) -> None:
     """qdrant #1235: it must not come back as if it had never voted."""
     with LocalCluster.launch(spec) as cluster:
@@ -166,7 +169,7 @@ def test_a_node_that_lost_its_data_is_replaced(spec: ClusterSpec) -> None:
         check(cluster, {b"k": b"v"})
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_node_that_leaves_disturbs_no_other_request(spec: ClusterSpec) -> None:
     """Whoever asks for it at this moment gets an answer, also for the same removal once more."""
     failures: list[Exception] = []
@@ -197,7 +200,7 @@ def test_a_node_that_leaves_disturbs_no_other_request(spec: ClusterSpec) -> None
         assert cluster.wait_ready().voters() == (1, 2, 3)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 @pytest.mark.parametrize(
     ("dlog_groups", "state", "words"),
     [
@@ -230,7 +233,7 @@ def test_a_removal_that_cannot_be_written_down_is_finished_later(spec, dlog_grou
         assert cluster.wait_ready().voters() == (1, 2, 3)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_node_that_leaves_can_be_resumed_if_the_change_needs_its_vote(spec: ClusterSpec) -> None:
     with LocalCluster.launch(replace(spec, nodes=2)) as cluster:
         cluster.wait_ready()
@@ -248,7 +251,7 @@ def _leaving(spec: ClusterSpec) -> str:
     return str(json.loads((spec.data_dir / SPEC_FILE).read_text())["leaving"])
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_no_node_is_removed_that_the_quorum_needs(spec: ClusterSpec) -> None:
     """And none is added with a number below one: a later node would get the number of a removed one."""
     with LocalCluster.launch(spec) as cluster:

@@ -49,6 +49,7 @@ def has_done_nothing(control):
     return not control.request("faults")
 
 
+@pytest.mark.long(3)
 @pytest.mark.process
 def test_a_refused_kill_does_not_strike_the_next_cluster_but_a_new_one_does(home):
     with running(home) as first:
@@ -63,6 +64,7 @@ def test_a_refused_kill_does_not_strike_the_next_cluster_but_a_new_one_does(home
             assert second.frame().node(1).process.state is ProcessState.KILLED
 
 
+@pytest.mark.long(3)
 @pytest.mark.process
 def test_a_supervisor_refuses_what_has_timed_out_or_is_meant_for_another(home):
     with running(home) as cluster, Control(cluster.run_dir) as control:
@@ -78,7 +80,7 @@ def test_a_supervisor_refuses_what_has_timed_out_or_is_meant_for_another(home):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_a_disk_fault_that_one_node_refuses_stands_on_no_node(home):
     with running(home, nodes=2) as cluster:
         for _ in range(FAULTS_MAX):
@@ -89,6 +91,7 @@ def test_a_disk_fault_that_one_node_refuses_stands_on_no_node(home):
             client.put(b"key", b"both nodes sync", WAIT_S)
 
 
+@pytest.mark.long(3, core=True)
 @pytest.mark.process
 def test_a_node_refuses_a_request_that_it_reads_after_its_timeout(home):
     with running(home) as cluster, Control(cluster.run_dir, 1) as node:
@@ -99,7 +102,7 @@ def test_a_node_refuses_a_request_that_it_reads_after_its_timeout(home):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_dashboard_drops_the_verbs_of_an_earlier_cluster_and_works_on_the_next(home):
     kill = ACTIONS_BY_NAME["kill"]
     with running(home) as first, closing(LiveRunner(first.run_dir)) as runner:

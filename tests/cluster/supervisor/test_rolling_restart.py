@@ -52,7 +52,7 @@ def caught_up(frame: ClusterFrame) -> bool:
     return len(frame.caught_up()) == NODES
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long(3, core=True)
 def test_a_rolling_restart_fails_no_operation_and_needs_no_election_timeout(tmp_path: Path):
     spec = ClusterSpec(name="rolling", data_dir=tmp_path / "data", nodes=NODES)
     with LocalCluster.launch(spec) as cluster, cluster.client() as client:

@@ -69,7 +69,7 @@ def in_a_parent(directory, code):
     return done.stderr
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_fork_begins_and_ends_as_a_new_interpreter_does(tmp_path):
     code = """
 import gc
@@ -92,7 +92,7 @@ assert run(forking, "os.kill(os.getpid(), 2)")[0][0] == -2
     assert not in_a_parent(tmp_path, code)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_no_start_depends_on_the_forker(tmp_path):
     code = """
 for number in (signal.SIGKILL, signal.SIGSTOP):
@@ -126,7 +126,7 @@ assert not run(forking)[2]
     assert in_a_parent(tmp_path, code).count("ended the forker") == 3
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_stranger_that_was_adopted_leaves_no_zombie(tmp_path):
     code = """
 forking.open_forker("argparse", Path("/"))
@@ -144,7 +144,7 @@ assert orphan not in adopted
 
 
 @pytest.mark.parametrize("starter", ["forking", "plain"])
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_child_that_is_frozen_at_its_start_dies_with_its_parent(tmp_path, starter):
     code = """
 forking.open_forker("argparse", Path("/"))

@@ -36,7 +36,7 @@ def is_let_in(port: int, server: bytes | None, secret: bytes) -> bool:
     return event == zmq.EVENT_HANDSHAKE_SUCCEEDED
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_another_user_cannot_connect_and_no_port_is_open(raftdeck, home):
     home.chmod(0o755)
     with raftdeck.cluster(1) as cluster:
@@ -49,7 +49,7 @@ def test_another_user_cannot_connect_and_no_port_is_open(raftdeck, home):
             assert said == "{'Permission denied'}\n"
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_tcp_needs_the_secret_key_and_no_output_has_it(raftdeck):
     port = 20_000 + 3 * (os.getpid() % 4_000)  # below the ports that the kernel hands out
     with raftdeck.cluster(3, workload="register", tcp_port=port) as cluster:

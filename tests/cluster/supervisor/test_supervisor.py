@@ -71,6 +71,7 @@ def in_state(node, state):
 # --- what a frame says ----------------------------------------------------------------
 
 
+@pytest.mark.long(10)
 def test_a_frame_carries_process_truth_and_protocol_truth(cluster):
     frame = cluster.frame()
     assert (frame.name, frame.cluster_id, frame.groups) == ("deck", cluster.spec.cluster_id, 1)
@@ -85,7 +86,7 @@ def test_a_frame_carries_process_truth_and_protocol_truth(cluster):
         assert part.fresh
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_subscriber_gets_ten_frames_a_second_with_rates(cluster):
     """The stub counts 100 syncs and 1,000 entries a second of its life."""
     stream = cluster.stream()
@@ -107,7 +108,7 @@ def test_a_subscriber_gets_ten_frames_a_second_with_rates(cluster):
     assert (last.process.rss_bytes or 0) > 1 << 20
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_events_are_numbered_and_name_their_cause(cluster):
     cluster.act("kill", "n2")
     cluster.act("start", "n2")
@@ -119,7 +120,7 @@ def test_events_are_numbered_and_name_their_cause(cluster):
     assert cluster.events(since=events[-2].sequence) == events[-1:]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_events_tell_what_they_did_and_which_step_of_a_scenario_wanted_it(cluster):
     with cluster.as_step("2: kill the leader"):
         cluster.act("kill", "leader")
@@ -135,7 +136,7 @@ def test_events_tell_what_they_did_and_which_step_of_a_scenario_wanted_it(cluste
     assert caught.value.exit_code is Exit.USAGE
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_the_start_at_the_end_of_a_fault_belongs_to_the_step_of_that_fault(cluster):
     with cluster.as_step("2: kill for a while"):
         cluster.node.kill("n1", seconds=0.5)
@@ -144,6 +145,7 @@ def test_the_start_at_the_end_of_a_fault_belongs_to_the_step_of_that_fault(clust
     assert (started.node, started.by) == (1, "step 2: kill for a while")
 
 
+@pytest.mark.long(1)
 def test_a_mark_is_an_event_with_its_words_its_effect_and_its_step(cluster):
     with cluster.as_step("3/6 kill leader"):
         marked = cluster.mark("n1 measured", "next write acked after 121 ms")
@@ -156,7 +158,7 @@ def test_a_mark_is_an_event_with_its_words_its_effect_and_its_step(cluster):
         cluster.mark("x" * 2_000)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_the_end_of_one_subscription_does_not_silence_another(cluster):
     """XPUB tells of each topic's last subscriber; there may be others, of other topics."""
     with zmq.Context() as context, context.socket(zmq.SUB) as stranger:
@@ -201,6 +203,7 @@ def hello(cluster):
 DEEP_LIST = b"\x91" * 1_010 + b"\xc0"
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize(
     "request_",
     [
@@ -218,6 +221,7 @@ def test_an_argument_too_deep_to_be_written_down_is_refused(cluster, request_):
     assert after["malformed"] == before["malformed"]
 
 
+@pytest.mark.long(1)
 def test_every_frame_that_is_no_request_is_counted(cluster):
     before = hello(cluster)
     ask([b"", b"\x94", encode_request(1, "x" * 65), encode_request(2, "nothing"), b"\xc1" * 100])
@@ -230,6 +234,7 @@ def test_every_frame_that_is_no_request_is_counted(cluster):
 # --- actions --------------------------------------------------------------------------
 
 
+@pytest.mark.long(3)
 def test_a_killed_node_is_dead_on_return_and_starts_again(cluster):
     before, starts = truth(cluster, 1).pid, truth(cluster, 1).starts
     result = cluster.act("kill", "leader")
@@ -245,7 +250,7 @@ def test_a_killed_node_is_dead_on_return_and_starts_again(cluster):
     assert after.starts == starts + 1
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_killed_node_is_not_restarted(cluster):
     cluster.act("kill", "n3")
     stream = cluster.stream()
@@ -254,6 +259,7 @@ def test_a_killed_node_is_not_restarted(cluster):
     stream.close()
 
 
+@pytest.mark.long(3)
 def test_an_unexpected_end_is_called_a_crash(cluster):
     os.kill(truth(cluster, 2).pid, signal.SIGKILL)
     frame = cluster.wait_for(in_state(2, ProcessState.CRASHED), 60)
@@ -263,13 +269,14 @@ def test_an_unexpected_end_is_called_a_crash(cluster):
     assert frame.events[-1].cause == "system"
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_node_that_ends_by_itself_is_not_said_to_be_stopped_by_a_person(cluster):
     os.kill(truth(cluster, 2).pid, signal.SIGTERM)
     frame = cluster.wait_for(in_state(2, ProcessState.STOPPED), 60)
     assert frame.node(2).process.cause == "system"
 
 
+@pytest.mark.long(1)
 def test_a_paused_node_is_frozen_for_the_kernel_too(cluster):
     pid = truth(cluster, 2).pid
     assert cluster.act("pause", "n2").states == {"n2": "frozen"}
@@ -280,6 +287,7 @@ def test_a_paused_node_is_frozen_for_the_kernel_too(cluster):
     assert truth(cluster, 2).state is ProcessState.RUNNING
 
 
+@pytest.mark.long(1)
 def test_a_freeze_from_outside_is_seen_and_not_blamed_on_the_user(cluster):
     os.kill(truth(cluster, 3).pid, signal.SIGSTOP)
     frame = cluster.wait_for(in_state(3, ProcessState.FROZEN), 60)
@@ -287,14 +295,14 @@ def test_a_freeze_from_outside_is_seen_and_not_blamed_on_the_user(cluster):
     assert not frame.node(3).fresh
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_frozen_node_can_be_stopped_cleanly(cluster):
     cluster.act("pause", "n2")
     assert cluster.act("stop", "n2").states == {"n2": "stopped"}
     assert cluster.frame().node(2).process.exit_code == 0
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_node_that_does_not_stop_is_killed_after_the_timeout(spec):
     with launch(replace(spec, stop_timeout_ms=300), deaf_node=2) as cluster:
         cluster.wait_ready()
@@ -302,7 +310,7 @@ def test_a_node_that_does_not_stop_is_killed_after_the_timeout(spec):
         assert [event.node for event in cluster.events() if event.kind == "forced"] == [2]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_restart_is_a_clean_stop_and_a_new_life(cluster):
     before = [part.process.starts for part in cluster.frame().nodes]
     cluster.act("kill", "n3")
@@ -311,7 +319,7 @@ def test_a_restart_is_a_clean_stop_and_a_new_life(cluster):
     assert after == [count + 1 for count in before]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_slow_stop_delays_no_other_request(spec):
     deaf = replace(spec, stop_timeout_ms=60_000)
     with launch(deaf, deaf_node=2) as cluster, LocalCluster.attach("deck") as other:
@@ -330,7 +338,7 @@ def cluster_is_busy(cluster):
     return cluster.frame().node(2).process.state is ProcessState.RUNNING
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_what_does_not_apply_is_refused_and_says_why(cluster):
     cluster.act("kill", "n2")
     with pytest.raises(CommandError, match="n2 is killed; nothing to do") as caught:
@@ -341,6 +349,7 @@ def test_what_does_not_apply_is_refused_and_says_why(cluster):
     assert result.notes == ("n2 skipped: killed",)
 
 
+@pytest.mark.long(1)
 def test_an_unknown_selector_and_an_unknown_action_are_usage_errors(cluster):
     for attempt in (lambda: cluster.act("kill", "n9"), lambda: cluster.act("hug", "n1")):
         with pytest.raises(CommandError, match="choose from") as caught:
@@ -348,7 +357,7 @@ def test_an_unknown_selector_and_an_unknown_action_are_usage_errors(cluster):
         assert caught.value.exit_code is Exit.USAGE
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_random_draws_among_those_to_whom_the_verb_applies(cluster):
     cluster.act("kill", "n1,n2")
     result = cluster.act("kill", "random", seed=5)
@@ -364,7 +373,7 @@ def test_random_draws_among_those_to_whom_the_verb_applies(cluster):
     ("node_exit", "verb_exit"),
     [(65, Exit.FAILED), (74, Exit.FAILED), (75, Exit.UNFIT), (76, Exit.UNFIT), (78, Exit.USAGE)],
 )
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_a_node_that_cannot_start_reports_its_own_error(spec, node_exit, verb_exit):
     with launch(spec, exit_node=2, exit_code=node_exit) as cluster:
         with pytest.raises(CommandError, match=r"n2 ended with .*bad CRC at byte 8192") as caught:
@@ -382,7 +391,7 @@ def test_a_node_that_cannot_start_reports_its_own_error(spec, node_exit, verb_ex
         assert truth(cluster, 1).state is ProcessState.RUNNING
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_an_entry_module_that_does_not_exist_is_reported(spec):
     with (
         launch(spec, "no_such_module") as cluster,
@@ -391,7 +400,7 @@ def test_an_entry_module_that_does_not_exist_is_reported(spec):
         cluster.wait_ready()
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_a_directory_of_another_node_or_cluster_is_refused_and_left_alone(spec):
     with launch(spec) as cluster:
         cluster.wait_ready()
@@ -411,6 +420,7 @@ def test_a_directory_of_another_node_or_cluster_is_refused_and_left_alone(spec):
         cluster.wait_ready()
 
 
+@pytest.mark.long(1)
 @pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
 def test_a_forked_child_cannot_use_its_parents_cluster_and_is_told_at_once(cluster):
     stream = cluster.stream()
@@ -436,6 +446,7 @@ def test_a_forked_child_cannot_use_its_parents_cluster_and_is_told_at_once(clust
 # --- locks ----------------------------------------------------------------------------
 
 
+@pytest.mark.long(1)
 def test_a_data_directory_has_one_cluster_and_the_error_names_it(cluster):
     spec = cluster.spec
     before = sorted(path for path in spec.data_dir.rglob("*"))
@@ -448,7 +459,7 @@ def test_a_data_directory_has_one_cluster_and_the_error_names_it(cluster):
     cluster.wait_for(lambda frame: frame.healthy() == (1, 2, 3), 60)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_name_is_used_once_and_the_error_names_its_holder(cluster, tmp_path):
     spec = cluster.spec
     hint = r"'deck' is already running \(supervisor pid \d+\); stop it with: raftdeck down, or"
@@ -460,7 +471,7 @@ def test_a_name_is_used_once_and_the_error_names_its_holder(cluster, tmp_path):
 
 
 @pytest.mark.parametrize("lost", ["run directory", "sockets"])
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_cluster_that_cannot_be_asked_is_ended_with_the_command_that_up_names(spec, call, lost):
     with launch(spec) as cluster:
         for path in cluster.run_dir.iterdir():
@@ -478,7 +489,7 @@ def test_a_cluster_that_cannot_be_asked_is_ended_with_the_command_that_up_names(
         assert call(*shlex.split(command))[0] == Exit.NO_CLUSTER
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_directory_of_something_else_is_refused_and_left_alone(spec):
     spec.data_dir.mkdir()
     (spec.data_dir / "thesis.tex").write_text("ten years")
@@ -492,6 +503,7 @@ def test_a_directory_of_something_else_is_refused_and_left_alone(spec):
 # --- robustness -----------------------------------------------------------------------
 
 
+@pytest.mark.long(10)
 def test_garbage_on_the_control_socket_is_dropped(cluster):
     with zmq.Context() as context, context.socket(zmq.DEALER) as socket:
         socket.linger = 5_000  # closing waits until all of it has been sent
@@ -511,7 +523,7 @@ def test_garbage_on_the_control_socket_is_dropped(cluster):
     cluster.wait_for(lambda frame: frame.healthy() == (1, 2, 3), 60)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_nodes_log_is_bounded(spec):
     with launch(replace(spec, nodes=1), noise_bytes=5 << 20) as cluster:
         cluster.wait_ready()
@@ -522,7 +534,7 @@ def test_a_nodes_log_is_bounded(spec):
         assert path.stat().st_size < 6 << 20
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(30)
 def test_data_survives_from_one_up_to_the_next(spec):
     with launch(spec) as cluster:
         cluster.wait_ready()

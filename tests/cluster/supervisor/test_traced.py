@@ -36,7 +36,7 @@ def test_a_traced_process_is_frozen_only_if_it_does_not_move(looks, frozen):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_signals_from_outside_are_not_credited_to_the_user(tmp_path):
     def causes(frame):
         return [event.cause for event in frame.events if event.kind in ("frozen", "thawed")]

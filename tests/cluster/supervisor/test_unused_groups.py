@@ -120,7 +120,7 @@ def begin_log(cluster, name):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_logs_begin_after_during_and_between_changes_of_all_members(home):
     with launched(home, dlog_groups=4) as (cluster, _), ThreadPoolExecutor() as pool:
         cluster.act("replace", "all")

@@ -56,7 +56,7 @@ def state(frame: ClusterFrame, node: int) -> str:
     return part.process.state.value
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_a_watched_cluster_is_seldom_asked_and_always_fresh(home: Path) -> None:
     spec = ClusterSpec(name="deck", data_dir=home / "data", nodes=3, wal=SMALL)
     with LocalCluster.launch(spec) as cluster:
@@ -88,7 +88,7 @@ def test_a_watched_cluster_is_seldom_asked_and_always_fresh(home: Path) -> None:
             stream.close()
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_no_follower_is_ahead_of_its_leader_in_any_frame_under_load(home: Path) -> None:
     """All rows of a frame are of one moment; a row that is not is marked. The leader stays: a new one
     learns what is committed later than others."""

@@ -37,7 +37,7 @@ FILTERED = {"self/status": "NoNewPrivs:\t0\nSeccomp:\t2\n"}
 
 @needs_packets
 @pytest.mark.process
-@pytest.mark.long("server-scenarios")
+@pytest.mark.long(3)
 @pytest.mark.skipif(UNSHARE is None, reason="needs the number of unshare")
 @pytest.mark.parametrize(
     ("jail", "reason", "remedy"),

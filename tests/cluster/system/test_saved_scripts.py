@@ -94,9 +94,7 @@ def test_plain_scripts_and_programs_get_no_warning(caplog):
         "up --server good.toml --client ./script",
         "up --server good.toml --client client.py",
         *(
-            pytest.param(
-                f"crash-test {words}", marks=[pytest.mark.linux, pytest.mark.long("extended")]
-            )
+            pytest.param(f"crash-test {words}", marks=[pytest.mark.linux, pytest.mark.long(1)])
             for words in (
                 "--check true -- ./script",
                 "--check ./script -- true",
@@ -116,7 +114,7 @@ def test_every_command_that_runs_a_script_names_the_cause(words, home, capsys):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_check_that_fails_names_its_line_ends_once(home):
     save(SAVED["Windows line ends"](SHELL))
     command = [*RAFTDECK, "crash-test", "--check", "sh script", "--", "true"]

@@ -11,7 +11,7 @@ from cluster.view.figures import figure_lines, figures_of
 from node.system.counters import written_bytes
 from tests.support.commands import call_raftdeck
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3)]
 
 WAIT_S = 60
 

@@ -36,7 +36,7 @@ def test_a_frame_survives_msgpack_and_json(healthy_frame, make_frame, make_node)
     assert healthy_frame.encode()["schema"] == "raftdeck.frame/1"
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_the_largest_cluster_fits_into_one_answer(make_frame, make_node):
     """`raftdeck status` asks for all groups, and each of them reports up to 16 elections."""
     runs = tuple([1 << 40, 1 << 20] * RUNS_MAX)

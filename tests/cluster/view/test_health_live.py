@@ -11,7 +11,7 @@ from cluster.view.obstacles import Obstacle
 from dashboard.cli.main import main
 from tests.support.hand import PATIENT
 
-pytestmark = [pytest.mark.process, pytest.mark.long("faults")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3, core=True)]
 WAIT_S = 60
 
 

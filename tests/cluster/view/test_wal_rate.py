@@ -13,7 +13,7 @@ from cluster.spec import ClusterSpec
 from cluster.supervisor.control import FrameStream
 from wal import SyncPolicy
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3)]
 
 WAIT_S = 60
 VALUE = random.Random(1).randbytes(20_000)

@@ -116,7 +116,7 @@ def hashes(data: Path) -> dict[str, str]:
 # --- a running cluster, wrong words ---------------------------------------------------
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_wrong_selectors_names_keys_and_values(deck: LocalCluster, home: Path) -> None:
     for selector in ("n9", "boss", "n1,n9"):
         done = raftdeck("node", "kill", selector).must(Exit.USAGE)
@@ -142,7 +142,7 @@ def test_wrong_selectors_names_keys_and_values(deck: LocalCluster, home: Path) -
     assert len(deck.wait_ready(WAIT_S).nodes) == 3
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_a_directory_or_name_in_use_is_unfit_and_its_cluster_goes_on(
     deck: LocalCluster, home: Path
 ) -> None:
@@ -161,7 +161,7 @@ def test_a_directory_or_name_in_use_is_unfit_and_its_cluster_goes_on(
     assert raftdeck("kv", "put", "k", "v").code == 0
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(10)
 def test_without_a_quorum_a_put_ends_in_time_and_says_what_became_of_it(
     deck: LocalCluster,
 ) -> None:
@@ -204,7 +204,7 @@ def damage(segment: Path, what: bytes) -> int:
     return place
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_damaged_segment_fails_and_is_named_with_its_byte(stopped: Callable[..., Path]) -> None:
     data = stopped()
     place = damage(data / "n1" / "wal" / "00000001.wal", b"value 2 ")
@@ -213,7 +213,7 @@ def test_a_damaged_segment_fails_and_is_named_with_its_byte(stopped: Callable[..
     assert named <= place < named + 4_096
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_the_directories_of_two_nodes_exchanged_are_a_usage_error(
     stopped: Callable[..., Path],
 ) -> None:
@@ -224,7 +224,7 @@ def test_the_directories_of_two_nodes_exchanged_are_a_usage_error(
     refused_up(data, "deck", 3, Exit.USAGE, "belongs to node", "under their own names")
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_node_directory_of_another_cluster_is_a_usage_error(stopped: Callable[..., Path]) -> None:
     data, other = stopped("deck"), stopped("other")
     shutil.rmtree(data / "n1")
@@ -232,7 +232,7 @@ def test_a_node_directory_of_another_cluster_is_a_usage_error(stopped: Callable[
     refused_up(data, "deck", 1, Exit.USAGE, "belongs to cluster")
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_cluster_directory_under_another_name_or_size_is_a_usage_error(
     stopped: Callable[..., Path],
 ) -> None:
@@ -241,7 +241,7 @@ def test_a_cluster_directory_under_another_name_or_size_is_a_usage_error(
     refused_up(data, "deck", 3, Exit.USAGE, "nodes = 1", "not 3")
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_directory_that_holds_something_else_is_a_usage_error(home: Path) -> None:
     data = home / "precious"
     data.mkdir()
@@ -250,7 +250,7 @@ def test_a_directory_that_holds_something_else_is_a_usage_error(home: Path) -> N
 
 
 @pytest.mark.parametrize("name", ["CLUSTER.json", "n1/IDENTITY.json"])
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_newer_format_is_unfit_and_says_what_to_do(
     stopped: Callable[..., Path], name: str
 ) -> None:
@@ -268,7 +268,7 @@ def is_full(frame: ClusterFrame) -> bool:
     return all(part.snapshot and part.snapshot.wal.disk_full for part in frame.nodes)
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(10)
 def test_a_full_disk_refuses_puts_answers_gets_and_loses_nothing(home: Path) -> None:
     flag = home / "full"
     spec = ClusterSpec(
@@ -316,7 +316,7 @@ def leftovers(home: Path) -> list[str]:
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_ctrl_c_ends_a_foreground_cluster_and_leaves_its_data_alone(
     home: Path, number: signal.Signals
 ) -> None:

@@ -93,7 +93,7 @@ def start_cli(*arguments):
 # --- the whole story ------------------------------------------------------------------
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_a_cluster_survives_the_loss_of_its_leader(call, held, home, tmp_path):
     up = held("up", "-n", "5", "--detach", "--data", tmp_path / "data", *SMALL_FLAGS)
     assert (up["name"], up["nodes"], up["schema"]) == ("deck", 5, "raftdeck.up/1")
@@ -131,7 +131,7 @@ def test_a_cluster_survives_the_loss_of_its_leader(call, held, home, tmp_path):
     held("down")
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_reader_that_leaves_early_does_not_end_a_detached_cluster(call, home, tmp_path):
     with start_cli("up", "-n", "1", "--detach", "--data", tmp_path / "data") as up:
         up.stdout.close()
@@ -144,7 +144,7 @@ def test_a_reader_that_leaves_early_does_not_end_a_detached_cluster(call, home, 
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_an_interrupted_up_ends_the_cluster_and_says_where_the_data_is(home, tmp_path, number):
     with start_cli("up", "-n", "3", "--data", tmp_path / "data") as up:
         assert up.stdout.readline().startswith("cluster deck: 3 nodes up")
@@ -159,7 +159,7 @@ def test_an_interrupted_up_ends_the_cluster_and_says_where_the_data_is(home, tmp
     assert list_runs() == []
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_an_up_that_is_interrupted_early_leaves_nothing_behind(home, tmp_path):
     """Interrupt it at moments spread over its start, the first of them before Python is ready."""
     for number in range(6):
@@ -173,7 +173,7 @@ def test_an_up_that_is_interrupted_early_leaves_nothing_behind(home, tmp_path):
     assert list_runs() == []
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_foreground_up_notices_that_its_supervisor_was_killed(call, home, tmp_path):
     with start_cli("up", "-n", "3", "--data", tmp_path / "data", "--json") as up:
         supervisor = json.loads(up.stdout.readline())["supervisor_pid"]
@@ -187,7 +187,7 @@ def test_a_foreground_up_notices_that_its_supervisor_was_killed(call, home, tmp_
     assert list_runs() == []
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_failed_assertion_ends_a_foreground_up_and_its_cluster(home, tmp_path):
     with (
         contextlib.suppress(AssertionError),
@@ -198,6 +198,7 @@ def test_a_failed_assertion_ends_a_foreground_up_and_its_cluster(home, tmp_path)
     assert processes_naming(str(home)) == []
 
 
+@pytest.mark.long(3)
 def test_a_foreground_up_ends_after_down(call, home, tmp_path):
     with start_cli("up", "-n", "1", "--data", tmp_path / "data") as up:
         assert up.stdout.readline().startswith("cluster deck: 1 node up")
@@ -207,7 +208,7 @@ def test_a_foreground_up_ends_after_down(call, home, tmp_path):
     assert errors.splitlines()[-1] == f"data: {tmp_path / 'data'}"
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_down_cleans_up_after_a_dead_supervisor(call, own_three, home):
     os.kill(own_three.supervisor_pid, signal.SIGKILL)
     os.waitpid(own_three.supervisor_pid, 0)
@@ -222,6 +223,7 @@ def test_down_cleans_up_after_a_dead_supervisor(call, own_three, home):
 # --- looking --------------------------------------------------------------------------
 
 
+@pytest.mark.long(3)
 def test_status_works_without_a_leader_and_waiting_in_vain_exits_with_6(call, three):
     three.act("pause", "majority")
     code, out, _ = call("status")
@@ -240,6 +242,7 @@ def test_status_works_without_a_leader_and_waiting_in_vain_exits_with_6(call, th
     assert call("status", "--wait", "leader=1,healthy=all", "--timeout", "20")[0] == 0
 
 
+@pytest.mark.long(1)
 def test_leader_show_prints_the_leader(call, held, three):
     leader = three.wait_ready().leader()
     assert call("leader", "show")[1] == f"n{leader}\n".encode()
@@ -252,7 +255,7 @@ def test_leader_show_prints_the_leader(call, held, three):
     assert "no node leads group 0" in err
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_logs_of_a_running_and_of_a_stopped_cluster(call, own_three):
     code, out, _ = call("logs", "n2")
     assert code == 0
@@ -267,7 +270,7 @@ def test_logs_of_a_running_and_of_a_stopped_cluster(call, own_three):
     assert b"n2 stopped (exit 0 (clean))" in last
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_several_running_clusters_must_be_told_apart(call, held, three, tmp_path):
     other = ClusterSpec(name="other", data_dir=tmp_path / "other", nodes=1)
     with LocalCluster.launch(other):
@@ -282,6 +285,7 @@ def test_several_running_clusters_must_be_told_apart(call, held, three, tmp_path
 # --- nodes ----------------------------------------------------------------------------
 
 
+@pytest.mark.long(3)
 def test_an_unknown_selector_names_the_valid_ones(call, three):
     code, out, err = call("node", "kill", "leeder")
     assert (code, out) == (2, b"")
@@ -289,6 +293,7 @@ def test_an_unknown_selector_names_the_valid_ones(call, three):
     assert len(three.wait_ready().healthy()) == 3
 
 
+@pytest.mark.long(1)
 def test_random_says_what_it_picked(call, held, three):
     result = held("node", "pause", "random", "--seed", "5")
     [node] = result["nodes"]
@@ -301,6 +306,7 @@ def test_random_says_what_it_picked(call, held, three):
 # --- keys -----------------------------------------------------------------------------
 
 
+@pytest.mark.long(1)
 def test_keys_and_values_are_bytes_in_and_bytes_out(call, held, three, tmp_path, monkeypatch):
     raw = bytes(range(256)) * 100
     path = tmp_path / "raw"
@@ -321,6 +327,7 @@ def test_keys_and_values_are_bytes_in_and_bytes_out(call, held, three, tmp_path,
     assert call("kv", "get", odd)[1] == b""
 
 
+@pytest.mark.long(1)
 def test_a_terminal_gets_a_newline_behind_a_value_and_a_pipe_does_not(call, three, monkeypatch):
     assert call("kv", "put", "k", "v")[0] == 0
     assert call("kv", "get", "k")[1] == b"v"
@@ -328,7 +335,7 @@ def test_a_terminal_gets_a_newline_behind_a_value_and_a_pipe_does_not(call, thre
     assert call("kv", "get", "k")[1] == b"v\n"
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_range_of_many_pages_is_printed_whole(call, held, three):
     """A page ends at 1 MiB. The limit of the second one was negative."""
     with three.client() as client:
@@ -337,6 +344,7 @@ def test_a_range_of_many_pages_is_printed_whole(call, held, three):
     assert held("kv", "range", "--limit", "7")["count"] == 7
 
 
+@pytest.mark.long(1)
 def test_cas_changes_only_what_it_expects(call, held, three):
     assert held("kv", "cas", "--absent", "lock", "me")["code"] == "OK"
     code, out, err = call("kv", "cas", "--absent", "lock", "you", "--json")
@@ -349,6 +357,7 @@ def test_cas_changes_only_what_it_expects(call, held, three):
     assert call("kv", "get", "lock")[1] == b"you"
 
 
+@pytest.mark.long(1)
 def test_a_deleted_key_is_absent(call, held, three):
     held("kv", "put", "k", "v")
     assert held("kv", "del", "k")["code"] == "OK"
@@ -359,6 +368,7 @@ def test_a_deleted_key_is_absent(call, held, three):
     assert json.loads(call("kv", "get", "k", "--json")[1])["found"] is False
 
 
+@pytest.mark.long(1)
 def test_ranges_are_ordered_and_bounded(call, held, three):
     with three.client() as client:
         client.put_many([(b"a%02d" % number, b"v%d" % number) for number in range(12)])
@@ -372,6 +382,7 @@ def test_ranges_are_ordered_and_bounded(call, held, three):
     assert found["items"][-1]["value"] == "last"
 
 
+@pytest.mark.long(1)
 def test_every_mode_of_reads_returns_the_value(call, three):
     assert call("kv", "put", "k", "v")[0] == 0
     for mode in ("linearizable", "lease", "follower", "stale:0.5"):
@@ -379,7 +390,7 @@ def test_every_mode_of_reads_returns_the_value(call, three):
     assert call("kv", "get", "k", "--mode", "fresh")[0] == 2
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_local_read_needs_no_leader(call, three):
     assert call("kv", "put", "k", "v")[0] == 0
     three.wait_for(lambda frame: len(frame.caught_up()) == 3, 60)
@@ -390,7 +401,7 @@ def test_a_local_read_needs_no_leader(call, three):
     assert "n1 does not lead" in call("kv", "get", "k", "--node", "n1", "--mode", "lease")[2]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_load_measures_what_was_acknowledged(call, held, three, tmp_path):
     report = held("load", "--ops", "500", "--value-bytes", "100", "--keys", "10", "--reads", "20")
     assert report["schema"] == "raftdeck.load/1"
@@ -413,7 +424,7 @@ def test_load_measures_what_was_acknowledged(call, held, three, tmp_path):
 # --- refusals: a clear error, the right code, nothing lost -----------------------------
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_directory_in_use_is_refused(call, three):
     data = three.spec.data_dir
     code, _, err = call("up", "--name", "deck", "--data", data, "--detach")
@@ -430,7 +441,7 @@ def disk_is_full(frame):
     return node.snapshot.wal.disk_full
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_a_full_disk_refuses_puts_serves_reads_and_recovers(call, home, tmp_path, planted):
     flag = tmp_path / "full"
     spec = ClusterSpec(
@@ -460,6 +471,7 @@ def test_a_full_disk_refuses_puts_serves_reads_and_recovers(call, home, tmp_path
         assert call("kv", "get", "refused")[0] == 1
 
 
+@pytest.mark.long(1)
 def test_a_mark_is_among_the_events_afterwards(call, held, three):
     document = held("mark", "load", "doubled")
     assert (document["schema"], document["kind"]) == ("raftdeck.mark/1", "mark")
@@ -478,6 +490,7 @@ NO_EVERYDAY_VERB_NEEDS = {
 FRAMES, FAULTS, CLIENT = "node.status.metrics", "cluster.faults.actions", "cluster.client.api"
 
 
+@pytest.mark.long(3)
 @pytest.mark.parametrize(
     ("line", "needed"),
     [("kv put imports few", CLIENT), ("status", FRAMES), ("net heal", FAULTS)],

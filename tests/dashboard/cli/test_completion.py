@@ -1,9 +1,8 @@
-"""Tab completion: what raftdeck offers, and the same in real shells (the long suite `packaging`)."""
+"""Tab completion: what raftdeck offers, and the same in real shells."""
 
 from __future__ import annotations
 
 import os
-import shutil
 import sys
 from pathlib import Path
 
@@ -13,6 +12,7 @@ from click.shell_completion import ShellComplete
 from cluster.system.paths import default_data_dir, run_dir_of
 from dashboard.cli.main import raftdeck
 from tests.support.terminal import Terminal
+from tests.support.tools import need
 
 pytestmark = pytest.mark.process
 
@@ -58,11 +58,10 @@ def test_a_wrong_line_raises_nothing():
     assert offered("nonsense x") == offered("load --seconds nan x") == []
 
 
-@pytest.mark.long("packaging")
+@pytest.mark.long(10)
 @pytest.mark.parametrize("shell", SHELLS)
 def test_tab_completes_in_a_real_shell(shell: str, home: Path):
-    if shutil.which(shell) is None:
-        pytest.skip(f"not installed: {shell}")
+    need(shell)
     command, setup = SHELLS[shell]
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
     terminal = Terminal(command, size=(200, 50), HOME=str(home), PATH=path)

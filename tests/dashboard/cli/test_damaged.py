@@ -33,7 +33,7 @@ def content(data):
     }
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_what_a_directory_was_made_with_cannot_be_changed(call, home, tmp_path):
     data = stopped_with_data(call, tmp_path)
     before = content(data)
@@ -44,7 +44,7 @@ def test_what_a_directory_was_made_with_cannot_be_changed(call, home, tmp_path):
     assert content(data) == before
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_a_corrupt_log_is_refused_named_and_kept(call, tmp_path, home):
     data = stopped_with_data(call, tmp_path)
     segment = data / "n2" / "wal" / "00000001.wal"
@@ -69,7 +69,7 @@ def test_a_corrupt_log_is_refused_named_and_kept(call, tmp_path, home):
     assert call("down")[0] == 0
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_foreign_and_newer_node_directories_are_refused_and_kept(call, home, tmp_path):
     data = stopped_with_data(call, tmp_path)
     identity = data / "n2" / IDENTITY_FILE
@@ -94,7 +94,7 @@ def test_foreign_and_newer_node_directories_are_refused_and_kept(call, home, tmp
     assert "update raftdeck" in err
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_most_nodes_go_on_without_the_one_that_was_emptied(call, home, tmp_path):
     data = stopped_with_data(call, tmp_path)
     shutil.rmtree(data / "n2")
@@ -117,7 +117,7 @@ def test_most_nodes_go_on_without_the_one_that_was_emptied(call, home, tmp_path)
     assert processes_naming(str(home)) == []
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_most_nodes_go_on_without_the_one_whose_disk_is_gone(call, home, tmp_path):
     data = stopped_with_data(call, tmp_path)
     shutil.move(data / "n3", tmp_path / "n3")
@@ -138,7 +138,7 @@ def test_most_nodes_go_on_without_the_one_whose_disk_is_gone(call, home, tmp_pat
     assert call("down")[0] == 0
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_the_log_of_another_node_is_refused(call, home, tmp_path):
     """The identity file is right, the segments are not: the log carries an identity of its own."""
     data = stopped_with_data(call, tmp_path)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 from dashboard.presenter.view import Size
 from dashboard.screen.film import Film
 from tests.dashboard.scenes import frames_of
@@ -21,6 +23,7 @@ assert "textual" in sys.modules
 """
 
 
+@pytest.mark.long(3, core=True)
 def test_a_verb_that_draws_nothing_never_loads_textual(home):
     lines = ["ls", "status", "status --watch", "demo --input absent", "node kill n1", "dash --help"]
     subprocess.run([sys.executable, "-P", "-c", PROBE, *lines], check=True)

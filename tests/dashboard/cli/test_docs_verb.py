@@ -83,14 +83,17 @@ def test_a_terminal_gets_code_that_can_be_copied(on_terminal):
     assert on_terminal("far.toml") == (ROOT / "docs/examples/far.toml").read_text("utf-8")
 
 
+@pytest.mark.long(1, core=True)
 def test_a_table_that_is_wider_than_the_terminal_keeps_whole_words(on_terminal):
     assert "RAFTDECK_KAFKA_DEAD_BROKERS" in on_terminal("settings")
 
 
+@pytest.mark.long(1, core=True)
 def test_a_line_break_in_a_cell_stays_one(on_terminal):
     assert re.search(r"Abstract, §1, §2\s*\n\s+“SMR ensures", on_terminal("reference/claims"))
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("page", ["README", "documents", "reference/python/wal"])
 def test_each_page_and_picture_that_a_terminal_names_can_be_found(page, on_terminal, monkeypatch):
     monkeypatch.setattr("dashboard.cli.setup.page_layout._wrapped", lambda source, _: source)
@@ -107,6 +110,7 @@ def test_an_error_names_its_page_once(capsys):
     assert capsys.readouterr().err.count("reference/recipes") == 1
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("verb", ["up", "test", "dlog"])
 def test_the_help_says_how_to_read_the_pages_that_it_names(verb, capsys):
     assert main([verb, "--help"]) == 0

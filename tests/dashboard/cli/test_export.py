@@ -98,12 +98,10 @@ def as_shown(data_dir, size, hz=5.0, **look):
     return picture
 
 
-LARGE = [
-    pytest.param(size, marks=pytest.mark.long("extended"))
-    for size in (Size(120, 36), Size(200, 60))
-]
+LARGE = [pytest.param(size, marks=pytest.mark.long(3)) for size in (Size(120, 36), Size(200, 60))]
 
 
+@pytest.mark.long(3, core=["size0"])
 @pytest.mark.parametrize("size", [Size(80, 24), *LARGE])
 def test_the_last_frame_on_a_terminal_is_the_dashboard(data_dir, tmp_path, size):
     head, lines, grid = played(
@@ -129,7 +127,7 @@ def test_the_last_frame_on_a_terminal_is_the_dashboard(data_dir, tmp_path, size)
         (("--ascii",), {"ascii_only": True}),
     ],
 )
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_a_film_looks_as_it_is_asked_to(data_dir, tmp_path, options, look):
     _, lines, grid = played(data_dir, tmp_path / "a", *options)
     whole = "".join(text for _, code, text in lines if code == "o")
@@ -138,7 +136,7 @@ def test_a_film_looks_as_it_is_asked_to(data_dir, tmp_path, options, look):
     assert grid.text.isascii() == ("--ascii" in options)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_plain_means_tables_and_fewer_pictures_are_a_smaller_film(data_dir, tmp_path):
     _, _, grid = played(data_dir, tmp_path / "a", "--plain")
     assert "─ EVENTS" not in grid.text, "the table, not the dashboard"
@@ -201,6 +199,7 @@ def screens_of(path):
     ]
 
 
+@pytest.mark.long(1, core=True)
 def test_an_animated_picture_has_the_screen_of_each_of_its_moments(data_dir, tmp_path):
     film, still = tmp_path / "film.svg", tmp_path / "still.svg"
     picture_at(data_dir, film, "--at", "2:03", "--until", "2:14", "--hz", "0.2")

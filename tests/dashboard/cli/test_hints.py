@@ -158,7 +158,7 @@ def test_a_wrong_call_shows_the_signature(arguments, keywords, what):
 
 
 @pytest.mark.parametrize(
-    "command", ["lesson", pytest.param("test --simulated", marks=pytest.mark.long("extended"))]
+    "command", ["lesson", pytest.param("test --simulated", marks=pytest.mark.long(3))]
 )
 def test_a_closed_pipe_is_not_blamed_on_the_machine(home, tmp_path, monkeypatch, capfd, command):
     head = 'production = "P"\nexercise = "E"\n' if command == "lesson" else ""

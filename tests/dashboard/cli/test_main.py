@@ -63,6 +63,7 @@ def test_the_table_of_verbs_is_the_documented_one():
     assert kv == {"put", "get", "del", "range", "cas", "txn", "watch", "lease", "lock", "compact"}
 
 
+@pytest.mark.long(1, core=True)
 def test_every_verb_helps_with_an_example():
     for path, command in ALL[1:]:
         check_help(path, command)
@@ -147,6 +148,7 @@ def test_a_child_finds_these_packages_and_not_those_of_another_checkout():
     assert root in module_environment()["PYTHONPATH"].split(os.pathsep)
 
 
+@pytest.mark.long(1, core=True)
 def test_help_imports_no_verb_and_nothing_slow():
     program = (
         "import sys; from dashboard.cli.main import main; code = main(['--help']);"
@@ -187,6 +189,7 @@ NUMBERS = [
 ]
 
 
+@pytest.mark.long(3, core=True)
 def test_every_number_has_its_bounds(call, tmp_path):
     """Without them `load --seconds nan` never ended."""
     (tmp_path / "file").touch()
@@ -408,7 +411,7 @@ def test_an_unforeseen_error_has_no_traceback_unless_asked_for(call, monkeypatch
 
 
 @pytest.mark.parametrize(("closed", "code"), [("1", Exit.HELD), ("2", Exit.USAGE)])
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_an_output_closed_from_the_start_changes_no_exit_code(closed: str, code: Exit) -> None:
     arguments = "--version" if closed == "1" else "check /nonexistent"
     program = shlex.join(RAFTDECK)
@@ -419,6 +422,7 @@ def test_an_output_closed_from_the_start_changes_no_exit_code(closed: str, code:
     assert (answer.returncode, answer.stdout, answer.stderr) == (code, b"", b"")
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="needs /dev/full")
 @pytest.mark.parametrize("unbuffered", ["", "1"])
 def test_an_output_that_takes_nothing_is_told(unbuffered: str) -> None:

@@ -77,6 +77,7 @@ def test_every_number_of_every_verb_takes_a_unit(home):
             )
 
 
+@pytest.mark.long(1, core=True)
 def test_every_option_has_all_its_spellings(home):
     def outcome(path, flag):
         needed = [

@@ -32,6 +32,7 @@ def listed(capsys, *words):
     return capsys.readouterr().out
 
 
+@pytest.mark.long(1, core=True)
 def test_every_lesson_is_in_a_track_and_no_name_is_used_twice():
     assert sorted(find_all("all")) == sorted(LESSONS.glob("*.toml"))
     lessons = [load(path) for path in find_all("all")]
@@ -43,7 +44,7 @@ def test_every_lesson_is_in_a_track_and_no_name_is_used_twice():
         assert 0 <= lesson.minutes - sum(piece.minutes for piece in lesson.pieces()) <= 1
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_released_name_or_number_gives_its_part_with_all_its_experiments(capsys):
     skip_without(RELEASE)
     files = git("ls-tree", "--name-only", RELEASE, "dashboard/course/lessons/").decode().split()
@@ -71,14 +72,14 @@ def test_a_wrong_name_gets_a_hint(capsys):
     assert "raft is a track, not one lesson" in capsys.readouterr().err
 
 
-@pytest.mark.long("manual")
+@pytest.mark.long(3)
 def test_a_printed_part_is_the_same_lesson(tmp_path):
     for part in (part for path in find_all("all") for part in load(path).parts):
         (tmp_path / "mine.toml").write_bytes(source_of(part.name))
         assert replace(load(tmp_path / "mine.toml"), name=part.name) == load(find(part.name))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_each_track_shows_its_next_lesson_and_all_parts_finish_a_lesson(capsys, done):
     def following():
         return [line.split()[1] for line in listed(capsys).splitlines() if "next:" in line]
@@ -94,7 +95,7 @@ def test_each_track_shows_its_next_lesson_and_all_parts_finish_a_lesson(capsys, 
     assert [row["next"] for row in rows] == [*following(), None]
 
 
-@pytest.mark.long("manual")
+@pytest.mark.long(3)
 def test_a_list_has_the_order_of_its_track_or_lesson_and_fits_80_columns(capsys, done):
     def names(where):
         lines = listed(capsys, where, "--list").splitlines()

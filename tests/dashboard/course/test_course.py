@@ -36,6 +36,7 @@ def lesson_file(tmp_path: Path, step: str) -> str:
     return str(path)
 
 
+@pytest.mark.long(1, core=True)
 def test_every_lesson_of_the_course_is_valid_and_asks_something() -> None:
     lessons = [load(path) for path in course().values()]
     assert all(any(step.ask for step in lesson.step) for lesson in lessons)
@@ -101,6 +102,7 @@ def test_the_lesson_on_figure_8_plays_the_whole_scenario_on_its_cluster() -> Non
         assert getattr(lesson.cluster, key) == getattr(whole.cluster, key)
 
 
+@pytest.mark.long(1, core=True)
 def test_no_text_of_the_course_or_the_demo_states_a_role_without_a_test() -> None:
     texts = [
         text
@@ -114,6 +116,7 @@ def test_no_text_of_the_course_or_the_demo_states_a_role_without_a_test() -> Non
     assert [text for text in plain if re.search(role, text)] == []
 
 
+@pytest.mark.long(1, core=True)
 def test_no_explanation_seems_to_judge_the_learner() -> None:
     """It follows "Your prediction was right", so it must say whose answer it means."""
     verdict = r"(?i)^(right|wrong|correct|yes|no)[.,!]|\b(that|this|the) (answer|guess|is) (is )?(wrong|right)"

@@ -28,7 +28,7 @@ def found(directory: Path, acknowledged: int) -> int:
         )
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_what_was_acknowledged_survives_sigkill_again_and_again(tmp_path: Path) -> None:
     acknowledged = 0
     for life in range(3):
@@ -37,7 +37,7 @@ def test_what_was_acknowledged_survives_sigkill_again_and_again(tmp_path: Path) 
         assert found(tmp_path / "store", acknowledged) == acknowledged
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_a_store_that_acknowledges_too_early_loses_keys_and_the_check_sees_it(
     tmp_path: Path,
 ) -> None:
@@ -96,6 +96,7 @@ def test_a_store_of_an_earlier_release_opens() -> None:
         assert store.items() == {b"a": b"1", b"b": b"2"}
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize("seed", range(20))
 def test_a_power_cut_keeps_what_was_acknowledged(seed: int) -> None:
     rng = random.Random(seed)
@@ -113,7 +114,7 @@ def test_a_power_cut_keeps_what_was_acknowledged(seed: int) -> None:
         cut_power(fs, rng)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_the_log_is_rewritten_when_it_is_much_larger_than_the_store(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -129,7 +130,7 @@ def test_the_log_is_rewritten_when_it_is_much_larger_than_the_store(
         assert store.replayed < 300
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_writers_of_one_key_leave_what_the_log_says(tmp_path: Path) -> None:
     """Their threads wake in any order; the store, also a compacted one, follows the log's."""
     for turn in range(5):

@@ -51,6 +51,7 @@ def test_the_rules_of_a_claim_ask_the_questions_of_its_lesson(name):
     assert all(step.simulated and f"question='{step.ask}'" in rules for step in steps)
 
 
+@pytest.mark.long(1)
 @pytest.mark.process
 @pytest.mark.parametrize(("name", "flag"), [("quorums", "-r4"), ("gossip", "--peers=0")])
 def test_a_node_refuses_a_flag_that_cannot_work(name, flag):
@@ -65,7 +66,7 @@ def test_a_node_refuses_a_flag_that_cannot_work(name, flag):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_gossip_converges_after_partitions_and_loss(tmp_path):
     program = copy("gossip", tmp_path)
     profile = GuestProfile(command_for([program]), (), "broadcast", {}, 4, ("partition", "loss"))
@@ -74,7 +75,7 @@ def test_gossip_converges_after_partitions_and_loss(tmp_path):
 
 
 @pytest.mark.process
-@pytest.mark.long("scenarios")
+@pytest.mark.long(30)
 @pytest.mark.parametrize(
     ("name", "workload"), [("gossip", "broadcast"), ("quorums", "read_write.py")]
 )

@@ -43,6 +43,7 @@ def test_no_text_uses_a_term_before_the_step_that_explains_it():
     assert early(LESSON.production + LESSON.exercise, len(LESSON.step)) == []
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("size", [Size(80, 24), Size(120, 36)], ids=str)
 def test_the_stage_of_a_busy_cluster_shows_only_the_terms_so_far(size):
     picture = picture_of([cluster(3, contents=("x←1", "x←2", "x←3"))])
@@ -68,7 +69,7 @@ def test_the_laboratory_shows_the_figures_that_the_caption_has_measured():
 
 
 @pytest.mark.process
-@pytest.mark.long("manual")
+@pytest.mark.long(100)
 def test_a_class_sees_each_step_on_the_stage_and_no_term_too_early(tmp_path):
     """It mostly waits for slow timers."""
     words = [*RAFTDECK, "lesson", "from-zero", "--present", "--data", str(tmp_path)]

@@ -30,13 +30,11 @@ from dashboard.sources.live import LiveSource
 from tests.dashboard.course.slides import await_hint
 from tests.support.commands import RAFTDECK
 from tests.support.paths import ROOT
-from tests.support.suites import core_in_ci
 from tests.support.terminal import Terminal
 
 pytestmark = pytest.mark.process
 
 LESSONS = {name: load(path) for name, path in course().items()}
-ONE_PER_TRACK = ("one-write", "write-ahead-log", "own-election")
 SMALL = """
 title = "Small"
 production = "Others do the same."
@@ -109,7 +107,7 @@ def test_a_presented_exercise_says_where_to_type_its_commands(tmp_path, capsys) 
     assert "without --present" in capsys.readouterr().out
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_a_caption_agrees_with_the_frame_beside_it(tmp_path: Path, monkeypatch) -> None:
     steps = (
         Step(before=("node lead n2",), say="Now [[n2 leads]].", do=("node lead n3",)),
@@ -144,8 +142,8 @@ def test_a_caption_agrees_with_the_frame_beside_it(tmp_path: Path, monkeypatch) 
         assert not any("Now" in text for text, _ in show.slide.lines)
 
 
-@pytest.mark.long("manual")
-@pytest.mark.parametrize("name", core_in_ci(LESSONS, ONE_PER_TRACK))
+@pytest.mark.long(10, core=["own-election"])
+@pytest.mark.parametrize("name", LESSONS)
 def test_a_lesson_runs_to_its_end_and_measures_every_answer(name: str, data: Path, capsys) -> None:
     code = main(["lesson", name, "--json", "--data", str(data)])
     output = capsys.readouterr()
@@ -160,7 +158,7 @@ def test_a_lesson_runs_to_its_end_and_measures_every_answer(name: str, data: Pat
         assert float(answers[0]["measured"]) == pytest.approx(16, rel=0.35), "L = λ × W"
 
 
-@pytest.mark.long("manual")
+@pytest.mark.long(100)
 @pytest.mark.parametrize("name", [one.name for one in map(load, find_all("all")) if one.cluster])
 def test_a_presenter_goes_through_a_lesson_and_back(name: str, data: Path) -> None:
     with on_terminal(data, name, "--present") as terminal:
@@ -200,7 +198,7 @@ NO_CLUSTER = HEAD + """[[step]]\nask = "How many?"\nshow = "store"\nnumber = '(\
 FAILING = HEAD + '[cluster]\nnodes = 1\n[[step]]\ndo = ["kv get nothing"]\n'
 
 
-@pytest.mark.long("manual")
+@pytest.mark.long(30)
 def test_a_clicker_alone_gets_through_a_track_although_a_lesson_fails(tmp_path, data) -> None:
     with presenting(tmp_path, data, FAILING, NO_CLUSTER, SMALL) as terminal:
         for wanted, key, clusters in [
@@ -225,7 +223,7 @@ def test_a_clicker_alone_gets_through_a_track_although_a_lesson_fails(tmp_path, 
         assert "the lesson part0 ended early" in terminal.said
 
 
-@pytest.mark.long("manual")
+@pytest.mark.long(30)
 def test_a_presented_lesson_says_why_its_exit_code_is_1(tmp_path, data) -> None:
     with presenting(tmp_path, data, SMALL + 'expect = "no"\n') as terminal:
         for wanted in ("Is it red", "Measured: yes"):
@@ -236,7 +234,7 @@ def test_a_presented_lesson_says_why_its_exit_code_is_1(tmp_path, data) -> None:
         assert "Question 1 had an unexpected result: Is it red? Measured: yes." in terminal.said
 
 
-@pytest.mark.long("manual")
+@pytest.mark.long(30)
 @pytest.mark.parametrize("first", [SMALL, NO_CLUSTER], ids=["dashboard", "text"])
 @pytest.mark.parametrize("end", ["quit", "hang up"])
 def test_leaving_a_lesson_ends_its_track(tmp_path, data, first: str, end: str) -> None:
@@ -262,7 +260,7 @@ REFUSED = {
 """The commands of exercises that are meant to fail, with their exit codes. All others succeed."""
 
 
-@pytest.mark.long("manual")
+@pytest.mark.long(10)
 @pytest.mark.parametrize(
     "lesson",
     [one for one in LESSONS.values() if "\n    " in one.exercise and not one.parts],
@@ -293,14 +291,14 @@ def test_the_commands_of_an_exercise_can_run(lesson: Lesson, tmp_path: Path) -> 
                 lab.must(line)
 
 
-@pytest.mark.long("manual")
+@pytest.mark.long(30)
 def test_the_example_of_the_guide_is_a_lesson(tmp_path: Path, data: Path) -> None:
     page = (ROOT / "docs" / "contributing" / "add-a-lesson.md").read_text()
     example = page.partition("```toml\n")[2].partition("```")[0]
     assert main(["lesson", small(tmp_path, example), "--data", str(data)]) == 0
 
 
-@pytest.mark.long("manual")
+@pytest.mark.long(30)
 def test_the_script_starts_the_course_and_the_next_lesson_is_the_default(data: Path) -> None:
     command = [str(ROOT / "scripts" / "workshop"), "--data", str(data)]
     with closing(Terminal(command, size=(80, 30))) as terminal:
@@ -322,7 +320,7 @@ def test_the_script_starts_the_course_and_the_next_lesson_is_the_default(data: P
         assert terminal.ends() == 0
 
 
-@pytest.mark.long("manual")
+@pytest.mark.long(30)
 @pytest.mark.parametrize("end", ["ctrl-c", "hang up", "presenter quits"])
 def test_a_lesson_that_ends_in_an_experiment_leaves_nothing(tmp_path, data, end: str) -> None:
     path = small(tmp_path, SMALL + '[[step]]\ndo = ["load --seconds 600"]\n')
@@ -344,7 +342,7 @@ def test_a_lesson_that_ends_in_an_experiment_leaves_nothing(tmp_path, data, end:
             assert terminal.ends() == (0 if is_presented else Exit.INTERRUPTED)
 
 
-@pytest.mark.long("manual")
+@pytest.mark.long(30)
 def test_a_cluster_that_the_learner_starts_ends_with_the_lesson(tmp_path: Path) -> None:
     with Lab(tmp_path) as lab:
         lab.must("up -n 1 --detach")
@@ -352,7 +350,7 @@ def test_a_cluster_that_the_learner_starts_ends_with_the_lesson(tmp_path: Path) 
     assert [run for run in list_runs() if run.alive] == []
 
 
-@pytest.mark.long("manual")
+@pytest.mark.long(30)
 def test_a_lost_key_of_the_writer_fails_the_lesson(tmp_path: Path) -> None:
     lesson = Lesson("T", "P", "E", (Step(do=("kv del writer/0",)),), cluster=LessonCluster(nodes=1))
     with Lab(tmp_path, lesson.cluster) as lab:
@@ -361,7 +359,7 @@ def test_a_lost_key_of_the_writer_fails_the_lesson(tmp_path: Path) -> None:
             list(play(lesson, lab, Learner(waits=False)))
 
 
-@pytest.mark.long("manual")
+@pytest.mark.long(30)
 def test_a_failover_that_takes_long_election_timeouts_is_no_outage(tmp_path, home):
     """An overloaded node stretches its timeouts too."""
     with Lab(tmp_path, LessonCluster(3, election_ms_min=3_000, election_ms_max=6_000)) as lab:
@@ -369,7 +367,7 @@ def test_a_failover_that_takes_long_election_timeouts_is_no_outage(tmp_path, hom
     assert last.endswith("leads now")
 
 
-@pytest.mark.long("manual")
+@pytest.mark.long(30)
 def test_a_left_lesson_continues_and_its_exercise_keeps_the_learners_files(
     tmp_path, data, monkeypatch
 ):

@@ -18,6 +18,7 @@ def play(edits, directory):
     return run_scenario(scenario.load("raft-members"), 1, directory, bin=(str(program),))
 
 
+@pytest.mark.long(1, core=True)
 def test_the_lesson_and_the_mistakes_fit_the_full_node(tmp_path_factory):
     _, shown, edit, *_ = lesson.load(catalogue.find("own-members")).step
     assert all(own_raft.excerpt(name, "full") for name in shown.using["methods"])
@@ -33,7 +34,7 @@ def test_a_change_of_an_unknown_node_is_refused(keys):
 
 
 @pytest.mark.process
-@pytest.mark.long("scenarios")
+@pytest.mark.long(100)
 @pytest.mark.parametrize("edits", [{}, AT_COMMIT, JOINT], ids=["append", "commit", "joint"])
 def test_a_right_node_passes(edits, tmp_path):
     result = play(edits, tmp_path)
@@ -41,7 +42,7 @@ def test_a_right_node_passes(edits, tmp_path):
 
 
 @pytest.mark.process
-@pytest.mark.long("scenarios")
+@pytest.mark.long(100)
 @pytest.mark.parametrize("name", MISTAKES)
 def test_a_mistake_fails_the_stage(name, tmp_path):
     caught_by, edits = MISTAKES[name]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 import sys
 from pathlib import Path
 from xml.etree import ElementTree
@@ -22,6 +21,7 @@ from cluster.system.exits import CommandError, Exit, UsageError
 from dashboard.cli.main import main
 from dashboard.course import catalogue, lesson, own_raft
 from tests.planted.own_raft_bugs import MISTAKES, edited
+from tests.support.suites import sized
 
 STAGES = [
     f"raft-{x}" for x in ("election", "replication", "partitions", "persistence", "power-cuts")
@@ -37,19 +37,6 @@ OTHER_RAFT = {
     'and entry["term"] == self.term:': 'and entry["term"] == self.term and entry["client"]:',
 }
 """A correct node that is slower, and whose leaders begin with an entry that changes nothing."""
-
-
-def in_suites(values, quick):
-    """Put the `quick` values into the suite `guests`, which must stay short, and the rest into `scenarios`."""
-    assert set(quick) <= set(values)
-    suites = {value: "guests" if value in quick else "scenarios" for value in values}
-    return [pytest.param(value, marks=pytest.mark.long(suite)) for value, suite in suites.items()]
-
-
-def suites_of(stage: str, seed: int) -> list[str]:
-    if seed > 1:
-        return ["scenarios"]
-    return ["guests", "extended"] if stage == "raft-replication" else ["guests"]
 
 
 def play(stage: str, program: Path, directory: Path, seed: int = 1):
@@ -68,6 +55,7 @@ def test_each_stage_has_a_part_whose_excerpts_and_edit_fit_the_reference_node() 
         assert scenario.load(stage).hint
 
 
+@pytest.mark.long(1, core=True)
 def test_each_mistake_fits_the_reference_node_and_each_stage_has_some(tmp_path_factory) -> None:
     for name, mistake in MISTAKES.items():
         compile(edited(mistake.edits, tmp_path_factory.mktemp("node")).read_text(), name, "exec")
@@ -92,6 +80,7 @@ def test_a_copy_can_be_run_and_never_replaces_a_file(tmp_path: Path, monkeypatch
     assert Path("my_raft.py").read_text() == "a week of work"
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("verdict", "tag"), [("pass", "system-out"), ("fail", "failure"), ("unknown", "error")]
 )
@@ -161,21 +150,16 @@ def test_a_wrong_directed_step_is_refused(tmp_path: Path, kind, step, words) -> 
 
 
 @pytest.mark.process
-@pytest.mark.parametrize(
-    ("stage", "seed"),
-    [
-        pytest.param(stage, seed, marks=pytest.mark.long(*suites_of(stage, seed)))
-        for stage in STAGES
-        for seed in range(1, 21)
-    ],
-)
+@pytest.mark.parametrize("seed", range(1, sized(3, 21)))
+@pytest.mark.parametrize("stage", STAGES)
+@pytest.mark.long(30, core=["raft-replication-1"])
 def test_the_reference_node_passes(stage: str, seed: int, tmp_path: Path) -> None:
     result = play(stage, own_raft.copy("reference", tmp_path), tmp_path, seed)
     assert result.verdict is Verdict.PASS, str(result)
 
 
 @pytest.mark.process
-@pytest.mark.long("scenarios")
+@pytest.mark.long(30)
 @pytest.mark.parametrize("stage", STAGES)
 def test_another_correct_raft_passes_too(stage: str, tmp_path: Path) -> None:
     result = play(stage, edited(OTHER_RAFT, tmp_path), tmp_path)
@@ -183,8 +167,8 @@ def test_another_correct_raft_passes_too(stage: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.process
-@pytest.mark.long("scenarios")
-@pytest.mark.skipif(not shutil.which("node"), reason="needs Node.js")
+@pytest.mark.long(30)
+@pytest.mark.needs("node")
 @pytest.mark.parametrize("stage", STAGES)
 def test_a_raft_of_another_design_in_javascript_passes(stage: str, tmp_path: Path) -> None:
     result = play(
@@ -194,7 +178,8 @@ def test_a_raft_of_another_design_in_javascript_passes(stage: str, tmp_path: Pat
 
 
 @pytest.mark.process
-@pytest.mark.parametrize("name", in_suites(MISTAKES, quick=["a follower answers before its sync"]))
+@pytest.mark.parametrize("name", MISTAKES)
+@pytest.mark.long(30)
 def test_a_mistake_is_caught_by_its_stage(name: str, tmp_path: Path) -> None:
     mistake = MISTAKES[name]
     result = play(mistake.stage, edited(mistake.edits, tmp_path), tmp_path)
@@ -203,7 +188,7 @@ def test_a_mistake_is_caught_by_its_stage(name: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.process
-@pytest.mark.long("scenarios")
+@pytest.mark.long(30)
 def test_the_skeleton_starts_and_fails_the_first_stage_with_a_hint(tmp_path: Path) -> None:
     result = play("raft-election", own_raft.copy("skeleton", tmp_path), tmp_path)
     (problem,) = result.problems

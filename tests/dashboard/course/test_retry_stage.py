@@ -95,6 +95,7 @@ def test_every_case_of_the_stage_shows_a_second_execution(method, count):
     assert sum(bool(one.mistake(execute(one.body), "n0")) for one in retried.retries()) == count
 
 
+@pytest.mark.long(1, core=True)
 def test_the_stage_is_optional_and_its_lesson_and_mistakes_fit_their_nodes(tmp_path_factory):
     assert scenario.load(STAGE).name not in scenario.stages()
     _, shown, edit, *_ = lesson.load(catalogue.find("own-retries")).step
@@ -119,7 +120,7 @@ def test_retries_that_cannot_happen_are_refused(text, words, tmp_path):
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_the_simulator_names_the_retry_and_the_flag_that_repeats_it(tmp_path, capfd):
     words = ["--retries", "--bin", str(own_raft.copy("reference", tmp_path))]
     with pytest.raises(SystemExit, match="1"):
@@ -137,7 +138,7 @@ def play(program):
 
 
 @pytest.mark.process
-@pytest.mark.long("scenarios")
+@pytest.mark.long(30)
 @pytest.mark.parametrize("name", RIGHT)
 def test_a_right_node_passes_the_simulator(name, tmp_path):
     node, edits = RIGHT[name]
@@ -146,7 +147,7 @@ def test_a_right_node_passes_the_simulator(name, tmp_path):
 
 
 @pytest.mark.process
-@pytest.mark.long("scenarios")
+@pytest.mark.long(30)
 @pytest.mark.parametrize("name", [name for name in MISTAKES if "rare" not in name])
 def test_a_mistake_fails_the_simulator(name, tmp_path):
     node, _, edits = MISTAKES[name]
@@ -156,7 +157,7 @@ def test_a_mistake_fails_the_simulator(name, tmp_path):
 
 
 @pytest.mark.process
-@pytest.mark.long("scenarios")
+@pytest.mark.long(30)
 @pytest.mark.parametrize("name", RIGHT)
 def test_a_right_node_passes_the_stage(name, tmp_path):
     node, edits = RIGHT[name]
@@ -165,7 +166,7 @@ def test_a_right_node_passes_the_stage(name, tmp_path):
 
 
 @pytest.mark.process
-@pytest.mark.long("scenarios")
+@pytest.mark.long(30)
 @pytest.mark.parametrize("name", MISTAKES)
 def test_a_mistake_fails_the_stage(name, tmp_path):
     node, caught_by, edits = MISTAKES[name]

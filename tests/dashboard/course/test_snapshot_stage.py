@@ -18,6 +18,7 @@ def play(program, stage=STAGE):
     return run_scenario(scenario.load(stage), 1, program.parent, bin=(str(program),))
 
 
+@pytest.mark.long(1, core=True)
 def test_the_lesson_and_the_mistakes_fit_their_nodes(tmp_path_factory):
     _, shown, edit, *_ = lesson.load(catalogue.find("own-snapshots")).step
     assert all(own_raft.excerpt(name, shown.using["node"]) for name in shown.using["methods"])
@@ -27,24 +28,22 @@ def test_the_lesson_and_the_mistakes_fit_their_nodes(tmp_path_factory):
 
 
 @pytest.mark.process
-@pytest.mark.long("scenarios")
-@pytest.mark.parametrize(
-    "stage", [pytest.param(STAGE, marks=pytest.mark.long("guests")), *scenario.stages()]
-)
+@pytest.mark.long(30)
+@pytest.mark.parametrize("stage", [STAGE, *scenario.stages()])
 def test_the_full_node_passes(stage, tmp_path):
     result = play(own_raft.copy("full", tmp_path), stage)
     assert result.verdict is Verdict.PASS, str(result)
 
 
 @pytest.mark.process
-@pytest.mark.long("scenarios")
+@pytest.mark.long(30)
 def test_the_reference_node_passes_once_it_has_snapshots(tmp_path):
     result = play(edited(WITH_SNAPSHOTS, tmp_path))
     assert result.verdict is Verdict.PASS, str(result)
 
 
 @pytest.mark.process
-@pytest.mark.long("scenarios")
+@pytest.mark.long(30)
 @pytest.mark.parametrize("name", MISTAKES)
 def test_a_mistake_fails_the_stage(name, tmp_path):
     node, caught_by, edits = MISTAKES[name]

@@ -49,7 +49,7 @@ def test_a_breach_with_several_causes_names_no_rule_and_only_the_hint_of_its_ste
 
 
 @pytest.mark.process
-@pytest.mark.long("scenarios")
+@pytest.mark.long(30)
 @pytest.mark.parametrize(
     ("name", "rule"),
     [
@@ -150,7 +150,7 @@ def test_an_early_answer_is_blamed_on_the_commit_that_its_leader_then_announces(
 
 
 @pytest.mark.process
-@pytest.mark.long("scenarios")
+@pytest.mark.long(30)
 def test_a_retry_with_another_answer_names_that_rule_and_keeps_the_hint(tmp_path):
     (program := tmp_path / "node.py").write_text(
         FULL.read_text().replace('if "session" not in request:', "if True:")

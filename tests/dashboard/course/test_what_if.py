@@ -119,13 +119,13 @@ def play_with_meddling(lesson, directory, share):
         return text
 
 
-@pytest.mark.long("manual")
+@pytest.mark.long(100)
 @pytest.mark.parametrize("name", LIVE)
 def test_a_lesson_reaches_its_end_despite_random_keys_and_faults(name, tmp_path):
     print(play_with_meddling(LIVE[name], tmp_path, share=0.5))
 
 
-@pytest.mark.long("manual")
+@pytest.mark.long(10)
 @pytest.mark.parametrize("start", range(2, LIVE["from-zero"].slides + 1))
 def test_from_zero_begins_at_any_slide(start, tmp_path):
     lesson = load(find("from-zero"))
@@ -150,7 +150,7 @@ SHORT = Lesson("T", "P", "E", name="short", cluster=HELD, step=(
 ))  # fmt: skip
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_a_held_election_survives_a_key_a_command_from_outside_and_a_jump(tmp_path):
     with presenting(SHORT, tmp_path, start=2) as presenter:
         show, deck, lab = presenter.show, presenter.deck, presenter.lab
@@ -172,7 +172,7 @@ def test_a_held_election_survives_a_key_a_command_from_outside_and_a_jump(tmp_pa
         assert "repeat this step" not in " ".join(presenter.lines)
 
 
-@pytest.mark.long("manual")
+@pytest.mark.long(30)
 def test_a_fault_during_an_experiment_repeats_its_step(tmp_path):
     step = Step(ask="Q?", do=("load --seconds 5", "kv get lesson"), answers={"yes": "^on"})
     lesson = Lesson("T", "P", "E", (step,), cluster=LessonCluster(nodes=1, writer=False))
@@ -188,7 +188,7 @@ def test_a_fault_during_an_experiment_repeats_its_step(tmp_path):
         assert [answer.measured for answer in presenter.show.answers] == ["yes"]
 
 
-@pytest.mark.long("manual")
+@pytest.mark.long(30)
 def test_a_write_that_nobody_noticed_gets_a_second_try(tmp_path):
     answers = {"on": "^on", "off": "^off"}
     step = Step(ask="Q?", do=("kv get lesson",), answers=answers, expect="on")
@@ -202,7 +202,7 @@ def test_a_write_that_nobody_noticed_gets_a_second_try(tmp_path):
         assert [answer.measured for answer in presenter.show.answers] == ["on"]
 
 
-@pytest.mark.long("manual")
+@pytest.mark.long(30)
 def test_only_the_faults_of_a_person_are_by_you(tmp_path):
     with Lab(tmp_path, LessonCluster(nodes=3, writer=False)) as lab:
         lab.must("node kill n1")
@@ -212,7 +212,7 @@ def test_only_the_faults_of_a_person_are_by_you(tmp_path):
     assert [event.by for event in killed] == ["step lesson", "step lesson", "you"]
 
 
-@pytest.mark.long("manual")
+@pytest.mark.long(30)
 def test_a_lessons_changes_of_members_are_not_by_you(tmp_path):
     with Lab(tmp_path, LessonCluster(nodes=1, writer=False)) as lab:
         for line in ("node add", "node replace n2", "tune --nodes 1"):

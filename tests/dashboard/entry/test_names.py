@@ -25,7 +25,7 @@ def test_with_the_fixture(raftdeck):
 """
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_project_with_its_own_cluster_runs_its_tests_and_only_the_fixture_fails(tmp_path: Path):
     (tmp_path / "cluster.py").write_text("THEIRS = True\n")
     (tmp_path / "test_theirs.py").write_text(PROJECT)
@@ -38,6 +38,7 @@ def test_a_project_with_its_own_cluster_runs_its_tests_and_only_the_fixture_fail
     assert f"{tmp_path}/cluster.py hides raftdeck's package 'cluster'" in said.stdout
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize("name", ["cluster", "node", "wal", "dashboard"])
 def test_doctor_names_the_package_that_hides_one_of_ours(name: str, tmp_path: Path):
     (tmp_path / name).mkdir()

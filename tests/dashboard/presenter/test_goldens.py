@@ -52,7 +52,7 @@ def test_a_scene_looks_as_it_did(scene):
 
 
 @pytest.mark.parametrize("scene", SCENES)
-@pytest.mark.long("dashboard")
+@pytest.mark.long(1)
 def test_ascii_is_really_ascii_and_loses_no_cell(scene):
     for size in SIZES:
         unicode = screen_of(scene, 5, size)

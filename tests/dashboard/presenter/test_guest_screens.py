@@ -82,7 +82,7 @@ def test_status_messages_fill_the_header_and_the_last_node_can_be_selected():
 
 
 @pytest.mark.parametrize("with_status", [True, False])
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_every_page_calls_the_last_node_n0(with_status):
     frame = guests(with_status=with_status, nodes=2)  # the last node leads
     views = [{"page": page} for page in ("main", "node", "link", "wal", "messages")]

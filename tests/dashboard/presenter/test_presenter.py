@@ -34,6 +34,7 @@ from tests.dashboard.scenes import SCENES, frames_of, parts_of, picture_of, view
 from tests.dashboard.scenes import frame_of as make_frame
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("nodes", range(1, 16))
 def test_every_pane_fills_its_place_at_every_size(nodes):
     pictures = [picture_of(frames_of("healthy", nodes, end_ms=2_000))]
@@ -77,6 +78,7 @@ def picture_of_three(scene):
     return picture_of(frames_of(scene, 3, end_ms=11_000))
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("page", PAGES)
 @pytest.mark.parametrize("scene", SCENES)
 def test_every_page_shows_every_scene(page, scene):
@@ -173,7 +175,7 @@ def test_silence_between_followers_is_no_cut():
     assert link_cell(replace(calm, nodes=(n1, *calm.nodes[1:])), 1, 2) == ("╳", "cut")
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_every_style_name_has_a_colour_in_both_themes():
     assert names_of("dark") == names_of("light")
     used = set()

@@ -50,7 +50,7 @@ def plain_environment(monkeypatch):
 @pytest.mark.parametrize(
     ("scene", "nodes", "size", "theme"), MAIN, ids=lambda value: str(value).replace(", ", "x")
 )
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_scene(snap_compare, monkeypatch, scene, nodes, *, size, theme):
     if theme == "mono":
         monkeypatch.setenv("NO_COLOR", "1")
@@ -59,7 +59,7 @@ def test_a_scene(snap_compare, monkeypatch, scene, nodes, *, size, theme):
 
 
 @pytest.mark.parametrize(("name", "keys", "theme"), KEYS, ids=[name for name, *_ in KEYS])
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_page_or_overlay(snap_compare, name, keys, theme):
     rig = Rig("frozen", 5)
     app = DeckApp(rig.controller, Look(theme=theme, ticking=False))
@@ -74,7 +74,7 @@ def test_a_page_or_overlay(snap_compare, name, keys, theme):
     assert snap_compare(app, run_before=typed, terminal_size=SMALL)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_replay_without_hands(snap_compare):
     rig = Rig("partition", 3, kind="replay", runner=False)
     rig.press("end", "F")

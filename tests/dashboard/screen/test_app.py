@@ -36,7 +36,7 @@ def test_the_terminal_shows_what_the_presenter_says(make_rig, size):
     run(story, rig, size=size)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_every_key_is_pressed_and_the_screen_follows(make_rig):
     """One story for all keys, in an order that visits every page and overlay."""
     rig = make_rig("frozen", groups=2)
@@ -73,7 +73,7 @@ def test_every_key_is_pressed_and_the_screen_follows(make_rig):
     ]  # fmt: skip
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_the_chord_names_sigkill_on_the_screen_before_it_acts(rig):
     async def story(app, pilot):
         await send(app, "x")
@@ -88,7 +88,7 @@ def test_the_chord_names_sigkill_on_the_screen_before_it_acts(rig):
     assert rig.runner.did == [("kill", "n2")]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_the_window_may_be_resized_at_any_time(rig):
     async def story(app, pilot):
         for size in ((80, 24), (200, 60), (60, 16), (40, 10), (120, 36), (99, 30)):
@@ -99,7 +99,7 @@ def test_the_window_may_be_resized_at_any_time(rig):
     run(story, rig)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_only_lines_that_changed_are_refreshed(make_rig, monkeypatch):
     rig = make_rig("healthy", nodes=11)
     refreshed: list[int] = []
@@ -121,7 +121,7 @@ def test_only_lines_that_changed_are_refreshed(make_rig, monkeypatch):
 
 
 @pytest.mark.parametrize("keys", ["", "x"], ids=["page", "behind the menu"])
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_tick_paints_and_leaves_the_footer_alone(make_rig, keys):
     rig = make_rig()
 
@@ -140,7 +140,7 @@ def test_a_tick_paints_and_leaves_the_footer_alone(make_rig, keys):
     run(story, rig)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_the_footer_follows_in_a_window_without_the_focus(rig):
     async def story(app, pilot):
         app.post_message(events.AppBlur())
@@ -152,7 +152,7 @@ def test_the_footer_follows_in_a_window_without_the_focus(rig):
     run(story, rig)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_painting_before_the_widgets_exist_does_no_harm(rig, monkeypatch):
     compose_tabs = PageTabs.compose
 
@@ -164,6 +164,7 @@ def test_painting_before_the_widgets_exist_does_no_harm(rig, monkeypatch):
     run(lambda app, _: until(app, "Messages"), rig)
 
 
+@pytest.mark.long(1, core=True)
 def test_q_leaves_with_zero(rig):
     async def story(app, pilot):
         await pilot.press("q")
@@ -172,6 +173,7 @@ def test_q_leaves_with_zero(rig):
     assert run(story, rig).return_value == 0
 
 
+@pytest.mark.long(1, core=True)
 def test_keys_after_q_do_nothing(rig):
     async def story(app, pilot):
         await send(app, "qxk:")
@@ -179,7 +181,7 @@ def test_keys_after_q_do_nothing(rig):
     assert (run(story, rig).return_code, rig.runner.did) == (0, [])
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_q_and_y_end_a_demo(make_rig):
     async def story(app, pilot):
         app.post_message(events.Key("q", None))
@@ -189,7 +191,7 @@ def test_q_and_y_end_a_demo(make_rig):
     run(story, make_rig(leave_question="5 nodes end"))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_ctrl_q_and_ctrl_c_leave_as_q_does(make_rig):
     for key in ("ctrl+q", "ctrl+c"):
 
@@ -200,7 +202,7 @@ def test_ctrl_q_and_ctrl_c_leave_as_q_does(make_rig):
         assert run(story, make_rig()).return_value == 0
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_screenshot_is_written_where_it_was_asked_for(rig, tmp_path):
     async def story(app, pilot):
         await pilot.press("S")
@@ -214,7 +216,7 @@ def test_a_screenshot_is_written_where_it_was_asked_for(rig, tmp_path):
     assert "screenshot:" in rig.controller.view.notice
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_screenshot_that_cannot_be_written_is_told(rig, tmp_path):
     async def story(app, pilot):
         await pilot.press("S")
@@ -235,7 +237,7 @@ async def visit_widgets(app):
         yield await until(app, words)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_ascii_stays_ascii_through_the_terminal(rig):
     async def story(app, pilot):
         async for text in visit_widgets(app):
@@ -245,7 +247,7 @@ def test_ascii_stays_ascii_through_the_terminal(rig):
     run(story, rig, look=Look(ticking=False, ascii_only=True))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_without_colours_there_are_none(rig, monkeypatch):
     monkeypatch.setenv("NO_COLOR", "1")
 
@@ -262,7 +264,7 @@ def test_without_colours_there_are_none(rig, monkeypatch):
 
 
 @pytest.mark.parametrize("keys", ["w", " w"])
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_the_reader_is_asked_where_files_are_shown_also_while_time_is_held(rig, tmp_path, keys):
     async def story(app, pilot):
         await send(app, keys)
@@ -273,7 +275,7 @@ def test_the_reader_is_asked_where_files_are_shown_also_while_time_is_held(rig, 
     run(story, rig, look=Look(ticking=False, data_dir=tmp_path))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_key_that_meets_a_full_terminal_is_painted_as_soon_as_there_is_room(rig, monkeypatch):
     """No tick paints here, so the key itself must cause the painting."""
     reader, writer = os.pipe()

@@ -201,7 +201,7 @@ def test_the_palette_runs_verbs_on_any_selector_and_every_command(rig):
     assert rig.controller.dialog is None
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_no_abbreviation_in_the_palette_runs_a_verb(rig):
     whole = {word for action in ACTIONS for word in (action.name, action.word)}
     parts = {word[:end] for word in whole for end in range(2, len(word))} - whole

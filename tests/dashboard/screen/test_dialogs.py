@@ -8,7 +8,6 @@ from cluster.faults.actions import ACTIONS
 from dashboard.cli.connect.serve_tab import READ_ONLY_REFUSED
 from dashboard.screen.app import Look
 from tests.dashboard.pilot import run, send, shown, strips, until
-from tests.support.suites import EXTENDED
 
 DOWN, LEFT, BACKSPACE, CANCEL = "\x1b[B", "\x1b[D", "\x7f", "\x03"
 
@@ -17,7 +16,7 @@ def pasted(text):
     return f"\x1b[200~{text}\x1b[201~"
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_a_burst_of_keys_runs_exactly_what_was_typed(rig):
     bursts = {
         "xk": [("kill", "n2")],
@@ -40,6 +39,7 @@ def test_a_burst_of_keys_runs_exactly_what_was_typed(rig):
     run(story, rig, size=(80, 24))
 
 
+@pytest.mark.long(1, core=True)
 def test_enter_only_completes_a_fault_that_is_not_typed_in_full(rig):
     async def story(app, pilot):
         await send(app, ":ki\r")
@@ -51,7 +51,7 @@ def test_enter_only_completes_a_fault_that_is_not_typed_in_full(rig):
     run(story, rig)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_prompt_takes_wide_characters_markup_and_pasted_lines(rig):
     async def story(app, pilot):
         await send(app, f"/日本{LEFT}[/]\r/\x1b[C" + pasted(" a\r\nb\n"))
@@ -63,7 +63,7 @@ def test_a_prompt_takes_wide_characters_markup_and_pasted_lines(rig):
     run(story, rig)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_long_prompt_shows_its_end_with_the_cursor(rig):
     async def story(app, pilot):
         await send(app, "Q\r")
@@ -72,7 +72,7 @@ def test_a_long_prompt_shows_its_end_with_the_cursor(rig):
     run(story, rig, size=(80, 24))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_without_colours_the_chosen_row_of_the_palette_stands_out(rig, monkeypatch):
     monkeypatch.setenv("NO_COLOR", "1")
 
@@ -87,7 +87,7 @@ def test_without_colours_the_chosen_row_of_the_palette_stands_out(rig, monkeypat
     run(story, rig, size=(80, 24), look=Look(theme="mono", ticking=False))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_ctrl_z_suspends_also_from_a_prompt(rig):
     async def story(app, pilot):
         await send(app, ":k\x1a")
@@ -100,12 +100,9 @@ def test_ctrl_z_suspends_also_from_a_prompt(rig):
 @pytest.mark.parametrize(
     "size",
     [
-        pytest.param((40, 8), marks=EXTENDED),
-        pytest.param((80, 24), marks=EXTENDED),
-        *(
-            pytest.param(size, marks=pytest.mark.long("dashboard"))
-            for size in ((60, 14), (120, 36))
-        ),
+        pytest.param((40, 8), marks=pytest.mark.long(3)),
+        pytest.param((80, 24), marks=pytest.mark.long(3)),
+        *(pytest.param(size, marks=pytest.mark.long(10)) for size in ((60, 14), (120, 36))),
     ],
     ids=str,
 )
@@ -127,7 +124,7 @@ def test_dialogs_fit_and_the_fault_menu_has_partitions_at_every_size(rig, size):
     assert rig.runner.did == [("net-partition", "n2,n3")]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_browser_tab_reaches_nothing_refused_by_palette_or_tab(make_rig, tmp_path):
     rig = make_rig(runner=False)
     rig.controller.refused = READ_ONLY_REFUSED
@@ -144,7 +141,7 @@ def test_a_browser_tab_reaches_nothing_refused_by_palette_or_tab(make_rig, tmp_p
     assert not list(tmp_path.iterdir())
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_the_longest_question_is_whole_on_a_narrow_screen(rig):
     verb = max((one for one in ACTIONS if one.asks), key=lambda one: len(one.effect or one.help))
 
@@ -156,7 +153,7 @@ def test_the_longest_question_is_whole_on_a_narrow_screen(rig):
     run(story, rig, size=(40, 12))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_the_footer_offers_no_step_after_the_tour(make_rig):
     tour = SimpleNamespace(caption="", verdict=None, is_over=False)
 
@@ -169,7 +166,7 @@ def test_the_footer_offers_no_step_after_the_tour(make_rig):
     run(story, make_rig(tour=tour), size=(80, 24))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_typing_replaces_a_suggestion_and_an_arrow_keeps_it(rig):
     async def story(app, pilot):
         for typed, words in (("n1", "n1"), ("n2", "n2"), ("", "n2"), ("\x1b[C up", "n2 up")):

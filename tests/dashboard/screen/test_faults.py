@@ -15,6 +15,7 @@ from tests.dashboard.scenes import frame_of, frames_of, picture_of
 from tests.support.suites import first_by_default
 
 
+@pytest.mark.long(1, core=True)
 def test_the_palette_runs_the_example_of_every_verb(rig):
     for action in (one for one in ACTIONS if one.name != DECLARED):  # see test_palette.py
         line = action.example.removeprefix("raftdeck ")
@@ -32,6 +33,7 @@ def test_the_palette_shows_the_example_when_an_argument_is_missing(rig, typed):
     assert "as in: client fail all Put" in rig.controller.view.notice
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("typed", "notice"),
     [
@@ -106,7 +108,7 @@ def remove_the_selected_node(rig):
 
 @pytest.mark.parametrize("is_shown", [True, False])
 @pytest.mark.parametrize(("before", "after"), [("x", "k"), (" ", "xk")])
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_the_menu_of_a_removed_node_strikes_no_other(rig, before, after, is_shown):
     rig.press(*before)
     remove_the_selected_node(rig)

@@ -87,7 +87,7 @@ def five_minutes(terminal):
     yield "lost"
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(100)
 @pytest.mark.timeout(600)
 def test_the_five_minutes_play_in_a_terminal_and_in_its_replay(home):
     spec = ClusterSpec("lab", home / "data", nodes=3)

@@ -16,7 +16,7 @@ from tests.dashboard.keyboard import press
 from tests.support.puppets import look, running, tell
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long("guests")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3)]
 
 
 def await_text(controller, text):

@@ -73,7 +73,7 @@ def unexplained(page, text):
     return set(words) - EVERYDAY - FRAMES
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 @pytest.mark.parametrize("name", ["partition", "frozen", "minority", "election"])
 def test_each_word_and_sign_of_each_screen_is_in_its_help_or_is_everyday_english(name):
     deck, missing = busy(name).controller, {}
@@ -127,6 +127,7 @@ def test_a_wide_screen_has_the_keys_beside_the_words(rig):
     assert re.fullmatch("On this screen +Cluster", lines_of(rig, MIDDLE)[0])
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("words", "found"),
     [

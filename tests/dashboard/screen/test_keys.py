@@ -30,6 +30,7 @@ def test_a_command_has_the_same_keys_on_every_page():
     assert [command for command, found in keys.items() if len(found) > 1] == []
 
 
+@pytest.mark.long(1, core=True)
 def test_the_key_of_every_page_opens_it_from_every_other(rig):
     deck = rig.controller
     for key in COMMON["Pages"]:
@@ -92,7 +93,7 @@ def test_pages_the_menu_the_palette_and_questions_give_the_hint(rig, keys):
     assert rig.runner.did == []
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_the_app_gives_the_hint_on_a_page_and_takes_the_letter_in_a_prompt(rig):
     async def story(app, pilot):
         await pilot.press("й")

@@ -152,6 +152,7 @@ def test_a_click_hits_what_is_drawn(rig, size):
     assert deck.dialog.title.startswith("Rate")
 
 
+@pytest.mark.long(1, core=True)
 def test_figures_are_compared_once_they_have_settled_and_until_a_fault(rig):
     go_on(rig, 3, load=True)
     go_on(rig, 2, load=True, writes=3_000, event=(TUNED, "sync policy: naive → group"))

@@ -8,7 +8,7 @@ import pytest
 
 from tests.dashboard.screen.presenting import presented, slides
 
-pytestmark = [pytest.mark.process, pytest.mark.long("manual"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.process, pytest.mark.long(100), pytest.mark.timeout(900)]
 
 
 @pytest.mark.parametrize("size", [(80, 24), (120, 36)], ids=str)

@@ -11,7 +11,7 @@ from dashboard.cli.common.screens import live_controller
 from tests.dashboard.keyboard import press
 from tests.support import waiting
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
+pytestmark = [pytest.mark.process, pytest.mark.long(10)]
 
 
 @contextlib.contextmanager

@@ -39,7 +39,7 @@ def wait_for(cluster, controller, words):
     return text
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(3)
 def test_a_node_is_elected_by_hand_and_a_write_is_followed_to_its_commit(tmp_path):
     spec = ClusterSpec(name="page", data_dir=tmp_path / "data", nodes=3, hold=True, pre_vote=False)
     with LocalCluster.launch(spec) as cluster:

@@ -24,7 +24,7 @@ async def click(app, text, line_with=""):
     await send(app, await click_on(app, text, line_with))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_every_tab_names_its_key_at_80_columns_and_opens_its_page(rig):
     async def story(app, pilot):
         pages = [PAGES[name] for name in rig.controller.tabs]
@@ -39,6 +39,7 @@ def test_every_tab_names_its_key_at_80_columns_and_opens_its_page(rig):
     run(story, rig, size=(80, 24))
 
 
+@pytest.mark.long(1, core=True)
 def test_a_click_selects_a_node_or_a_moment(rig):
     deck = rig.controller
 
@@ -59,7 +60,7 @@ def test_a_click_selects_a_node_or_a_moment(rig):
     run(story, rig)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_the_footer_the_palette_and_a_question_take_clicks(rig):
     async def story(app, pilot):
         for words, title in (("x fault", "Fault on"), (": commands", "Commands")):
@@ -75,7 +76,7 @@ def test_the_footer_the_palette_and_a_question_take_clicks(rig):
     run(story, rig)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_the_wheel_and_the_keys_scroll_within_the_page(rig):
     deck = rig.controller
 
@@ -98,7 +99,7 @@ def test_the_wheel_and_the_keys_scroll_within_the_page(rig):
 
 
 @pytest.mark.parametrize(("text", "verbs"), [("demo-5", []), ("kill n2", [("kill", "n2")])])
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_double_click_closes_the_palette_once(rig, text, verbs):
     async def story(app, pilot):
         await send(app, ":kil\x1b[B")
@@ -111,7 +112,7 @@ def test_a_double_click_closes_the_palette_once(rig, text, verbs):
     assert rig.runner.did == verbs
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_late_click_on_the_footer_is_no_key_of_the_fault_menu(rig):
     async def story(app, pilot):
         await send(app, await click_on(app, "u undo") + "x")
@@ -122,7 +123,7 @@ def test_a_late_click_on_the_footer_is_no_key_of_the_fault_menu(rig):
     assert rig.runner.did == [("kill", "n2")]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_the_rest_of_a_double_click_answers_no_question(rig):
     async def story(app, pilot):
         await send(app, "xm")
@@ -138,7 +139,7 @@ def test_the_rest_of_a_double_click_answers_no_question(rig):
     assert rig.runner.did == []
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_click_in_the_fault_menu_runs_that_verb(rig):
     async def story(app, pilot):
         for words, verb in (("ends at once", "kill"), ("disk-full", "disk-full")):
@@ -151,7 +152,7 @@ def test_a_click_in_the_fault_menu_runs_that_verb(rig):
     run(story, rig, size=(80, 24))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_keys_wait_for_a_click_on_a_knob_and_a_click_beside_a_prompt_cancels(rig):
     last = rig.source.latest()
     rig.source.extend([replace(last, unix_ms=last.unix_ms + 100, knobs=Knobs())])

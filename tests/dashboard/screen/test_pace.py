@@ -17,6 +17,7 @@ def pressed(rig, key, *, slow, held):
     return rig.runner.did
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("key", "slow", "held", "done"),
     [

@@ -20,14 +20,14 @@ from dashboard.presenter.view import FIRST_QUERY, Picture, Size, View
 from dashboard.sources.map_keys import KEYS_MAX, SHOWN_BYTES_MAX, MapKeys
 from dashboard.sources.queries import Queries
 from node.kv.model import Grant, Put
-from tests.support.suites import EXTENDED
 
 pytestmark = pytest.mark.process
 WAIT_S = 60
 
 
 @pytest.mark.parametrize(
-    "groups", [pytest.param(1, marks=EXTENDED), pytest.param(4, marks=pytest.mark.long("manual"))]
+    "groups",
+    [pytest.param(1, marks=pytest.mark.long(3)), pytest.param(4, marks=pytest.mark.long(30))],
 )
 def test_a_node_lists_its_first_keys_without_a_quorum(home, groups):
     spec = ClusterSpec("keys", home / "data", nodes=2, groups=groups)
@@ -81,7 +81,7 @@ def await_page(name, page, wanted):
     return texts[-1]
 
 
-@pytest.mark.long("manual")
+@pytest.mark.long(30)
 @pytest.mark.parametrize(
     ("page", "wanted"),
     [

@@ -16,7 +16,6 @@ from dashboard.screen.keymap import KEYS
 from tests.dashboard.emulator import Emulator, cells_of, first_difference
 from tests.dashboard.pilot import send, shown, until
 from tests.dashboard.scenes import SCENES
-from tests.support.suites import EXTENDED
 
 STILL = Look(ticking=False)
 NAMES = list(
@@ -87,13 +86,8 @@ async def assert_exact(app, pilot, note):
         pytest.fail(f"{note}: {app.difference()}")
 
 
-@pytest.mark.parametrize(
-    "theme",
-    [
-        pytest.param("dark", marks=EXTENDED),
-        *(pytest.param(theme, marks=pytest.mark.long("dashboard")) for theme in ("light", "mono")),
-    ],
-)
+@pytest.mark.long(10)
+@pytest.mark.parametrize("theme", ["dark", "light", "mono"])
 def test_after_every_key_each_cell_and_its_colours_are_right(make_rig, theme):
     rig = make_rig("frozen", groups=2)
 
@@ -108,6 +102,7 @@ def test_after_every_key_each_cell_and_its_colours_are_right(make_rig, theme):
     run(story, rig, look=Look(theme=theme, ticking=False))
 
 
+@pytest.mark.long(1, core=True)
 def test_ctrl_l_and_a_resume_paint_over_what_others_wrote(rig):
     async def story(app, pilot):
         for again in ("key", "resume"):
@@ -126,7 +121,7 @@ def test_ctrl_l_and_a_resume_paint_over_what_others_wrote(rig):
 
 
 @pytest.mark.parametrize("seed", range(2))
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_frames_keys_and_sizes_in_any_order_leave_no_old_cell(make_rig, seed):
     rng = random.Random(seed)
     rig = make_rig(rng.choice(SCENES), rng.choice((3, 5, 11)), groups=rng.choice((1, 3)))
@@ -152,7 +147,7 @@ def test_frames_keys_and_sizes_in_any_order_leave_no_old_cell(make_rig, seed):
     run(story, rig, look=Look(ticking=False, ascii_only=seed == 2))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_signs_of_two_cells_or_none_move_nothing(make_rig):
     rig = make_rig("healthy")
 
@@ -169,6 +164,7 @@ def test_signs_of_two_cells_or_none_move_nothing(make_rig):
     run(story, rig)
 
 
+@pytest.mark.long(1, core=True)
 def test_a_full_terminal_is_painted_later_and_is_never_given_to_the_event_loop(rig, monkeypatch):
     async def story(app, pilot):
         await assert_exact(app, pilot, "before")

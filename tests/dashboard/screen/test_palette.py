@@ -9,10 +9,10 @@ from cluster.system.declared import DECLARED, DeclaredFault
 from dashboard.cli.connect.serve_tab import READ_ONLY_REFUSED
 from dashboard.screen import palette
 from dashboard.screen.keymap import KEYS, PAGES
-from tests.support.suites import first_by_default
 
 
-@pytest.mark.parametrize("page", first_by_default(list(PAGES)))
+@pytest.mark.long(1, core=["main"])
+@pytest.mark.parametrize("page", list(PAGES))
 def test_every_command_and_verb_runs_from_a_page(rig, page):
     deck, ran = rig.controller, []
     deck.turn_to(page)

@@ -58,7 +58,7 @@ def screen(home: Controller, page: Page = "overview") -> str:
     return screen_text(compose(home.picture, view, Size(120, 36), home.beside))
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_every_pane_shows_a_real_recording_as_of_the_cursor(recorded):
     data, first, second = recorded
     with Recording.open(data) as recording:
@@ -105,7 +105,7 @@ def test_every_pane_shows_a_real_recording_as_of_the_cursor(recorded):
         assert home.frame == frames[0]
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_a_recording_is_played_on_a_terminal(recorded):
     _, _, second = recorded
     with closing(Terminal([*RAFTDECK, "dash", "--replay", str(recorded[0])])) as terminal:
@@ -123,7 +123,7 @@ def test_a_recording_is_played_on_a_terminal(recorded):
         assert terminal.restored()
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_what_is_no_recording_is_refused_in_words(recorded, home):
     data, _, _ = recorded
     (home / "empty").mkdir()
@@ -157,7 +157,7 @@ def test_what_is_no_recording_is_refused_in_words(recorded, home):
         assert terminal.ends() == 0
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_a_simulated_run_is_watched_with_its_time_to_walk_about_in(home):
     crash = ScheduledFault(0, 2_000_000_000, FaultKind.CRASH, "leader", 900_000_000)
     schedule = home / "schedule.json"

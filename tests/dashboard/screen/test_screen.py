@@ -61,7 +61,7 @@ def demo_command(tmp_path: Path, home: Path) -> list[str]:
     return ["demo", "-n", "3", "--seconds", "600", *source]
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_a_presenter_kills_the_leader_by_keys_restarts_it_and_leaves(tmp_path, home, terminal):
     screen = terminal([*RAFTDECK, *demo_command(tmp_path, home)])
     led = screen.await_text(r"▲ n(\d) term (\d+)")
@@ -86,7 +86,7 @@ def test_a_presenter_kills_the_leader_by_keys_restarts_it_and_leaves(tmp_path, h
     assert_nothing_is_left(home)
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_a_hastened_tour_comes_to_its_verdict(tmp_path, home, terminal):
     command = demo_command(tmp_path, home)
     command[command.index("600")] = "90"
@@ -106,7 +106,7 @@ def test_a_hastened_tour_comes_to_its_verdict(tmp_path, home, terminal):
 
 
 @pytest.mark.parametrize(
-    "number", [signal.SIGTERM, pytest.param(signal.SIGHUP, marks=pytest.mark.long("dashboard"))]
+    "number", [signal.SIGTERM, pytest.param(signal.SIGHUP, marks=pytest.mark.long(10))]
 )
 def test_a_signal_ends_the_demo_its_cluster_and_restores_the_terminal(
     tmp_path, home, terminal, number
@@ -123,7 +123,7 @@ def test_a_signal_ends_the_demo_its_cluster_and_restores_the_terminal(
     assert_nothing_is_left(home)
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_a_crash_inside_ends_the_demo_its_cluster_and_restores_the_terminal(
     tmp_path, home, terminal
 ):
@@ -155,7 +155,7 @@ def leave(screen: Terminal) -> None:
     assert screen.restored()
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_a_crash_inside_and_a_closed_window_leave_the_cluster_alone(cluster, terminal):
     screen = terminal([*CRASHING, "dash"])
     screen.await_text("LEADER")
@@ -172,7 +172,7 @@ def test_a_crash_inside_and_a_closed_window_leave_the_cluster_alone(cluster, ter
     cluster.wait_for(lambda frame: len(frame.healthy()) == 3, 60)
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_a_window_that_reads_no_more_and_then_closes_ends_the_dashboard(cluster, terminal):
     screen = terminal([*RAFTDECK, "dash"])
     screen.await_text("LEADER")
@@ -200,7 +200,7 @@ sys.exit(main())
 """
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_a_dashboard_can_be_stopped_in_the_middle_of_a_write_to_its_terminal(cluster, terminal):
     screen = terminal([sys.executable, "-c", STOPPED_IN_A_WRITE, "dash"])
     screen.await_that(lambda: is_stopped(screen.process.pid), "the stop")
@@ -208,7 +208,7 @@ def test_a_dashboard_can_be_stopped_in_the_middle_of_a_write_to_its_terminal(clu
 
 
 @pytest.mark.parametrize("number", [signal.SIGTSTP, signal.SIGSTOP])
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_a_dashboard_that_was_stopped_gives_the_terminal_back_and_paints_all_again(
     cluster, terminal, number
 ):
@@ -235,7 +235,7 @@ def test_a_dashboard_that_was_stopped_gives_the_terminal_back_and_paints_all_aga
     leave(screen)
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_ctrl_z_gives_the_shell_its_terminal_and_fg_brings_the_dashboard_back(cluster, terminal):
     screen = terminal(["bash", "--norc", "--noediting", "-i"], HISTFILE="")
     screen.press(f"({shlex.join([*RAFTDECK, 'dash', '--large'])}; true)\n")  # as a script starts it
@@ -254,7 +254,7 @@ def test_ctrl_z_gives_the_shell_its_terminal_and_fg_brings_the_dashboard_back(cl
     screen.await_that(screen.restored, "the terminal as it was")
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_a_lesson_ends_if_its_window_is_closed_after_ctrl_z(home, terminal):
     screen = terminal(["bash", "--norc", "--noediting", "-i"], HISTFILE="")
     # Textual hangs once its queue of writes to a lost terminal is full. A short queue makes that certain.
@@ -273,7 +273,7 @@ def test_a_lesson_ends_if_its_window_is_closed_after_ctrl_z(home, terminal):
     assert_nothing_is_left(home)
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_ctrl_z_does_not_hang_a_terminal_without_a_shell(cluster, terminal):
     screen = terminal([*RAFTDECK, "dash"])
     screen.await_text("LEADER")
@@ -290,7 +290,7 @@ def rows_of(screen: Terminal) -> dict[int, list[str]]:
     return {int(node): row.split() for node, row in reversed(rows)}
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(10)
 def test_the_screen_shows_what_proc_and_the_logs_say(home, terminal):
     with launch(home) as cluster:
         cluster.wait_ready(START_S)

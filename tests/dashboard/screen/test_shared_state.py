@@ -69,7 +69,7 @@ def test_a_prepared_power_cut_is_cancelled_and_hides_no_answer(rig, key, has_res
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_the_load_goes_on_and_the_next_dashboard_undoes_a_kill(tmp_path):
     def wait(deck, condition):
         def holds(_):

@@ -41,8 +41,9 @@ FRAME_MS = 100
 AFTER_FULL_MAX = 1 << 20
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(1000)
 @pytest.mark.timeout(1800)
+@pytest.mark.alone
 def test_ten_minutes_of_watching_stay_even(home: Path, capsys: pytest.CaptureFixture[str]) -> None:
     readings: list[Reading] = []
     with contextlib.ExitStack() as stack:
@@ -86,7 +87,7 @@ class Endless(FakeSource):
         self._frames = [replace(model, unix_ms=self._frames[-1].unix_ms + FRAME_MS)]
 
 
-@pytest.mark.long("dashboard")
+@pytest.mark.long(100)
 @pytest.mark.timeout(600)
 def test_once_its_past_is_full_the_dashboard_keeps_no_more() -> None:
     """Twenty minutes of pictures, as fast as they can be painted: all that grows is the history."""

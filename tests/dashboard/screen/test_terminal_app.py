@@ -44,7 +44,7 @@ def started(encoding):
     return closing(Terminal([sys.executable, "-c", PROGRAM], PYTHONIOENCODING=encoding))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_bad_bytes_are_no_keys_and_a_terminal_that_is_lost_without_sighup_ends_the_app():
     with started("utf-8") as terminal:
         terminal.await_text("<>")
@@ -54,7 +54,7 @@ def test_bad_bytes_are_no_keys_and_a_terminal_that_is_lost_without_sighup_ends_t
         assert terminal.process.wait(60) == 129
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_keys_follow_the_locale_and_a_crash_of_the_input_thread_has_an_exit_code():
     with started("latin-1") as terminal:
         terminal.await_text("<>")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import re
 import shlex
-import shutil
 import signal
 import subprocess
 from pathlib import Path
@@ -21,10 +20,8 @@ PROMPT = "ready>"
 
 pytestmark = [
     pytest.mark.process,
-    pytest.mark.skipif(shutil.which("tmux") is None, reason="tmux is not on PATH"),
-    pytest.mark.long(
-        "dashboard"
-    ),  # by default, test_screen.py presses the same keys in a terminal of its own
+    pytest.mark.needs("tmux"),
+    pytest.mark.long(10),
 ]
 
 

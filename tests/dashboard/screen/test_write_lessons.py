@@ -4,7 +4,7 @@ import pytest
 
 from tests.dashboard.screen.presenting import presented
 
-pytestmark = [pytest.mark.process, pytest.mark.long("manual"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.process, pytest.mark.long(100), pytest.mark.timeout(900)]
 
 
 def turn_to(terminal, command):

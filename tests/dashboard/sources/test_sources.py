@@ -83,7 +83,7 @@ def test_the_live_source_keeps_the_newest_frames_and_their_events(publisher):
         assert wait_until(lambda: source.latest() == frames[-1])
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_supervisor_that_is_gone_is_told_and_nothing_spins(publisher):
     _, run_dir = publisher
     with closing(LiveSource(run_dir)) as source:
@@ -125,6 +125,7 @@ def attached(made, run_dir, first):
     return source
 
 
+@pytest.mark.long(1, core=True)
 def test_who_comes_late_looks_back_into_the_recording(held):
     made, run_dir, data_dir = held
     frames = frames_of("frozen", 3, end_ms=20_000)
@@ -153,7 +154,7 @@ def test_who_comes_late_looks_back_into_the_recording(held):
         assert len(list(source.between(START_MS, START_MS + 17_000))) == 151
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_older_frames_come_from_the_recording_up_to_a_limit(held, monkeypatch):
     made, run_dir, data_dir = held
     monkeypatch.setattr("dashboard.sources.live.NEWEST_MAX", 10)

@@ -3,7 +3,6 @@
 import asyncio
 import json
 import re
-import shutil
 import signal
 import socket
 import string
@@ -20,13 +19,13 @@ from yarl import URL
 from cluster import ClusterSpec, LocalCluster
 from tests.dashboard.emulator import Emulator
 from tests.support.commands import RAFTDECK
+from tests.support.tools import need
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.process
 
 SERVE = [*RAFTDECK, "serve", "--port", "0"]
 WAIT_S = 90
-long = pytest.mark.long("dashboard")
 
 
 @pytest.fixture(scope="module")
@@ -105,6 +104,7 @@ def status_of(url, **headers):
     return asyncio.run(ask())
 
 
+@pytest.mark.long(10)
 def test_a_missing_or_wrong_token_is_refused_everywhere(url):
     origin, token = url.origin(), url.parts[1]
     for start in (origin, origin / token[:-1], origin / f"{token}x", origin / "ä"):
@@ -115,6 +115,7 @@ def test_a_missing_or_wrong_token_is_refused_everywhere(url):
     assert status_of(url / "download/key") == 404
 
 
+@pytest.mark.long(1)
 def test_a_foreign_origin_is_refused_although_it_knows_the_token(url):
     for origin in (
         "http://evil.example",
@@ -126,6 +127,7 @@ def test_a_foreign_origin_is_refused_although_it_knows_the_token(url):
     assert status_of(url / "ws") == 403
 
 
+@pytest.mark.long(3)
 def test_a_foreign_name_for_this_machine_is_refused_and_a_tunnel_is_not(url):
     for host in (f"evil.example:{url.port}", "localhost.evil.example"):
         assert status_of(url / "ws", Host=host, Origin=f"http://{host}") == 403
@@ -133,7 +135,7 @@ def test_a_foreign_name_for_this_machine_is_refused_and_a_tunnel_is_not(url):
     assert status_of(url, Host="localhost:1", Origin="http://localhost:1") == 200
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(30)
 def test_a_read_only_tab_changes_nothing_and_opens_no_file(cluster, url, place):
     async def visit():
         async with tab_of(url) as tab:
@@ -153,7 +155,7 @@ def test_a_read_only_tab_changes_nothing_and_opens_no_file(cluster, url, place):
     assert list(place.iterdir()) == []
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_the_large_view_of_a_read_only_tab_shows_no_key_or_value(cluster, url):
     with cluster.client() as client:
         client.put(b"pin", b"owl")
@@ -168,11 +170,10 @@ def test_the_large_view_of_a_read_only_tab_shows_no_key_or_value(cluster, url):
     asyncio.run(visit())
 
 
-@long
+@pytest.mark.long(10)
 def test_no_key_lets_a_read_only_tab_write_or_read_the_files_of_nodes(cluster, place):
     """It also covers keys that are added later."""
-    if shutil.which("strace") is None:
-        pytest.skip("not installed: strace")
+    need("strace")
 
     async def visit(url):
         async with tab_of(url) as tab:
@@ -205,7 +206,7 @@ def test_no_key_lets_a_read_only_tab_write_or_read_the_files_of_nodes(cluster, p
     assert [event for event in cluster.events(seen) if event.cause == "user"] == []
 
 
-@long
+@pytest.mark.long(10)
 def test_with_allow_faults_the_same_keys_kill_a_node_but_run_no_sql(cluster, place):
     async def visit(url):
         async with tab_of(url) as tab:
@@ -222,7 +223,7 @@ def test_with_allow_faults_the_same_keys_kill_a_node_but_run_no_sql(cluster, pla
     assert "killed" in [event.kind for event in cluster.events()]
 
 
-@long
+@pytest.mark.long(10)
 def test_tabs_are_bounded_and_a_closed_one_makes_room_even_if_its_process_hangs(cluster, place):
     async def visit(url, server):
         async with tab_of(url) as first:
@@ -239,7 +240,7 @@ def test_tabs_are_bounded_and_a_closed_one_makes_room_even_if_its_process_hangs(
         asyncio.run(visit(url, psutil.Process(process.pid)))
 
 
-@long
+@pytest.mark.long(10)
 def test_a_huge_size_is_cut_and_nonsense_closes_the_tab(cluster, place):
     async def visit(url, server):
         async with tab_of(url, "width=99999&height=99999") as tab:
@@ -254,7 +255,7 @@ def test_a_huge_size_is_cut_and_nonsense_closes_the_tab(cluster, place):
         asyncio.run(visit(url, psutil.Process(process.pid)))
 
 
-@long
+@pytest.mark.long(10)
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
 def test_the_tabs_end_with_the_server_and_the_cluster_stays(cluster, place, number):
     async def visit(url, process):
@@ -273,7 +274,7 @@ def test_the_tabs_end_with_the_server_and_the_cluster_stays(cluster, place, numb
     assert cluster.wait_ready(WAIT_S)
 
 
-@long
+@pytest.mark.long(10)
 def test_serve_starts_no_cluster_and_says_when_its_port_is_taken(cluster, url):
     for options, code in ((["--cluster", "none"], 5), (["--port", str(url.port)], 4)):
         done = subprocess.run([*SERVE, *options], capture_output=True, text=True, check=False)
@@ -283,8 +284,7 @@ def test_serve_starts_no_cluster_and_says_when_its_port_is_taken(cluster, url):
 @pytest.fixture
 def browser():
     """Yield a function that sends a WebDriver command to headless Chromium."""
-    if shutil.which("chromedriver") is None:
-        pytest.skip("not installed: chromedriver")
+    need("chromedriver")
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -309,7 +309,7 @@ def browser():
             driver.terminate()
 
 
-@long
+@pytest.mark.long(10)
 def test_chromium_shows_the_page_without_the_internet_and_its_keys_arrive(url, browser):
     def value(script):
         return browser("execute/sync", {"script": f"return {script}", "args": []})

@@ -14,7 +14,6 @@ from node.disk.accident import Accident, Target
 from tests.node.disk import filling
 from tests.node.disk.filling import DENSE, WRITES
 from tests.node.disk.rig import run
-from tests.support.suites import EXTENDED, first_by_default
 
 pytestmark = pytest.mark.process
 
@@ -40,6 +39,7 @@ def modelled(disk, calls, at):
     return json.loads(output[0])
 
 
+@pytest.mark.long(1, core=True)
 def test_a_full_disk_refuses_only_what_needs_a_new_block(disk):
     table = [
         (["create", "f"], None),
@@ -94,7 +94,7 @@ def drawn_calls(seed):
     return calls
 
 
-@pytest.mark.long("programs")
+@pytest.mark.long(30)
 @pytest.mark.linux
 @pytest.mark.parametrize("first", range(0, 100, 20))
 def test_each_call_of_a_random_program_fares_as_on_a_real_full_tmpfs(first, disk, tmp_path):
@@ -130,7 +130,8 @@ AFTER_A_FAILED_SYNC = {
 }
 
 
-@pytest.mark.parametrize("name", first_by_default(AFTER_A_FAILED_SYNC))
+@pytest.mark.long(1, core=True)
+@pytest.mark.parametrize("name", AFTER_A_FAILED_SYNC)
 def test_a_failed_sync_drops_the_pages_that_are_not_written_again(name, disk):
     afterwards, left = AFTER_A_FAILED_SYNC[name]
     (disk.root / "f").write_bytes(OLD)
@@ -151,7 +152,7 @@ def test_a_failed_sync_drops_the_pages_that_are_not_written_again(name, disk):
     assert accident.has_dropped == (left != NEW)
 
 
-@EXTENDED
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("call", ["link", "rename"])
 def test_a_failed_sync_drops_nothing_of_a_file_with_a_name_outside(call, disk):
     accident = Accident(disk, Target("drop", "sync", 0))
@@ -168,7 +169,7 @@ def test_a_failed_sync_drops_nothing_of_a_file_with_a_name_outside(call, disk):
     assert not accident.has_dropped
 
 
-@EXTENDED
+@pytest.mark.long(1)
 def test_a_short_vectored_write_leaves_the_programs_vectors_as_they_were(disk):
     disk.let_decide(Accident(disk, Target("full", "write", 0)).decide)
 

@@ -9,7 +9,6 @@ import pytest
 from node.disk import tree
 from node.disk.outcomes import Outcome
 from tests.node.disk.rig import contents, mark, run
-from tests.support.suites import EXTENDED
 
 pytestmark = pytest.mark.process
 
@@ -43,7 +42,7 @@ def test_a_copy_keeps_attributes_owners_times_and_modes(disk, names, tmp_path):
     assert {name: looks(tmp_path / "copy" / name) for name in names} == names
 
 
-@EXTENDED
+@pytest.mark.long(1, core=True)
 def test_a_cut_keeps_the_metadata_of_what_it_restores(disk, names):
     run(disk, """
         os.unlink("empty"); os.rmdir("directory")
@@ -63,7 +62,7 @@ def test_an_attribute_that_cannot_be_copied_is_an_error(disk, names, tmp_path, m
         disk.pending().copy(Outcome(), tmp_path / "copy")
 
 
-@EXTENDED
+@pytest.mark.long(3)
 @pytest.mark.parametrize("mode", [0o300, 0o600, 0])
 def test_a_closed_directory_is_copied_and_cut(disk, tmp_path, mode):
     """Root may open any directory, so only other users can see this fail."""
@@ -79,7 +78,7 @@ def test_a_closed_directory_is_copied_and_cut(disk, tmp_path, mode):
         assert contents(top) == {"d": None, "d/e": None, "d/e/f": b"old", "g": b"old"}
 
 
-@EXTENDED
+@pytest.mark.long(1)
 def test_a_cut_undoes_the_truncation_of_a_file_with_holes(disk):
     with (disk.root / "f").open("wb") as file:
         for at in (0, 3 * tree.BLOCK_BYTES - 1, 9 * tree.BLOCK_BYTES + 5):

@@ -16,12 +16,12 @@ from node.disk.outcomes import Lost, Outcome
 from node.disk.records import Ended
 from tests.node.disk.rig import contents, run, running, shell, watched
 from tests.support.children import child_process
-from tests.support.suites import EXTENDED
 from tests.support.waiting import has_ended, until
 
 pytestmark = pytest.mark.process
 
 
+@pytest.mark.long(1, core=True)
 def test_a_cut_loses_what_was_not_synced_and_counts_it(disk):
     run(disk, """
         file = os.open("log", os.O_CREAT | os.O_WRONLY)
@@ -39,6 +39,7 @@ def test_a_cut_loses_what_was_not_synced_and_counts_it(disk):
     assert disk.figures().unsynced_bytes == 0
 
 
+@pytest.mark.long(1, core=True)
 def test_a_hook_sees_each_operation_and_builds_states_on_a_copy(disk, tmp_path):
     (disk.root / "f").write_text("old")
     seen = []
@@ -56,7 +57,7 @@ def test_a_hook_sees_each_operation_and_builds_states_on_a_copy(disk, tmp_path):
     assert not frozen.needs_strict(frozen.lose_all())
 
 
-@EXTENDED
+@pytest.mark.long(1, core=True)
 def test_a_hook_sees_a_synchronous_write_while_it_can_still_be_torn(disk):
     (disk.root / "f").touch()
     seen = []
@@ -66,7 +67,7 @@ def test_a_hook_sees_a_synchronous_write_while_it_can_still_be_torn(disk):
     assert disk.cut() == Lost()
 
 
-@EXTENDED
+@pytest.mark.long(1)
 def test_no_operation_runs_during_a_hook_whose_process_is_killed(disk):
     entered, may_end = [], threading.Event()
     disk.hook = lambda operation: entered.append(operation.path) or may_end.wait()
@@ -83,7 +84,7 @@ def test_no_operation_runs_during_a_hook_whose_process_is_killed(disk):
     assert contents(disk.root) == {"second": None}
 
 
-@EXTENDED
+@pytest.mark.long(1)
 def test_a_lost_write_takes_along_the_later_ones_in_its_sector(disk):
     (disk.root / "f").write_bytes(bytes(1024))
     run(
@@ -96,6 +97,7 @@ def test_a_lost_write_takes_along_the_later_ones_in_its_sector(disk):
     assert disk.pending().count(outcome) == Lost(writes=3, size=14, sectors=1)
 
 
+@pytest.mark.long(1, core=True)
 def test_an_exception_of_the_hook_kills_the_program_and_is_raised_later(disk):
     disk.hook = lambda _: 1 / 0
     assert disk.start(["mkdir", "never"], cwd=disk.root).wait() == -signal.SIGKILL
@@ -104,6 +106,7 @@ def test_an_exception_of_the_hook_kills_the_program_and_is_raised_later(disk):
     assert not contents(disk.root)
 
 
+@pytest.mark.long(1, core=True)
 def test_a_program_gets_its_own_environment_signals_and_errors(disk):
     script = "env; grep SigIgn /proc/self/status; grep SigBlk /proc/self/status; ls /proc/self/fd; exit 3"
     options = {"env": {"PATH": os.defpath}, "stdout": subprocess.PIPE}
@@ -115,6 +118,7 @@ def test_a_program_gets_its_own_environment_signals_and_errors(disk):
         disk.start(["no-such-program"])
 
 
+@pytest.mark.long(1, core=True)
 def test_a_signal_handler_without_restart_never_makes_a_disk_call_fail(disk):
     """The hook sends the signal while the call is held, which is where a seccomp listener would return EINTR."""
     source = """
@@ -131,7 +135,7 @@ def test_a_signal_handler_without_restart_never_makes_a_disk_call_fail(disk):
         assert child.communicate("\n")[0] == "handled\n" * 4 + "True [3, 0, 0]\n"
 
 
-@EXTENDED
+@pytest.mark.long(30)
 def test_a_storm_of_signals_never_makes_a_write_fail(disk):
     output = run(disk, """
         signal.signal(signal.SIGALRM, lambda *_: None)
@@ -146,6 +150,7 @@ def test_a_storm_of_signals_never_makes_a_write_fail(disk):
     assert disk.cut().size == 3000
 
 
+@pytest.mark.long(1, core=True)
 def test_a_paused_program_stands_still_goes_on_and_can_lose_power(disk):
     source = "file = open('f', 'wb', 0)\nwhile True: file.write(b'x'); time.sleep(0.001)"
     with running(disk, source) as child:
@@ -163,6 +168,7 @@ def test_a_paused_program_stands_still_goes_on_and_can_lose_power(disk):
         assert disk.cut().size == size
 
 
+@pytest.mark.long(1)
 def test_a_kill_ends_an_orphan_in_another_session(disk):
     source = """
         if not os.fork():
@@ -179,6 +185,7 @@ def test_a_kill_ends_an_orphan_in_another_session(disk):
         assert not disk.is_running
 
 
+@pytest.mark.long(1)
 def test_a_thread_that_calls_exec_is_still_watched(disk):
     run(disk, """
         threading.Thread(target=os.execv, args=("/bin/sh", ["sh", "-c", "echo a > f"])).start()
@@ -197,6 +204,7 @@ disk.start(["sh", "-c", "rm old; echo new >> kept; echo $$; exec sleep 600"], cw
 """
 
 
+@pytest.mark.long(3, core=True)
 def test_unsynced_changes_outlive_a_sigkill_of_the_owner_and_a_restart(disk, tmp_path):
     before = {"old": b"old", "kept": b"kept"}
     for name, content in before.items():
@@ -216,6 +224,7 @@ def test_unsynced_changes_outlive_a_sigkill_of_the_owner_and_a_restart(disk, tmp
     assert sorted(path.name for path in tmp_path.iterdir()) == ["root"]
 
 
+@pytest.mark.long(1, core=True)
 def test_nothing_outside_the_directory_is_undone(disk, tmp_path):
     (outside := tmp_path / "outside").mkdir()
     shell(disk, """
@@ -233,6 +242,7 @@ def test_nothing_outside_the_directory_is_undone(disk, tmp_path):
     assert before["shared"] == b"d\ne\n"
 
 
+@pytest.mark.long(1)
 def test_a_file_that_somebody_else_has_replaced_is_left_alone(disk):
     shell(disk, "echo mine > f")
     (disk.root / "new").write_text("theirs")
@@ -241,6 +251,7 @@ def test_a_file_that_somebody_else_has_replaced_is_left_alone(disk):
     assert contents(disk.root) == {"f": b"theirs"}
 
 
+@pytest.mark.long(1)
 def test_locks_that_count_links_see_true_counts(disk):
     output = run(disk, """
         open("mine", "w").write("pid")
@@ -267,7 +278,7 @@ RARE_CALLS = {
 }  # fmt: skip
 
 
-@EXTENDED
+@pytest.mark.long(1, core=["openat2", "a hole", "O_TMPFILE", "a socket in place of a file"])
 @pytest.mark.parametrize("call", RARE_CALLS)
 def test_a_cut_undoes_a_change_by_a_rare_call(call, disk):
     before = {"f": b"first", "g": b"second"}
@@ -279,7 +290,7 @@ def test_a_cut_undoes_a_change_by_a_rare_call(call, disk):
     assert contents(disk.root) == before
 
 
-@EXTENDED
+@pytest.mark.long(3)
 def test_a_splice_that_waits_for_another_thread_does_not_block_its_writes(disk):
     run(disk, """
         source, sink = os.pipe()
@@ -295,7 +306,7 @@ def test_a_splice_that_waits_for_another_thread_does_not_block_its_writes(disk):
     assert disk.figures().written_back == 1
 
 
-@EXTENDED
+@pytest.mark.long(100, core=True)
 def test_notes_and_removed_files_stay_within_their_bounds(disk):
     run(disk, f"""
         file = os.open("f", os.O_CREAT | os.O_WRONLY)
@@ -315,6 +326,7 @@ def test_notes_and_removed_files_stay_within_their_bounds(disk):
     assert contents(disk.root) == {"f": bytes([160 - lost.writes]) * (1 << 20)}
 
 
+@pytest.mark.long(1)
 def test_a_watcher_outlives_the_thread_that_started_it(disk):
     thread = threading.Thread(target=shell, args=(disk, "true"))
     thread.start()
@@ -324,6 +336,7 @@ def test_a_watcher_outlives_the_thread_that_started_it(disk):
     assert disk.watcher_pid == watcher
 
 
+@pytest.mark.long(1)
 def test_the_fast_mode_counts_a_sync_and_keeps_its_errors(tmp_path):
     with watched(tmp_path, mode="fast") as disk:
         output = run(disk, """

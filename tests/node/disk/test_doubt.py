@@ -14,7 +14,6 @@ from node.disk import calls, pending, support
 from node.disk.outcomes import Lost
 from node.disk.panel import DoubtError
 from tests.node.disk.rig import contents, run, shell
-from tests.support.suites import EXTENDED
 
 pytestmark = pytest.mark.process
 
@@ -30,37 +29,41 @@ def assert_refused(disk, reason):
     assert contents(disk.root) == before
 
 
-@EXTENDED
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("call", ["os.sync()", "libc.syncfs(os.open('..', 0))"])
 def test_a_sync_of_everything_stores_data_and_names(call, disk):
     run(disk, WRITE + call)
     assert disk.cut(model="strict") == Lost()
 
 
+@pytest.mark.long(1)
 def test_io_uring_and_aio_look_absent(disk):
     numbers = [calls.numbers()[name] for name in ("io_setup", "io_uring_setup")]
     source = f"for n in {numbers}: print(libc.syscall(n, 1, bytes(120)), ctypes.get_errno())"
     assert run(disk, WRITE + source) == f"-1 {errno.ENOSYS}\n" * 2
 
 
+@pytest.mark.long(1, core=True)
 def test_a_call_that_the_kernel_refuses_is_no_reason_for_doubt(disk):
     run(disk, WRITE + "libc.fsync(99); libc.write(-1, b'', 1); libc.unlink(None); libc.mkdir(b'f/a/b', 0)\n"
         "libc.writev(os.open('f', 1), 8, 2); libc.rename(b'', b'x' * 5000); libc.truncate(b'f', ctypes.c_long(-1))")  # fmt: skip
     assert disk.cut() == Lost(1, 3, 1)
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.skipif(platform.machine() != "x86_64", reason="x32 exists only on x86-64")
 def test_a_call_of_another_abi_refuses_the_cut(disk):
     run(disk, WRITE + "libc.syscall(0x4000_0000 + 39)")
     assert_refused(disk, "another architecture")
 
 
-@EXTENDED
+@pytest.mark.long(1)
 def test_a_program_that_uses_ptrace_refuses_the_cut(disk):
     run(disk, WRITE + "libc.ptrace(0, 0, 0, 0)")
     assert_refused(disk, "uses ptrace")
 
 
+@pytest.mark.long(1, core=True)
 def test_a_process_that_cannot_be_inspected_refuses_the_cut(disk):
     def without_the_right_to_inspect():
         if (
@@ -74,6 +77,7 @@ def test_a_process_that_cannot_be_inspected_refuses_the_cut(disk):
     assert_refused(disk, "PR_SET_DUMPABLE")
 
 
+@pytest.mark.long(1, core=True)
 def test_a_damaged_journal_refuses_the_cut_until_it_is_forgotten(disk):
     shell(disk, "echo a > f")
     disk.kill()
@@ -87,6 +91,7 @@ def test_a_damaged_journal_refuses_the_cut_until_it_is_forgotten(disk):
     assert disk.cut() == Lost()
 
 
+@pytest.mark.long(1, core=True)
 def test_a_directory_that_became_a_symbolic_link_refuses_the_cut(disk, tmp_path):
     shell(disk, "echo a > f")
     disk.root.rename(tmp_path / "elsewhere")

@@ -7,7 +7,6 @@ import pytest
 
 from node.disk.outcomes import Lost
 from tests.node.disk.rig import contents, run, running
-from tests.support.suites import EXTENDED, first_by_default
 from tests.support.waiting import until
 from wal.faults.faults import DiskFault
 
@@ -39,29 +38,29 @@ def _files(disk):
         (disk.root / name).write_text("old")
 
 
-@pytest.mark.parametrize(
-    "on", first_by_default(["sync", "create", "truncate", "rename", "unlink", "dir-sync"])
-)
+@pytest.mark.long(1)
+@pytest.mark.parametrize("on", ["sync", "create", "truncate", "rename", "unlink", "dir-sync"])
 def test_an_error_strikes_only_its_kind_of_operation(on, disk):
     disk.board.set(DiskFault("fail", LONG_MS, on=on))
     assert run(disk, EVERY_CALL) == f"{on} EIO\n"
     assert disk.board.bites == 1
 
 
+@pytest.mark.long(1)
 def test_a_full_disk_refuses_what_grows_and_the_refused_call_changes_nothing(disk):
     disk.board.set(DiskFault("full", LONG_MS))
     assert run(disk, EVERY_CALL) == "append ENOSPC\ncreate ENOSPC\n"
     assert contents(disk.root) == {"h": b"old"}
 
 
-@EXTENDED
+@pytest.mark.long(1, core=True)
 def test_a_vectored_write_that_fits_in_part_returns_its_count(disk):
     disk.board.set(DiskFault("full", LONG_MS, quota=5000))
     assert run(disk, "print(os.writev(os.open('f', 1), [b'a' * 3000, b'b' * 6000]))") == "4096\n"
     assert (disk.root / "f").read_bytes() == b"a" * 3000 + b"b" * 1096
 
 
-@EXTENDED
+@pytest.mark.long(1, core=True)
 def test_a_write_that_fits_in_part_returns_its_count_and_the_rest_fails(disk):
     disk.board.set(DiskFault("full", LONG_MS, quota=5000))
     output = run(disk, """
@@ -73,14 +72,15 @@ def test_a_write_that_fits_in_part_returns_its_count_and_the_rest_fails(disk):
     assert disk.cut() == Lost(1, 4096)
 
 
-@EXTENDED
+@pytest.mark.long(1, core=True)
 def test_an_error_at_the_point_after_a_call_comes_although_the_call_took_effect(disk):
     disk.board.set(DiskFault("at", LONG_MS, point="root.rename.after"))
     assert run(disk, EVERY_CALL) == "rename EIO\n"
     assert contents(disk.root) == {"d": None, "h": b"old"}
 
 
-@pytest.mark.parametrize("kind", first_by_default(["lie", "fail"]))
+@pytest.mark.long(1, core=True)
+@pytest.mark.parametrize("kind", ["lie", "fail"])
 def test_a_sync_that_lies_or_fails_stores_nothing(kind, disk):
     disk.board.set(DiskFault(kind, LONG_MS))
     source = "file = os.open('f', 1); os.write(file, b'new'); print(ctypes.CDLL(None).fsync(file))"
@@ -88,7 +88,7 @@ def test_a_sync_that_lies_or_fails_stores_nothing(kind, disk):
     assert disk.cut() == Lost(1, 3)
 
 
-@EXTENDED
+@pytest.mark.long(1, core=True)
 def test_the_delay_of_a_slow_disk_counts_in_the_time_of_a_synchronous_write(disk):
     disk.board.set(DiskFault("slow", LONG_MS, delay_ms=50))
     run(disk, "os.write(os.open('f', os.O_WRONLY | os.O_DSYNC), b'new')")
@@ -96,7 +96,8 @@ def test_the_delay_of_a_slow_disk_counts_in_the_time_of_a_synchronous_write(disk
     assert disk.cut() == Lost()
 
 
-@pytest.mark.parametrize("end", first_by_default(["cut", "heal"]))
+@pytest.mark.long(1, core=True)
+@pytest.mark.parametrize("end", ["cut", "heal"])
 def test_a_stalled_sync_holds_only_its_own_thread(end, disk):
     disk.board.set(DiskFault("stall", LONG_MS))
     source = """

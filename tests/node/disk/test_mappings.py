@@ -8,7 +8,6 @@ import pytest
 from node.disk import mappings
 from node.disk.outcomes import Lost
 from tests.node.disk.rig import contents, run, running, watched
-from tests.support.suites import EXTENDED, core_in_ci
 
 pytestmark = pytest.mark.process
 
@@ -36,6 +35,7 @@ def pages(disk, name="f"):
     return " ".join(content[at : at + 3].decode() for at in range(0, len(content), PAGE))
 
 
+@pytest.mark.long(1)
 def test_a_store_without_a_sync_is_lost(disk):
     run(disk, MAPPED + "memory[600:603] = b'new'")
     disk.kill()
@@ -98,11 +98,10 @@ PROGRAMS = {
 }  # fmt: skip
 
 
-IN_CI = ["munmap and fsync", "a range", "MS_ASYNC", "a write over a synced store", "mremap"]
-
-
-@pytest.mark.long("simulator")
-@pytest.mark.parametrize("case", core_in_ci(PROGRAMS, IN_CI))
+@pytest.mark.long(
+    1, core=["munmap and fsync", "a range", "MS_ASYNC", "a write over a synced store", "mremap"]
+)
+@pytest.mark.parametrize("case", PROGRAMS)
 def test_a_cut_leaves_exactly_what_was_synced(disk, case):
     source, left = PROGRAMS[case]
     run(disk, source)
@@ -111,7 +110,7 @@ def test_a_cut_leaves_exactly_what_was_synced(disk, case):
     assert not disk.figures().untested
 
 
-@EXTENDED
+@pytest.mark.long(3, core=True)
 def test_many_pages_become_few_notes_that_end_at_the_range_of_an_msync(disk):
     (disk.root / "f").write_bytes(bytes(200 * PAGE))
     run(disk, MAPPED + "memory[:] = b'x' * len(memory); memory.flush(PAGE, PAGE)")
@@ -122,7 +121,7 @@ def test_many_pages_become_few_notes_that_end_at_the_range_of_an_msync(disk):
     assert contents(disk.root) == {"f": bytes(PAGE) + b"x" * PAGE + bytes(198 * PAGE)}
 
 
-@EXTENDED
+@pytest.mark.long(1)
 def test_a_sparse_mapping_of_a_terabyte_is_compared(disk):
     grown = "os.ftruncate(file, 1 << 40); os.fsync(file); memory = mmap.mmap(file, 0)\n"
     run(disk, OPENED + grown + "memory[1 << 39] = 1; memory.flush(); memory[1 << 38] = 1")
@@ -144,8 +143,8 @@ count(os.fork() and 1 + bool(os.fork()))
 """
 
 
-@pytest.mark.long("simulator")
-@pytest.mark.parametrize("seed", core_in_ci([None, 1], [None]))
+@pytest.mark.long(1, core=["None"])
+@pytest.mark.parametrize("seed", [None, 1])
 def test_processes_that_store_during_the_comparison_keep_what_each_has_synced(disk, seed):
     with running(disk, MAPPED + RACERS) as child:
         lines = [child.stdout.readline() for _ in range(30)]
@@ -176,7 +175,7 @@ def random_program(draws):
     return source, allowed
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(3)
 @pytest.mark.parametrize("seed", range(40))
 def test_each_page_of_a_random_program_has_a_version_since_its_last_msync(disk, tmp_path, seed):
     source, allowed = random_program(random.Random(seed))

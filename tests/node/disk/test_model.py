@@ -11,19 +11,19 @@ import pytest
 from tests.node.disk import model
 from tests.node.disk.rig import running
 from tests.support.paths import ROOT
-from tests.support.suites import core_in_ci, first_by_default
 
 pytestmark = pytest.mark.process
 
 REUSES_AN_INODE = 42
 
 
-@pytest.mark.parametrize("seed", first_by_default([*range(1, 13), REUSES_AN_INODE]))
+@pytest.mark.long(3, core=["5", "6", "7", "8", "12"])
+@pytest.mark.parametrize("seed", [*range(1, 13), REUSES_AN_INODE])
 def test_cuts_of_a_random_program_leave_what_the_model_allows(seed, disk, tmp_path):
     model.check(seed, tmp_path / "model")
 
 
-@pytest.mark.long("seeds")
+@pytest.mark.long(30)
 def test_cuts_of_new_random_programs_leave_what_the_model_allows(disk, tmp_path):
     first = random.getrandbits(32)
     for seed in range(first, first + 200):
@@ -46,7 +46,8 @@ RACERS = """
 """
 
 
-@pytest.mark.parametrize("seed", first_by_default(range(8)))
+@pytest.mark.long(1, core=True)
+@pytest.mark.parametrize("seed", range(8))
 def test_threads_that_race_in_one_sector_keep_what_each_has_synced(seed, disk):
     (disk.root / "slots").write_bytes(b"%8d" % 0 * 4)
     with running(disk, RACERS) as child:
@@ -91,10 +92,12 @@ MISTAKES = {
 }  # fmt: skip
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(
+    3, core=["O_DSYNC is no sync", "O_APPEND is ignored", "a new watcher forgets the journal"]
+)
 @pytest.mark.parametrize(
     "mistake",
-    core_in_ci(MISTAKES, ["O_DSYNC is no sync", "O_APPEND is ignored", "a new watcher forgets the journal"]),
+    MISTAKES,
 )  # fmt: skip
 def test_the_model_notices_a_mistake_that_is_planted_in_the_watcher(mistake, disk, tmp_path):
     module, right, wrong = MISTAKES[mistake]

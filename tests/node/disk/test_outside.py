@@ -6,7 +6,6 @@ import pytest
 
 from node.disk.outside import PATHS_MAX
 from tests.node.disk.rig import run, running
-from tests.support.suites import EXTENDED
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.process
@@ -47,20 +46,25 @@ NO_DATA = {
 
 
 def cases(table):
-    return [pytest.param(x, marks=EXTENDED if n else ()) for n, x in enumerate(table)]
+    return [
+        pytest.param(x, marks=pytest.mark.long(1, core=True) if n else ())
+        for n, x in enumerate(table)
+    ]
 
 
+@pytest.mark.long(1, core=["renamed", "after many others"])
 @pytest.mark.parametrize("case", cases(DATA))
 def test_a_file_that_the_next_life_reads_is_named(disk, case):
     assert outside_after(disk, *DATA[case]) == str(disk.root.parent / "f")
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize("case", cases(NO_DATA))
 def test_any_other_file_is_not_named(disk, case):
     assert outside_after(disk, *NO_DATA[case]) == ""
 
 
-@EXTENDED
+@pytest.mark.long(1)
 def test_a_read_is_noticed_although_no_watched_call_follows(disk):
     run(disk, WRITE)
     disk.kill()
@@ -68,7 +72,7 @@ def test_a_read_is_noticed_although_no_watched_call_follows(disk):
         wait_until(lambda: disk.figures().outside)
 
 
-@EXTENDED
+@pytest.mark.long(1)
 def test_the_output_of_a_program_is_no_data_although_its_owner_reads_it(disk, tmp_path):
     for _ in range(2):
         with (tmp_path / "output").open("a") as output:

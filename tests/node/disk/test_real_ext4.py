@@ -10,7 +10,12 @@ from tests.node.disk.real_ext4 import machine
 from tests.node.disk.real_ext4.programs import RULES, random_program
 from tests.node.disk.real_ext4.witness import Watched
 
-pytestmark = [pytest.mark.process, pytest.mark.long("kernel"), pytest.mark.timeout(1800)]
+pytestmark = [
+    pytest.mark.process,
+    pytest.mark.long(10),
+    pytest.mark.needs("kernel"),
+    pytest.mark.timeout(1800),
+]
 
 FIRST_SEED = int(os.environ.get("TEST_FIRST_SEED", "1"))
 PROGRAMS_PER_BOOT = 60
@@ -47,6 +52,7 @@ def lacking(home, runner, steps, states, version=2):
     return [(syncs, shown(state)) for syncs, state in states if not watched.allows(syncs, state)]
 
 
+@pytest.mark.long(100)
 @pytest.mark.parametrize("boot", range(2))
 def test_the_model_has_every_state_that_ext4_leaves_of_random_programs(boot, runner, tmp_path):
     first = FIRST_SEED + boot * PROGRAMS_PER_BOOT

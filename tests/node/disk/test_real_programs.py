@@ -8,7 +8,6 @@ import contextlib
 import itertools
 import os
 import random
-import shutil
 import socket
 import subprocess
 import threading
@@ -17,12 +16,15 @@ import pytest
 
 from node.disk.outcomes import Outcome
 from tests.node.disk.rig import shell, start, watched
+from tests.support.suites import sized
+from tests.support.tools import need
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long("programs")]
+pytestmark = [pytest.mark.process, pytest.mark.long(30)]
 
-CUTS = 200
-UNSAFE_CUTS = 5
+CUTS = sized(21, 200)
+UNSAFE_CUTS = sized(1, 5)
+POSTGRES = [pytest.mark.needs("postgres"), pytest.mark.unprivileged]
 QUIET = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
 
 
@@ -34,10 +36,6 @@ def disk(tmp_path):
 
 class NoStartError(Exception):
     pass
-
-
-def need(program):
-    return shutil.which(program) or pytest.skip(f"{program} is not on PATH")
 
 
 def ask(child, line):
@@ -113,8 +111,6 @@ def free_port():
 
 @contextlib.contextmanager
 def postgresql(disk, is_safe):
-    if os.geteuid() == 0:
-        pytest.skip("PostgreSQL refuses to run as root")
     if not (disk.root / "PG_VERSION").exists():
         subprocess.run(
             [need("initdb"), "-U", "u", "--wal-segsize=1", disk.root], check=True, **QUIET
@@ -221,7 +217,7 @@ def create(disk, database):
         (sqlite, ["strict", "strict", "ext4"]),
         (lmdb, ["strict", "strict", "ext4"]),
         (lmdb_with_a_writable_map, ["strict"]),
-        (postgresql, ["strict", "strict", "ext4"]),
+        pytest.param(postgresql, ["strict", "strict", "ext4"], marks=POSTGRES),
         (valkey, ["ext4"]),
     ],
 )
@@ -243,7 +239,9 @@ def test_a_database_with_safe_settings_keeps_every_acknowledged_row(database, mo
 
 
 @pytest.mark.parametrize("seed", range(0, 4 * UNSAFE_CUTS, 4))
-@pytest.mark.parametrize("database", [sqlite, lmdb, postgresql, valkey])
+@pytest.mark.parametrize(
+    "database", [sqlite, lmdb, pytest.param(postgresql, marks=POSTGRES), valkey]
+)
 def test_a_database_with_unsafe_settings_loses_acknowledged_rows(database, seed, disk):
     create(disk, database)
 

@@ -8,7 +8,6 @@ import pytest
 from node.disk.calls import numbers
 from node.disk.outcomes import Lost
 from tests.node.disk.rig import contents, run
-from tests.support.suites import EXTENDED
 
 pytestmark = pytest.mark.process
 
@@ -20,7 +19,8 @@ def _old_file(disk):
     (disk.root / "f").write_text("old")
 
 
-@pytest.mark.parametrize("call", ["io_setup", pytest.param("io_uring_setup", marks=EXTENDED)])
+@pytest.mark.long(1)
+@pytest.mark.parametrize("call", ["io_setup", "io_uring_setup"])
 def test_a_refused_call_is_in_the_figures(disk, call):
     output = run(disk, f"{OPENED}print(libc.syscall({numbers()[call]}, 8, 0), ctypes.get_errno())")
     assert output == f"-1 {errno.ENOSYS}\n"
@@ -39,7 +39,7 @@ REASONS = {
 }  # fmt: skip
 
 
-@EXTENDED
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("reason", REASONS)
 def test_a_change_without_an_undo_gets_its_own_reason(disk, reason):
     run(disk, OPENED + REASONS[reason])
@@ -48,7 +48,7 @@ def test_a_change_without_an_undo_gets_its_own_reason(disk, reason):
     assert sentence.startswith(reason)
 
 
-@EXTENDED
+@pytest.mark.long(1)
 def test_a_rename_to_the_outside_that_fails_stores_nothing(disk, tmp_path):
     (tmp_path / "taken").mkdir()
     run(disk, f"{OPENED}os.rename('f', 'g'); assert libc.rename(b'g', b'../taken')")
@@ -57,7 +57,7 @@ def test_a_rename_to_the_outside_that_fails_stores_nothing(disk, tmp_path):
     assert not disk.figures().untested
 
 
-@EXTENDED
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(("place", "left"), [("/proc", b"old"), ("..", b"new")])
 def test_syncfs_covers_only_its_own_file_system(disk, place, left):
     run(

@@ -13,7 +13,7 @@ from node.dlog.sequencer import CHECKPOINT_NS
 from node.runtime import GroupRuntime
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_partitions_write_their_checkpoints_in_one_batch_at_a_full_second(monkeypatch):
     write_own, batches = GroupRuntime.write_own, []
 

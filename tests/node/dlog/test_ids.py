@@ -69,6 +69,7 @@ def test_a_failed_sync_is_never_tried_again(tmp_path, monkeypatch):
                 counter.take()
 
 
+@pytest.mark.long(1, core=True)
 def test_after_a_clock_step_only_the_documents_ids_repeat(tmp_path):
     theirs = ids_around_a_step(tmp_path / "a", 2_048, as_document=True)
     assert len(theirs) - len(set(theirs)) == 4 * 2_048

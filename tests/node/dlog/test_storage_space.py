@@ -61,6 +61,7 @@ class Node:
         self.turn()
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("count", [24, 60], ids=["current segment", "two segments"])
 def test_removed_records_leave_a_disk_without_a_free_byte(count: int) -> None:
     node = Node(100, count)
@@ -72,6 +73,7 @@ def test_removed_records_leave_a_disk_without_a_free_byte(count: int) -> None:
         assert node.storage.batch(KEPT, 1, offset).payload == bytes([offset]) * 100
 
 
+@pytest.mark.long(1, core=True)
 def test_writes_and_repairs_leave_space_to_move_the_records_of_a_segment() -> None:
     node = Node(MIB // 2, 30)
     node.leave(12 * MIB)

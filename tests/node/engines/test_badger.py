@@ -24,7 +24,7 @@ from node.system.machine import written_to_files
 from node.system.processes import Process
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.long("badger")
+pytestmark = [pytest.mark.long(3), pytest.mark.badger]
 
 END = b"\xff\xff"
 WAIT_S = 60

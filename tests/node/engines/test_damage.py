@@ -91,7 +91,7 @@ def test_an_lmdb_without_checksums_opens_and_gets_them(tmp_path):
         open_engine("lmdb", tmp_path)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("name", DISK_ENGINES)
 def test_damage_in_a_stopped_engine_is_named_and_no_file_changes(name, tmp_path):
     config = ClusterSpec("one", tmp_path, 1, engine=name).node_config(1, tmp_path)
@@ -108,7 +108,7 @@ def test_damage_in_a_stopped_engine_is_named_and_no_file_changes(name, tmp_path)
 
 
 @pytest.mark.process
-@pytest.mark.long("crashes")
+@pytest.mark.long(3, core=True)
 @pytest.mark.parametrize("fault", ["stop", "kill"])
 @pytest.mark.parametrize("name", DISK_ENGINES)
 def test_a_node_rebuilds_an_engine_in_which_one_byte_changed(name, fault, home):

@@ -36,7 +36,7 @@ def change(engine, model, rng):
     return {key: value for key, value in (model | dict(changes)).items() if value is not None}
 
 
-@pytest.mark.parametrize("name", first_by_default(ENGINES))
+@pytest.mark.parametrize("name", first_by_default(ENGINES, core=True))
 def test_an_engine_behaves_like_a_sorted_dictionary_also_after_it_was_closed(name, tmp_path):
     rng, model = Random(1), dict[bytes, bytes]()
     for _ in range(2 if name in DISK_ENGINES else 1):

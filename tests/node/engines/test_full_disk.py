@@ -71,6 +71,7 @@ def test_deletes_and_reads_go_on_and_a_stop_leaves_the_older_state_whole(name, t
         assert content(disk.engine) == ITEMS
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("name", DISK_ENGINES)
 def test_an_engine_is_rebuilt_on_a_full_disk_and_written_when_there_is_space(name, tmp_path):
     with closing(opened(tmp_path, name)) as disk:
@@ -128,6 +129,7 @@ def test_files_with_a_part_of_a_large_batch_are_not_trusted(end, tmp_path):
         assert content(disk.engine) == (ITEMS if end == "after" else {})
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("name", DISK_ENGINES)
 def test_a_stop_directly_after_space_has_returned_is_clean(name, tmp_path):
     """RocksDB refuses writes for some seconds more. Then the log must supply the backlog."""
@@ -141,6 +143,7 @@ def test_a_stop_directly_after_space_has_returned_is_clean(name, tmp_path):
         assert content(disk.engine) == wanted
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("space", [nullcontext, full_disk])
 @pytest.mark.parametrize("name", ["lmdb", "rocksdb", "rocksdb-blob", "badger"])
 def test_files_of_mostly_dead_data_are_rewritten_once(name, space, tmp_path):

@@ -6,6 +6,7 @@ import json
 import os
 from contextlib import closing
 from dataclasses import replace
+from itertools import cycle, product
 
 import psutil
 import pytest
@@ -18,11 +19,11 @@ from cluster.system.exits import CommandError
 from dashboard.cli.main import main
 from node.config import DISK_ENGINES
 from node.engines.ledger import LedgerEngine
+from tests.support.suites import sized
 
 pytestmark = pytest.mark.process
 
 WAIT_S = 60
-long = pytest.mark.long("crashes")
 
 
 def rebuilds(spec):
@@ -40,7 +41,8 @@ def garble(spec):
 
 
 @pytest.mark.parametrize(
-    "engine", ["lmdb", *(pytest.param(x, marks=long) for x in [*DISK_ENGINES][1:])]
+    "engine",
+    ["lmdb", *(pytest.param(x, marks=pytest.mark.long(3, core=True)) for x in [*DISK_ENGINES][1:])],
 )
 def test_an_engine_continues_after_a_kill_and_is_rebuilt_after_a_power_cut(engine, home):
     """The version of a key counts its puts, so an entry that is applied twice shows."""
@@ -64,7 +66,7 @@ def test_an_engine_continues_after_a_kill_and_is_rebuilt_after_a_power_cut(engin
             assert rebuilds(spec) == power_loss
 
 
-@long
+@pytest.mark.long(3, core=True)
 @pytest.mark.parametrize("engine", DISK_ENGINES)
 def test_an_engine_that_was_damaged_while_it_was_closed_is_rebuilt(engine, home):
     spec = ClusterSpec("one", home / "data", 1, engine=engine)
@@ -79,8 +81,9 @@ def test_an_engine_that_was_damaged_while_it_was_closed_is_rebuilt(engine, home)
         assert main(["ledger", "verify"]) != 0, "the damaged ledger is kept, and named"
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(100)
 @pytest.mark.parametrize("engine", DISK_ENGINES)
+@pytest.mark.alone
 def test_a_node_holds_and_saves_twice_as_much_as_its_memory(engine, home):
     memory_bytes, value = 600 << 20, os.urandom(1 << 16)
     keys = [b"%d" % number for number in range(2 * memory_bytes // len(value))]
@@ -96,14 +99,16 @@ def test_a_node_holds_and_saves_twice_as_much_as_its_memory(engine, home):
         assert sum(item.value == value for item in client.scan(Range(), WAIT_S)) == len(keys)
 
 
-@pytest.mark.long("scenarios")
-@pytest.mark.parametrize("engine", DISK_ENGINES)
-@pytest.mark.parametrize("name", names())
+@pytest.mark.long(30)
+@pytest.mark.parametrize(
+    ("name", "engine"),
+    list(sized(zip(names(), cycle(DISK_ENGINES)), product(names(), DISK_ENGINES))),
+)
 def test_every_scenario_passes_on_every_engine(name, engine, tmp_path):
     assert main(["test", name, f"--engine={engine}", "--seed=1", f"--out={tmp_path}"]) == 0
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(30)
 def test_the_bench_of_the_engines_reproduces_a_known_3_and_fills_two_tables_per_round(home, capsys):
     main(["bench", "engines", "--quick", "--scale=16384", "--json", f"--html={home}/page"])
     test, *rows = json.loads(capsys.readouterr().out)["rows"]
@@ -119,13 +124,13 @@ def test_the_bench_of_the_engines_reproduces_a_known_3_and_fills_two_tables_per_
     assert "Tables 5 and 6 are identical, and so are 11 and 12" in page
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(30)
 def test_the_bench_of_many_keys_has_every_figure(capsys):
     main(["bench", "etcd", "--quick", "--only=keys", "--engine=lmdb", "--json"])
     assert all(json.loads(capsys.readouterr().out)["rows"][0].values())
 
 
-@long
+@pytest.mark.long(3, core=True)
 def test_a_start_that_fails_at_the_snapshot_leaves_the_engine_alone(home):
     spec = ClusterSpec("one", home / "data", 1, engine="lmdb")
     with LocalCluster.launch(spec) as cluster, cluster.client() as client:
@@ -139,7 +144,7 @@ def test_a_start_that_fails_at_the_snapshot_leaves_the_engine_alone(home):
     assert rebuilds(spec) == 0
 
 
-@long
+@pytest.mark.long(3, core=True)
 def test_a_ledger_that_was_written_anew_differs_from_the_others(home, capsys):
     spec = ClusterSpec("two", home / "data", 2, engine="ledger")
     with LocalCluster.launch(spec) as cluster, cluster.client() as client:

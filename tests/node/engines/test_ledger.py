@@ -90,7 +90,7 @@ def test_the_example_of_section_2_1_3():
     assert " ".join("".join(names[x] for x in one) for one in proofs) == "bhl cgl fjk ik cdgl l ijk"
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_all_proofs_up_to_64_entries_match_a_naive_tree_and_pymerkle():
     other = pymerkle.InmemoryTree()
     for size, entry in enumerate(ENTRIES, 1):

@@ -21,7 +21,6 @@ from tests.support.waiting import until
 
 ECHO = {"type": "echo"}
 INIT_OK = '{"src":"n0","dest":"c0","body":{"type":"init_ok","in_reply_to":1}}'
-long = pytest.mark.long("guests")
 
 
 def ask(client, node, dest, **body):
@@ -112,7 +111,7 @@ def test_guests_talk_to_each_other_to_clients_and_to_services(tmp_path, monkeypa
     assert not any(b"puppet" in p.read_bytes() for p in (tmp_path / "data").glob("*.json"))
 
 
-@long
+@pytest.mark.long(3)
 def test_messages_are_held_delivered_dropped_and_recorded(tmp_path):
     with running(tmp_path, 2, latency_ms=50) as (cluster, client):
         began = time.monotonic()
@@ -141,7 +140,7 @@ def test_messages_are_held_delivered_dropped_and_recorded(tmp_path):
         assert all(fault.strikes for fault in cluster.faults())
 
 
-@long
+@pytest.mark.long(3)
 def test_a_power_cut_keeps_what_was_synced_and_the_directory(tmp_path):
     with running(tmp_path, power_loss=True) as (cluster, client):
         (Path(look(client, 1)["files"]) / "vote").write_text("n0")
@@ -172,7 +171,7 @@ def test_a_power_cut_keeps_what_was_synced_and_the_directory(tmp_path):
         cluster.wait_for(lambda frame: frame.node(1).process.exit_code == 74)
 
 
-@long
+@pytest.mark.long(3)
 @pytest.mark.parametrize(
     ("mistake", "words"),
     [("crash", "exited with code 1"), ("flush", "flush stdout"), ("newline", "without a newline")],
@@ -186,7 +185,7 @@ def test_a_guest_that_does_not_start_is_explained(tmp_path, monkeypatch, mistake
         pass
 
 
-@long
+@pytest.mark.long(3)
 def test_a_guest_that_flushes_only_init_ok_is_explained(tmp_path, monkeypatch):
     monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
     with running(tmp_path, 1, [*PUPPET, "later-flush"], init_timeout_s=3) as (cluster, client):
@@ -195,13 +194,13 @@ def test_a_guest_that_flushes_only_init_ok_is_explained(tmp_path, monkeypatch):
         assert (mistake.kind, "flush stdout" in mistake.text) == ("silent", True)
 
 
-@long
+@pytest.mark.long(3)
 def test_a_script_without_an_interpreter_is_explained(tmp_path):
     with pytest.raises(CommandError, match="#!"), running(tmp_path, 1, script(tmp_path, "pass")):
         pass
 
 
-@long
+@pytest.mark.long(3)
 def test_the_mistakes_of_a_running_guest_are_reported(tmp_path):
     with running(tmp_path) as (cluster, client):
         for _ in range(5):
@@ -234,7 +233,7 @@ def test_the_mistakes_of_a_running_guest_are_reported(tmp_path):
         assert sum(event.kind == "mistake" for event in cluster.events()) == len(mistakes)
 
 
-@long
+@pytest.mark.long(3)
 def test_a_flood_is_reported_and_its_host_still_answers(tmp_path):
     line = '{"src":"n0","dest":"n0","body":{"type":"noise"}}'
     flood = script(tmp_path, f"#!/bin/sh\nread init\necho '{INIT_OK}'\nyes '{line}'\n")
@@ -243,7 +242,7 @@ def test_a_flood_is_reported_and_its_host_still_answers(tmp_path):
         cluster.wait_for(lambda frame: frame.node(1).fresh)
 
 
-@long
+@pytest.mark.long(3)
 @pytest.mark.parametrize("victim", ["host", "supervisor", "cluster"])
 @pytest.mark.linux
 def test_a_wrappers_children_freeze_and_end_with_their_node(tmp_path, victim):
@@ -264,7 +263,7 @@ def test_a_wrappers_children_freeze_and_end_with_their_node(tmp_path, victim):
         until(lambda: all(map(has_ended, [host, *family])))
 
 
-@long
+@pytest.mark.long(3)
 def test_a_young_process_group_ends_with_a_killed_host(tmp_path):
     with running(tmp_path) as (cluster, client):
         host = psutil.Process(cluster.frame().node(1).process.pid)
@@ -275,7 +274,7 @@ def test_a_young_process_group_ends_with_a_killed_host(tmp_path):
         until(lambda: all(map(has_ended, family)))
 
 
-@long
+@pytest.mark.long(3)
 def test_a_wrapper_that_kills_its_group_does_not_hide_a_crash(tmp_path):
     wrapper = script(tmp_path, f"#!/bin/sh\ntrap '' TERM\n{' '.join(PUPPET)}\nkill 0\nsleep 0.2\n")
     with running(tmp_path, command=wrapper) as (cluster, client):
@@ -288,14 +287,14 @@ def test_a_wrapper_that_kills_its_group_does_not_hide_a_crash(tmp_path):
         assert "ZeroDivisionError" in str(mistake)
 
 
-@long
+@pytest.mark.long(3)
 def test_a_program_may_start_a_session_of_its_own(tmp_path):
     with running(tmp_path, command=["setsid", *PUPPET]) as (cluster, client):
         assert client.call(1, ECHO)
         assert not cluster.guest_report().mistakes
 
 
-@long
+@pytest.mark.long(3)
 @pytest.mark.parametrize(
     ("verb", "code", "words"),
     [("descriptors", "os.pipe()", "open files"), ("memory", "bytes(1 << 26)", "MemoryError")],
@@ -310,7 +309,7 @@ def test_a_shortage_strikes_the_program_and_is_not_its_mistake(tmp_path, verb, c
         assert not cluster.guest_report().mistakes
 
 
-@long
+@pytest.mark.long(3)
 @pytest.mark.parametrize(
     ("command", "words"),
     [
@@ -324,7 +323,7 @@ def test_a_misdirected_init_ok_is_explained(tmp_path, command, words):
         pass
 
 
-@long
+@pytest.mark.long(3)
 def test_a_shell_can_write_to_dev_stderr_without_losing_earlier_lines(tmp_path):
     text = f"#!/bin/sh\nread init\necho '{INIT_OK}'\nread go\n"
     text += "echo first >&2\necho second >/dev/stderr\necho third >/dev/stderr\nexit 1\n"
@@ -334,7 +333,7 @@ def test_a_shell_can_write_to_dev_stderr_without_losing_earlier_lines(tmp_path):
         assert mistake.stderr == ("first", "second", "third")
 
 
-@long
+@pytest.mark.long(3)
 def test_a_flood_of_messages_that_are_dropped_is_reported(tmp_path):
     line = '{"src":"n0","dest":"c1","body":{"type":"noise"}}'
     flood = script(tmp_path, f"#!/bin/sh\nread init\necho '{INIT_OK}'\nyes '{line}'\n")

@@ -12,7 +12,7 @@ from cluster.view.tables import headline
 from tests.support.puppets import running, tell
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3, core=True)]
 
 
 def test_a_host_infers_the_leader_until_its_program_sends_a_status(tmp_path):

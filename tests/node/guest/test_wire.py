@@ -27,6 +27,7 @@ def broken_lines(draw):
     return line[:start] + draw(st.binary(max_size=4)) + line[start + draw(st.integers(0, 9)) :]
 
 
+@pytest.mark.long(10, core=True)
 @given(
     st.lists(LINES | broken_lines() | st.binary(), max_size=5),
     st.integers(1, 90),

@@ -15,7 +15,6 @@ from node.kv.machine import KeyValueMachine
 from node.kv.model import Compare, Delete, Grant, Put, ReadEvents, Revoke, Select, TimeToLive, Txn
 from node.raft.types import BatchMeta, Index, Term
 from tests.support.replicas import ALL, Replicas, config_of, drawn
-from tests.support.suites import first_by_default
 
 KEYS = 1_000
 PREFIX = b"p/", b"p0"
@@ -64,6 +63,7 @@ class Counting(MemoryEngine):
         super().batch(changes)
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("requests", "lease", "left"),
     [
@@ -117,7 +117,8 @@ def test_a_page_of_the_past_undoes_only_its_own_part_of_a_large_change(monkeypat
     assert replicas.do(Select(*ALL, before.revision)).items == before.items
 
 
-@pytest.mark.parametrize("engine", first_by_default(DISK_ENGINES))
+@pytest.mark.long(1, core=True)
+@pytest.mark.parametrize("engine", DISK_ENGINES)
 def test_a_kill_leaves_the_whole_delete_or_nothing_or_an_engine_to_rebuild(engine, tmp_path):
     found = []
     for steps in (5, 45, 1_000):  # while it reads, while it writes, afterwards

@@ -170,6 +170,7 @@ def test_a_body_that_does_not_add_up_is_bad_throughout(replica, shift):
     assert replica.machine.revision == 0
 
 
+@pytest.mark.long(1, core=True)
 @given(st.lists(st.binary(max_size=80), max_size=6), st.binary(max_size=40))
 def test_apply_is_total(entries, tail):
     replica = Replica()
@@ -180,6 +181,7 @@ def test_apply_is_total(entries, tail):
     replica.machine.digest()
 
 
+@pytest.mark.long(1, core=True)
 @given(st.data())
 def test_apply_is_total_for_almost_valid_entries(data):
     replica = Replica()
@@ -339,7 +341,7 @@ print(machine.digest().hex(), hash("the seed is in force"), log)
 """
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_replicas_agree_whatever_their_hash_seed():
     root = ROOT
     outputs = []

@@ -71,6 +71,7 @@ def test_all_pages_of_a_range_are_of_one_revision(short_pages):
     assert ([item.key for item in result.items], result.count, result.more) == (KEYS[:3], 6, True)
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("engine", DISK_ENGINES)
 def test_replicas_stay_equal_through_kills_and_snapshots(engine, tmp_path):
     config, rng = config_of(tmp_path, engine), Random(2)
@@ -196,6 +197,7 @@ def test_an_alarm_refuses_puts_but_not_deletes():
     assert replicas.do(Put(b"a")).revision == 3
 
 
+@pytest.mark.long(1, core=True)
 def test_no_damaged_request_stops_a_machine():
     replicas, rng, codes = Replicas(), Random(3), set()
     for _ in range(2_000):

@@ -31,7 +31,7 @@ def filled(lists, length):
     return replicas, keys
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_the_widest_transaction_of_two_levels_that_etcd_accepts_is_applied_at_one_revision():
     replicas, keys = filled(64, 64)
     result = replicas.do(nest(*(nest(*map(Delete, part)) for part in keys)))

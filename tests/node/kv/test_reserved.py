@@ -83,6 +83,7 @@ def test_raftdeck_itself_deletes_its_ranges_and_ignores_alarms():
     assert replicas.keys() == [CATALOG_KEY]
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("seed", range(3))
 def test_etcd_requests_get_the_answers_of_a_map_without_reserved_keys(seed):
     rng, shared, alone = random.Random(seed), holding(OWN + SIMILAR), holding(SIMILAR)

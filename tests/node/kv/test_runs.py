@@ -138,7 +138,7 @@ def entries_of(parts: Sequence[tuple[int, ...]], sessions: list[int], top: int) 
 
 
 @given(batches(), st.sampled_from([TIGHT, WIDE]), st.sampled_from([bytes, bytearray, memoryview]))
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_run_of_puts_is_applied_as_its_puts_are(drawn, bounds, wrap):
     pair = Pair(bounds)
     sessions = [1, 2]
@@ -209,6 +209,7 @@ def test_a_large_value_is_kept_without_a_copy_and_read_as_any_other():
     assert swapped == Outcome(0, 2)
 
 
+@pytest.mark.long(1, core=True)
 def test_views_do_not_hide_how_large_a_reply_is():
     pair = Pair(WIDE)
     pair.apply([commands.encode_open_session()])

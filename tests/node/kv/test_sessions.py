@@ -216,7 +216,7 @@ def test_conflicts_of_many_clients_stay_within_the_bytes_of_all_replies():
     assert {conflict(log, session, 7).code for session in sessions} == {CONFLICT, EXPIRED}
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_session_keeps_at_most_16_mib_of_answers_and_a_group_200():
     """The bounds of a real node. They keep the session table small enough for a snapshot."""
     table = SessionTable()
@@ -249,7 +249,7 @@ def test_nothing_of_a_closed_session_is_kept_or_applied():
 
 
 @given(st.lists(st.tuples(st.integers(0, 2), st.integers(1, 40), st.integers(0, 9)), max_size=60))
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_replica_that_starts_from_a_snapshot_forgets_the_same_answers(steps):
     """What is forgotten depends on what is kept, and not on the way it came to be kept."""
     bounds = SessionBounds(replies_per_session=12, details_per_session=300, replies_bytes=6_000)
@@ -394,6 +394,7 @@ def run(entries, cuts):
     return log.machine, outcomes
 
 
+@pytest.mark.long(1, core=True)
 @given(st.lists(ENTRY, max_size=40), st.data())
 def test_the_machine_agrees_with_a_naive_model(entries, data):
     # Two sessions are open from the start, so that most stamps name a live one.

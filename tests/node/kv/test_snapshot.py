@@ -55,7 +55,7 @@ operations = st.one_of(
     during=st.lists(st.lists(operations, max_size=4), max_size=12),
     target=st.integers(1, 200),
 )
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_snapshot_is_the_state_of_the_moment_it_was_frozen(before, during, target) -> None:
     writer = Writer()
     for operation in before:

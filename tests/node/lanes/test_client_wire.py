@@ -98,7 +98,7 @@ def test_a_run_of_outcomes_is_two_numbers_on_the_wire():
 
 
 @given(st.lists(st.tuples(st.integers(0, 6), st.integers(0, 9), st.binary(max_size=2)), min_size=1))
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_any_outcomes_survive_the_wire(drawn):
     outcomes = [Outcome(*each) for each in drawn]
     reply = decode_reply(encode_write_reply(ORIGIN, Outcomes(outcomes)))

@@ -190,6 +190,7 @@ NOISE = [
 ]
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("parts", NOISE, ids=range(len(NOISE)))
 def test_noise_is_counted_and_not_answered_and_the_next_request_is_served(rig, parts):
     rig.client.send_multipart(parts)

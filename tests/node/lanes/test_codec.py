@@ -443,7 +443,7 @@ def check_sound(message: object) -> None:
 
 
 @pytest.mark.parametrize("seed", [1, 2])
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_no_peer_frame_raises_anything_but_a_wire_error(seed):
     refusals = 0
     for frame in peer_mutants(seed, honest_peer_frames(), FUZZ_FRAMES, TO, 0.9):
@@ -457,6 +457,7 @@ def test_no_peer_frame_raises_anything_but_a_wire_error(seed):
     assert FUZZ_FRAMES * 0.6 < refusals < FUZZ_FRAMES, "neither refuses all nor lets all through"
 
 
+@pytest.mark.long(1, core=True)
 def test_no_client_frame_raises_anything_but_a_wire_error():
     refusals = 0
     for frame in mutants(3, honest_requests(), FUZZ_FRAMES):
@@ -467,7 +468,7 @@ def test_no_client_frame_raises_anything_but_a_wire_error():
     assert FUZZ_FRAMES * 0.6 < refusals < FUZZ_FRAMES
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_no_admin_frame_raises_anything_but_malformed():
     refusals = 0
     for frame in mutants(4, honest_admin_frames(), FUZZ_FRAMES):
@@ -478,6 +479,7 @@ def test_no_admin_frame_raises_anything_but_malformed():
     assert FUZZ_FRAMES * 0.4 < refusals < FUZZ_FRAMES
 
 
+@pytest.mark.long(1, core=True)
 def test_no_batch_raises_anything_but_a_wire_error():
     batches = [batch_of(3, 5, b"one", b"two"), batch_of(1, 1, b""), batch_of(2, 9, b"x" * 300)]
     honest = [[bytes(batch.header), bytes(batch.body)] for batch in batches]

@@ -46,6 +46,7 @@ from tests.node.lanes.hostile import (
 )
 from tests.node.mutants import Frame
 from tests.support.hand import PATIENT, SMALL
+from tests.support.suites import sized
 
 pytestmark = pytest.mark.process
 
@@ -314,7 +315,7 @@ def run_siege(cluster: LocalCluster, home: Path, frames: int) -> None:
     print(f"memory grew by {grown} bytes; {time.monotonic() - began:.1f} s")
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long(10, core=True)
 def test_hostile_frames_on_every_lane_crash_nothing_grow_nothing_and_are_counted(
     cluster: LocalCluster, home: Path
 ) -> None:
@@ -322,8 +323,7 @@ def test_hostile_frames_on_every_lane_crash_nothing_grow_nothing_and_are_counted
     run_siege(cluster, home, 20_000)
 
 
-@pytest.mark.long("scale")
+@pytest.mark.long(100)
 @pytest.mark.timeout(2400)
-def test_a_million_hostile_frames(cluster: LocalCluster, home: Path) -> None:
-    """1,000,000 frames."""
-    run_siege(cluster, home, 1_000_000)
+def test_a_flood_of_hostile_frames(cluster: LocalCluster, home: Path) -> None:
+    run_siege(cluster, home, sized(100_000, 1_000_000))

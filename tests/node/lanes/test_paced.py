@@ -75,6 +75,7 @@ class Pair:
         return [self.ends[node].is_crossing(3 - node, (Append, 0)) for node in (1, 2)]
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("delay_ms", [1, 30])
 @pytest.mark.parametrize("rate", [20_000, 125_000, 2_000_000])
 def test_a_frame_fills_the_link_and_leaves_no_gap_between_heartbeats(rate, delay_ms):

@@ -244,7 +244,7 @@ ODD_FRAMES = [
 
 @pytest.mark.parametrize("lane", ["control", "data"])
 @pytest.mark.parametrize("parts", ODD_FRAMES, ids=range(len(ODD_FRAMES)))
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_an_odd_frame_is_dropped_and_counted_and_the_next_one_is_read(rig, lane, parts):
     dealer = rig.dealer(lane)
     dealer.send_multipart(parts)
@@ -434,6 +434,7 @@ def test_a_lane_that_was_not_read_to_its_end_is_named(rig, monkeypatch):
         assert rig.transport.unread == unread
 
 
+@pytest.mark.long(1, core=True)
 def test_a_turn_takes_a_bounded_number_of_control_bytes(rig):
     dealer = rig.dealer("control")
     frame = frame_of(*[beat()] * MESSAGES_PER_FRAME_MAX)

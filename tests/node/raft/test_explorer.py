@@ -1,6 +1,6 @@
 """All states that three nodes can reach within some bounds keep Raft's promises (Raft figure 3).
 
-    scripts/test --long simulator -k explorer      more than a million states from each start
+    scripts/test --long all --full -k explorer      more than a million states from each start
 
 The planted bugs show that the search can fail. Run their tests with `-s` to see the way to each one.
 """
@@ -13,11 +13,12 @@ from node.raft.types import HardState, Membership, NodeId, Term
 from tests.node.raft.explored_node import Bounds
 from tests.node.raft.explorer import Broken, Explorer
 from tests.planted import raft_bugs as bugs
+from tests.support.suites import sized
 
 STATES = 10_000
 SAMPLES = 100
 STATES_OF_A_BUG = 150_000
-STATES_LONG = 1_200_000
+STATES_LONG = sized(120_000, 1_200_000)
 
 
 def votes(*promises: tuple[int, int]) -> tuple[HardState, ...]:
@@ -127,7 +128,7 @@ def check_peace(explorer: Explorer) -> None:
         assert explorer.finds_peace(state), "\n".join(["", *explorer.way_to(state), "→ no leader"])
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_one_term_is_explored_completely() -> None:
     explorer = Explorer(ONE_TERM)
     assert explorer.explore(20 * STATES) > STATES
@@ -135,16 +136,16 @@ def test_one_term_is_explored_completely() -> None:
 
 
 @pytest.mark.parametrize("start", STARTS)
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=["away"])
 def test_no_state_near_a_start_breaks_a_promise_and_peace_heals_it(start: str) -> None:
     explorer = Explorer(STARTS[start])
     assert explorer.explore(STATES) >= STATES
     check_peace(explorer)
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(30)
 @pytest.mark.parametrize("start", STARTS)
-def test_no_state_of_a_million_breaks_a_promise(start: str) -> None:
+def test_no_state_of_a_deep_search_breaks_a_promise(start: str) -> None:
     explorer = Explorer(STARTS[start])
     assert explorer.explore(STATES_LONG) >= STATES_LONG
     check_peace(explorer)
@@ -152,7 +153,7 @@ def test_no_state_of_a_million_breaks_a_promise(start: str) -> None:
 
 
 @pytest.mark.parametrize("name", BUGS)
-@pytest.mark.long("simulator")
+@pytest.mark.long(10)
 def test_a_planted_bug_is_found_and_its_way_told(name: str) -> None:
     planted, start, finding = BUGS[name]
     with planted(), pytest.raises(Broken, match=finding) as broken:
@@ -161,6 +162,7 @@ def test_a_planted_bug_is_found_and_its_way_told(name: str) -> None:
     assert "campaigns" in str(broken.value)
 
 
+@pytest.mark.long(1, core=True)
 def test_a_state_without_a_way_to_a_leader_is_found() -> None:
     with bugs.removed_leader_gives_up():
         explorer = Explorer(REPLACING)

@@ -117,6 +117,7 @@ def test_a_group_without_a_preference_stays_where_it_is():
     assert cluster.leader() == 1
 
 
+@pytest.mark.long(1, core=True)
 def test_a_group_that_works_is_not_moved():
     cluster = make_cluster()
     for _ in range(60):

@@ -158,7 +158,7 @@ def histories(draw: st.DrawFn) -> tuple[list[Batch], list[Batch], int]:
 
 
 @given(histories(), st.integers(0, 9), st.integers(0, 9))
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_the_decision_agrees_with_the_entry_by_entry_rules(history, first, count):
     follower, leader, commit = history
     position = min(first, len(leader))

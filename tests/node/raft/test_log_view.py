@@ -118,6 +118,7 @@ def test_batches_are_packed_by_bytes_and_never_fewer_than_one():
         view.batches_from(Index(1), 1000, 9)
 
 
+@pytest.mark.long(1, core=True)
 @given(logs(), st.integers(0, 60), st.integers(0, 60))
 def test_bytes_between_are_those_of_the_batches_there(view, low, high):
     ends = [view.start.index, *(batch.last_index for batch in view.batches)]
@@ -128,6 +129,7 @@ def test_bytes_between_are_those_of_the_batches_there(view, low, high):
     assert view.bytes_after(high) == rest
 
 
+@pytest.mark.long(1, core=True)
 @given(logs(), st.integers(0, 60), st.integers(0, 12))
 def test_a_hint_is_the_highest_end_with_no_later_term(view, index, term):
     """Raft §5.3 (fast back-up): compared with the definition."""
@@ -137,7 +139,7 @@ def test_a_hint_is_the_highest_end_with_no_later_term(view, index, term):
 
 
 @given(logs(), logs(), st.data())
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_hint_never_passes_a_place_where_two_logs_agree(mine, theirs, data):
     """Raft §5.3: backing up by the hint on both sides never skips the match point."""
     refused = data.draw(st.integers(mine.last_index, mine.last_index + 3))
@@ -166,7 +168,7 @@ def runs_of(view: LogView) -> tuple[int, ...]:
 
 
 @given(logs(), st.data())
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_runs_of_terms_follow_appends_cuts_and_compaction(view: LogView, data: st.DataObject):
     assert view.newest_runs(99) == runs_of(view)
     if len(view):
@@ -186,7 +188,7 @@ def test_runs_of_terms_follow_appends_cuts_and_compaction(view: LogView, data: s
 @given(
     logs(), st.lists(st.tuples(st.sampled_from(["append", "cut", "compact"]), st.integers(0, 9)))
 )
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_the_end_of_the_log_follows_every_change(view, changes):
     for change, number in changes:
         if change == "append" or not len(view):

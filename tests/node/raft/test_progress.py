@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -125,6 +126,7 @@ ACTS = st.lists(
 )
 
 
+@pytest.mark.long(1, core=True)
 @given(st.integers(1, 20), ACTS)
 def test_match_stays_below_next_and_the_window_is_what_lies_between(next_index, acts):
     """The invariant of the class, under any answers of a peer within the log."""

@@ -9,7 +9,7 @@ from tests.node.raft.kit import MS, Cluster
 from tests.node.raft.quiescent import all_quiescent, make_quiescent_cluster
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_quiescent_group_keeps_its_leader_however_long():
     cluster = make_quiescent_cluster()
     cluster.run(60_000 * MS)

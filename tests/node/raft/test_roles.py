@@ -44,6 +44,7 @@ def test_only_one_function_changes_the_role():
     assert sorted(setters) == ["all_roles.change_role", "state.__init__"]
 
 
+@pytest.mark.long(1, core=True)
 def test_the_scenarios_take_every_transition_of_the_table_and_no_other(monkeypatch):
     taken, change_role = set(), all_roles.change_role
 

@@ -45,7 +45,7 @@ def choices(rng: random.Random, length: int) -> list[Choice]:
 
 @settings(max_examples=200)
 @given(st.integers(1, 5), st.booleans(), st.sampled_from(CONFIGS), CHOICES)
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_no_act_breaks_a_cluster_and_peace_heals_it(voters, quiescence, config, drawn):
     """Raft figure 3, and liveness once faults end (Raft §5.4.3, §5.6); groups may be quiescent."""
     cluster = Cluster(voters, quiescence=quiescence, **config)
@@ -54,7 +54,7 @@ def test_no_act_breaks_a_cluster_and_peace_heals_it(voters, quiescence, config, 
 
 
 @pytest.mark.parametrize("seed", range(50))
-@pytest.mark.long("simulator")
+@pytest.mark.long(3)
 def test_long_runs_break_nothing(seed):
     """The same acts, drawn by seed: longer than what Hypothesis likes, and the same each time."""
     rng = random.Random(seed)
@@ -64,7 +64,7 @@ def test_long_runs_break_nothing(seed):
     recover(cluster)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_the_soup_is_hot():
     """A check of the check: elections, commits, cuts, crashes and restarts do happen in it."""
     leaders = commits = boots = quiescence = 0
@@ -126,7 +126,7 @@ LETTERS_AND_MORE = st.lists(
 
 @settings(max_examples=300)
 @given(LETTERS_AND_MORE)
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_no_message_breaks_a_core(acts):
     """Local invariants: commit ≤ last, durable ≤ last, nothing falls, no message is a lie."""
     lone, led = Lone(3), set()

@@ -224,6 +224,7 @@ def test_a_malformed_answer_is_refused_and_changes_nothing(three, edit):
     assert view.token == before
 
 
+@pytest.mark.long(1, core=True)
 def test_the_status_of_1024_quiescent_groups_is_looked_at_once_and_bounded_in_size():
     """It is asked ten times a second, within a turn that heartbeats wait for."""
     node = Node(1, voters=3, groups=1024)

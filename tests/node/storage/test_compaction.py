@@ -97,6 +97,7 @@ def test_a_snapshot_waits_for_a_disk_that_has_space_for_it(
     assert (compactor.snapshots_taken, compactor.snapshots_failed) == (1, 1)
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(("free", "grown"), [(NEVER, 1.5), (0, 1.0)])
 def test_the_log_grows_with_the_state_before_the_next_snapshot(free: int, grown: float) -> None:
     """By half as much again, if the disk has the space."""
@@ -184,6 +185,7 @@ def test_a_tail_larger_than_what_a_group_may_pin_is_not_copied(follower: Followe
     assert follower.store.log.stats().bytes_copied == 0
 
 
+@pytest.mark.long(1, core=True)
 def test_tails_that_fill_what_one_group_may_pin_do_not_chase_each_other() -> None:
     """Four groups of three segments each: copying one pushes the others out, without an end."""
     node = Follower(5, replace(EAGER, trailing_bytes=NEVER))
@@ -268,7 +270,7 @@ def test_nothing_is_copied_while_the_disk_is_full(follower: Follower) -> None:
     assert follower.store.pinned_segments(QUIET) == 0
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_one_busy_group_and_63_idle_ones_over_20_segments() -> None:
     """Segments are released all the time; what the idle groups promised and hold survives."""
     node = Follower(64, EAGER)

@@ -139,7 +139,7 @@ def house() -> House:
     return House()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(30)
 def test_log_for_an_absent_node_does_not_fill_the_disk(house: House) -> None:
     for _ in range(2):
         house.cut = {3}
@@ -150,7 +150,7 @@ def test_log_for_an_absent_node_does_not_fill_the_disk(house: House) -> None:
         assert house.write(CAPACITY), "with all nodes there the disk never fills up"
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_logs_are_looked_at_as_fast_as_they_grow(house: House) -> None:
     for node in house.nodes.values():
         assert node.multi.compactor is not None
@@ -159,6 +159,7 @@ def test_logs_are_looked_at_as_fast_as_they_grow(house: House) -> None:
     assert house.write(2 * CAPACITY), "the disk never fills up"
 
 
+@pytest.mark.long(1, core=True)
 def test_a_leader_that_is_elected_on_a_full_disk_serves_reads(house: House) -> None:
     house.write(CAPACITY // 4)
     house.fill()
@@ -169,6 +170,7 @@ def test_a_leader_that_is_elected_on_a_full_disk_serves_reads(house: House) -> N
     assert isinstance(house.read(), ReadReply)
 
 
+@pytest.mark.long(1, core=True)
 def test_nodes_that_start_on_a_full_disk_serve_reads(house: House) -> None:
     house.write(CAPACITY // 4)
     house.fill()
@@ -179,7 +181,7 @@ def test_nodes_that_start_on_a_full_disk_serve_reads(house: House) -> None:
     assert isinstance(house.read(), ReadReply)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_writes_commit_after_the_leader_dies_while_another_node_is_far_behind(house: House) -> None:
     house.cut = {3}
     house.write(CAPACITY)
@@ -236,6 +238,7 @@ def start_without_a_free_byte(house: House) -> None:
     house.fill(0)
 
 
+@pytest.mark.long(1, core=True)
 def test_nodes_that_start_without_a_free_byte_serve_reads_and_take_deletes(house: House) -> None:
     house.write(CAPACITY // 4)
     start_without_a_free_byte(house)
@@ -248,6 +251,7 @@ def test_nodes_that_start_without_a_free_byte_serve_reads_and_take_deletes(house
     assert house.versions() == [0] * 3, "every node applied it"
 
 
+@pytest.mark.long(1, core=True)
 def test_a_cluster_frees_its_disk_by_itself_when_keys_are_deleted(house: House) -> None:
     """Only a snapshot releases log, and there is not a free byte for it, but the reserve."""
     keys = [b"key %d" % number for number in range(CAPACITY // 16 // len(VALUE))]
@@ -275,6 +279,7 @@ def reserves(house: House) -> list[int]:
     return sizes
 
 
+@pytest.mark.long(1, core=True)
 def test_the_history_does_not_keep_the_disk_full(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Tenant, "history_bytes", CAPACITY // 16)
     house = House()
@@ -288,6 +293,7 @@ def test_the_history_does_not_keep_the_disk_full(monkeypatch: pytest.MonkeyPatch
     assert {history.bytes_max for history in histories} == {CAPACITY // 16}
 
 
+@pytest.mark.long(1, core=True)
 def test_deleting_a_third_of_the_keys_that_filled_the_disk_brings_puts_back(house: House) -> None:
     count = 0
     for _ in range(3):
@@ -300,6 +306,7 @@ def test_deleting_a_third_of_the_keys_that_filled_the_disk_brings_puts_back(hous
     assert house.write(count // 6 * len(VALUE))
 
 
+@pytest.mark.long(1, core=True)
 def test_quiet_groups_do_not_keep_the_disk_full_for_an_absent_node() -> None:
     house = House(groups=2)
     house.pass_time(100)
@@ -336,6 +343,7 @@ def test_a_kill_while_the_reserve_is_used_or_refilled_does_not_lose_it(
     assert reserves(house) == [SMALL.reserve] * 3
 
 
+@pytest.mark.long(1, core=True)
 def test_snapshots_that_fail_on_a_full_disk_do_not_lose_the_reserve(house: House) -> None:
     assert accepts(house, put(b"more than the reserve", VALUE))
     assert house.write(CAPACITY // 16)
@@ -364,6 +372,7 @@ def test_a_large_put_under_way_commits_when_the_nodes_have_released_their_logs(
     assert isinstance(house.replies()[0][1], WriteReply)
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("sizes", [[100_000], [3_000] * 30], ids=["large", "many"])
 def test_puts_under_way_that_find_no_space_are_reported_and_spare_the_reserve(
     house: House, sizes: list[int]
@@ -379,6 +388,7 @@ def test_puts_under_way_that_find_no_space_are_reported_and_spare_the_reserve(
     assert accepts(house, delete(b"k"))
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("prepare", ["append", "fallocate", "zero_fill"])
 def test_a_log_without_prepared_space_takes_deletes_while_the_disk_has_some(
     house: House, prepare: str

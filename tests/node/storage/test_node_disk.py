@@ -17,7 +17,7 @@ pytestmark = pytest.mark.process
 # --- 74 and a full disk ---------------------------------------------------------------
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long(10, core=True)
 def test_a_failed_fsync_is_74_and_nothing_of_it_was_acknowledged(start: Start, home: Path) -> None:
     flag = home / "fail"
     hand = start(module="failing_disk_node", fail_flag=str(flag)).ready()
@@ -32,6 +32,7 @@ def test_a_failed_fsync_is_74_and_nothing_of_it_was_acknowledged(start: Start, h
     assert get(again, b"k") in (b"acknowledged", b"never")
 
 
+@pytest.mark.long(1, core=True)
 def test_an_fsync_that_fails_at_the_stop_is_74_too(start: Start, home: Path) -> None:
     flag = home / "fail"
     hand = start(module="failing_disk_node", fail_flag=str(flag)).ready()
@@ -41,14 +42,14 @@ def test_an_fsync_that_fails_at_the_stop_is_74_too(start: Start, home: Path) -> 
     assert not (hand.config.wal_dir / "SEALED").exists()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_an_fsync_that_fails_at_the_start_is_74(start: Start, home: Path) -> None:
     flag = home / "fail"
     flag.touch()
     refused(start(module="failing_disk_node", fail_flag=str(flag)), 74, "00000001.wal")
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_a_full_disk_refuses_writes_serves_reads_and_stops_cleanly(
     start: Start, home: Path
 ) -> None:
@@ -86,7 +87,7 @@ def fill(hand: Hand) -> None:
                 continue
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_node_with_a_full_disk_takes_writes_again_when_space_returns(
     start: Start, home: Path
 ) -> None:
@@ -111,7 +112,7 @@ def test_a_node_with_a_full_disk_takes_writes_again_when_space_returns(
 # --- snapshots ------------------------------------------------------------------------
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_damaged_snapshot_that_the_log_relies_on_is_65_and_named(start: Start) -> None:
     """Restored, it is good again: the refusal has lost nothing that the log still needs."""
     hand = start().ready()

@@ -31,6 +31,7 @@ def test_without_a_policy_the_snapshot_releases_all_but_the_trailing_bytes() -> 
     assert node.store.log.stats().segments_released >= SEGMENTS - 5
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("segments", [3, 6])
 def test_so_many_bytes_stay_behind_every_snapshot(segments: int) -> None:
     node = written(replace(EAGER, trailing_bytes=segments * SEGMENT))
@@ -38,6 +39,7 @@ def test_so_many_bytes_stay_behind_every_snapshot(segments: int) -> None:
     assert node.multi.groups[BUSY].snapshot_index > node.multi.groups[BUSY].core.log.start.index
 
 
+@pytest.mark.long(1, core=True)
 def test_what_is_young_stays_and_goes_when_it_is_old() -> None:
     node = written(replace(EAGER, retain_ns=SECOND))
     log = node.multi.groups[BUSY].core.log

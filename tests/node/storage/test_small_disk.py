@@ -31,13 +31,8 @@ LONG = [
 ]
 
 
-@pytest.mark.parametrize(
-    ("mib", "play", "option"),
-    [
-        *(pytest.param(*x, marks=pytest.mark.long("crashes")) for x in SHORT),
-        *(pytest.param(*x, marks=pytest.mark.long("scale")) for x in LONG),
-    ],
-)
+@pytest.mark.long(30, core=["64-absent-1", "200-records-remove", "120-in_flight-all"])
+@pytest.mark.parametrize(("mib", "play", "option"), [*SHORT, *LONG])
 @pytest.mark.linux
 def test_a_cluster_comes_back_from_a_full_disk(
     home: Path, mib: int, play: str, option: object

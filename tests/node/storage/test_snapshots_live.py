@@ -52,7 +52,7 @@ def is_stored(frame: ClusterFrame) -> bool:
     return len(groups) == NODES and all(group.durable >= group.applied for group in groups)
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long(10, core=True)
 def test_the_log_is_released_behind_snapshots_and_a_restart_starts_from_one(tmp_path: Path) -> None:
     policy = SyncPolicy(segment_bytes=MIB, fill_step_bytes=MIB // 4)
     spec = ClusterSpec(name="snap", data_dir=tmp_path / "data", nodes=NODES, wal=policy)
@@ -98,7 +98,7 @@ def test_the_log_is_released_behind_snapshots_and_a_restart_starts_from_one(tmp_
                     assert (item.value, item.version) == (value, 25)
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long(3, core=True)
 def test_a_node_whose_snapshot_is_damaged_refuses_to_start_and_the_others_go_on(
     tmp_path: Path,
 ) -> None:

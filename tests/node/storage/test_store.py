@@ -214,6 +214,7 @@ def test_durable_batches_leave_memory_oldest_first_and_are_read_from_the_disk(ri
         assert rig.body(base).endswith(b"%03d" % base * 300)
 
 
+@pytest.mark.long(1, core=True)
 def test_the_memory_of_many_small_batches_is_counted_with_what_surrounds_them(rig, monkeypatch):
     """A one-byte put is a batch of 100 bytes and half a KiB of Python objects."""
     budget = 200 * (SLOT_BYTES + 69)

@@ -130,6 +130,7 @@ def test_a_silent_sender_is_asked_once_in_each_interval_and_not_in_every_turn(st
     assert asked_at == [0, REPEAT_NS, 2 * REPEAT_NS]
 
 
+@pytest.mark.long(1, core=True)
 def test_lost_repeated_and_late_pieces_are_asked_for_again(story: Story) -> None:
     story.leave_behind()
     seen: list[Message] = []
@@ -162,7 +163,7 @@ def rot(node: Node, share: float) -> None:
 
 
 @pytest.mark.parametrize("share", [0, 0.5, 1], ids=["header", "chunk", "trailer"])
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_an_idle_leader_writes_its_damaged_snapshot_again(story: Story, share: float) -> None:
     story.leave_behind()
     rot(story.leader, share)
@@ -172,6 +173,7 @@ def test_an_idle_leader_writes_its_damaged_snapshot_again(story: Story, share: f
     story.leader.boot()
 
 
+@pytest.mark.long(1, core=True)
 def test_a_snapshot_that_rots_after_its_check_is_refused_and_written_again(story: Story) -> None:
     story.leave_behind()
     rot(story.leader, 0.5)

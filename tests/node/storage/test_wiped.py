@@ -20,7 +20,7 @@ from wal.tools.repair import repair
 pytestmark = pytest.mark.process
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long(10, core=True)
 def test_a_wiped_node_of_a_cluster_is_refused_and_the_others_go_on(tmp_path: Path) -> None:
     spec = ClusterSpec("deck", tmp_path / "data", nodes=3)
     with LocalCluster.launch(spec) as cluster:
@@ -47,7 +47,7 @@ def test_a_wiped_node_of_a_cluster_is_refused_and_the_others_go_on(tmp_path: Pat
             assert item.value == b"and more"
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long(3, core=True)
 def test_an_older_copy_of_a_nodes_directory_is_refused_and_no_write_is_lost(tmp_path: Path) -> None:
     """With the copy n2 and n3 are a majority that lacks `x`, though n1 and n3 acknowledged it."""
     spec = ClusterSpec("deck", tmp_path / "data", nodes=3)
@@ -76,6 +76,7 @@ def test_an_older_copy_of_a_nodes_directory_is_refused_and_no_write_is_lost(tmp_
         assert item.value == b"kept"
 
 
+@pytest.mark.long(3)
 def test_a_copy_that_was_taken_while_the_node_ran_is_refused(start: Start, home: Path) -> None:
     hand = start().ready()
     shutil.copytree(hand.config.data_dir, home / "copy")
@@ -87,7 +88,7 @@ def test_a_copy_that_was_taken_while_the_node_ran_is_refused(start: Start, home:
     refused(hand.start(), 65, "older copy", str(hand.config.data_dir.parent / "log-ends" / "n1"))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_repaired_log_that_lost_something_is_refused_until_the_loss_is_accepted(
     start: Start,
 ) -> None:
@@ -106,7 +107,7 @@ def test_a_repaired_log_that_lost_something_is_refused_until_the_loss_is_accepte
     assert get(hand, b"kept") == b"v"
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_all_directories_may_be_copied_together_while_their_nodes_are_stopped(
     start: Start, home: Path
 ) -> None:
@@ -122,7 +123,7 @@ def test_all_directories_may_be_copied_together_while_their_nodes_are_stopped(
     assert get(hand.start().ready(), b"k") == b"old"
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_node_whose_log_is_deleted_while_it_runs_acknowledges_nothing_more(
     start: Start, home: Path
 ) -> None:
@@ -133,14 +134,14 @@ def test_a_node_whose_log_is_deleted_while_it_runs_acknowledges_nothing_more(
     refused(hand, 65, "00000001.wal was removed or replaced while the node was running")
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long(1, core=True)
 def test_a_node_does_not_create_its_deleted_directory_again(start: Start) -> None:
     hand = start(module="vanishing_node")
     refused(hand, 65, "00000001.wal was removed or replaced while the node was running")
     assert not hand.config.data_dir.exists()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_cluster_whose_data_is_deleted_says_so_and_starts_no_node(tmp_path: Path) -> None:
     spec = ClusterSpec("deck", tmp_path / "data", nodes=3)
     with LocalCluster.launch(spec) as cluster:
@@ -158,7 +159,7 @@ def test_a_cluster_whose_data_is_deleted_says_so_and_starts_no_node(tmp_path: Pa
         assert not list(spec.data_dir.iterdir())
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_a_log_that_was_begun_and_is_gone_is_65(start: Start) -> None:
     hand = start().ready()
     put(hand, b"k")
@@ -172,7 +173,7 @@ def test_a_log_that_was_begun_and_is_gone_is_65(start: Start) -> None:
     assert int((hand.config.data_dir / "INCARNATION").read_text()) == 1
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_a_first_start_that_found_no_space_for_its_log_is_73_and_may_begin_later(
     start: Start, home: Path
 ) -> None:
@@ -190,7 +191,7 @@ def test_a_first_start_that_found_no_space_for_its_log_is_73_and_may_begin_later
 
 
 @pytest.mark.parametrize("kept", ["nothing", "an unstarted segment"])
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_first_start_that_ended_before_its_log_was_durable_is_no_loss(
     start: Start, home: Path, kept: str
 ) -> None:
@@ -207,7 +208,7 @@ def test_a_first_start_that_ended_before_its_log_was_durable_is_no_loss(
     stop(hand)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_a_deleted_snapshot_is_written_again_and_the_node_can_restart(
     tmp_path: Path,
 ) -> None:

@@ -41,20 +41,20 @@ def report(old, new, name):
 
 
 @pytest.mark.linux
-@pytest.mark.long("extended")
+@pytest.mark.long(10, core=True)
 @pytest.mark.parametrize("name", IN_CI)
 def test_a_core_input_behaves_as_in_the_last_release(name, side):
     assert not (found := report(side(RELEASES[-1]), side(TREE), name)), found
 
 
 @pytest.mark.linux
-@pytest.mark.long("packaging")
+@pytest.mark.long(10)
 @pytest.mark.parametrize(("release", "name"), all_inputs())
 def test_every_input_behaves_as_in_a_release(release, name, side):
     assert not (found := report(side(release), side(TREE), name)), found
 
 
-@pytest.mark.long("packaging")
+@pytest.mark.long(10)
 @pytest.mark.parametrize(
     ("name", "signs"),
     [
@@ -70,7 +70,7 @@ def test_the_comparison_finds_what_0_9_1_broke(name, signs, side):
     assert [sign for sign in signs if sign not in found] == []
 
 
-@pytest.mark.long("packaging")
+@pytest.mark.long(10)
 def test_an_input_that_fails_on_both_sides_is_reported(side):
     same = side(RELEASES[-1])
     assert compare_queries(same, same, 1, ["SELECT 1", "SELECT absent"])

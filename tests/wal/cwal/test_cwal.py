@@ -58,6 +58,7 @@ def test_the_bytes_are_those_of_cwal(fs: MemoryDisk) -> None:
     assert checksum(b"123456789") == 0xCBF43926
 
 
+@pytest.mark.long(1, core=True)
 @given(entries=st.lists(st.binary(min_size=1, max_size=300)), chunk=st.integers(13, 400))
 def test_what_is_written_is_read_whatever_the_chunks(entries: list[bytes], chunk: int) -> None:
     fs = MemoryDisk()
@@ -500,6 +501,7 @@ def crashed(seed: int, lies: bool = False) -> Callable[[], None]:
     return check
 
 
+@pytest.mark.long(1, core=True)
 def test_what_was_synced_survives_power_cuts() -> None:
     for seed in range(300):
         crashed(seed)()

@@ -14,7 +14,7 @@ from itertools import product
 
 import pytest
 
-from tests.support.suites import first_by_default
+from tests.support.suites import sized
 from tests.wal.faults.lives import Lives, LostError
 from tests.wal.support import DIRECTORY, POLICIES, lie
 from wal import AppendHandle, CorruptLogError, Record
@@ -23,7 +23,7 @@ from wal.faults.filesystem import FaultFilesystem
 from wal.faults.power_cut import PowerCut
 
 CRASHES = 200
-CRASHES_PER_CELL = 5
+CRASHES_PER_CELL = sized(1, 5)
 LIVES_MAX = 200
 """Of a log before its point: a point that is not reached in so many is a failure."""
 
@@ -153,7 +153,8 @@ def test_the_default_crashes_cover_every_policy_and_every_point_with_and_without
     assert {(cell.point, cell.power) for cell in cells} == {(c.point, c.power) for c in CELLS}
 
 
-@pytest.mark.parametrize("part", first_by_default(range(10)))
+@pytest.mark.long(1, core=True)
+@pytest.mark.parametrize("part", range(10))
 def test_a_log_that_dies_at_a_fail_point_holds_what_it_acknowledged(part: int) -> None:
     happened: Counter[str] = Counter()
     for cell in sample(CRASHES)[part::10]:
@@ -162,7 +163,7 @@ def test_a_log_that_dies_at_a_fail_point_holds_what_it_acknowledged(part: int) -
     assert happened["in flight"] >= 3, happened
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long(10, core=True)
 def test_without_syncs_the_same_crashes_lose_data_if_the_power_goes_and_only_then() -> None:
     """The control: a disk that syncs nothing. Why a killed process proves nothing about syncs."""
     lost: Counter[bool] = Counter()
@@ -177,10 +178,10 @@ def test_without_syncs_the_same_crashes_lose_data_if_the_power_goes_and_only_the
     assert lost[True] >= CRASHES // 3, f"noticed {lost[True]} times only"
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(3)
 @pytest.mark.parametrize("policy", POLICIES)
 def test_every_cell_of_the_matrix_holds(policy: str) -> None:
-    """3,360 crashes: 24 policies, 14 points, with and without power, five of each."""
+    """In full, 3,360 crashes: 24 policies, 14 points, with and without power, five of each."""
     cells = [cell for cell in CELLS if cell.policy == policy]
     assert len(cells) == len(OPERATIONS) * 2 * 2
     for cell in cells:

@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.support.suites import first_by_default
+from tests.support.suites import sized
 from tests.wal.faults.lives import Lives, LostError
 from tests.wal.support import POLICIES, lie
 from wal import (
@@ -42,14 +42,15 @@ def run(
     return lives.happened
 
 
-@pytest.mark.parametrize("part", first_by_default(range(10)))
+@pytest.mark.long(3, core=True)
+@pytest.mark.parametrize("part", range(10))
 def test_a_log_holds_what_it_acknowledged_whatever_happens_to_the_power(part: int) -> None:
     for seed in range(part * SEEDS_PER_TEST, (part + 1) * SEEDS_PER_TEST):
         run(seed)
 
 
 @pytest.mark.parametrize("policy", POLICIES)
-@pytest.mark.long("simulator")
+@pytest.mark.long(3)
 def test_every_policy_keeps_its_promise_whatever_happens_to_the_power(policy: str) -> None:
     happened: Counter[str] = Counter()
     for seed in range(SEEDS_PER_POLICY):
@@ -59,6 +60,7 @@ def test_every_policy_keeps_its_promise_whatever_happens_to_the_power(policy: st
     assert happened["written, not synced"] or "buffered" not in POLICIES[policy]
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("policy", ["naive", "o_dsync", "direct, o_dsync", "pipeline", "count"])
 def test_a_disk_that_lies_is_caught_under_other_policies_too(policy: str) -> None:
     """Each way of making a write durable is on trial: with a disk that does not, data is lost."""
@@ -72,7 +74,7 @@ def test_a_disk_that_lies_is_caught_under_other_policies_too(policy: str) -> Non
     assert caught >= 6, f"{policy}: noticed in {caught} of 10 runs only"
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_the_lives_of_the_model_are_eventful() -> None:
     """A model that never rolls, tears or fails would prove nothing."""
     happened: Counter[str] = Counter()
@@ -108,15 +110,15 @@ def test_a_disk_that_lies_about_datasync_is_caught_losing_data() -> None:
     assert caught >= 15, f"the model noticed a lying disk in {caught} of 20 runs only"
 
 
-@pytest.mark.long("simulator")
-@pytest.mark.parametrize("part", range(20))
+@pytest.mark.long(30)
+@pytest.mark.parametrize("part", range(sized(2, 20)))
 def test_a_log_holds_what_it_acknowledged_in_many_more_lives(part: int) -> None:
     for seed in range(100_000 + part * 500, 100_000 + (part + 1) * 500):
         run(seed)
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long(3)
 @pytest.mark.parametrize("policy", POLICIES)
 def test_every_policy_keeps_its_promise_in_many_more_lives(policy: str) -> None:
-    for seed in range(100_000, 100_250):
+    for seed in range(100_000, sized(100_025, 100_250)):
         run(seed, policy=policy)

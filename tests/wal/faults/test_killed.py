@@ -63,7 +63,7 @@ def held(log: Log, found: Recovered) -> int:
     return last
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long(10, core=True)
 def test_twenty_killed_processes_lose_nothing_that_they_acknowledged(tmp_path: Path) -> None:
     """One log, each life under the next policy; between them an open, an append and another crash."""
     rng = random.Random(20)

@@ -116,7 +116,7 @@ def judged(place: Path, *options: str) -> list[tuple[dict[str, Any], dict[str, A
     return list(zip(pictures, verdicts, strict=True))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_a_log_on_ext4_holds_what_it_acknowledged_when_the_power_is_cut(place: Path) -> None:
     pairs = judged(place)
     points = {f"{operation}.{moment}" for operation in OPERATIONS for moment in ("before", "after")}
@@ -134,7 +134,7 @@ def test_a_log_on_ext4_holds_what_it_acknowledged_when_the_power_is_cut(place: P
     wait_for_no_device(place / "image")
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long(3, core=True)
 def test_without_syncs_ext4_loses_what_was_acknowledged(place: Path) -> None:
     """The control: the same pictures of a log whose syncs do nothing."""
     pairs = judged(place, "--unsynced")
@@ -148,7 +148,7 @@ def test_without_syncs_ext4_loses_what_was_acknowledged(place: Path) -> None:
     assert len(lost) >= len(owing) // 2, (len(lost), len(owing), len(pairs))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_a_killed_recorder_leaves_no_mount_and_no_loop_device(place: Path) -> None:
     recorder = subprocess.Popen(looped("record", place), cwd=ROOT, stdout=subprocess.PIPE)
     assert recorder.stdout is not None

@@ -262,7 +262,7 @@ class Side:
     max_examples=150, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
 )
 @given(steps=st.lists(STEP, max_size=40))
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_all_disks_show_the_same_and_lose_the_same(tmp_path: Path, steps: list[tuple]) -> None:
     """Readers see the same at every step, and find the same after a cut."""
     disks: list[Disk] = [make(tmp_path) for make in DISKS]
@@ -282,7 +282,7 @@ def test_all_disks_show_the_same_and_lose_the_same(tmp_path: Path, steps: list[t
     max_examples=100, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
 )
 @given(steps=st.lists(STEP, max_size=25), seed=st.integers(0, 1 << 32))
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_a_torn_cut_leaves_old_or_new_sectors_and_a_prefix_of_the_names(
     tmp_path: Path,
     steps: list[tuple],

@@ -159,6 +159,7 @@ def writing(log: Log, stop: threading.Event) -> None:
         index = fill_segments(log, index, 1, size=300)
 
 
+@pytest.mark.long(1, core=True)
 def test_following_a_log_that_is_written_shows_whole_frames_only(tmp_path: Path) -> None:
     log, _ = open_log(directory=tmp_path)
     stop = threading.Event()

@@ -55,7 +55,7 @@ def a_log(directory: Path, seed: int) -> Recovered:
 
 
 @pytest.mark.parametrize("seed", range(25))
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_log_becomes_a_file_and_the_same_log_again(tmp_path: Path, seed: int) -> None:
     found = a_log(tmp_path / "log", seed)
     done = to_cwal(FS, f"{tmp_path}/log", f"{tmp_path}/f.cwal")
@@ -73,7 +73,7 @@ def test_a_log_becomes_a_file_and_the_same_log_again(tmp_path: Path, seed: int) 
 
 @many
 @given(entries=st.lists(st.binary(max_size=2000), max_size=30))
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_a_foreign_file_becomes_a_log_and_the_same_file_again(
     tmp_path_factory: pytest.TempPathFactory, entries: list[bytes]
 ) -> None:
@@ -90,6 +90,7 @@ def test_a_foreign_file_becomes_a_log_and_the_same_file_again(
     assert (place / "g.cwal").read_bytes() == bytes_of(*entries)
 
 
+@pytest.mark.long(1, core=True)
 def test_many_entries_become_batches_of_a_bounded_size(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -137,7 +138,7 @@ def flipped(path: Path, offset: int) -> None:
 
 
 @pytest.mark.parametrize("foreign", [False, True])
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_a_damaged_file_is_refused_wherever_it_is_damaged(tmp_path: Path, foreign: bool) -> None:
     path = tmp_path / "f.cwal"
     if foreign:

@@ -310,7 +310,7 @@ class Growing(MemoryDisk):
         return file
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long(10, core=True)
 def test_frames_that_are_written_meanwhile_are_not_mistaken_for_damage() -> None:
     fs = Growing()
     log, _ = open_log(fs)

@@ -264,7 +264,7 @@ def restored(files: dict[str, bytes]) -> MemoryDisk:
 
 
 @pytest.mark.parametrize("seed", range(6))
-@pytest.mark.long("crashes")
+@pytest.mark.long(3, core=True)
 def test_power_cuts_at_every_step_lead_to_the_same_log(seed: int) -> None:
     """Cut after each change to the disk, in the middle of repairing again as well."""
     original, _ = damaged_log(seed)

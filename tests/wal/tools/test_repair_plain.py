@@ -11,7 +11,6 @@ import pytest
 from click.testing import CliRunner
 
 from dashboard.cli.repair.wal import dump, repair_command, stat, verify
-from tests.support.suites import first_by_default
 from tests.wal.support import SMALL, cut_power
 from wal import (
     CorruptLogError,
@@ -106,9 +105,10 @@ def last_kept(header):
     return header.base_index - 1 if is_live else LAST
 
 
-@pytest.mark.parametrize("owner", first_by_default([OWNER, OTHER]))
-@pytest.mark.parametrize("size", first_by_default([0, 7000]))
-@pytest.mark.parametrize("is_killed", first_by_default([False, True]))
+@pytest.mark.long(1, core=True)
+@pytest.mark.parametrize("owner", [OWNER, OTHER])
+@pytest.mark.parametrize("size", [0, 7000])
+@pytest.mark.parametrize("is_killed", [False, True])
 def test_damage_in_any_frame_costs_only_the_live_records_from_there_on(size, owner, is_killed):
     for header, fs in damages(queue(size, owner, is_killed=is_killed)):
         with pytest.raises(CorruptLogError):
@@ -119,7 +119,7 @@ def test_damage_in_any_frame_costs_only_the_live_records_from_there_on(size, own
         assert not done.records.is_trim_in_doubt
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("size", [0, 7000])
 def test_without_a_bookmark_a_repair_reuses_no_index_and_warns_of_a_hidden_trim(size):
     disk = queue(size)
@@ -183,7 +183,7 @@ def test_a_second_repair_keeps_the_records_behind_the_gap_of_the_first():
     assert after_repair(fs) == ([*jobs(12, 18), (22, b"next")], 23)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_a_power_cut_at_any_operation_of_a_repair_changes_no_result():
     for operation in count():
         fs, left = queue(owner=OTHER), iter(range(operation))

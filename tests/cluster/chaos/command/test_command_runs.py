@@ -20,7 +20,6 @@ from tests.support.terminal import Terminal
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
-extended = pytest.mark.long("extended")
 SMALL = ("--etcd", "-n", "1")
 PRELUDE = """
 import contextlib, json, os, signal, subprocess, sys, time
@@ -89,6 +88,7 @@ def started(*arguments):
             process.kill()
 
 
+@pytest.mark.long(10, core=True)
 def test_a_program_that_dies_fails_with_its_output_around_its_own_fault():
     text = """
 assert "kvs" not in json.loads(connect("/v3/kv/range", b'{"key": "AA==", "range_end": "AA=="}'))
@@ -107,8 +107,8 @@ sys.exit("no" + input())
 @pytest.mark.parametrize(
     "nodes",
     [
-        pytest.param("--etcd", marks=extended),
-        pytest.param("--server=etcd", marks=pytest.mark.long("servers")),
+        pytest.param("--etcd", marks=pytest.mark.long(10)),
+        pytest.param("--server=etcd", marks=pytest.mark.long(30)),
     ],
 )
 def test_the_nemesis_waits_for_the_first_connection(nodes, request):
@@ -127,12 +127,10 @@ while not struck():
     assert not list(Path().glob("raftdeck-runs/*/data"))
 
 
+@pytest.mark.long(10)
 @pytest.mark.parametrize(
     ("nodes", "variable"),
-    [
-        pytest.param("--kafka", "KAFKA_BOOTSTRAP_SERVERS", marks=extended),
-        pytest.param("--server=etcd", "ETCD_ENDPOINTS", marks=pytest.mark.long("servers")),
-    ],
+    [("--kafka", "KAFKA_BOOTSTRAP_SERVERS"), ("--server=etcd", "ETCD_ENDPOINTS")],
 )
 def test_probes_and_peers_that_reconnect_are_no_clients(nodes, variable, request):
     if "server" in nodes:
@@ -146,7 +144,7 @@ def test_probes_and_peers_that_reconnect_are_no_clients(nodes, variable, request
     assert variable in problems()["connected"]
 
 
-@extended
+@pytest.mark.long(10)
 def test_a_program_that_ends_before_the_last_fault_of_a_scenario_is_unknown():
     Path("late.toml").write_text(
         'title = "Late"\nseconds = 200\nstep = [{do = "node pause n1", expect = "writes"},'
@@ -159,7 +157,7 @@ def test_a_program_that_ends_before_the_last_fault_of_a_scenario_is_unknown():
     assert 'not checked, because raftdeck writes nothing: expect = "writes"' in done.stderr
 
 
-@extended
+@pytest.mark.long(30)
 def test_each_repetition_has_its_seed_which_decides_the_programs_own_faults(home):
     text = """
 connect(variable="RAFTDECK_ENDPOINTS")
@@ -175,7 +173,7 @@ sys.exit(os.environ["RAFTDECK_SEED"] == "7")
     assert seven != eight == again
 
 
-@extended
+@pytest.mark.long(10)
 def test_the_nemesis_lets_a_slow_server_restart_before_its_next_fault(home):
     recipe = toy_recipe(home, 'command = "', """command = "sh -c 'sleep 1; exec $0 \\"$@\\"' """)
     text = 'knock(variable="RAFTDECK_ENDPOINTS")\nwhile len(struck()) < 2: pass'
@@ -186,14 +184,14 @@ def test_the_nemesis_lets_a_slow_server_restart_before_its_next_fault(home):
     assert second["began_unix_ms"] - first["began_unix_ms"] > 1_000
 
 
-@extended
+@pytest.mark.long(10, core=True)
 def test_a_program_that_hangs_and_ignores_sigterm_fails_at_its_time_limit():
     done = run(*SMALL, "--time-limit", 0.5, "sh", "-c", "trap '' TERM; sleep 600")
     assert done.returncode == 1, done.stderr
     assert "exceeded its time limit of 0.5 s" in problems()["the command"]
 
 
-@extended
+@pytest.mark.long(10)
 @pytest.mark.linux
 def test_binary_output_passes_unchanged_and_a_daemon_is_killed(home):
     text = "connect(); daemonize(); open(1, 'wb').write(bytes(range(256)) * 40_000)"
@@ -204,7 +202,7 @@ def test_binary_output_passes_unchanged_and_a_daemon_is_killed(home):
     assert not processes_naming(str(home))
 
 
-@extended
+@pytest.mark.long(10)
 @pytest.mark.linux
 @pytest.mark.parametrize("moment", ["starting", "running"])
 def test_sigkill_of_the_process_group_leaves_no_process_and_no_directory(home, moment):
@@ -218,7 +216,7 @@ def test_sigkill_of_the_process_group_leaves_no_process_and_no_directory(home, m
     assert not os.listdir("raftdeck-runs")
 
 
-@extended
+@pytest.mark.long(10)
 @pytest.mark.linux
 def test_sigkill_of_raftdeck_and_the_keeper_on_a_terminal_leaves_no_grandchild(home):
     text = """
@@ -238,14 +236,14 @@ time.sleep(600)
         until(lambda: processes_naming(str(home)) == [terminal.process.pid])
 
 
-@extended
+@pytest.mark.long(10, core=True)
 def test_a_command_that_cleans_the_directory_of_its_run_is_told_to_use_another():
     done = run(*SMALL, "--out", "target", "sh", "-c", "mv target gone; sleep 600")
     assert done.returncode == 4, done.stderr
     assert "choose an --out that the command does not clean" in done.stderr
 
 
-@extended
+@pytest.mark.long(10)
 def test_sigterm_reaches_the_program_while_the_cluster_still_serves():
     text = """
 signal.signal(signal.SIGTERM, lambda *_: sys.exit(print(connect())))
@@ -262,7 +260,7 @@ while True:
     assert list(problems()) == ["complete"]
 
 
-@extended
+@pytest.mark.long(3)
 def test_the_program_borrows_the_terminal_and_gets_each_ctrl_c_once():
     text = """
 signal.signal(signal.SIGINT, lambda *_: os.write(1, b"interrupt!"))
@@ -284,7 +282,7 @@ time.sleep(600)
     assert "120 SOUP" in stored("report.html").read_text()
 
 
-@extended
+@pytest.mark.long(3)
 def test_a_scenario_on_a_running_cluster_says_that_it_judges_no_other_client():
     Path("calm.toml").write_text('title = "Calm"\nseconds = 1')
     assert call_raftdeck("up", *SMALL, "--etcd-port", 0, "--detach").returncode == 0

@@ -7,11 +7,8 @@ import pytest
 
 from cluster.chaos.crash import cuts
 from tests.cluster.chaos.crash.rig import python, result_of, text_of, working_directory  # noqa: F401
-from tests.support.suites import core_in_ci
 
 pytestmark = pytest.mark.process
-extended = pytest.mark.long("extended")
-slow = pytest.mark.long("programs")
 
 SETUP = "mkdir d; head -c 1500 /dev/zero | tr '\\0' o | tee f > d/g"
 HEAD = """
@@ -100,7 +97,7 @@ def state_of(directory, printed):
     return printed, *((str(x.relative_to(directory)), x.is_dir() or x.read_bytes()) for x in files)
 
 
-@slow
+@pytest.mark.long(3)
 @pytest.mark.parametrize("seed", range(40))
 def test_the_named_syncs_make_a_state_impossible_if_any_syncs_can(seed):
     draws, model = random.Random(seed), "ext4" if seed % 4 == 3 else "strict"
@@ -131,10 +128,8 @@ def test_the_named_syncs_make_a_state_impossible_if_any_syncs_can(seed):
     pytest.fail(f"{lines}\n{result}")
 
 
-@slow
-@pytest.mark.parametrize(
-    "then", core_in_ci(["", "print('saved')", "mkdir('x')"], ["print('saved')"])
-)
+@pytest.mark.long(1)
+@pytest.mark.parametrize("then", ["", "print('saved')", "mkdir('x')"])
 def test_no_sync_is_advised_for_a_write_that_must_not_tear(then):
     def is_uniform(directory, _):
         return len(set((directory / "f").read_bytes())) == 1
@@ -144,7 +139,7 @@ def test_no_sync_is_advised_for_a_write_that_must_not_tear(then):
     assert [one.facts["missing_syncs"] for one in result.problems] == [[]]
 
 
-@slow
+@pytest.mark.long(10)
 @pytest.mark.parametrize("then", ["write(1, b'saved\\n')", "mkdir('saved')", "other[0] = 1"])
 def test_the_named_msync_makes_the_failure_go_away(then):
     source = f"""{HEAD}
@@ -169,7 +164,7 @@ SYNC
     )
 
 
-@slow
+@pytest.mark.long(10)
 def test_the_advised_timeout_turns_a_hang_into_a_failure(monkeypatch):
     monkeypatch.setattr(cuts, "CHECK_S_MIN", 6)
     check = "test -s f || sleep 600"
@@ -179,7 +174,7 @@ def test_the_advised_timeout_turns_a_hang_into_a_failure(monkeypatch):
     assert result_of("echo new > f", advised.replace("YOUR CHECK", check)).verdict == "fail"
 
 
-@slow
+@pytest.mark.long(10)
 def test_flushed_lines_reveal_the_loss_that_late_output_hides():
     source = f"{HEAD}for n in 'ab': mkdir(n); print(n, flush=FLUSH)\nsync()"
 
@@ -202,19 +197,19 @@ def test_flushed_lines_reveal_the_loss_that_late_output_hides():
             'echo started >> log; echo new > "$RAFTDECK_CWD/f"; echo 1 > "$RAFTDECK_CWD/t"; rm "$RAFTDECK_CWD/t"',
             "/f outside its working directory, where no fault reaches",
             "echo started >> log; echo new > f",
-            marks=extended,
+            marks=pytest.mark.long(3),
         ),
         pytest.param(
             'echo new > "$RAFTDECK_CWD/t"; mv "$RAFTDECK_CWD/t" f',
             "create the temporary file beside it",
             "echo new > t; mv t f",
-            marks=slow,
+            marks=pytest.mark.long(10),
         ),
         pytest.param(
             'ln f "$RAFTDECK_CWD/t"; sync .; echo new >> f',
             "use a copy",
             'cp f "$RAFTDECK_CWD/u"; sync .; echo new >> f',
-            marks=slow,
+            marks=pytest.mark.long(10),
         ),
     ],
 )

@@ -2,7 +2,6 @@
 
 import asyncio
 import concurrent.futures
-import shutil
 import subprocess
 from collections import OrderedDict
 from types import SimpleNamespace
@@ -204,8 +203,8 @@ def test_the_error_is_shown_and_its_stack_is_not(tmp_path, language):
 
 
 @pytest.mark.process
-@pytest.mark.long("programs")
-@pytest.mark.skipif(not shutil.which("javac"), reason="javac")
+@pytest.mark.long(10)
+@pytest.mark.needs("javac")
 @pytest.mark.parametrize("line", ["java -cp . Save", "java -Xmx64m Save"])
 def test_java_finds_a_class_of_the_working_directory(tmp_path, monkeypatch, line):
     monkeypatch.chdir(tmp_path)

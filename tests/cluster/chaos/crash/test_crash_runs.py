@@ -26,7 +26,6 @@ from tests.support.commands import RAFTDECK, call_raftdeck
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.process
-extended = pytest.mark.long("extended")
 
 OLD = "echo old > f"
 VERIFY = "grep -qx new f || { ! read word && grep -qx old f; }"
@@ -81,7 +80,7 @@ def test_a_replacement_with_both_syncs_passes_at_every_cut(raftdeck):
     assert covered["cuts"] == covered["disk_operations"] + 1 >= 6
 
 
-@extended
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("script", "wanted"),
     [
@@ -95,7 +94,7 @@ def test_each_wrong_replacement_gets_its_own_cause(script, wanted):
     assert causes(result_of(script)) == wanted
 
 
-@extended
+@pytest.mark.long(3)
 def test_the_model_ext4_leaves_out_what_only_the_strict_one_allows():
     script, setup = SAFE.replace("sync .; ", "sync other; "), "echo old > f; mkdir other"
 
@@ -103,7 +102,7 @@ def test_the_model_ext4_leaves_out_what_only_the_strict_one_allows():
     assert causes(result_of(script, setup=setup)) == [("lost", ["."], "strict")]
 
 
-@extended
+@pytest.mark.long(1)
 @pytest.mark.parametrize("flags", ["os.O_WRONLY", "os.O_WRONLY | os.O_DSYNC"])
 def test_a_torn_write_is_not_blamed_on_the_sync_that_follows_it(flags):
     def is_uniform(directory, _):
@@ -116,7 +115,7 @@ def test_a_torn_write_is_not_blamed_on_the_sync_that_follows_it(flags):
     assert result.problems[0].facts["not_stored"][0].startswith("part of #1 write")
 
 
-@extended
+@pytest.mark.long(3)
 def test_a_failure_shrinks_to_the_one_file_that_matters():
     script = "for n in a b c; do echo $n > $n; done; echo new > tmp; mv tmp f; sync .; echo saved"
 
@@ -125,20 +124,20 @@ def test_a_failure_shrinks_to_the_one_file_that_matters():
     assert problem.facts["not_stored"] == ["#8 write 4 bytes to tmp at 0 (zeros in its place)"]
 
 
-@extended
+@pytest.mark.long(1, core=True)
 def test_a_call_that_failed_is_not_listed_as_stored():
     problem = result_of("rmdir d; echo new > f", setup=f"{OLD}; mkdir -p d/e").problems[0]
 
     assert [text.split()[1] for text in problem.facts["stored"]] == ["truncate"]
 
 
-@extended
+@pytest.mark.long(1)
 @pytest.mark.parametrize("check", ["test -s f || exit 10", lambda d, _: (d / "f").read_text()[0]])
 def test_a_program_that_does_not_start_is_told_from_lost_data(check):
     assert causes(result_of(UNSAFE, check)) == [("does not start", ["tmp"], "strict")]
 
 
-@extended
+@pytest.mark.long(3)
 def test_threads_that_append_and_sync_before_they_print_pass():
     source = """if True:
         import os, threading
@@ -159,7 +158,7 @@ def test_threads_that_append_and_sync_before_they_print_pass():
     assert result_of(python(source.replace("os.fdatasync(log)", "")), has_all).verdict == "fail"
 
 
-@extended
+@pytest.mark.long(1)
 def test_the_check_gets_only_whole_lines_that_were_flushed():
     seen = set()
     source = "import os; os.write(1, b'one\\ntw'); print('o\\nthree'); os.mkdir('a'); os.mkdir('b')"
@@ -169,14 +168,14 @@ def test_the_check_gets_only_whole_lines_that_were_flushed():
     assert seen == {"", "one\n", "one\ntwo\nthree\n"}
 
 
-@extended
+@pytest.mark.long(1)
 def test_a_name_that_is_not_utf_8_is_reported():
     result = result_of(UNSAFE.replace("tmp", os.fsdecode(b"\xff")), "test -s f")
 
     assert causes(result) == [("lost", ["\\udcff"], "strict")]
 
 
-@extended
+@pytest.mark.long(3)
 def test_a_program_that_prints_without_end_is_stopped(monkeypatch):
     monkeypatch.setattr(recording, "PRINTED_BYTES_MAX", 1 << 16)
     monkeypatch.setattr(cuts, "PRINTED_BYTES_MAX", 1 << 16)
@@ -184,7 +183,7 @@ def test_a_program_that_prints_without_end_is_stopped(monkeypatch):
     assert "let it print less" in doubt(result_of("touch g; exec yes", "true"))
 
 
-@extended
+@pytest.mark.long(3)
 def test_equal_states_are_checked_once():
     calls = []
 
@@ -194,7 +193,7 @@ def test_equal_states_are_checked_once():
     assert len(calls) == 2  # the other one came before the program
 
 
-@extended
+@pytest.mark.long(1)
 def test_a_check_that_destroys_the_directory_sees_each_state_at_the_programs_path():
     script = f'ln -s "$PWD/f" link; sync .; {SAFE}'
     check = f'{{ test ! -L link || cmp link f; }} && {{ {VERIFY}; }} && rm -r "$PWD"'
@@ -202,7 +201,7 @@ def test_a_check_that_destroys_the_directory_sees_each_state_at_the_programs_pat
     assert result_of(script, check).verdict == "pass"
 
 
-@extended
+@pytest.mark.long(1)
 def test_files_outside_are_never_undone(home):
     (home / "outside").write_text("1\n")
     setup = 'ln -s "$RAFTDECK_CWD" out; ln "$RAFTDECK_CWD/outside" hard'
@@ -213,7 +212,7 @@ def test_files_outside_are_never_undone(home):
     assert (home / "new").exists()
 
 
-@extended
+@pytest.mark.long(3)
 def test_a_long_program_gets_the_same_sample_from_the_same_seed(monkeypatch):
     monkeypatch.setattr(recording, "CUTS_MAX", 5)
     script = "for n in $(seq 60); do echo $n; echo $n >> f; done"
@@ -228,7 +227,7 @@ def test_a_long_program_gets_the_same_sample_from_the_same_seed(monkeypatch):
     assert "covered: a seeded sample" in str(result)
 
 
-@extended
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("command", "reason"),
     [
@@ -241,7 +240,7 @@ def test_a_program_that_does_nothing_or_fails_is_unknown(command, reason):
     assert reason in doubt(result_of(command))
 
 
-@extended
+@pytest.mark.long(1)
 def test_a_program_that_marks_a_torn_file_with_an_attribute_passes(home):
     def is_whole_or_marked(directory, _):
         marks = os.listxattr(directory / "f")
@@ -259,7 +258,7 @@ def test_a_program_that_marks_a_torn_file_with_an_attribute_passes(home):
     assert result.verdict == "pass"
 
 
-@extended
+@pytest.mark.long(1, core=True)
 def test_a_directory_that_cannot_be_copied_is_unknown(monkeypatch):
     def refuse(*_, **__):
         raise PermissionError(errno.EPERM, "not permitted")
@@ -281,7 +280,7 @@ def test_a_fingerprint_sees_attributes_and_lengths_but_not_holes(home):
     assert fingerprint(home) != marked
 
 
-@extended
+@pytest.mark.long(1)
 def test_a_program_that_fails_after_a_refused_call_is_unknown():
     source = f"""if True:
         import ctypes, os
@@ -292,7 +291,7 @@ def test_a_program_that_fails_after_a_refused_call_is_unknown():
     assert "refused io_setup" in doubt(result_of(python(source)))
 
 
-@extended
+@pytest.mark.long(1)
 def test_a_file_from_outside_is_unknown_with_the_reason():
     result = result_of('echo new > "$TMPDIR/t"; mv "$TMPDIR/t" f; echo saved')
 
@@ -300,21 +299,21 @@ def test_a_file_from_outside_is_unknown_with_the_reason():
     assert "f came from outside the directory" in str(result)
 
 
-@extended
+@pytest.mark.long(1)
 def test_a_program_that_hangs_is_unknown():
     assert "it was stopped" in doubt(
         result_of("sleep 600", time_limit_s=1, setup=None, check=print)
     )
 
 
-@extended
+@pytest.mark.long(1, core=True)
 def test_a_doubt_of_the_watcher_is_unknown():
     source = "import ctypes, os; os.unlink('f'); ctypes.CDLL(None).ptrace(0, 0, 0, 0)"
 
     assert "cannot tell what was synced" in doubt(result_of(python(source)))
 
 
-@extended
+@pytest.mark.long(1)
 @pytest.mark.parametrize("fails", [lambda call: call == 3, lambda call: call >= 3])
 def test_a_check_that_fails_by_itself_accuses_nobody(fails):
     calls = itertools.count()
@@ -322,7 +321,7 @@ def test_a_check_that_fails_by_itself_accuses_nobody(fails):
     assert "not reliable" in doubt(result_of(SAFE, lambda *_: not fails(next(calls))))
 
 
-@extended
+@pytest.mark.long(1)
 def test_a_check_that_hangs_is_unknown(monkeypatch):
     real = cuts.Checker.run
 
@@ -335,7 +334,7 @@ def test_a_check_that_hangs_is_unknown(monkeypatch):
     assert "did not end" in doubt(result_of(UNSAFE, "test -s f || sleep 600"))
 
 
-@extended
+@pytest.mark.long(1)
 @pytest.mark.parametrize(
     ("options", "error"),
     [
@@ -368,7 +367,7 @@ def test_a_system_that_cannot_watch_is_refused_by_name(monkeypatch):
         result_of(SAFE)
 
 
-@extended
+@pytest.mark.long(3, core=True)
 def test_the_command_finds_the_users_scripts_and_leaves_what_repeats_a_failure(home):
     (home / "save.sh").write_text(f"read word; {UNSAFE.replace('new', '$word')}")
     (home / "verify.sh").write_text(f"#!/bin/sh\n{VERIFY} || {{ rm f; echo '<gone>'; exit 7; }}")
@@ -393,7 +392,7 @@ def test_the_command_finds_the_users_scripts_and_leaves_what_repeats_a_failure(h
     assert Path(failure["directory"], "f").read_text() == "old\n"
 
 
-@extended
+@pytest.mark.long(3)
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
 @pytest.mark.parametrize("where", ["program", "check", "program after an error"])
 def test_nothing_is_left_when_raftdeck_is_ended(home, number, where):
@@ -450,7 +449,7 @@ def test_the_callers_timeout_in_a_check_ends_the_test(error, on_signal, home, mo
     assert not list(home.glob("raftdeck-runs/*/"))
 
 
-@extended
+@pytest.mark.long(3, core=True)
 @pytest.mark.parametrize("action", [pytest.fail, lambda: signal.raise_signal(signal.SIGUSR2)])
 def test_pytest_fail_and_a_checks_own_time_limit_fail_the_check(action, on_signal, monkeypatch):
     monkeypatch.setattr(signal, "getitimer", lambda _: (0, 0))

@@ -20,10 +20,8 @@ from node.disk import tree
 from tests.cluster.chaos.crash import rig, savers
 from tests.cluster.chaos.crash.rig import working_directory  # noqa: F401
 from tests.support.commands import RAFTDECK, call_raftdeck
-from tests.support.suites import EXTENDED, core_in_ci
 
 pytestmark = pytest.mark.process
-outside_ci = pytest.mark.long("programs")
 
 OLD = "echo old > f"
 CARELESS = "seq 4000 > t; sync t; mv t f; sync ."
@@ -46,6 +44,7 @@ def doubt(result):
     return " ".join(one.reason for one in result.problems)
 
 
+@pytest.mark.long(3)
 def test_a_script_that_goes_on_after_a_full_disk_cuts_the_file_off():
     result = result_of("seq 4000 > t; mv t f", "full")
 
@@ -60,8 +59,8 @@ def test_a_script_that_goes_on_after_a_full_disk_cuts_the_file_off():
 RIGHT = ["replace", "retrying", "rewriting", "caching", "threaded", "reserving", "unnamed"]
 
 
-@outside_ci
-@pytest.mark.parametrize("name", core_in_ci(RIGHT, ["caching"]))
+@pytest.mark.long(3)
+@pytest.mark.parametrize("name", RIGHT)
 def test_a_right_program_passes_all_faults_without_a_check(name):
     result = result_of(name, ["powercut", *BOTH])
 
@@ -93,8 +92,8 @@ WRONG = {
 }
 
 
-@outside_ci
-@pytest.mark.parametrize("name", core_in_ci(list(WRONG), ["syncing_twice"]))
+@pytest.mark.long(3, core=["syncing_twice"])
+@pytest.mark.parametrize("name", list(WRONG))
 def test_a_wrong_program_gets_a_remedy_that_works(name):
     fault, wanted, mended = WRONG[name]
 
@@ -102,14 +101,14 @@ def test_a_wrong_program_gets_a_remedy_that_works(name):
     assert result_of(mended, fault).verdict == "pass"
 
 
-@EXTENDED
+@pytest.mark.long(1, core=True)
 def test_a_success_that_leaves_the_old_file_is_untrue():
     assert causes(result_of("seq 9 > t && mv t f; true", "full")) == [
         ("untrue success", Remedy.STOP)
     ]
 
 
-@outside_ci
+@pytest.mark.long(10)
 @pytest.mark.parametrize(("lines", "needs_rival"), [(9, True), (4000, False)])
 def test_a_failure_says_if_it_needs_the_freed_space_to_be_taken(lines, needs_rival):
     (problem,) = result_of(f"seq {lines} > f", "full").problems
@@ -117,7 +116,7 @@ def test_a_failure_says_if_it_needs_the_freed_space_to_be_taken(lines, needs_riv
     assert ("needs another process" in " ".join(problem.lines)) == needs_rival
 
 
-@outside_ci
+@pytest.mark.long(10)
 def test_a_log_that_keeps_a_torn_record_is_not_told_to_use_a_new_file():
     options = {"setup": "seq 1000 > f", "check": "test -z $(tail -c 1 f)"}
     repairing = options | {"check": f"test -z $(tail -c 1 f) || sed -i '$d' f; {options['check']}"}
@@ -126,7 +125,7 @@ def test_a_log_that_keeps_a_torn_record_is_not_told_to_use_a_new_file():
     assert result_of("seq 4000 >> f", "full", **repairing).verdict == "pass"
 
 
-@outside_ci
+@pytest.mark.long(10)
 def test_a_change_of_two_files_needs_one_rename():
     def are_equal(directory, _):
         return (directory / "now/a").read_text() == (directory / "now/b").read_text()
@@ -139,7 +138,7 @@ def test_a_change_of_two_files_needs_one_rename():
     assert result_of(one, "error", **options).verdict == "pass"
 
 
-@outside_ci
+@pytest.mark.long(10)
 def test_a_program_that_is_only_slow_after_an_error_passes_with_more_time():
     script = "seq 9 > t || { sleep 5; exit 1; }; mv t f"
 
@@ -147,21 +146,21 @@ def test_a_program_that_is_only_slow_after_an_error_passes_with_more_time():
     assert result_of(script, "full", time_limit_s=200).verdict == "pass"
 
 
-@outside_ci
+@pytest.mark.long(10)
 def test_a_program_that_complains_without_end_is_a_hang():
     result = result_of("seq 9 > t || exec yes >&2; mv t f", "full", time_limit_s=6000)
 
     assert causes(result) == [("hangs", Remedy.GIVE_UP)]
 
 
-@outside_ci
+@pytest.mark.long(10)
 def test_gzip_loses_its_input_in_a_power_cut_without_a_check():
     result = result_of(["gzip", "f"], "powercut", "seq 1000 > f")
 
     assert "f is missing, and " in result.problems[0].lines[1]
 
 
-@EXTENDED
+@pytest.mark.long(1)
 def test_a_fault_that_never_strikes_is_no_evidence():
     overwrite = "printf new | dd of=f conv=notrunc bs=1 seek=70000"
     result = result_of(overwrite, "full", "head -c 200000 /dev/zero > f")
@@ -172,7 +171,7 @@ def test_a_fault_that_never_strikes_is_no_evidence():
     }  # fmt: skip
 
 
-@outside_ci
+@pytest.mark.long(10)
 @pytest.mark.parametrize(
     ("command", "reason"),
     [
@@ -189,7 +188,7 @@ def test_a_program_that_the_rule_cannot_judge_is_unknown(command, reason):
     assert not any(note.startswith("rule:") for note in result.notes)
 
 
-@outside_ci
+@pytest.mark.long(10)
 def test_a_result_says_that_the_rule_cannot_follow_data_into_another_file():
     script = "set -e; cat a b > t; sync t; rm a; mv t b; sync ."
     result = result_of(script, "error", "echo 1 > a; echo 2 > b")
@@ -197,7 +196,7 @@ def test_a_result_says_that_the_rule_cannot_follow_data_into_another_file():
     assert "removes a and changes b" in " ".join(result.notes)
 
 
-@outside_ci
+@pytest.mark.long(10)
 @pytest.mark.parametrize("calm_runs", [0, 2])
 def test_a_program_whose_results_vary_needs_a_check(calm_runs):
     count = 'echo >> "$RAFTDECK_CWD/runs"; n=$(wc -l < "$RAFTDECK_CWD/runs")'
@@ -207,21 +206,21 @@ def test_a_program_whose_results_vary_needs_a_check(calm_runs):
         result_of(script, "error")
 
 
-@outside_ci
+@pytest.mark.long(10)
 def test_a_check_that_fails_by_itself_accuses_nobody():
     calls = itertools.count()
 
     assert "not reliable" in doubt(result_of("replace", check=lambda *_: next(calls) != 2))
 
 
-@outside_ci
+@pytest.mark.long(10)
 def test_the_kept_state_is_the_one_before_the_check():
     (problem,) = result_of("seq 9 > f", "full", check="touch checked; test -s f").problems
 
     assert os.listdir(problem.facts["directory"]) == ["f"]
 
 
-@outside_ci
+@pytest.mark.long(10)
 def test_a_function_gets_the_exit_code_if_it_asks_for_it():
     codes = set()
 
@@ -230,7 +229,7 @@ def test_a_function_gets_the_exit_code_if_it_asks_for_it():
     assert codes == {None, 0, 1}
 
 
-@outside_ci
+@pytest.mark.long(10)
 def test_a_check_that_cannot_see_an_untrue_success_gets_a_note_that_helps():
     assert "$RAFTDECK_EXIT_CODE" in " ".join(result_of("silent", check="test -s f").notes)
     check = 'test "$RAFTDECK_EXIT_CODE" != 0 || grep -q new f'
@@ -238,7 +237,7 @@ def test_a_check_that_cannot_see_an_untrue_success_gets_a_note_that_helps():
     assert causes(result_of("silent", "full", check=check)) == [("lost", Remedy.STOP)]
 
 
-@outside_ci
+@pytest.mark.long(10)
 def test_a_check_that_hangs_is_unknown_and_fails_with_the_advised_timeout(monkeypatch):
     monkeypatch.setattr(judge, "CHECK_S_MIN", 3)
     check = "test -s f || sleep 600"
@@ -258,7 +257,7 @@ MAP = (
 )
 
 
-@outside_ci
+@pytest.mark.long(10)
 @pytest.mark.parametrize(
     ("fault", "script", "note"),
     [
@@ -274,7 +273,7 @@ def test_what_no_fault_has_reached_gets_one_note(fault, script, note):
     assert " ".join(result_of(script, fault).notes).count(note) == 1
 
 
-@outside_ci
+@pytest.mark.long(10)
 def test_a_large_file_is_copied_again_only_after_a_run_has_changed_it(monkeypatch):
     copied, copy_file = [], tree.copy_file
     monkeypatch.setattr(tree, "copy_file", lambda *x: (copied.append(x[0].name), copy_file(*x)))
@@ -286,7 +285,7 @@ def test_a_large_file_is_copied_again_only_after_a_run_has_changed_it(monkeypatc
     assert (copied.count("large"), copied.count("changed") > 1) == (1, True)
 
 
-@outside_ci
+@pytest.mark.long(10)
 def test_a_short_time_reaches_the_one_rename_among_many_writes(monkeypatch):
     runs = lambda context: context.record.sweeps["error"].runs / 12  # noqa: E731
     monkeypatch.setattr(Context, "share", property(runs))
@@ -299,14 +298,14 @@ def test_a_short_time_reaches_the_one_rename_among_many_writes(monkeypatch):
     assert not result.document()["crash_test"]["complete"]
 
 
-@outside_ci
+@pytest.mark.long(10)
 def test_the_search_ends_after_many_failures(monkeypatch):
     monkeypatch.setattr(errors, "FAILURES_MAX", 2)
 
     assert "ends early after failures" in " ".join(result_of(CARELESS, "error").notes)
 
 
-@EXTENDED
+@pytest.mark.long(3)
 def test_the_command_replays_its_input_and_leaves_what_repeats_a_failure(monkeypatch):
     check = 'test "$RAFTDECK_EXIT_CODE" != 0 || grep -qx new f || exit 7'
     words = ["--json", "--fault", "full", "--setup", OLD, "--check", check]
@@ -327,7 +326,7 @@ def test_the_command_replays_its_input_and_leaves_what_repeats_a_failure(monkeyp
     assert "--fault full" in (report.parent / "repro.sh").read_text()
 
 
-@outside_ci
+@pytest.mark.long(10)
 def test_a_user_can_test_files_and_directories_without_permissions():
     user = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] if os.geteuid() == 0 else []
     setup = f"{OLD}; mkdir d; head -c 99999 /dev/zero > d/z; chmod 0 d/z d"
@@ -411,7 +410,7 @@ def test_the_rule_accepts_only_whole_files(after, found, damaged, undone):
     assert "".join(rule.undone(files(found))) == undone
 
 
-@outside_ci
+@pytest.mark.long(10)
 def test_the_result_names_a_file_that_was_written_outside_and_moved_in():
     result = result_of("seq 4000 > ../t; mv ../t f", "error")
 

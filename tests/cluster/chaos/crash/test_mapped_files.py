@@ -5,9 +5,8 @@ import sys
 import pytest
 
 from tests.cluster.chaos.crash.rig import result_of, text_of, working_directory  # noqa: F401
-from tests.support.suites import core_in_ci
 
-pytestmark = [pytest.mark.process, pytest.mark.long("programs")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3)]
 
 MAPPED = "import mmap, os; memory = mmap.mmap(os.open('f', os.O_RDWR), 0); PAGE = mmap.PAGESIZE\n"
 
@@ -25,7 +24,8 @@ CASES = {
 }
 
 
-@pytest.mark.parametrize("advice", core_in_ci(CASES, list(CASES)[:1]))
+@pytest.mark.long(3, core=['after #1 and before printing "saved"'])
+@pytest.mark.parametrize("advice", CASES)
 def test_a_missing_msync_fails_and_the_advice_mends_it(advice):
     def run(sync):
         command = [sys.executable, "-ISuc", MAPPED + CASES[advice].replace("SYNC", sync)]

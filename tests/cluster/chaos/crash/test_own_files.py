@@ -34,11 +34,12 @@ from tests.cluster.chaos.crash.own_programs import (
     value,
 )
 from tests.support.commands import call_raftdeck
+from tests.support.suites import sized
 from wal import OsFilesystem, WalError, open_wal
 from wal.recovery import recover
 from wal.tools.excerpt import state_of
 
-pytestmark = [pytest.mark.process, pytest.mark.long("simulator")]
+pytestmark = [pytest.mark.process, pytest.mark.long(30)]
 
 
 @pytest.fixture
@@ -52,7 +53,7 @@ def search(home, monkeypatch, request):
             [sys.executable, "-m", own_programs.__name__, *map(str, words)],
             check=check,
             setup=setup,
-            time_limit_s=float(os.environ.get("OWN_CUTS_S", "90")),
+            time_limit_s=float(os.environ.get("OWN_CUTS_S", sized(30, 90))),
             seed=int(os.environ.get("OWN_CUTS_SEED", "1")),
             out=os.environ.get("OWN_CUTS_OUT", home / "runs"),
         )

@@ -6,7 +6,7 @@ from cluster.chaos.crash.outcomes import proposed
 from node.disk import tree
 from tests.node.disk.rig import contents, run, watched
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
+pytestmark = [pytest.mark.process, pytest.mark.long(1)]
 
 PRELUDE = """
 f = os.open("f", os.O_RDWR)

@@ -12,8 +12,6 @@ from node.disk.reuse import LARGE_BYTES
 from tests.cluster.chaos.crash.rig import python, result_of, text_of, working_directory  # noqa: F401
 
 pytestmark = pytest.mark.process
-extended = pytest.mark.long("extended")
-slow = pytest.mark.long("programs")
 
 RARE = """
 from os import *
@@ -26,7 +24,7 @@ for number in range(COUNT):
 SAFE = "for n in 1 2 3; do echo $n > t; sync t; mv t f; sync .; done"
 
 
-@extended
+@pytest.mark.long(3)
 def test_a_small_sample_has_the_one_dangerous_step(monkeypatch):
     monkeypatch.setattr(recording, "CUTS_MAX", 12)
 
@@ -37,7 +35,7 @@ def test_a_small_sample_has_the_one_dangerous_step(monkeypatch):
     assert "with every kind of step" in text_of(result)
 
 
-@slow
+@pytest.mark.long(10)
 def test_the_dangerous_step_is_checked_early_and_the_rest_while_there_is_time():
     seen, source = [], RARE.replace("COUNT", "300")
 
@@ -49,7 +47,7 @@ def test_the_dangerous_step_is_checked_early_and_the_rest_while_there_is_time():
     assert "605 of 605 cuts" in text_of(result)
 
 
-@extended
+@pytest.mark.long(3)
 def test_a_large_unchanged_file_is_not_copied_for_each_cut(monkeypatch):
     copied, real = Counter(), tree.copy_file
 
@@ -74,7 +72,7 @@ def two_lanes(monkeypatch):
     monkeypatch.setattr(lanes, "usable_cpus", lambda: 2)
 
 
-@extended
+@pytest.mark.long(10, core=True)
 @pytest.mark.usefixtures("two_lanes")
 def test_checks_in_parallel_find_the_failure_and_show_it_at_the_programs_path(tmp_path):
     check = 'pwd > "$(mktemp -p "$RAFTDECK_CWD" seen.XXXXXX)"; test -s f || { pwd; exit 1; }'
@@ -86,7 +84,7 @@ def test_checks_in_parallel_find_the_failure_and_show_it_at_the_programs_path(tm
     assert f"| {(tmp_path / 'own').read_text().strip()}" in result.problems[0].lines
 
 
-@slow
+@pytest.mark.long(10)
 @pytest.mark.usefixtures("two_lanes")
 @pytest.mark.parametrize(
     ("script", "check", "reason"),
@@ -129,7 +127,7 @@ def test_checks_that_share_something_run_alone_and_a_right_program_passes(script
     assert reason in text_of(result).partition("Checks ran one at a time, because")[2]
 
 
-@slow
+@pytest.mark.long(10)
 @pytest.mark.usefixtures("two_lanes")
 def test_a_failure_stays_when_the_results_of_parallel_checks_are_discarded(monkeypatch):
     searches = []

@@ -13,8 +13,9 @@ from node.disk.support import refusal
 from tests.cluster.chaos.crash.rewriters import REWRITERS, STDIN, VARIABLES, Reality
 from tests.support.commands import RAFTDECK
 from tests.support.paths import ROOT
+from tests.support.tools import need
 
-pytestmark = [pytest.mark.process, pytest.mark.long("findings")]
+pytestmark = [pytest.mark.process, pytest.mark.long(30)]
 
 DATABASES = Path(__file__).with_name("databases")
 FAULTS = ("powercut", "full", "error")
@@ -27,12 +28,6 @@ def _work_here(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     for name, value in VARIABLES.items():
         monkeypatch.setenv(name, value)
-
-
-def need(*programs):
-    for program in programs:
-        if not shutil.which(program):
-            pytest.skip(f"not installed: {program}")
 
 
 def crash_test(words, setup, *options):
@@ -66,6 +61,7 @@ def is_confirmed(reality, fault, cell):
     return reality.on_a_full_disk()
 
 
+@pytest.mark.long(10)
 @pytest.mark.parametrize("fault", FAULTS)
 @pytest.mark.parametrize("name", REWRITERS)
 def test_a_program_that_rewrites_a_file_does_what_the_table_says(name, fault, tmp_path):
@@ -126,6 +122,7 @@ def redb(version, place):
     return crash_test([save, "save"], f"{save} create", "--check", f"{save} check")
 
 
+@pytest.mark.long(300)
 def test_redb_4_1_0_stores_its_header_before_the_length_of_its_file(tmp_path):
     code, text = redb("4.1.0", tmp_path)
     assert code == 1
@@ -134,10 +131,12 @@ def test_redb_4_1_0_stores_its_header_before_the_length_of_its_file(tmp_path):
     assert "This could happen on ext4." in text
 
 
+@pytest.mark.long(300)
 def test_redb_5_0_1_passes(tmp_path):
     assert redb("5.0.1", tmp_path)[0] == 0
 
 
+@pytest.mark.long(100)
 @pytest.mark.parametrize(("version", "loses"), [("4.1.0", True), ("4.2.0", False)])
 def test_badgers_sync_misses_its_mapped_log_before_4_2_0(version, loses, tmp_path):
     need("go")

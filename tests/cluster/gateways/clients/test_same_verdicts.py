@@ -10,7 +10,7 @@ import pytest
 from tests.support.commands import run_raftdeck
 from tests.support.pinned import GO_CLIENTS, java_classpath, offline_go
 
-pytestmark = [pytest.mark.process, pytest.mark.long("clients")]
+pytestmark = [pytest.mark.process, pytest.mark.long(100)]
 
 HERE = Path(__file__).parent
 STREAMS_LEADERS = [

@@ -24,7 +24,6 @@ from aetcd.rpc import rpc_pb2_grpc as stubs
 from cluster import ClusterSpec, LocalCluster, Store
 from cluster.bench.etcd import run as bench
 from cluster.bench.harness import run_bench
-from cluster.bench.peers.etcd import find_etcd
 from cluster.bench.peers.speed import require_etcd
 from cluster.check.recorder import HistoryRecorder
 from cluster.client.in_loop import InLoopClient
@@ -49,7 +48,6 @@ from tests.support.hand import PATIENT
 pytestmark = pytest.mark.process
 
 WAIT_S = 60
-long = pytest.mark.long("etcd")
 
 
 @pytest.fixture(scope="module")
@@ -186,7 +184,7 @@ def test_a_client_in_the_event_loop_answers_waits_times_out_and_closes(cluster):
     asyncio.run(use())
 
 
-@long
+@pytest.mark.long(30)
 def test_the_bench_of_single_calls_has_every_figure(home, tmp_path):
     require_etcd()
     report = run_bench(bench.EtcdBench(tmp_path, ["calls"], rounds=1, seconds=0.2), print)
@@ -221,13 +219,13 @@ def test_a_port_dies_and_returns_with_its_node_and_a_lease_ends_under_the_next_l
     assert time.monotonic() - began >= 1.99, "a lease never ends early"
 
 
-@long
+@pytest.mark.long(10)
 def test_a_waiter_whose_lease_ends_does_not_get_the_lock(store):
     with store.lock(b"busy", ttl_s=2), pytest.raises(RefusedError, match="lease not found"):
         store.acquire(b"busy", store.do(Grant(4)).lease)
 
 
-@long
+@pytest.mark.long(10)
 def test_a_slow_watcher_delays_nobody_and_misses_nothing(channel, store):
     slow, quiet = (
         watching(channel, key=b"big"),
@@ -239,7 +237,7 @@ def test_a_slow_watcher_delays_nobody_and_misses_nothing(channel, store):
     assert [next(seen) for _ in revisions] == revisions
 
 
-@long
+@pytest.mark.long(10)
 def test_the_port_of_a_node_that_is_cut_off_gives_only_serializable_reads(cluster, channel, store):
     kv = stubs.KVStub(channel)
     kv.Put(pb.PutRequest(key=b"cut", value=b"old"))
@@ -256,7 +254,7 @@ def test_the_port_of_a_node_that_is_cut_off_gives_only_serializable_reads(cluste
     cluster.wait_ready(WAIT_S)
 
 
-@long
+@pytest.mark.long(3)
 def test_a_killed_gateway_returns_on_the_same_ports_and_shares_them_with_nobody(cluster, home):
     before = cluster.etcd_endpoints()
     children = psutil.Process(cluster.supervisor_pid).children()
@@ -284,8 +282,8 @@ def etcdctl(cluster, line):
     ]
 
 
-@long
-@pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd")
+@pytest.mark.long(10)
+@pytest.mark.needs("etcdctl")
 def test_a_snapshot_from_etcdctl_can_be_restored(cluster, store, home):
     revision = store.do(Put(b"saved", b"yes")).revision
     tool, _, *rest = etcdctl(cluster, f"snapshot save {home}/backup")
@@ -303,8 +301,8 @@ def test_a_snapshot_from_etcdctl_can_be_restored(cluster, store, home):
         )
 
 
-@long
-@pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd")
+@pytest.mark.long(100)
+@pytest.mark.needs("etcdctl")
 def test_etcdctl_loses_no_write_and_no_event_while_the_leader_dies_every_5_s(raftdeck, tmp_path):
     ended, numbers, acked = threading.Event(), count(1), dict[str, int]()
 

@@ -11,14 +11,13 @@ from pathlib import Path
 import pytest
 
 from cluster import ClusterSpec, LocalCluster
-from cluster.bench.peers.etcd import find_etcd
 from cluster.bench.peers.side import PeerSide, Product
 from cluster.bench.peers.speed import require_etcd
 from node.config import ENGINES
 
 pytestmark = [
     pytest.mark.process,
-    pytest.mark.skipif(find_etcd() is None, reason="not installed: etcdctl"),
+    pytest.mark.needs("etcdctl"),
 ]
 SCRIPT = [
     x for x in Path(__file__).with_name("etcdctl.txt").read_text().splitlines() if x[0] != "#"
@@ -79,12 +78,7 @@ class Side:
             )
 
 
-@pytest.fixture(
-    params=[
-        pytest.param(x, marks=pytest.mark.long("etcd" if x == "memory" else "scenarios"))
-        for x in ENGINES
-    ]
-)
+@pytest.fixture(params=ENGINES)
 def both(request, home, pinned_etcd):
     spec = ClusterSpec(
         "same", home / "data", etcd=True, etcd_port=0, engine=request.param, strict=True
@@ -109,6 +103,7 @@ def kill_leader(cluster: LocalCluster) -> list[str]:
 
 
 @pytest.mark.parametrize("kill_every", [1_000, 15], ids=["calm", "dying leaders"])
+@pytest.mark.long(30)
 def test_etcdctl_gets_the_same_answers(both, kill_every):
     sides, compared, unexplained = [*map(Side, both)], 0, []
     for turn, line in enumerate(SCRIPT):

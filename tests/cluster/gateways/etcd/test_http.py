@@ -95,7 +95,7 @@ def test_every_method_has_a_route():
     assert set(ROUTES.values()) == {one.name for service in services for one in service.methods}
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_healthy_member_passes_every_probe(port, channel):
     assert port.get("/health") == (200, '{"health":"true","reason":""}')
     assert port.get("/version") == (200, f'{{"etcdserver":"{VERSION}","etcdcluster":"3.5.0"}}')
@@ -110,7 +110,7 @@ def test_a_healthy_member_passes_every_probe(port, channel):
         check(b"\x0a\x01x", WAIT_S)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_an_alarm_fails_the_probes_that_do_not_exclude_it(port):
     port.ok("maintenance/alarm", action="ACTIVATE", memberID=1, alarm="CORRUPT")
     try:
@@ -127,6 +127,7 @@ def test_an_alarm_fails_the_probes_that_do_not_exclude_it(port):
         port.ok("maintenance/alarm", action="DEACTIVATE", memberID=1, alarm="NOSPACE")
 
 
+@pytest.mark.long(3)
 def test_wrong_paths_methods_and_web_pages_are_refused(port):
     assert port.get("/livez/linearizable_read") == (404, "404 page not found\n")
     assert port.get("/v3/kv/nothing", "POST") == (404, "Not Found\n")
@@ -135,6 +136,7 @@ def test_wrong_paths_methods_and_web_pages_are_refused(port):
     assert port.get("/v3beta/cluster/member/list", "POST")[0] == 200
 
 
+@pytest.mark.long(1)
 def test_json_and_grpc_see_the_same_keys(port, channel):
     put = port.ok("kv/put", key=b64("a"), value=b64("x" * 1_000_000), unknown=1)
     revision = put["header"]["revision"]
@@ -149,6 +151,7 @@ def test_json_and_grpc_see_the_same_keys(port, channel):
     assert done["responses"][0]["response_delete_range"]["deleted"] == "1"
 
 
+@pytest.mark.long(1)
 def test_errors_have_etcds_status_code_and_text(port):
     assert port.post("kv/put") == (400, error(3, "etcdserver: key is not provided"))
     missing = error(5, "etcdserver: requested lease not found")
@@ -159,6 +162,7 @@ def test_errors_have_etcds_status_code_and_text(port):
     assert port.post("maintenance/downgrade")[0] == 501
 
 
+@pytest.mark.long(1)
 @pytest.mark.parametrize(
     "body",
     [
@@ -173,7 +177,7 @@ def test_bad_json_is_refused_and_never_misread(port, body):
     assert not answer["message"].startswith("etcdserver")
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_watch_streams_events_and_ends_with_its_connection(cluster, port):
     connection = port.begin("watch", {"create_request": {"key": b64("w")}})
     response = connection.getresponse()
@@ -187,6 +191,7 @@ def test_a_watch_streams_events_and_ends_with_its_connection(cluster, port):
     cluster.wait_for(lambda frame: frame.node(1).snapshot.map.watchers == 0, WAIT_S)
 
 
+@pytest.mark.long(1)
 def test_a_stream_answers_each_request_as_it_comes_and_reports_a_bad_one(port):
     connection = port.connect()
     connection.putrequest("POST", "/v3/lease/keepalive")
@@ -210,6 +215,7 @@ def test_a_stream_answers_each_request_as_it_comes_and_reports_a_bad_one(port):
     }
 
 
+@pytest.mark.long(1)
 def test_a_request_that_begins_like_http2_or_expects_100_is_served(port):
     host, number = port.address.split(":")
     with socket.create_connection((host, int(number)), WAIT_S) as raw, raw.makefile("rb") as lines:
@@ -228,6 +234,7 @@ def wait_for_queue(cluster, port, name, length):
     cluster.wait_for(lambda _: int(port.ok("kv/range", **keys).get("count", 0)) == length, WAIT_S)
 
 
+@pytest.mark.long(1)
 def test_a_lock_goes_to_the_oldest_contender_that_is_left(cluster, port, channel):
     leases = [port.lease() for _ in range(4)]
     keys = [f"l/{int(lease):x}" for lease in leases]
@@ -251,6 +258,7 @@ def test_a_lock_goes_to_the_oldest_contender_that_is_left(cluster, port, channel
     assert (fourth["key"], int(fourth["header"]["revision"])) == (b64(keys[3]), released + 1)
 
 
+@pytest.mark.long(1)
 def test_a_contender_that_times_out_leaves_the_queue(cluster, port, channel):
     port.ok("lock/lock", name=b64("t"))
     waiting = channel.unary_unary("/v3lockpb.Lock/Lock").future(b"\x0a\x01t")
@@ -263,6 +271,7 @@ def test_a_contender_that_times_out_leaves_the_queue(cluster, port, channel):
     assert port.post("lock/lock", {"name": b64("t"), "lease": 9}) == (500, missing)
 
 
+@pytest.mark.long(3)
 def test_an_observer_sees_each_leader_and_value(cluster, port):
     name = b64("e")
     assert port.post("election/leader", {"name": name}) == (500, error(2, "election: no leader"))
@@ -281,7 +290,7 @@ def test_an_observer_sees_each_leader_and_value(cluster, port):
     assert refused == (500, error(2, "election: not leader"))
 
 
-@pytest.mark.long("etcd")
+@pytest.mark.long(10)
 def test_a_member_without_a_quorum_is_alive_and_not_ready(home):
     spec = ClusterSpec("alone", home / "alone", etcd=True, etcd_port=0)
     with LocalCluster.launch(spec) as cluster, contextlib.ExitStack() as stack:

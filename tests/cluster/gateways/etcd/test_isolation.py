@@ -17,7 +17,7 @@ from tests.cluster.gateways.kafka.raw import ask
 from tests.support.dlog import WAIT_S
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long("etcd")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3)]
 ALL = {"key": b"\0", "range_end": b"\0"}
 
 

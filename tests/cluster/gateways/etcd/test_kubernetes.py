@@ -5,9 +5,8 @@ import time
 
 import pytest
 
-from cluster.bench.kubernetes.server import ApiServer, missing_program
+from cluster.bench.kubernetes.server import ApiServer
 from cluster.bench.kubernetes.traffic import KEY_PREFIX, Traffic, Write, flaws
-from cluster.bench.peers.etcd import find_etcd
 from cluster.client.store import Store, with_prefix
 from dashboard.cli.main import main
 from node.kv.model import Select
@@ -15,8 +14,8 @@ from tests.cluster.gateways.etcd.leaders import make_leader
 
 pytestmark = [
     pytest.mark.process,
-    pytest.mark.long("programs"),
-    pytest.mark.skipif(bool(missing_program()), reason=missing_program()),
+    pytest.mark.long(100),
+    pytest.mark.needs("kube-apiserver", "openssl"),
 ]
 WRITES_PER_S, WAIT_S = 20, 60
 
@@ -42,6 +41,7 @@ def heal(cluster, traffic):
     traffic.await_watch()
 
 
+@pytest.mark.long(300)
 @pytest.mark.parametrize("engine", ["memory", "badger"])
 def test_kubernetes_loses_nothing_while_nodes_are_killed_frozen_and_cut_off(
     engine, raftdeck, tmp_path
@@ -76,9 +76,7 @@ def test_kubernetes_loses_nothing_while_nodes_are_killed_frozen_and_cut_off(
         assert len(traffic.relisted) < len(traffic.seen) / 2, "lists did the work of the watch"
 
 
-@pytest.mark.skipif(
-    find_etcd() is None, reason="not installed: etcd; on Debian, run: apt install etcd-server"
-)
+@pytest.mark.needs("etcdctl")
 @pytest.mark.parametrize("engine", ["ledger", "badger"])
 def test_the_bench_counts_at_least_the_log_and_the_engine(engine, tmp_path, capfd):
     words = ["bench", "kubernetes", "--quick", "--only", "written", "--engine", engine, "--json"]

@@ -6,6 +6,7 @@ import sys
 import pytest
 
 
+@pytest.mark.long(3)
 @pytest.mark.process
 def test_a_port_starts_with_both_protocols_but_without_the_code_for_backups():
     program = "import sys, cluster.gateways.etcd.gateway; print(*sys.modules)"

@@ -8,7 +8,7 @@ from aetcd.rpc import rpc_pb2_grpc as stubs
 from cluster import ClusterSpec, LocalCluster
 from tests.cluster.gateways.requests import WAIT_S, proof, put, version
 
-pytestmark = [pytest.mark.process, pytest.mark.long("etcd")]
+pytestmark = [pytest.mark.process, pytest.mark.long(10)]
 SILENCE_S = 1
 
 

@@ -4,8 +4,6 @@ import contextlib
 import http.client
 import json
 import os
-import pwd
-import shutil
 import subprocess
 import tempfile
 import time
@@ -19,39 +17,13 @@ from cluster.client.store import Store
 from cluster.system.endpoints import HOST
 from node.kv.model import Select
 from tests.cluster.gateways.etcd.leaders import make_leader
+from tests.support.tools import need
 
-pytestmark = [pytest.mark.process, pytest.mark.long("programs")]
+pytestmark = [pytest.mark.process, pytest.mark.long(100), pytest.mark.unprivileged]
 LOCK = b"/service/desk/leader"
 TTL_S = 30
 """Patroni's default for the lease of the lock."""
 WAIT_S = 180
-
-
-def unprivileged():
-    """Return the arguments of `Popen` for a user whom PostgreSQL accepts. It refuses root."""
-    if os.geteuid() != 0:
-        return {}
-    nobody = pwd.getpwnam("nobody")
-    return {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []}
-
-
-def postgres_directory():
-    debian = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
-    initdb = shutil.which("initdb") or (debian and debian[-1])
-    if not initdb:
-        pytest.skip("not installed: PostgreSQL; on Debian, run: apt install postgresql")
-    return Path(initdb).resolve().parent
-
-
-def patroni_program():
-    program = shutil.which("patroni")
-    if program is None:
-        pytest.skip("not installed: patroni; run: pip install 'patroni[etcd3,psycopg2-binary]'")
-    try:
-        subprocess.run([program, "--version"], check=True, capture_output=True, **unprivileged())
-    except PermissionError:
-        pytest.skip("not installed: patroni for the user nobody; put it and its Python where all may read")  # fmt: skip
-    return program
 
 
 class Patroni:
@@ -84,8 +56,8 @@ class Patroni:
         environment = {"PATH": os.defpath, "PATRONI_CONFIGURATION": json.dumps(config)}
         with self.log.open("wb") as log:
             self.process = subprocess.Popen(
-                [programs[0]], cwd=directory, env=environment, stdout=log, stderr=log, **unprivileged()
-            )  # fmt: skip
+                [programs[0]], cwd=directory, env=environment, stdout=log, stderr=log
+            )
 
     def close(self):
         """Patroni stops its PostgreSQL, which is not its child. If it fails to, the pid file names it."""
@@ -118,11 +90,9 @@ class Patroni:
 
 @pytest.fixture
 def patroni():
-    """Yield a function that starts a member for a `with` block. pytest's own directories are private."""
-    programs = patroni_program(), postgres_directory()
+    """Yield a function that starts a member for a `with` block. The path of its socket must be short."""
+    programs = need("patroni"), Path(need("postgres")).resolve().parent
     with tempfile.TemporaryDirectory(prefix="patroni-") as directory:
-        if user := unprivileged():
-            os.chown(directory, user["user"], user["group"])
         yield lambda name, cluster: contextlib.closing(
             Patroni(name, Path(directory), programs, cluster.etcd_endpoints().values())
         )

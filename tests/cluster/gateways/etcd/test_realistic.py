@@ -118,7 +118,7 @@ def test_members_change_only_among_steady_peers(voters, present, now, adds, remo
 
 
 @pytest.mark.process
-@pytest.mark.long("etcd")
+@pytest.mark.long(3)
 def test_a_port_refuses_foreign_hosts_and_frequent_pings_and_does_not_split_a_backlog(home):
     spec = ClusterSpec("harsh", home / "data", 1, etcd=True, etcd_port=0, realistic=True)
     with LocalCluster.launch(spec) as cluster:

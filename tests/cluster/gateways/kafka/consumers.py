@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import shutil
 
 import confluent_kafka as confluent
 import pytest
 
 from tests.support.dlog import WAIT_S
 
-needs_kcat = pytest.mark.skipif(not shutil.which("kcat"), reason="not installed: kcat")
+needs_kcat = pytest.mark.needs("kcat")
 
 
 def consumer_of(servers, group, **settings):

@@ -66,7 +66,7 @@ def ask(servers, kind, version, node=1, **fields):
     return ask_at(servers.split(",")[node - 1], kind, version, **fields)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_configs_are_stored_shown_and_take_effect(client, admin, name):
     given = {"retention.ms": "1500", "flush.ms": "7"}
     assert create(client, name, 1, 3, config=given) is None
@@ -84,7 +84,7 @@ def test_configs_are_stored_shown_and_take_effect(client, admin, name):
     assert [of_broker[x].value for x in ("broker.id", "num.partitions")] == ["2", "2"]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_partitions_are_added_where_they_are_assigned(client, admin, name):
     assert create(client, name, 2, replica_assignment=[[3], [1]]) is None
     write(admin, [Record(b"%d" % n, b"%d" % n) for n in range(20)], name)
@@ -99,7 +99,7 @@ def test_partitions_are_added_where_they_are_assigned(client, admin, name):
     assert create(client, "x", 1, replica_assignment=[[9]]) == "INVALID_REPLICA_ASSIGNMENT"
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_strict_refuses_what_kafka_refuses(client, name):
     config = {"cleanup.policy": "compact", "min.insync.replicas": "2"}
     assert create(client, f"{name}.a", 1, 1, config=config) is None
@@ -108,7 +108,7 @@ def test_strict_refuses_what_kafka_refuses(client, name):
     assert result(trimmed) == "POLICY_VIOLATION"
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_missing_topic_is_unknown_even_if_it_could_not_be_created(shared, client, name):
     assert create(client, f"{name}.a", 1, 3) is None
     wanted = {"topics": [{"name": f"{name}_a"}]}
@@ -121,7 +121,7 @@ def test_a_missing_topic_is_unknown_even_if_it_could_not_be_created(shared, clie
     assert [x.topics[0].error_code for x in answers] == [3, 17]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_topic_is_not_deleted_by_its_name_with_another_id(shared, admin, name):
     admin.create(name)
     topics = [{"name": name, "topic_id": uuid.uuid4()}]
@@ -131,13 +131,13 @@ def test_a_topic_is_not_deleted_by_its_name_with_another_id(shared, admin, name)
 
 
 @pytest.mark.parametrize(("producer", "epoch", "code"), [(-1, -1, 0), (-1, 0, 42), (7, -1, 42)])
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_producer_gives_both_its_id_and_its_epoch_or_neither(shared, producer, epoch, code):
     fields = {"transactional_id": None, "producer_id": producer, "producer_epoch": epoch}
     assert ask(shared[0].kafka_bootstrap(), InitProducerIdRequest, 4, **fields).error_code == code
 
 
-@pytest.mark.long("kafka")
+@pytest.mark.long(10)
 def test_every_advertised_version_works(shared, admin, name):
     servers, topic = shared[0].kafka_bootstrap(), {"resource_type": 2, "resource_name": name}
     for version in range(13):
@@ -180,7 +180,7 @@ def test_every_advertised_version_works(shared, admin, name):
     assert ask(servers, m.MetadataRequest, 12, topics=by_id).topics[0].error_code == 100
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_compaction_spares_the_active_segment_and_young_ones(shared, client, admin, name, capfd):
     """A node looks at the topics in their order. So it has seen the first two when it compacts the last."""
     rolled = {"cleanup.policy": "compact", "segment.ms": "1000"}
@@ -211,7 +211,7 @@ def test_compaction_spares_the_active_segment_and_young_ones(shared, client, adm
         admin.compact(f"{name}-plain")
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_new_write_quorum_begins_a_new_epoch(shared, client, admin, name):
     assert create(client, name, 1, 3, config={"min.insync.replicas": "1"}) is None
     assert admin.log(name).replication.w == 2
@@ -221,7 +221,7 @@ def test_a_new_write_quorum_begins_a_new_epoch(shared, client, admin, name):
     )
 
 
-@pytest.mark.long("kafka")
+@pytest.mark.long(10)
 @pytest.mark.parametrize("dead_brokers", ["listed", "omitted"])
 def test_leaders_leave_a_broker_that_is_dead_frozen_or_cut_off(home, dead_brokers):
     settings = {"dlog_groups": 3, "kafka_dead_brokers": dead_brokers}
@@ -255,7 +255,7 @@ def test_leaders_leave_a_broker_that_is_dead_frozen_or_cut_off(home, dead_broker
             cluster.node.heal()
 
 
-@pytest.mark.long("kafka")
+@pytest.mark.long(3)
 def test_a_topic_that_is_created_again_has_its_partitions_in_the_same_raft_groups(
     client, admin, name
 ):
@@ -274,7 +274,7 @@ def test_a_topic_that_is_created_again_has_its_partitions_in_the_same_raft_group
     assert (len(groups), len(ids)) == (1, 12)
 
 
-@pytest.mark.long("kafka")
+@pytest.mark.long(10)
 def test_a_producer_goes_on_after_its_topic_is_created_again_among_groups_of_different_terms(home):
     with launched(home, kafka=True, kafka_port=0, dlog_groups=6) as (cluster, admin):
         admin.create("log", 6)
@@ -290,7 +290,7 @@ def test_a_producer_goes_on_after_its_topic_is_created_again_among_groups_of_dif
             assert all(admin.offsets("log").values())
 
 
-@pytest.mark.long("kafka")
+@pytest.mark.long(30)
 def test_kafkas_clients_cannot_damage_a_view(shared, admin, client, name):
     from cluster.analytics.views import create_sql_view  # Arrow is slow to import
 

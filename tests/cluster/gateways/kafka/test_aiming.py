@@ -14,7 +14,7 @@ from tests.support.waiting import until
 
 
 @pytest.mark.process
-@pytest.mark.long("kafka")
+@pytest.mark.long(10)
 @pytest.mark.parametrize("realistic", [False, True])
 def test_selectors_find_leaders_and_coordinators(home, realistic):
     settings = {"kafka": True, "kafka_port": 0, "realistic": realistic, **PATIENT}

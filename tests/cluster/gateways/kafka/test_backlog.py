@@ -44,6 +44,7 @@ def test_only_acks_all_waits_for_the_followers(desk):
     assert healed_log(desk) == [0, 1, 2]
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("seed", range(20))
 def test_a_broker_that_stays_the_leader_stores_each_record_once_at_its_offset(desk, seed):
     draw = random.Random(seed)
@@ -83,6 +84,7 @@ def stored_at(desk):
     return {int(unpack_records(x.payload)[0].value): n for n, x in batches.items()}
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("seed", range(20))
 def test_beside_a_second_producer_a_surviving_record_has_its_acknowledged_offset(desk, seed):
     draw, offsets = random.Random(seed), {}

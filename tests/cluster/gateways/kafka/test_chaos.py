@@ -24,7 +24,7 @@ from tests.cluster.gateways.kafka.kafka_copier import NO_NEW_BOOTSTRAP
 from tests.support.dlog import WAIT_S, launched, read, settled_leaders
 from tests.support.homes import processes_naming
 
-pytestmark = [pytest.mark.process, pytest.mark.long("kafka")]
+pytestmark = [pytest.mark.process, pytest.mark.long(100)]
 KILLS, EVERY_S, PAUSE_S = 8, 5, 0.02
 
 
@@ -164,6 +164,7 @@ def test_a_pipeline_loses_nothing_and_repeats_nothing(shaken, library):
     print(f"{library}: {len(numbers)} records; the copier started {len(copiers)} times")
 
 
+@pytest.mark.long(30)
 @needs_kcat
 def test_kcat_loses_nothing_and_writes_nothing_twice(shaken, home):
     """A consumer of a group may print a record again after a rebalance: kcat commits only now and then."""

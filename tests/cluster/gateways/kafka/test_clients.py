@@ -57,7 +57,7 @@ def test_kafka_python_gets_back_every_field_and_finds_a_time(servers, admin, top
 
 
 @needs_kcat
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_kcat_creates_a_topic_and_reads_it_to_its_end(servers, shared, capfd):
     def kcat(*words, lines=""):
         command = ["kcat", "-b", servers, "-m", str(WAIT_S), "-t", "by-kcat", *words]
@@ -105,7 +105,7 @@ def test_a_transaction_commits_records_and_offsets_and_a_zombie_is_fenced(server
             assert consumer.poll(WAIT_S).error().code() == confluent.KafkaError._PARTITION_EOF
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_kafka_python_skips_what_it_and_others_have_aborted(servers, admin, topic):
     with TransactionalProducer(admin.endpoints, "native") as native, pytest.raises(KeyError):  # noqa: PT012, SIM117
         with native.transaction():
@@ -144,7 +144,7 @@ def test_a_group_shares_its_partitions_and_a_native_member_continues_at_its_offs
         assert [entry.value for entry in native.poll(WAIT_S)] == [b"20"]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_admin_clients_create_trim_and_delete(servers, admin):
     client = confluent_admin.AdminClient({"bootstrap.servers": servers})
 
@@ -196,13 +196,14 @@ def test_garbage_ends_only_its_own_connection(servers, topic):
     )
 
 
+@pytest.mark.long(10)
 def test_a_long_epoch_fits_into_kafkas_short_one():
     holder = Holder(5 << 16, 100_000)
     assert fields_of(holder)["producer_epoch"] < 1 << 15
     assert holder_of(**fields_of(holder)) == holder
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_native_member_does_not_join_a_group_of_kafkas_clients(servers, admin, topic):
     write(admin, numbered(0, 1), topic)
     with consumer_of(servers, topic) as consumer:
@@ -213,7 +214,7 @@ def test_a_native_member_does_not_join_a_group_of_kafkas_clients(servers, admin,
         consumer.commit(asynchronous=False)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_producer_goes_on_in_a_topic_that_has_forgotten_it(servers, admin, topic):
     with KafkaProducer(bootstrap_servers=servers, enable_idempotence=True) as producer:
         for value in (b"1", b"2"):
@@ -224,7 +225,7 @@ def test_a_producer_goes_on_in_a_topic_that_has_forgotten_it(servers, admin, top
 
 
 @pytest.mark.linux
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_a_request_of_a_closed_connection_does_not_end_a_later_transaction(servers, admin, topic):
     producer = confluent.Producer({"bootstrap.servers": servers, "transactional.id": topic})
     producer.init_transactions(WAIT_S)

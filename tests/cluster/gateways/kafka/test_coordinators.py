@@ -23,7 +23,7 @@ from tests.cluster.gateways.kafka.raw import ask, ask_at, coordinator_of
 from tests.support.dlog import WAIT_S, launched, numbered, write
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long("kafka")]
+pytestmark = [pytest.mark.process, pytest.mark.long(10)]
 ALL = [1, 2, 3]
 SILENCES = b"/dlog/tenures/silences/x"
 REALISTIC = {"kafka": True, "kafka_port": 0, "realistic": True, "failover_ms": 3_000}

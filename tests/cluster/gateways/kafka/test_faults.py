@@ -20,7 +20,7 @@ from tests.cluster.gateways.requests import proof
 from tests.support.dlog import WAIT_S, launched, leaders, numbered, read, settled_leaders, write
 from tests.support.hand import PATIENT
 
-pytestmark = [pytest.mark.process, pytest.mark.long("kafka")]
+pytestmark = [pytest.mark.process, pytest.mark.long(10)]
 NOT_LEADER = errors.NotLeaderForPartitionError.errno
 
 
@@ -100,6 +100,7 @@ def test_an_expired_transaction_cannot_commit(cluster, admin, topic, capfd):
     assert proof(cluster, cluster.client.expire_transaction("all")) == 0
 
 
+@pytest.mark.long(3, core=True)
 def test_a_leader_stays_away_until_the_fault_ends_and_a_producer_follows_it(cluster, admin, topic):
     first, second = settled_leaders(cluster, admin, topic)
     servers = {"bootstrap.servers": cluster.kafka_bootstrap(), "log_level": 0}

@@ -126,7 +126,7 @@ def topic(shared):
     made.socket.close()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_an_offset_outside_the_log_is_out_of_range_at_once(topic):
     topic.write(*[Record(b"x")] * 3)
     topic.admin.trim(topic.name, 0, 1)
@@ -137,7 +137,7 @@ def test_an_offset_outside_the_log_is_out_of_range_at_once(topic):
     assert (part.error_code, offsets_of(part), part.last_stable_offset) == (0, [], 3)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_native_reader_behind_the_end_does_not_wait_for_the_log_to_grow(topic):
     session = topic.admin.session
     reader = Reader(session.router, topic.log, 0, 5)
@@ -145,7 +145,7 @@ def test_a_native_reader_behind_the_end_does_not_wait_for_the_log_to_grow(topic)
     assert isinstance(reading.exception(WAIT_S), BehindEndError)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_only_the_first_batch_exceeds_a_limit_and_all_watermarks_are_current(topic):
     for partition in (0, 0, 1, 1, 2, 2):
         topic.write(Record(bytes(5_000)), partition=partition)
@@ -164,7 +164,7 @@ def test_only_the_first_batch_exceeds_a_limit_and_all_watermarks_are_current(top
     assert counts(everything, limit=6_000, min_bytes=18_000) == [1, 1, 1]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_fetch_waits_for_min_bytes_of_all_its_partitions(topic):
     topic.write(Record(bytes(600)))
     began = time.monotonic()
@@ -176,7 +176,7 @@ def test_a_fetch_waits_for_min_bytes_of_all_its_partitions(topic):
     assert [offsets_of(part) for part in topic.fetched(request)] == [[0, 1], [0]]
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_waiting_consumer_adds_no_marker_and_sees_only_what_is_committed(topic):
     with TransactionalProducer(topic.admin.endpoints, topic.name) as producer:
         for offset in (0, 2, 4):
@@ -187,7 +187,7 @@ def test_a_waiting_consumer_adds_no_marker_and_sees_only_what_is_committed(topic
             assert (offsets_of(part), part.last_stable_offset) == ([offset], offset + 2)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_consumer_ends_an_abandoned_transaction_and_moves_past_it(topic):
     topic.write(Record(b"x"), origin=Origin(1 << 16, transaction=1))
     (part,) = topic.fetch({0: 0})
@@ -198,7 +198,7 @@ def test_a_consumer_ends_an_abandoned_transaction_and_moves_past_it(topic):
     assert topic.offset(-1, isolation_level=1).offset == 2
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_list_offsets_finds_the_highest_timestamp_also_after_a_trim(topic):
     assert topic.offset(-3).offset == -1
     topic.write(*(Record(b"x", time_ms=x) for x in (10, 90, 20)))
@@ -210,14 +210,14 @@ def test_list_offsets_finds_the_highest_timestamp_also_after_a_trim(topic):
     assert (topic.offset(-3).offset, topic.offset(-3).timestamp) == (3, 50)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_only_the_leader_answers(topic):
     topic.connect(topic.now.sequencer % 3 + 1)
     codes = topic.fetch({0: 9})[0].error_code, topic.offset(-1).error_code, topic.epoch_end(1)
     assert codes == (NOT_LEADER,) * 3
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1, core=True)
 def test_leader_epochs_show_no_truncation_after_a_new_term(topic):
     first = topic.now.term
     topic.write(Record(b"x"), Record(b"x"))
@@ -236,7 +236,7 @@ def test_leader_epochs_show_no_truncation_after_a_new_term(topic):
     assert [topic.offset(x).leader_epoch for x in (-2, -1, 0)] == [first, last, first]
 
 
-@pytest.mark.long("kafka")
+@pytest.mark.long(1)
 def test_a_leader_without_a_quorum_reports_no_end_that_its_successor_may_exceed(topic):
     now = topic.now
     with contextlib.ExitStack() as thaw:
@@ -247,7 +247,7 @@ def test_a_leader_without_a_quorum_reports_no_end_that_its_successor_may_exceed(
         assert topic.epoch_end(now.term) == NOT_LEADER
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_a_backlog_arrives_whole_while_the_log_grows(topic):
     for _ in range(12):
         topic.write(Record(bytes(400_000)))
@@ -261,6 +261,7 @@ def test_a_backlog_arrives_whole_while_the_log_grows(topic):
     assert (got, part.high_watermark) == (list(range(13)), 13)
 
 
+@pytest.mark.long(10)
 def test_every_version_of_kafka_3_9_reads_the_same(topic):
     topic.write(Record(b"a"))
     for version in range(4, 18):
@@ -269,6 +270,7 @@ def test_every_version_of_kafka_3_9_reads_the_same(topic):
     assert topic.offset(-5, 8).error_code == errors.UnsupportedVersionError.errno
 
 
+@pytest.mark.long(1)
 def test_the_id_of_a_deleted_topic_does_not_read_its_successor(topic):
     def code():
         return topic.fetch({0: 0}, version=13, max_wait_ms=0)[0].error_code
@@ -283,6 +285,7 @@ def test_the_id_of_a_deleted_topic_does_not_read_its_successor(topic):
     assert code() == errors.UnknownTopicIdError.errno
 
 
+@pytest.mark.long(1)
 def test_a_refusal_names_the_leader(topic):
     now, port = topic.now, topic.socket.getpeername()[1]
     topic.connect(now.sequencer % 3 + 1)
@@ -297,6 +300,7 @@ def test_a_refusal_names_the_leader(topic):
         assert [(x.node_id, x.port) for x in response.node_endpoints] == [(now.sequencer, port)]
 
 
+@pytest.mark.long(10)
 def test_a_fetch_behind_the_end_of_its_last_epoch_is_told_that_end(topic):
     topic.write(Record(b"a"), Record(b"b"))
     (part,) = topic.fetch({0: 1}, version=12, last_epoch=topic.now.term - 1)

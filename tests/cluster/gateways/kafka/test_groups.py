@@ -23,7 +23,7 @@ from dashboard.presenter.view import Picture, Size, View
 from tests.cluster.gateways.kafka.consumers import consumer_of, values_of
 from tests.support.dlog import WAIT_S, launched, numbered, read, write
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
+pytestmark = [pytest.mark.process, pytest.mark.long(1)]
 
 LOADING = errors.CoordinatorLoadInProgressError.errno
 

@@ -12,7 +12,7 @@ from cluster.gateways.kafka.topics import topic_id
 from tests.support.dlog import launched
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long("kafka")]
+pytestmark = [pytest.mark.process, pytest.mark.long(1)]
 
 
 @pytest.fixture(scope="module")

@@ -1,10 +1,8 @@
 """Ordinary Kafka programs with their default timing, on a strict cluster whose brokers are killed and frozen."""
 
 import contextlib
-import os
 import shutil
 import subprocess
-import sys
 import threading
 import time
 from collections import Counter, defaultdict
@@ -21,24 +19,12 @@ from cluster.system.exits import CommandError
 from tests.cluster.gateways.kafka.consumers import consumer_of, values_of
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.process, pytest.mark.long("programs")]
+pytestmark = [pytest.mark.process, pytest.mark.long(100)]
 WAIT_S = 180
 FREEZE_S = 4
 """A client waits for a frozen broker until its request times out, which takes up to a minute by default."""
 NODES = (1, 2, 3)
 MOVED = ("NOT_COORDINATOR", "COORDINATOR_LOAD_IN_PROGRESS", "NOT_LEADER_FOR_PARTITION")
-
-
-def python_with(package):
-    """Return this interpreter, or else the first on PATH, that has a package."""
-    found = (shutil.which("python3", path=directory) for directory in os.get_exec_path())
-    check = f"import importlib.util as u; raise SystemExit(u.find_spec({package!r}) is None)"
-    for python in filter(None, (sys.executable, *found)):
-        if not subprocess.run([python, "-I", "-c", check], check=False).returncode:
-            return python
-    return pytest.skip(
-        f"not installed: {package}; run: pip install {package}, in any environment whose python3 is on PATH"
-    )
 
 
 class Program:
@@ -113,8 +99,9 @@ def shake(cluster, work):
         cluster.wait_for("healthy=all", WAIT_S)
 
 
+@pytest.mark.needs("quixstreams")
 def test_quix_streams_counts_exactly(raftdeck, tmp_path):
-    python = python_with("quixstreams")
+    python = shutil.which("python3")
 
     def started(state):
         arguments = [cluster.kafka_bootstrap(), tmp_path / state]
@@ -142,8 +129,9 @@ def test_quix_streams_counts_exactly(raftdeck, tmp_path):
     assert counts == {word: list(range(1, count + 1)) for word, count in expected.items()}
 
 
+@pytest.mark.needs("aiokafka")
 def test_aiokafka_copies_each_record_once(raftdeck, tmp_path):
-    python = python_with("aiokafka")
+    python = shutil.which("python3")
     with raftdeck.kafka(len(NODES), strict=True) as cluster, following(cluster) as output:
         app = Program(python, "aiokafka_copier.py", [cluster.kafka_bootstrap()], tmp_path / "log")
         with contextlib.closing(app):

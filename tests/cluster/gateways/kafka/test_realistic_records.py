@@ -15,7 +15,7 @@ from tests.cluster.gateways.kafka.batches import plain
 from tests.cluster.gateways.kafka.raw import ask
 from tests.support.dlog import WAIT_S, launched, settled_leaders
 
-pytestmark = [pytest.mark.process, pytest.mark.long("programs")]
+pytestmark = [pytest.mark.process, pytest.mark.long(10)]
 
 
 def produce(cluster, node, batch, acks=1):

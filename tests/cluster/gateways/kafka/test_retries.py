@@ -18,7 +18,7 @@ from tests.cluster.gateways.kafka.batches import NOT_LEADER, plain
 from tests.support.dlog import WAIT_S, launched, read
 from tests.support.hand import PATIENT
 
-pytestmark = [pytest.mark.process, pytest.mark.long("kafka")]
+pytestmark = [pytest.mark.process, pytest.mark.long(10)]
 LED_BY_N1 = {"kafka": True, "kafka_port": 0, "preferred_leader": 1, **PATIENT}
 """After an election, a producer without idempotence may rightly repeat a batch."""
 

@@ -12,7 +12,7 @@ from kafka.protocol.metadata import MetadataRequest
 from tests.cluster.gateways.kafka.raw import ask
 from tests.support.dlog import WAIT_S, launched
 
-pytestmark = [pytest.mark.process, pytest.mark.long("kafka")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3)]
 SESSION_S = 2
 
 
@@ -56,6 +56,7 @@ def send(cluster, topic, **settings):
     return found[0].code() if found[0] else 0
 
 
+@pytest.mark.long(3, core=["leader"])
 @pytest.mark.parametrize("victim", ["leader", "restarted leader", "follower"])
 def test_writes_wait_for_the_session_of_a_killed_broker(cluster, victim):
     topic = create(cluster, [1, 3])
@@ -74,6 +75,7 @@ def test_writes_wait_for_the_session_of_a_killed_broker(cluster, victim):
         )
 
 
+@pytest.mark.long(1, core=True)
 def test_a_stopped_replica_stays_and_stops_the_writes_that_need_it(cluster):
     pair, lone = create(cluster, [1, 2], least=2), create(cluster, [1])
     cluster.node.stop(1)

@@ -14,7 +14,7 @@ from tests.support.packets import inside, needs_packets
 from tests.support.servers import servers
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended"), needs_packets]
+pytestmark = [pytest.mark.process, pytest.mark.long(1), needs_packets]
 LONG_S = 600
 
 
@@ -142,6 +142,7 @@ def test_tcp_delivers_every_byte_through_a_bad_link(cluster, net, verb, options)
     assert strikes(cluster, fault) > 500_000 / 1_500 * options.get("odds", 100) / 100 / 3
 
 
+@pytest.mark.long(1, core=True)
 def test_a_cut_ends_and_tcp_delivers_what_was_sent_during_it(cluster, net):
     link, accepted = net.pair(1, 2)
     cut = cluster.net.cut("n1", peer="n2", seconds=LONG_S)
@@ -187,6 +188,7 @@ def test_a_closed_port_refuses_and_the_switch_answers_for_all_other_addresses(ne
     assert net.socket(1).connect_ex(("10.78.0.1", 9)) == errno.ENETUNREACH
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("verb", ["reset", "cut"])
 def test_both_ends_of_a_clients_idle_connection_are_reset(cluster, net, verb):
     ends, others, of_nodes = net.pair(CLIENTS, 1), net.pair(CLIENTS, 2), net.pair(2, 1)

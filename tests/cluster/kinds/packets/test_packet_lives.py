@@ -36,7 +36,7 @@ def connected(net):
     return link
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_no_run_directory_stays_behind(home):
     more = '[[start]]\nwhen = "bootstrap"\nargs = "--again"'
     with servers(home, toy_recipe(home, PORTS, ON_PACKETS, more), nodes=1) as cluster:
@@ -44,7 +44,7 @@ def test_no_run_directory_stays_behind(home):
     assert not run_dir.exists(), os.listdir(run_dir)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_kill_resets_and_refuses_but_a_power_cut_is_silent_until_the_node_boots(home):
     recipe = toy_recipe(home, PORTS, ON_PACKETS)
     with servers(home, recipe, nodes=2, power_loss=True) as cluster, inside(cluster) as net:
@@ -73,7 +73,7 @@ def test_a_kill_resets_and_refuses_but_a_power_cut_is_silent_until_the_node_boot
         assert ask(door, "role") == "boss"
 
 
-@pytest.mark.long("server-scenarios")
+@pytest.mark.long(10)
 def test_a_data_directory_keeps_its_network(home):
     def launched(data, network):
         program = NodeProgram.of_server(toy_recipe(home), network=network)
@@ -92,7 +92,7 @@ def test_a_data_directory_keeps_its_network(home):
         launched("off", "packets")
 
 
-@pytest.mark.long("server-scenarios")
+@pytest.mark.long(10)
 def test_parts_find_each_other_and_a_door_reaches_a_server_on_its_own_loopback(home):
     local = toy_recipe(home, "{host}", "127.0.0.1", more="overlap_s = 1\n")
     system = home / "system.toml"
@@ -118,7 +118,7 @@ def test_parts_find_each_other_and_a_door_reaches_a_server_on_its_own_loopback(h
             cluster.server_endpoints()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_the_nodes_end_with_the_switch_and_everything_with_the_supervisor(home):
     with servers(home, toy_recipe(home, PORTS, ON_PACKETS), nodes=2) as cluster:
         switch_of(cluster).kill()

@@ -1,7 +1,6 @@
 """Serf, from the manual's recipe. It gossips over UDP and TCP on one port."""
 
 import json
-import shutil
 
 import pytest
 
@@ -30,8 +29,8 @@ def test_the_manual_shows_the_whole_recipe():
 
 
 @pytest.mark.process
-@pytest.mark.long("server-scenarios")
-@pytest.mark.skipif(shutil.which("serf") is None, reason="not installed: serf")
+@pytest.mark.long(30)
+@pytest.mark.needs("serf")
 @needs_packets
 def test_serf_detects_a_partition_on_both_sides_and_heals_it(home):
     spec, everyone = ClusterSpec("serf", home / "data", 3), {"n1", "n2", "n3"}

@@ -6,7 +6,7 @@ import pytest
 from cluster.deck import Deck, VerdictError
 from tests.support.packets import needs_packets
 
-pytestmark = [pytest.mark.process, pytest.mark.long("server-scenarios"), needs_packets]
+pytestmark = [pytest.mark.process, pytest.mark.long(30), needs_packets]
 ON_ETCD = "lossy-links", "power-cut-partition", "random", "wire-bitflip"
 
 

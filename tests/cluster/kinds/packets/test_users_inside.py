@@ -40,7 +40,7 @@ def recipe(home, monkeypatch):
     return path
 
 
-@pytest.mark.long("server-scenarios")
+@pytest.mark.long(30)
 @pytest.mark.parametrize("network", ["packets", "proxy"])
 def test_a_standby_that_checks_by_connect_fails_in_a_partition(home, recipe, network):
     (home / "cut.toml").write_text(CUT)
@@ -49,14 +49,14 @@ def test_a_standby_that_checks_by_connect_fails_in_a_partition(home, recipe, net
     assert (done.returncode, "lost: " in done.stdout) == (1, True), done.stdout + done.stderr
 
 
-@pytest.mark.long("server-scenarios")
+@pytest.mark.long(30)
 def test_a_client_follows_the_address_that_a_server_announces(recipe):
     words = "-n 2 -w g-set --seconds 2 --settle 0.5 --seed 1 -- --never-promote"
     done = run_raftdeck("test", "--server", recipe, "--client", STANDBY, *words.split())
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_the_command_of_a_run_is_among_the_clients_and_can_enter_a_node(recipe):
     script = 'echo "$RAFTDECK_ENDPOINTS $RAFTDECK_HOSTS"; "$@"; raftdeck node exec n2 -- "$@"'
     command = "sh", "-c", script, "sh", sys.executable, "-c", OWN_ADDRESS
@@ -65,7 +65,7 @@ def test_the_command_of_a_run_is_among_the_clients_and_can_enter_a_node(recipe):
     assert (done.returncode, said in done.stdout) == (0, True), done.stdout + done.stderr
 
 
-@pytest.mark.long("server-scenarios")
+@pytest.mark.long(30)
 def test_exec_gives_a_command_the_nodes_address_and_the_users_streams_and_signals(home, recipe):
     spec = ClusterSpec("inside", home / "data", 2)
     with LocalCluster.launch(spec, NodeProgram.of_server(recipe)) as cluster:
@@ -93,7 +93,7 @@ def test_exec_gives_a_command_the_nodes_address_and_the_users_streams_and_signal
             assert (done.returncode, said in done.stderr) == (code, True), done.stderr
 
 
-@pytest.mark.long("server-scenarios")
+@pytest.mark.long(30)
 def test_exec_is_refused_where_the_nodes_share_the_machines_network(home, recipe):
     spec = ClusterSpec("outside", home / "data", 1)
     with LocalCluster.launch(spec, NodeProgram.of_server(recipe, network="proxy")):

@@ -33,6 +33,7 @@ def test_a_wrong_way_to_name_the_program_gets_the_right_one(
     assert remedy in capsys.readouterr().err
 
 
+@pytest.mark.long(1, core=True)
 def test_the_stages_are_listed_in_the_order_of_the_track(capsys):
     assert main(["test", "--list"]) == 0
     found = re.findall(r"\braft-([a-z-]+)", capsys.readouterr().err)
@@ -63,6 +64,7 @@ def test_a_passed_stage_names_the_next(stage, verdict, following, *, capsys, tmp
     assert re.findall("the next stage: raftdeck test (.*)", capsys.readouterr().err) == following
 
 
+@pytest.mark.long(1, core=True)
 def test_the_rest_of_a_long_line_of_code_stays_inside_its_statement():
     for name in own_raft.methods(own_raft.REFERENCE.read_text()):
         for line in own_raft.excerpt(name):

@@ -49,6 +49,7 @@ def assert_own_names(text):
     assert [line for line in lines if re.search(r"(?<!/)(?<!my )\bn3\b", line)] == []
 
 
+@pytest.mark.long(3, core=True)
 def test_a_failing_run_under_faults_shows_only_the_names_of_the_program(node, tmp_path, capsys):
     flags = "-w echo --node-count 3 --time-limit 2 --rate 20 --seed 33 --log-stderr --log-net-send"
     flags += " --nemesis partition,kill --nemesis-interval 0.4"  # the seed cuts off and kills n0
@@ -64,7 +65,7 @@ def test_a_failing_run_under_faults_shows_only_the_names_of_the_program(node, tm
         assert_own_names(capsys.readouterr().out)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3, core=True)
 def test_verbs_take_both_names_and_show_that_of_the_program(node, tmp_path, capsys):
     def run(line, code=0):
         assert main([*line.split(), "--cluster", str(tmp_path / "data")]) == code

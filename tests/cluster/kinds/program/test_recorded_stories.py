@@ -48,6 +48,7 @@ def test_a_vote_is_missing_only_if_the_recording_proves_it(fate, gaps, rules):
     assert [x.rules for x in inquire(evidence, records).offences] == rules
 
 
+@pytest.mark.long(1, core=True)
 def test_the_beginning_of_a_long_message_keeps_its_complete_values():
     fields = {"term": 3, "entries": [{"op": 'a "],{', "key": x} for x in range(40)]}
     body = json.dumps(fields).encode()
@@ -72,7 +73,7 @@ def told(tmp_path, edits, *options):
 
 
 @pytest.mark.process
-@pytest.mark.long("guests")
+@pytest.mark.long(10)
 def test_a_stall_on_real_processes_is_told_with_the_step_that_is_missing(tmp_path):
     edits = {"self.commit = max(self.commit, index)": "pass"}
     text = told(tmp_path, edits, "--time-limit", "4", "--settle", "4", "--rate", "20")
@@ -81,7 +82,7 @@ def test_a_stall_on_real_processes_is_told_with_the_step_that_is_missing(tmp_pat
 
 
 @pytest.mark.process
-@pytest.mark.long("guests")
+@pytest.mark.long(10)
 def test_a_stale_read_on_real_processes_is_followed_from_its_write(tmp_path):
     faults = "--nemesis", "partition", "--nemesis-interval", "3", "--seed", "1"
     text = told(

@@ -16,7 +16,7 @@ from cluster.supervisor.control import Control
 from dashboard.cli.main import main
 from tests.support.paths import GUEST_NODES
 
-pytestmark = [pytest.mark.process, pytest.mark.long("guests")]
+pytestmark = [pytest.mark.process, pytest.mark.long(10)]
 
 NODE = """
 import json, sys

@@ -1,7 +1,6 @@
 """For each workload, a correct small node passes and a wrong one fails, as real processes."""
 
 import json
-import shutil
 import sys
 from pathlib import Path
 
@@ -44,7 +43,7 @@ def objections(tmp_path, capsys):
     return run
 
 
-@pytest.mark.long("guests", "extended")
+@pytest.mark.long(3)
 @pytest.mark.parametrize("flaw", ["correct", "wrong"])
 @pytest.mark.parametrize("name", GUEST_WORKLOADS)
 def test_a_node_in_python(objections, name, flaw):
@@ -52,8 +51,8 @@ def test_a_node_in_python(objections, name, flaw):
     assert found == ({JUDGES[name]: "fail"} if flaw == "wrong" else {})
 
 
-@pytest.mark.long("scenarios")
-@pytest.mark.skipif(not shutil.which("node"), reason="needs Node.js")
+@pytest.mark.long(30)
+@pytest.mark.needs("node")
 @pytest.mark.parametrize("flaw", ["correct", "wrong"])
 def test_a_node_in_javascript_under_partitions(objections, flaw):
     flags = (

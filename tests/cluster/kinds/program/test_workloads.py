@@ -105,10 +105,9 @@ class World:
         return self.stream.getvalue()
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("name", GUEST_WORKLOADS)
-@pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(n, marks=pytest.mark.long("extended")) for n in (1, 2))]
-)
+@pytest.mark.parametrize("seed", [0, 1, 2])
 def test_a_correct_node_passes_although_requests_time_out(name, seed):
     options = Options(workload=name, nodes=NAMES, concurrency=6, seed=seed)
     world = World(options)
@@ -117,6 +116,7 @@ def test_a_correct_node_passes_although_requests_time_out(name, seed):
     assert findings["availability"].facts["availability"] < 1
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("name", GUEST_WORKLOADS)
 def test_a_wrong_node_fails_and_the_stored_history_fails_again(name, tmp_path):
     options = Options(workload=name, nodes=NAMES, concurrency=6)

@@ -1,7 +1,6 @@
 """The manual's examples of declared faults and of `[[start]]`, on the real servers."""
 
 import os
-import shutil
 import subprocess
 
 import pytest
@@ -10,21 +9,12 @@ from cluster.chaos.scenario import load
 from tests.repo.pages import section_of
 from tests.support.packets import needs_packets
 from tests.support.paths import ROOT
+from tests.support.pinned import etcd_on_path
 from tests.support.servers import servers
 
 EXAMPLES = ROOT / "docs" / "examples" / "faults"
 GUIDE = (ROOT / "docs" / "how-to" / "write-a-recipe.md").read_text(encoding="utf-8")
 REFERENCE = (ROOT / "docs" / "reference" / "recipes.md").read_text(encoding="utf-8")
-
-
-def on_real_servers(test):
-    return pytest.mark.process(pytest.mark.long("server-scenarios")(test))
-
-
-def require(*names):
-    for name in names:
-        if not (os.environ.get(name[1:]) if name.startswith("$") else shutil.which(name)):
-            pytest.skip(f"not installed: {name}")
 
 
 @pytest.mark.parametrize("name", ["etcd-upgrade", "etcd-members", "memcached-clock"])
@@ -38,24 +28,30 @@ def test_the_scenarios_of_the_examples_load_without_their_recipes():
     assert len(load(EXAMPLES / "rolling.toml").faults) == 2
 
 
-@on_real_servers
-def test_etcd_is_upgraded_while_it_serves(person):
-    require("etcd", "curl", "$NEW_ETCD")
+@pytest.mark.process
+@pytest.mark.long(30)
+@pytest.mark.needs("etcdctl", "curl")
+def test_etcd_is_upgraded_while_it_serves(request, monkeypatch):
+    if "NEW_ETCD" not in os.environ:
+        with etcd_on_path() as pinned:
+            monkeypatch.setenv("NEW_ETCD", str(pinned))
+    person = request.getfixturevalue("person")
     old, new = (subprocess.check_output([x, "--version"]) for x in ("etcd", os.environ["NEW_ETCD"]))
     assert old.splitlines()[0] != new.splitlines()[0]
     person.follows(section_of(GUIDE, "Upgrade a cluster while it serves"))
 
 
-@on_real_servers
+@pytest.mark.process
+@pytest.mark.long(30)
+@pytest.mark.needs("etcdctl")
 def test_the_members_of_etcd_are_replaced_while_it_serves(person):
-    require("etcd", "etcdctl")
     person.follows(section_of(GUIDE, "Change the members"))
 
 
-@on_real_servers
+@pytest.mark.process
+@pytest.mark.long(30)
+@pytest.mark.needs("memcached", "curl", "libfaketime")
 def test_libfaketime_gives_memcached_a_wrong_clock_until_the_fault_ends(home):
-    require("memcached", "curl", "$LIBFAKETIME")
-
     def is_in_2040():
         words = ["curl", "-s", f"telnet://{cluster.server_endpoints()[1]}"]
         return b"STAT time 222" in subprocess.check_output(words, input=b"stats\r\nquit\r\n")
@@ -71,12 +67,10 @@ def test_the_recipe_of_galera_is_short():
     assert len((EXAMPLES / "galera.toml").read_text(encoding="utf-8").splitlines()) <= 40
 
 
-@on_real_servers
+@pytest.mark.process
+@pytest.mark.long(300)
 @needs_packets
+@pytest.mark.needs("galera")
+@pytest.mark.unprivileged  # as root, rsync cannot write the files of a node
 def test_galera_passes_partitions_and_a_power_cut_of_all_nodes(person):
-    require("mariadbd", "mariadb", "rsync", "$MARIADB", "/usr/bin/python3")
-    if subprocess.run(["/usr/bin/python3", "-c", "import pymysql"], check=False).returncode:
-        pytest.skip("not installed: python3-pymysql")
-    if os.geteuid() == 0:
-        pytest.skip("as root, rsync's daemon cannot write the files of a node")
     person.follows(section_of(GUIDE, "Galera, after all nodes have died"))

@@ -23,8 +23,6 @@ from tests.support.packets import needs_packets
 from tests.support.servers import ask, servers, toy_recipe
 from tests.support.waiting import until
 
-extended = pytest.mark.long("extended")
-
 FLAG = """
 [faults.flag]
 begin = [{ command = "echo id=7{node}", expect = 'id=(?P<id>\\d+)' }, { command = "touch flag{found.id}" }]
@@ -59,7 +57,7 @@ def with_modes(home):
     return toy_recipe(home, '{args}"', env, MODES)
 
 
-@extended
+@pytest.mark.long(3)
 @pytest.mark.process
 def test_a_fault_is_proved_on_each_node_and_ends_by_itself_or_with_the_cluster(home):
     with servers(home, toy_recipe(home, more=FLAG), nodes=2) as cluster:
@@ -80,7 +78,7 @@ def test_a_fault_is_proved_on_each_node_and_ends_by_itself_or_with_the_cluster(h
     assert flags(home) == []
 
 
-@pytest.mark.long("server-scenarios")
+@pytest.mark.long(10)
 @pytest.mark.process
 @pytest.mark.parametrize(
     ("old", "new", "said", "is_doubt"),
@@ -105,7 +103,7 @@ def test_a_failed_step_or_proof_is_reported_and_undone_and_never_counts(
         cluster.wait_for(lambda _: all(map(has_ended, children)), 60)
 
 
-@extended
+@pytest.mark.long(3)
 @pytest.mark.process
 @pytest.mark.parametrize(
     ("old", "new"),
@@ -122,7 +120,7 @@ def test_down_cuts_a_slow_beginning_or_proof_short_so_that_the_end_runs(home, ol
     assert flags(home) == []
 
 
-@pytest.mark.long("server-scenarios")
+@pytest.mark.long(10)
 @pytest.mark.process
 def test_a_proof_that_holds_without_the_fault_does_not_count(home):
     more = """
@@ -148,7 +146,7 @@ def test_a_proof_that_holds_without_the_fault_does_not_count(home):
         assert [x.strikes for x in cluster.faults()] == [0, 0, 1, 1, 1]
 
 
-@pytest.mark.long("server-scenarios")
+@pytest.mark.long(10)
 @pytest.mark.process
 def test_a_fault_that_is_healed_while_it_waits_says_only_that(home):
     gate = '["sh", "-c", "touch waits; until test -e go; do sleep 0.05; done"], timeout_s = 60'
@@ -173,7 +171,7 @@ def has_ended(pid):
         return True
 
 
-@pytest.mark.long("server-scenarios")
+@pytest.mark.long(10)
 @pytest.mark.process
 def test_a_failed_end_takes_the_strike_back(home):
     with servers(home, toy_recipe(home, more=FLAG.replace("rm ", "rmdir ")), nodes=1) as cluster:
@@ -182,7 +180,7 @@ def test_a_failed_end_takes_the_strike_back(home):
         assert [x.strikes for x in cluster.faults()] == [0]
 
 
-@pytest.mark.long("server-scenarios")
+@pytest.mark.long(10)
 @pytest.mark.process
 def test_heal_exits_with_3_only_if_an_end_that_it_ran_has_failed(home):
     def heal():
@@ -204,7 +202,7 @@ def test_heal_exits_with_3_only_if_an_end_that_it_ran_has_failed(home):
         assert heal().returncode == 0
 
 
-@extended
+@pytest.mark.long(10)
 @pytest.mark.process
 def test_a_node_keeps_its_changes_through_restarts_and_a_lasting_one_through_down(home):
     recipe = with_modes(home)
@@ -226,7 +224,7 @@ def test_a_node_keeps_its_changes_through_restarts_and_a_lasting_one_through_dow
         assert "the end of the fault loud on n2 has never run" in [x.text for x in cluster.events()]
 
 
-@pytest.mark.long("server-scenarios")
+@pytest.mark.long(10)
 @pytest.mark.process
 def test_a_program_that_does_not_start_stops_the_upgrade_and_the_old_one_starts_again(home):
     recipe = with_modes(home)
@@ -240,7 +238,7 @@ def test_a_program_that_does_not_start_stops_the_upgrade_and_the_old_one_starts_
         assert words(cluster, 1) == []
 
 
-@pytest.mark.long("server-scenarios")
+@pytest.mark.long(10)
 @pytest.mark.process
 def test_a_wipe_removes_the_files_and_repeats_the_setup(home):
     more = """
@@ -256,7 +254,7 @@ def test_a_wipe_removes_the_files_and_repeats_the_setup(home):
         assert not (home / "data/n1/files/words.log").exists()
 
 
-@pytest.mark.long("server-scenarios")
+@pytest.mark.long(10)
 @pytest.mark.process
 def test_the_fault_of_a_part_strikes_only_its_nodes(home):
     toy_recipe(home, 'leader = "boss"', 'leader = "boss"\noverlap_s = 1').rename(home / "a.toml")
@@ -269,7 +267,7 @@ def test_the_fault_of_a_part_strikes_only_its_nodes(home):
         assert cluster.node.fault("random", "flag", seconds=600, seed=1).nodes == (3,)
 
 
-@pytest.mark.long("server-scenarios")
+@pytest.mark.long(10)
 @pytest.mark.process
 @needs_packets
 def test_with_packets_a_command_runs_inside_the_network_also_while_its_node_is_down(home):
@@ -287,7 +285,7 @@ def test_with_packets_a_command_runs_inside_the_network_also_while_its_node_is_d
         assert words(cluster, 2) == []
 
 
-@extended
+@pytest.mark.long(1)
 @pytest.mark.process
 @pytest.mark.parametrize(
     ("old", "new", "said"),

@@ -19,8 +19,6 @@ from tests.support.commands import call_raftdeck
 from tests.support.parts import system_recipe
 from tests.support.servers import ask, servers, toy_recipe
 
-extended = pytest.mark.long("extended")
-
 
 @pytest.mark.parametrize(
     ("old", "new", "said"),
@@ -113,7 +111,7 @@ def test_only_a_size_that_a_scenario_has_chosen_gets_a_note(tmp_path, asked, not
     assert (scenario.cluster.nodes, bool(scenario.changes)) == (6, noted)
 
 
-@extended
+@pytest.mark.long(1)
 @pytest.mark.parametrize("words", [("up", "--detach"), ("test", "random"), ("run", "--", "true")])
 def test_a_command_refuses_every_size_but_that_of_the_parts(tmp_path, words):
     verb, *rest = words
@@ -134,7 +132,7 @@ def test_a_nemesis_strikes_only_the_nodes_and_links_that_it_is_given():
 
 
 @pytest.mark.process
-@extended
+@pytest.mark.long(10)
 def test_parts_start_in_order_find_each_other_and_are_struck_one_by_one(home):
     recipe = system_recipe(home)
     with servers(home, recipe) as cluster:
@@ -161,7 +159,7 @@ def test_parts_start_in_order_find_each_other_and_are_struck_one_by_one(home):
 
 
 @pytest.mark.process
-@extended
+@pytest.mark.long(10, core=True)
 def test_two_leaders_of_one_part_fail_the_test(home):
     def asked_s(frame):
         return min(frame.node(node).server.ready_ns for node in (3, 4)) / 1e9

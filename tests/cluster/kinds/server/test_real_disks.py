@@ -28,7 +28,7 @@ def lost_in_a_cut(cluster):
     return load.lost
 
 
-@pytest.mark.long("servers")
+@pytest.mark.long(10, core=True)
 @pytest.mark.parametrize("flags", [[], ["--unsafe-no-fsync"]])
 def test_etcd_loses_acknowledged_writes_only_without_syncs(home, pinned_etcd, flags):
     with servers(home, "etcd", *flags, nodes=1, power_loss=True) as cluster:
@@ -36,7 +36,7 @@ def test_etcd_loses_acknowledged_writes_only_without_syncs(home, pinned_etcd, fl
     assert lost > 100 if flags else lost == 0
 
 
-@pytest.mark.long("server-scenarios")
+@pytest.mark.long(100)
 @pytest.mark.parametrize("properties", [{}, {"log.flush.interval.messages": 1}])
 def test_kafka_loses_acknowledged_records_only_without_syncs(home, pinned_kafka, properties):
     with Deck(home).kafka(1, real=True, properties=properties, power_loss=True) as cluster:

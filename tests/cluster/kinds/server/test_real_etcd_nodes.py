@@ -11,7 +11,7 @@ from cluster.load.etcd import EtcdTarget
 from tests.support.commands import call_raftdeck
 from tests.support.servers import servers
 
-pytestmark = [pytest.mark.process, pytest.mark.long("servers")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3)]
 
 
 def gateway(cluster):

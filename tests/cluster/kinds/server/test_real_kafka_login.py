@@ -6,7 +6,7 @@ from kafka import KafkaProducer
 from cluster.deck import Deck
 from cluster.view import kafka
 
-pytestmark = [pytest.mark.process, pytest.mark.long("server-scenarios")]
+pytestmark = [pytest.mark.process, pytest.mark.long(100)]
 PROPERTIES = {
     "listener.security.protocol.map": "CLIENT:SASL_PLAINTEXT,BROKER:PLAINTEXT,CONTROLLER:PLAINTEXT",
     "sasl.enabled.mechanisms": "PLAIN",

@@ -11,7 +11,7 @@ from cluster.view import kafka
 from cluster.view.selectors import select
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.process, pytest.mark.long("servers")]
+pytestmark = [pytest.mark.process, pytest.mark.long(100)]
 WAIT_S = 180
 GROUP, TRANSACTION = 0, 1
 

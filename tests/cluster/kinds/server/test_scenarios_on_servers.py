@@ -36,6 +36,7 @@ def fit(scenario, api="etcd"):
     return fitted(adapted(scenario, api), api, api)
 
 
+@pytest.mark.long(3, core=True)
 @needs_watcher
 def test_every_scenario_fits_or_is_refused_and_a_fitted_one_can_be_run_again(tmp_path):
     fitting = {*ON_ETCD, *OF_DISKS, *ONLY_BY_NAME}
@@ -49,6 +50,7 @@ def test_every_scenario_fits_or_is_refused_and_a_fitted_one_can_be_run_again(tmp
         assert fit(load(tmp_path / "again.toml")) == first
 
 
+@pytest.mark.long(1, core=True)
 @needs_watcher
 def test_only_a_scenario_with_a_disk_fault_watches_the_server(tmp_path):
     watched = [
@@ -123,7 +125,7 @@ def test_arguments_that_do_not_fit_are_refused_before_the_start(arguments, reaso
 
 
 @pytest.mark.process
-@pytest.mark.long("extended")
+@pytest.mark.long(10)
 def test_a_recipe_of_a_user_gets_a_verdict(home):
     deck = Deck(home)
     with deck.cluster(2, server=toy_recipe(home)) as cluster:
@@ -169,7 +171,7 @@ def test_a_knob_after_a_fault_that_has_not_struck(slow):
 
 
 @pytest.mark.process
-@pytest.mark.long("servers")
+@pytest.mark.long(30)
 def test_the_option_for_a_suite_skips_only_impossible_faults(pinned_etcd, home):
     (home / "test_suite.py").write_text(SUITE)
     command = [sys.executable, "-m", "pytest", "-rsf", "--raftdeck-real", "--basetemp=temp"]
@@ -181,11 +183,11 @@ def test_the_option_for_a_suite_skips_only_impossible_faults(pinned_etcd, home):
 
 
 @pytest.mark.process
-@pytest.mark.long("server-scenarios")
+@pytest.mark.long(30)
 @pytest.mark.parametrize(
     ("server", "name"),
     [
-        pytest.param("etcd", "heal-leader-crash", marks=pytest.mark.long("servers")),
+        ("etcd", "heal-leader-crash"),
         *(("etcd", name) for name in ON_ETCD if name != "heal-leader-crash"),
         *(
             ("kafka", name)

@@ -26,7 +26,7 @@ from node.fault_fields import FILES, JOURNAL
 from tests.support.servers import ask, servers, toy_recipe
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3)]
 needs_watcher = pytest.mark.skipif(bool(refusal()), reason=str(refusal()))
 WAIT_S = 60
 JOURNAL_NODE = Path(__file__).parents[1] / "program" / "nodes" / "own_journal.py"
@@ -60,6 +60,7 @@ def watched(home):
     assert not (cluster.spec.node_dir(1) / JOURNAL).exists()
 
 
+@pytest.mark.long(10, core=True)
 @needs_watcher
 def test_a_cut_loses_exactly_what_was_not_synced_whatever_came_before(watched):
     def kill_and_start():
@@ -122,6 +123,7 @@ def judged(home, strike, last_word):
     return deck.results[0]
 
 
+@pytest.mark.long(10, core=True)
 @needs_watcher
 def test_a_server_may_end_after_a_disk_error_and_not_after_a_slow_sync(home):
     def slow(cluster):
@@ -175,6 +177,7 @@ def test_files_are_damaged_by_a_pattern_without_a_watcher(home):
         assert [path.name for path in (cluster.spec.node_dir(1) / FILES).iterdir()] == ["role"]
 
 
+@pytest.mark.long(3, core=True)
 @needs_watcher
 @pytest.mark.parametrize(("arguments", "verdict"), [(["sync"], Verdict.PASS), ([], Verdict.FAIL)])
 def test_a_program_passes_a_cut_only_if_it_syncs_its_own_file(home, arguments, verdict):
@@ -245,6 +248,7 @@ ELSEWHERE = "import os; os.environ['RAFTDECK_NODE_DIR'] = os.path.dirname(__file
 NOWHERE = "import os, tempfile; os.environ['RAFTDECK_NODE_DIR'] = tempfile.mkdtemp(dir=os.path.dirname(__file__))"
 
 
+@pytest.mark.long(3, core=True)
 @needs_watcher
 @pytest.mark.parametrize(
     ("prelude", "warning"),
@@ -302,6 +306,7 @@ def test_the_fixture_does_not_watch_a_program_that_cannot_start_without_aio(home
     assert deck.results[0].verdict is Verdict.PASS
 
 
+@pytest.mark.long(3, core=True)
 @needs_watcher
 def test_a_later_end_after_a_refused_call_is_unknown(home):
     deck, command = Deck(home), node_after(home, needs_aio("os.path.exists(__file__ + '.aio')"))
@@ -314,6 +319,7 @@ def test_a_later_end_after_a_refused_call_is_unknown(home):
     assert "may need io_setup" in str(deck.results[0])
 
 
+@pytest.mark.long(3, core=True)
 @needs_watcher
 def test_a_killed_or_frozen_server_loses_its_power_too(watched):
     say(watched, "write lost")

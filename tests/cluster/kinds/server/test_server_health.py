@@ -28,7 +28,6 @@ from node.status.metrics import NodeSnapshot
 from tests.support.servers import ask, servers, toy_recipe
 
 pytestmark = pytest.mark.process
-extended = pytest.mark.long("extended")
 ROLE = '[role]\nsend = "role\\n"\nleader = "boss"'
 READY = '[ready]\nsend = "role\\n"\nexpect = "boss$|worker"\n'
 COMMANDS = '[ready]\ncommand = "ready"\n[role]\ncommand = "role"\nleader = "boss"'
@@ -42,7 +41,7 @@ def exported_health(frame):
     return [point.value for point in own_points(frame) if point.family is HEALTHY]
 
 
-@extended
+@pytest.mark.long(3)
 @pytest.mark.parametrize("probes", [READY, READY + ROLE], ids=["ready", "both"])
 def test_a_server_that_reports_trouble_is_not_healthy_until_it_recovers(home, probes):
     with servers(home, toy_recipe(home, ROLE, probes), nodes=1) as cluster:
@@ -59,7 +58,7 @@ def test_a_server_that_reports_trouble_is_not_healthy_until_it_recovers(home, pr
         assert exported_health(cluster.wait_for("healthy=all", 60)) == [True]
 
 
-@extended
+@pytest.mark.long(3, core=True)
 def test_a_run_fails_if_a_server_hangs_just_before_its_end(home, monkeypatch):
     deck, recipe = Deck(home / "runs"), toy_recipe(home, ROLE, READY)
     recipe.write_text("stop_timeout_s = 0.1\n" + recipe.read_text())
@@ -74,7 +73,7 @@ def test_a_run_fails_if_a_server_hangs_just_before_its_end(home, monkeypatch):
     assert deck.results[0].verdict == "fail"
 
 
-@extended
+@pytest.mark.long(3)
 def test_a_server_that_is_slow_to_stop_is_not_accused(home):
     recipe = toy_recipe(home)
     recipe.write_text("stop_timeout_s = 3\n" + recipe.read_text())
@@ -84,7 +83,7 @@ def test_a_server_that_is_slow_to_stop_is_not_accused(home):
         assert "hindered" not in [event.kind for event in cluster.events()[before:]]
 
 
-@extended
+@pytest.mark.long(3, core=True)
 def test_a_step_waits_for_another_leader_than_the_one_that_it_names(home):
     with servers(home, toy_recipe(home), nodes=2) as cluster:
         player = Player(cluster, Evidence(Scenario(""), 1), lambda: 0.0)
@@ -97,7 +96,7 @@ def test_a_step_waits_for_another_leader_than_the_one_that_it_names(home):
         assert end.value.value is None
 
 
-@extended
+@pytest.mark.long(1)
 def test_a_binary_probe_sends_and_matches_any_byte(home):
     role = "[role]\nsend_hex = 'dd 00\t0A'\nleader = '\\xdd\\x01'\nterm = '\\xff(\\d+)'"
     recipe = toy_recipe(home, ROLE, role)
@@ -176,7 +175,7 @@ def test_ready_is_a_test_of_health_once_it_has_held_twice_in_a_row(
     assert [read() for _ in readings.split()] == readings.split()
 
 
-@extended
+@pytest.mark.long(3)
 def test_a_run_whose_ready_holds_only_once_passes_and_says_so(home):
     deck, recipe = Deck(home / "runs"), toy_recipe(home, ROLE, '[ready]\ncommand = "mkdir tables"')
     with deck.cluster(1, server=recipe) as cluster:

@@ -22,7 +22,6 @@ from tests.support.servers import TOY, ask, servers, toy_recipe
 from tests.support.waiting import has_ended, until
 
 pytestmark = pytest.mark.process
-extended = pytest.mark.long("extended")
 SECOND = f'[[run]]\ncommand = ["{{program}}", "-IS", "{TOY}", "{{host}}", "{{listen.other}}"]\n'
 
 
@@ -49,7 +48,7 @@ def test_the_leader_of_a_recipe_is_paused_killed_and_started_again(home):
         assert ask(address, "role") == "boss"
 
 
-@extended
+@pytest.mark.long(3)
 def test_a_second_up_keeps_ports_and_files_and_skips_the_setup(home):
     setup = """[[setup]]\ncommand = ["{program}", "-ISc", "open('count', 'a').write('{name}')"]"""
     recipe, data = toy_recipe(home, more=setup), home / "data"
@@ -86,7 +85,7 @@ def test_a_second_up_keeps_ports_and_files_and_skips_the_setup(home):
     assert not data.exists()
 
 
-@extended
+@pytest.mark.long(1)
 @pytest.mark.parametrize(
     ("old", "new", "said"),
     [
@@ -101,7 +100,7 @@ def test_a_server_that_cannot_start_fails_up_with_its_last_lines(home, old, new,
     assert all(text in done.stderr for text in said), done.stderr
 
 
-@extended
+@pytest.mark.long(3)
 def test_no_process_survives_a_killed_supervisor_even_if_paused_or_in_its_own_session(home):
     with servers(home, toy_recipe(home, more=SECOND), "--daemon", "--stubborn", nodes=2) as cluster:
         cluster.node.pause("n1")
@@ -111,7 +110,7 @@ def test_no_process_survives_a_killed_supervisor_even_if_paused_or_in_its_own_se
         until(lambda: all(map(has_ended, everything)))
 
 
-@extended
+@pytest.mark.long(3)
 def test_a_node_crashes_with_any_of_its_commands_and_a_failed_start_says_why(home):
     ready = '[ready]\nport = "other"\nget = "/"\nexpect = "boss"\n'
     with servers(home, toy_recipe(home, more=SECOND + ready), nodes=1) as cluster:
@@ -127,7 +126,7 @@ def test_a_node_crashes_with_any_of_its_commands_and_a_failed_start_says_why(hom
             cluster.node.start("n1")
 
 
-@extended
+@pytest.mark.long(3)
 def test_without_terms_the_newest_claim_leads_and_a_stubborn_server_is_killed(home):
     recipe = toy_recipe(home, 'send = "role\\n"', 'command = "cat role"')
     recipe.write_text("stop_timeout_s = 0.2\n" + recipe.read_text())
@@ -143,7 +142,7 @@ def test_without_terms_the_newest_claim_leads_and_a_stubborn_server_is_killed(ho
         assert cluster.node.stop("leader").states == {"n1": "killed"}
 
 
-@extended
+@pytest.mark.long(3)
 def test_a_server_that_never_becomes_ready_times_out_with_its_answer(home):
     recipe = toy_recipe(home, more='[ready]\nsend = "a\\n"\nexpect = "PONG"')
     spec = ClusterSpec("late", home / "data", 1)
@@ -173,7 +172,7 @@ while time.monotonic() < deadline and os.path.exists("lock"):
 """
 
 
-@extended
+@pytest.mark.long(3)
 @pytest.mark.linux
 def test_a_server_that_goes_into_the_background_ends_with_its_failed_start(home):
     def is_free(lock):
@@ -188,7 +187,7 @@ def test_a_server_that_goes_into_the_background_ends_with_its_failed_start(home)
         until(lambda: is_free(lock))
 
 
-@extended
+@pytest.mark.long(3, core=True)
 @pytest.mark.linux
 def test_a_server_that_is_no_process_of_its_node_is_refused(home):
     (recipe := home / "far.toml").write_text(
@@ -204,7 +203,7 @@ def test_a_server_that_is_no_process_of_its_node_is_refused(home):
             cluster.wait_ready(90)
 
 
-@extended
+@pytest.mark.long(3, core=True)
 def test_a_start_names_rival_leaders_and_an_advertised_port_that_is_taken(home):
     spec, recipe = ClusterSpec("two", home / "data", 2), toy_recipe(home, "worker", "boss")
     with LocalCluster.launch(spec, NodeProgram.of_server(recipe)) as cluster:
@@ -218,7 +217,7 @@ def test_a_start_names_rival_leaders_and_an_advertised_port_that_is_taken(home):
             cluster.node.start("n1")
 
 
-@extended
+@pytest.mark.long(3)
 @pytest.mark.linux  # elsewhere a bound port cannot be taken
 def test_a_node_ends_if_its_advertised_port_is_taken_before_the_server_listens(home):
     with servers(home, toy_recipe(home), nodes=1) as cluster:

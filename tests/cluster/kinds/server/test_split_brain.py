@@ -58,6 +58,7 @@ def test_an_old_leader_that_fails_its_check_of_readiness_still_claims_to_lead():
     assert "n4 did not step down" in "".join(failures(judged(old)))
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     "old",
     [

@@ -12,8 +12,6 @@ from cluster.system.exits import OperationFailedError, UsageError
 from tests.support.servers import ask, servers, toy_recipe
 from tests.support.waiting import until
 
-extended = pytest.mark.long("extended")
-
 STARTS = """
 [[start]]
 when = "first"
@@ -39,7 +37,7 @@ def words(cluster):
     return [" ".join(json.loads(ask(x, "words"))) for x in cluster.server_endpoints().values()]
 
 
-@extended
+@pytest.mark.long(10)
 @pytest.mark.process
 def test_after_all_nodes_have_died_the_most_advanced_one_bootstraps(home):
     recipe = toy_recipe(home, more=STARTS)
@@ -63,7 +61,7 @@ def test_after_all_nodes_have_died_the_most_advanced_one_bootstraps(home):
         assert words(cluster) == ["--at=9", "--at=10 --bootstrap", "--at=10"]
 
 
-@pytest.mark.long("server-scenarios")
+@pytest.mark.long(10)
 @pytest.mark.process
 @pytest.mark.parametrize(("new", "old", "said"), [(2, 1, "--at=0 --bootstrap"), (1, 2, "--at=0")])
 def test_a_node_that_was_never_ready_is_joined_only_if_it_founds_the_cluster(home, new, old, said):
@@ -90,7 +88,7 @@ def is_answering(cluster, node):
         return False
 
 
-@pytest.mark.long("server-scenarios")
+@pytest.mark.long(10)
 @pytest.mark.process
 def test_a_wiped_first_node_does_not_found_a_second_cluster(home):
     with servers(home, toy_recipe(home, more=STARTS), nodes=2) as cluster:
@@ -98,7 +96,7 @@ def test_a_wiped_first_node_does_not_found_a_second_cluster(home):
         assert words(cluster) == ["--at=0", ""]
 
 
-@pytest.mark.long("server-scenarios")
+@pytest.mark.long(10)
 @pytest.mark.process
 def test_a_start_command_that_fails_ends_the_node_with_its_output(home):
     more = STARTS.replace("wc -c <words.log", "echo no position")

@@ -11,7 +11,6 @@ from cluster.view.servers import why_not_ready
 from tests.support.servers import servers, toy_recipe
 
 pytestmark = pytest.mark.process
-extended = pytest.mark.long("extended")
 
 JOIN = """
 import pathlib, socket, sys
@@ -35,7 +34,7 @@ command = "{program} -IS {recipe_dir}/join.py {lists.ports}"
 """
 
 
-@extended
+@pytest.mark.long(3)
 def test_an_init_that_makes_the_nodes_ready_is_retried_and_then_never_repeated(home):
     (home / "join.py").write_text(JOIN)
     recipe, attempts = toy_recipe(home, more=INIT), home / "data" / "attempts"
@@ -48,7 +47,7 @@ def test_an_init_that_makes_the_nodes_ready_is_retried_and_then_never_repeated(h
     assert "not yet" in (home / "data" / "n1" / "node.log").read_text()
 
 
-@extended
+@pytest.mark.long(3)
 @pytest.mark.parametrize(
     ("script", "said"),
     [
@@ -65,7 +64,7 @@ def test_an_init_that_never_succeeds_keeps_the_cluster_from_being_ready(home, sc
             cluster.wait_ready(0.1)
 
 
-@extended
+@pytest.mark.long(3)
 def test_the_others_wait_for_the_first_node_but_only_before_their_first_start(home):
     more = """expect = "boss|worker"\n[[setup]]\non = "others"\ncommand = "cp ../../n1/files/role copy"\n"""
     recipe = toy_recipe(home, "ports =", 'after = "first"\nports =', more)

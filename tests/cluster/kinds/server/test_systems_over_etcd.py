@@ -1,7 +1,5 @@
 """The examples of parts and shards on real servers, and further programs that elect a leader through etcd."""
 
-import os
-import shutil
 import subprocess
 import time
 
@@ -10,7 +8,7 @@ import pytest
 from cluster.deck import Deck, VerdictError
 from tests.support.paths import ROOT
 
-pytestmark = [pytest.mark.process, pytest.mark.long("server-scenarios"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.process, pytest.mark.long(30), pytest.mark.timeout(900)]
 
 EXAMPLES = ROOT / "docs" / "examples"
 FORGETS = 'return mine["until"] > time.monotonic()', 'return mine["until"] > 0'
@@ -60,14 +58,6 @@ def watch(cluster, seconds):
     )
 
 
-def require(*programs):
-    for program in programs:
-        if shutil.which(program) is None:
-            pytest.skip(f"not installed: {program}")
-    if "postgres" in programs and os.geteuid() == 0:
-        pytest.skip("PostgreSQL refuses to run as root")
-
-
 def test_the_guide_shows_the_recipe_of_the_example():
     recipe = (EXAMPLES / "parts" / "election.toml").read_text().partition("\n")[2]
     assert recipe in (ROOT / "docs" / "how-to" / "write-a-recipe.md").read_text()
@@ -98,8 +88,10 @@ def test_an_election_passes_only_if_it_is_right(home, pinned_etcd, name):
             run()
 
 
+@pytest.mark.long(100)
+@pytest.mark.needs("patroni", "postgres")
+@pytest.mark.unprivileged
 def test_patroni_fails_over_when_its_leader_loses_etcd(home, pinned_etcd):
-    require("patroni", "postgres", "psql")
 
     def sql(node, text):
         port = cluster.server_endpoints("db:sql")[node].rpartition(":")[2]
@@ -118,14 +110,15 @@ def test_patroni_fails_over_when_its_leader_loses_etcd(home, pinned_etcd):
         assert sql(new, "table dishes").split() == ["pizza", "soup"]
 
 
+@pytest.mark.needs("postgres")
+@pytest.mark.unprivileged
 def test_replicas_of_postgres_copy_a_primary_that_is_ready(home):
-    require("postgres", "pg_basebackup", "psql")
     with Deck(home / "out").cluster(server=EXAMPLES / "postgres-replicas.toml") as cluster:
         assert (cluster.frame().leaders(), cluster.frame().healthy()) == ((1,), (1, 2, 3))
 
 
+@pytest.mark.needs("valkey-server")
 def test_a_replica_of_valkey_cluster_replaces_one_of_three_leaders(home):
-    require("valkey-server", "valkey-cli")
 
     def has_synced(address):
         words = ["valkey-cli", "-u", f"redis://{address}", "info", "replication"]

@@ -40,6 +40,7 @@ def changed(frames, **fields):
     return [*frames[:-1], replace(frames[-1], **fields)]
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("size", [SMALL, MIDDLE, LARGE])
 @pytest.mark.parametrize("nodes", [3, 5, 11])
 def test_it_shows_leader_commit_batching_throughput_and_the_last_event(nodes, size):
@@ -137,7 +138,7 @@ def test_a_small_rate_is_never_rounded_to_zero():
 
 
 @pytest.mark.parametrize("page", [cluster_rows, overview_rows])
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_page_fills_every_size_exactly(page):
     for scene, nodes in zip(SCENES, (1, 3, 4, 5, 7, 9, 11, 15, 25, 5), strict=True):
         picture = picture_of(frames_of(scene, nodes, step_ms=2_000))

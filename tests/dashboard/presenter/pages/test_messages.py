@@ -40,6 +40,7 @@ def labels(rig):
     return [label(line) for line in rig.controller.traffic.lines]
 
 
+@pytest.mark.long(1, core=True)
 def test_an_election_looks_as_it_did_and_shows_why_the_node_won(make_rig):
     parts = []
     for nodes in (3, 5, 11):
@@ -58,7 +59,7 @@ def test_an_election_looks_as_it_did_and_shows_why_the_node_won(make_rig):
     assert "\n".join(parts) == GOLDEN.read_text(encoding="utf-8")
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_any_participants_fit_any_screen(make_rig):
     rig = make_rig(nodes=25)
     script = election(rig)
@@ -296,7 +297,7 @@ def test_the_filter_of_a_slide_does_not_give_the_answer_away(rig):
     assert "discard" not in screen(rig)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_the_footer_says_how_to_leave_the_page_at_80_columns(rig):
     rig.press("M")
 

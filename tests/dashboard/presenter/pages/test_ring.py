@@ -29,6 +29,7 @@ def message(at_ms, kind="Vote", fate="delivered", took_ms=0, **more):
     return MessageRecord(sequence=at_ms, at_us=at_ms * 1000, kind=kind, fate=fate, **fields)
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("size", [Size(80, 15), SMALL, LARGE])
 @pytest.mark.parametrize("nodes", range(1, 10))
 def test_each_node_has_its_role_and_term_where_a_click_finds_it(nodes, size):
@@ -46,7 +47,7 @@ def test_each_node_has_its_role_and_term_where_a_click_finds_it(nodes, size):
     assert "?" not in drawn(picture, size, ascii_only=True)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 @pytest.mark.parametrize("nodes", [2, 5, 8, 15, 25])
 def test_no_size_is_exceeded(nodes):
     linked, walled = scene(nodes, "net deaf n1 --peer n2"), scene(nodes, "net deaf n1")
@@ -89,6 +90,7 @@ def regions(picture, size):
     return sorted(filter(None, found))
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("nodes", "fault", "sides"),
     [

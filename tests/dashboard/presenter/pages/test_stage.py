@@ -103,6 +103,7 @@ def test_terms_never_run_together_in_ascii(rows):
     assert re.findall(r"\d+", text) == ["1", "2", "4"]
 
 
+@pytest.mark.long(1, core=True)
 def test_the_commit_mark_divides_any_log_at_its_commit_index():
     rng, state = random.Random(1), cluster(contents=()).nodes[0].group()
     for _ in range(300):

@@ -11,9 +11,9 @@ import struct
 import subprocess
 from pathlib import Path
 
+from scripts import _tools
 from tests.node.disk.real_ext4.programs import PAGE, SETUP, SYNCS, Step, text_of
 from tests.node.disk.rig import contents
-from tests.support.paths import ROOT
 
 SECTOR = 512
 FILE_SYSTEM_BYTES = 12 << 20
@@ -31,9 +31,7 @@ _FILE_BYTES = bytes([0, *range(ord("A"), ord("z") + 1)])
 
 def kernel():
     """Return the path of the guest's kernel, or None."""
-    if given := os.environ.get("TEST_KERNEL"):
-        return Path(given)
-    return max((ROOT / "build/kernel/boot").glob("vmlinuz-*"), default=None)
+    return Path(os.environ["TEST_KERNEL"]) if _tools.find("kernel") else None
 
 
 def missing():
@@ -44,10 +42,7 @@ def missing():
         if not shutil.which(tool, path=_ENVIRONMENT["PATH"]):
             return f"it needs {tool}, from Debian's package {package}"
     if not (path := kernel()) or not path.is_file():
-        return (
-            "it needs a kernel with NVMe and ext4 built in: set TEST_KERNEL to its vmlinuz, or get Debian's"
-            " with `apt-get download linux-image-VERSION-cloud-amd64` and `dpkg-deb -x linux-image-*.deb build/kernel`"
-        )
+        return "it needs a kernel with NVMe and ext4 built in: set TEST_KERNEL to its vmlinuz"
     return ""
 
 

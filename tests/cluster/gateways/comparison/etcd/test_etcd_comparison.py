@@ -9,18 +9,14 @@ from tests.cluster.gateways.comparison.etcd.system import EPISODES, KNOWN, SYSTE
 from tests.cluster.gateways.comparison.frame import compare
 from tests.cluster.gateways.comparison.manual import assert_manual_lists_known
 
-IN_CI = ("keys", "limits", "watches", "alarms", "users", "http", "cut-off")
-
 
 def test_the_manual_lists_the_known_differences():
     assert_manual_lists_known(SYSTEM)
 
 
 @pytest.mark.process
-@pytest.mark.parametrize(
-    "name",
-    [pytest.param(x, marks=pytest.mark.long("etcd" if x in IN_CI else "server-scenarios")) for x in EPISODES],
-)  # fmt: skip
+@pytest.mark.long(30, core=["keys", "limits", "alarms"])
+@pytest.mark.parametrize("name", EPISODES)
 def test_an_episode_shows_exactly_the_known_differences(name, home, pinned_etcd):
     outcome = compare(SYSTEM, name, 1, home)
     assert outcome.agrees, str(outcome)
@@ -28,7 +24,7 @@ def test_an_episode_shows_exactly_the_known_differences(name, home, pinned_etcd)
 
 
 @pytest.mark.process
-@pytest.mark.long("scenarios")
+@pytest.mark.long(30)
 @pytest.mark.parametrize("engine", [x for x in ENGINES if x != "memory"])
 @pytest.mark.parametrize("name", ["keys", "limits", "watches"])
 def test_every_engine_gives_the_answers_of_etcd(name, engine, home, pinned_etcd):

@@ -6,17 +6,14 @@ from tests.cluster.gateways.comparison.frame import compare
 from tests.cluster.gateways.comparison.kafka.system import EPISODES, SYSTEM
 from tests.cluster.gateways.comparison.manual import assert_manual_lists_known
 
-SUITES = dict.fromkeys(EPISODES, "server-scenarios") | {"healthy": "servers"}
-
 
 def test_the_manual_lists_the_known_differences():
     assert_manual_lists_known(SYSTEM)
 
 
 @pytest.mark.process
-@pytest.mark.parametrize(
-    "name", [pytest.param(x, marks=pytest.mark.long(suite)) for x, suite in SUITES.items()]
-)
+@pytest.mark.long(300)
+@pytest.mark.parametrize("name", EPISODES)
 def test_an_episode_shows_only_known_differences(name, home, pinned_kafka):
     outcome = compare(SYSTEM, name, 1, home)
     assert outcome.agrees, str(outcome)

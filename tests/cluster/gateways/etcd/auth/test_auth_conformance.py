@@ -11,7 +11,7 @@ from tests.cluster.gateways.etcd.auth.caller import WAIT_S
 
 pytestmark = [
     pytest.mark.process,
-    pytest.mark.skipif(find_etcd() is None, reason="not installed: etcdctl"),
+    pytest.mark.needs("etcdctl"),
 ]
 
 
@@ -26,7 +26,7 @@ def both(home, pinned_etcd):
         yield f"127.0.0.1:{real.ports[0]}", cluster.etcd_endpoints()[1]
 
 
-@pytest.mark.long("programs")
+@pytest.mark.long(10)
 def test_etcdctl_prints_the_same(both):
     def run(address, line):
         tool = [find_etcd().with_name("etcdctl"), f"--endpoints={address}", "--command-timeout=60s", "--dial-timeout=60s"]  # fmt: skip

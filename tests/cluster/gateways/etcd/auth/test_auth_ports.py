@@ -36,6 +36,7 @@ def running(spec):
         yield cluster, *(stack.enter_context(Caller(x)) for x in cluster.etcd_endpoints().values())
 
 
+@pytest.mark.long(3)
 def test_a_watch_outlives_its_token_but_cannot_be_created_again(home):
     """etcd #11954 and traefik #11941 connect again with the old token. jetcd #1192 keeps its stream."""
     watch = {"create_request": {"key": b"k"}}
@@ -58,7 +59,7 @@ def test_a_watch_outlives_its_token_but_cannot_be_created_again(home):
     assert not list(cluster.run_dir.glob("*.marks"))
 
 
-@pytest.mark.long("etcd")
+@pytest.mark.long(10, core=True)
 def test_all_ports_share_the_users_but_each_forgets_tokens_by_itself(home):
     with running(spec_in(home, 3)) as (cluster, *ports):
         first, second, third = ports
@@ -89,7 +90,7 @@ def test_all_ports_share_the_users_but_each_forgets_tokens_by_itself(home):
         assert first("Range", token, key=b"k", serializable=True).header.revision == 2
 
 
-@pytest.mark.long("programs")
+@pytest.mark.long(10)
 def test_a_port_needs_no_leader_for_the_users_that_its_node_has_applied(home):
     with running(spec_in(home, 3, realistic=True)) as (cluster, *ports):
         leader = cluster.wait_ready(WAIT_S).leader()
@@ -103,7 +104,7 @@ def test_a_port_needs_no_leader_for_the_users_that_its_node_has_applied(home):
         assert idle("Range", token, key=b"k", serializable=True).count == 1
 
 
-@pytest.mark.long("etcd")
+@pytest.mark.long(10)
 def test_a_gentle_port_needs_no_token_for_leases_and_no_quorum_for_stale_reads(home):
     with running(spec_in(home, 3)) as (cluster, first, second, _):
         token = first.enable()
@@ -122,7 +123,7 @@ def test_a_gentle_port_needs_no_token_for_leases_and_no_quorum_for_stale_reads(h
         assert second("Range", token, key=b"k", serializable=True).header
 
 
-@pytest.mark.long("etcd")
+@pytest.mark.long(3)
 def test_other_clients_log_in_and_no_request_reveals_a_foreign_key(home):
     async def put(host, port):
         async with aetcd.Client(host, int(port), username="ann", password="p") as client:
@@ -159,7 +160,7 @@ def test_other_clients_log_in_and_no_request_reveals_a_foreign_key(home):
                 assert (response.status, bool(response.read())) == (status, True), request
 
 
-@pytest.mark.long("programs")
+@pytest.mark.long(10)
 @pytest.mark.parametrize("engine", ENGINES)
 def test_users_survive_a_restart_and_a_restore(home, engine):
     with running(spec_in(home, 1, engine=engine)) as (cluster, call):
@@ -173,7 +174,7 @@ def test_users_survive_a_restart_and_a_restore(home, engine):
             assert call("UserList", call.login()).users == ["root"]
 
 
-@pytest.mark.long("programs")
+@pytest.mark.long(10)
 def test_a_shared_cluster_carries_no_user_into_the_next_test(tmp_path):
     with ClusterPool(tmp_path / "pool") as pool:
         deck = Deck(tmp_path, pool=pool)

@@ -86,7 +86,7 @@ def test_an_exception_is_indefinite_unless_it_is_listed_and_a_new_object_follows
     assert "no line end" in (tmp_path / "log").read_text()
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_an_async_client_has_one_loop_that_runs_between_requests(connect, tmp_path):
     connection = connect(
         f"""
@@ -105,7 +105,7 @@ def test_an_async_client_has_one_loop_that_runs_between_requests(connect, tmp_pa
     assert outcome(connection, ADD).error.startswith("CancelledError")
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_client_that_hangs_or_dies_is_replaced_and_leaves_no_process(connect):
     connection = connect(
         """
@@ -128,7 +128,7 @@ def test_a_client_that_hangs_or_dies_is_replaced_and_leaves_no_process(connect):
     assert outcome(connection, ASK).error is None
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(3)
 def test_a_hanging_client_and_its_daemon_end_when_raftdeck_is_killed(found, tmp_path):
     found(
         """
@@ -158,7 +158,7 @@ def test_a_hanging_client_and_its_daemon_end_when_raftdeck_is_killed(found, tmp_
     until(lambda: all(map(has_ended, processes)))
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_the_exit_code_is_told_although_the_process_ends_well_after_its_output(connect):
     connection = connect("#!/bin/sh\nexec >&-\nsleep 0.5\nexit 3\n", "client")
     with pytest.raises(ConnectionError, match="ended with exit code 3"):
@@ -182,6 +182,7 @@ def test_a_failed_constructor_sends_nothing_and_setup_moves_to_the_next_node(con
     assert set_up(connection, inits) == ""
 
 
+@pytest.mark.long(1)
 def test_natural_answers_are_accepted_and_doubtful_ones_are_mistakes(connect):
     connection = connect(
         """
@@ -256,7 +257,7 @@ def test_an_executable_may_print_and_gets_init_again_after_an_error(connect, tmp
         connection.call(CAS, LONG_S)
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 @pytest.mark.parametrize(
     ("text", "options", "message"),
     [
@@ -279,7 +280,7 @@ def test_a_wrong_file_is_refused_before_a_server_starts(found, text, options, me
         workload_for(found(text, options=options), "g-set")
 
 
-@pytest.mark.long("extended")
+@pytest.mark.long(1)
 def test_a_client_runs_in_a_python_without_raftdeck_and_may_be_named_like_its_library(
     connect, tmp_path, monkeypatch
 ):

@@ -1,7 +1,6 @@
 """Whole tests through a user's client, with right and wrong servers (store.py) and right and wrong clients."""
 
 import json
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -18,7 +17,7 @@ from tests.support.commands import call_raftdeck
 from tests.support.paths import ROOT
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3)]
 
 HERE = Path(__file__).parent
 STORE, CLIENT = HERE / "store.toml", HERE / "store_client.py"
@@ -63,6 +62,7 @@ def test_the_command_passes_a_right_server_and_writes_what_repeats_it(tmp_path):
     assert "".join(x.read_text() for x in directory.glob("logs/c*.log")).count("set up") == 1
 
 
+@pytest.mark.long(3, core=True)
 def test_a_server_that_forgets_fails(play):
     result = play("forgetful", steps=RESTART, nodes=1)
     assert result.verdict is Verdict.FAIL, result
@@ -83,6 +83,7 @@ def test_the_other_workloads_pass_a_right_server(play, kind):
     assert result.verdict is Verdict.PASS, result
 
 
+@pytest.mark.long(3, core=True)
 def test_stale_reads_fail(play):
     result = play("stale", "lag=3600", kind="lin-kv")
     assert result.verdict is Verdict.FAIL, result
@@ -115,7 +116,8 @@ def test_a_mistake_of_the_client_is_not_held_against_the_server(
     assert message in next(one.reason for one in result.problems if one.judge == "the client")
 
 
-@pytest.mark.skipif(not shutil.which("go"), reason="needs Go")
+@pytest.mark.long(100)
+@pytest.mark.needs("go")
 def test_the_client_in_go_passes_a_right_server(play, tmp_path):
     source, client = ROOT / "docs/examples/valkey_client.go", tmp_path / "client"
     subprocess.run(["go", "build", "-buildvcs=false", "-o", client, source], check=True)
@@ -123,6 +125,7 @@ def test_the_client_in_go_passes_a_right_server(play, tmp_path):
     assert result.verdict is Verdict.PASS, result
 
 
+@pytest.mark.long(10, core=True)
 @pytest.mark.parametrize(("flaws", "loses"), [([], False), (["forgetful"], True)])
 def test_the_load_goes_through_the_client_and_counts_lost_writes(tmp_path, flaws, loses):
     client = ClientProgram(CLIENT)
@@ -161,6 +164,7 @@ def test_the_bench_counts_operations(tmp_path):
     assert results.rows[0]["operations_per_s"] > 0
 
 
+@pytest.mark.long(3, core=True)
 def test_a_cut_off_node_that_has_no_other_client_is_read_and_found_stale(play):
     cut = '[[step]]\ndo = "net isolate n3"\nexpect = "writes"\n[[step]]\nexpect = "writes"'
     result = play("stale", kind="lin-kv", steps=cut, nodes=3)

@@ -181,6 +181,7 @@ def verdicts(kind, **settings):
 ONE_LOCK = {"one_lock": True, "traffic": {"key_count": 1}}
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("kind", "settings"),
     [
@@ -198,6 +199,7 @@ def test_a_right_server_passes(kind, settings):
     assert verdicts(kind, **settings) == {Verdict.PASS}
 
 
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize(
     ("kind", "settings"),
     [

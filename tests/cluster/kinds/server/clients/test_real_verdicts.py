@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.planted.verdicts import EXAMPLES, RUN_S_MAX, missing
+from tests.planted.verdicts import EXAMPLES, RUN_S_MAX, on
 from tests.support.paths import ROOT
 
-pytestmark = [pytest.mark.process, pytest.mark.long("verdicts"), pytest.mark.timeout(RUN_S_MAX)]
+pytestmark = [pytest.mark.process, pytest.mark.long(30), pytest.mark.timeout(RUN_S_MAX)]
 
 REAL = Path(__file__).with_name("real")
 SERVERS = {
@@ -21,37 +21,25 @@ SERVERS = {
 PASS, FAIL = 0, 1
 
 
-@pytest.mark.parametrize(
-    ("system", "words", "code"),
-    [
-        ("Valkey", "-w lock --nemesis powercut", FAIL),
-        ("Valkey", "-w lock --nemesis powercut -- --appendfsync always", PASS),
-        ("Valkey", "-w lock --client-option atomic=false", FAIL),
-        ("Valkey", "-w queue --nemesis powercut", FAIL),
-        ("etcd", "-w lock --nemesis partition,kill", PASS),
-        ("etcd", "-w bank --nemesis partition,kill", PASS),
-        ("etcd", "-w bank --client-option guarded=false", FAIL),
-        ("NATS", "-w queue --nemesis kill", PASS),
-        ("PostgreSQL", "-w bank --nemesis kill", PASS),
-        ("PostgreSQL", "-w bank --client-option isolation=read_committed", FAIL),
-        ("PostgreSQL", "-w lock --nemesis pause", PASS),
-    ],
-)
+RUNS = [
+    ("Valkey", "-w lock --nemesis powercut", FAIL),
+    ("Valkey", "-w lock --nemesis powercut -- --appendfsync always", PASS),
+    ("Valkey", "-w lock --client-option atomic=false", FAIL),
+    ("Valkey", "-w queue --nemesis powercut", FAIL),
+    ("etcd", "-w lock --nemesis partition,kill", PASS),
+    ("etcd", "-w bank --nemesis partition,kill", PASS),
+    ("etcd", "-w bank --client-option guarded=false", FAIL),
+    ("NATS", "-w queue --nemesis kill", PASS),
+    ("PostgreSQL", "-w bank --nemesis kill", PASS),
+    ("PostgreSQL", "-w bank --client-option isolation=read_committed", FAIL),
+    ("PostgreSQL", "-w lock --nemesis pause", PASS),
+]
+
+
+@pytest.mark.parametrize(("system", "words", "code"), [on(x[0], *x) for x in RUNS])
 def test_the_verdict_is_the_known_one(tmp_path, system, words, code):
-    if lack := _lack(system):
-        pytest.skip(lack)
     command = [ROOT / ".venv/bin/raftdeck", "test", *SERVERS[system], "--out", tmp_path]
     command += ["--client-python", shutil.which("python3"), "--seed", "1", "--settle", "1"]
     command += ["--seconds", "20", "--nemesis-interval", "3", *words.split()]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == code, done.stdout + done.stderr
-
-
-def _lack(system):
-    """The client of Valkey uses redis-py, and takes either server."""
-    if system != "Valkey":
-        return missing(system)
-    if not (shutil.which("valkey-server") or shutil.which("redis-server")):
-        return "valkey-server is not on PATH"
-    probe = subprocess.run(["python3", "-c", "import redis"], capture_output=True, check=False)
-    return "python3 lacks redis" if probe.returncode else None

@@ -21,6 +21,7 @@ else:
 """
 
 
+@pytest.mark.long(1)
 @pytest.mark.process
 def test_a_child_of_a_host_is_a_server_only_after_its_exec(tmp_path):
     def host(*words):

@@ -24,7 +24,7 @@ from node.raft.types import FOREVER
 from tests.support.commands import run_raftdeck
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
+pytestmark = [pytest.mark.process, pytest.mark.long(3)]
 WAIT_S = 60
 LONG = {"for_ms": 300_000}
 COMMAND = [sys.executable, "-IS", str(Path(__file__).with_name("switchboard.py")), "{listen.data}"]
@@ -178,6 +178,7 @@ def test_a_connect_hangs_across_a_cut_and_succeeds_for_all_others(board):
     assert board.fault().proof == "TCP reads and connections hit: 1"
 
 
+@pytest.mark.long(3, core=True)
 def test_a_cut_is_unknown_if_a_bare_connect_has_crossed_it_to_a_frozen_node(board):
     board.cluster.node.pause("n2")
     board.begin("net-isolate", "n1")

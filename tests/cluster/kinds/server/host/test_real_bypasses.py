@@ -31,14 +31,14 @@ def assert_unknown(deck, recipe, port):
     assert deck.results[-1].verdict == "unknown"
 
 
-@pytest.mark.long("servers")
+@pytest.mark.long(3)
 def test_a_cut_is_unknown_if_etcd_advertises_its_own_port(deck, home, pinned_etcd):
     text = (RECIPES / "etcd.toml").read_text().replace("{port.peer}", "{listen.peer}")
     (path := home / "wrong.toml").write_text(text)
     assert_unknown(deck, path, "peer")
 
 
-@pytest.mark.long("server-scenarios")
+@pytest.mark.long(30)
 @pytest.mark.parametrize(
     ("port", "setting"),
     [("client", "--replica-announce-port"), ("sentinel", "sentinel announce-port")],
