@@ -35,6 +35,11 @@ STALL_S: Final = 45
 _POLL_MS: Final = 10
 
 
+def offset_finder(servers: str | list[str], **options: Any) -> Any:
+    """Return a consumer for ListOffsets, which kafka-python repeats at a former leader until its metadata expires."""
+    return KafkaConsumer(bootstrap_servers=servers, metadata_max_age_ms=TIMEOUT_MS, **options)
+
+
 class _Positions(ConsumerRebalanceListener):  # type: ignore[misc]  # kafka-python has no types
     """Lets the only member of a group continue where it was before a rebalance."""
 
@@ -155,7 +160,7 @@ class KafkaTransport(Transport):
         every = [TopicPartition(self._topic, number) for number in range(self._partitions)]
         records, deadline = [], monotonic() + STALL_S
         try:
-            with KafkaConsumer(bootstrap_servers=self._servers) as consumer:
+            with offset_finder(self._servers) as consumer:
                 ends = consumer.end_offsets(every)
             with KafkaConsumer(
                 bootstrap_servers=self._servers, isolation_level="read_committed"

@@ -8,7 +8,7 @@ ITEMS = TopicPartition("items", 0)
 class Client:
     def __init__(self, addresses, acks="all"):
         self.producer = KafkaProducer(bootstrap_servers=addresses, acks=acks)
-        self.consumer = KafkaConsumer(bootstrap_servers=addresses)
+        self.consumer = KafkaConsumer(bootstrap_servers=addresses, metadata_max_age_ms=2000)
         self.consumer.assign([ITEMS])
 
     def setup(self):

@@ -19,6 +19,7 @@ import psutil
 import pytest
 
 from cluster import LocalCluster
+from cluster.chaos.kafka_client import offset_finder
 from tests.cluster.gateways.kafka.consumers import needs_kcat
 from tests.cluster.gateways.kafka.kafka_copier import NO_NEW_BOOTSTRAP
 from tests.support.dlog import WAIT_S, launched, read, settled_leaders
@@ -108,9 +109,7 @@ def produce(library, servers, enough):
 def consume(library, servers, time_ms, count):
     """Read `count` committed values of `out`, from a time on."""
     if library == "kafka-python":
-        with kafka.KafkaConsumer(
-            bootstrap_servers=servers, isolation_level="read_committed"
-        ) as consumer:
+        with offset_finder(servers, isolation_level="read_committed") as consumer:
             times = {kafka.TopicPartition("out", n): time_ms for n in range(3)}
             consumer.assign(list(times))
             for partition, found in consumer.offsets_for_times(times).items():

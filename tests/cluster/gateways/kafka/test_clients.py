@@ -17,12 +17,13 @@ from kafka.protocol.consumer import FetchRequest
 from kafka.protocol.producer import EndTxnRequest
 
 from cluster import GroupConsumer, Record, TransactionalProducer
+from cluster.chaos.kafka_client import offset_finder
 from cluster.dlog.errors import LogError
 from cluster.dlog.transactions import Holder, producer_of
 from cluster.gateways.kafka.wire import built, fields_of, holder_of
 from dashboard.cli.main import main
 from tests.cluster.gateways.kafka.consumers import consumer_of, needs_kcat, values_of
-from tests.support.dlog import WAIT_S, launched, numbered, read, write
+from tests.support.dlog import WAIT_S, launched, numbered, read, settled_leaders, write
 
 pytestmark = pytest.mark.process
 
@@ -47,13 +48,26 @@ def test_kafka_python_gets_back_every_field_and_finds_a_time(servers, admin, top
     with KafkaProducer(bootstrap_servers=servers, compression_type=codec) as producer:
         futures = [producer.send(topic, v, k, headers=h, timestamp_ms=t) for v, k, t, h in sent]
         assert [future.get(WAIT_S).offset for future in futures] == [0, 1, 2]
-    with KafkaConsumer(topic, bootstrap_servers=servers, auto_offset_reset="earliest") as consumer:
+    with offset_finder(servers, auto_offset_reset="earliest") as consumer:
+        consumer.subscribe([topic])
         got = [next(consumer) for _ in sent]
         assert [(x.value, x.key, x.timestamp, x.headers) for x in got] == sent
         partition = TopicPartition(topic, 0)
         assert consumer.offsets_for_times({partition: 15})[partition][:2] == (1, 30)
         assert consumer.offsets_for_times({partition: 31})[partition] is None
     assert len(read(admin, topic)) == 3
+
+
+@pytest.mark.long(3)
+def test_an_offset_is_found_after_the_leader_has_moved(servers, shared, admin, topic):
+    write(admin, numbered(0, 3), topic)
+    settled_leaders(*shared, topic)
+    partition = TopicPartition(topic, 0)
+    with offset_finder(servers) as consumer:
+        assert consumer.end_offsets([partition]) == {partition: 3}
+        shared[0].client.move_leader("all", topic=topic, seconds=2 * WAIT_S)
+        assert consumer.end_offsets([partition]) == {partition: 3}
+    shared[0].client.heal()
 
 
 @needs_kcat
