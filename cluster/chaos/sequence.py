@@ -6,7 +6,6 @@ It takes any `MessageRecord`s and knows no protocol. Time runs down by one row p
 from __future__ import annotations
 
 import re
-import textwrap
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -15,6 +14,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from cluster.system import widths
 from cluster.view.messages import GAP, MessageRecord, MessageRow, fold
 from cluster.view.page import Element, element
 
@@ -148,7 +148,7 @@ class _Sheet:
     def finish(self, left_out: str) -> Diagram:
         lanes = []
         for name, x in self._xs.items():
-            short = _clipped(name, int(self._step / _LETTER))
+            short = widths.clip(name, int(self._step / _LETTER))
             lanes.append(element("path", "lane", d=f"M{x} 20V{self._y - 8}"))
             for y in (14, self._y + 6):
                 lanes.append(element("text", "middle order", short, tooltip=name, x=x, y=y))
@@ -169,14 +169,17 @@ class _Sheet:
         yield element("path", f"arrow {style}", tooltip=_tooltip(row), d=shaft + head)
         room = int((abs(end - start) - 16) / _LETTER)
         if not row.folded and room >= min(8, len(first.kind)):
-            label = _clipped(first.kind, room)
+            label = widths.clip(first.kind, room)
             yield element("text", f"middle kind {style}", label, x=(start + end) / 2, y=y - 4)
 
     def _write(self, text: str, style: str, tooltip: str) -> None:
         """Write the words of a row, and go to the next row."""
         text = text[: self._letters * (_LINES_MAX + 1)]
-        lines = textwrap.wrap(text, self._letters, max_lines=_LINES_MAX, placeholder=" …")
-        tooltip = _clipped(tooltip, _TOOLTIP_LETTERS_MAX)
+        lines = widths.wrap(text, self._letters)
+        if len(lines) > _LINES_MAX:
+            rest = " ".join(lines[_LINES_MAX - 1 :])
+            lines[_LINES_MAX - 1 :] = [widths.shorten(rest, self._letters)]
+        tooltip = widths.clip(tooltip, _TOOLTIP_LETTERS_MAX)
         for line in lines or [""]:
             self._shapes.append(
                 element("text", style, line, tooltip=tooltip, x=self._text_x, y=self._y + 4)
@@ -204,8 +207,4 @@ def _tooltip(row: MessageRow) -> str:
     lines = [f"{name}: {value}" for name, value in first.fields.items()]
     if first.received_us is not None:
         lines.insert(0, f"received after {(first.received_us - first.at_us) / 1000:.1f} ms")
-    return _clipped("\n".join([first.kind, *lines]), _TOOLTIP_LETTERS_MAX)
-
-
-def _clipped(text: str, letters: int) -> str:
-    return text if len(text) <= letters else text[: letters - 1] + "…"
+    return widths.clip("\n".join([first.kind, *lines]), _TOOLTIP_LETTERS_MAX)

@@ -17,6 +17,7 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from cluster.supervisor.children.processes import module_environment
+from cluster.system import widths
 from cluster.system.exits import CommandError, Exit
 from dashboard.course.durable_kv import DurableKV
 from dashboard.course.lab import Lab
@@ -124,7 +125,7 @@ def tuning(lab: Lab) -> Iterator[str]:
         rates[name], wait_s, _ = _waited(lab.place(), 8, policy)
         timer = f"{policy.gather_us / 1e3:.0f} ms" if policy.gather_us else "–"
         yield (
-            f"{name:<16}  {policy.gather_records or '–':>6}  {timer:>7}  {rates[name]:>8,.0f}"
+            f"{widths.ljust(name, 16)}  {policy.gather_records or '–':>6}  {timer:>7}  {rates[name]:>8,.0f}"
             f"  {wait_s * 1e3:>7.1f} ms"
         )
     yield f"the most writes per second: {max(rates, key=rates.__getitem__)}"
@@ -178,13 +179,13 @@ def compare(
         for name, trials in found.items():
             trials.append(trial(lab.place(), rows[name], records))
     medians = [sorted(trials)[len(trials) // 2] for trials in found.values()]
-    width = max(map(len, rows))
+    width = max(map(widths.cells, rows))
     yield f"{'':<{width}}  records/s  {'slowest–fastest':>15}  syncs  calls  {'factor':>6}"
     for (name, trials), median in zip(found.items(), medians, strict=True):
         spread = f"{min(trials).rate:,.0f}–{max(trials).rate:,.0f}"
         bar = "█" * max(1, round(BAR * median.rate / max(medians).rate))
         yield (
-            f"{name:<{width}}  {median.rate:>9,.0f}  {spread:>15}  {median.syncs:>5}"
+            f"{widths.ljust(name, width)}  {median.rate:>9,.0f}  {spread:>15}  {median.syncs:>5}"
             f"  {median.calls:>5}  {median.rate / medians[0].rate:>6.1f}  {bar}"
         )
     yield from dict.fromkeys(line for median in medians for line in median.missing)
@@ -196,10 +197,10 @@ def compare(
 
 def cache(lab: Lab, rows: Policies) -> Iterator[str]:
     """Write 64 MiB with each policy, and ask the kernel how much of it is in the page cache."""
-    width = max(map(len, rows))
+    width = max(map(widths.cells, rows))
     for name, text in rows.items():
         found = trial(lab.place(), text, (64 << 20) // RECORD_BYTES)
-        yield f"{name:<{width}}  {found.cached_bytes / 2**20:>5.1f} MiB in the cache  {found.rate:>9,.0f} records/s"
+        yield f"{widths.ljust(name, width)}  {found.cached_bytes / 2**20:>5.1f} MiB in the cache  {found.rate:>9,.0f} records/s"
         yield from found.missing
 
 

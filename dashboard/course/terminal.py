@@ -6,13 +6,13 @@ import contextlib
 import re
 import shutil
 import sys
-import textwrap
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
 import click
 
+from cluster.system import widths
 from cluster.view.frames import ClusterFrame
 from dashboard.course.lab import Lab
 from dashboard.course.lesson import Step
@@ -43,24 +43,24 @@ def paragraphs(text: str, width: int) -> Iterator[list[str]]:
             wrap = folded if _COLUMN_GAP.search(part) else continued
             yield [row for line in part.splitlines() for row in wrap(line, width)]
         else:
-            yield textwrap.wrap(" ".join(part.split()), width, break_on_hyphens=False)
+            yield widths.wrap(" ".join(part.split()), width)
 
 
 def folded(line: str, width: int) -> list[str]:
     """Return a line of output as rows of this width. Later rows are indented more than the first."""
     indent = " " * min(len(line) - len(line.lstrip(" ")) + 4, width // 2)
-    return textwrap.wrap(line, width, subsequent_indent=indent, break_on_hyphens=False) or [""]
+    return widths.wrap(line, width, indent) or [""]
 
 
 def continued(command: str, width: int) -> list[str]:
     """Return a command as rows that can be pasted: they break between arguments, and end with a backslash."""
-    if len(command) <= width:
+    if widths.cells(command) <= width:
         return [command]
     margin = " " * (len(command) - len(command.lstrip(" ")))
     first, *others = _ARGUMENT.findall(command) or [""]
     rows = [margin + first]
     for argument in others:
-        if len(f"{rows[-1]} {argument} \\") <= width:
+        if widths.cells(f"{rows[-1]} {argument} \\") <= width:
             rows[-1] += f" {argument}"
         else:
             rows[-1] += " \\"
@@ -145,7 +145,11 @@ class Learner:
     def progress(self, line: str) -> None:
         """Replace the line of progress, if a terminal shows it."""
         if sys.stderr.isatty() and (line or self._has_progress):
-            click.echo(f"\r\x1b[K{click.style(line[: self._width], dim=True)}", nl=False, err=True)
+            click.echo(
+                f"\r\x1b[K{click.style(widths.head(line, self._width), dim=True)}",
+                nl=False,
+                err=True,
+            )
             self._has_progress = bool(line)
 
     def predict(self, step: Step) -> str | None:

@@ -101,6 +101,11 @@ def clip(text: str, width: int) -> str:
     return _between(text, 0, width - 1) + "…" if width > 0 else ""
 
 
+def padded(text: str, width: int) -> str:
+    """Fill a text with spaces on its right."""
+    return text + " " * (width - cells(text))
+
+
 def cut(row: Sequence[Span], start: int, end: int) -> Row:
     """Return the cells of a row from `start` to before `end`."""
     found: list[Span] = []

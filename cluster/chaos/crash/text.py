@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import textwrap
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -10,6 +9,7 @@ from typing import Final
 from cluster.chaos.crash.record import Kept
 from cluster.chaos.evidence import Evidence
 from cluster.check.verdict import Finding, Verdict
+from cluster.system import widths
 from cluster.system.text import printable
 
 _INDENT: Final = " " * 8
@@ -35,7 +35,4 @@ def as_text(verdict: Verdict, evidence: Evidence, problems: Sequence[Finding], r
 
 
 def _wrapped(text: str, indent: str) -> list[str]:
-    return textwrap.wrap(
-        text, _WIDTH, initial_indent=_INDENT + indent, subsequent_indent=_INDENT + "    ",
-        break_long_words=False, break_on_hyphens=False,
-    )  # fmt: skip
+    return widths.wrap(_INDENT + indent + text, _WIDTH, _INDENT + "    ", break_long_words=False)

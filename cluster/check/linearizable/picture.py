@@ -13,6 +13,7 @@ from typing import Final
 
 from cluster.check.history import NEVER, Operation, Status
 from cluster.check.linearizable.methods import Counterexample
+from cluster.system import widths
 from cluster.view.page import Element, element, render
 
 _BEFORE_MAX: Final = 11
@@ -156,9 +157,9 @@ def _bar(bar: _Bar, column: int, left: int, space: int) -> Iterator[Element]:
     kind += " open" if bar.is_open else ""
     label = _label(bar.operation)
     number = f"{bar.place} " if bar.place else ""
-    fits = (len(number) + len(label)) * _LETTER + 10 <= width
+    fits = (len(number) + widths.cells(label)) * _LETTER + 10 <= width
     room = int((space - 8 - (0 if fits else width)) / _LETTER)
-    short = label if fits or len(label) <= room else label[: max(0, room - 1)] + "…"
+    short = label if fits else widths.clip(label, room)
     words = x + (6 + len(number) * _LETTER if fits else max(width, len(number) * _LETTER) + 6)
     tip = f"{number}{bar.operation}"
     yield element("rect", f"bar{kind}", tooltip=tip, x=x, y=y, width=width, height=_LANE - 16, rx=5)

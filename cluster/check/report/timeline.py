@@ -13,6 +13,7 @@ from cluster.check.anomalies import described
 from cluster.check.history import History, Operation, Status
 from cluster.check.report.explanations import Explanation
 from cluster.check.report.setting import Setting, node_of
+from cluster.system import widths
 from cluster.view.axis import LANE, LEFT, LETTER, RIGHT, label, lanes_of
 from cluster.view.page import Element, element
 
@@ -136,4 +137,4 @@ def later_note(history: History, setting: Setting) -> str:
 
 
 def _short(name: str) -> str:
-    return name if len(name) <= _NAME_MAX else f"{name[: _NAME_MAX - 1]}…"
+    return widths.clip(name, _NAME_MAX)

@@ -43,19 +43,18 @@ def note(text: str) -> None:
 def fitted(verdict: str) -> str:
     """Return a verdict whose long lines break between words, if all output goes to a terminal."""
     import shutil
-    import textwrap
+
+    from cluster.system import widths
 
     if not all(stream and stream.isatty() for stream in (sys.stdout, sys.stderr)):
         return verdict
     width, lines = shutil.get_terminal_size().columns, list[str]()
     for line in verdict.split("\n"):
-        if len(line) <= width or any(mark in line for mark in _TO_COPY):
+        if widths.cells(line) <= width or any(mark in line for mark in _TO_COPY):
             lines.append(line)
             continue
         indent = " " * (max(8, len(line) - len(line.lstrip())) + 2)
-        lines += textwrap.wrap(
-            line, width, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False
-        )
+        lines += widths.wrap(line, width, indent, break_long_words=False)
     return "\n".join(lines)
 
 

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 import click
 
+from cluster.system import widths
 from cluster.system.exits import CommandError
 from dashboard.cli.common.output import note, print_json
 from dashboard.course.catalogue import find, find_all, is_finished, next_of, numbers, tracks
@@ -45,13 +46,15 @@ def show_lessons(where: str) -> None:
             click.echo(f"  {'done' if is_finished(lesson, done) else '':<6}{_row(lesson)}")
             for part in lesson.parts if len(lessons) == 1 and where != "all" else ():
                 mark = "done" if {lesson.name, part.name} & done else ""
-                click.echo(f"  {mark:<8}{part.name:<19}{part.minutes:>2} min  {part.title}")
+                click.echo(
+                    f"  {mark:<8}{widths.ljust(part.name, 19)}{part.minutes:>2} min  {part.title}"
+                )
     note(_STAR)
 
 
 def _row(lesson: Lesson) -> str:
     mark = "*" if lesson.cluster else " "
-    return f"{lesson.name:<20}{mark}{lesson.minutes:>2} min  {lesson.title}"
+    return f"{widths.ljust(lesson.name, 20)}{mark}{lesson.minutes:>2} min  {lesson.title}"
 
 
 def print_lessons(lessons: Sequence[Lesson]) -> None:

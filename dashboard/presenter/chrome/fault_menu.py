@@ -6,7 +6,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from dashboard.presenter.text import Row, Span, fit, spread, width_of
+from dashboard.presenter.text import Row, Span, cells, fit, padded, spread, width_of
 from dashboard.presenter.view import (
     Size,
 )
@@ -36,17 +36,17 @@ class ChordView:
 
 def menu_rows(menu: ChordView, size: Size) -> tuple[Row, ...]:
     """Return at most `size.height` rows: the verbs, and below them the outlook."""
-    named = max([8, *(len(choice.name) for choice in menu.choices)]) + 1
+    named = max([8, *(cells(choice.name) for choice in menu.choices)]) + 1
     rows: list[Row] = []
     for choice in menu.choices:
         style = "dim" if choice.refused else "text"
         words = f"not now: {choice.refused}" if choice.refused else choice.effect
         note = "" if choice.refused else "asks first" if choice.asks else choice.lasts
-        if len(f" {choice.key} {words}") + named + (len(note) + 2 if note else 0) > size.width:
+        if cells(f" {choice.key} {words}") + named + (len(note) + 2 if note else 0) > size.width:
             words = re.sub("; .*", " …", words)
         spans = [
             (f" {choice.key} ", "dim" if choice.refused else "key2"),
-            (f"{choice.name:<{named}}", "dim" if choice.refused else "strong"),
+            (padded(choice.name, named), "dim" if choice.refused else "strong"),
             (words, style),
         ]
         rows.append(spread(spans, [(f" {note} ", "dim")] if note else [], size.width))

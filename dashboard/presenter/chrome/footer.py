@@ -41,7 +41,7 @@ def _filled(rows: Sequence[Row], width: int) -> list[Row]:
 
 def _slide_rows(lines: Sequence[tuple[str, str]], width: int) -> list[Row]:
     """Join the lines that continue (see `Slide`), and wrap them for this width if one is too long."""
-    if all(len(text.rstrip()) < width for text, _ in lines):
+    if all(width_of([(text.rstrip(), style)]) < width for text, style in lines):
         return [((f" {text.rstrip()}", style),) for text, style in lines]
     joined: list[Span] = []
     for text, style in lines:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import lru_cache
 from itertools import zip_longest
-from textwrap import wrap
 from typing import Final
 
+from cluster.system.widths import wrap
 from cluster.view.signs import in_ascii
 from dashboard.presenter.text import Row, box, fit
 from dashboard.presenter.view import Scrolled, Size
@@ -68,7 +68,7 @@ def _columns(sections: Help, width: int, count: int) -> list[Row]:
         column += [*([()] if column else []), ((f" {title}", "title"),)]
         for label, meaning in lines:
             head = f"  {label} ".ljust(2 + (_WORD_LABEL if title in _WORDS else _KEY_LABEL))
-            parts = wrap(meaning, max(8, width - len(head)), break_on_hyphens=False)
+            parts = wrap(meaning, max(8, width - len(head)))
             for start, part in zip_longest([head], parts, fillvalue=" " * len(head)):
                 column.append(((start, "key2"), (part, "text")))
     return [

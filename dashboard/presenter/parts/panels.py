@@ -5,7 +5,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from dashboard.presenter.text import Align, Row, Span, byte_rate, cells, clip, highlighted, wrapped
+from dashboard.presenter.text import (
+    Align,
+    Row,
+    Span,
+    byte_rate,
+    cells,
+    clip,
+    highlighted,
+    padded,
+    wrapped,
+)
 
 _GAP: Final = 2
 _TEXT_WIDTH_MAX: Final = 100
@@ -53,9 +63,9 @@ def table(
 
 def labelled(values: Sequence[tuple[str, Span | str]], width: int) -> list[Row]:
     """Return a row for each label and its value. A long value continues below itself."""
-    indent = max((len(label) for label, _ in values), default=0) + 1 + _GAP
+    indent = max((cells(label) for label, _ in values), default=0) + 1 + _GAP
     return [
-        ((f" {'' if number else label}".ljust(indent), "dim"), *row)
+        ((padded(f" {'' if number else label}", indent), "dim"), *row)
         for label, value in values
         for number, row in enumerate(
             wrapped([(value, "text") if isinstance(value, str) else value], width - indent)
