@@ -11,6 +11,7 @@ from collections.abc import Set
 from cluster.system.exits import UnavailableError
 from cluster.view.dlog import awaits_records, reports, unlisted
 from cluster.view.frames import ClusterFrame
+from cluster.view.rescue import remedy
 from node.dlog.catalog import UNLISTED
 from node.dlog.copysets import with_substitutes
 from node.dlog.host import names
@@ -20,6 +21,7 @@ from node.dlog.status import DlogSnapshot, NodeSet
 def check_logs(frame: ClusterFrame, members: Set[int], leaving: Set[int], joining: int) -> None:
     """Raise `CommandError` unless all logs continue after the change. A frozen node counts as alive."""
     alive = {each.node for each in frame.nodes if each.process.state.alive}
+    damaged = {each.node for each in frame.nodes if remedy(frame, each) in ("heal", None)}
     found = reports(frame)
     every = list(found.values())
     current = [report for report in every if report.members] or every
@@ -31,7 +33,9 @@ def check_logs(frame: ClusterFrame, members: Set[int], leaving: Set[int], joinin
     complete = {x: report for x, report in found.items() if not awaits_records(report, frame)}
     for node_set in sorted(node_sets, key=lambda each: not each.is_open):
         repaired = {x for x, report in complete.items() if _has_repaired(report, node_set, members)}
-        if danger := danger_to(node_set, members, alive, leaving, joining, repaired=repaired):
+        if danger := danger_to(
+            node_set, members, alive, leaving, joining, repaired=repaired, damaged=damaged
+        ):
             refused = f"{names(leaving)} cannot leave" if leaving else "no node can join"
             raise UnavailableError(f"{refused}, and nothing was changed: {danger}")
 
@@ -50,10 +54,12 @@ def danger_to(
     joining: int,
     *,
     repaired: Set[int] = frozenset(),
+    damaged: Set[int] = frozenset(),
 ) -> str:
     """Say what the change would do to the epochs on a node set, and what to do instead; or nothing.
 
     Only W nodes of a copyset are sure to have a record, and those that have `repaired` the node set.
+    The advice leaves out `damaged` nodes, which would refuse to start.
     """
     log, placement, down = node_set.log, node_set.placement, members - alive
     if not node_set.is_open:
@@ -63,13 +69,13 @@ def danger_to(
             if is_exposed and holders & down & leaving and not holders & alive & repaired:
                 return (
                     f"log {log} may lose records that are only on {names(holders & down)}."
-                    f" {_start(holders & down)} If the data is gone, run node remove or replace with --logs stop"
+                    f" {_start(holders & down - damaged)}If the data is gone, run node remove or replace with --logs stop"
                 )
         return ""
     if (needed := down & set(placement.nodes)) and not placement.can_seal(alive):
         return (
             f"log {log} would stop, because its epoch cannot be sealed without {names(needed)}."
-            f" {_start(needed)} If the data is gone, run node remove or replace with --logs stop, and then run:"
+            f" {_start(needed - damaged)}If the data is gone, run node remove or replace with --logs stop, and then run:"
             f" raftdeck dlog seal {log} --accept-loss"
         )
     for before in (members, members & alive):
@@ -82,4 +88,4 @@ def danger_to(
 
 
 def _start(nodes: Set[int]) -> str:
-    return f"First run: raftdeck node start {names(nodes).replace(' ', '')}."
+    return f"First run: raftdeck node start {names(nodes).replace(' ', '')}. " if nodes else ""
