@@ -1,7 +1,7 @@
 """Plays a story of scripts/chaos/: the steps of a scenario, with Python between them, for an audience.
 
 Example:
-    with Stage.open(__doc__) as stage:
+    with Stage.open(__doc__, nodes=3) as stage:
         stage.say("The leader dies.")
         stage.step(do="node kill leader", expect="writes")
         stage.show(stage.cluster.faults()[-1])
@@ -30,6 +30,7 @@ from cluster.faults.actions import ActionResult
 from cluster.faults.options import Options
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
+from cluster.system import widths
 from cluster.system.arguments import check_type
 from cluster.system.exits import (
     CommandError,
@@ -39,12 +40,15 @@ from cluster.system.exits import (
     WaitTimeoutError,
 )
 from cluster.system.text import printable
-from cluster.view.tables import headline
+from cluster.view import elections
+from cluster.view.tables import headline, lost_quorum
 from wal.common.system.clock import monotonic
 
 TIMEOUT_S: Final = 30.0
 FAULT_S: Final = 600
 """Time to explain a fault. It ends after this time even if the script is killed."""
+_NODES_MIN: Final = 3
+"""A smaller cluster survives no failure."""
 _POLL_S: Final = 0.05
 
 
@@ -67,19 +71,27 @@ class Stage(Player):
 
     @classmethod
     @contextlib.contextmanager
-    def open(cls, story: str | None, *, power_loss: bool = False) -> Iterator[Self]:
-        """Read the script's arguments, and yield its `Stage`. An error ends the process with a message."""
+    def open(cls, story: str | None, *, nodes: int = 5, power_loss: bool = False) -> Iterator[Self]:
+        """Read the script's arguments, and yield its `Stage`. An error ends the process with a message.
+
+        A new cluster has `nodes` nodes. With the script's option `--nodes` or `--cluster` it can have another
+        number, but not fewer than three, unless `nodes` is that small too.
+        """
+        check_type("nodes", nodes, int, "an int")
         parser = argparse.ArgumentParser(
             description=story, epilog="example: %(prog)s --cluster deck"
         )
-        parser.add_argument(
-            "-c", "--cluster", help="a running cluster [a new one, with five nodes]"
-        )
+        which = parser.add_mutually_exclusive_group()
+        which.add_argument("-c", "--cluster", help="a running cluster [a new one]")
+        which.add_argument("-n", "--nodes", type=int, help=f"nodes of the new cluster [{nodes}]")
         parser.add_argument("--auto", action="store_true", help="do not wait for the Enter key")
         options = parser.parse_args()
+        size = nodes if options.nodes is None else options.nodes
         try:
             with (
-                _cluster(options.cluster, power_loss=power_loss) as cluster,
+                _cluster(
+                    options.cluster, size, min(nodes, _NODES_MIN), power_loss=power_loss
+                ) as cluster,
                 cluster.client() as client,
             ):
                 stage = cls(cluster, client, waits=sys.stdin.isatty() and not options.auto)
@@ -120,7 +132,7 @@ class Stage(Player):
     def say(self, text: str) -> None:
         """Announce the next step, wait for the presenter, and mark the step in the dashboard's events."""
         check_type("text", text, str, "a str")
-        shown = textwrap.fill(printable(text, keep="\n\t"), 80)
+        shown = "\n".join(widths.wrap(printable(text, keep="\n\t"), 80))
         sys.stdout.write(f"\n{shown}\n")
         if self._waits:
             input("  [Enter] ")
@@ -130,6 +142,12 @@ class Stage(Player):
         """Print something that was seen, without long paths."""
         sys.stdout.write(textwrap.indent(re.sub(r"/\S+/(n\d+)", r"\1", str(text)), "  ") + "\n")
         sys.stdout.flush()
+
+    def explain(self) -> None:
+        """Show why the leader was elected. Without a quorum, show which nodes are missing and what to do."""
+        frame = self.cluster.frame()
+        why = elections.explain(frame).why
+        self.show(lost_quorum(frame) or (f"why: {why}" if why else headline(frame)))
 
     def wait(self, condition: str) -> None:
         """Wait for a condition of `status --wait`, and show the cluster."""
@@ -180,14 +198,19 @@ class Stage(Player):
 
 
 @contextlib.contextmanager
-def _cluster(name: str | None, *, power_loss: bool) -> Iterator[LocalCluster]:
+def _cluster(
+    name: str | None, nodes: int, nodes_min: int, *, power_loss: bool
+) -> Iterator[LocalCluster]:
+    too_few = f"this story needs a cluster of {nodes_min} or more nodes"
+    if nodes < nodes_min:
+        raise UsageError(f"--nodes {nodes}: {too_few}")
     with contextlib.ExitStack() as stack:
         if name is None:
             data = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="raftdeck-story-")))
-            spec = ClusterSpec(f"story-{secrets.token_hex(2)}", data, 5, power_loss=power_loss)
+            spec = ClusterSpec(f"story-{secrets.token_hex(2)}", data, nodes, power_loss=power_loss)
             cluster = stack.enter_context(LocalCluster.launch(spec))
         else:
             cluster = stack.enter_context(LocalCluster.attach(name))
-        if len(cluster.wait_ready(TIMEOUT_S).nodes) < 3:
-            raise UsageError("this story needs a cluster of at least three nodes")
+        if len(cluster.wait_ready(TIMEOUT_S).nodes) < nodes_min:
+            raise UsageError(f"--cluster {name}: {too_few}")
         yield cluster

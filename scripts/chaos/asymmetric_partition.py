@@ -1,10 +1,14 @@
 #!/usr/bin/env python3
 """The asymmetric partition: links that work in one direction only."""
 
-import _environment  # noqa: F401 - continues in .venv
+import contextlib
+
+with contextlib.suppress(ModuleNotFoundError):  # a copy of this script does not need it
+    import _environment  # noqa: F401 - in a fresh clone, this sets up .venv
+
 from raftdeck import Stage
 
-with Stage.open(__doc__) as stage:
+with Stage.open(__doc__, nodes=5) as stage:
     stage.say("A follower goes deaf, and asks for votes. The others refuse: they have a leader.")
     stage.step(expect="healthy=all")
     stage.step(do="net deaf follower", expect=f"healthy={len(stage.cluster.frame().nodes) - 1}")

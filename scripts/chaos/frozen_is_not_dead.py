@@ -1,10 +1,14 @@
 #!/usr/bin/env python3
 """Frozen is not dead: a leader sleeps, is replaced, and wakes up with old beliefs."""
 
-import _environment  # noqa: F401 - continues in .venv
+import contextlib
+
+with contextlib.suppress(ModuleNotFoundError):  # a copy of this script does not need it
+    import _environment  # noqa: F401 - in a fresh clone, this sets up .venv
+
 from raftdeck import LINEARIZABLE, NodeId, Stage
 
-with Stage.open(__doc__) as stage:
+with Stage.open(__doc__, nodes=5) as stage:
     stage.client.put(b"story/colour", b"red")
 
     stage.say("The colour is red. The leader gets SIGSTOP, like a long garbage collection.")

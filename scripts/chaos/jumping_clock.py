@@ -1,10 +1,14 @@
 #!/usr/bin/env python3
 """The clock that jumps: Raft does not trust clocks, but a lease does."""
 
-import _environment  # noqa: F401 - continues in .venv
+import contextlib
+
+with contextlib.suppress(ModuleNotFoundError):  # a copy of this script does not need it
+    import _environment  # noqa: F401 - in a fresh clone, this sets up .venv
+
 from raftdeck import LEASE, LINEARIZABLE, NodeId, Stage
 
-with Stage.open(__doc__) as stage:
+with Stage.open(__doc__, nodes=5) as stage:
     stage.client.put(b"story/colour", b"red")
 
     stage.say("A follower's clock jumps a minute ahead. Its timeout is over, but the leader stays.")

@@ -1,20 +1,22 @@
 #!/usr/bin/env python3
 """Losing a leader: the others elect a new one, and no write is lost."""
 
-import _environment  # noqa: F401 - continues in .venv
+import contextlib
+
+with contextlib.suppress(ModuleNotFoundError):  # a copy of this script does not need it
+    import _environment  # noqa: F401 - in a fresh clone, this sets up .venv
+
 from raftdeck import Stage
 
-from cluster.view.elections import explain
-
-with Stage.open(__doc__) as stage:
+with Stage.open(__doc__, nodes=5) as stage:
     stage.say("The leader gets SIGKILL. Its connections break, so the others notice at once.")
     stage.step(do="node kill leader", expect="writes")
     stage.step(expect="leader=1")
-    stage.show(f"why: {explain(stage.cluster.frame()).why}")
+    stage.explain()
 
     stage.say("The old leader starts again. It reads its log, sees a later term, and follows.")
     stage.step(do="node start down", expect="caughtup=all")
 
     stage.say("Now the leader is cut off instead. Only a timeout tells the others: that is slower.")
     stage.step(do="net isolate leader", expect="writes")
-    stage.show(f"why: {explain(stage.cluster.frame()).why}")
+    stage.explain()

@@ -1,10 +1,14 @@
 #!/usr/bin/env python3
 """Losing the quorum: the cluster stops, rather than give a wrong answer."""
 
-import _environment  # noqa: F401 - continues in .venv
+import contextlib
+
+with contextlib.suppress(ModuleNotFoundError):  # a copy of this script does not need it
+    import _environment  # noqa: F401 - in a fresh clone, this sets up .venv
+
 from raftdeck import Stage
 
-with Stage.open(__doc__) as stage:
+with Stage.open(__doc__, nodes=5) as stage:
     stage.say("A minority dies. The rest is still a majority, so writes go on.")
     stage.step(do="node kill minority", expect="writes")
 

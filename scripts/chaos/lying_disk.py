@@ -1,12 +1,15 @@
 #!/usr/bin/env python3
 """The lying disk: it reports that data is safe, and a power cut shows that it was not."""
 
+import contextlib
 import time
 
-import _environment  # noqa: F401 - continues in .venv
+with contextlib.suppress(ModuleNotFoundError):  # a copy of this script does not need it
+    import _environment  # noqa: F401 - in a fresh clone, this sets up .venv
+
 from raftdeck import Stage
 
-with Stage.open(__doc__, power_loss=True) as stage:
+with Stage.open(__doc__, nodes=5, power_loss=True) as stage:
     stage.say("A follower's disk answers every fsync at once, and stores nothing. All looks well.")
     stage.step(do="disk lie follower", name="liar")
     for _ in range(3):

@@ -1,12 +1,14 @@
 #!/usr/bin/env python3
 """The rescue of a cluster: everything is down, and one disk is lost."""
 
-import _environment  # noqa: F401 - continues in .venv
+import contextlib
+
+with contextlib.suppress(ModuleNotFoundError):  # a copy of this script does not need it
+    import _environment  # noqa: F401 - in a fresh clone, this sets up .venv
+
 from raftdeck import Stage
 
-from cluster.view.tables import lost_quorum
-
-with Stage.open(__doc__) as stage:
+with Stage.open(__doc__, nodes=5) as stage:
     stage.say("A bad night: one node loses all its files. It refuses to vote without its past.")
     stage.step(do="file wipe follower", name="wiped")
     stage.show(stage.result.notes[-1])
@@ -15,7 +17,7 @@ with Stage.open(__doc__) as stage:
     stage.step(do="node kill up", name="others", expect="down=all")
 
     stage.say("First, look. raftdeck says what is missing.")
-    stage.show(lost_quorum(stage.cluster.frame()))
+    stage.explain()
 
     stage.say("Second, get a quorum: start the nodes that have their data.")
     stage.step(do="node start others", expect="writes")

@@ -1,10 +1,14 @@
 #!/usr/bin/env python3
 """The rolling restart: every node restarts, and no client gets an error."""
 
-import _environment  # noqa: F401 - continues in .venv
+import contextlib
+
+with contextlib.suppress(ModuleNotFoundError):  # a copy of this script does not need it
+    import _environment  # noqa: F401 - in a fresh clone, this sets up .venv
+
 from raftdeck import Stage
 
-with Stage.open(__doc__) as stage:
+with Stage.open(__doc__, nodes=5) as stage:
     for part in stage.cluster.frame().nodes:
         leads = stage.cluster.frame().leader() == part.node
         stage.say(f"n{part.node} stops." + (" It leads, so it hands over first." if leads else ""))

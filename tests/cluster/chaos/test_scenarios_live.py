@@ -162,3 +162,20 @@ def test_three_products_run_the_same_scenario(tmp_path, capsys):
 def test_a_script_starts_from_a_python_without_packages(script, tmp_path):
     said = subprocess.check_output([sys.executable, "-ES", script, "--help"], cwd=tmp_path)
     assert b"--auto" in said
+
+
+def test_the_scripts_import_only_the_public_package():
+    for script in SCRIPTS:
+        modules = set(re.findall(r"^(?:from|import) (\w+)", script.read_text(), re.MULTILINE))
+        assert modules - sys.stdlib_module_names == {"raftdeck"}, script
+
+
+@pytest.mark.long(10)
+def test_a_copy_of_a_script_runs_elsewhere_with_its_own_number_of_nodes(home):
+    text = (ROOT / "scripts" / "chaos" / "rescue.py").read_text()
+    (home / "mine.py").write_text(text.replace("nodes=5", "nodes=3"))
+    command = [sys.executable, "mine.py", "--auto"]
+    assert "0 of 3 nodes running" in subprocess.check_output(command, cwd=home, text=True)
+    small = subprocess.run([*command, "--nodes", "2"], cwd=home, capture_output=True, check=False)
+    assert small.returncode == 2
+    assert b"3 or more nodes" in small.stderr
