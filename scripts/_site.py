@@ -29,6 +29,8 @@ SECTIONS: Final = {
     "docs/contributing": "Contributing",
 }
 """The folders of the sidebar. The pages of a deeper folder hang below its first page."""
+APPENDIX: Final = ("docs/glossary", "CHANGELOG")
+"""These end the reference, so that the first guides follow the tutorial."""
 SETTINGS: Final = {
     "project": "raftdeck",
     "release": VERSION,
@@ -99,7 +101,9 @@ def _section(root: Path, folder: str) -> list[str]:
     names = sorted(_pages(root, folder), key=lambda x: order.index(x) if x in order else len(order))
     below = (f"{folder}/{path.name}" for path in sorted((root / folder).glob("*/")))
     names += [page for x in below if x not in SECTIONS for page in _pages(root, x)[:1]]
-    return [*names, "CHANGELOG"] if folder == "docs" else names
+    if folder == "docs/reference":
+        return [*names, *(name for name in APPENDIX if (root / f"{name}.md").exists())]
+    return [name for name in names if name not in APPENDIX]
 
 
 def _sidebar(title: str, names: Iterable[str]) -> str:

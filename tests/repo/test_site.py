@@ -50,3 +50,6 @@ def test_the_whole_manual_builds_without_a_broken_link(tmp_path):
     assert (ended.returncode, ended.stderr) == (0, "")
     pages = sorted(page.relative_to(ROOT).with_suffix("") for page in ROOT.glob("docs/**/*.md"))
     assert [page for page in pages if not (tmp_path / f"{page}.html").exists()] == []
+    front = (tmp_path / "index.html").read_text()
+    sidebar = re.findall(r'toctree-l1[^>]*><a [^>]*href="(?:\S*/)?([^/]+)\.html"', front)
+    assert sidebar[:4] == ["README", "tutorial", "dashboard", "lessons"]
