@@ -22,7 +22,7 @@ from dashboard.presenter.chrome.keys import ELSEWHERE, ON_SCREEN, Help, searched
 from dashboard.presenter.chrome.terms import all_terms, terms_on
 from dashboard.presenter.pages.messages.page import Traffic
 from dashboard.presenter.screen import Beside, compose, layout, screen_text
-from dashboard.presenter.view import Page, Picture, Size, View
+from dashboard.presenter.view import MessageView, Page, Picture, Size, View
 from dashboard.screen.chord import choices_for
 from dashboard.screen.deck import Part, Request
 from dashboard.screen.dialogs import Dialog, Prompt, Question
@@ -41,6 +41,7 @@ from dashboard.sources.source import FrameSource
 from dashboard.sources.timeline import Timeline
 
 NOTICE_MS: Final = 6_000
+FILES_GONE: Final = "this cluster has ended, so its files and keys cannot be read"
 
 
 class Controller:
@@ -88,6 +89,8 @@ class Controller:
         self._with_content: set[Page] = set()
         self._readers: dict[Page, Reader] = {}
         self._read: dict[Page, Beside] = {}
+        self._present_run: int | None = None
+        self._shown_run: int | None = None
         self.collect()
         if source.kind == "replay":
             span = source.span()
@@ -124,6 +127,8 @@ class Controller:
         """The frames as of the cursor's time."""
         source, time = self.source, self.time
         span = source.span() or (0, 0)
+        if time.cursor_ms is not None:  # a kept picture can be older than the source's frames
+            span = min(span[0], time.cursor_ms), span[1]
         events, later = time.events_around
         epoch = min([span[0], *(event.unix_ms for event in events[:1])])
         return Picture(
@@ -240,6 +245,10 @@ class Controller:
         page = self.view.page
         if (make := PAGES[page].reader) is None:
             return False
+        if self.time.is_of_earlier_run:
+            is_news = self.view.notice != FILES_GONE
+            self.say(FILES_GONE)
+            return is_news
         if page not in self._readers:
             self._readers[page] = make(data_dir)
         found = self._readers[page].poll(self)
@@ -260,10 +269,23 @@ class Controller:
         self.view = self.view.with_slide(slide)
         return True
 
+    def _follow_run(self, shown: ClusterFrame) -> None:
+        """Drop what was read from another run of the cluster, or selected in it."""
+        if self._present_run not in (None, self.time.run):
+            self.messages.forget_run()
+        if self._shown_run not in (None, shown.supervisor_pid):
+            self.stop_reading()
+            self._read.clear()
+            view = self.events.left(self.view)
+            group = view.group if view.group < shown.groups else 0
+            self.view = replace(view, group=group, messages=MessageView(only=view.messages.only))
+        self._present_run, self._shown_run = self.time.run, shown.supervisor_pid
+
     def keep_selection(self) -> None:
         """Select the leader when one appears for the first time. Select only nodes of the shown frame."""
         if (frame := self.frame) is None:
             return
+        self._follow_run(frame)
         known = [part.node for part in listed(frame)]
         if not self._first_seen and frame.leader() is not None:
             self._first_seen = True

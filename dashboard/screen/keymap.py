@@ -46,6 +46,8 @@ def _open_palette(deck: Deck) -> None:
 
 def _turn_slide(deck: Deck, step: int) -> None:
     assert deck.slides is not None
+    if step > 0:
+        deck.part(TimeTravel).keep_present()  # the next slide may replace the cluster
     moment = deck.slides.turn(step)
     deck.view = replace(deck.view, notice="")
     if (slide := deck.view.slide) and slide.page != "main" and not deck.view.shows(slide.page):
@@ -55,7 +57,7 @@ def _turn_slide(deck: Deck, step: int) -> None:
     elif moment is None:
         deck.part(TimeTravel).to_present()
     else:
-        deck.part(TimeTravel).pause_at(moment)
+        deck.part(TimeTravel).recall(moment)
 
 
 def go_to_slide(deck: Deck, number: int) -> None:

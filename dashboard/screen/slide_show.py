@@ -28,6 +28,7 @@ from dashboard.presenter.view import SLIDE_LINES, Measured, Slide
 
 WIDTH_MAX: Final = 118
 RESTORING: Final = "A new cluster is brought to where this slide begins."
+OTHER_CLUSTER: Final = "This text is about an earlier cluster"
 _STYLES: Final[dict[Tone, str]] = {
     "text": "text", "heading": "title", "question": "warn", "answer": "leader", "warning": "bad",
 }  # fmt: skip
@@ -57,6 +58,8 @@ class _Page:
     has_question: bool = False
     left_ms: int | None = None
     """When the presenter first went on from this page."""
+    supervisor_pid: int | None = None
+    """Of the lesson's cluster at that time."""
 
 
 class SlideShow(Closing):
@@ -128,6 +131,9 @@ class SlideShow(Closing):
             total, is_restoring = self._lesson.slides, is_last and self._lab.is_restoring
             if is_restoring:
                 lines = ((RESTORING, "dim"),)
+            elif frame and page.supervisor_pid not in (None, frame.supervisor_pid):
+                title, total = OTHER_CLUSTER, 0
+                lines = tuple((text, "dim") for text, _ in lines)
             elif frame and not is_late and (truth := corrections(sorted(page.stated), frame)):
                 title, total = f"Now {', '.join(truth)}; this text is from before", 0
                 lines = tuple((text, "dim") for text, _ in lines)
@@ -147,6 +153,8 @@ class SlideShow(Closing):
     def turn(self, step: int) -> int | None:
         """See `Slides.turn`."""
         with self._changed:
+            if step == 0 and self._goal is not None:  # these pages are about to go
+                return None
             if step < 0 and self._at == 0 and self._pages[0].number > 1:
                 self.go_to(self._pages[0].number - 1)
                 return None
@@ -159,6 +167,7 @@ class SlideShow(Closing):
             page = self._pages[self._at]
             if step > 0 and self._at < len(self._pages) - 1 and page.left_ms is None:
                 page.left_ms = time.time_ns() // 1_000_000
+                page.supervisor_pid = self._lab.cluster.supervisor_pid if self._lab.shape else None
             self._at = max(0, min(self._at + step, len(self._pages) - 1))
             return self._pages[self._at].left_ms
 

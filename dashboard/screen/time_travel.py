@@ -68,9 +68,25 @@ class TimeTravel:
         self._deck.view = replace(self._deck.view, speed=0.0)
         self._seek(unix_ms)
 
+    def keep_present(self) -> None:
+        """Keep the picture for `recall`. Asking for messages makes the nodes record them, so only their pages do."""
+        deck = self._deck
+        has_messages = deck.view.page in ("messages", "ring")
+        deck.time.keep(deck.source.messages(group=deck.view.group) if has_messages else ())
+
+    def recall(self, unix_ms: int) -> None:
+        """Show the picture that was kept at this time."""
+        self._deck.view = replace(self._deck.view, mode="held")
+        self._deck.time.recall(unix_ms)
+
     def _seek(self, unix_ms: int) -> None:
         span = self._deck.source.span()
         if span is not None and unix_ms < span[0]:
+            if self._deck.time.is_of_earlier_run:
+                self._deck.say(
+                    "only this moment of the earlier cluster is kept; G shows the present one"
+                )
+                return
             self._deck.say(self._deck.source.edge)
         self._deck.time.seek(unix_ms)
         self._deck.keep_selection()

@@ -59,7 +59,8 @@ class LiveMessages:
 
     def __init__(self, run_dir: Path) -> None:
         self._run_dir = run_dir
-        self._records: Sequence[MessageRecord] = ()
+        self._records: dict[int, Sequence[MessageRecord]] = {}
+        """By the pid of their supervisor. It has one entry at most."""
         self._asked_at = 0.0
         self._wanted = 0, 0
         """The supervisor's pid, and the group on the page. If either changes, all records are fetched again."""
@@ -71,7 +72,7 @@ class LiveMessages:
         self._asked_at, self._wanted = time.monotonic(), (supervisor_pid, group)
         if self._thread.ident is None:
             self._thread.start()
-        return self._records
+        return self._records.get(supervisor_pid, ())
 
     def close(self) -> None:
         """Let the thread end. It is not awaited, because the supervisor may hang."""
@@ -92,7 +93,8 @@ class LiveMessages:
                 is_wanted = time.monotonic() - self._asked_at < IDLE_S
                 if is_wanted and (new := feed.take(watch=True)):
                     kept = merged(kept, new)
-                    self._records = shown = newest(kept, group=wanted[1])
+                    shown = newest(kept, group=wanted[1])
+                    self._records = {wanted[0]: shown}
                     kept = _with_one_more(kept, shown)
                 self._stopping.wait(POLL_S)
         finally:

@@ -2,17 +2,22 @@
 
 For a running cluster the history is built from all frames that arrive. For a recording it is read from the
 frames before the shown moment, as far back as the charts need.
+
+A source knows only the present run of its cluster, and only ten minutes of it. What must outlast that, such as the
+picture of a slide, is kept as a `Still`.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
+from collections import deque
 from collections.abc import Sequence
 from heapq import merge
-from typing import Final
+from typing import Final, NamedTuple
 
 from cluster.view.events import Event
 from cluster.view.frames import ClusterFrame
+from cluster.view.messages import MessageRecord
 from cluster.view.signs import MARK
 from dashboard.presenter.history import History
 from dashboard.sources.past import last_before_changes
@@ -26,6 +31,17 @@ STEP_MS: Final = 250
 MARKS_MAX: Final = 200
 STRIDE_MS: Final = 5_000
 """Single frames are searched within this distance."""
+STILLS_MAX: Final = 500
+"""More than the pages of a lesson. With eleven nodes, their frames take 25 MB."""
+
+
+class Still(NamedTuple):
+    """All that the pages need to show one moment."""
+
+    frame: ClusterFrame
+    history: History
+    events: Sequence[Event]
+    messages: Sequence[MessageRecord] = ()
 
 
 class Timeline:
@@ -36,12 +52,55 @@ class Timeline:
 
     def __init__(self, source: FrameSource) -> None:
         self.source = source
-        self.history = History()
+        self._history = History()
         self.frame: ClusterFrame | None = None
-        self.events: Sequence[Event] = ()
+        self._events: Sequence[Event] = ()
         self.cursor_ms: int | None = None
         self._marks: list[Event] = []
-        self._newest_ms = -1
+        self._newest: ClusterFrame | None = None
+        self._stills: deque[Still] = deque(maxlen=STILLS_MAX)
+        self._still: Still | None = None
+        """The one at the cursor."""
+
+    @property
+    def history(self) -> History:
+        """The samples of the shown cluster."""
+        return self._still.history if self._still else self._history
+
+    @property
+    def events(self) -> Sequence[Event]:
+        """The events of the shown cluster."""
+        return self._still.events if self._still and self.is_of_earlier_run else self._events
+
+    @property
+    def run(self) -> int | None:
+        """What tells the present run of a live cluster from the others. None before its first frame."""
+        return self._newest.supervisor_pid if self._newest else None
+
+    @property
+    def is_of_earlier_run(self) -> bool:
+        """Whether the shown cluster has been restarted or replaced since."""
+        return self._still is not None and self._still.frame.supervisor_pid != self.run
+
+    def messages(self, group: int) -> Sequence[MessageRecord]:
+        """Return the messages before the cursor. Later ones may follow them."""
+        if self._still and (self._still.messages or self.is_of_earlier_run):
+            return self._still.messages
+        return self.source.messages(self.now_ms, group=group)
+
+    def keep(self, messages: Sequence[MessageRecord] = ()) -> None:
+        """Keep the present of a running cluster for `recall`."""
+        self.collect()
+        if self._newest is not None:
+            self._stills.append(Still(self._newest, self._history, self._events, messages))
+
+    def recall(self, unix_ms: int) -> None:
+        """Show the last moment that was kept up to a time, even if the source no longer has it."""
+        still = next((x for x in reversed(self._stills) if x.frame.unix_ms <= unix_ms), None)
+        if still is None:
+            self.seek(unix_ms)
+        else:
+            self._still, self.frame, self.cursor_ms = still, still.frame, still.frame.unix_ms
 
     @property
     def now_ms(self) -> int:
@@ -61,21 +120,29 @@ class Timeline:
 
     def collect(self) -> bool:
         """Read the new frames of a running cluster, wherever the cursor is."""
-        if past := self.source.take_past():
-            self.history.put_before(past)
         newest = self.source.latest()
-        if newest is None or newest.unix_ms <= self._newest_ms:
+        if newest is not None and self.run not in (None, newest.supervisor_pid):
+            self._forget_run()
+        if past := self.source.take_past():
+            self._history.put_before(past)
+        if newest is None or (self._newest and newest.unix_ms <= self._newest.unix_ms):
             return self.source.problem is not None
-        self._newest_ms = newest.unix_ms
-        self.history.add(newest)
+        self._newest = newest
+        self._history.add(newest)
         self._refresh_events()
         if self.cursor_ms is None:
             self.frame = newest
         return True
 
+    def _forget_run(self) -> None:
+        """Begin with empty charts. A paused display keeps its picture."""
+        if self.cursor_ms is not None and self.frame is not None and self._still is None:
+            self._still = Still(self.frame, self._history, self._events)
+        self._history, self._marks, self._newest = History(), [], None
+
     def to_newest(self) -> None:
         """Follow a running cluster again."""
-        self.cursor_ms = None
+        self.cursor_ms = self._still = None
         self.frame = self.source.latest()
 
     def to_end(self) -> None:
@@ -94,6 +161,7 @@ class Timeline:
         span = self.source.span()
         if span is None:
             return
+        self._still = None
         self.cursor_ms = min(span[1], max(span[0], unix_ms))
         if self.source.kind == "replay":
             self._warm_up(self.cursor_ms)
@@ -104,7 +172,7 @@ class Timeline:
         newest = self.history.newest_ms
         start = cursor_ms - WARM_UP_MS
         if newest is None or not start <= newest <= cursor_ms:
-            self.history = History()
+            self._history = History()
             newest = start
         step = 0 if cursor_ms - newest < GAP_MS else STEP_MS
         frames = self.source.between(newest, cursor_ms, step)
@@ -150,7 +218,7 @@ class Timeline:
         told = self.source.events()
         if self._marks:
             told = sorted((*told, *self._marks), key=lambda event: event.unix_ms)
-        self.events = told
+        self._events = told
 
     def frame_moment(self, step: int) -> int | None:
         """Return the time of the frame after (or before) the cursor."""

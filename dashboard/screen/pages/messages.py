@@ -65,10 +65,9 @@ class Messages:
         if view.mode == "live":
             self._known, self._known_at = present, None
         elif self._known_at != (now_ms, view.group):
-            past = as_of(self._deck.source.messages(now_ms, group=view.group), now_ms)
+            past = as_of(self._deck.time.messages(view.group), now_ms)
             self._known, self._known_at = newest(past, view.group), (now_ms, view.group)
-        writer = None if self._runner is None else self._runner.writer
-        write = writer.write if writer else None
+        write = self._followed
         events, _ = self._deck.time.events_around
         origin = self._known, write, events[-1:], view.group, view.messages[1:], view.page
         is_behind = view.page == "ring" and view.mode == "live" and wants_traffic(frame)
@@ -79,12 +78,25 @@ class Messages:
         steady = self._deck.source.at(now_ms - now_ms % LOGS_EVERY_MS) if is_fast else None
         return self._shown[1]._replace(frame=earlier, logs_frame=steady)
 
+    @property
+    def _followed(self) -> Write | None:
+        """The user's last write to the shown cluster."""
+        if self._runner is None or self._deck.time.is_of_earlier_run:
+            return None
+        return self._runner.writer.write
+
+    def forget_run(self) -> None:
+        """Forget what the user did to a cluster that has ended."""
+        self._handled = frozenset()
+        if self._runner is not None:
+            self._runner.writer.forget()
+
     def _make_traffic(self) -> Traffic:
         records, view, frame = self._known, self._deck.view, self._deck.frame
         assert frame is not None
         marked: frozenset[int] = frozenset()
         words = ""
-        if self._runner is not None and (write := self._runner.writer.write) is not None:
+        if (write := self._followed) is not None:
             records = self._with_carriers(records, write)
             words = progress(records, write, frame)
             records, marked = with_write(records, write, self._deck.time.now_ms)

@@ -19,7 +19,7 @@ from dashboard.course.lab import Lab, LessonCluster
 from dashboard.course.lesson import Lesson, Step, load
 from dashboard.course.restore import origin
 from dashboard.screen import palette
-from dashboard.screen.slide_show import RESTORING, SlideShow
+from dashboard.screen.slide_show import OTHER_CLUSTER, RESTORING, SlideShow
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.process
@@ -220,3 +220,22 @@ def test_a_lessons_changes_of_members_are_not_by_you(tmp_path):
         events = lab.cluster.events()
     assert [event.kind for event in events].count("removed") == 2
     assert [event.text for event in events if event.by == "you"] == []
+
+
+@pytest.mark.long(10)
+def test_an_earlier_slide_shows_its_own_cluster_and_a_jump_from_it_the_present(tmp_path):
+    steps = Step(say="One."), Step(say="Three.", cluster=HELD)
+    lesson = Lesson("T", "P", "E", steps, cluster=LessonCluster(nodes=1, writer=False))
+    with presenting(lesson, tmp_path) as presenter:
+        deck = presenter.deck
+        presenter.settled()
+        presenter.until(lambda: deck.frame is not None)
+        deck.press("n")
+        presenter.settled()
+        presenter.until(lambda: len(deck.frame.nodes) == 3)
+        deck.press("b")
+        assert (deck.view.slide.title, len(deck.frame.nodes)) == ("T · 1", 1)
+        deck.press("G")
+        assert deck.view.slide.title == OTHER_CLUSTER
+        presenter.type("slide 2")
+        assert deck.view.mode == "live"
