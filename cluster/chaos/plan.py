@@ -13,9 +13,11 @@ from cluster.chaos.profiles import profile_of
 from cluster.chaos.programs import server_of
 from cluster.chaos.request import TestRequest
 from cluster.chaos.scenario import Scenario, ScenarioCluster
+from cluster.knobs.timers import with_fitting_timers
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.endpoints import APIS, SERVICES, Api
+from node.config import NodeSettings
 from node.disk.support import refusal as watcher_refusal
 from wal import SyncPolicy
 
@@ -96,7 +98,8 @@ class Plan(TestRequest):
             chosen |= {api: api in self.apis for api in APIS} | {"etcd_port": 0, "kafka_port": 0}
             if shape.segment_kib == ScenarioCluster().segment_kib:
                 chosen["wal"] = SyncPolicy()
-        return ClusterSpec(**{**chosen, **self.settings})
+        given = with_fitting_timers(self.settings, NodeSettings(**shape.timers._asdict()))
+        return ClusterSpec(**{**chosen, **given})
 
     def _setting(self, name: str) -> int:
         return int(self.settings.get(name, getattr(self.scenario.cluster, name)))
@@ -109,27 +112,7 @@ def spec_of(scenario: Scenario, seed: int, directory: Path) -> ClusterSpec:
 
 def _settings_of(scenario: Scenario) -> dict[str, Any]:
     """Return the fields of `ClusterSpec` that a scenario chooses, as far as its kind of node has them."""
-    shape = scenario.cluster
-    segment_bytes = shape.segment_kib << 10
-    wanted: dict[str, Any] = {
-        "latency_ms": shape.latency_ms,
-        "latency_dist": shape.latency_dist,
-        "groups": shape.groups,
-        "engine": shape.engine,
-        "history_bytes": shape.history_kib << 10,
-        "heartbeat_ms": min(50, shape.election_ms // 3),
-        "election_ms_min": shape.election_ms,
-        "election_ms_max": 2 * shape.election_ms,
-        "wal": SyncPolicy(
-            segment_bytes=segment_bytes, fill_step_bytes=min(segment_bytes, 256 << 10)
-        ),
-        "slow": shape.slow,
-        "realistic": shape.realistic,
-        "failover_ms": shape.failover_ms,
-        "hold": shape.hold,
-        "pre_vote": shape.pre_vote,
-        "append_batches": shape.append_batches,
-    }
+    wanted = scenario.cluster.settings()
     if (api := scenario.workload.api) in APIS:
         wanted |= {api: True, f"{api}_port": 0}
     return {name: value for name, value in wanted.items() if name in scenario.kind.settings}

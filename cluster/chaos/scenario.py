@@ -46,7 +46,9 @@ from cluster.system.names import NUMBERED, NodeNames
 from cluster.system.suggestions import as_choice, choices, did_you_mean
 from cluster.system.text import TextError, read_toml
 from cluster.view.conditions import parse_conditions
+from cluster.view.expected_returns import parse_return
 from cluster.view.logs import parse_logs
+from cluster.view.returns import CAUGHT_UP
 from cluster.view.selectors import SELECTORS, is_selector
 from node.config import (
     APPEND_BATCHES_MAX,
@@ -55,8 +57,11 @@ from node.config import (
     GROUPS_MAX,
     GUESTS_MAX,
     NODES_MAX,
+    TIMER_MS_MAX,
+    Timers,
 )
 from node.faults import FOR_MS_MAX
+from wal import SyncPolicy
 from wal.arguments import expand_home
 from wal.common.quantities import is_unit
 from wal.faults.draws import Stream
@@ -80,7 +85,7 @@ CHANGED: Final = ("added ", "removed ")
 _KEYS_OF_KINDS: Final = {
     "cluster": (
         "groups", "election_ms", "engine", "history_kib", "slow", "hold", "pre_vote", "append_batches", "realistic",
-        "failover_ms", "latency_ms", "latency_dist",
+        "failover_ms", "election_ms_min", "election_ms_max", "latency_ms", "latency_dist",
     ),
     "workload": (
         "keys", "skew", "value_bytes", "input", "api", "timeout_s", "settle_s", "topology", "consistency_models",
@@ -93,6 +98,12 @@ _OF_OWN_STORE: Final = frozenset(("keys", "skew", "value_bytes", "input", "api")
 """With one of these keys, `lock` and `bank` are the workloads for raftdeck's own clients."""
 
 
+ElectionMs = Annotated[int, Meta(ge=30, le=5_000)]
+TimeoutMs = Annotated[int, Meta(ge=3, le=TIMER_MS_MAX)]
+SegmentKib = Annotated[int, Meta(ge=64, le=1 << 20, multiple_of=4)]
+HistoryKib = Annotated[int, Meta(ge=0, le=1 << 19)]
+
+
 class _Table(Struct, frozen=True, forbid_unknown_fields=True):
     """A part of the file. A misspelt key is an error."""
 
@@ -103,11 +114,11 @@ class ScenarioCluster(_Table, frozen=True):
     nodes: Annotated[int, Meta(ge=1, le=GUESTS_MAX)] = 5
     nodes_min: Annotated[int, Meta(ge=1, le=NODES_MAX)] = 1
     groups: Annotated[int, Meta(ge=1, le=GROUPS_MAX)] = 1
-    election_ms: Annotated[int, Meta(ge=30, le=5_000)] = 150
-    segment_kib: Annotated[int, Meta(ge=64, le=1 << 20, multiple_of=4)] = 1_024
+    election_ms: ElectionMs = 150
+    segment_kib: SegmentKib = 1_024
     """Small, so that a short run has new segments and snapshots."""
     engine: str = "memory"
-    history_kib: Annotated[int, Meta(ge=0, le=1 << 19)] = 0
+    history_kib: HistoryKib = 0
     """0: the default of a node."""
     slow: bool = False
     hold: bool = False
@@ -124,6 +135,47 @@ class ScenarioCluster(_Table, frozen=True):
     """The name of the real server of a run. It is only a label: `--server` chooses the program."""
     kind: str = ""
     """The name of a kind of node that does not come with raftdeck."""
+    election_ms_min: TimeoutMs | None = None
+    """Without it, `election_ms` is the shortest election timeout."""
+    election_ms_max: TimeoutMs | None = None
+    """Without it, the longest timeout is twice the shortest."""
+    power_loss: bool = False
+    """True: power-loss mode is on even if no step needs it."""
+
+    @property
+    def timers(self) -> Timers:
+        """The heartbeat and the range of the election timeout."""
+        low = self.election_ms_min or self.election_ms
+        return Timers(min(50, low // 3), low, self.election_ms_max or min(2 * low, TIMER_MS_MAX))
+
+    def settings(self) -> dict[str, Any]:
+        """Return the fields of `ClusterSpec` that the keys choose for each node. A lesson uses this too."""
+        same = (
+            "latency_ms", "latency_dist", "groups", "engine", "slow", "realistic", "failover_ms", "hold",
+            "pre_vote", "append_batches", "power_loss",
+        )  # fmt: skip
+        size = self.segment_kib << 10
+        return {
+            **{key: getattr(self, key) for key in same},
+            **self.timers._asdict(),
+            "history_bytes": self.history_kib << 10,
+            "wal": SyncPolicy(segment_bytes=size, fill_step_bytes=min(size, 256 << 10)),
+        }
+
+    def check(self, name: str) -> None:
+        """Check the cluster of the scenario or lesson `name`. Raises `CommandError` (usage)."""
+        if self.nodes < self.nodes_min:
+            raise _wrong(f"{name} needs at least {self.nodes_min} nodes")
+        if self.engine not in ENGINES:
+            raise _wrong(
+                f"cluster.engine: there is no {self.engine!r}{choices(self.engine, ENGINES)}"
+            )
+        _, low, high = self.timers
+        if high < low:
+            raise _wrong(
+                f"cluster.election_ms_max = {high} is below the shortest timeout, {low} ms;"
+                " raise it, or lower election_ms_min"
+            )
 
 
 class Traffic(_Table, frozen=True):
@@ -284,7 +336,9 @@ class Scenario(_Table, frozen=True):
         verbs = (parse_command(line).verb for line in self.faults)
         needed = self.kind.needs_power_loss | {"disk-at", "disk-fail"}
         is_named = "powercut" in self.nemesis.faults or any(x.name in needed for x in verbs)
-        return is_named or (self.kind.needs_watcher and self.needs_watching)
+        return (
+            self.cluster.power_loss or is_named or (self.kind.needs_watcher and self.needs_watching)
+        )
 
     @property
     def needs_watching(self) -> bool:
@@ -445,7 +499,8 @@ def load(where: str | Path, *, server: str = "") -> Scenario:
         raise _wrong(f"{where}: no such scenario or file{hint}; see: raftdeck test --list")
     try:
         document = {"name": path.stem} | read_toml(path, limit=FILE_BYTES_MAX)
-        scenario = msgspec.convert(prepared(document, Scenario), Scenario)
+        ignored = _remove_writer(document.get("cluster"))
+        scenario = msgspec.convert(prepared(document, Scenario), Scenario).noting(*ignored)
         kind = located(as_choice(scenario.workload.kind, WORKLOADS), path.parent)
         shape = replace(scenario.cluster, engine=as_choice(scenario.cluster.engine, ENGINES))
         scenario = replace(scenario, cluster=shape, workload=replace(scenario.workload, kind=kind))
@@ -468,6 +523,14 @@ def load(where: str | Path, *, server: str = "") -> Scenario:
             f"{path}: {why.replace('`$.', '`').replace(' `', ' ').replace('`', '')}"
         ) from None
     return scenario
+
+
+def _remove_writer(table: object) -> list[str]:
+    """Take a lesson's key `writer` out of a `[cluster]`, and return the note about it."""
+    writer = table.pop("writer", True) if isinstance(table, dict) else True
+    if not isinstance(writer, bool):
+        raise _wrong(f"cluster.writer: expected true or false, got {writer!r}")
+    return [] if writer else ["cluster.writer = false is ignored: [workload] sets the clients"]
 
 
 def is_shipped(scenario: Scenario) -> bool:
@@ -501,12 +564,7 @@ def check(scenario: Scenario) -> None:
     _check_workload_name(workload, shape.server)
     _check_kind_of_nodes(scenario)
     _check_nemesis(scenario)
-    if shape.nodes < shape.nodes_min:
-        raise _wrong(f"{scenario.name} needs at least {shape.nodes_min} nodes")
-    if shape.engine not in ENGINES:
-        raise _wrong(
-            f"cluster.engine: there is no {shape.engine!r}{choices(shape.engine, ENGINES)}"
-        )
+    shape.check(scenario.name)
     _check_workload(workload, shape.groups)
     known: list[str] = []
     latest = 0.0
@@ -590,6 +648,8 @@ def _check_kind_of_nodes(scenario: Scenario) -> None:
             raise _wrong(
                 f"{table}.{key} is for {needs}, but the workload {workload} is for {kind.words.nodes}"
             )
+    if scenario.cluster.power_loss and "power_loss" not in kind.settings:
+        raise _wrong(f"cluster.power_loss: {kind.words.nodes} have no such mode; remove the key")
     if scenario.cluster.nodes > kind.nodes_max:
         largest = max(shipped_kinds(), key=lambda x: x.nodes_max).words.nodes
         raise _wrong(f"cluster.nodes must be <= {kind.nodes_max}; only {largest} can have more")
@@ -627,6 +687,8 @@ def check_step(step: Step, known: Collection[str]) -> None:
         selectors.append(step.expect.removeprefix(LEADER_NOT))
     if step.send.startswith(("add ", "remove ")):
         selectors.append(step.send.split()[1])
+    if step.expect.startswith(CAUGHT_UP):
+        selectors.append(parse_return(step.expect).selector)
     if step.expect.startswith(CHANGED):
         selectors.append(step.expect.partition(" ")[2])
     _check_selectors(selectors, [*known, step.name] if step.name else known)  # these follow `do`
@@ -643,7 +705,7 @@ def check_step(step: Step, known: Collection[str]) -> None:
     elif "=" in step.expect:
         parse_conditions(step.expect)
     elif step.expect not in ("", *EXPECTATIONS, *DIRECTED) and not step.expect.startswith(
-        (LEADER_NOT, *CHANGED)
+        (LEADER_NOT, CAUGHT_UP, *CHANGED)
     ):
         near = did_you_mean(
             step.expect, [*EXPECTATIONS, *DIRECTED, "healthy=all", "leader=1", "caughtup=all"]

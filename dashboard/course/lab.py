@@ -20,6 +20,7 @@ from typing import Annotated, Final, TypeVar
 from msgspec import Meta, Struct
 from msgspec.structs import asdict
 
+from cluster.chaos.scenario import ElectionMs, HistoryKib, ScenarioCluster, SegmentKib, TimeoutMs
 from cluster.client.api import Client, timeout_for
 from cluster.client.future import ClientFuture
 from cluster.load.probe import KeyProbe
@@ -30,9 +31,10 @@ from cluster.supervisor.control import Control
 from cluster.system.closing import Closing
 from cluster.system.exits import CommandError, Exit
 from cluster.system.paths import list_runs
+from cluster.system.suggestions import as_choice
 from cluster.view.frames import ClusterFrame, ProcessState
 from dashboard.presenter.view import Measured
-from node.config import APPEND_BATCHES_MAX, NODES_MAX
+from node.config import APPEND_BATCHES_MAX, ENGINES, NODES_MAX
 
 PATIENCE_S: Final = 30.0
 """How long the lab waits for something that must happen. It is no measure of speed."""
@@ -55,19 +57,41 @@ class DisturbedError(Exception):
 
 
 class LessonCluster(Struct, frozen=True, forbid_unknown_fields=True):
-    """The `[cluster]` of a lesson. The timeouts are long, so that a busy laptop causes no elections of its own."""
+    """The `[cluster]` of a lesson: the keys of a `ScenarioCluster` of raftdeck's own nodes, and `writer`.
+
+    The timeouts are longer, so that a busy laptop causes no elections of its own.
+    """
 
     nodes: Annotated[int, Meta(ge=1, le=NODES_MAX)] = 5
     engine: str = "memory"
     power_loss: bool = False
-    election_ms_min: int = 300
-    election_ms_max: int = 600
+    election_ms_min: TimeoutMs | None = None
+    election_ms_max: TimeoutMs | None = None
     slow: bool = False
     hold: bool = False
     pre_vote: bool = True
     append_batches: Annotated[int, Meta(ge=1, le=APPEND_BATCHES_MAX)] = APPEND_BATCHES_MAX
     writer: bool = True
     """False for a lesson that measures its own load."""
+    nodes_min: Annotated[int, Meta(ge=1, le=NODES_MAX)] = 1
+    groups: int = 1
+    election_ms: ElectionMs = 300
+    segment_kib: SegmentKib | None = None
+    """Without it, the log has the defaults of `raftdeck up`."""
+    history_kib: HistoryKib = 0
+    realistic: bool = False
+    failover_ms: int = 0
+
+    def spec(self, name: str, data_dir: Path) -> ClusterSpec:
+        """Return the cluster. Raises `CommandError` (usage) if the keys do not fit together."""
+        keys = {key: x for key, x in asdict(self).items() if key != "writer" and x is not None}
+        keys["engine"] = as_choice(self.engine, ENGINES)
+        shape = ScenarioCluster(**keys)
+        shape.check("the lesson")
+        settings = shape.settings()
+        if self.segment_kib is None:
+            del settings["wal"]
+        return ClusterSpec(name, data_dir, self.nodes, **settings)
 
     @property
     def has_writer(self) -> bool:
@@ -108,9 +132,8 @@ class Lab(Closing):
 
     def _start(self, shape: LessonCluster, *, hurried: bool) -> None:
         self.shape, self.is_hurried = shape, hurried and shape.slow
-        settings = {key: value for key, value in asdict(shape).items() if key != "writer"}
-        settings["slow"] = shape.slow and not hurried
-        spec = ClusterSpec(self.name, self.directory / CLUSTER, **settings)
+        spec = shape.spec(self.name, self.directory / CLUSTER)
+        spec = replace(spec, slow=shape.slow and not hurried)
         self.cluster: LocalCluster = self._running.enter_context(LocalCluster.launch(spec))
         self._running.enter_context(self.cluster.as_step(STEP))
         self.cluster.wait_ready(PATIENCE_S)

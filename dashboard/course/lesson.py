@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import re
 import shlex
-import textwrap
 from pathlib import Path, PosixPath
 from typing import Annotated, Any, Final
 
@@ -21,6 +20,7 @@ import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
+from cluster.system import widths
 from cluster.system.documents import prepared
 from cluster.system.exits import CommandError, Exit
 from cluster.system.text import printable, read_toml
@@ -29,7 +29,6 @@ from dashboard.course.lab import LessonCluster
 from dashboard.course.raft_experiments import chosen
 from dashboard.course.statements import statements, unmarked
 from dashboard.presenter.view import Page
-from node.config import ENGINES
 
 FILE_BYTES_MAX: Final = 1 << 20
 EXTRAS: Final = ("engines", "analytics", "compression")
@@ -160,7 +159,7 @@ class Lesson(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True
             f"{s.part.title}. {x}" if s.part else x for s, x in zip(self.step, texts, strict=True)
         ]
         texts += ["What production systems do", "Exercise"]
-        return [textwrap.shorten(unmarked(text), 72, placeholder=" …") for text in texts]
+        return [widths.shorten(unmarked(text), 72) for text in texts]
 
     def unknown_after(self, steps: int) -> frozenset[str] | None:
         """Return the terms that only later steps introduce; None if the lesson introduces none."""
@@ -219,20 +218,27 @@ def _printable(value: Any) -> Any:
 
 
 def _check(lesson: Lesson) -> None:
-    shapes = [lesson.cluster, *(step.cluster for step in lesson.step)]
-    if any(shape and shape.engine not in ENGINES for shape in shapes):
-        raise ValueError(f"engine: choose from: {', '.join(ENGINES)}")
+    _check_cluster(lesson.cluster)
     if not set(EXTRAS) >= set(lesson.needs):
         raise ValueError(f"needs: choose from: {', '.join(EXTRAS)}")
     if statements(lesson.title + lesson.production + lesson.exercise):
         raise ValueError("only the texts of a step can have a statement in [[ ]]")
     for number, step in enumerate(lesson.step, 1):
         try:
+            _check_cluster(step.cluster)
             _check_step(step, lesson)
             _check_terms(step, lesson.unknown_after(number) or frozenset())
         except (ValueError, OverflowError, re.error, CommandError) as error:
             raise ValueError(f"step {number}: {error}") from None
     _check_parts(lesson)
+
+
+def _check_cluster(shape: LessonCluster | None) -> None:
+    try:
+        if shape is not None:
+            shape.spec("lesson", Path("/"))
+    except CommandError as error:
+        raise ValueError(str(error)) from None
 
 
 def _check_parts(lesson: Lesson) -> None:

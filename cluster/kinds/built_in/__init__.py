@@ -41,12 +41,14 @@ KIND: Final = NodeKind(
     ),
     knobs=frozenset({
         "load", "rate", "writers", "value_bytes", "sync", "batch", "wait_ms", "sync_ms", "compression", "nodes",
-        "power_loss", "wal", "slow",
+        "power_loss", "wal", "slow", "kept_bytes", "read_percent", "read_mode",
+        "heartbeat_ms", "election_ms_min", "election_ms_max", "stretch",
         "load_type", "partitions", "write_quorum", "copysets", "coordinator", "engine",
     }),
     settings=frozenset(one.name for one in fields(NodeSettings)) - {"latency_ms"},
     scenario_keys=frozenset({
-        "groups", "election_ms", "engine", "history_kib", "slow", "hold", "pre_vote", "append_batches", "realistic",
+        "election_ms", "election_ms_min", "election_ms_max",
+        "groups", "engine", "history_kib", "slow", "hold", "pre_vote", "append_batches", "realistic",
         "failover_ms", "keys", "skew", "value_bytes", "input", "api",
     }),
     features=frozenset(get_args(Feature)),

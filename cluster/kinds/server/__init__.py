@@ -67,7 +67,8 @@ _ALONE: Final = NodeKind(
     settings=_SETTINGS,
     # `fitting` leaves out those of the cluster, and says so.
     scenario_keys=frozenset({
-        "groups", "election_ms", "engine", "history_kib", "slow", "hold", "pre_vote", "append_batches", "realistic",
+        "election_ms", "election_ms_min", "election_ms_max",
+        "groups", "engine", "history_kib", "slow", "hold", "pre_vote", "append_batches", "realistic",
         "failover_ms", "keys", "skew", "value_bytes", "input", "api",
     }),
     features=frozenset({"dlog"}),

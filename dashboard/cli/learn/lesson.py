@@ -120,6 +120,7 @@ def lesson_command(
         else:
             lesson_list.show_tracks()
         return Exit.HELD
+    _check_commands(lessons, name or "all")
     learner, taken = Learner(waits=waits), dict[str, list["Answer"]]()
     choice = lesson_list.chosen(name, learner, _require)
     with (
@@ -226,6 +227,7 @@ def _present(name: str, data: Path | None, start: int | None, *, light: bool, la
     from dashboard.course.terminal import LeftError
 
     lessons = lessons_of(name)
+    _check_commands(lessons, name)
     for lesson in lessons:
         _require(lesson)
     require_terminal(f"raftdeck lesson {name} --auto")
@@ -331,6 +333,14 @@ def _lab(
             yield lab
     finally:
         signal.signal(signal.SIGHUP, before)
+
+
+def _check_commands(lessons: Sequence[Lesson], name: str) -> None:
+    """Check the commands of a single lesson. A track has only those of the course, which the tests check."""
+    from dashboard.cli.learn.lesson_commands import check_commands
+
+    if len(lessons) == 1:
+        check_commands(lessons[0], name, click.get_current_context().find_root().command)
 
 
 def _require(lesson: Lesson) -> None:

@@ -1,0 +1,116 @@
+"""Checks the commands of a lesson before its first slide, with the parsers of the real verbs.
+
+Nothing runs, not even the callback of an option, and no path is looked at: an earlier step may make the file. So this
+refuses only what would end with a usage error in any state of the cluster.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator
+from typing import Any
+
+import click
+
+from cluster.faults.actions import ACTIONS_BY_COMMAND, Action
+from cluster.faults.options import OPTIONS, SELECTING
+from cluster.knobs.table import KNOBS, read_changes
+from cluster.system.exits import CommandError, UsageError
+from cluster.system.suggestions import choices
+from cluster.view.conditions import parse_conditions
+from cluster.view.selectors import SELECTORS, is_selector
+from dashboard.cli.common.commands import path_of
+from dashboard.cli.common.guesses import extra_arguments
+from dashboard.cli.common.output import note
+from dashboard.cli.common.spellings import respelled
+from dashboard.course.lab import SOURCE
+from dashboard.course.lesson import Lesson, Step
+
+
+def check_commands(lesson: Lesson, where: str, program: click.Command) -> None:
+    """Raise `UsageError` for the first command that `program` would refuse. `where` names the lesson."""
+    for number, step in enumerate(lesson.step, 1):
+        for key, line in _commands(step):
+            if problem := _problem(line, lesson, program):
+                text = f"{where}: step {number}: {key} = {line!r}: {problem}"
+                if key != "replay":
+                    raise UsageError(text)
+                note(f"WARNING: {text}")  # only a restore runs it, so the lesson can still work
+        if step.show == "edit" and f"{SOURCE}/" in step.using["file"]:
+            return  # later commands run a changed raftdeck, which may have other verbs
+
+
+def _commands(step: Step) -> Iterator[tuple[str, str]]:
+    for key, lines in (("before", step.before), ("do", step.do), ("replay", step.replay or ())):
+        yield from ((key, line) for line in lines)
+    for key, verb in (("fault", ""), ("command", ""), ("knobs", "tune ")):
+        if key in step.using:
+            yield f"using.{key}", verb + step.using[key]
+
+
+def _problem(line: str, lesson: Lesson, program: click.Command) -> str:
+    """Say what is wrong with a command; empty if nothing is."""
+    try:
+        verb, given = _parsed(program, shlex.split(line.removeprefix("raftdeck ")))
+        action = ACTIONS_BY_COMMAND.get(verb)
+        if action and given.get("selector") not in OPTIONS["point"].words:  # the old `disk at`
+            action.checked({name: given[name] for name in action.options if name in given})
+            if lesson.cluster and "cluster" not in given:  # the parts of a recipe have any names
+                _check_selectors(action, given)
+        elif verb == "tune":
+            read_changes({name: given[key] for name in KNOBS if (key := f"knob_{name}") in given})
+        elif verb == "status" and given.get("wait"):
+            parse_conditions(given["wait"])
+    except click.ClickException as error:
+        return error.format_message()
+    except (CommandError, ValueError) as error:
+        return str(error)
+    return ""
+
+
+def _parsed(
+    command: click.Command,
+    words: list[str],
+    name: str = "raftdeck",
+    parent: click.Context | None = None,
+) -> tuple[str, dict[str, Any]]:
+    """Return the verb, as in "node kill", and the words of each parameter that is given."""
+    ctx = click.Context(command, parent, name, **command.context_settings)
+    if not isinstance(command, click.Group):
+        words = respelled(path_of(ctx), ctx, words)
+    values, rest, seen = command.make_parser(ctx).parse_args(list(words))
+    if any({"--help", "--version"} & set(parameter.opts) for parameter in seen):
+        return "", {}
+    if isinstance(command, click.Group):
+        if not rest and command.invoke_without_command:
+            return "", {}
+        if not rest:
+            ctx.fail(f"a verb is missing; choose from: {', '.join(command.list_commands(ctx))}")
+        found, below, rest = command.resolve_command(ctx, rest)
+        assert below is not None
+        return _parsed(below, rest, found or "", ctx)
+    if rest:
+        ctx.fail(extra_arguments(command, rest))
+    given = {key: x for key, x in values.items() if isinstance(x, str | tuple | list)}
+    if not any("*" in word for word in words):  # a pattern stands for any number of words
+        _check_values(ctx, given)
+    return path_of(ctx), given
+
+
+def _check_values(ctx: click.Context, given: dict[str, Any]) -> None:
+    for parameter in ctx.command.params:
+        value = given.get(parameter.name or "")
+        if value is None and parameter.required and not parameter.envvar:
+            raise click.MissingParameter(ctx=ctx, param=parameter)
+        if isinstance(value, str) and not isinstance(parameter.type, click.Path | click.File):
+            parameter.type.convert(value, parameter, ctx)
+
+
+def _check_selectors(action: Action, given: dict[str, Any]) -> None:
+    names = ["selector", *(name for name in SELECTING if name in action.options)]
+    for term in re.findall(r"[^,\s]+", ",".join(given.get(name, "") for name in names)):
+        if not is_selector(term.removeprefix("-")):
+            raise UsageError(
+                f"{term!r} is not a selector{choices(term, ['n3', *list(SELECTORS)[1:]])}"
+            )
