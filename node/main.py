@@ -26,6 +26,8 @@ from node.faults import RELEASE_SIGNAL, DiskFaults
 from node.identity import Identity, claim_directory, recognise_directory, write_atomically
 from node.memory import keep_freed_memory
 from node.process import NodeProcess, Start
+from node.status.return_meter import ReturnMeter
+from node.status.returns import STARTING, progress_path
 from node.storage.guard import LogGuard
 from node.system.orphans import die_with_parent
 from node.system.waiting import Wake
@@ -163,6 +165,7 @@ def _run_guarded(
     signals: _StopSignals,
 ) -> int | None:
     """Run the node once; None: it restarts. Raises LostLogError if the log is an old copy or was deleted."""
+    returns = ReturnMeter(time.monotonic_ns, progress_path(config.run_dir, config.node))
     own = Identity(config.cluster_id, config.node)
     if guard.known_end:
         recognise_directory(config.data_dir, own)
@@ -171,7 +174,8 @@ def _run_guarded(
     with _starting(config):
         incarnation = _starts_before(config.data_dir) + 1
         began_ns = time.monotonic_ns()
-        log, recovered = _open_log(config, disk.filesystem, guard.known_end)
+        log, recovered = _open_log(config, disk.filesystem, guard.known_end, returns)
+        returns.enter(STARTING)
         recovery_ns = time.monotonic_ns() - began_ns
     try:
         if not recovered.number:
@@ -185,6 +189,7 @@ def _run_guarded(
             disk,
             guard,
             recovery_ns=recovery_ns,
+            returns=returns,
         )
         _report_recovery(recovered)
         with _starting(config):
@@ -250,13 +255,14 @@ def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
 
 
 def _open_log(
-    config: NodeConfig, filesystem: TunableFilesystem, known_end: int
+    config: NodeConfig, filesystem: TunableFilesystem, known_end: int, returns: ReturnMeter
 ) -> tuple[Log, Recovered]:
     options = OpenOptions(
         policy=config.wal,
         clock=time.monotonic_ns,
         recovery=config.recovery,
         known_end=known_end,
+        on_progress=returns.read_wal,
     )
     identity = LogIdentity(config.cluster_id_bytes, config.node)
     return Log.open(filesystem, str(config.wal_dir), identity, options)

@@ -57,6 +57,7 @@ from node.raft.types import FOREVER, NEVER, GroupId, Index, NodeId
 from node.relief import Relief
 from node.runtime import GroupRuntime
 from node.sockets import Socket, bind_router
+from node.status.return_meter import ReturnMeter
 from node.status.status import StatusSource
 from node.storage.guard import LogGuard
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, OperationThread, SnapshotStore
@@ -90,6 +91,7 @@ class Start(msgspec.Struct, frozen=True):
     disk: DiskFaults
     guard: LogGuard
     recovery_ns: int = 0
+    returns: ReturnMeter = msgspec.field(default_factory=lambda: ReturnMeter(time.monotonic_ns))
 
 
 class NodeProcess:
@@ -128,6 +130,7 @@ class NodeProcess:
             """Raft's clock, which a fault may change. Everything else uses the machine's."""
             self._clients = RelayingLane(self._lanes["client"], me, self._transport, self._group)
             self._snapshots = self._open_snapshots(opening)
+            self._snapshots.on_read = start.returns.read_snapshot
             self._engines = self._open_engines()
             self._dlog = DlogDirectory(config, start.disk.filesystem, self._store, wake)
             opening.callback(self._dlog.abort)
@@ -185,6 +188,7 @@ class NodeProcess:
             pace = SLOW_PACE if self._transport.faulty.latency_ns else 1
             for group in self._node.groups.values():
                 group.core.asks_all_until = self._clock.now_ns() + ASK_ALL_NS * pace
+        self._start.returns.started()
         try:
             self._run_turns()
             self._admin.report_notes(last=True)
@@ -220,7 +224,7 @@ class NodeProcess:
         """This loop runs three times for one put, so it calls a part only if that part may have work."""
         node, clients, admin, transport = self._node, self._clients, self._admin, self._transport
         waiter, clock, store, hand = self._waiter, self._clock, self._store, self._hand
-        faulty, guard = transport.faulty, self._start.guard
+        faulty, guard, returns = transport.faulty, self._start.guard, self._start.returns
         node.meter.clock = time.monotonic_ns
         transport.paced.lag_ns = lambda: node.pulse.stalls.lag_p99_ns
         replied = uses = 0
@@ -252,7 +256,11 @@ class NodeProcess:
                 waiter.touched(("admin",))
             if clock.has_faults or faulty.latency_ns or uses != clients.passed_on + admin.uses:
                 uses, node.is_in_use = clients.passed_on + admin.uses, True
+            if received_at >= returns.look_at:
+                returns.before_turn(node, messages, clock.now_ns() - node.due_at)
             node.turn(clock.now_ns(), messages, APPLY_SLICE_NS)
+            if returns.is_open:
+                returns.after_turn(node)
             if awaits_disk != node.awaits_disk:
                 awaits_disk = not awaits_disk
                 store.await_writes(awaited=awaits_disk)
@@ -360,6 +368,7 @@ class NodeProcess:
             disk=start.disk.state(),
             strikes={},
             clock_offset_ns=0,
+            returns=start.returns,
         )
         parts = NodeParts(
             self._node,

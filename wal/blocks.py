@@ -27,6 +27,7 @@ from mmap import mmap
 from typing import Final
 
 from wal.filesystem import Buffer, TunedFile
+from wal.zeros import ZEROS_WRITTEN
 
 BLOCK_BYTES: Final = 4096
 """The block size of every device that we know, or a multiple of what it needs (512)."""
@@ -90,7 +91,7 @@ class BlockFile:
         with memoryview(self._zeros) as zeros:
             while start < end:
                 step = min(end - start, _ZERO_BYTES)
-                with zeros[:step] as part:
+                with zeros[:step] as part, ZEROS_WRITTEN.writing(step):
                     self._file.pwritev([part], start)
                 start += step
 

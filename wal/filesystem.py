@@ -27,6 +27,7 @@ from wal.common.system import files
 from wal.common.system.sync import datasync, sync, sync_path
 from wal.errors import LockedError
 from wal.policy import Capability
+from wal.zeros import ZEROS_WRITTEN
 
 Buffer = bytes | bytearray | memoryview
 
@@ -232,7 +233,8 @@ class _OsFile:
     def zero_fill(self, offset: int, length: int) -> None:
         while length > 0:
             step = min(length, len(_ZEROS))
-            self.pwritev([memoryview(_ZEROS)[:step]], offset)
+            with ZEROS_WRITTEN.writing(step):
+                self.pwritev([memoryview(_ZEROS)[:step]], offset)
             offset += step
             length -= step
 

@@ -120,6 +120,8 @@ class OpenOptions:
     """Whether opening and closing write no frame while `Log.is_reserve_low`. For an owner that opens a log often."""
     remedy: str = field(default=NODE_REMEDY, kw_only=True)
     """What the error of a poisoned log advises."""
+    on_progress: Callable[[int, int], None] | None = field(default=None, kw_only=True)
+    """Gets the bytes that recovery has read so far, and the size of all segments."""
 
     def __post_init__(self) -> None:
         """Refuse options that would fail later, or be ignored."""
@@ -128,9 +130,12 @@ class OpenOptions:
         if self.recovery not in (*RECOVERY_MODES, None):
             raise ValueError(f"recovery: {self.recovery!r} is not one of {RECOVERY_MODES}")
         as_number("known_end", self.known_end)
-        for name in ("make_driver", "draw_uid", "clock", "make_group"):
+        for name in ("make_driver", "draw_uid", "clock", "make_group", "on_progress"):
             value = getattr(self, name)
-            if not callable(value) and (name, value) != ("make_driver", None):
+            if not callable(value) and (name, value) not in (
+                ("make_driver", None),
+                ("on_progress", None),
+            ):
                 raise wrong_type(name, "a function", value)
 
 
@@ -221,7 +226,13 @@ class Log:
         with ExitStack() as undo:
             lock = fs.lock(f"{directory}/{LOCK_NAME}")
             undo.callback(lock.release)
-            found = recover(fs, directory, identity, make_group=options.make_group)
+            found = recover(
+                fs,
+                directory,
+                identity,
+                make_group=options.make_group,
+                on_progress=options.on_progress,
+            )
             refuse_lost(found, options.known_end)
             if options.recovery == "strict":
                 refuse_torn(found)

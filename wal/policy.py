@@ -61,6 +61,7 @@ Capability = Literal["fallocate", "o_direct", "o_dsync", "fadvise", "sync_file_r
 CAPABILITIES: Final[tuple[Capability, ...]] = get_args(Capability)
 
 _ALIGNMENT: Final = 4096
+_FILL_STEP_BYTES: Final = 4 << 20
 _SEGMENT_MAX: Final = 1 << 31
 """Offsets are 32 bits of a position, and one oversized record may follow the last normal one."""
 _GATHER_US_MAX: Final = 10_000_000
@@ -73,8 +74,8 @@ class SyncPolicy:
 
     segment_bytes: int = 64 << 20
     """A segment ends near this size. A larger single record gets its own segment."""
-    fill_step_bytes: int = 4 << 20
-    """Zeros are written, or blocks reserved, ahead of the head in steps of this size."""
+    fill_step_bytes: int = _FILL_STEP_BYTES
+    """Zeros are written, or blocks reserved, ahead of the head in steps of this size. The default shrinks to fit a segment."""
     prepare: Prepare = "recycle"
     spare_segments_max: int = 64
     """Released files that are kept for reuse. A snapshot of 1.5 GB releases so many at once. Without them, the
@@ -113,6 +114,8 @@ class SyncPolicy:
         self._check_numbers()
         if not _ALIGNMENT * 4 <= self.segment_bytes <= _SEGMENT_MAX:
             raise ValueError(f"segment_bytes: {self.segment_bytes} is out of range")
+        if self.fill_step_bytes == _FILL_STEP_BYTES > self.segment_bytes:
+            object.__setattr__(self, "fill_step_bytes", self.segment_bytes)
         if self.segment_bytes % _ALIGNMENT or self.fill_step_bytes % _ALIGNMENT:
             raise ValueError("segment_bytes and fill_step_bytes must be multiples of 4096")
         if not 0 < self.fill_step_bytes <= self.segment_bytes:
@@ -243,20 +246,21 @@ def policy_of_text(text: str, base: SyncPolicy | None = None) -> SyncPolicy:
         raise wrong_type("text", "a str", text)
     base = base or SyncPolicy()
     changes: dict[str, int | str] = {}
+    has_step = False
     for word in filter(None, (part.strip() for part in text.split(","))):
         name, is_field, value = (part.strip() for part in word.partition("="))
         if is_field:
             changes[name] = _value_of(base, name, value)
+            has_step |= name == "fill_step_bytes"
         elif name.lower() in PRESETS:
             changes |= PRESETS[name.lower()]
         else:
             raise ValueError(
                 f"unknown log policy {name!r}; use one of {', '.join(PRESETS)}, or FIELD=VALUE"
             )
-    if "segment_bytes" in changes:
-        changes.setdefault(
-            "fill_step_bytes", min(base.fill_step_bytes, int(changes["segment_bytes"]))
-        )
+    if not has_step:  # that of the base or of a preset follows the segments
+        sizes = (changes.get(x, getattr(base, x)) for x in ("fill_step_bytes", "segment_bytes"))
+        changes["fill_step_bytes"] = min(map(int, sizes))
     return replace(base, **changes)  # type: ignore[arg-type]  # _value_of gives each field its type
 
 

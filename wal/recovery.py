@@ -123,17 +123,21 @@ def recover(
     identity: LogIdentity | None = None,
     *,
     make_group: Callable[[], GroupLog] = GroupLog,
+    on_progress: Callable[[int, int], None] | None = None,
 ) -> Recovered:
     """Read a whole log without changing anything.
 
     Raises CorruptLogError, IdentityMismatchError (`identity`, or else the first segment's owner, must
     own all segments), OtherFormatError, OSError. Memory: one chunk of 1 MiB or the largest record, plus
-    one `BatchRef` per live batch, unless `make_group` makes a sparse index.
+    one `BatchRef` per live batch, unless `make_group` makes a sparse index. `on_progress` gets the bytes
+    that were read so far and the size of all segments, about once per MiB.
     """
     check_filesystem(fs)
     if not isinstance(identity, LogIdentity | None):
         raise wrong_type("identity", "a LogIdentity", identity)
-    return _Recovery(fs, as_path("directory", directory), identity, make_group).run()
+    if on_progress is not None and not callable(on_progress):
+        raise wrong_type("on_progress", "a function", on_progress)
+    return _Recovery(fs, as_path("directory", directory), identity, make_group, on_progress).run()
 
 
 def refuse_torn(found: Recovered) -> None:
@@ -203,7 +207,10 @@ class _Recovery:
         directory: str,
         identity: LogIdentity | None,
         make_group: Callable[[], GroupLog],
+        on_progress: Callable[[int, int], None] | None = None,
     ) -> None:
+        self._on_progress = on_progress
+        self._read_bytes = self._all_bytes = 0
         self._make_group = make_group
         self._fs = fs
         self._directory = directory
@@ -221,6 +228,8 @@ class _Recovery:
         numbers = segment_numbers(self._fs, self._directory)
         self._sealed_end = read_sealed(self._fs, self._directory)
         found = self._found
+        if self._on_progress is not None:
+            self._all_bytes = sum(map(self._size_of, numbers))
         for place, number in enumerate(numbers):
             checkpoint = self._checkpoint_of(number)
             if checkpoint is None:
@@ -241,6 +250,14 @@ class _Recovery:
         return found
 
     # ---- one segment ---------------------------------------------------------------------
+
+    def _size_of(self, number: int) -> int:
+        with closing(self._fs.open_read(self._path(number))) as file:
+            return file.size()
+
+    def _tell_progress(self, offset: int) -> None:
+        if self._on_progress is not None:
+            self._on_progress(self._read_bytes + offset, self._all_bytes)
 
     def _checkpoint_of(self, number: int) -> SegmentCheckpoint | None:
         """Return the checkpoint at the start of a segment; None if it is from an earlier use."""
@@ -291,11 +308,14 @@ class _Recovery:
         self._stop = Stop()
         self._recycled = checkpoint.recycled
         found.identity = checkpoint.identity
-        groups, frame = self._groups, None
+        groups, frame, tell_at = self._groups, None, 0
         with closing(self._fs.open_read(self._path(number))) as file:
             size = file.size()
             for frame in read_frames(file, number, self._stop):
                 found.frames += 1
+                if frame.position >= tell_at:
+                    tell_at = frame.position + CHUNK_BYTES
+                    self._tell_progress(offset_of_position(frame.position))
                 kind, group, *_ = fields = frame.fields
                 if kind == Kind.CHECKPOINT:
                     self._take_checkpoint(frame, checkpoint)
@@ -314,6 +334,8 @@ class _Recovery:
         found.proved = frame.durable_pos
         found.segments[number] = size
         found.end = position_at(number, self._stop.offset)
+        self._tell_progress(self._stop.offset)
+        self._read_bytes += self._stop.offset
 
     def _take_checkpoint(self, frame: Frame, checkpoint: SegmentCheckpoint) -> None:
         found = self._found
@@ -374,8 +396,7 @@ class _Recovery:
             number = found.number or found.unstarted[0]
             size = -offset_of_position(found.end)
             for each in {number, *found.unstarted}:
-                with closing(self._fs.open_read(self._path(each))) as file:
-                    size += file.size()
+                size += self._size_of(each)
             stop = self._stop if head.touched else self._start
             found.torn = TornTail(found.end or position_at(number, 0), size, stop.reason)
 

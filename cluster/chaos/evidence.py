@@ -37,6 +37,7 @@ from cluster.view.figures import figures_of
 from cluster.view.frames import ClusterFrame
 from cluster.view.guests import GuestReport
 from cluster.view.messages import GAP, MessageRecord, merged
+from cluster.view.returns import WayBack
 from cluster.view.signs import are_roles_inferred, standings, without_guesses
 from wal.common.quantiles import quantile
 
@@ -171,6 +172,8 @@ class Evidence:
     client: CommandRecord | None = field(default=None, kw_only=True)
     notes: list[str] = field(default_factory=list, kw_only=True)
     """They are shown with the verdict."""
+    returns: list[WayBack] = field(default_factory=list, kw_only=True)
+    """The returns of nodes that began and ended during the run."""
     is_attended: bool = field(default=False, kw_only=True)
     """A person may cause any fault beside the steps, also with `kill`, as in the demo."""
     crash: CrashRecord | None = field(default=None, kw_only=True)
@@ -211,6 +214,13 @@ class Evidence:
         frame = without_guesses(frame)
         states = {node: standing.style for node, standing in standings(frame, 0).items()}
         terms = {part.node: state.term for part in frame.nodes if (state := part.group())}
+        for way in filter(None, (part.way_back for part in frame.nodes)):
+            if (
+                way.is_over
+                and way.began_unix_ms >= self.began_unix_ms
+                and way not in reversed(self.returns)
+            ):
+                self.returns.append(way)
         at_s, figures = self.at(frame.unix_ms), _charted(frame)
         self.samples.append(
             Sample(at_s, states, _leaders(frame), terms=terms, figures=figures, inferred=inferred)

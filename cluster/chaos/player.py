@@ -6,7 +6,7 @@ The keys of a step take effect in this order:
     say      announce the step
     do       run the command, and retry it while the cluster refuses it (during an election)
     send     send requests to a user's nodes (`directed`)
-    expect   wait for a write, for a fault to strike, for logs, or for a condition on the cluster
+    expect   wait for a write, for a fault to strike, for logs, for a return, or for a condition on the cluster
 
 `raftdeck test` uses `Player` on real nodes, in the simulator and on other products. The demo (`demo.tour`)
 and the stories (`stage`) subclass it to write and report in their own way. The player yields while it waits,
@@ -19,7 +19,7 @@ from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, Protocol, Self, Unpack
 
-from cluster.chaos.evidence import Evidence
+from cluster.chaos.evidence import SIMULATED, Evidence
 from cluster.chaos.nemesis import aimed
 from cluster.chaos.scenario import LEADER_NOT, AimedStep, Command, Step, parse_command
 from cluster.check.verdict import Finding, Topic, Verdict
@@ -36,9 +36,12 @@ from cluster.system.exits import (
     UsageError,
 )
 from cluster.system.text import printable
+from cluster.view.columns import commit_index
 from cluster.view.conditions import parse_conditions
+from cluster.view.expected_returns import ExpectedReturn, parse_return
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.logs import parse_logs
+from cluster.view.returns import CAUGHT_UP
 from cluster.view.selectors import select
 from cluster.view.signs import without_guesses
 from node.faults import FOR_MS_MAX
@@ -148,6 +151,8 @@ class Player:
             return self._give_up(step, error)
         if step.send and (problem := (yield from self._send(step.send))):
             return Verdict.UNKNOWN, problem
+        if step.expect.startswith(CAUGHT_UP):
+            return (yield from self._expect_return(parse_return(step.expect)))
         if step.expect and (problem := (yield from self._expect(step.expect))):
             return Verdict.UNKNOWN if step.expect == "strike" else Verdict.FAIL, problem
         return None
@@ -236,6 +241,27 @@ class Player:
         if held:
             return ""
         return f"not within {self._timeout_s:.0f} s: {conditions.missing(self._reported())}"
+
+    def _expect_return(self, wanted: ExpectedReturn) -> Generator[None, None, Problem | None]:
+        first = self.system.frame()
+        if self.evidence.system == SIMULATED or not first.kind.runs_raft:
+            return (
+                Verdict.UNKNOWN,
+                "only raftdeck's own node processes time their return; expect caughtup=all",
+            )
+        try:
+            nodes = select(self._named(wanted.selector), first, seed=self.evidence.seed).nodes
+        except OperationFailedError as error:
+            return Verdict.FAIL, str(error)
+        commit = commit_index(first, 0) or 0
+
+        def problems() -> str:
+            frame = self.system.frame()
+            return "; ".join(filter(None, (wanted.problem(frame, node, commit) for node in nodes)))
+
+        if (yield from self._until(lambda: not problems())) or not (found := problems()):
+            return None
+        return Verdict.FAIL, f"not within {self._timeout_s:.0f} s: {found}"
 
     def _expect_successor(self, selector: str) -> Generator[None, None, str]:
         try:

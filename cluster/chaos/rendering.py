@@ -187,6 +187,7 @@ def as_document(result: _Run) -> dict[str, Any]:
         "checks": [finding.document() for finding in result.judgement.findings],
         "report": str(result.directory / REPORT),
         **result.measures,
+        **({"returns": [way.document() for way in evidence.returns]} if evidence.returns else {}),
         **({"arguments": evidence.arguments} if evidence.arguments else {}),
         **({"coverage": result.coverage.document()} if result.coverage else {}),
         **({"statement": told} if (told := statement(result)) else {}),

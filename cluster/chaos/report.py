@@ -32,6 +32,7 @@ from cluster.system.text import printable
 from cluster.view.axis import Drawing
 from cluster.view.faults import without_duration
 from cluster.view.page import render
+from cluster.view.returns import outcome_text, phases_text
 
 _LEGEND: Final = {
     "leader": "leads", "follower": "follows", "warn": "has no leader, or cannot store", "frozen": "frozen",
@@ -282,4 +283,11 @@ def _tables(result: RunResult) -> dict[str, Sequence[Sequence[str]]]:
     for event in evidence.events:
         text = event.text + (f" → {event.effect}" if event.effect else "")
         events.append((f"{at(event.unix_ms):.2f} s", without_duration(text)))
-    return {"Faults and their proofs": faults, "Steps": steps, "Events": events}
+    returns = [
+        (
+            f"{at(way.began_unix_ms):.2f} s",
+            f"{evidence.names(way.node)} {outcome_text(way)}\n{phases_text(way)}",
+        )
+        for way in evidence.returns
+    ]
+    return {"Faults and their proofs": faults, "Returns": returns, "Steps": steps, "Events": events}

@@ -112,6 +112,7 @@ from node.status.metrics import plain
 from node.system.machine import raise_descriptor_limit
 
 LOOK_NS_WATCHED: Final = 100_000_000
+LOOK_NS_WITH_NOTES: Final = 400_000_000
 LOOK_NS_ALONE: Final = 1_000_000_000
 MANY_NODES: Final = 6
 """With more nodes the supervisor asks half as often: 75 times a second for 15 nodes."""
@@ -159,7 +160,7 @@ class Supervisor:
         self._frames = self._context.socket(zmq.XPUB)
         endpoints = {n: lane_endpoint(run_dir, n, "admin") for n in spec.node_ids}
         self._pool = AdminPool(self._context, endpoints)
-        self._observer = Observer(spec, self._processes, self._pool, self._events)
+        self._observer = Observer(spec, self._processes, self._pool, self._events, run_dir)
         self._ports = ports = Ports(spec, run_dir, self._processes, self._events, starter)
         self._operations = Operations(
             spec, self._processes, self._observer, self._events, ports, program=program
@@ -325,6 +326,8 @@ class Supervisor:
         return self._step_leaving()
 
     def _timeout_ms(self) -> int:
+        if self._messages.backlog:
+            return 0
         if self._pending or self._leaving is not None or not self._faults.next_ns:
             return STEP_MS
         due = min(self._next_poll_s, self._faults.next_ns / 1e9)
@@ -365,7 +368,7 @@ class Supervisor:
         """Check all nodes. A frame follows when they have sent their status for the newest instant.
 
         Frames never take more than `SHARE_MAX` of a core. With very many active groups on many nodes,
-        there are fewer frames.
+        there are fewer frames. The time for notes of messages must not make a status late.
         """
         now, spent = time.monotonic(), time.thread_time()
         is_watched = self._publisher.watched or self._ports.are_eager
@@ -374,6 +377,8 @@ class Supervisor:
             interval_ns *= 2
         while interval_ns / 1e9 < (spent - self._spent_s) / SHARE_MAX:
             interval_ns *= 2
+        if self._messages.is_watched:
+            interval_ns = min(interval_ns, LOOK_NS_WITH_NOTES if is_watched else LOOK_NS_ALONE)
         next_ns = (time.monotonic_ns() // interval_ns + 1) * interval_ns
         self._next_poll_s = next_ns / 1e9 + WRITE_S
         self._spent_s = spent

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from cluster.system import widths
 from cluster.view.page import Element, element
 
 WIDTH: Final = 1_140
@@ -45,7 +46,7 @@ class Axis:
 
     def caption(self, begin: float, end: float, lane: float, text: str) -> Iterator[Element]:
         """Write as many words into a bar as fit."""
-        while text and len(text) * LETTER + 6 > self.x(end) - self.x(begin):
+        while text and widths.cells(text) * LETTER + 6 > self.x(end) - self.x(begin):
             text = text.rpartition(" ")[0]
         if text:
             yield element("text", "inside", text, x=self.x(begin) + 4, y=lane * LANE + 13)

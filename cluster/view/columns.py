@@ -78,7 +78,7 @@ def role_notes(frame: ClusterFrame, group: int, standing: Mapping[int, Standing]
 
 
 def votes_note(reading: Reading, room: int = 80) -> str:
-    """Return "1 of 2 votes needed" for a candidate that reports its votes; empty for other nodes."""
+    """Return "has 1 vote, needs 2" for a candidate that reports its votes; empty for other nodes."""
     frame, part, group = reading
     state = part.group(group) if part.fresh else None
     if state is None or state.role not in ("candidate", "pre_candidate") or not state.votes:
@@ -112,7 +112,7 @@ def _led_index(name: str) -> Callable[[Reading], int | None]:
 
 def _behind(reading: Reading) -> int | None:
     frame, part, group = reading
-    if (own := COMMIT.of(reading)) is None:
+    if (own := COMMIT.of(reading)) is None or part.node in frame.late(group):
         return None
     if part.server and part.node in frame.leaders():
         return 0  # a follower may have been asked later, and need not name its leader

@@ -116,6 +116,8 @@ def _waits_for(frame: ClusterFrame, part: NodeFrame, group: int) -> str:
     state = part.group(group)
     if state is None:
         return "starting: it reads its log"
+    if part.node in frame.late(group):
+        return f"unknown: its status is {(part.snapshot_age_ms or 0) / 1000:.0f} s old"
     if not part.fresh:
         return f"silent for {(part.snapshot_age_ms or 0) / 1000:.0f} s: it cannot vote"
     if frame.obstacle(part.node, group) in (Obstacle.DISK_FULL, Obstacle.DISK_STALLED):
@@ -139,7 +141,7 @@ def _campaign(frame: ClusterFrame, state: GroupSnapshot, group: int) -> str:
     voters = frame.deciding(group, state.votes)
     votes = [f"n{node}" for node in state.votes if node in voters]
     names = ", ".join(votes) or "nobody"
-    text = f"waits for votes: {len(votes)} of {quorum_size(len(voters))} needed ({names})"
+    text = f"waits for votes: has {len(votes)} ({names}), needs {quorum_size(len(voters))}"
     newer = [
         f"n{part.node}"
         for part in frame.nodes

@@ -13,6 +13,8 @@ from typing import NamedTuple
 from cluster.view.frames import ClusterFrame
 from cluster.view.node_list import lacks_wal, listed
 from cluster.view.nodes import NodeFrame
+from cluster.view.reads import read_lines, reads_of
+from cluster.view.returns import outcome_text, phases_text
 from cluster.view.signs import UNKNOWN
 from cluster.view.spreads import MachineLoad
 
@@ -37,6 +39,21 @@ class Figures(NamedTuple):
     """Whether the cluster's own load writes records, which do not pass through Raft's log."""
     engine_mb: float | None = None
     """The space that the engines of all nodes take on disk."""
+    prepared_bytes_per_s: float = 0.0
+    """The zeros among `all_bytes_per_s`. They prepare segments for later writes, some MiB at a time."""
+
+    @property
+    def data_bytes_per_s(self) -> float | None:
+        """All bytes without the prepared ones."""
+        whole = self.all_bytes_per_s
+        return None if whole is None else max(0, whole - self.prepared_bytes_per_s)
+
+    reads_per_s: float | None = None
+    """Answered gets and ranges of all clients."""
+    read_p50_ms: float | None = None
+    read_p99_ms: float | None = None
+    stale_per_s: float | None = None
+    """Only the cluster's own load can tell that an answer is stale."""
 
     @property
     def measured_at(self) -> str:
@@ -45,10 +62,37 @@ class Figures(NamedTuple):
 
 
 def figures_of(frame: ClusterFrame) -> Figures:
-    """Add up the nodes that run and answer. The writes that a lost leader has acknowledged count too."""
+    """Add up the nodes that run and answer. The writes that a lost leader has acknowledged count too.
+
+    A sum to which a late node may contribute is unknown.
+    """
+    figures = _reported_figures(frame)
+    if not (late := frame.late()):
+        return figures
+    figures = figures._replace(
+        wal_bytes_per_s=None, all_bytes_per_s=None, prepared_bytes_per_s=0, engine_mb=None
+    )
+    if not figures.reads_per_s or any(
+        x.rates and x.rates.reads_per_s for x in map(frame.node, late)
+    ):
+        figures = figures._replace(reads_per_s=None, read_p50_ms=None, read_p99_ms=None)
+    if not figures.writes_per_s or any(_acknowledges(frame.node(node)) for node in late):
+        return figures._replace(writes_per_s=None, user_bytes_per_s=None, p50_ms=None, p99_ms=None)
+    return figures
+
+
+def _acknowledges(part: NodeFrame) -> bool:
+    """Tell whether a node took writes, or could take them, when it last reported."""
+    leads = part.snapshot and any(group.role == "leader" for group in part.snapshot.groups)
+    return bool(leads or (part.rates and part.rates.writes_per_s))
+
+
+def _reported_figures(frame: ClusterFrame) -> Figures:
     parts = [part for part in frame.nodes if part.fresh]
     rates = [part.rates for part in parts if part.rates]
     answered = [*rates, *(part.parting_rates for part in frame.nodes if part.parting_rates)]
+    if any(part.rates is None and _acknowledges(part) for part in parts):
+        answered = []  # the followers' zeros say nothing
     logs = [p.rates for p in parts if p.rates and p.knows("wal") and not lacks_wal(p, frame.kind)]
     timed = [
         writes
@@ -63,13 +107,17 @@ def figures_of(frame: ClusterFrame) -> Figures:
         user_bytes_per_s=_sum(rate.user_bytes_per_s for rate in answered),
         wal_bytes_per_s=_sum(rate.log_bytes_per_s for rate in logs),
         all_bytes_per_s=_sum(rate.file_bytes_per_s for rate in rates),
+        **reads_of(frame)._asdict(),
         machine=frame.machine,
+        prepared_bytes_per_s=sum(rate.prepared_bytes_per_s for rate in rates),
         engine_mb=_engine_mb(frame),
         of_records=frame.knobs is not None and frame.knobs.load and frame.knobs.writes_records,
     )
     if figures.all_bytes_per_s is not None and (frame.knobs is None or frame.knobs.is_durable):
         # A log counts a batch after its sync, and the kernel before it. The whole must not trail its part.
-        whole = max(figures.all_bytes_per_s, figures.wal_bytes_per_s or 0)
+        whole = max(
+            figures.all_bytes_per_s, (figures.wal_bytes_per_s or 0) + figures.prepared_bytes_per_s
+        )
         figures = figures._replace(all_bytes_per_s=whole)
     load = frame.load
     if load is None or frame.knobs is None or not frame.knobs.load:
@@ -91,7 +139,7 @@ def _engine_mb(frame: ClusterFrame) -> float | None:
 def entries_per_fsync(frame: ClusterFrame) -> float | None:
     """Return how many entries share an fsync on the leader; None if it does not sync, or the load writes records."""
     leader = frame.leader()
-    rates = frame.node(leader).rates if leader else None
+    rates = frame.node(leader).rates if leader and frame.node(leader).fresh else None
     return rates.shown_entries_per_fsync if rates and not figures_of(frame).of_records else None
 
 
@@ -104,14 +152,15 @@ def log_bytes_per_s(part: NodeFrame) -> float | None:
 def amplification(moments: Iterable[Figures]) -> float | None:
     """Return the bytes that all nodes wrote for each byte of the user; None without writes.
 
-    Pass several seconds, because snapshots, compactions and preallocation come in bursts.
+    Pass several seconds, because snapshots and compactions come in bursts. Prepared zeros do not count:
+    at a low rate, one step of them serves minutes of writes.
     The logs count even if the kernel has not seen them, as in power-loss mode without syncs.
     """
     user = written = logged = 0.0
     for figures in moments:
-        if figures.user_bytes_per_s is not None and figures.all_bytes_per_s is not None:
+        if figures.user_bytes_per_s is not None and figures.data_bytes_per_s is not None:
             user += figures.user_bytes_per_s
-            written += figures.all_bytes_per_s
+            written += figures.data_bytes_per_s
             logged += figures.wal_bytes_per_s or 0
     return max(written, logged) / user if user else None
 
@@ -147,9 +196,15 @@ def figure_lines(frame: ClusterFrame, group: int) -> list[str]:
         lines.append(
             f"MB/s: user {megabytes(now.user_bytes_per_s)}, WALs {megabytes(now.wal_bytes_per_s)},"
             f" all files {megabytes(now.all_bytes_per_s)}"
+            + (
+                f" ({megabytes(zeros)} of it prepares segments)"
+                if (zeros := now.prepared_bytes_per_s)
+                else ""
+            )
         )
         if frame.write_time is not None:
             lines += [str(frame.write_time), f"bottleneck: {frame.write_time.verdict}"]
+    lines += read_lines(frame)
     lines += [disk_line(frame, part) for part in listed(frame) if part.fresh and part.disk]
     for part in frame.nodes if frame.kind.reports_log else ():
         if not part.process.state.alive and (state := part.last_group(group)):
@@ -157,6 +212,15 @@ def figure_lines(frame: ClusterFrame, group: int) -> list[str]:
                 f"{frame.names(part.node)} last reported on disk:"
                 f" term {state.term}, entries up to {state.durable:,}"
             )
+    return lines
+
+
+def return_lines(frame: ClusterFrame) -> list[str]:
+    """Return the lines of `status` about the returns that are under way, or have ended in the last minute."""
+    lines = []
+    for way in filter(None, (part.way_back for part in frame.nodes)):
+        if not way.is_over or frame.unix_ms - way.began_unix_ms < 1000 * (way.seconds + 60):
+            lines += [f"{frame.names(way.node)} {outcome_text(way)}", f"  {phases_text(way)}"]
     return lines
 
 

@@ -151,13 +151,51 @@ class ClusterFrame:
         """Return the leader of a group: of the nodes with a fresh status that lead, the one with the highest term.
 
         A frozen or cut-off leader of an older term may still claim to lead. It does not count.
+        A leader whose status is late counts while a node with a fresh status follows it and hears it.
         """
         claims = [
             (state.term, part.server.leads_since_ns if part.server else 0, part.node)
             for part in self.serving().nodes
-            if part.fresh and (state := part.group(group)) is not None and state.role == "leader"
+            if (state := part.group(group)) is not None and state.role == "leader"
+            if part.fresh or (part.is_overdue and self._is_followed(part.node, state))
         ]
         return max(claims)[-1] if claims else None
+
+    def _is_followed(self, node: int, leading: GroupSnapshot) -> bool:
+        states = (part.group(leading.group) for part in self.nodes if part.has_heard(node))
+        return any(x and (x.leader, x.term) == (node, leading.term) for x in states)
+
+    def _is_at_work(self, part: NodeFrame) -> bool:
+        """Tell whether a node's own status, or that of another node, proves that it works."""
+        return part.fresh or (part.is_overdue and any(x.has_heard(part.node) for x in self.nodes))
+
+    def late(self, group: int = 0) -> tuple[int, ...]:
+        """Return the running nodes whose status is overdue, without evidence that they have stopped working.
+
+        A leader or a candidate asks all nodes. If it reports and has links to a node that nobody hears, that node is
+        silent, and not late.
+        """
+        if not (overdue := [part for part in self.nodes if part.is_overdue]):
+            return ()
+        states = ((part.node, part.group(group)) for part in self.nodes if part.fresh)
+        askers = [node for node, state in states if state and state.role != "follower"]
+        nodes, cut = tuple(part.node for part in self.nodes), self._cut_links()
+        asked = {node for asker in askers for node in _linked(asker, nodes, cut)}
+        return tuple(x.node for x in overdue if x.node not in asked or self._is_at_work(x))
+
+    def is_leader_unknown(self, group: int = 0) -> bool:
+        """Tell whether no `leader` is known, but a `late` node may lead a quorum."""
+        if not (late := self.late(group)) or self.leader(group) is not None:
+            return False
+        states = ((part.node, part.group(group)) for part in self.nodes if part.fresh)
+        led = (node for node, state in states if state and state.leader in late)
+        return self._margin(group, (*late, *led)) >= 0
+
+    def lacks_quorum(self, group: int = 0) -> bool:
+        """Tell whether too few nodes are `present`, even if all `late` ones that nobody hears are at work."""
+        unknown = {node for node in self.late(group) if not self._is_at_work(self.node(node))}
+        possible = len(self.present(group)) + len(unknown.intersection(self.deciding(group)))
+        return possible < self.quorum(group)
 
     def following(self, group: int = 0) -> tuple[int, ...]:
         """Return the nodes that run, answer, and follow (or are) the leader in its term.
@@ -245,7 +283,9 @@ class ClusterFrame:
         if self.parts[1:]:
             return self.serving().connected(group, without)
         reachable = tuple(node for node in self.reachable(group) if node != without)
-        fresh = tuple(part.node for part in self.nodes if part.fresh and part.node != without)
+        fresh = tuple(
+            part.node for part in self.nodes if self._is_at_work(part) and part.node != without
+        )
         return self._connected(group, reachable, fresh)
 
     def _connected(
@@ -282,9 +322,9 @@ class ClusterFrame:
 
     def reachable(self, group: int = 0) -> tuple[int, ...]:
         """Return the nodes that run, answer, and are heard by the leader, whether they vote or not."""
-        fresh = tuple(part.node for part in self.serving().nodes if part.fresh)
+        fresh = tuple(part.node for part in self.serving().nodes if self._is_at_work(part))
         leader = self.leader(group)
-        if leader is None:
+        if leader is None or not self.node(leader).fresh:
             return fresh
         lead = self.node(leader)
         silent = {node for node in fresh if lead.misses(node)}

@@ -110,7 +110,7 @@ def _line(event: Event, begin_ms: int, frame: ClusterFrame | None, group: int) -
     index = highest(frame, "commit", group)
     commit = f"c{UNKNOWN}" if index is None else f"c{index:,}"
     is_lost = any(
-        has_roles(own) and len(own.present(group)) < own.quorum(group)
+        has_roles(own) and own.lacks_quorum(group)
         for own in frame.by_part()
         if all(part.needs_majority for part in own.parts)
     )

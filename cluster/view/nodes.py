@@ -7,6 +7,7 @@ from math import inf
 from typing import Final
 
 from cluster.view.events import Cause
+from cluster.view.returns import WayBack
 from cluster.view.states import ProcessState
 from cluster.view.traffic import PacketRates
 from node.status.disk import DiskSnapshot
@@ -71,6 +72,8 @@ class NodeRates:
     disk: DiskRates | None = field(default=None, kw_only=True)
     dlog_fsyncs_per_s: float = field(default=0.0, kw_only=True)
     dlog_records_per_s: float = field(default=0.0, kw_only=True)
+    reads_per_s: float | None = field(default=None, kw_only=True)
+    prepared_bytes_per_s: float = field(default=0.0, kw_only=True)
 
     @property
     def log_bytes_per_s(self) -> float:
@@ -122,6 +125,15 @@ class NodeFrame:
     """For a second after it has died or frozen: what it did in that part of the last second in which it ran."""
     packets: PacketRates | None = field(default=None, kw_only=True)
     """Only with the packet switch."""
+    way_back: WayBack | None = field(default=None, kw_only=True)
+    """The present or last return of this process. Only raftdeck's own nodes report it."""
+
+    @property
+    def returning(self) -> WayBack | None:
+        """The return that is under way, if the node runs and the report is current."""
+        is_starting = self.snapshot is None and self.process.state is ProcessState.RUNNING
+        way = self.way_back if self.fresh or is_starting else None
+        return None if way is None or way.is_over else way
 
     @property
     def reported(self) -> NodeSnapshot | None:
@@ -136,6 +148,11 @@ class NodeFrame:
             and self.snapshot_age_ms is not None
             and self.snapshot_age_ms <= FRESH_MS
         )
+
+    @property
+    def is_overdue(self) -> bool:
+        """Whether the node runs, but its newest status is too old to be `fresh`."""
+        return self.process.state is ProcessState.RUNNING and (self.snapshot_age_ms or 0) > FRESH_MS
 
     @property
     def server(self) -> ServerSnapshot | None:
@@ -194,6 +211,12 @@ class NodeFrame:
                 return inf if link.heard_ago_ns < 0 else link.overdue_ns / 1e6
         return None
 
+    def has_heard(self, peer: int) -> bool:
+        """Tell whether this node's status proves that a peer was at work within `FRESH_MS`."""
+        links = self.snapshot.links if self.snapshot and self.fresh else ()
+        within_ns = (FRESH_MS - (self.snapshot_age_ms or 0)) * 1_000_000
+        return any(link.node == peer and 0 <= link.heard_ago_ns <= within_ns for link in links)
+
     def timer_share(self, group: int = 0) -> float | None:
         """Return what is left of the longest election timeout, from 0 to 1; None if no such timer runs."""
         state, snapshot = self.group(group), self.snapshot
@@ -201,7 +224,8 @@ class NodeFrame:
             return None
         if state.quiescent or state.timer_ns < 0 or snapshot.election_timeout_ns <= 0:
             return None
-        return min(1.0, state.timer_ns / (2 * snapshot.election_timeout_ns))
+        longest_ns = snapshot.election_timeout_max_ns or 2 * snapshot.election_timeout_ns
+        return min(1.0, state.timer_ns / longest_ns)
 
     def misses(self, peer: int) -> bool:
         """Tell whether this node has not heard a peer for `SILENT_MS`, or a longer election timeout."""

@@ -46,7 +46,7 @@ def leadership(own: ClusterFrame) -> str:
     if not part.has_roles:
         return ""
     if not leaders:
-        return "no leader"
+        return "leader unknown" if own.is_leader_unknown() else "no leader"
     if nodes := rivals(own):
         return claims(own, nodes)
     text = f"{own.names.join(leaders, ', ')} lead{'' if leaders[1:] else 's'}"
@@ -55,7 +55,7 @@ def leadership(own: ClusterFrame) -> str:
 
 def lacks_quorum(own: ClusterFrame) -> bool:
     """Tell whether a part that needs a majority has none."""
-    return own.parts[0].needs_majority and len(own.present()) < own.quorum()
+    return own.parts[0].needs_majority and own.lacks_quorum()
 
 
 def summary(frame: ClusterFrame) -> str:

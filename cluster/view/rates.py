@@ -153,12 +153,14 @@ def _rates(
         received_bytes_per_s=rate(_received),
         sent_bytes_per_s=rate(_sent),
         writes_per_s=writes,
+        reads_per_s=None if new.writes is None else rate(lambda x: x.traffic.reads),
         user_bytes_per_s=user_bytes,
         file_bytes_per_s=file_bytes,
         dlog_bytes_per_s=rate(lambda x: _dlog(x).written_bytes),
         dlog_fsyncs_per_s=rate(lambda x: _dlog(x).fsyncs),
         dlog_records_per_s=rate(lambda x: _dlog(x).written_records),
         disk=disk,
+        prepared_bytes_per_s=rate(lambda x: _writes(x).prepared_bytes),
     )
 
 

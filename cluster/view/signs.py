@@ -13,9 +13,10 @@ from signal import Signals
 from typing import Final, NamedTuple
 
 from cluster.view.frames import ClusterFrame, ProcessState
-from cluster.view.knobs import AUDITED, TUNED
+from cluster.view.knobs import AUDITED, STRETCHED, TUNED
 from cluster.view.nodes import NodeFrame, ProcessTruth
 from cluster.view.obstacles import Obstacle
+from cluster.view.returns import CAUGHT_UP
 from node.status.metrics import GroupSnapshot
 from node.status.server import ServerSnapshot
 
@@ -131,7 +132,7 @@ EVENTS: Final[Mapping[str, tuple[str, str]]] = {
     "fault bites": ("!", "bad"), "power cut": ("!", "bad"), "healed": ("✓", "text"), "hindered": ("!", "warn"),
     "removed": ("✖", "text"), "voter": ("•", "text"), "refused": ("•", "candidate"), "repaired": ("•", "warn"),
     "bypass": ("!", "bad"), "data outside": ("!", "warn"),
-    MARK: ("◆", "mark"), TUNED: ("◆", "mark"), AUDITED: ("•", "warn"),
+    CAUGHT_UP: ("✓", "good"), MARK: ("◆", "mark"), TUNED: ("◆", "mark"), AUDITED: ("•", "warn"), STRETCHED: ("•", "warn"),
 }  # fmt: skip
 """Sign and colour by `Event.kind`. An event that changes a node's state has the sign of the new state."""
 OBSTACLES: Final[Mapping[Obstacle, Standing]] = {
@@ -154,6 +155,7 @@ MEANINGS: Final = {
     "PRE-VOTE": "asks whether it could win",
     "FROZEN": "its process is paused",
     "SILENT": "runs, but does not report",
+    "LATE": "its status is late; it may well be at work",
     "NOT READY": "fails its check of health",
     "LEARNER": "gets entries, but has no vote",
     "SNAPSHOT": "waits for a snapshot",
@@ -188,9 +190,10 @@ def ending(process: ProcessTruth) -> str:
 
 
 def votes_needed(votes: int, quorum: int, room: int = 80) -> str:
-    """Say how far a candidate has come: "1 of 2 votes needed", or less of that in a narrow `room`."""
+    """Say how far a candidate has come: "has 1 vote, needs 2", or less of that in a narrow `room`."""
     have = f"{votes} of {quorum}"
-    return next((x for x in (f"{have} votes needed", f"{have} votes") if len(x) <= room), have)
+    whole = f"has {votes} {'vote' if votes == 1 else 'votes'}, needs {quorum}"
+    return next((x for x in (whole, f"{have} votes") if len(x) <= room), have)
 
 
 def in_term(term: int) -> str:
@@ -240,7 +243,7 @@ def standings(frame: ClusterFrame, group: int) -> dict[int, Standing]:
     if frame.parts[1:]:
         return {node: x for own in frame.by_part() for node, x in standings(own, group).items()}
     leader, leaders = frame.leader(group), frame.leaders(group)
-    return {
+    found = {
         part.node: _without_role(part)
         if not frame.kind.runs_raft and part.fresh and part.group(group) is None
         else _standing(
@@ -251,6 +254,14 @@ def standings(frame: ClusterFrame, group: int) -> dict[int, Standing]:
         )
         for part in frame.nodes
     }
+    for node in frame.late(group):
+        word = f"LATE {_age(frame.node(node).snapshot_age_ms or 0)}"
+        found[node] = (
+            ROLES["leader"]._replace(word=word) if node == leader else Standing("?", word, "stale")
+        )
+    if frame.is_leader_unknown(group):
+        found |= {n: x._replace(word="UNAWARE") for n, x in found.items() if x.word == "NO LEADER"}
+    return found
 
 
 def _without_role(part: NodeFrame) -> Standing:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
+from cluster.system import widths
 from cluster.system.kinds.protocol import NodeKind
 from cluster.view import columns as declared
 from cluster.view.columns import Column, Reading, role_notes, votes_note
@@ -15,6 +16,7 @@ from cluster.view.node_list import listed
 from cluster.view.nodes import NodeFrame
 from cluster.view.obstacles import Obstacle
 from cluster.view.parts import has_parts, is_plain, part_of, summary
+from cluster.view.rescue import advice
 from cluster.view.servers import reports_figure, reports_roles, reports_wal
 from cluster.view.signs import (
     INFERRED,
@@ -49,12 +51,12 @@ def aligned(
 ) -> str:
     """Return a table with a header; columns named in `right` are aligned to the right."""
     table = [list(columns), *(list(row) for row in rows)]
-    widths = [max(len(row[i]) for row in table) for i in range(len(columns))]
+    sizes = [max(widths.cells(row[i]) for row in table) for i in range(len(columns))]
     lines = []
     for row in table:
         cells = [
-            cell.rjust(width) if name in right else cell.ljust(width)
-            for name, cell, width in zip(columns, row, widths, strict=True)
+            widths.rjust(cell, width) if name in right else widths.ljust(cell, width)
+            for name, cell, width in zip(columns, row, sizes, strict=True)
         ]
         lines.append("  ".join(cells).rstrip())
     return "\n".join(lines)
@@ -72,7 +74,6 @@ def missing_brokers(frame: ClusterFrame) -> list[str]:
 def headline(frame: ClusterFrame, group: int = 0) -> str:
     """Return one line about the whole cluster."""
     leader, nodes = frame.leader(group), len(frame.nodes)
-    present = len(frame.present(group))
     state = None if leader is None else frame.node(leader).group(group)
     if not is_plain(frame):
         words = summary(frame)
@@ -80,6 +81,8 @@ def headline(frame: ClusterFrame, group: int = 0) -> str:
         words = (
             f"{sum(part.fresh for part in frame.nodes)} of {nodes} nodes up, {why_no_roles(frame)}"
         )
+    elif frame.is_leader_unknown(group):
+        words = "the leader is unknown"
     elif leader is None or state is None:
         words = f"{len(frame.reachable(group))} of {nodes} nodes up, no leader"
     else:
@@ -89,9 +92,11 @@ def headline(frame: ClusterFrame, group: int = 0) -> str:
         )
         if frame.is_leader_cut_off(group):
             words += " but is cut off from a majority"
+    if late := frame.late(group):
+        words += f"; late status: {frame.names.join(late, ' ')}"
     if are_roles_inferred(frame):
         words += f" ({INFERRED} from messages)"
-    if is_plain(frame) and has_roles(frame) and present < frame.quorum(group):
+    if is_plain(frame) and has_roles(frame) and frame.lacks_quorum(group):
         deciding = frame.deciding(group)
         which = "nodes" if len(deciding) == nodes else "of " + frame.names.join(deciding, " ")
         words += f"; NO QUORUM: {frame.quorum(group)} {which} are needed"
@@ -154,16 +159,9 @@ def lost_quorum(frame: ClusterFrame) -> str | None:
         return None
     away = [part for part in listed(frame) if part.node in voters and part.node not in up]
     states = ", ".join(f"{frame.names(part.node)} {part.process.state.value}" for part in away)
-    # A frozen node only has to continue, so those come first.
-    away.sort(key=lambda part: not part.process.state.alive)
-    words: dict[str, list[str]] = {}
-    for part in away[: needed - len(up)]:
-        word = "resume" if part.process.state.alive else "start"
-        words.setdefault(word, []).append(frame.names(part.node))
-    verbs = " && ".join(f"raftdeck node {word} {','.join(names)}" for word, names in words.items())
     return (
         f"the quorum is lost: {len(up)} of {len(voters)} nodes running, {needed} needed"
-        f" ({states}); next: {verbs}"
+        f" ({states}); {advice(frame, away, needed - len(up))}"
     )
 
 
@@ -197,7 +195,7 @@ def status_table(frame: ClusterFrame, group: int = 0, width: int | None = None) 
     right, spare = frozenset(x.header for x in _NUMBERS), [x for x in _FIRST_TO_GO if x in shown]
     while True:
         text = aligned([x.header for x in shown], [[row[x] for x in shown] for row in rows], right)
-        if width is None or not spare or max(map(len, text.splitlines())) <= width:
+        if width is None or not spare or max(map(widths.cells, text.splitlines())) <= width:
             return text
         shown.remove(spare.pop(0))
 
@@ -267,7 +265,7 @@ def _row(reading: Reading, note: str) -> dict[Column, str]:
         declared.NODE: frame.names(part.node),
         declared.PART: part_of(frame, part.node),
         declared.ROLE: _role(reading, note),
-        declared.PROCESS: ", ".join([_process(part), *_remarks(reading)]),
+        declared.PROCESS: ", ".join([_process(reading), *_remarks(reading)]),
     }
 
 
@@ -305,7 +303,8 @@ def _role(reading: Reading, note: str) -> str:
     return ROLES[state.role].title + (f" ({notes})" if notes else "")
 
 
-def _process(part: NodeFrame) -> str:
+def _process(reading: Reading) -> str:
+    frame, part, group = reading
     process = part.process
     if process.state in PROCESSES:
         why = ending(process)
@@ -316,10 +315,11 @@ def _process(part: NodeFrame) -> str:
         state = "running" if has_started(part.server) else str(STARTING)
         state = str(NOT_READY) if part.server.is_failing else state
         return f"{state}, {shortened(part.server.problem, 120)}".removesuffix(", ")
+    word = "status late" if part.node in frame.late(group) else "silent"
     return (
         "running"
         if part.fresh
-        else f"running, silent for {(part.snapshot_age_ms or 0) / 1000:.0f} s"
+        else f"running, {word} for {(part.snapshot_age_ms or 0) / 1000:.0f} s"
     )
 
 

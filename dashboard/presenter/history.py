@@ -89,6 +89,8 @@ class Sample(NamedTuple):
     clients: ClientFigures | None = None
     packets: array[float] = array("f")
     """Packets per second that each node sent; NaN if unknown. Empty without the packet switch."""
+    unknown: tuple[int, ...] = ()
+    """The groups of which late statuses hide whether they have a leader."""
 
     @property
     def told_ms(self) -> int:
@@ -145,7 +147,7 @@ def sample_of(frame: ClusterFrame) -> Sample:
     values = (nan if rate is None else rate.shown_entries_per_fsync for rate in rates)
     idle = nan if frame.knobs and not frame.knobs.is_durable else _IDLE  # no earlier value applies
     per_fsync = array("f", [idle if value is None else value for value in values])
-    leading = frame.node(groups[0][0]).rates if groups and groups[0][0] else None
+    leading = rates[members.index(groups[0][0])] if groups and groups[0][0] else None
     sent = (PACKETS_OUT.of(Reading(frame, part)) for part in frame.nodes)
     return Sample(
         frame.unix_ms,
@@ -160,13 +162,15 @@ def sample_of(frame: ClusterFrame) -> Sample:
         batching=leading.shown_entries_per_fsync if leading else None,
         syncs=syncs_of(frame),
         clients=frame.clients,
+        unknown=tuple(filter(frame.is_leader_unknown, range(len(groups)))),
         packets=array("f", [nan if x is None else x for x in sent] if has_packets(frame) else []),
     )
 
 
 def _group(frame: ClusterFrame, group: int) -> tuple[int, int, int | None]:
     own = frame.serving()
-    return own.leader(group) or 0, highest(own, "term", group) or 0, highest(own, "commit", group)
+    commit = None if own.is_leader_unknown(group) else highest(own, "commit", group)
+    return own.leader(group) or 0, highest(own, "term", group) or 0, commit
 
 
 class History:
@@ -279,7 +283,7 @@ class History:
         """Return since when the group had no leader, just before a moment; None if it had one."""
         since = None
         for sample in reversed(self.between(unix_ms - 60_000, unix_ms - 1)):
-            if group >= len(sample.groups) or sample.groups[group][0]:
+            if group >= len(sample.groups) or sample.groups[group][0] or group in sample.unknown:
                 break
             since = sample.unix_ms
         return since

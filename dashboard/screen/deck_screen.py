@@ -20,6 +20,7 @@ from dashboard.presenter.text import Row, plain
 from dashboard.presenter.view import Page, Scrolled, Size
 from dashboard.screen.canvas import Canvas
 from dashboard.screen.controller import Controller
+from dashboard.screen.faults import Faults
 from dashboard.screen.keymap import KEYS, PAGES
 from dashboard.screen.keys import Key
 
@@ -29,6 +30,7 @@ TAB_KEYS_FROM: Final = 4
 """With this many, each tab also names its key."""
 _ALWAYS: Final = ("help", "leave")
 """The commands at the end of even the narrowest footer."""
+_MENU: Final = "fault menu"
 CSS: Final = """
 DeckScreen { overflow: hidden; }
 #header, #tabs, #timeline { height: 1; }
@@ -72,6 +74,7 @@ class DeckScreen(Screen[None], inherit_bindings=False):
         self._tabs = PageTabs(*tabs, active=deck.view.page, id="tabs")
         self._heights: Layout | None = None
         self._bars_for: object = None
+        self._shortcuts: tuple[tuple[str, str], ...] = ()
 
     def _page_rows(self, size: Size) -> tuple[Row, ...]:
         """Draw for the planned height. The widget gets it a moment later, and the picture would twitch."""
@@ -117,7 +120,10 @@ class DeckScreen(Screen[None], inherit_bindings=False):
                 part = self.get_child_by_id(name)
                 part.display, part.styles.height = height > 0, height
         playing = view.mode, not view.speed, deck.tour and deck.tour.is_over
-        state = view.page, deck.tabs, playing, deck.features, deck.kind, size.width
+        self._shortcuts = (
+            deck.part(Faults).shortcuts if view.page == "main" and not view.slide else ()
+        )
+        state = view.page, deck.tabs, playing, deck.features, deck.kind, size.width, self._shortcuts
         if state != self._bars_for:
             self._bars_for = state
             self._show_tabs(size.width)
@@ -140,6 +146,12 @@ class DeckScreen(Screen[None], inherit_bindings=False):
         """The bindings for the footer: those of the open page first, and as many as fit whole."""
         deck, bound = self._deck, super().active_bindings
         keys = [key for key in deck.offered(deck.keys) if key.keys and self._word(key)]
+        for menu in [key for key in keys if key.command == _MENU]:
+            place = keys.index(menu) + 1
+            keys[place:place] = (
+                replace(menu, keys=f"{menu.names[0]}{second} {menu.names[0]}", footer=words)
+                for second, words in self._shortcuts
+            )
         room, shown = self.app.size.width, []
         in_tabs = {PAGES[name].opener.command for name in deck.tabs}  # so they can wait for room
         for key in sorted(keys, key=lambda x: (x.command not in _ALWAYS, x.command in in_tabs)):
@@ -148,9 +160,14 @@ class DeckScreen(Screen[None], inherit_bindings=False):
                 shown.append(key)
         found = {}
         for key in sorted(shown, key=lambda key: (key.command in _ALWAYS, key.command != "back")):
-            active = bound[key.names[0]]
+            # A click on a shortcut opens the menu. The footer shows only one binding of each action.
+            active = bound.get(key.names[0]) or bound[key.names[1]]
             binding = replace(
-                active.binding, description=self._word(key), key_display=key.labels[0], show=True
+                active.binding,
+                description=self._word(key),
+                key_display=key.labels[0],
+                show=True,
+                action=f"app.press({key.names[0]!r})",
             )
             found[key.names[0]] = active._replace(binding=binding)
         return found

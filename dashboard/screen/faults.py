@@ -20,6 +20,8 @@ from dashboard.screen.hints import layout_hint
 from dashboard.screen.keys import Key, move_node
 from dashboard.screen.undo import Runner, UndoList
 
+_IN_FOOTER: Final = {"kill": "kill", "start": "restart", "restart": "restart"}
+
 
 class Faults:
     """The verbs of one controller. Without a runner there are none."""
@@ -51,6 +53,22 @@ class Faults:
         if deck.frame is None or not isinstance(deck.dialog, Menu):
             return None
         return chord_view(deck.frame, deck.dialog.node, deck.view.group, self.keyed)
+
+    @property
+    def shortcuts(self) -> tuple[tuple[str, str], ...]:
+        """For the footer: the menu's keys that kill and restart the selected node, each with its words."""
+        deck, frame, node = self._deck, self._deck.frame, self._deck.view.selected
+        if (
+            frame is None
+            or deck.view.mode != "live"
+            or deck.picture.problem
+            or absence(frame, node)
+        ):
+            return ()
+        verbs = [verb for verb in self.keyed if verb.name in _IN_FOOTER]
+        keys = dict.fromkeys(verb.key for verb in verbs)
+        found = filter(None, (action_for(verbs, key, frame.node(node), frame) for key in keys))
+        return tuple((verb.key, f"{_IN_FOOTER[verb.name]} {deck.names(node)}") for verb in found)
 
     def open_menu(self) -> None:
         """Open the fault menu."""

@@ -47,8 +47,6 @@ twice that."""
 VERB_LENGTH_MAX: Final = 64
 REQUESTS_PER_TURN: Final = 16
 """One supervisor sends 10 status requests a second, so 16 per turn clear any backlog."""
-BYTES_PER_TURN: Final = 8 << 10
-"""After so many bytes of notes from one node, the supervisor does its other work. A backlog would take it seconds."""
 REPLIES_PER_TURN: Final = 64
 """Of one node. More than a standing request sends before it lapses, so a slow supervisor never falls behind."""
 HIGH_WATER_MARK: Final = 16
@@ -385,13 +383,11 @@ class AdminPool:
     def receive(self, ready: Container[object] | None = None) -> Iterator[NodeReply]:
         """Yield the replies that have arrived.
 
-        If `ready` is given, only those sockets are read, each up to a turn's limits; poll again for the rest.
+        If `ready` is given, only those sockets are read, each up to `REPLIES_PER_TURN`; poll again for the rest.
         """
         for node, socket in self._sockets.items():
-            replies = notes_bytes = 0
-            while ready is None or (
-                socket in ready and replies < REPLIES_PER_TURN and notes_bytes < BYTES_PER_TURN
-            ):
+            replies = 0
+            while ready is None or (socket in ready and replies < REPLIES_PER_TURN):
                 try:
                     parts = socket.recv_multipart(zmq.NOBLOCK)
                 except zmq.Again:
@@ -402,8 +398,6 @@ class AdminPool:
                 except Malformed:
                     self.malformed += 1
                     continue
-                if reply.number == REPORT_NUMBER:
-                    notes_bytes += len(parts[-1])
                 yield NodeReply(node, reply)
 
     def close(self) -> None:

@@ -45,6 +45,7 @@ EXCERPT_BYTES: Final = 300
 """So much of a guest's message is noted."""
 NO_ROUTE: Final = "the receiver is down, or its queue is full"
 _RARE: Final = frozenset((PreVote, PreVoteReply, Vote, VoteReply, TimeoutNow, SnapshotOffer))
+_RARE_KINDS: Final = frozenset(kind.__name__ for kind in _RARE)
 _ROUTINE_DEEDS: Final = frozenset(("sync", "commit", "read", "answer"))
 
 State = Literal["left", "waiting", "delayed", "held", "dropped", "lost"]
@@ -257,6 +258,28 @@ class MessageRing:
         notes = list(self._notes)
         self._notes.clear()
         return notes
+
+
+def thinned(report: Report) -> Report:
+    """Return a report with one gap in the place of its frequent notes."""
+    kept: list[Note] = []
+    missing = 0
+    for note in report.notes:
+        if note.what == "gap":
+            missing += note.number
+        elif _is_rare_note(note):
+            kept.append(note)
+        else:
+            missing += 1
+    gap = [Note("gap", report.notes[0].at_ns, missing)] if missing else []
+    return Report(report.life, report.until_ns, gap + kept)
+
+
+def _is_rare_note(note: Note) -> bool:
+    if note.what == "did":
+        return note.kind not in _ROUTINE_DEEDS
+    is_refusal = note.kind == AppendReply.__name__ and not note.fields.get("ok", True)
+    return note.what == "update" or note.state == "held" or note.kind in _RARE_KINDS or is_refusal
 
 
 def _is_rare(message: Message) -> bool:

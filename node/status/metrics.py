@@ -17,6 +17,7 @@ import msgspec
 
 from node.dlog.status import DlogSnapshot
 from node.status.disk import DiskSnapshot
+from node.status.returns import ReturnSnapshot
 from node.status.server import ServerSnapshot
 
 MetricKind = Literal["counter", "gauge"]
@@ -72,6 +73,8 @@ CATALOGUE: Final[tuple[MetricSpec, ...]] = (
         "Shortest election timeout in force: as configured, or 10 × p99 loop lag.", "node",
         "election_timeout_ns",
     ),
+    MetricSpec("election_timeout_longest_ns", "gauge", "Longest election timeout in force.", "node", "election_timeout_max_ns", unknown=0),
+    MetricSpec("election_timeout_configured_ns", "gauge", "Shortest election timeout as configured.", "node", "election_timeout_set_ns", unknown=0),
     MetricSpec(
         "loop_stalls_total", "counter", "Iterations of the main loop that were late or slow by over half an election timeout.",
         "node", "stalls",
@@ -179,7 +182,11 @@ CATALOGUE: Final[tuple[MetricSpec, ...]] = (
     MetricSpec("writes_user_bytes_total", "counter", "Bytes of the keys, values and records that the node acknowledged.", "writes", "user_bytes"),
     MetricSpec("write_latency_p50_ns", "gauge", "Median time from a write's arrival to its reply, in the 2 s up to the newest one.", "writes", "p50_ns", unknown=0),
     MetricSpec("write_latency_p99_ns", "gauge", "99th percentile of the time from a write's arrival to its reply, in the 2 s up to the newest one.", "writes", "p99_ns", unknown=0),
+    MetricSpec("reads_answered_total", "counter", "Gets and ranges that the node answered, without those of raftdeck's own keys and load.", "traffic", "reads"),
+    MetricSpec("read_latency_p50_ns", "gauge", "Median time from a read's arrival to its reply, in the 2 s up to the newest one.", "traffic", "read_p50_ns", unknown=0),
+    MetricSpec("read_latency_p99_ns", "gauge", "99th percentile of the time from a read's arrival to its reply, in the 2 s up to the newest one.", "traffic", "read_p99_ns", unknown=0),
     MetricSpec("files_written_bytes_total", "counter", "Bytes written to all files: logs, engines and snapshots. Only on Linux.", "writes", "file_bytes", unknown=-1),
+    MetricSpec("files_prepared_bytes_total", "counter", "The part of those bytes that is zeros, written to prepare segments and reserves.", "writes", "prepared_bytes"),
 )  # fmt: skip
 
 BY_NAME: Final[Mapping[str, MetricSpec]] = {spec.name: spec for spec in CATALOGUE}
@@ -350,6 +357,10 @@ class TrafficSnapshot:
     foreign: int = 0
     client_requests: int = 0
     acks: int = 0
+    reads: int = field(default=0, kw_only=True)
+    """Answered gets and ranges of users' keys."""
+    read_p50_ns: int = field(default=0, kw_only=True)
+    read_p99_ns: int = field(default=0, kw_only=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -391,6 +402,8 @@ class WritesSnapshot:
     p50_ns: int = 0
     p99_ns: int = 0
     file_bytes: int = -1
+    prepared_bytes: int = field(default=0, kw_only=True)
+    """The zeros among `file_bytes`, which prepare segments and reserves."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -432,6 +445,13 @@ class NodeSnapshot:
     """Only a host that watches the files of its program has it."""
     is_inferred: bool = field(default=False, kw_only=True)
     """Whether `groups` is a guess from the messages of a program that sends no status."""
+    election_timeout_max_ns: int = field(default=0, kw_only=True)
+    """The upper end of the range that begins at `election_timeout_ns`; 0: unknown."""
+    election_timeout_set_ns: int = field(default=0, kw_only=True)
+    """The lower end as it is configured. A slow main loop stretches the range beyond it."""
+    pre_vote: bool | None = field(default=None, kw_only=True)
+    returning: ReturnSnapshot | None = field(default=None, kw_only=True)
+    """The node's own report. A frame has it as `NodeFrame.way_back` instead."""
 
     def group(self, group: int) -> GroupSnapshot | None:
         """Return the status of one group; None if the node does not run it."""
@@ -449,6 +469,7 @@ class NodeSnapshot:
         document["map"] = plain(self.map)
         document["server"] = msgspec.to_builtins(self.server)
         document["writes"] = msgspec.to_builtins(self.writes)
+        document["returning"] = msgspec.to_builtins(self.returning)
         document["disk"] = None if self.disk is None else plain(self.disk)
         if self.dlog is not None:
             document["dlog"] = plain(self.dlog) | {

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Final, cast
 
 import msgspec
@@ -19,7 +20,7 @@ from node.lanes.peers import PEER_LANES, PeerTransport
 from node.lanes.write_meter import WriteMeter
 from node.multiraft import MultiRaft
 from node.pulse import Pulse
-from node.raft.types import NO_NODE
+from node.raft.types import NO_NODE, GroupId
 from node.runtime import GroupRuntime
 from node.status.log import log_snapshot
 from node.status.metrics import (
@@ -34,11 +35,28 @@ from node.status.metrics import (
     WalSnapshot,
     WritesSnapshot,
 )
+from node.status.return_meter import ReturnMeter
 from node.storage.store import WalStore
 from wal import Recovered
+from wal.zeros import ZEROS_WRITTEN
 
 RUNS_MAX: Final = 16
 """Runs of terms in a snapshot: the last 16 elections."""
+
+
+class FileBytes:
+    """Divides what the process has written into data and zeros, so that neither counter ever falls."""
+
+    def __init__(self) -> None:
+        self._data = self._zeros = 0
+
+    def divide(self, writes: WritesSnapshot) -> WritesSnapshot:
+        """Add `prepared_bytes`. While zeros are being written, data waits for the next status."""
+        if writes.file_bytes < 0:
+            return writes
+        self._data = max(self._data, writes.file_bytes - max(self._zeros, ZEROS_WRITTEN.total))
+        self._zeros = max(self._zeros, writes.file_bytes - self._data)
+        return replace(writes, prepared_bytes=self._zeros)
 
 
 class StatusSource(msgspec.Struct, frozen=True):
@@ -53,6 +71,8 @@ class StatusSource(msgspec.Struct, frozen=True):
     disk: DiskState
     strikes: dict[int, int]
     clock_offset_ns: int
+    returns: ReturnMeter | None = None
+    files: FileBytes = msgspec.field(default_factory=FileBytes)
 
 
 def snapshot(
@@ -64,7 +84,7 @@ def snapshot(
     now: int,
 ) -> NodeSnapshot:
     """Return the node's state at `now`, without its groups. `group_row` returns those."""
-    pulse = node.pulse
+    pulse, config = node.pulse, node.groups[GroupId(0)].core.config
     transfer, compactor = node.snapshot_transfer, node.compactor
     fetch = None if transfer is None else transfer.fetch
     return NodeSnapshot(
@@ -76,6 +96,10 @@ def snapshot(
         traffic=_traffic(node, *lanes),
         loop_lag_p99_ns=pulse.stalls.lag_p99_ns,
         election_timeout_ns=pulse.timeouts.low,
+        election_timeout_max_ns=pulse.timeouts.high,
+        election_timeout_set_ns=config.election_ns_min,
+        pre_vote=config.pre_vote,
+        returning=source.returns.report() if source.returns else None,
         stalls=pulse.stalls.count,
         stall_longest_ns=pulse.stalls.longest_ns,
         snapshots_taken=0 if node.compactor is None else node.compactor.snapshots_taken,
@@ -91,7 +115,7 @@ def snapshot(
         compression=_compression(node.compression),
         map=_map(node, source),
         dlog=node.service.snapshot() if isinstance(node.service, Dlog) else None,
-        writes=writes_snapshot(node.meter, node.meter.file_bytes()),
+        writes=source.files.divide(writes_snapshot(node.meter, node.meter.file_bytes())),
     )
 
 
@@ -244,11 +268,15 @@ def _traffic(
             refused=admin.refused,
         ),
     )
+    read_p50_ns, read_p99_ns = node.meter.reads.times.quantiles(0.5, 0.99)
     return TrafficSnapshot(
         lanes=lanes,
         dropped=peers.dropped + clients.dropped + admin.dropped + node.dropped,
         malformed=sum(lane.malformed for lane in lanes),
         foreign=sum(lane.foreign + lane.stale for lane in lanes),
+        reads=node.meter.reads.answered,
+        read_p50_ns=read_p50_ns,
+        read_p99_ns=read_p99_ns,
         client_requests=clients.requests,
         acks=sum(group.entries_acked for group in node.groups.values()),
     )

@@ -203,7 +203,8 @@ class Compactor:
         self._clock = ports.clock
         self._shortage = Shortage(groups, ports.store, ports.snapshots)
         self.quorum_sync = QuorumSync(groups, ports.store)
-        self._policy = policy
+        self.policy = policy
+        """The knob `kept_bytes` replaces it (`node.tuning`)."""
         self._limits = policy
         """The policy, reduced to what the disk had room for at the last check."""
         self._share_bytes = 0
@@ -266,7 +267,7 @@ class Compactor:
             self._take_completion(self._active)
         head = self._store.head_number
         if now >= self._look_at or head != self._head_looked_at or self._releasing:
-            self._look_at, self._head_looked_at = now + self._policy.look_ns, head
+            self._look_at, self._head_looked_at = now + self.policy.look_ns, head
             self._look()
         if self._copies and self._can_copy:
             self._copy_slice()
@@ -326,15 +327,15 @@ class Compactor:
         self._releasing = False
         self._shortage.look(self._clock.now_ns())
         self._share_bytes = self._store.share_bytes // self._sharing
-        self._limits = self._policy.within(self._share_bytes)
-        if self._policy.retain_ns:
+        self._limits = self.policy.within(self._share_bytes)
+        if self.policy.retain_ns:
             now = self._clock.now_ns()
             for number, group in self._groups.items():
-                self._ages[number].mark(now, group.core.log.last_index, self._policy.retain_ns)
+                self._ages[number].mark(now, group.core.log.last_index, self.policy.retain_ns)
         for group in self._groups.values():
             self._release(group)
         limit = self._pinned_max()
-        copied_max = max(1, self._policy.pinned_segments_max) * self._store.segment_bytes
+        copied_max = max(1, self.policy.pinned_segments_max) * self._store.segment_bytes
         pinning: list[tuple[int, GroupId]] = []
         stuck = limit
         for number, group in self._groups.items():
@@ -361,7 +362,7 @@ class Compactor:
         live = sum(group.core.log.bytes for group in self._groups.values())
         segment = self._store.segment_bytes
         needed = 0 if 2 * live < segment else 2 * -(-live // segment)
-        return max(self._policy.pinned_segments_max, needed)
+        return max(self.policy.pinned_segments_max, needed)
 
     def _due(self, group: GroupRuntime, *, pinning: bool) -> bool:
         """Tell whether it is time for a snapshot."""

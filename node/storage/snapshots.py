@@ -32,10 +32,12 @@ import re
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
 from struct import Struct
 from typing import Final, Protocol
 
 import msgspec
+from msgspec.structs import replace
 
 from node.kv.commands import pack_membership, unpack_membership
 from node.limits import SNAPSHOT_CHUNK_BYTES_MAX
@@ -287,6 +289,8 @@ class SnapshotStore:
         self._directory = directory
         self._identity = identity
         self.wake = wake
+        self.on_read: Callable[[int, int], None] | None = None
+        """Gets the bytes that were read of a `newest` snapshot, and its size."""
         for name in fs.listdir(directory):
             if name.endswith(".tmp"):
                 self.reserve.reclaim(name)
@@ -340,7 +344,10 @@ class SnapshotStore:
                 loaded.path,
                 f"the log is released up to {released}, which is after the end of this snapshot",
             )
-        return loaded
+        if self.on_read is None:
+            return loaded
+        with closing(self._fs.open_read(loaded.path)) as file:
+            return replace(loaded, chunks=_counted(loaded.chunks, file.size(), self.on_read))
 
     def holds(self, group: GroupId, index: Index) -> bool:
         """Tell whether the snapshot at `index`, or a newer one, is in its directory.
@@ -488,6 +495,17 @@ def _read_chunks(file: ReadFile, path: str) -> Iterator[bytes]:
             yield data
     finally:
         file.close()
+
+
+def _counted(
+    chunks: Iterator[bytes], size: int, tell: Callable[[int, int], None]
+) -> Iterator[bytes]:
+    done = 0
+    for chunk in chunks:
+        tell(done, size)
+        yield chunk
+        done += len(chunk)
+    tell(size, size)
 
 
 def _file_name(group: int, index: int) -> str:

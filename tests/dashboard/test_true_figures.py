@@ -5,29 +5,38 @@ a time with the bounds that the readings before and after it give.
 """
 
 import os
+import random
 import re
 import signal
 import sys
+import threading
 import time
 from bisect import bisect_left, bisect_right
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from typing import get_args
 
 import psutil
 import pytest
 
 from cluster.analytics.telemetry import _metrics
+from cluster.client.api import Client
 from cluster.gateways.metrics.families import own_points
 from cluster.knobs.table import KNOBS
 from cluster.local import LocalCluster
 from cluster.recording.reader import Recording
 from cluster.spec import ClusterSpec
+from cluster.supervisor.control import LateSupervisorError, MessageFeed
 from cluster.view import columns
 from cluster.view.figures import figure_lines, figures_of
-from cluster.view.tables import status_table
+from cluster.view.narrator import marks
+from cluster.view.nodes import FRESH_MS
+from cluster.view.tables import headline, status_table
 from dashboard.presenter.screen import Beside, compose, screen_text
-from dashboard.presenter.view import Size, View
+from dashboard.presenter.view import Page, Size, View
 from node.system.counters import cpu_seconds, written_bytes
 from tests.dashboard.scenes import picture_of
+from tests.support.suites import sized
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.process
@@ -324,3 +333,110 @@ def test_while_the_cluster_dozes_its_times_are_those_of_an_outside_clock(cluster
         assert int(silence[1]) >= lost_ms - frozen_ms - SLACK_MS
     (link,) = (x for x in winner.snapshot.links if x.node == leader.node)
     assert link.heard_ago_ns / 1e6 >= told_ms - frozen_ms - SLACK_MS
+
+
+# ---- random faults, while the supervisor gets little CPU -------------------------------------
+
+FAULTS = (("kill", "start"), ("pause", "resume"), ("net-isolate", "heal"))
+OUTAGE = re.compile(r"NO LEADER|NO QUORUM")
+
+
+def write_until(stop, cluster, writes):
+    """Note when each acknowledged write began and ended."""
+    with Client(cluster.endpoints(), WAIT_S) as client:
+        while not stop.wait(0.005):
+            began_ms = now_ms()
+            client.put(b"key", b"value")
+            writes.append((began_ms, now_ms()))
+
+
+def watch_until(stop, cluster):
+    """Ask for frames and for all messages, as the ring page does."""
+    with closing(cluster.stream()) as stream, MessageFeed(cluster.run_dir) as feed:
+        while not stop.is_set():
+            stream.newest(0.2)
+            with suppress(LateSupervisorError):
+                feed.take()
+
+
+def starve(cluster, rng):
+    """Let the supervisor run only in short slices. One pause outlasts the nodes' standing requests."""
+    for pause_s in rng.sample([0.1, 0.2, 0.3, 0.3, 0.5, 5.5], 6):
+        os.kill(cluster.supervisor_pid, signal.SIGSTOP)
+        try:
+            time.sleep(pause_s)
+        finally:
+            os.kill(cluster.supervisor_pid, signal.SIGCONT)
+        time.sleep(rng.uniform(0.01, 0.1))
+
+
+def check_pages(frames):
+    """Every page tells of the same outage, or of none. Return whether they tell of one."""
+    frame, picture = frames[-1], picture_of(frames)
+    is_out = "no leader" in headline(frame) or "NO QUORUM" in headline(frame)
+    for page in get_args(Page):
+        text = screen_text(compose(picture, View(page=page), Size(120, 36), Beside()))
+        assert bool(OUTAGE.search(text)) == is_out, text
+    return is_out
+
+
+def check_against_writes(frame, writes, changes):
+    """Between changes, the frame denies no write that began and ended in the second that it describes."""
+    ages = [x.snapshot_age_ms for x in frame.nodes if x.fresh] or [0]
+    first_ms, last_ms = frame.unix_ms - min(ages) - 1_000, frame.unix_ms - max(ages)
+    if any(began - SLACK_MS < frame.unix_ms < ended + 2 * FRESH_MS for began, ended in changes):
+        return False
+    if not any(
+        first_ms + SLACK_MS < began and ended < last_ms - SLACK_MS for began, ended in writes
+    ):
+        return False
+    assert figures_of(frame).writes_per_s != 0, status_table(frame)
+    return True
+
+
+@pytest.mark.long(30)
+def test_under_random_faults_and_a_starved_supervisor_no_frame_contradicts_the_clients(tmp_path):
+    print("seed", seed := sized(1, random.randrange(1 << 32)))
+    rng, stop, writes, changes = random.Random(seed), threading.Event(), [], []
+    spec = ClusterSpec("true", tmp_path / "data", election_ms_min=2_000, election_ms_max=3_000)
+    with LocalCluster.launch(spec) as cluster, ThreadPoolExecutor() as pool:
+
+        def change(verb, node):
+            began_ms = now_ms()
+            cluster.act(verb, node, **({"for_ms": 600_000} if verb == "net-isolate" else {}))
+            done_ms = now_ms()
+            assert wait_until(lambda: writes and writes[-1][0] > done_ms, WAIT_S)
+            changes.append((began_ms, now_ms()))
+
+        cluster.wait_ready(WAIT_S)
+        helpers = (
+            pool.submit(write_until, stop, cluster, writes),
+            pool.submit(watch_until, stop, cluster),
+        )
+        try:
+            for begin, end in rng.sample(FAULTS * sized(1, 5), sized(3, 15)):
+                change(begin, node := f"n{rng.randint(1, 3)}")
+                starve(cluster, rng)
+                cluster.frame()
+                change(end, node)
+                cluster.wait_ready(WAIT_S)
+        finally:
+            stop.set()
+        for helper in helpers:
+            helper.result()
+        ended_ms = now_ms()
+    with closing(Recording.open(spec.data_dir)) as recording:
+        frames = list(recording.frames(0, ended_ms))
+
+    leads = [
+        (x.leader(), x.node(x.leader()).figure("term")) if x.leader() else None for x in frames
+    ]
+    states = [(marks(x), x.late(), x.lacks_quorum()) for x in frames]
+    for place, frame in enumerate(frames):
+        is_serving = check_against_writes(frame, writes, changes)
+        if place and states[place] == states[place - 1]:
+            continue
+        is_out = check_pages(frames[max(0, place - 10) : place + 1])
+        has_same_leader = (set(leads[:place]) & set(leads[place + 1 :])) - {None}
+        assert not (is_out and is_serving and has_same_leader), status_table(frame)
+    assert any(part.is_overdue for frame in frames for part in frame.nodes), "no status was late"

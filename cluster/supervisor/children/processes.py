@@ -161,6 +161,8 @@ class NodeProcess:
         self.node = node
         self.home = home
         self.log = home.log
+        self.spawned_ns = 0
+        """When the newest start began, on the monotonic clock."""
         self._intent: Intent = "none"
         self._freeze_asked = self._thaw_asked = self._held_back = False
         self._exited: Exited | None = None
@@ -219,6 +221,7 @@ class NodeProcess:
 
     def spawn(self) -> None:
         """Start a process. OSError if the files of the node cannot be written."""
+        self.spawned_ns = time.monotonic_ns()
         self.home.spawn()
         self._begin_life()
 

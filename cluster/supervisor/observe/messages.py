@@ -2,12 +2,17 @@
 
 Appends, heartbeats and syncs are noted only during a lease, which a reader renews with each request. The
 supervisor passes the lease on to every node once a second, so it also reaches nodes that have restarted.
+
+Statuses go before notes. Joining notes is the supervisor's most expensive work, so reports wait in a queue, and each
+turn gives them a slice of time. If they wait too long, only their rare notes are kept, and a gap tells of the others.
 """
 
 from __future__ import annotations
 
 import time
+from collections import deque
 from collections.abc import Callable, Generator, Mapping
+from math import inf
 from typing import Any, Final
 
 import msgspec
@@ -20,7 +25,7 @@ from cluster.view.faults import FaultTruth
 from cluster.view.frames import ProcessState
 from cluster.view.message_log import REPORT_TIMEOUT_US, Describe, MessageLog
 from cluster.view.raft_messages import describe as describe_raft
-from node.lanes.ring import Report
+from node.lanes.ring import Report, thinned
 from wal.common.quantities import MS, SECOND
 
 RENEW_NS: Final = SECOND
@@ -30,6 +35,11 @@ FRESH_NS: Final = 2 * SECOND
 """How long a fresh answer waits for a running node's report."""
 LEASE_MS_MAX: Final = 3_600_000
 FAULTS_NAMED_MAX: Final = 256
+SLICE_NS: Final = 20 * MS
+WAIT_NS_MAX: Final = SECOND
+"""Half of `REPORT_TIMEOUT_US`. It also bounds the queue: a node sends 2,500 notes a second, or 1 MB."""
+BACKLOG_NOTES_MIN: Final = 1_024
+"""A shorter queue is never thinned, so a slow or held cluster loses no note."""
 
 
 class MessageCollector:
@@ -53,18 +63,41 @@ class MessageCollector:
         """For each node: the process that was last told of the lease, and when."""
         self._offset_ns = time.time_ns() - time.monotonic_ns()
         self._step_ns = self._expire_ns = 0
+        self._reports: deque[tuple[int, int, int, Report]] = deque()
+        """When each arrived, its node, and the offset of that node's clock."""
+        self.backlog = 0
+        """The notes that wait for `step`."""
+
+    @property
+    def is_watched(self) -> bool:
+        """Whether a reader's lease runs."""
+        return time.monotonic_ns() < self._lease_ns
 
     def take(self, node: int, payload: object) -> None:
-        """Take a node's report."""
+        """Queue a node's report."""
         try:
             report = msgspec.convert(payload, Report)
         except msgspec.ValidationError as error:
             self.log.gap(node, self._now_us(), f"sent notes that cannot be read: {error}")
             return
-        self.log.take(node, report, self._offset_ns - self._processes[node].home.clock_ahead_ns)
+        offset_ns = self._offset_ns - self._processes[node].home.clock_ahead_ns
+        self._reports.append((time.monotonic_ns(), node, offset_ns, report))
+        self.backlog += len(report.notes)
+
+    def _join(self, until_ns: float) -> None:
+        """Pass reports to the log until a time. Those that have waited too long are thinned, and pass in any case."""
+        while self._reports:
+            now, (arrived_ns, node, offset_ns, report) = time.monotonic_ns(), self._reports[0]
+            is_late = now - arrived_ns > WAIT_NS_MAX and self.backlog > BACKLOG_NOTES_MIN
+            if now > until_ns and not is_late:
+                return
+            self._reports.popleft()
+            self.backlog -= len(report.notes)
+            self.log.take(node, thinned(report) if is_late else report, offset_ns)
 
     def ended(self, process: NodeProcess, names: NodeNames = NUMBERED) -> None:
         """Note that a process has ended. Only a clean stop reports the last notes."""
+        self._join(inf)
         node, state = process.node, process.state
         how = "crashed" if state is ProcessState.CRASHED else f"was {state.value}"
         self.log.ended(node, self._now_us(), f"{names(node)} {how}")
@@ -74,6 +107,7 @@ class MessageCollector:
     def step(self) -> None:
         """Renew the nodes' leases, and settle the fates that are known by now."""
         now = time.monotonic_ns()
+        self._join(now + SLICE_NS)
         if now < self._step_ns:
             return
         self._step_ns = now + STEP_NS
@@ -94,6 +128,7 @@ class MessageCollector:
 
     def close(self) -> None:
         """Settle the last fates for the recording. No further report will come."""
+        self._join(inf)
         later_us = self._now_us() + REPORT_TIMEOUT_US
         self.log.match(later_us + 1)
         self.log.expire(later_us)

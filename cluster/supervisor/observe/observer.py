@@ -14,6 +14,7 @@ from collections import deque
 from collections.abc import Callable, Container, Mapping
 from dataclasses import replace
 from math import inf
+from pathlib import Path
 from typing import Any, Final
 
 import msgspec
@@ -22,6 +23,7 @@ from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProcess
 from cluster.supervisor.events import EventLog
 from cluster.supervisor.observe.controller import HEARTBEAT_MS, Controller
+from cluster.supervisor.observe.returns import ReturnWatch
 from cluster.supervisor.observe.status_view import StatusView
 from cluster.supervisor.observe.vacancies import PartVacancies
 from cluster.system.exits import UsageError
@@ -59,6 +61,7 @@ class Observer:
         processes: Mapping[int, NodeProcess],
         pool: AdminPool,
         events: EventLog,
+        run_dir: Path | None = None,
     ) -> None:
         self.malformed = 0
         self._spec = spec
@@ -78,6 +81,7 @@ class Observer:
         """The newest instant for which the processes were checked."""
         self._states: dict[int, ProcessState] = {}
         self._vacancies = PartVacancies(spec.names, spec.parts)
+        self._returns = ReturnWatch(events, set(processes), run_dir)
         self._progress = ProgressWatch()
         heartbeat_ms = 0 if spec.failover_ms else HEARTBEAT_MS
         self.controller = Controller(spec.broker_session_ms, heartbeat_ms=heartbeat_ms)
@@ -233,6 +237,7 @@ class Observer:
     def forget(self, node: int) -> None:
         """Drop a node's status, because its process ended or a new one began."""
         self._history[node].clear()
+        self._returns.forget(self._processes[node])
         self._views[node].forget()
         self._outstanding.pop(node, None)
         self._standing.pop(node, None)
@@ -289,10 +294,11 @@ class Observer:
             self._note_recovery(snapshot)
         else:
             self._note_faults(history[-1].snapshot.wal, snapshot)
-        remember(history, Seen(at_s, snapshot))
-        self._last[node] = snapshot
+        self._last[node] = replace(snapshot, returning=None)
+        remember(history, Seen(at_s, self._last[node]))
         if process.state is ProcessState.RUNNING:
             self._note_elections(snapshot, at_s)
+        self._returns.take(snapshot, process.home.clock_ahead_ns)
 
     def _note_recovery(self, snapshot: NodeSnapshot) -> None:
         """Report the recovery of a new process, if it read a log."""
@@ -435,7 +441,7 @@ class Observer:
         )
         if not process.alive or not history:
             if (last := self._last.get(node)) is None:
-                return NodeFrame(node, process.truth())
+                return NodeFrame(node, process.truth(), way_back=self._returns.of(process))
             known = last.server.known if last.server else None
             rest = replace(last, groups=(), links=())
             return NodeFrame(
@@ -444,6 +450,7 @@ class Observer:
                 last_groups=last.groups,
                 last_known=known,
                 last_snapshot=rest,
+                way_back=self._returns.of(process),
                 parting_rates=parting,
             )
         seen = [each for each in history if each.at_s <= as_of_s] or history
@@ -458,4 +465,5 @@ class Observer:
             rates,
             parting_rates=parting,
             packets=packet_rates(seen),
+            way_back=self._returns.of(process),
         )

@@ -116,7 +116,7 @@ def _services(cluster: LocalCluster) -> dict[str, Health]:
 def _print(frame: ClusterFrame, group: int, *, ascii_only: bool) -> None:
     from cluster.view import kafka
     from cluster.view.dlog import troubles, without_sequencer
-    from cluster.view.figures import figure_lines
+    from cluster.view.figures import figure_lines, return_lines
     from cluster.view.signs import in_ascii
     from cluster.view.tables import aligned, headline, knob_lines, status_table
 
@@ -130,6 +130,7 @@ def _print(frame: ClusterFrame, group: int, *, ascii_only: bool) -> None:
     if kafka.is_real(frame):
         note(shown(kafka.summary(frame)))
     knobs = knob_lines(frame.knobs, frame.load, frame.kind) + figure_lines(frame, group)
+    knobs += return_lines(frame)
     note(
         shown(
             "\n".join([headline(frame, group), *troubles(frame), *without_sequencer(frame), *knobs])
@@ -170,6 +171,8 @@ def _verdicts(frame: ClusterFrame, group: int) -> dict[str, Any]:
         "leaders_by_part": leaders_by_part(frame),
         "healthy": frame.healthy(group),
         "obstacles": [{"node": node, "reason": why.value} for node, why in found if why],
+        "late": frame.late(group),
+        "returns": [part.way_back.document() for part in frame.nodes if part.way_back],
         "stopped_logs": stopped(frame),
     }
 

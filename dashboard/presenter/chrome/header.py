@@ -71,11 +71,11 @@ def mode_span(picture: Picture, view: View) -> Span:
 
 
 def _health(frame: ClusterFrame, picture: Picture, view: View, width: int) -> list[Span]:
-    states = tally(frame)
-    counts = f"{states.up} up"
+    states, late = tally(frame), len(frame.late(view.group))
+    counts = f"{states.up} up" if states.up or not late else ""
     for number, word in (
-        (states.frozen, "frozen"), (states.down, "down"), (states.silent, "silent"),
-        (states.starting, "starting"),
+        (states.frozen, "frozen"), (states.down, "down"), (states.silent - late, "silent"),
+        (late, "late"), (states.starting, "starting"),
     ):  # fmt: skip
         counts += f" {number} {word}" if number else ""
     left: list[Span] = []
@@ -89,7 +89,7 @@ def _health(frame: ClusterFrame, picture: Picture, view: View, width: int) -> li
     if width >= 100 or not change:
         size = f"{states.nodes} node{'s' * (states.nodes != 1)}: "
         left += [GAP, (size if width >= 100 else "", "head")]
-        left += [(counts, "head" if states.up == states.nodes else "headwarn")]
+        left += [(counts.strip(), "head" if states.up == states.nodes else "headwarn")]
     if not has_roles(frame):
         return [*left, GAP, (why_no_roles(frame), "headdim")]
     if not is_plain(frame):
@@ -111,6 +111,8 @@ def _part(own: ClusterFrame) -> list[Span]:
     spans: list[Span] = [GAP, (f"{part.name} " if part.name else "", "head")]
     if lacks_quorum(own):
         return [*spans, ("NO QUORUM", "bad")]
+    if own.is_leader_unknown():
+        return [*spans, ("leader unknown", "headwarn")]
     if not (leaders := own.leaders()):
         return [*spans, ("NO LEADER", "bad")]
     # With terms, an old leader that has not heard of the new one is no fault.
@@ -133,6 +135,8 @@ def quorum_spans(frame: ClusterFrame, group: int) -> list[Span]:
     needed, present = frame.quorum(group), len(frame.present(group))
     voters = len(frame.deciding(group))
     margin = present - needed
+    if margin < 0 and not frame.lacks_quorum(group):
+        return [("quorum unknown", "headwarn")]
     if margin < 0:
         return [(f"NO QUORUM {present}/{voters}", "bad"), (f" needs {needed}", "head")]
     if stuck := sum(group in frame.node(node).stuck for node in frame.present(group)):
@@ -153,6 +157,8 @@ def leaderless(picture: Picture, group: int) -> str:
 
 def _leader(frame: ClusterFrame, picture: Picture, group: int) -> list[Span]:
     leader = frame.leader(group)
+    if frame.is_leader_unknown(group):
+        return [("leader unknown", "headwarn")]
     if leader is None:
         return [(f"NO LEADER{leaderless(picture, group)}", "bad")]
     state = frame.node(leader).group(group)

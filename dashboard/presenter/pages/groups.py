@@ -70,12 +70,14 @@ def _cells(picture: Picture, frame: ClusterFrame, group: int, nodes: list[int]) 
         return [str(group), *[UNKNOWN] * 6, ("no report", "dim"), *[UNKNOWN] * len(nodes)]
     leader, present = frame.leader(group), len(frame.present(group))
     state = None if leader is None else frame.node(leader).group(group)
-    has_quorum = present >= frame.quorum(group)
+    has_quorum = not frame.lacks_quorum(group)
     voters = f"{present}/{len(frame.deciding(group))}", "text" if has_quorum else "cut"
     roles = standings(frame, group) if nodes else {}
     signs = [(roles[node].sign, roles[node].style) for node in nodes]
     commit = count(commit_index(frame, group))
     word: Span = ("NO LEADER" if has_quorum else "NO QUORUM", "bad")
+    if frame.is_leader_unknown(group):
+        word, voters = ("late", "stale"), (UNKNOWN, "dim")
     if leader is None or state is None:
         return [str(group), UNKNOWN, UNKNOWN, commit, UNKNOWN, UNKNOWN, voters, word, *signs]
     if has_quorum:

@@ -104,7 +104,9 @@ def _why_none(
 def _warning(frame: ClusterFrame, view: View, width: int) -> list[Row]:
     """Warn if the selected node is not part of a quorum with a leader."""
     present = frame.present(view.group)
-    if frame.leader(view.group) is None or len(present) < frame.quorum(view.group):
+    if frame.is_leader_unknown(view.group) or view.selected in frame.late(view.group):
+        why = "A status is late"
+    elif frame.leader(view.group) is None or frame.lacks_quorum(view.group):
         why = "No leader has a quorum"
     elif view.selected not in present:
         why = f"{frame.names(view.selected)} is not in the leader's quorum"

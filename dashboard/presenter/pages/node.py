@@ -11,6 +11,7 @@ from cluster.system.names import NodeNames
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.node_list import lacks_wal
 from cluster.view.nodes import NodeFrame
+from cluster.view.returns import fetched_text, phase_text, progress_text, time_text
 from cluster.view.servers import reports_figure, reports_roles, reports_wal
 from cluster.view.signs import UNKNOWN, are_roles_inferred, ending, standings
 from dashboard.presenter.parts import cells
@@ -18,6 +19,7 @@ from dashboard.presenter.parts.panels import Column, byte_size, labelled, table
 from dashboard.presenter.text import Row, Span, box, count, decimal, duration, fit, rule, wrapped
 from dashboard.presenter.view import Picture, Scrolled, Size, View
 from node.dlog.status import DlogSnapshot
+from node.status.metrics import NodeSnapshot
 
 Values = list[tuple[str, Span | str]]
 
@@ -100,6 +102,10 @@ def _columns(seen: cells.Seen, files: NodeFiles, inner: int) -> list[Row]:
     columns: list[list[Row]] = [[] for _ in range(number)]
     for place, (title, rows) in enumerate(sections):
         columns[place % number] += _section(title, rows, width)
+        if title == "Process":
+            columns[place % number] += _section(
+                "Way back", labelled(_way_back(part), width - 1), width
+            )
     return [
         tuple(span for row in line for span in fit(row, width))
         for line in zip_longest(*columns, fillvalue=())
@@ -154,6 +160,7 @@ def _raft(part: NodeFrame, frame: ClusterFrame, group: int) -> Values:
     if state is None:
         return [("state", f"{UNKNOWN} no {'report' if frame.kind.runs_raft else 'status message'}")]
     role = "candidate (pre-vote)" if state.role == "pre_candidate" else state.role
+    has_pre_votes = frame.kind.runs_raft and not (part.reported and part.reported.pre_vote is False)
     known = [
         ("role", role + " (quiescent)" * state.quiescent),
         ("term", str(state.term)),
@@ -163,7 +170,10 @@ def _raft(part: NodeFrame, frame: ClusterFrame, group: int) -> Values:
         *([("durable index", count(state.durable))] if frame.kind.reports_log else []),
         ("commit index", count(state.commit)),
         *([] if are_roles_inferred(frame) else [("applied index", count(state.applied))]),
-        ("campaigns", count(state.elections) + (", with PreVotes" if frame.kind.runs_raft else "")),
+        (
+            "campaigns",
+            count(state.elections) + (", with PreVotes" if has_pre_votes else ""),
+        ),
     ]
     if frame.kind.reports_log:
         runs = list(zip(state.log[0::2], state.log[1::2], strict=False))[-RUNS_SHOWN:]
@@ -178,7 +188,7 @@ def _raft(part: NodeFrame, frame: ClusterFrame, group: int) -> Values:
         due = "heartbeat in" if state.role == "leader" else "election in"
         known += [
             (due, UNKNOWN if state.timer_ns < 0 else duration(state.timer_ns / 1e6)),
-            ("timeout", duration(part.snapshot.election_timeout_ns / 1e6)),
+            *_timeouts(part.snapshot, state.timer_ns),
             ("shared stalls", count(state.shared_stalls)),
         ]
     if state.votes:
@@ -189,6 +199,35 @@ def _raft(part: NodeFrame, frame: ClusterFrame, group: int) -> Values:
         among = f"of {len(groups)} {'groups' if len(groups) >= frame.groups else 'reported'}"
         known += [("leads", f"{leads} {among}"), ("quiescent", f"{quiescent} {among}")]
     return [*known]
+
+
+def _timeouts(own: NodeSnapshot, left_ns: int) -> list[tuple[str, str]]:
+    """Return the range of the election timeout, and what has made it longer. An old recording has only its lower end."""
+    low, high = own.election_timeout_ns, own.election_timeout_max_ns
+    upper = f"to {duration(high / 1e6)}" if high else "or more"
+    rows = [("timeout", f"{duration(low / 1e6)} {upper}")]
+    if 0 < own.election_timeout_set_ns < low:
+        rows.append(
+            (
+                "stretched",
+                f"from {duration(own.election_timeout_set_ns / 1e6)}: the node's loop lags",
+            )
+        )
+    if high and left_ns > high * 1.1:
+        rows.append(("extended", "this timer only"))
+    return rows
+
+
+def _way_back(part: NodeFrame) -> Values:
+    if (way := part.way_back) is None:
+        return []
+    state: Values = [("state", (progress_text(way), "starting" if part.returning else "stale"))]
+    if way.is_over:
+        state = [("state", time_text(way)), ("fetched", fetched_text(way))]
+    return [
+        *state,
+        *((phase.name.removesuffix(" for a leader"), phase_text(phase)) for phase in way.phases),
+    ]
 
 
 def _of_server(part: NodeFrame, frame: ClusterFrame) -> Values:

@@ -19,6 +19,7 @@ from cluster.view.figures import short_number
 from cluster.view.frames import ClusterFrame
 from cluster.view.nodes import NodeFrame, NodeRates
 from cluster.view.parts import part_of
+from cluster.view.returns import progress_text
 from cluster.view.signs import PROCESSES, UNKNOWN, Standing, ending, standings
 from dashboard.presenter.history import Lag
 from dashboard.presenter.parts.panels import byte_size
@@ -26,6 +27,7 @@ from dashboard.presenter.text import Span, decimal, scaled, short_byte_rate
 from dashboard.presenter.view import Picture, View
 from node.status.disk import DiskSnapshot
 from node.status.metrics import GroupSnapshot, MapSnapshot, WalSnapshot
+from node.status.returns import WAITING
 
 P99_WARN_MS: Final = 10.0
 TIMER_CELLS: Final = 7
@@ -33,6 +35,7 @@ TIMER_WIDTH: Final = TIMER_CELLS + 4
 """The bar, and the seconds."""
 SLOW_TIMEOUT_NS: Final = 1_500_000_000
 """From this election timeout on, people can follow a timer. Load alone stretches a timeout to less."""
+RETURN_NOTE_CELLS: Final = 13
 LAGGING_MS: Final = 500
 """A follower that keeps up is one or two frames behind its leader."""
 
@@ -98,10 +101,12 @@ def seen_by_node(picture: Picture, frame: ClusterFrame, view: View) -> dict[int,
         for commit in [commit_index(own, view.group) or 0]
         for part in own.nodes
     }
+    late = frame.late(view.group)
     charted = {part.node for part in frame.serving().nodes}  # the history has only their commits
     for part in frame.nodes:
         state, late_ms = part.last_group(view.group), frame.late_ms(part)
         index = part.figure("commit", view.group) if part.node in charted else None
+        index = None if part.node in late else index
         committed = commits[part.node]
         lag = None if index is None else picture.history.lag(index, view.group, picture.now_ms)
         found[part.node] = Seen(
@@ -155,6 +160,8 @@ def note(seen: Seen) -> str:
     """What stands beside the role, such as "ousted"; empty if the role says all."""
     words = seen.note
     follows = seen.standing.role == "follower" and words in ("", "behind")
+    if (way := seen.part.returning) and way.phase != WAITING and seen.standing.role == "follower":
+        return "catching up" if words in ("", "behind", "snapshot") else words
     is_writing = seen.rates is not None and seen.rates.wal_bytes_per_s > 0
     return "catching up" if follows and seen.lags and is_writing else words
 
@@ -166,7 +173,9 @@ def noted_role(seen: Seen) -> Span:
 
 
 def notes(seen: Seen) -> Span:
-    """The note, and a candidate's votes."""
+    """The note, and a candidate's votes or the phase of a return."""
+    if (way := seen.part.returning) and note(seen) in ("", "catching up") and way.phase != WAITING:
+        return progress_text(way, RETURN_NOTE_CELLS), "warn"
     both = note(seen), columns.votes_note(seen.reading)
     return ", ".join(filter(None, both)), "warn"
 
@@ -207,7 +216,7 @@ def behind_time(seen: Seen) -> Span:
     """How long ago the leader committed this node's next entry: at most, or with > at least."""
     if seen.state is None or not seen.part.knows("commit") or (seen.late_ms and not seen.lags):
         return UNKNOWN, "dim"
-    if not columns.BEHIND.of(seen.reading):
+    if columns.BEHIND.of(seen.reading) == 0:
         return "0", _old(seen)
     lag = seen.lag
     if lag is None:

@@ -13,9 +13,11 @@ from dashboard.presenter.text import (
     Row,
     Span,
     box,
+    cells,
     first_shown,
     fit,
     highlighted,
+    padded,
     plain,
     width_of,
     wrapped,
@@ -110,7 +112,7 @@ def _sentence(event: Event, picture: Picture, width: int) -> list[Row]:
         row.append((f" by {cause_of(event, picture.steps)}", "text"))
     effects = [part for part in event.effect.split(" · ") if part and not _EXIT.fullmatch(part)]
     for place, effect in enumerate(effects):
-        if place and width_of(row) + len(effect) + 2 > width:
+        if place and width_of(row) + cells(effect) + 2 > width:
             break
         row.append((f"{',' if place else ':'} {effect}", "dim"))
     return wrapped(row, width, INDENT + 2)
@@ -170,7 +172,12 @@ def _rows(event: Event, picture: Picture, inner: int) -> list[Row]:
     text = event.text.removesuffix(" (observed)")
     style = style if event.kind in FAULTS else "text"
     effect: list[Span] = [(f" → {event.effect}", "strong")] if event.effect else []
-    columns = [*head, (text.ljust(text_cells), style), (f" {cause:<{cause_cells}}", "dim"), *effect]
+    columns = [
+        *head,
+        (padded(text, text_cells), style),
+        (f" {padded(cause, cause_cells)}", "dim"),
+        *effect,
+    ]
     if width_of(columns) <= inner:
         return [fit(columns, inner)]
     by: list[Span] = [] if cause == "system" else [(f"  {cause}", "dim")]

@@ -2,7 +2,7 @@
 
 ┃ is the commit index; entries to the right of it are not committed. What the leader knows about a follower: •
 is its match index, if that is behind the log shown, and ▸ its next index. ░ is a part that is only in the
-snapshot. · marks entries whose term the node did not report.
+snapshot. · marks entries whose term the node did not report. Each line ends with the index at which that log begins.
 """
 
 from __future__ import annotations
@@ -20,6 +20,8 @@ from dashboard.presenter.view import Picture, Size, View, nodes_shown
 from node.status.metrics import GroupSnapshot, PeerSnapshot
 
 NAME_CELLS: Final = 7
+BEGINNINGS_FROM: Final = 34
+"""A narrower map has no room to say where each log begins."""
 TERM_STYLES: Final = 6
 SPAN_MS: Final = 20_000
 """The map covers at least the entries of this time, so that its scale does not follow every batch."""
@@ -52,7 +54,9 @@ def log_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         words = f" – {frame.kind.words.no_log}{where}"
         return box(title, [((words, "dim"),)], size.width, size.height)
     inner, room = size.width - 2, size.height - 2
-    scale = _scale(picture, frame, view.group, max(8, inner - NAME_CELLS - 2))
+    begins = _beginnings(frame, view.group) if inner >= BEGINNINGS_FROM else {}
+    wide = inner - NAME_CELLS - max(map(len, begins.values()), default=1)
+    scale = _scale(picture, frame, view.group, max(8, wide - 1))
     nodes = nodes_shown(frame, view, room)
     legend = " digit: term ·" if frame.kind.reports_log else ""
     if len(nodes) < len(frame.nodes):
@@ -65,9 +69,19 @@ def log_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         sign, _, style = standing[part.node]
         state = part.last_group(view.group) if part.knows("commit") else None
         name = ((f" {sign}", style), (f" {frame.names(part.node):<4}", "text"))
-        rows.append((*name, *_log(part, state, leading, scale)))
+        log = fit(_log(part, state, leading, scale), wide + (not begins))
+        rows.append((*name, *log, (begins.get(part.node, ""), "dim")))
     note = f"{scaled(scale.step, 6)} entries per cell" if scale.step > 1 else ""
     return box(title, rows, size.width, size.height, note)
+
+
+def _beginnings(frame: ClusterFrame, group: int) -> dict[int, str]:
+    """Name the first index of each log. A node whose log ends before the leader's begins needs a snapshot."""
+    return {
+        part.node: f" from {scaled(state.start + 1, 7)} "
+        for part in frame.nodes
+        if frame.kind.reports_log and (state := part.last_group(group))
+    }
 
 
 def _term_at(state: GroupSnapshot, index: int) -> int | None:

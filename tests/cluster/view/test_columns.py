@@ -21,7 +21,7 @@ def test_the_manual_defines_every_column_as_it_is_declared():
 
 @pytest.mark.parametrize(
     ("scene", "words"),
-    [("election", "◐ CANDIDATE (1 of 3 votes needed)"), ("partition", "◌ CANDIDATE (cut off)")],
+    [("election", "◐ CANDIDATE (has 1 vote, needs 3)"), ("partition", "◌ CANDIDATE (cut off)")],
 )
 def test_status_has_three_roles_and_notes_beside_them(scene, words):
     assert words in status_table(frames_of(scene, 5)[-1])

@@ -100,7 +100,7 @@ def test_without_a_leader_each_node_says_what_it_waits_for(call, leaderless):
     assert out.splitlines() == [
         "n1  killed: it cannot vote",
         f"n2  campaigns in 80 ms if no other node does; {SILENCE}",
-        f"n3  waits for votes: 1 of 2 needed (n3); n2 will refuse: newer log; {SILENCE}",
+        f"n3  waits for votes: has 1 (n3), needs 2; n2 will refuse: newer log; {SILENCE}",
     ]
     assert "no node leads group 0 yet" in err
 

@@ -64,7 +64,7 @@ def test_ascii_is_really_ascii_and_loses_no_cell(scene):
 
 
 SAYS = {
-    "election": ("NO LEADER", "CANDIDATE", "pre-vote", "1 of 3 votes needed", "KILLED"),
+    "election": ("NO LEADER", "CANDIDATE", "pre-vote", "has 1 vote, needs 3", "KILLED"),
     "frozen": ("FROZEN", "SIGSTOP", "1 frozen"),
     "minority": ("KILLED", "CRASHED", "2 down", "NONE MAY FAIL", "exit 3", "SIGKILL"),
     "partition": ("CANDIDATE cut off",),
@@ -72,7 +72,7 @@ SAYS = {
     "recovering": ("STARTING", "1 starting", "55,108"),
     "replay": ("REPLAY",),
     "readonly": ("READ-ONLY",),
-    "stale": ("SILENT 4s",),
+    "stale": ("LATE 4s", "1 late"),
     "healthy": ("LIVE", "LEADER", "2 may fail"),
 }
 

@@ -6,7 +6,6 @@ import pytest
 import zmq
 
 from node.lanes.admin import (
-    BYTES_PER_TURN,
     LAPSE_NS,
     REPORT_NUMBER,
     AdminError,
@@ -93,22 +92,18 @@ def test_an_unknown_verb_and_a_refusal_are_answered_with_a_text(router, pool):
     assert (reply.ok, reply.payload) == (False, "not now")
 
 
-@pytest.mark.parametrize(
-    ("number", "expected"),
-    [(REPORT_NUMBER, [[0, 1, 2], [3], [4, 5]]), (7, [[0, 1, 2, 3, 4, 5], [], []])],
-    ids=["notes", "statuses"],
-)
-def test_only_a_backlog_of_notes_is_read_over_several_turns(context, router, number, expected):
+@pytest.mark.parametrize("number", [REPORT_NUMBER, 7], ids=["notes", "statuses"])
+def test_a_backlog_is_read_in_one_turn_so_that_no_status_waits_behind_it(context, router, number):
     router.bind("inproc://n1")  # here a message has arrived when its send returns
     with closing(AdminPool(context, {1: "inproc://n1"})) as pool:
         ask(pool, 1, "messages")
         client, _ = router.recv_multipart()
-        for place, size in enumerate([1, 1, *[BYTES_PER_TURN] * 4]):
+        for place, size in enumerate([1, 1, *[8 << 10] * 4]):
             router.send_multipart([client, encode_reply(Reply(number, True, [place, bytes(size)]))])
         [socket] = ready = list(pool.sockets())
         assert socket.poll(5000)
         turns = [[one.reply.payload[0] for one in pool.receive(x)] for x in (ready, ready, None)]
-    assert turns == expected
+    assert turns == [[0, 1, 2, 3, 4, 5], [], []]
 
 
 def stand(lane, router, pool, now, interval_ns=100 * MS, **args):

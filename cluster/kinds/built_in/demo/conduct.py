@@ -93,6 +93,7 @@ class Demo:
             # The demo's own checks keep their places at the beginning of its JSON.
             checks=sorted(result.judgement.findings, key=lambda x: x not in result.evidence.found),
             notes=result.notes,
+            returns=tuple(self.evidence.returns),
         )
         with self.cluster.as_step("demo"):
             self.cluster.mark("everything was read back", summary.summary)

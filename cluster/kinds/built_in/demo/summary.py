@@ -14,6 +14,7 @@ from cluster.kinds.built_in.demo.inspector import NodeTotals
 from cluster.kinds.built_in.demo.tour import TourEvent
 from cluster.load.demo import Acknowledged, DemoPlan
 from cluster.system.text import printable
+from cluster.view.returns import WayBack, outcome_text
 
 _MB: Final = 1_000_000
 
@@ -35,6 +36,7 @@ class DemoSummary:
     checks: Sequence[Finding]
     notes: Sequence[str] = ()
     """Both come from `cluster.chaos.judges`."""
+    returns: Sequence[WayBack] = ()
 
     @property
     def verdict(self) -> Verdict:
@@ -66,6 +68,7 @@ class DemoSummary:
             "checks": [{"name": one.judge, "verdict": one.verdict, "detail": one.reason} for one in self.checks],
             "notes": list(self.notes),
             "faults": [asdict(fault) for fault in self.faults],
+            "returns": [way.document() for way in self.returns],
             "ops": {
                 "acked": len(acked.digests),
                 "lost": len(self.findings.lost),
@@ -111,6 +114,8 @@ class DemoSummary:
         for fault in self.faults:
             time = "–" if fault.next_write_ms is None else f"{fault.next_write_ms:,.0f} ms"
             yield f"  {fault.at_s:5.1f} s  {fault.kind:<7}{fault.target:<12}{time:>10}"
+        for place, way in enumerate(self.returns):
+            yield f"{'' if place else 'way back':<13}n{way.node} {outcome_text(way)}"
         yield "node         lives    fsyncs   entries/fsync   WAL MB/s"
         for total in self.totals:
             row = self._node_row(total)

@@ -135,5 +135,7 @@ def _lacks_load(picture: Picture, view: View) -> bool:
     if frame.clients is not None or (frame.knobs and frame.knobs.load):
         return False
     samples = picture.history.between(picture.now_ms - IDLE_MS, picture.now_ms)
+    if any(sample.figures.reads_per_s for sample in samples):
+        return False
     rates = [rate for sample in samples for rate in sample.written]
     return 0 in rates and not any(rate > 0 for rate in rates)

@@ -8,13 +8,14 @@ from typing import Final, NamedTuple
 from cluster.view import columns
 from cluster.view.columns import Column
 from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.returns import WayBack, progress_text
 from cluster.view.servers import has_packets, has_traffic, reports_wal
 from cluster.view.signs import PROCESSES, ending, has_roles
 from dashboard.presenter.parts import cells
 from dashboard.presenter.parts.bars import median_ceiling, meter
 from dashboard.presenter.parts.cells import TIMER_WIDTH, Seen
 from dashboard.presenter.parts.throughput import SCALE_MIN, ThroughputLanes
-from dashboard.presenter.text import Row, Span, duration, fit, highlighted
+from dashboard.presenter.text import Row, Span, duration, fit, highlighted, width_of
 
 NAME_CELLS: Final = 5
 ROLE_CELLS: Final = 22
@@ -51,6 +52,8 @@ MARKED_CELLS_MIN: Final = 20
 """A shorter past has no marks of events, because there is no room to explain them."""
 PAST_CELLS_MAX: Final = 60
 BAR_CELLS_MIN: Final = 5
+RETURN_CELLS: Final = 34
+"""The longest phase with its share and rate. Its bar follows."""
 STEP_MS: Final = 1_000
 SCALE_STEPS: Final = 10
 """A bar's scale covers the values of so many seconds, so that it seldom changes."""
@@ -133,7 +136,12 @@ def table_rows(nodes: Sequence[Seen], width: int, *, with_past: bool) -> tuple[R
     rows = [fit([(titles, "dim")], width)]
     for seen in nodes:
         spans = [*_identity(seen, role_cells), *_progress(seen, bars)]
-        spans += fit(_rates(seen, rates, bars), sum(rates.values()) + 2 * bars.cells)
+        way = None if columns.votes_note(seen.reading) else seen.part.returning
+        if way and not has_timers:
+            rows.append(fit([*spans, *_way_back(way, width - width_of(spans))], width))
+            continue
+        wide = sum(rates.values()) + 2 * bars.cells
+        spans += fit(_way_back(way, wide) if way else _rates(seen, rates, bars), wide)
         if has_timers:
             spans += [("  ", "text"), *fit([cells.timer(seen)], TIMER_WIDTH)]
         if past:
@@ -226,6 +234,14 @@ def _progress(seen: Seen, bars: _Bars) -> list[Span]:
     if shown is not _PROGRESS:
         return [*spans, (" " * bars.cells, "text")]
     return spans + bars.draw(seen.lag.ms / LAG_FULL_MS if seen.lag and seen.lags else 0, "warn")
+
+
+def _way_back(way: WayBack, room: int) -> list[Span]:
+    """A returning node shows its phase in the place of its rates and their past."""
+    text, bar = f"  {progress_text(way, room - 2)}", min(PAST_CELLS_MAX, room - RETURN_CELLS - 3)
+    if way.share is None or bar < BAR_CELLS_MIN:
+        return [(text, "starting")]
+    return [(text.ljust(RETURN_CELLS + 2), "starting"), *meter(way.share, bar, "starting")]
 
 
 def _rates(seen: Seen, shown: Mapping[Column, int], bars: _Bars) -> list[Span]:

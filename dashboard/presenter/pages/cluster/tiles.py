@@ -193,14 +193,17 @@ def _leader(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
         titles = (f"Leader ({INFERRED})", *titles)
     if any(not part.needs_majority for part in frame.parts) and frame.leaders():
         return _without_quorum(frame, titles)
-    leader, present = frame.leader(group), len(frame.present(group))
-    has_quorum = present >= frame.quorum(group)
+    if frame.is_leader_unknown(group):
+        return _Tile(titles, ("unknown", "stale"), "status is late")
+    leader, has_quorum = frame.leader(group), not frame.lacks_quorum(group)
     if leader is None or (state := frame.node(leader).group(group)) is None:
         detail = leaderless(picture, group).strip() if has_quorum else "NO QUORUM"
         return _Tile(titles, ("NO LEADER", "alarm"), detail)
     text = f"{ROLES['leader'].sign} {frame.names(leader)}  term {state.term or UNKNOWN}"
     if not has_quorum or frame.is_leader_cut_off(group):
         return _Tile(titles, (text, "alarm"), "NO QUORUM")
+    if not frame.node(leader).fresh:
+        return _Tile(titles, (text, "crown"), "status is late")
     reached = sum(_gets_entries(frame, group, leader, node) for node in frame.present(group))
     style = "crown" if reached >= frame.quorum(group) else "alarm"
     voters = len(frame.deciding(group))
@@ -251,7 +254,7 @@ def _batching(seen: Seen) -> _Tile:
 
 
 def _written(frame: ClusterFrame, room: int) -> _Tile:
-    """Show all bytes and their ratio to the user's, in the same second. Where only the logs' bytes are known, the title says so."""
+    """Show all data and its ratio to the user's, in the same second. Where only the logs' bytes are known, the title says so."""
     titles, now = ("Written to disk", "Written"), figures_of(frame)
     reporting = [part for part in frame.nodes if part.snapshot]
     if reporting and all(lacks_wal(part, frame.kind) for part in reporting):
@@ -273,7 +276,10 @@ def _written(frame: ClusterFrame, room: int) -> _Tile:
             f"user {megabytes(user)}  all {UNKNOWN}",
             lambda sample: sample.figures.wal_bytes_per_s,
         )
-    value = f"{megabytes(now.all_bytes_per_s)} MB/s"
+    value = f"{megabytes(now.data_bytes_per_s)} MB/s"
+    if now.prepared_bytes_per_s:
+        zeros = f"+{megabytes(now.prepared_bytes_per_s)} prepared"
+        titles = f"Written, {zeros}", zeros
     if user:
         times = amplification([now])
         both = f"{value} {short_number(times)}×"
@@ -281,7 +287,7 @@ def _written(frame: ClusterFrame, room: int) -> _Tile:
     parts = f"user {megabytes(user)} WALs {megabytes(wal)}"
     short = f"user {short_byte_rate(user or 0)} WALs {short_byte_rate(wal)}"
     detail = _fitting(room, f"{parts} MB/s", parts, short, f"user {megabytes(user)}")
-    return _Tile(titles, (value, "strong"), detail, lambda sample: sample.figures.all_bytes_per_s)
+    return _Tile(titles, (value, "strong"), detail, lambda sample: sample.figures.data_bytes_per_s)
 
 
 def _fitting(room: int, *texts: str) -> str:

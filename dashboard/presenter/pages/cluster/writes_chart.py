@@ -8,6 +8,7 @@ from cluster.view.figures import Figures, figures_of, new_values, short_number
 from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import TUNED
 from cluster.view.signs import event_sign
+from dashboard.presenter.pages.cluster.reads import operations_per_s, title_with_reads, with_reads
 from dashboard.presenter.parts.bars import column, merged, nice_ceiling
 from dashboard.presenter.parts.throughput import NAME_CELLS, WINDOW_MS, recent_events, time_axis
 from dashboard.presenter.text import Row, Span, box, clip, fit, one_cell, rule, scaled
@@ -26,14 +27,15 @@ def counts_writes(frame: ClusterFrame) -> bool:
 def writes_rows(picture: Picture, size: Size) -> tuple[Row, ...]:
     """Return the chart in exactly `size`. A single row has only the present figures."""
     assert picture.frame is not None
-    title = _title(Figures() if picture.problem else figures_of(picture.frame))
+    now = Figures() if picture.problem else figures_of(picture.frame)
+    title = title_with_reads(picture.frame, now, size.width - 6) if now.reads_per_s else _title(now)
     if size.height == 1:
         return (fit(rule(title, size.width), size.width),)
     cells, height = size.width - NAME_CELLS - 3, size.height - 2
     step_ms = WINDOW_MS // cells
     samples = picture.history.series(picture.now_ms, step_ms, cells)
     values = [sample.figures.writes_per_s for sample in samples]
-    top = close_ceiling(max(filter(None, values), default=0))
+    top = close_ceiling(max(map(operations_per_s, samples), default=0))
     events = reversed(list(recent_events(picture, cells, step_ms)))
     changes = {cell: new_values(event.text) for cell, event in events if event.kind == TUNED}
     rows: list[Row] = []
@@ -41,6 +43,7 @@ def writes_rows(picture: Picture, size: Size) -> tuple[Row, ...]:
     scale = {1: "0", bars: scaled(top, NAME_CELLS - 1)}
     for line in range(height, 0, -1):
         signs = [(column(v, top, bars, line), "bar" if v else "dim") for v in values]
+        signs = with_reads(signs, samples, top, bars, line)
         for cell in changes:
             if line == height:
                 signs[cell] = event_sign(TUNED)

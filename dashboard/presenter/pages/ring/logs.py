@@ -15,10 +15,11 @@ from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import Final, NamedTuple
 
+from cluster.system import widths
 from cluster.view.signs import UNKNOWN
 from dashboard.presenter.parts.bars import merged, side_by_side
 from dashboard.presenter.parts.logmap import term_style
-from dashboard.presenter.text import Row, Span, clip, count, one_cell
+from dashboard.presenter.text import Row, Span, clip, count, printable
 from node.status.metrics import GroupSnapshot
 
 CONTENT_CELLS: Final = (25, 12, 8, 5)
@@ -47,7 +48,7 @@ class Log(NamedTuple):
         if index <= self.state.start:
             return "snapshot"
         contents, back = self.state.contents, self.state.last - index
-        return one_cell(contents[-1 - back]) if 0 <= back < len(contents) else ""
+        return printable(contents[-1 - back]) if 0 <= back < len(contents) else ""
 
 
 class Grid(NamedTuple):
@@ -88,7 +89,7 @@ def _filled(logs: Sequence[Log], indexes: Iterable[int], width: int, rows: int, 
     for index in (index for index in indexes if index not in cells):
         having = [log for log in logs if index <= log.state.last]
         term = max((len(str(log.term(index) or 0)) for log in having), default=1)
-        content = min(most, max((len(log.content(index)) for log in having), default=0))
+        content = min(most, max((widths.cells(log.content(index)) for log in having), default=0))
         inside = max(term + 4, content) if rows > 1 else term + bool(content) + content
         more = cells | {index: max(inside, len(count(index)) - 2)}
         if Grid(more, rows).width > width:
@@ -138,32 +139,37 @@ def _box(log: Log, index: int, grid: Grid) -> list[Row]:
     label = number and f" {number} "
     if grid.rows == 1:
         text = f"{number} {_shortened(content, cells - len(number) - 1)}".strip()
-        text = text.ljust(cells) if content else text.center(cells)
+        text = widths.ljust(text, cells) if content else widths.center(text, cells)
         return [((f"[{text}]" if is_committed else f"({text})", fill),)]
     line, side = "─│" if is_committed else "╌┊"
     content = _shortened(content, cells)
 
     def row(ends: str, inside: Span, pad: str) -> Row:
-        left, odd = divmod(cells - len(inside[0]), 2)
+        left, odd = divmod(cells - widths.cells(inside[0]), 2)
         return (ends[0] + pad * left, edge), inside, (pad * (left + odd) + ends[1], edge)
 
     if grid.rows == 2:
-        content = content and content.center(min(cells, len(content) + 2))
+        content = content and widths.center(content, min(cells, widths.cells(content) + 2))
         return [row("┌┐", (label, fill), line), row("└┘", (content, edge), line)]
     title, texts = "", [number, content]
     if grid.rows < BOX_ROWS_MAX:
         title, texts = (label, [content]) if content else ("", [number])
-    body = [row(side * 2, (text.center(cells), fill), " ") for text in texts]
+    body = [row(side * 2, (widths.center(text, cells), fill), " ") for text in texts]
     return [row("┌┐", (title, edge), line), *body, row("└┘", ("", edge), line)]
 
 
 def _shortened(content: str, cells: int) -> str:
     """Cut the key of a put before its value, which usually tells the entries apart. A mere size goes first."""
     key, arrow, value = content.partition("←")
-    if len(content) > cells and re.fullmatch(r"\(\d+ B\)", value):
+    if widths.cells(content) > cells and re.fullmatch(r"\(\d+ B\)", value):
         value = "…"
-    if arrow and len(content) > cells and 0 < cells - len(value) + 1 < 4 and value != "…":
+    if (
+        arrow
+        and widths.cells(content) > cells
+        and 0 < cells - widths.cells(value) + 1 < 4
+        and value != "…"
+    ):
         return clip(value, cells)
     if arrow:
-        content = clip(key, max(2, cells // 3, cells - 1 - len(value))) + arrow + value
+        content = clip(key, max(2, cells // 3, cells - 1 - widths.cells(value))) + arrow + value
     return clip(content, cells)

@@ -169,8 +169,8 @@ def test_a_candidate_says_how_many_votes_it_has_and_needs(size):
     frame = cluster(3, role="pre_candidate", leader=0, votes=(1,))
     text = screen_text(screen(frame, size, slide=None))
     assert "n1 ◌ CANDIDATE (pre-vote)" in text
-    assert "term 4  1 of 2 votes needed" in text
-    assert "n1: 1 of 2 votes needed" in text
+    assert "term 4  has 1 vote, needs 2" in text
+    assert "n1: has 1 vote, needs 2" in text
 
 
 @pytest.mark.parametrize("nodes", [3, 5, 9])

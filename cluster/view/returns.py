@@ -1,0 +1,115 @@
+"""A node's way back into the cluster, and the words for it in events, `status`, reports and on the screen."""
+
+from __future__ import annotations
+
+from dataclasses import asdict, dataclass
+from typing import Any, Final
+
+from node.status.returns import FETCHING_ENTRIES, FETCHING_SNAPSHOT, ReturnPhase
+
+CAUGHT_UP: Final = "caught up"
+"""The kind of the event that ends a return."""
+
+
+@dataclass(frozen=True, slots=True)
+class WayBack:
+    """A node's return after a start, a freeze or a cut link, until it has applied what its leaders have committed."""
+
+    node: int
+    began_unix_ms: int
+    phases: tuple[ReturnPhase, ...]
+    phase: str = ""
+    """The name of the present phase; empty once the node has caught up."""
+    share: float | None = None
+    """How much of that phase is done, from 0 to 1; None if unknown."""
+    snapshots: int = 0
+    """How many it has fetched: at most one for each group, unless the leader's log has moved on meanwhile."""
+
+    @property
+    def is_over(self) -> bool:
+        """Whether the node has caught up."""
+        return not self.phase
+
+    @property
+    def seconds(self) -> float:
+        """The time of all phases."""
+        return sum(phase.ns for phase in self.phases) / 1e9
+
+    @property
+    def snapshot_bytes(self) -> int:
+        """The size of the snapshots that it has fetched."""
+        return self.spent(FETCHING_SNAPSHOT).bytes
+
+    @property
+    def entries(self) -> int:
+        """The entries that it has fetched and applied."""
+        return self.spent(FETCHING_ENTRIES).entries
+
+    def document(self) -> dict[str, Any]:
+        """Return its fields and its totals, for JSON."""
+        totals = {"snapshot_bytes": self.snapshot_bytes, "entries": self.entries}
+        return asdict(self) | totals | {"seconds": round(self.seconds, 3)}
+
+    def spent(self, name: str) -> ReturnPhase:
+        """Return a phase by its name; an empty one if the node has not been in it."""
+        return next((phase for phase in self.phases if phase.name == name), ReturnPhase(name))
+
+
+def progress_text(way: WayBack, room: int = 80) -> str:
+    """Say "fetching snapshot 45% 12 MB/s", or less of that in a narrow `room`."""
+    share = "" if way.share is None else f" {int(way.share * 100)}%"
+    rate = _rate(way.spent(way.phase))
+    short = way.phase.rpartition(" ")[2] if share else way.phase.partition(" ")[0]
+    texts = (f"{way.phase}{share} {rate}", f"{way.phase}{share}", f"{short}{share}")
+    return next((text for text in map(str.rstrip, texts) if len(text) <= room), texts[-1])
+
+
+def time_text(way: WayBack) -> str:
+    """Say "caught up in 1.4 s"."""
+    return f"{CAUGHT_UP} in {_time(way.seconds)}"
+
+
+def fetched_text(way: WayBack) -> str:
+    """Say "a snapshot of 12 MB and 3,100 entries"."""
+    parts = []
+    if way.snapshots:
+        which = "a snapshot" if way.snapshots == 1 else f"{way.snapshots:,} snapshots"
+        parts.append(f"{which} of {_size(way.snapshot_bytes)}")
+    if way.entries:
+        parts.append("1 entry" if way.entries == 1 else f"{way.entries:,} entries")
+    return " and ".join(parts) or "it had missed nothing"
+
+
+def outcome_text(way: WayBack) -> str:
+    """Say how a return has ended, as its event does, or how far it is."""
+    if way.is_over:
+        return f"{time_text(way)}: {fetched_text(way)}"
+    return f"has been on its way back for {_time(way.seconds)}: {progress_text(way)}"
+
+
+def phase_text(phase: ReturnPhase) -> str:
+    """Say "250 ms at 48 MB/s"."""
+    return " at ".join(filter(None, (_time(phase.ns / 1e9), _rate(phase))))
+
+
+def phases_text(way: WayBack) -> str:
+    """List all phases, each with its time and rate."""
+    return ", ".join(f"{phase.name} {phase_text(phase)}" for phase in way.phases)
+
+
+def _time(seconds: float) -> str:
+    if seconds < 0.001:
+        return "<1 ms"
+    return f"{seconds * 1000:.0f} ms" if seconds < 0.9995 else f"{seconds:.1f} s"
+
+
+def _size(size: float) -> str:
+    if size < 100_000:
+        return f"{size:,.0f} bytes"
+    return f"{size / 1e6:.1f} MB" if size < 9.95e6 else f"{size / 1e6:,.0f} MB"
+
+
+def _rate(phase: ReturnPhase) -> str:
+    if (rate := phase.bytes_per_s) is None:
+        return ""
+    return "<0.1 MB/s" if rate < 100_000 else f"{_size(rate)}/s"

@@ -1,0 +1,285 @@
+"""Times a node's way back into its groups. It only watches, and decides nothing. Main thread.
+
+Theory of operation
+-------------------
+A return begins with the process. A later one begins if the node learns after an absence that it lacks committed
+entries: from the first Append after a silence, or from any message just after a freeze. An offered snapshot always
+begins one. A follower that merely trails under load was not absent.
+
+It ends when each group has applied the commit index that its leader has named. Under load, a slow node never reaches
+the newest index. So it also ends after ten rounds, as for a new member in the thesis (§4.2.1): each round applies what
+was committed when it began, and the last one must be short.
+
+Each moment is charged to exactly one phase, so the phases add up to the whole.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from node.multiraft import MultiRaft
+from node.raft.messages import Append, AppendReply, Heartbeat, Message, SnapshotOffer
+from node.raft.types import Batch
+from node.runtime import GroupRuntime
+from node.status import returns
+from node.status.returns import ReturnPhase, ReturnSnapshot
+from node.storage.transfer import Fetch
+from wal.common.quantities import MS, SECOND
+
+ABSENT_NS: Final = 500 * MS
+"""A silence or a freeze of this length is an absence."""
+ROUNDS: Final = 10
+ROUND_NS_MAX: Final = SECOND
+PUBLISH_NS: Final = 100 * MS
+
+
+@dataclass(slots=True)
+class _Group:
+    """One group during a return."""
+
+    runtime: GroupRuntime
+    own: int
+    """Entries up to this index come from the node's own WAL."""
+    entries: int
+    bytes: int
+    """Both are the runtime's counters at the last look."""
+    named: tuple[int, int] = (0, 0)
+    """The newest term and commit index that a leader has sent."""
+    goal: int = 0
+    """The index that ends the present round."""
+
+    @property
+    def commit(self) -> int:
+        core = self.runtime.core
+        return max(core.commit, self.named[1] if self.named[0] >= core.term else 0)
+
+    @property
+    def is_led(self) -> bool:
+        """Whether `commit` is a leader's. A new leader knows it only after a commit in its own term."""
+        core = self.runtime.core
+        is_current = self.commit > core.commit or core.log.matches(core.commit, core.term)
+        return bool(core.leader) and is_current
+
+    def note_conflicts(self, append: Append) -> None:
+        """Entries that the leader replaces are fetched, not replayed."""
+        for batch in append.batches if append.prev_index < self.own else ():
+            meta, core = batch.meta if isinstance(batch, Batch) else batch, self.runtime.core
+            if meta.base_index > core.commit and not core.log.matches(meta.last_index, meta.term):
+                self.own = min(self.own, meta.base_index - 1)
+
+
+class ReturnMeter:
+    """The returns of one process."""
+
+    def __init__(self, clock: Callable[[], int], path: Path | None = None) -> None:
+        """Begin the first return. `clock` is the machine's. `path` gets the report until `started`."""
+        self.look_at = 0
+        """`before_turn` is needed only from this time on, so a node in step seldom pays for it."""
+        self._clock, self._path = clock, path
+        self._number = self._thawed_until = 0
+        self._appended_at = self._published_at = clock()
+        self._begin(self._appended_at, returns.STARTING)
+
+    def _begin(self, now: int, phase: str) -> None:
+        self.is_open = True
+        """Whether `after_turn` is needed."""
+        self._number += 1
+        self._began_at = self._charged_at = self._round_at = now
+        self._phase = phase
+        self._share: float | None = None
+        self._ns, self._bytes, self._entries = Counter[str](), Counter[str](), Counter[str]()
+        self._groups: dict[int, _Group] = {}
+        self._fetch: Fetch | None = None
+        self._rounds = self._snapshots = self._fetched_bytes = self._read_bytes = 0
+        self._final: ReturnSnapshot | None = None
+
+    def report(self) -> ReturnSnapshot:
+        """Return the present return, or else the last one."""
+        if self._final is not None:
+            return self._final
+        if self.is_open:
+            self._charge()
+        phases = tuple(
+            ReturnPhase(name, self._ns[name], self._bytes[name], self._entries[name])
+            for name in returns.PHASES
+            if self._ns[name] or self._bytes[name]
+        )
+        if self.is_open or self._clock() < self._thawed_until:
+            share = None if self._share is None else round(self._share, 3)
+            return ReturnSnapshot(
+                self._number, self._began_at, phases, self._phase, share, self._snapshots
+            )
+        self._final = ReturnSnapshot(
+            self._number, self._began_at, phases, snapshots=self._snapshots
+        )
+        return self._final
+
+    def _charge(self) -> None:
+        now = self._clock()
+        self._ns[self._phase] += now - self._charged_at
+        self._charged_at = now
+
+    def enter(self, phase: str, share: float | None = None) -> None:
+        """End the present phase now."""
+        self._charge()
+        self._phase, self._share = phase, share
+        if self._path is not None and self._charged_at >= self._published_at + PUBLISH_NS:
+            self._published_at = self._charged_at
+            with contextlib.suppress(OSError):  # the start matters more than its display
+                self._path.write_bytes(msgspec.json.encode((os.getpid(), self.report())))
+
+    # ---- files -------------------------------------------------------------------------------
+
+    def read_wal(self, done: int, size: int) -> None:
+        """Note how many bytes of the log recovery has read."""
+        self._bytes[returns.READING_WAL] = done
+        self.enter(returns.READING_WAL, done / max(1, size))
+
+    def read_snapshot(self, done: int, size: int) -> None:
+        """Note how many bytes of a snapshot have been read. Each file begins with 0, and ends with `size`."""
+        if not self.is_open:
+            return
+        phase = returns.LOADING_SNAPSHOT if self._groups else returns.READING_SNAPSHOT
+        self._bytes[phase] += max(0, done - self._read_bytes)
+        self._read_bytes = done
+        if done < size or self._groups:
+            self.enter(phase, done / size)
+        else:
+            self.enter(returns.STARTING)
+
+    def started(self) -> None:
+        """Note that the node answers requests from now on."""
+        path, self._path = self._path, None
+        if path is not None:
+            with contextlib.suppress(OSError):  # a quick start has written none
+                path.unlink()
+        self.enter(returns.WAITING)
+
+    # ---- turns -------------------------------------------------------------------------------
+
+    def before_turn(self, node: MultiRaft, messages: Sequence[Message], late_ns: int) -> None:
+        """Look at the messages of a turn that is `late_ns` late."""
+        now = self._clock()
+        if late_ns > ABSENT_NS and not self.is_open:
+            self.report()  # the last return is final
+            self._thawed_until = now + ABSENT_NS
+        if not self.is_open and self._shows_lack(node, messages, now):
+            if self._final is None and now < self._thawed_until:
+                self.is_open, self._rounds = True, 0  # the messages so far were old ones
+            else:
+                self._begin(now, returns.FETCHING_ENTRIES)
+        if any(type(x) is Append or type(x) is AppendReply for x in messages):
+            self._appended_at = now
+        is_alert = self.is_open or now < self._thawed_until
+        self.look_at = 0 if is_alert else self._appended_at + ABSENT_NS // 2
+        if self.is_open:
+            self._charge()
+            self._take(node, messages)
+
+    def _shows_lack(self, node: MultiRaft, messages: Sequence[Message], now: int) -> bool:
+        is_thawed, was_silent = now < self._thawed_until, now - self._appended_at > ABSENT_NS
+        # Under load a few entries are always missing. They must not prolong a return.
+        slack = self._entries.total() // 10 if is_thawed and self._final is None else 0
+        for message in messages:
+            if not isinstance(message, Append | Heartbeat | SnapshotOffer):
+                continue
+            if (group := node.groups.get(message.group)) is None:
+                continue
+            if isinstance(message, SnapshotOffer):
+                if message.index > group.core.commit:
+                    return True
+            elif is_thawed or (was_silent and isinstance(message, Append)):
+                was_silent, log = False, group.core.log
+                held = log.last_index if log.last_term == message.term else group.core.commit
+                is_in_step = isinstance(message, Append) and (
+                    message.commit <= message.prev_index
+                    and log.matches(message.prev_index, message.prev_term)
+                )
+                if message.commit > held + slack and not is_in_step:
+                    return True
+        return node.snapshot_transfer is not None and node.snapshot_transfer.fetch is not None
+
+    def _take(self, node: MultiRaft, messages: Sequence[Message]) -> None:
+        for number in node.groups.keys() - self._groups.keys():
+            new = node.groups[number]
+            own = new.core.log.last_index
+            self._groups[number] = _Group(new, own, new.entries_applied, new.bytes_applied)
+        for message in messages:
+            if not isinstance(message, Append | Heartbeat | SnapshotOffer):
+                continue
+            if (group := self._groups.get(message.group)) is not None:
+                index = message.index if isinstance(message, SnapshotOffer) else message.commit
+                group.named = max(group.named, (message.term, index))
+                if isinstance(message, Append):
+                    group.note_conflicts(message)
+
+    def after_turn(self, node: MultiRaft) -> None:
+        """Count what the turn has done, and enter the next phase or end the return."""
+        self._count_entries()
+        fetch = self._count_snapshots(node)
+        groups = self._groups.values()
+        if any(x.runtime.applied < x.runtime.snapshot_index for x in groups):
+            is_begun = self._phase == returns.LOADING_SNAPSHOT
+            self.enter(returns.LOADING_SNAPSHOT, self._share if is_begun else 0)
+        elif fetch is not None:
+            self.enter(returns.FETCHING_SNAPSHOT, fetch.got / max(1, fetch.size))
+        elif left := sum(
+            max(0, min(x.own, x.runtime.core.commit) - x.runtime.applied) for x in groups
+        ):
+            self._enter_with(returns.REPLAYING_WAL, left)
+        else:
+            left = sum(x.commit - x.runtime.applied for x in groups if x.runtime.core.leader)
+            is_led = all(self._groups[number].is_led for number in range(node.key_groups))
+            if is_led and (not left or self._ends_last_round()):
+                self.enter(self._phase, 1)
+                self.is_open = False
+            elif left:
+                self._enter_with(returns.FETCHING_ENTRIES, left)
+            else:
+                self.enter(returns.WAITING)
+
+    def _enter_with(self, phase: str, entries_left: int) -> None:
+        self.enter(phase, self._entries[phase] / (self._entries[phase] + entries_left))
+
+    def _count_entries(self) -> None:
+        """A turn that has applied entries belongs to their phase."""
+        for group in self._groups.values():
+            runtime = group.runtime
+            if not (count := runtime.entries_applied - group.entries):
+                continue
+            size = runtime.bytes_applied - group.bytes
+            group.entries, group.bytes = runtime.entries_applied, runtime.bytes_applied
+            fetched = min(count, max(0, runtime.applied - group.own))
+            parts = {returns.FETCHING_ENTRIES: fetched, returns.REPLAYING_WAL: count - fetched}
+            for phase, entries in parts.items():
+                self._entries[phase] += entries
+                self._bytes[phase] += size * entries // count
+            if self._phase not in (returns.FETCHING_SNAPSHOT, returns.LOADING_SNAPSHOT):
+                self._phase = max(parts, key=parts.__getitem__)
+
+    def _count_snapshots(self, node: MultiRaft) -> Fetch | None:
+        """Return the snapshot that is on its way. One that was given up does not count."""
+        last, fetch = self._fetch, node.snapshot_transfer.fetch if node.snapshot_transfer else None
+        if last and last is not fetch and last.sink.done and last.sink.done.error is None:
+            self._snapshots += 1
+            self._fetched_bytes += last.size
+        self._fetch = fetch
+        self._bytes[returns.FETCHING_SNAPSHOT] = self._fetched_bytes + (fetch.got if fetch else 0)
+        return fetch
+
+    def _ends_last_round(self) -> bool:
+        if any(x.runtime.applied < min(x.goal, x.commit) for x in self._groups.values()):
+            return False
+        began_at, self._round_at = self._round_at, self._clock()
+        self._rounds += 1
+        for group in self._groups.values():
+            group.goal = group.commit
+        return self._rounds > ROUNDS and self._round_at - began_at < ROUND_NS_MAX

@@ -1,0 +1,126 @@
+"""What the screens say about a late status, a returning node, prepared segments and stretched timeouts."""
+
+from dataclasses import replace
+
+import pytest
+
+from cluster.system.exits import UsageError
+from cluster.view.expected_returns import parse_return
+from cluster.view.figures import amplification, figures_of, return_lines
+from cluster.view.narrator import narrate
+from cluster.view.returns import WayBack
+from cluster.view.tables import headline
+from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.view import Size, View
+from node.status.returns import ReturnPhase
+from tests.dashboard.scenes import START_MS, frame_of, node_of, picture_of
+
+PHASES = (
+    ReturnPhase("starting", 150_000_000),
+    ReturnPhase("fetching snapshot", 250_000_000, 12_000_000),
+    ReturnPhase("fetching entries", 1_000_000_000, 3_000_000, 3_100),
+)
+DONE = WayBack(3, START_MS, PHASES, snapshots=1)
+TOLD = "n3 caught up in 1.4 s: a snapshot of 12 MB and 3,100 entries"
+
+
+def cluster(late=(), **changes):
+    roles = {1: "leader", 2: "follower", 3: "follower"}
+    parts = [
+        node_of(
+            n, 3, 0 if n in late else 5_000, role=role, age_ms=5_000 if n in late else 4, **changes
+        )
+        for n, role in roles.items()
+    ]
+    return frame_of(5_000, parts)
+
+
+def with_third(frame, **changes):
+    return replace(frame, nodes=(*frame.nodes[:2], replace(frame.node(3), **changes)))
+
+
+def words(frame, size=(120, 36), **view):
+    rows = compose(picture_of([frame]), View(**view), Size(*size), Beside())
+    return " ".join(screen_text(rows).split())
+
+
+@pytest.mark.parametrize(("late", "leader"), [((1,), 1), ((1, 2), 1), ((1, 2, 3), None)])
+def test_a_late_leader_is_no_outage_and_its_rates_are_unknown(late, leader):
+    frame = cluster(late)
+    assert frame.leader() == leader
+    assert figures_of(frame).writes_per_s is figures_of(frame).wal_bytes_per_s is None
+    told = [words(frame, page=page) for page in ("main", "ring", "groups")]
+    assert f"{len(late)} late" in told[0]
+    assert "Writes/s –" in told[0]
+    for text in (*told, headline(frame), *(line for _, line in narrate([frame]))):
+        assert "NO LEADER" not in text.upper()
+        assert "NO QUORUM" not in text.upper()
+
+
+def test_a_late_follower_is_not_said_to_be_behind():
+    assert "LATE 5s 149,958 – " in words(cluster((3,)))
+
+
+def test_nodes_that_a_candidate_does_not_hear_are_silent_and_not_late():
+    candidate = node_of(3, 3, 5_000, role="pre_candidate", leader=0, silent={1, 2})
+    text = words(with_third(cluster((1, 2)), snapshot=candidate.snapshot))
+    assert all(word in text for word in ("2 silent", "SILENT 5s", "NO LEADER", "NO QUORUM"))
+
+
+@pytest.mark.parametrize("size", [(80, 24), (120, 36)])
+def test_a_returning_node_has_its_phase_progress_and_rate_in_its_row(size):
+    frame = with_third(cluster(), way_back=replace(DONE, phase="fetching snapshot", share=0.45))
+    assert (
+        "fetching snapshot 45% 48 MB/s"
+        in words(frame, size).partition("n3 ○ follower catching up")[2]
+    )
+
+
+def test_status_and_the_node_page_have_the_figures_of_a_finished_return():
+    frame = with_third(cluster(start=1_200), way_back=DONE)
+    assert return_lines(frame)[0] == TOLD
+    assert "250 ms at 48 MB/s" in return_lines(frame)[1]
+    assert "250 ms at 48 MB/s" in words(frame, (200, 50), page="node", selected=3)
+    assert "fetching" not in words(frame)
+    assert words(frame).count("from 1,201") == 3
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
+        ("", ""),
+        ("by snapshot with 3100 entries within 1500ms", ""),
+        ("by entries", TOLD),
+        ("with 3101 entries", TOLD),
+        ("within 1s", TOLD),
+    ],
+)
+def test_an_expected_return_is_held_against_the_figures(text, problem):
+    frame, wanted = with_third(cluster(), way_back=DONE), parse_return(f"caught up n3 {text}")
+    assert wanted.problem(frame, 3, 0) == problem
+    assert wanted.problem(frame, 3, 10**9), "that return was an earlier one"
+    assert wanted.problem(frame, 2, 0) == "n2 has not returned"
+
+
+@pytest.mark.parametrize("text", ["", " n3 by magic", " n3 within soon"])
+def test_a_malformed_expectation_of_a_return_is_refused(text):
+    with pytest.raises(UsageError):
+        parse_return(f"caught up{text}")
+
+
+def test_prepared_segments_are_shown_apart_from_the_amplification():
+    usual = cluster()
+    rates = replace(usual.node(3).rates, file_bytes_per_s=19.2e6, prepared_bytes_per_s=4.2e6)
+    frame = with_third(usual, rates=rates)
+    assert amplification([figures_of(frame)]) == amplification([figures_of(usual)]) == 5
+    assert all(text in words(frame) for text in ("+4.2 prepared", "45.0 MB/s 5.0×"))
+
+
+@pytest.mark.parametrize("set_ms", [10, 150])
+def test_the_node_page_has_the_range_of_timeouts_and_says_if_it_is_stretched(set_ms):
+    timers = {"election_timeout_max_ns": 300_000_000, "election_timeout_set_ns": set_ms * 10**6}
+    own = replace(cluster().node(3).snapshot, pre_vote=False, **timers)
+    text = words(with_third(cluster(), snapshot=own), (200, 50), page="node", selected=3)
+    assert "timeout 150 ms to 300 ms" in text
+    assert ("stretched from 10 ms" in text) == ("stretched" in text) == (set_ms == 10)
+    assert "PreVotes" not in text

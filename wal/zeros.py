@@ -1,0 +1,35 @@
+"""Counts the zeros with which this process prepares files, so that figures can show them apart from data."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+
+class ZeroCounter:
+    """Any thread may add to it. A write counts before it begins, so the kernel's count is never ahead."""
+
+    def __init__(self) -> None:
+        self._by_thread: dict[int, int] = {}
+        """Each thread changes only its own item, so no lock is needed."""
+
+    @contextmanager
+    def writing(self, size: int) -> Iterator[None]:
+        """Count the write in the block, unless it fails."""
+        thread = threading.get_ident()
+        self._by_thread[thread] = self._by_thread.get(thread, 0) + size
+        try:
+            yield
+        except OSError:
+            self._by_thread[thread] -= size
+            raise
+
+    @property
+    def total(self) -> int:
+        """The bytes of all threads."""
+        return sum(self._by_thread.copy().values())
+
+
+ZEROS_WRITTEN: Final = ZeroCounter()
