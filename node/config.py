@@ -98,6 +98,18 @@ class Timers(NamedTuple):
     election_ms_min: int
     election_ms_max: int
 
+    def slowed(self) -> Timers:
+        """Return the timers in slow motion."""
+        return Timers(*(ms * SLOW_PACE for ms in self))
+
+    def bridge_to(self, other: Timers) -> Timers:
+        """Return timers that work beside both: the shorter heartbeat interval, and the longer timeouts."""
+        return Timers(
+            min(self.heartbeat_ms, other.heartbeat_ms),
+            max(self.election_ms_min, other.election_ms_min),
+            max(self.election_ms_max, other.election_ms_max),
+        )
+
 
 def _setting(default: Any, help: str, metavar: str = "", choices: tuple[str, ...] = ()) -> Any:
     """Declare a setting with its default and its help text."""
@@ -256,7 +268,7 @@ class NodeSettings:
         _check_timers(self.heartbeat_ms, self.election_ms_min, self.election_ms_max)
         if self.failover_ms != 0 or type(self.failover_ms) is not int:
             _require_int("failover_ms", self.failover_ms, FAILOVER_MS_MIN, BROKER_SESSION_MS)
-        _check_log_policy(self.wal, min(self.election_ms_min, self.timers.election_ms_min))
+        _check_log_policy(self.wal, self._shortest_timeout_ms())
         self._check_guests()
         for name in ("slow", "hold", "pre_vote", "guests", "realistic"):
             if type(value := getattr(self, name)) is not bool:
@@ -297,6 +309,9 @@ class NodeSettings:
             )
         if self.recovery not in RECOVERY_MODES:
             raise ConfigError(f"recovery: {self.recovery!r} is not one of {RECOVERY_MODES}")
+
+    def _shortest_timeout_ms(self) -> int:
+        return min(self.election_ms_min, self.timers.election_ms_min)
 
     def _check_guests(self) -> None:
         if type(self.latency_ms) not in (int, float) or not 0 <= self.latency_ms <= TIMER_MS_MAX:
@@ -348,6 +363,12 @@ class NodeConfig(NodeSettings):
     """Added to every sync of the logs and snapshots, as on a slower disk."""
     tempo: str = field(default="", kw_only=True)
     """The `Tempo` to which the knob `slow` has changed the node; empty: as `slow` says."""
+    tuned_timers: tuple[int, ...] = field(default=(), kw_only=True)
+    """The `Timers` that knobs have set; empty: none. The first ones stay in their fields, because leases depend on them."""
+    exact_timeouts: bool = field(default=False, kw_only=True)
+    """Whether the knob `stretch` is off."""
+    kept_bytes: int = field(default=0, kw_only=True)
+    """The knob of this name; 0: its default."""
 
     def __post_init__(self) -> None:
         """Check every field. Raises `ConfigError` for the first wrong one."""
@@ -363,11 +384,22 @@ class NodeConfig(NodeSettings):
         _require_int("sync_delay_us", self.sync_delay_us, 0, 1000 * TIMER_MS_MAX)
         if self.tempo not in ("", *get_args(Tempo)):
             raise ConfigError(f"tempo: {self.tempo!r:.40} is none of {', '.join(get_args(Tempo))}")
+        _require_int("kept_bytes", self.kept_bytes, 0, RETAIN_BYTES_MAX)
+        object.__setattr__(self, "tuned_timers", tuple(self.tuned_timers))  # JSON has a list
+        if self.tuned_timers:
+            if len(self.tuned_timers) != len(Timers._fields):
+                raise ConfigError(f"tuned_timers: expected {', '.join(Timers._fields)}")
+            _check_timers(*self.tuned_timers)
         self.check()
         for name, path in (("run_dir", self.run_dir), ("data_dir", self.data_dir)):
             if not path.is_absolute():
                 raise ConfigError(f"{name}: {str(path)!r} must be an absolute path")
         _check_options(self.entry_options)
+
+    def _shortest_timeout_ms(self) -> int:
+        if self.tuned_timers:
+            return Timers(*self.tuned_timers).election_ms_min
+        return NodeSettings._shortest_timeout_ms(self)
 
     @property
     def cluster_id_bytes(self) -> bytes:
@@ -392,7 +424,14 @@ class NodeConfig(NodeSettings):
             "data_dir": str(self.data_dir),
             "entry_options": dict(self.entry_options),
         }
-        for name in ("server", "sync_delay_us", "tempo"):
+        for name in (
+            "server",
+            "sync_delay_us",
+            "tempo",
+            "tuned_timers",
+            "exact_timeouts",
+            "kept_bytes",
+        ):
             if not document[name]:
                 del document[name]  # earlier releases refuse unknown keys
         return json.dumps(document, indent=2, sort_keys=True) + "\n"
@@ -460,6 +499,8 @@ _JSON_TYPES: Final[dict[str, type]] = {
     "cluster_id": str,
     "cluster_name": str,
     "voters": list,
+    "tuned_timers": list,
+    "exact_timeouts": bool,
     "run_dir": str,
     "data_dir": str,
     "wal": dict,

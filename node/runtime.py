@@ -38,6 +38,7 @@ from node.lanes.client_wire import (
     encode_write_reply,
 )
 from node.lanes.codec import build_batch
+from node.lanes.read_meter import is_of_user
 from node.lanes.retries import LARGE_BYTES, Retries
 from node.lanes.waits import TooManyWaitsError, Waits
 from node.lanes.write_meter import WriteMeter, writes_of
@@ -296,6 +297,7 @@ class GroupRuntime:
             if not displaces:
                 return
         self.attention[self._group] = self
+        request = msgspec.structs.replace(request, arrived_ns=self.meter.clock())
         if request.local:
             self._grant(self.applied, request)
             return
@@ -555,6 +557,8 @@ class GroupRuntime:
             return
         if self.core.outbox.remarks.watched:
             remark(self.core, "answer", index=self.applied)
+        if answers and is_of_user(request.queries[0]):
+            self.meter.reads.add(len(answers), request.arrived_ns, self.meter.clock())
         parts = encode_read_reply(self._origin(request.request_id), answers)
         self._replies.reply(request.client, parts)
 

@@ -9,20 +9,30 @@ leader for dead. So each change has two steps, and the second begins when all no
     slow       slow                      long
 
 Neighbouring rows work together, because no node then expects heartbeats more often than another sends them.
+The knobs of the timers take the same two steps. Their patient tempo is made from `Timers.bridge_to`.
 
 A read lease and a voter's promise keep the length with which the cluster began (`State.promise_ns`). So a lease
-never outlasts a promise, whichever tempo each node has.
+never outlasts a promise, whichever timers each node has, and whenever it learns of them. For the same reason a
+restarted node is assembled with the first timers, and only then gets the present ones.
 """
 
 from __future__ import annotations
 
 from dataclasses import replace
 from functools import partial
+from typing import NamedTuple
 
 from node.config import SLOW_LATENCY_MS, Tempo, Timers
 from node.multiraft import MultiRaft
-from node.raft.types import CoreConfig
+from node.raft.types import HOLD_BYTES_MAX, CoreConfig
 from wal.common.quantities import MS
+
+
+class Rules(NamedTuple):
+    """The other fields of `CoreConfig` that knobs change."""
+
+    stretches: bool = True
+    silent_bytes_max: int = HOLD_BYTES_MAX
 
 
 def latency_ns(tempo: Tempo) -> int:
@@ -31,7 +41,13 @@ def latency_ns(tempo: Tempo) -> int:
 
 
 def set_tempo(
-    node: MultiRaft, tempo: Tempo, fast: Timers, slow: Timers, *, elects_as_etcd: bool = False
+    node: MultiRaft,
+    tempo: Tempo,
+    fast: Timers,
+    slow: Timers,
+    *,
+    elects_as_etcd: bool = False,
+    rules: Rules | None = None,
 ) -> None:
     """Give all groups the timers of a tempo. The caller delays the messages by `latency_ns`."""
     timers = {
@@ -39,15 +55,19 @@ def set_tempo(
         "patient": slow._replace(heartbeat_ms=fast.heartbeat_ms),
         "slow": slow,
     }[tempo]
-    node.change_timers(partial(_retimed, timers, tempo, elects_as_etcd))
+    node.change_timers(partial(_retimed, timers, tempo, elects_as_etcd, rules or Rules()))
     node.pulse.round_trip_ns_min = 2 * latency_ns(tempo)
 
 
-def _retimed(timers: Timers, tempo: Tempo, elects_as_etcd: bool, config: CoreConfig) -> CoreConfig:
+def _retimed(
+    timers: Timers, tempo: Tempo, elects_as_etcd: bool, rules: Rules, config: CoreConfig
+) -> CoreConfig:
     return replace(
         config,
         heartbeat_ns=timers.heartbeat_ms * MS,
         election_ns_min=timers.election_ms_min * MS,
         election_ns_max=timers.election_ms_max * MS,
         timers_only=tempo != "fast" or (elects_as_etcd and config.group == 0),
+        stretches=rules.stretches,
+        silent_bytes_max=rules.silent_bytes_max,
     )

@@ -1,21 +1,33 @@
-"""The admin verb `tune`: changes the policy, the compression, the sync time and the tempo of a running node."""
+"""The admin verb `tune`: changes the policy, the compression, the sync time, the timers and the kept log of a running node."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
+from operator import attrgetter
 from typing import Any, Protocol, cast
 
-from node.config import ConfigError, NodeConfig, Tempo, policy_from
+from node.config import ConfigError, NodeConfig, Tempo, Timers, policy_from
 from node.dlog.service import Dlog
 from node.faults import DiskFaults
 from node.lanes.admin import AdminError
 from node.multiraft import MultiRaft
-from node.tempo import latency_ns, set_tempo
+from node.raft.types import HOLD_BYTES_MAX
+from node.storage.compaction import CompactionPolicy
+from node.tempo import Rules, latency_ns, set_tempo
 from wal import AppendHandle, Log, SyncPolicy, WalError
 from wal.compression import CODECS, require
 
-_TYPES = {"wal": dict, "compression": str, "sync_delay_us": int, "tempo": str}
+_TYPES = {
+    "wal": dict,
+    "compression": str,
+    "sync_delay_us": int,
+    "tempo": str,
+    "tuned_timers": list,
+    "exact_timeouts": bool,
+    "kept_bytes": int,
+}
+_of_cores = attrgetter("tempo", "tuned_timers", "exact_timeouts", "kept_bytes")
 
 
 class RecordLog(Protocol):
@@ -41,18 +53,38 @@ class Tuner:
     delay: Callable[[int], None] = field(default=lambda _: None, kw_only=True)
     """Lets each message take so many ns."""
     _flushes: list[AppendHandle] = field(default_factory=list)
+    _usual_compaction: CompactionPolicy | None = None
 
     def __post_init__(self) -> None:
         self._expect_syncs()
-        if self.config.tempo:
-            self._set_tempo(cast("Tempo", self.config.tempo))
-        elif self.config.slow:
-            self._set_tempo("slow")
+        if self.config.slow or any(_of_cores(self.config)):
+            self._configure_cores()
+        if self.config.kept_bytes:
+            self._limit_log()
 
-    def _set_tempo(self, tempo: Tempo) -> None:
-        fast, slow = self.config.timers_at(slow=False), self.config.timers_at(slow=True)
-        set_tempo(self.node, tempo, fast, slow, elects_as_etcd=self.config.elects_as_etcd)
+    def _configure_cores(self) -> None:
+        config = self.config
+        tempo = cast("Tempo", config.tempo or ("slow" if config.slow else "fast"))
+        fast, slow = config.timers_at(slow=False), config.timers_at(slow=True)
+        if config.tuned_timers:
+            fast = Timers(*config.tuned_timers)
+            slow = fast.slowed()
+        rules = Rules(not config.exact_timeouts, config.kept_bytes or HOLD_BYTES_MAX)
+        set_tempo(self.node, tempo, fast, slow, elects_as_etcd=config.elects_as_etcd, rules=rules)
         self.delay(latency_ns(tempo))
+
+    def _limit_log(self) -> None:
+        """Divide `kept_bytes` as the defaults do: three quarters between two snapshots, and one before each."""
+        if (compactor := self.node.compactor) is None:
+            return
+        policy = self._usual_compaction = self._usual_compaction or compactor.policy
+        if quarter := self.config.kept_bytes // 4:
+            policy = replace(
+                policy,
+                log_bytes_min=min(policy.log_bytes_min, 3 * quarter),
+                trailing_bytes=self.config.retain_bytes or min(policy.trailing_bytes, quarter),
+            )
+        compactor.policy = policy
 
     def _expect_syncs(self) -> None:
         self.node.expect_syncs(self.config.wal, 1000 * self.config.sync_delay_us)
@@ -72,10 +104,11 @@ class Tuner:
                     self._flushes = flushes
         except (ConfigError, ValueError, WalError) as error:
             raise AdminError(f"tune: {error}") from None
-        has_new_tempo = config.tempo not in ("", self.config.tempo)
-        self.config, self.dlog.policy = config, policy
-        if has_new_tempo:
-            self._set_tempo(cast("Tempo", config.tempo))
+        before, self.config, self.dlog.policy = self.config, config, policy
+        if _of_cores(config) != _of_cores(before):
+            self._configure_cores()
+        if config.kept_bytes != before.kept_bytes:
+            self._limit_log()
         self.node.limit_batches(policy.writes_per_sync)
         self.node.compression.codec = CODECS[config.compression]
         self._expect_syncs()

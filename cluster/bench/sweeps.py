@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from cluster.bench.charts import Chart, side_by_side
-from cluster.knobs.table import KNOBS
+from cluster.knobs.table import KNOBS, READ_KNOBS
 from cluster.system.arguments import check_type
 from cluster.view.sweeps import FigureName, Sweep
 
@@ -17,6 +17,15 @@ _TITLES: Final[Mapping[FigureName, str]] = {
     "amplification": "Write amplification",
 }
 _OF_ENGINES: Final[Mapping[FigureName, str]] = {"engine_mb": "Engines' space in MB"}
+_OF_READS: Final[Mapping[FigureName, str]] = {
+    "reads_per_s": "Reads per second",
+    "read_p50_ms": "Median latency of reads in ms",
+    "stale_per_s": "Stale answers per second",
+}
+_OF_TIMERS: Final[Mapping[FigureName, str]] = {
+    "leaderless_ms": "Time without a leader in ms",
+    "elections_per_min": "Needless elections per minute",
+}
 
 
 def sweep_svg(sweep: Sweep) -> str:
@@ -31,7 +40,10 @@ def sweep_svg(sweep: Sweep) -> str:
         {machine.warning: {}} if machine and machine.warning else {}
     )
     charts = []
-    for name, title in {**_TITLES, **(_OF_ENGINES if sweep.knob == "engine" else {})}.items():
+    titles = (
+        _OF_TIMERS if knob.part == "timers" else _OF_READS if knob.name in READ_KNOBS else _TITLES
+    )
+    for name, title in {**titles, **(_OF_ENGINES if sweep.knob == "engine" else {})}.items():
         spreads = {at: x.spread for at, x in enumerate(sweep.curve(name)) if x.spread}
         curves = {legend: {at: x.median for at, x in spreads.items()}} | notes
         ranges = {at: (x.low, x.high) for at, x in spreads.items()}

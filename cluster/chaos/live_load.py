@@ -52,6 +52,7 @@ def main(run_dir: Path) -> None:
         while True:
             figures, audits = load.take()
             report = {"figures": figures, "audits": audits, "stop": stop, "layout": load.layout}
+            report["read_mode"] = load.read_mode
             report["times"] = load.timing.find(sampled)
             answer = control.request("load", msgspec.to_builtins(report), ACT_TIMEOUT_S)
             sampled = answer["sampled"]

@@ -8,6 +8,7 @@ from typing import Any
 
 from cluster.chaos.evidence import Evidence
 from cluster.check.verdict import Finding, Verdict
+from cluster.knobs.nodes import changes_to
 from cluster.knobs.table import KNOBS
 from cluster.local import LocalCluster
 from cluster.system.exits import CommandError, WaitTimeoutError
@@ -27,12 +28,8 @@ def tuned(cluster: LocalCluster, evidence: Evidence) -> Iterator[None]:
             evidence.found.append(_judge_load(cluster, before))
     finally:
         try:
-            now = cluster.tune()
-            old: dict[str, Any] = {
-                name: knob.of(first)
-                for name, knob in KNOBS.items()
-                if knob.of(now) != knob.of(first) and knob.part != "members"
-            }
+            old: dict[str, Any] = changes_to(first, cluster.tune())
+            old.pop("nodes", None)
             # First those that need no restart, so that a sick node cannot leave the cluster without syncs.
             live = {name: value for name, value in old.items() if not KNOBS[name].needs_restart}
             for changes in (live, old):

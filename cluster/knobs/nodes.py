@@ -6,10 +6,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
 from typing import Any, Final
 
-from cluster.knobs.table import Changes
+from cluster.knobs.table import KNOBS, Changes, Value
+from cluster.knobs.timers import check_timers, following, timers_of
 from cluster.system.exits import UsageError
 from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import Knobs
+from node.config import Timers
 from wal.policy import Commit, SyncPolicy, policy_of_text
 
 _COMMITS: Final[Mapping[str, Commit]] = {"naive": "record", "group": "group", "off": "buffered"}
@@ -39,7 +41,7 @@ def policy_of(knobs: Knobs, first: SyncPolicy) -> SyncPolicy:
 
 
 def changed(knobs: Knobs, changes: Changes, first: SyncPolicy) -> Knobs:
-    """Return the knobs after a change. A preset in `wal` turns other knobs too. Raises `UsageError`."""
+    """Return the knobs after a change. A preset in `wal` and a timer turn other knobs too. Raises `UsageError`."""
     values: dict[str, Any] = dict(changes)
     if (text := values.pop("wal", None)) is not None:
         policy = _read(text, policy_of(replace(knobs, wal=""), first))
@@ -48,7 +50,18 @@ def changed(knobs: Knobs, changes: Changes, first: SyncPolicy) -> Knobs:
                 "segment_bytes cannot change while the cluster runs; give it to: raftdeck up --wal"
             )
         knobs = with_policy(knobs, policy)
-    return replace(knobs, **values)
+    check_timers(timers := following(timers_of(knobs), values))
+    return replace(knobs, **values | timers._asdict())
+
+
+def changes_to(wanted: Knobs, now: Knobs) -> dict[str, Value]:
+    """Return the change that leads to exactly `wanted`. It names all timers or none, so that none follows another."""
+    timers = Timers._fields if timers_of(wanted) != timers_of(now) else ()
+    return {
+        name: knob.of(wanted)
+        for name, knob in KNOBS.items()
+        if knob.of(wanted) != knob.of(now) or name in timers
+    }
 
 
 def check_vote_delay(knobs: Knobs, timeout_ms: int) -> None:
@@ -56,7 +69,7 @@ def check_vote_delay(knobs: Knobs, timeout_ms: int) -> None:
     if knobs.wait_ms + knobs.sync_ms >= timeout_ms:
         raise UsageError(
             f"batch wait and sync time would delay each vote by {knobs.wait_ms + knobs.sync_ms:g} ms, so"
-            f" elections would fail; stay below the election timeout of {timeout_ms} ms (up --election-ms-min)"
+            f" elections would fail; stay below the election timeout of {timeout_ms} ms (--election-ms-min)"
         )
 
 

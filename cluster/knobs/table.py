@@ -17,9 +17,10 @@ from cluster.system.kinds.names import DEFAULT_KIND
 from cluster.system.kinds.protocol import NodeKind
 from cluster.system.suggestions import choices
 from cluster.view.knobs import Knobs
-from node.config import ENGINES, NODES_MAX
+from node.config import ENGINES, NODES_MAX, TIMER_MS_MAX
 from node.dlog.copysets import RULES
 from node.limits import MIB, VALUE_BYTES_MAX
+from node.raft.types import HOLD_BYTES_MAX
 from wal.common.quantities import read_quantity, read_whole
 from wal.compression import CODECS
 from wal.policy import policy_of_text
@@ -29,6 +30,7 @@ Changes = Mapping[str, Value]
 """New values by the names of knobs."""
 
 NOT_DURABLE: Final = "without syncs, a power cut loses acknowledged writes"
+READ_KNOBS: Final = ("read_percent", "read_mode")
 _SWITCH: Final = {"on": True, "true": True, "off": False, "false": False}
 
 
@@ -38,8 +40,8 @@ class Knob:
 
     name: str
     label: str
-    part: Literal["load", "records", "log", "members", "pace"]
-    kind: Literal["SWITCH", "WORD", "N", "RATE", "BYTES", "MS", "POLICY"]
+    part: Literal["load", "records", "log", "members", "pace", "timers"]
+    kind: Literal["SWITCH", "WORD", "N", "RATE", "BYTES", "MS", "PERCENT", "POLICY"]
     help: str
     steps: tuple[Value, ...]
     """The values that the dashboard turns through. A WORD has no others."""
@@ -70,7 +72,7 @@ class Knob:
     @property
     def is_simulated(self) -> bool:
         """Whether `raftdeck test --simulated` can turn it. The simulator has clients and disks of its own."""
-        return self.name in ("sync", "batch", "wait_ms", "nodes", "slow")
+        return self.name in ("sync", "batch", "wait_ms", "nodes") or self.part in ("pace", "timers")
 
     @property
     def values(self) -> str:
@@ -111,7 +113,9 @@ class Knob:
                 if value and not value % size:
                     return f"{value // size} {unit}"
         digits = re.sub(r"^([1-9]\d{0,2}\.\d{3})$", r"\g<1>0", f"{value:.10g}")  # not as thousands
-        return digits + {"BYTES": " B", "MS": " ms", "RATE": "/s"}.get(self.kind, "")
+        return digits + {"BYTES": " B", "MS": " ms", "RATE": "/s", "PERCENT": " %"}.get(
+            self.kind, ""
+        )
 
     def turned(self, value: Value, direction: int) -> Value:
         """Return the next step above (1) or below (-1) a value; at the end, the value itself."""
@@ -128,11 +132,18 @@ class Knob:
         """Say why the knob does not work with this kind of node; empty if it does."""
         if self.name in kind.knobs:
             return ""
-        reasons, part = kind.refused_knobs, "load" if self.part == "records" else self.part
+        reasons, part = (
+            kind.refused_knobs,
+            {"records": "load", "timers": "log"}.get(self.part, self.part),
+        )
         return reasons.get(self.name) or reasons.get(part) or kind.not_offered
 
     def lacks_effect(self, knobs: Knobs) -> str:
         """Say why the knob does not apply with these settings; empty if it does."""
+        if self.name in READ_KNOBS and knobs.writes_records:
+            return "it applies only with --load-type keys"
+        if self.name == "read_mode" and not knobs.read_percent:
+            return "it applies only with reads, as with --read-percent 50"
         is_of_log = self.part == "records" and self.name != "load_type"
         return (
             "it applies only with --load-type records"
@@ -153,17 +164,23 @@ class Knob:
         return value
 
     def _number(self, given: object) -> float:
-        number, is_whole = given, self.kind in ("N", "BYTES")
+        number, is_whole = given, self.kind in ("N", "BYTES", "PERCENT")
         if isinstance(given, str):
             if self.may_be_unlimited and given.strip().lower() in ("unlimited", "max"):
                 return 0
             if given.startswith("-"):
                 number = -1
+            elif self.kind == "PERCENT":
+                number = read_whole(given.strip().removesuffix("%").strip(), "count")
             elif is_whole:
                 number = read_whole(given, "count" if self.kind == "N" else "bytes")
             else:
                 number = float(read_quantity(given, "ms" if self.kind == "MS" else "count/s"))
         low, high = self.limits
+        if self.part == "timers" and type(number) is float and low <= number <= high:
+            if not number.is_integer():
+                raise ValueError(f"{reprlib.repr(given)} is not valid; give whole milliseconds")
+            number = int(number)
         if type(number) is int or (type(number) is float and not is_whole):  # noqa: SIM102
             if low <= number <= high or (self.may_be_unlimited and not number):
                 return number
@@ -172,9 +189,11 @@ class Knob:
 
 _ROWS: Final = (
     Knob("load", "load", "load", "SWITCH", "The cluster's own load: it overwrites a fixed set of keys, or calls --client.", (False, True)),
-    Knob("rate", "rate", "load", "RATE", "Maximum writes per second of the load.", (1, 10, 100, 1_000, 10_000, 0), (0.1, 1_000_000), may_be_unlimited=True, swept=(100, 1_000, 0)),
+    Knob("rate", "rate", "load", "RATE", "Maximum writes and reads per second of the load.", (1, 10, 100, 1_000, 10_000, 0), (0.1, 1_000_000), may_be_unlimited=True, swept=(100, 1_000, 0)),
     Knob("writers", "writers", "load", "N", "Concurrent writers. Each waits for its answer before it writes again.", (1, 4, 16, 64, 256, 1_000), (1, 10_000), swept=(1, 16, 256)),
     Knob("value_bytes", "value size", "load", "BYTES", "Size of each value of the load.", (16, 128, 1 << 10, 16 << 10, 128 << 10, MIB), (8, VALUE_BYTES_MAX), swept=(128, 16 << 10, MIB)),
+    Knob("read_percent", "reads", "load", "PERCENT", "The share of the load's operations that read a key.", (0, 10, 50, 90, 99, 100), (0, 100), swept=(10, 50, 90)),
+    Knob("read_mode", "read mode", "load", "WORD", "How the load reads. stale: from a follower, and up to 1 s old.", ("linearizable", "lease", "follower", "stale")),
     Knob("load_type", "load type", "records", "WORD", "keys: puts that go through Raft. records: appends to a distributed log.", ("keys", "records")),
     Knob("partitions", "partitions", "records", "N", "Partitions of the load's log. Each has a sequencer, which orders its records.", (1, 2, 4, 8, 16), (1, 64), swept=(1, 4, 16)),
     Knob("write_quorum", "write quorum", "records", "N", f"How many of a record's {COPIES} copies are on disk before the answer.", (1, 2, 3), (1, COPIES)),
@@ -188,6 +207,7 @@ _ROWS: Final = (
     Knob("wait_ms", "batch wait", "log", "MS", "How long a group commit waits for its batch to fill.", (0, 1, 2, 5, 10, 50, 100), (0, 10_000), swept=(0, 2, 10)),
     Knob("sync_ms", "sync time", "log", "MS", "Time added to every sync of the logs, as on a slower disk.", (0, 1, 2, 4, 10, 20, 50), (0, 1_000), swept=(0, 4, 20)),
     Knob("compression", "compression", "log", "WORD", "Compression of new batches.", tuple(CODECS), synonyms={"off": "none"}),
+    Knob("kept_bytes", "log kept", "log", "BYTES", "Log that is kept for an absent node. If it misses more, it needs a snapshot.", (64 << 10, MIB, 16 * MIB, HOLD_BYTES_MAX), (4 << 10, HOLD_BYTES_MAX), swept=(MIB, 16 * MIB, HOLD_BYTES_MAX)),
     Knob("nodes", "nodes", "members", "N", "Number of nodes. They join and leave while the cluster serves.", (1, 3, 5, 7, 9), (1, NODES_MAX), swept=(3, 5, 7)),
     Knob("engine", "engine", "log", "WORD", "Where the nodes keep the keys. A change restarts them one by one.", ENGINES, needs_restart=True, swept=("memory", "lmdb", "rocksdb")),
     Knob("power_loss", "power-loss mode", "log", "SWITCH", "Keep unsynced data in memory, so that a power cut loses it.", (False, True), needs_restart=True),
@@ -197,6 +217,10 @@ _ROWS: Final = (
         swept=("natural", "prepare=append"),
     ),
     Knob("slow", "slow motion", "pace", "SWITCH", "A pace that people can follow, as with `up --slow`. A change causes no election.", (False, True)),
+    Knob("heartbeat_ms", "heartbeat", "timers", "MS", "Time between two heartbeats of a leader.", (1, 3, 10, 25, 50, 100, 500), (1, TIMER_MS_MAX), swept=(10, 50, 140)),
+    Knob("election_ms_min", "timeout from", "timers", "MS", "Shortest election timeout. The longest one and the heartbeat follow it.", (3, 5, 10, 30, 75, 150, 300, 1_000, 3_000), (2, TIMER_MS_MAX), swept=(3, 10, 30, 150, 500)),
+    Knob("election_ms_max", "timeout up to", "timers", "MS", "Longest election timeout. A narrow range causes split votes.", (10, 20, 60, 150, 200, 300, 600, 2_000, 6_000), (2, TIMER_MS_MAX), swept=(150, 300, 1_000)),
+    Knob("stretch", "stretching", "timers", "SWITCH", "A node that lacks CPU makes its election timeouts longer, up to 2 s.", (False, True)),
 )  # fmt: skip
 KNOBS: Final[Mapping[str, Knob]] = {knob.name: knob for knob in _ROWS}
 

@@ -12,11 +12,15 @@ class KnobValues(TypedDict, total=False):
     load: bool
     """The cluster's own load: it overwrites a fixed set of keys, or calls --client."""
     rate: float | str
-    """Maximum writes per second of the load."""
+    """Maximum writes and reads per second of the load."""
     writers: int | str
     """Concurrent writers. Each waits for its answer before it writes again."""
     value_bytes: int | str
     """Size of each value of the load."""
+    read_percent: int | str
+    """The share of the load's operations that read a key."""
+    read_mode: Literal["linearizable", "lease", "follower", "stale"]
+    """How the load reads. stale: from a follower, and up to 1 s old."""
     load_type: Literal["keys", "records"]
     """keys: puts that go through Raft. records: appends to a distributed log."""
     partitions: int | str
@@ -37,6 +41,8 @@ class KnobValues(TypedDict, total=False):
     """Time added to every sync of the logs, as on a slower disk."""
     compression: Literal["none", "lz4", "zstd"]
     """Compression of new batches."""
+    kept_bytes: int | str
+    """Log that is kept for an absent node. If it misses more, it needs a snapshot."""
     nodes: int | str
     """Number of nodes. They join and leave while the cluster serves."""
     engine: Literal["memory", "lmdb", "rocksdb", "rocksdb-blob", "ledger", "badger"]
@@ -47,3 +53,11 @@ class KnobValues(TypedDict, total=False):
     """Presets and other fields of the log's policy, such as io=direct."""
     slow: bool
     """A pace that people can follow, as with `up --slow`. A change causes no election."""
+    heartbeat_ms: float | str
+    """Time between two heartbeats of a leader."""
+    election_ms_min: float | str
+    """Shortest election timeout. The longest one and the heartbeat follow it."""
+    election_ms_max: float | str
+    """Longest election timeout. A narrow range causes split votes."""
+    stretch: bool
+    """A node that lacks CPU makes its election timeouts longer, up to 2 s."""

@@ -20,9 +20,10 @@ from typing import Any, Final
 
 from cluster.client.types import ClientError, DefiniteError, KeyValue
 from cluster.load.workload import Item, Workload
+from node.lanes.read_meter import LOAD_PREFIX
 from node.limits import VALUE_BYTES_MAX
 
-PREFIX: Final = b"/raftdeck/load/"
+PREFIX: Final = LOAD_PREFIX
 _SERIAL_BYTES: Final = 8
 
 
@@ -48,6 +49,8 @@ class _Key:
     serial: bytes = b""
     """The beginning of the newest value that was sent."""
     is_unknown: bool = False
+    revision: int = 0
+    """That of the newest put that was acknowledged or read back."""
 
 
 class AuditedKeys:
@@ -87,6 +90,10 @@ class AuditedKeys:
 
         return Workload("the cluster's own load", keys, keys * value_bytes, read, overwrites=True)
 
+    def revision_of(self, key: bytes) -> int:
+        """Return the revision that a read of a key must reach if it begins now."""
+        return self._keys[key].revision
+
     def submitted(self, key: bytes, value: bytes | None) -> _Key:
         """See `Observer`."""
         return self._keys[key]
@@ -99,6 +106,7 @@ class AuditedKeys:
         if not operation.version:
             operation.create_revision = answer.revision
         operation.version += 1
+        operation.revision = answer.revision
         self._idle.append(operation)
 
     def compare(self, names: Sequence[bytes], items: Sequence[KeyValue | None]) -> tuple[int, int]:
@@ -116,5 +124,7 @@ class AuditedKeys:
                 lost += missing
             else:
                 vanished += missing
-            self._keys[name] = _Key(name, item.version, item.create_revision)
+            self._keys[name] = _Key(
+                name, item.version, item.create_revision, revision=item.mod_revision
+            )
         return lost, vanished

@@ -11,12 +11,14 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import Final, Literal, NamedTuple, Protocol, runtime_checkable
 
 from cluster.client.api import Client, watch_sends
 from cluster.client.types import ClientError, KeyValue
 from cluster.knobs.records import Layout, layout_of
 from cluster.load.audit import AuditedKeys, key_of
+from cluster.load.reads import MODES, Answers, CheckedReads, ReadsAndWrites
 from cluster.load.run import LatencyHistogram, Load, LoadPlan, Writable
 from cluster.load.timing import WriteTiming
 from cluster.load.window import SendWindow
@@ -65,6 +67,7 @@ class OwnTarget:
     def __init__(self, client: Client) -> None:
         self._client = client
         self.put_nowait, self.close = client.put_nowait, client.close
+        self.get_many_nowait = client.get_many_nowait
         self.timing = WriteTiming()
         watch_sends(client, self.timing.sending)
 
@@ -84,6 +87,8 @@ class Shape(NamedTuple):
     """The least size of the `SendWindow`; 0: the policy lets no long queue form."""
     layout: Layout | None = None
     """The log for records; None: the load writes keys."""
+    read_percent: int = 0
+    read_mode: str = ""
 
     @classmethod
     def of(cls, knobs: Knobs) -> Shape:
@@ -94,13 +99,15 @@ class Shape(NamedTuple):
         window *= window < writers
         if not knobs.load:
             return cls(layout=layout_of(knobs))
-        return cls(writers, keys, knobs.value_bytes, knobs.rate, window, layout_of(knobs))
+        reads = (knobs.read_percent, knobs.read_mode) if knobs.has_reads else (0, "")
+        return cls(writers, keys, knobs.value_bytes, knobs.rate, window, layout_of(knobs), *reads)
 
 
 class _Slice(NamedTuple):
     began_s: float
     latencies: LatencyHistogram
     acked_bytes: int
+    reads: Answers
 
 
 class LiveLoad:
@@ -121,6 +128,10 @@ class LiveLoad:
         self._window: deque[_Slice] = deque()
         self._sliced_s = time.monotonic()
         self._acked = 0
+        self._checker: CheckedReads | None = None
+        self._reads = Answers()
+        self.read_mode = ""
+        """The mode of the reads that `take` counts."""
         self._audits: list[Audit] = []
         self._problem = ""
         self._crash: Exception | None = None
@@ -134,6 +145,8 @@ class LiveLoad:
     def steer(self, knobs: Knobs, epoch: int) -> None:
         """Follow the knobs. A new epoch causes an audit, also while the load is off."""
         with self._changed:
+            if knobs.read_mode != self.read_mode:
+                self.read_mode, self._reads, self._checker = knobs.read_mode, Answers(), None
             if (wanted := (Shape.of(knobs), epoch)) != (self._shape, self._epoch):
                 self._shape, self._epoch = wanted
                 self._changed.notify()
@@ -143,13 +156,15 @@ class LiveLoad:
                     self._sender.withdraw("the load has changed")
 
     def take(self) -> tuple[LoadFigures, list[Audit]]:
-        """Return the figures and the audits. `acked` and the audits are those since the last call."""
+        """Return the figures and the audits. `acked`, `reads`, `stale` and the audits are those since the last call."""
         if self._crash is not None:
             raise self._crash
         with self._changed:
             self._slice()
             latencies, seconds = LatencyHistogram(), self._sliced_s - self._window[0].began_s
+            reads = Answers()
             for part in self._window:
+                reads.merge(part.reads)
                 latencies.merge(part.latencies)
             size = sum(part.acked_bytes for part in self._window)
             figures = LoadFigures(
@@ -160,7 +175,14 @@ class LiveLoad:
                 writers=self._shape.writers,
                 acked=self._acked,
                 problem=self._problem if self._shape.writers else "",
+                reads_per_s=round(reads.latencies.count / seconds, 1),
+                read_p50_ms=reads.latencies.quantile_ms(0.5),
+                read_p99_ms=reads.latencies.quantile_ms(0.99),
+                stale_per_s=round(reads.stale / seconds, 1),
+                reads=self._reads.latencies.count,
+                stale=self._reads.stale,
             )
+            self._reads = Answers()
             audits, self._audits, self._acked = self._audits, [], 0
         return figures, audits
 
@@ -169,10 +191,12 @@ class LiveLoad:
         load, shape = self._running or (None, Shape())
         latencies = LatencyHistogram() if load is None else load.take_latencies()
         size = latencies.count * (len(key_of(0)) + shape.value_bytes)
-        self._window.append(_Slice(self._sliced_s, latencies, size))
+        reads = self._checker.take() if self._checker else Answers()
+        self._reads.merge(reads)
+        self._window.append(_Slice(self._sliced_s, latencies, size, reads))
         self._sliced_s = time.monotonic()
         self._acked += latencies.count
-        if latencies.count:
+        if latencies.count or reads.latencies.count:
             self._problem = ""
         while len(self._window) > 1 and self._window[1].began_s <= self._sliced_s - WINDOW_S:
             self._window.popleft()
@@ -236,12 +260,21 @@ class LiveLoad:
             timeout_s=PUT_TIMEOUT_S, rate=shape.rate or None, is_ceiling=bool(shape.rate),
         )  # fmt: skip
         sender = SendWindow(target, shape.window) if shape.window else None
-        load = Load(sender or target, plan, keys)
+        client: Writable = sender or target
+        checker = None
+        if shape.read_percent and isinstance(target, OwnTarget):
+            client = ReadsAndWrites(client.put_nowait, target.get_many_nowait)
+            checker = CheckedReads(keys)
+            plan = replace(
+                plan, read_percent=shape.read_percent, mode=MODES[shape.read_mode],
+                existing=[*map(key_of, range(shape.keys))], times_reads=False,
+            )  # fmt: skip
+        load = Load(client, plan, checker or keys)
         load.timing = self.timing if isinstance(target, OwnTarget) else None
         with self._changed:
             if (shape, epoch) != (self._shape, self._epoch):
                 return
-            self._running, self._sender = (load, shape), sender
+            self._running, self._sender, self._checker = (load, shape), sender, checker
         try:
             load.run()
         finally:

@@ -131,6 +131,8 @@ class LoadPlan:
     """Keys that can be read before this run has written any."""
     is_ceiling: bool = field(default=False, kw_only=True)
     """Whether `rate` only limits a closed loop. Then a stall leaves no backlog, and latencies count from submission."""
+    times_reads: bool = field(default=True, kw_only=True)
+    """Whether the latencies include reads. If not, the observer measures them."""
 
     def __post_init__(self) -> None:
         """Refuse a bulk that could never be submitted."""
@@ -405,9 +407,12 @@ class Load:
         acked = items
         if errors:
             acked = [item for place, item in enumerate(items) if place not in errors]
-        self._ended(count, sum(map(len, chain.from_iterable(acked))), due, errors)
+        began = due if items or self._plan.times_reads else None
+        self._ended(count, sum(map(len, chain.from_iterable(acked))), began, errors)
 
-    def _ended(self, count: int, size: int, due: int, errors: Mapping[int, ClientError]) -> None:
+    def _ended(
+        self, count: int, size: int, due: int | None, errors: Mapping[int, ClientError]
+    ) -> None:
         """Count finished operations, and submit the next ones. `size`: acknowledged bytes."""
         with self._lock:
             self._last = time.monotonic_ns()
@@ -420,8 +425,8 @@ class Load:
                     self._indefinite += 1
                 self._last_error = str(error)
             acked = count - len(errors)
-            if acked:
-                self.acked += acked
+            self.acked += acked
+            if acked and due is not None:
                 self._latencies.add(self._last - due, acked)
             self._submit_due()
 

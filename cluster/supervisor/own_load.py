@@ -29,6 +29,8 @@ class _Report:
     stop: str
     layout: Layout | None = None
     """The log that the load has made."""
+    read_mode: str = ""
+    """The mode of the reads in `figures`."""
 
 
 class OwnLoad:
@@ -54,6 +56,11 @@ class OwnLoad:
         self._owes_verdict = False
         self._recent, self._reported_s = LoadFigures(), 0.0
         self._acked = self._lost = self._unchecked = self._audits = 0
+        self._reads = self._stale = 0
+
+    def forget_reads(self) -> None:
+        """Count reads from 0, so that a new mode is not blamed for the stale answers of the old one."""
+        self._reads = self._stale = 0
 
     def start(self) -> None:
         """Let the next `step` start the process, unless it runs."""
@@ -86,6 +93,7 @@ class OwnLoad:
         recent = self._recent if time.monotonic() < self._reported_s + SILENT_S else LoadFigures()
         return replace(
             recent, acked=self._acked, lost=self._lost, unchecked=self._unchecked, audits=self._audits,
+            reads=self._reads, stale=self._stale,
             is_auditing=self._acked > 0 and self._audited != self.epoch, problem=self.stop_reason or recent.problem,
         )  # fmt: skip
 
@@ -98,6 +106,9 @@ class OwnLoad:
         self._recent, self._reported_s = report.figures, time.monotonic()
         self._layout = report.layout
         self._acked += report.figures.acked
+        if report.read_mode == knobs.read_mode:
+            self._reads += report.figures.reads
+            self._stale += report.figures.stale
         self._advance_epoch(knobs)
         actions = {fault.action for fault in self._operations.observer.faults()}
         self._was_at_risk = "disk-lie" in actions or not knobs.is_durable

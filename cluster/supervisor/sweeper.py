@@ -1,7 +1,8 @@
 """Runs a sweep: turns one knob through some values, measures the cluster's own load at each, and turns it back.
 
 Theory of operation. The values take turns (3 5 7 3 5 7 …), so a machine that slows down affects them all. In a turn
-the load settles, and then runs for exactly the window that its own figures cover.
+the load settles, and then runs for exactly the window that its own figures cover. The turn of a timer also
+freezes the leader (`cluster.supervisor.failover`).
 
 The sweep lives in the supervisor. So the settings return whatever becomes of the program that asked for it, and
 every screen and recording has the same curve.
@@ -18,14 +19,18 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
+from cluster.knobs.nodes import changes_to
 from cluster.knobs.sweeps import read_plan
 from cluster.knobs.table import KNOBS, Changes, Value, describe_change
+from cluster.knobs.timers import following, timers_of
 from cluster.supervisor.arguments import integer, text
+from cluster.supervisor.failover import elections_per_min, leaderless_ms
 from cluster.supervisor.operations import Operation, Operations, sleep
 from cluster.system.exits import CommandError, OperationFailedError, UnavailableError, UsageError
 from cluster.view.figures import amplification, entries_per_fsync, figures_of
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.knobs import LOAD_WINDOW_S, Knobs
+from cluster.view.reads import reading_load
 from cluster.view.spreads import mean_load
 from cluster.view.sweeps import SWEEP_STEP, Sweep, SweepTurn
 
@@ -171,15 +176,30 @@ class Sweeper:
     def _changed(self, sweep: Sweep) -> dict[str, Value]:
         """Return the earlier values of the knobs that differ now. A `node add` meanwhile is not undone."""
         first = replace(sweep.knobs, load=False) if self._keeps_load_off else sweep.knobs
+        changes = changes_to(first, self._tuner.knobs).items()
         return {
-            name: knob.of(first)
-            for name, knob in KNOBS.items()
-            if knob.of(first) != knob.of(self._tuner.knobs)
-            and (knob.part != "members" or name == sweep.knob)
+            name: x for name, x in changes if KNOBS[name].part != "members" or name == sweep.knob
         }
+
+    def _take_timer_turn(self, sweep: Sweep, value: Value) -> Operation:
+        """With a very short timeout no write may succeed. That is a result, so only the first turn waits for one."""
+        if not self._sweeps[-1].turns:
+            yield from self._tune({"load": True})
+            yield from self._until_writing(self._tuner.knobs)
+        timers = following(timers_of(sweep.knobs), {sweep.knob: value})
+        # Stretching would replace the values that the sweep compares.
+        yield from self._tune({**timers._asdict(), "stretch": False, sweep.knob: value})
+        knobs = replace(self._tuner.knobs, load=True)
+        frames = yield from self._watch(knobs, SETTLE_S + LOAD_WINDOW_S)
+        gap_ms = yield from leaderless_ms(self._operations, lambda: self._shall_stop)
+        yield from self._look(knobs)
+        turn = _turn_of(value, frames)
+        return replace(turn, leaderless_ms=gap_ms, elections_per_min=elections_per_min(frames))
 
     def _take_turn(self, sweep: Sweep, value: Value) -> Operation:
         yield from self._look(self._tuner.knobs)
+        if KNOBS[sweep.knob].part == "timers":
+            return (yield from self._take_timer_turn(sweep, value))
         # A preset of the log also turns other knobs, which must not stay for the next value.
         others = self._changed(sweep).items()
         yield from self._tune(
@@ -195,14 +215,14 @@ class Sweeper:
         return _turn_of(value, (yield from self._watch(knobs, LOAD_WINDOW_S)))
 
     def _until_writing(self, knobs: Knobs) -> Operation:
-        """Wait until new writes are acknowledged."""
+        """Wait until new writes are acknowledged, or new reads are answered."""
         deadline, acked = time.monotonic() + WRITES_TIMEOUT_S, None
         while True:
             frame = yield from self._look(knobs)
             if (load := frame.load) and not load.is_auditing:
-                if acked is not None and load.acked > acked:
+                if acked is not None and load.acked + load.reads > acked:
                     return
-                acked = load.acked
+                acked = load.acked + load.reads
             if time.monotonic() > deadline:
                 why = load.problem if load and load.problem else "see: raftdeck status"
                 raise UnavailableError(f"no write succeeded for {WRITES_TIMEOUT_S:.0f} s; {why}")
@@ -267,6 +287,7 @@ def _turn_of(value: Value, frames: list[ClusterFrame]) -> SweepTurn:
     assert load is not None
     batches = [x for x in map(entries_per_fsync, frames) if x is not None]
     amplified = amplification(map(figures_of, frames))
+    reads = reading_load(frames[-1])
     return SweepTurn(
         value=value,
         writes_per_s=load.writes_per_s,
@@ -277,4 +298,7 @@ def _turn_of(value: Value, frames: list[ClusterFrame]) -> SweepTurn:
         amplification=amplified and round(amplified, 2),
         engine_mb=figures_of(frames[-1]).engine_mb,
         machine=mean_load(frame.machine for frame in frames),
+        reads_per_s=reads.reads_per_s if reads else None,
+        read_p50_ms=reads.read_p50_ms if reads else None,
+        stale_per_s=reads.stale_per_s if reads else None,
     )

@@ -32,6 +32,7 @@ from cluster.knobs.table import (
     read_changes,
     with_watching,
 )
+from cluster.knobs.timers import timers_of
 from cluster.spec import ClusterSpec, require_extra
 from cluster.supervisor.arguments import options, step
 from cluster.supervisor.children.starter import Starter
@@ -51,8 +52,11 @@ from cluster.system.exits import (
 )
 from cluster.system.own_client import client_in
 from cluster.view.frames import ClusterFrame, ProcessState
-from cluster.view.knobs import TUNED, Knobs
+from cluster.view.knobs import STRETCHED, TUNED, Knobs
+from cluster.view.stretching import stretch_of
+from node.config import ELECTION_MS
 from node.raft.quorum import quorum_size
+from node.raft.types import HOLD_BYTES_MAX
 from wal.policy import fixed_changes
 
 HEALTHY_TIMEOUT_S: Final = 30.0
@@ -76,9 +80,12 @@ class Tuning:
     ) -> None:
         self._operations, self._members, self._run_dir = operations, members, run_dir
         self._first = spec = operations.spec
+        self._timers = self._first_timers = spec.timers_at(slow=False)
+        """What the nodes are told. During a change, these are the timers that bridge it."""
         first = Knobs(
-            compression=spec.compression, power_loss=spec.power_loss, rate=SLOW_RATE * spec.slow
-        )
+            compression=spec.compression, power_loss=spec.power_loss, rate=SLOW_RATE * spec.slow,
+            **self._timers._asdict(),
+        )  # fmt: skip
         self._knobs = replace(with_policy(first, spec.wal), slow=spec.slow, engine=spec.engine)
         self._engines, self._times = EngineChange(operations, members), WriteTimes(operations)
         self._run_dir = run_dir
@@ -99,6 +106,7 @@ class Tuning:
         self._securing: Operation | None = None
         self._machine = MachineMeter()
         self._changes_under_way = 0
+        self._stretch_told_ms = 0
         self.sweeper = Sweeper(operations, self)
         operations.observer.with_knobs = self._with_knobs
 
@@ -111,11 +119,21 @@ class Tuning:
     def settings(self) -> dict[str, Any]:
         """What a node's configuration must have, in place of what the cluster began with."""
         shared = {name: getattr(self._operations.spec, name) for name in _SETTINGS}
-        shared |= {
-            "slow": self._first.slow,
+        # Leases depend on the first pace and timers, so these never change.
+        shared |= {"slow": self._first.slow, **timers_of(self._first)._asdict()}
+        return shared | self._live_settings
+
+    @property
+    def _live_settings(self) -> dict[str, Any]:
+        """The fields of `NodeConfig` that only knobs set."""
+        knobs = self._knobs
+        return {
+            "sync_delay_us": round(knobs.sync_ms * 1000),
             "tempo": self._tempo,
-        }  # leases depend on the first pace
-        return shared | {"sync_delay_us": round(self._knobs.sync_ms * 1000)}
+            "tuned_timers": [] if self._timers == self._first_timers else [*self._timers],
+            "exact_timeouts": not knobs.stretch,
+            "kept_bytes": 0 if knobs.kept_bytes == HOLD_BYTES_MAX else knobs.kept_bytes,
+        }
 
     def step(self) -> None:
         """Keep the load's process running, and go on with the requests to nodes. Called once per turn."""
@@ -222,21 +240,22 @@ class Tuning:
             _check_restart(frame, fixed, args)
         if after.nodes != before.nodes:
             self._members.change(*self._checked_resize(frame, after.nodes), by)
-        is_new = spec != self._operations.spec or after.sync_ms != before.sync_ms
-        is_new |= after.slow != before.slow
-        is_repeated = bool(self._deliveries) and any(KNOBS[x].part == "log" for x in changes)
+        told = self.settings
+        is_repeated = bool(self._deliveries) and any(
+            KNOBS[x].part in ("log", "timers") for x in changes
+        )
         self._engines.begin(after.engine)
         self._adopt(before, after, by)
         if fixed:
             yield from self._restart_or_undo(before, by)
-        elif is_new or is_repeated:
+        elif self.settings != told or _changes_pace(before, after) or is_repeated:
             is_limited = before.load and spec.wal.writes_per_sync > 0
             yield from self._tell_nodes(LOAD_NOTICE_S * is_limited)
         if "engine" in changes:
             yield from self._engines.until_stored()
         if after.is_durable and not changes.keys().isdisjoint(("sync", "wal")):
             yield from self._until_durable()
-        if "slow" in changes:
+        if any(KNOBS[name].part in ("pace", "timers") for name in changes):
             yield from self._until_paced()
         if "nodes" in changes:
             yield from self._members.until_settled(f"the cluster changes to {after.nodes} nodes")
@@ -253,7 +272,24 @@ class Tuning:
                 )
             yield
 
+    def _tell_stretch(self, frame: ClusterFrame) -> None:
+        """Add an event when a short timeout that the user has chosen is stretched, and again when that doubles."""
+        knobs = self._knobs
+        if self._pacing is not None or not knobs.stretch or knobs.election_ms_min >= ELECTION_MS[0]:
+            self._stretch_told_ms = 0
+        elif (
+            (found := stretch_of(frame))
+            and found.set_ms == knobs.election_ms_min
+            and found.used_ms >= 2 * self._stretch_told_ms
+        ):
+            self._stretch_told_ms = found.used_ms
+            self._operations.events.add(
+                STRETCHED, f"{frame.names(found.node)} {found}", cause="system", node=found.node,
+                effect="its main loop is late; see tune --stretch off",
+            )  # fmt: skip
+
     def _with_knobs(self, frame: ClusterFrame) -> ClusterFrame:
+        self._tell_stretch(frame)
         knobs = replace(self.knobs, sync="off") if self._has_unsynced else self.knobs
         has_writes = knobs.load or any(x.rates and x.rates.writes_per_s for x in frame.nodes)
         return replace(
@@ -264,8 +300,16 @@ class Tuning:
     def _spec_of(self, knobs: Knobs) -> ClusterSpec:
         """Raises `CommandError` if nodes could not run with these knobs."""
         first = self._first
+        timers, timeout_ms = timers_of(first), min(first.election_ms_min, knobs.election_ms_min)
+        if timers_of(knobs) != self._first_timers:
+            if first.elects_as_etcd:
+                raise UsageError(
+                    "timers: with --realistic, etcd's ports depend on the first ones; give them to: raftdeck up"
+                )
+            # The supervisor's waits must cover a promise of the first length too.
+            timers, timeout_ms = timers.bridge_to(timers_of(knobs)), knobs.election_ms_min
         if first.kind.runs_raft:
-            check_vote_delay(knobs, min(first.election_ms_min, first.timers.election_ms_min))
+            check_vote_delay(knobs, timeout_ms)
         if knobs.slow and first.kafka:
             raise UsageError("slow motion: Kafka's requests would time out; use: up --no-kafka")
         if knobs.engine != self._knobs.engine:
@@ -274,13 +318,16 @@ class Tuning:
             require_extra("compression", "lz4" if knobs.compression == "lz4" else "zstandard")
         return replace(
             first, wal=policy_of(knobs, first.wal), compression=knobs.compression,
-            engine=knobs.engine, power_loss=knobs.power_loss, slow=first.slow or knobs.slow,
+            engine=knobs.engine, power_loss=knobs.power_loss, slow=first.slow or knobs.slow, **timers._asdict(),
         )  # fmt: skip
 
     def _adopt(self, before: Knobs, after: Knobs, by: str) -> None:
         """Make knobs the ones with which nodes start, and which frames show."""
         self._knobs, self._operations.spec = after, self._spec_of(after)
-        if after.slow != before.slow:
+        if after.read_mode != before.read_mode:
+            self._load.forget_reads()
+        if _changes_pace(before, after):
+            self._timers = self._timers.bridge_to(timers_of(after))
             self._tempo, self._pacing = "patient", self._finish_pacing()
             publish(self._run_dir, after)
         for process in self._operations.processes.values():
@@ -341,12 +388,7 @@ class Tuning:
         if (process := self._operations.processes.get(node)) is None:
             return
         life, spec = process.starts, self._operations.spec
-        request = {
-            "wal": asdict(spec.wal),
-            "compression": spec.compression,
-            "sync_delay_us": self.settings["sync_delay_us"],
-        }
-        request |= {"tempo": self._tempo} if self._tempo else {}
+        request = {"wal": asdict(spec.wal), "compression": spec.compression, **self._live_settings}
         while process.lives(life):
             if process.state is not ProcessState.FROZEN:
                 try:
@@ -368,6 +410,7 @@ class Tuning:
             yield
         yield from sleep(PATIENT_S)
         self._tempo, processes = final_tempo(self._knobs), self._operations.processes
+        self._timers = timers_of(self._knobs)
         for process in processes.values():
             process.home.configure(self.settings)
         self._deliveries = {node: self._deliver(node, 0) for node in processes}
@@ -470,7 +513,7 @@ class Tuning:
                 yield from self._until_healthy()
         except CommandError as error:
             old: dict[str, Any] = {
-                name: x.of(before) for name, x in KNOBS.items() if x.part == "log"
+                name: x.of(before) for name, x in KNOBS.items() if x.part in ("log", "timers")
             }
             old["engine"] = self._engines.stored
             self._adopt(self._knobs, replace(self._knobs, **old), by)
@@ -569,3 +612,7 @@ def _not_durable(why: str) -> UnavailableError:
 def _unhealthy(frame: ClusterFrame, but: int = 0) -> str:
     healthy = (*frame.healthy(), but)
     return frame.names.join([x.node for x in frame.nodes if x.node not in healthy], ", ")
+
+
+def _changes_pace(before: Knobs, after: Knobs) -> bool:
+    return before.slow != after.slow or timers_of(before) != timers_of(after)

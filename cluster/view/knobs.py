@@ -9,6 +9,8 @@ TUNED: Final = "tuned"
 """The kind of the event for a change of knobs."""
 AUDITED: Final = "audited"
 """The kind of the event that reports whether acknowledged writes of the load were lost."""
+STRETCHED: Final = "stretched"
+"""The kind of the event for an election timeout that a busy node has made longer."""
 LOAD_WINDOW_S: Final = 2.0
 """The time that the rates and latencies of `LoadFigures` cover."""
 
@@ -22,6 +24,8 @@ class Knobs:
     """0: unlimited."""
     writers: int = 64
     value_bytes: int = 1024
+    read_percent: int = 0
+    read_mode: str = "linearizable"
     load_type: str = "keys"
     partitions: int = 1
     write_quorum: int = 2
@@ -33,6 +37,7 @@ class Knobs:
     wait_ms: float = 0
     sync_ms: float = 0
     compression: str = "none"
+    kept_bytes: int = 256 << 20
     nodes: int = 3
     """The wanted number. The members may still be changing."""
     engine: str = "memory"
@@ -40,6 +45,11 @@ class Knobs:
     wal: str = "natural"
     """The fields of the log's policy that no other knob shows, if they differ from the default."""
     slow: bool = False
+    heartbeat_ms: int = 50
+    election_ms_min: int = 150
+    election_ms_max: int = 300
+    """Slow motion multiplies these three."""
+    stretch: bool = True
 
     @property
     def is_durable(self) -> bool:
@@ -50,6 +60,11 @@ class Knobs:
     def writes_records(self) -> bool:
         """Whether the load appends to a distributed log."""
         return self.load_type == "records"
+
+    @property
+    def has_reads(self) -> bool:
+        """Whether the load reads while it is on."""
+        return self.read_percent > 0 and not self.writes_records
 
     @property
     def policy(self) -> str:
@@ -85,6 +100,14 @@ class LoadFigures:
     """Why the load has switched itself off, or why its writes fail."""
     unchecked: int = 0
     """Acknowledged writes to keys that vanished while syncs were on. A delete and a loss look the same."""
+    reads_per_s: float = 0
+    read_p50_ms: float | None = None
+    read_p99_ms: float | None = None
+    stale_per_s: float = 0
+    reads: int = 0
+    """Answered reads. This and `stale` count from the last change of the read mode."""
+    stale: int = 0
+    """Answers that lacked a write which was acknowledged before the read began."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,6 +32,11 @@ FigureName = Literal[
     "user_mb_per_s",
     "amplification",
     "engine_mb",
+    "reads_per_s",
+    "read_p50_ms",
+    "stale_per_s",
+    "leaderless_ms",
+    "elections_per_min",
 ]
 FIGURE_NAMES: Final[tuple[FigureName, ...]] = get_args(FigureName)
 
@@ -49,6 +54,13 @@ class SweepTurn:
     amplification: float | None = None
     engine_mb: float | None = None
     machine: MachineLoad | None = None
+    reads_per_s: float | None = None
+    read_p50_ms: float | None = None
+    stale_per_s: float | None = None
+    leaderless_ms: float | None = None
+    """In a sweep of a timer: the time from freezing the leader until another node leads."""
+    elections_per_min: float | None = None
+    """In a sweep of a timer: new terms while no node had failed."""
 
 
 class SweepPoint(NamedTuple):

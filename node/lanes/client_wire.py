@@ -181,6 +181,8 @@ class ReadRequest(msgspec.Struct, frozen=True):
     queries: tuple[list[object], ...]
     client: bytes = b""
     max_age_ms: int = 0
+    arrived_ns: int = 0
+    """Not on the wire: the group notes it, by the clock of its meter."""
 
     @property
     def local(self) -> bool:

@@ -9,6 +9,7 @@ import msgspec
 
 from node.kv.commands import ENTRY_HEADER_BYTES, Opcode
 from node.lanes.client_wire import WriteRequest
+from node.lanes.read_meter import ReadMeter
 from node.lanes.write_trace import WriteTracer
 from node.system.machine import written_to_files
 from wal.common.quantiles import RecentTimes
@@ -47,6 +48,7 @@ class WriteMeter:
         self.acked = 0
         self.user_bytes = 0
         self.times = RecentTimes()
+        self.reads = ReadMeter()
         self.tracer = WriteTracer()
         """Idle until a process gives it to the log and the transport."""
         self._file_bytes = -1

@@ -54,7 +54,7 @@ def timeouts_in_force(config: CoreConfig, lag_ns: int) -> Timeouts:
     """
     low, high = config.election_ns_min, config.election_ns_max
     wanted = min(_LAG_FACTOR * lag_ns, _STRETCHED_NS_MAX * low // high)
-    if wanted <= low:
+    if wanted <= low or not config.stretches:
         return Timeouts(low, high)
     return Timeouts(wanted, high * wanted // low)
 

@@ -103,7 +103,7 @@ class Leadership:
         """For each pending write of our own disk: the last index, and when it was requested."""
 
     def change_config(self, config: CoreConfig) -> None:
-        """Take a configuration that differs only in its timers."""
+        """Take a configuration that differs only in its timers and in the log that it keeps."""
         self._config = config
 
     def set_membership(self, membership: Membership, next_index: Index) -> None:
@@ -404,9 +404,13 @@ class Leadership:
         """Return the index up to which no voter needs the log. `own` is committed and stored by us."""
         # Our own disk counts too: a leader may commit entries that only the others have stored.
         needed = [own]
-        hold_bytes = self._config.hold_bytes_max
+        hold_bytes, silent_bytes = self._config.hold_bytes_max, self._config.silent_bytes_max
+        is_lowered = silent_bytes < hold_bytes
         for progress in self.progress.values():
-            needed.append(max(progress.match, progress.offered))
+            index = max(progress.match, progress.offered)
+            if is_lowered and not (progress.active or progress.was_alive):
+                index = releasable(self._log, (own, index), silent_bytes)
+            needed.append(index)
             if progress.offered and progress.was_alive:
                 hold_bytes = _FETCH_FACTOR * self._config.hold_bytes_max
         return releasable(self._log, needed, hold_bytes)

@@ -185,6 +185,11 @@ class CoreConfig:
     timers_only: bool = field(default=False, kw_only=True)
     """Whether the timers always run, and nothing else starts an election: no quiescence, so no handover to the
     preferred node, and no campaign because a connection broke."""
+    stretches: bool = field(default=True, kw_only=True)
+    """Whether the election timeouts grow while the caller's loop is slow (`election.timeouts_in_force`)."""
+    silent_bytes_max: int = field(default=HOLD_BYTES_MAX, kw_only=True)
+    """A lower `hold_bytes_max` for a voter that does not answer. One that answers keeps the full limit, or else it
+    could need one snapshot after the other."""
 
     def __post_init__(self) -> None:
         """Check that the timers do not contradict each other."""

@@ -176,6 +176,7 @@ def up(
 
 def chosen_spec(given: dict[str, Any]) -> ClusterSpec:
     """Make the spec of what was given, over what the data directory holds, over defaults."""
+    from cluster.knobs.timers import with_fitting_timers
     from cluster.spec import ClusterSpec, load_spec
     from cluster.supervisor.launch import require_extras
     from cluster.system.paths import DEFAULT_NAME, default_data_dir
@@ -190,7 +191,7 @@ def chosen_spec(given: dict[str, Any]) -> ClusterSpec:
     base = found or ClusterSpec(name=given.get("name", DEFAULT_NAME), data_dir=data_dir)
     policy = {name: given.pop(name) for name in _POLICY if name in given}
     changes = given | {"wal": replaced_policy(base, given.pop("wal", ""), policy)}
-    spec = replace(base, **changes)
+    spec = replace(base, **with_fitting_timers(changes, base))
     require_extras(spec)  # here, so that an installation is no part of the time of the start
     try:
         require(CODECS[spec.compression])
@@ -203,8 +204,9 @@ def replaced_policy(base: ClusterSpec, text: str, changes: dict[str, Any]) -> Sy
     """Return the log policy with some fields changed; usage error if they contradict."""
     from wal.policy import policy_of_text
 
+    words = (f"{name}={value}" for name, value in changes.items())
     try:
-        return replace(policy_of_text(text, base.wal), **changes)
+        return policy_of_text(",".join((text, *words)), base.wal)
     except ValueError as error:
         raise CommandError(Exit.USAGE, f"log policy: {error}") from None
 

@@ -15,7 +15,11 @@ from cluster.system.exits import OperationFailedError
 from cluster.view.sweeps import FIGURE_NAMES, Sweep
 from dashboard.cli.common.output import file_errors, note, print_json
 
-_COLUMNS: Final = {"writes_per_s": "WRITES/S", "user_mb_per_s": "MB/S", "p50_ms": "LATENCY MS", "amplification": "AMPLIFICATION", "engine_mb": "SPACE MB"}  # fmt: skip
+_COLUMNS: Final = {
+    "leaderless_ms": "NO LEADER MS", "elections_per_min": "NEEDLESS ELECTIONS/MIN", "reads_per_s": "READS/S",
+    "read_p50_ms": "READ MS", "stale_per_s": "STALE/S", "writes_per_s": "WRITES/S", "user_mb_per_s": "MB/S",
+    "p50_ms": "LATENCY MS", "amplification": "AMPLIFICATION", "engine_mb": "SPACE MB",
+}  # fmt: skip
 
 
 def confirmed(warning: str) -> bool:
@@ -45,9 +49,10 @@ def run_sweep(
         known = len(seen[-1].turns) if seen else 0
         for number, turn in enumerate(sweep.turns[known:], known + 1):
             value = f"{plan.knob.label} {plan.knob.show(turn.value)}"
-            note(
-                f"turn {number} of {sweep.turns_planned}, {value}: {turn.writes_per_s:,.0f} writes/s"
-            )
+            rates = f"{turn.writes_per_s:,.0f} writes/s"
+            if turn.reads_per_s is not None:
+                rates += f", {turn.reads_per_s:,.0f} reads/s"
+            note(f"turn {number} of {sweep.turns_planned}, {value}: {rates}")
         seen.append(sweep)
 
     hang_up = signal.getsignal(signal.SIGHUP)
@@ -81,13 +86,14 @@ def _lines(sweep: Sweep) -> list[str]:
     """Return a row for each value. The figure that suits the knob comes first, with its spread and its factor."""
     from cluster.knobs.table import KNOBS
     from cluster.view.tables import aligned
-    from dashboard.presenter.pages.lab.effects import caveat, suited
-    from dashboard.presenter.pages.lab.sweep import cells_of
+    from dashboard.presenter.pages.lab.effects import OF_READS, OF_TIMERS, caveat
+    from dashboard.presenter.pages.lab.sweep import cells_of, main_figure, measured_figures
 
     knob = KNOBS[sweep.knob]
-    main = suited([knob.label])
+    main = main_figure(sweep)
     shown = _COLUMNS.keys() - {"user_mb_per_s" if sweep.knob == "engine" else "engine_mb"}
-    others = [at for at, name in enumerate(FIGURE_NAMES) if name in shown and at != main]
+    places = next(((*x, 0) for x in (OF_READS, OF_TIMERS) if main in x), measured_figures(sweep))
+    others = [at for at in places if FIGURE_NAMES[at] in shown and at != main]
     cells = {at: cells_of(sweep, at) for at in (main, *others)}
     rows = [
         [value, median, spread, times[0], *(cells[at][row].median for at in others)]

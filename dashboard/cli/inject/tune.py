@@ -19,6 +19,7 @@ from dashboard.cli.common.options import all_of, cluster_option, json_option
 from dashboard.cli.common.output import note, print_json
 from dashboard.cli.inject.sweep import confirmed, run_sweep, stop_sweep
 from dashboard.cli.measure.options import file_option
+from node.config import Timers
 
 # The prefix keeps the settings file, which has defaults for `up`, from turning knobs of the same name.
 _knob_options = all_of(
@@ -86,6 +87,8 @@ def tune(*, unsafe: bool, restart: bool, cluster: str | None, as_json: bool, **g
 def _turn(
     found: LocalCluster, changes: dict[str, Any], *, unsafe: bool, restart: bool, as_json: bool
 ) -> None:
+    from cluster.view.reads import read_lines
+    from cluster.view.stretching import stretch_of
     from cluster.view.tables import aligned, knob_lines
 
     for name, value in changes.items():
@@ -101,7 +104,10 @@ def _turn(
         load = None if frame.load is None else asdict(frame.load)
         print_json({"schema": "raftdeck.tune/1", "knobs": asdict(knobs), "load": load})
         return
-    shown = [KNOBS[name] for name in changes or KNOBS if not KNOBS[name].refusal(frame.kind)]
+    names = [*changes]
+    if not changes.keys().isdisjoint(Timers._fields):  # the other timers may have followed
+        names = [*dict.fromkeys([*Timers._fields, *changes])]
+    shown = [KNOBS[name] for name in names or KNOBS if not KNOBS[name].refusal(frame.kind)]
     shown = [knob for knob in shown if changes or not knob.lacks_effect(knobs)]
     click.echo(aligned(("KNOB", "VALUE"), [(x.flag, x.show(x.of(knobs))) for x in shown]))
     for knob in shown:
@@ -112,3 +118,6 @@ def _turn(
     )  # the frame also knows of nodes that do not sync yet
     for line in knob_lines(in_force, None if changes else frame.load, frame.kind):
         note(line)
+    if not changes:
+        for line in (*read_lines(frame), *map(str, filter(None, [stretch_of(frame)]))):
+            note(line)

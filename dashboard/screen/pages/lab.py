@@ -8,10 +8,10 @@ from functools import partial
 from typing import Final
 
 from cluster.knobs.table import KNOBS
-from dashboard.presenter.pages.lab.effects import ALL_FIGURES, changes_of, charted, listed
+from dashboard.presenter.pages.lab.effects import changes_of, charted, listed
 from dashboard.presenter.pages.lab.knobs import POWER, control_at, controls, selected
 from dashboard.presenter.pages.lab.page import figure_at, panel_size
-from dashboard.presenter.pages.lab.sweep import swept_figure
+from dashboard.presenter.pages.lab.sweep import measured_figures, swept_figure
 from dashboard.presenter.view import Size
 from dashboard.screen import log_verbs, sweeps
 from dashboard.screen.deck import Deck
@@ -50,7 +50,7 @@ def _chart_next(deck: Deck) -> None:
     places: tuple[int | None, ...] = listed(frame, changes)
     shown: int | None = charted(view.lab.figure, changes)
     if frame and frame.sweep:
-        places, shown = tuple(range(len(ALL_FIGURES))), swept_figure(frame.sweep, view)
+        places, shown = measured_figures(frame.sweep), swept_figure(frame.sweep, view)
     elif frame and frame.knobs and frame.knobs.writes_records:
         places, shown = (*places, None), view.lab.figure
     _chart(deck, places[(places.index(shown) + 1) % len(places) if shown in places else 0])

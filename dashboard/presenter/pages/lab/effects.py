@@ -14,11 +14,12 @@ from statistics import median_low
 from typing import Final, NamedTuple
 
 from cluster.knobs.records import LOG_STEP
-from cluster.knobs.table import KNOBS
+from cluster.knobs.table import KNOBS, READ_KNOBS
 from cluster.view.events import Event
 from cluster.view.figures import amplification
 from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import TUNED
+from cluster.view.reads import reading_load, reads_of
 from cluster.view.signs import FAULTS, UNKNOWN
 from cluster.view.spreads import SAME as SAME  # noqa: PLC0414 - a release had it here
 from cluster.view.spreads import (
@@ -85,15 +86,37 @@ FIGURES: Final = (
     Figure("write amplification", "amplification", "", -1, lambda s: amplification([s.figures])),
 )
 SPACE: Final = Figure("engines' space", "space", " MB", -1, lambda s: s.figures.engine_mb)
-ALL_FIGURES: Final = (*FIGURES, SPACE)
+READ_FIGURES: Final = (
+    Figure("reads per second", "reads/s", "", 1, lambda s: s.figures.reads_per_s),
+    Figure("latency of reads", "read latency", " ms", -1, lambda s: s.figures.read_p50_ms),
+    Figure("stale answers/s", "stale/s", "", -1, lambda s: s.figures.stale_per_s),
+)
+TIMER_FIGURES: Final = (
+    Figure("time without a leader", "no leader", " ms", -1, lambda _: None),
+    Figure("needless elections/min", "elections/min", "", -1, lambda _: None),
+)
+"""Only a sweep measures them."""
+ALL_FIGURES: Final = (*FIGURES, SPACE, *READ_FIGURES, *TIMER_FIGURES)
 """In the order of `cluster.view.sweeps.FIGURE_NAMES`."""
+OF_READS: Final = tuple(map(ALL_FIGURES.index, READ_FIGURES))
+OF_TIMERS: Final = tuple(map(ALL_FIGURES.index, TIMER_FIGURES))
+_READ_KNOBS: Final = {KNOBS[name].label for name in READ_KNOBS}
 _OF_ENGINES: Final = (0, 5, 6)
 _OF_SYNCS: Final = (0, 1, 3)
 _OF_BYTES: Final = (0, 4, 5)
 _BYTE_KNOBS: Final = {
-    KNOBS[name].label for name in ("value_bytes", "compression", "nodes", "engine")
+    KNOBS[name].label for name in ("value_bytes", "compression", "nodes", "engine", "kept_bytes")
 }
-_CHARTED: Final = {"wait_ms": 1, "value_bytes": 4, "nodes": 4, "compression": 5, "engine": 5}
+_CHARTED: Final = {
+    "wait_ms": 1,
+    "value_bytes": 4,
+    "nodes": 4,
+    "compression": 5,
+    "engine": 5,
+    "kept_bytes": 5,
+    "read_percent": OF_READS[0],
+    "read_mode": OF_READS[1],
+}
 """The place in `FIGURES` that shows a knob's effect best, if it is not the first."""
 _SLOW_KNOBS: Final = {x.label for x in KNOBS.values() if x.needs_restart or x.part == "members"}
 _SLOW_STEPS: Final = frozenset({"stopped", "started", "voter", "removed"})
@@ -137,8 +160,8 @@ class _Side(NamedTuple):
 
     @property
     def is_idle(self) -> bool:
-        writes = self.spreads[0]
-        return writes is None or writes.median <= IDLE_WRITES_PER_S
+        rates = self.spreads[0], self.spreads[OF_READS[0]]
+        return all(x is None or x.median <= IDLE_WRITES_PER_S for x in rates)
 
 
 class Change(NamedTuple):
@@ -251,7 +274,7 @@ def _is_step_of(change: Change, event: Event) -> bool:
 
 def charted(chosen: int | None, changes: Sequence[Change]) -> int:
     """Return the place in `FIGURES` that the user has chosen, or else the one that suits the last change."""
-    if chosen is not None:
+    if chosen is not None and chosen not in OF_TIMERS:
         return chosen
     return suited([*changes[-1].turns] if changes else [])
 
@@ -260,6 +283,8 @@ def listed(frame: ClusterFrame | None, changes: Sequence[Change]) -> tuple[int, 
     """Return the places in `ALL_FIGURES` that the table lists. While the engine matters, its space replaces the p99."""
     if frame and frame.knobs and frame.knobs.writes_records:
         return 0, 1, 4, 2, 5  # records are no entries of Raft
+    if frame and (reading_load(frame) or reads_of(frame).reads_per_s):
+        return 0, 1, 3, *OF_READS
     has_files = frame and frame.knobs and frame.knobs.engine != "memory"
     if has_files or (changes and KNOBS["engine"].label in changes[-1].turns):
         return 0, 1, 3, 4, 5, 6
@@ -276,11 +301,12 @@ def reading(history: History, unix_ms: int, start_ms: int = 0) -> Reading:
     longer = history.between(max(start_ms, unix_ms - BURSTS_MS), unix_ms)
     # A busy screen skips frames, so the span ends at the last one that it has.
     samples = [one for one in longer if one.unix_ms > longer[-1].unix_ms - SPAN_MS]
-    known = ([x for one in samples if (x := figure.of(one)) is not None] for figure in FIGURES[:-1])
+    known = ([x for one in samples if (x := figure.of(one)) is not None] for figure in ALL_FIGURES)
     medians = [median_low(values) if values else None for values in known]
     is_busy = (medians[0] or 0) > IDLE_WRITES_PER_S
     amplified = amplification(sample.figures for sample in longer) if is_busy else None
-    return *medians, amplified, SPACE.of(samples[-1]) if samples else None
+    space = SPACE.of(samples[-1]) if samples else None
+    return *medians[: len(FIGURES) - 1], amplified, space, *medians[OF_READS[0] :]
 
 
 def number(value: float) -> str:
@@ -324,10 +350,11 @@ def effect_spans(change: Change, history: History, now_ms: int) -> list[Span]:
     before, after = change.before(history), change.after(history, now_ms)
     if after is None:
         return [("  not measured" if change.end_ms else "  measuring …", "dim")]
-    if not (before[0] or after[0]):
+    is_of_reads = not _READ_KNOBS.isdisjoint(change.turns)
+    if not (before[0] or after[0] or is_of_reads):
         return [("  no writes measured", "dim")]
     spans: list[Span] = []
-    places = _OF_BYTES if _BYTE_KNOBS & {*change.turns} else _OF_SYNCS
+    places = OF_READS if is_of_reads else _OF_BYTES if _BYTE_KNOBS & {*change.turns} else _OF_SYNCS
     for at in _OF_ENGINES if KNOBS["engine"].label in change.turns else places:
         figure = ALL_FIGURES[at]
         old = figure.show(before[at]).removesuffix(figure.unit)

@@ -32,7 +32,12 @@ def _sections(frame: ClusterFrame | None) -> dict[str, list[str]]:
         "": names("load") + records[:1],
         "distributed log": records[1:],
         "log": names("log"),
-        "cluster": [*names("members"), POWER, *(names("pace") if knobs.slow else ())],
+        "cluster": [
+            *names("members"),
+            POWER,
+            *(names("pace") if knobs.slow else ()),
+            *names("timers"),
+        ],
         "with a restart": [knob.name for knob in KNOBS.values() if knob.needs_restart],
     }
 
@@ -140,10 +145,16 @@ def _button(frame: ClusterFrame, view: View, width: int) -> list[Span]:
     return [("cut the power".ljust(_LABEL_CELLS + 1), "text"), (" c ", "key")]
 
 
+def _predates_timers(frame: ClusterFrame) -> bool:
+    """A recording of an earlier release does not say which timers were set."""
+    return any(x.snapshot and not x.snapshot.election_timeout_set_ns for x in frame.nodes)
+
+
 def _knob(knob: Knob, frame: ClusterFrame, view: View, width: int) -> list[Span]:
     label, room = knob.label.ljust(_LABEL_CELLS), width - _VALUE_X - _ARROW_CELLS - 1
-    if frame.knobs is None or knob.refusal(frame.kind):
-        words = "not available" if frame.knobs else UNKNOWN
+    is_unknown = knob.part == "timers" and view.mode != "live" and _predates_timers(frame)
+    if frame.knobs is None or knob.refusal(frame.kind) or is_unknown:
+        words = "not available" if frame.knobs and knob.refusal(frame.kind) else UNKNOWN
         return [(label + words.center(room + 2 * _ARROW_CELLS), "dim")]
     wanted = dict(view.lab.wanted) if view.mode == "live" else {}
     value = wanted.get(knob.name, knob.of(frame.knobs))

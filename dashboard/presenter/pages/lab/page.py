@@ -17,8 +17,10 @@ from typing import Final, Literal
 from cluster.knobs.table import KNOBS
 from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import Knobs
+from cluster.view.reads import reading_load
 from cluster.view.signs import FAULTS, event_sign
 from cluster.view.spreads import mean_load
+from cluster.view.stretching import stretch_of
 from dashboard.presenter.pages.lab import knobs
 from dashboard.presenter.pages.lab.disks import disk_rows, shows_disks
 from dashboard.presenter.pages.lab.effects import (
@@ -63,6 +65,8 @@ _TIME_BESIDE_FROM: Final = Size(116, 19)
 """From this size on, the chart leaves room for the panel of a write's time."""
 _LOWER_ROWS: Final = range(5, 11)
 """Possible heights of the nodes and the changes."""
+_SCROLLED_MAX: Final = 6
+"""So many knobs may scroll out of sight, to leave room for the nodes and the changes."""
 
 
 def panel_size(size: Size, frame: ClusterFrame | None = None) -> Size:
@@ -75,8 +79,8 @@ def panel_size(size: Size, frame: ClusterFrame | None = None) -> Size:
     )
     if size.width < knobs.WIDTH_MIN + _FIGURES_WIDTH_MIN:
         return Size(size.width, min(knobs.height_of(frame), max(3, height - len(FIGURES) - 4)))
-    if (spare := height - knobs.height_of(frame)) >= _LOWER_ROWS[0]:
-        height -= min(spare, _LOWER_ROWS[-1])
+    if (spare := height - knobs.height_of(frame)) + _SCROLLED_MAX >= _LOWER_ROWS[0]:
+        height -= max(_LOWER_ROWS[0], min(spare, _LOWER_ROWS[-1]))
     return Size(knobs.WIDTH_MIN + 4 * (size.width >= 110), height)
 
 
@@ -284,17 +288,24 @@ def _state_row(frame: ClusterFrame, view: View, width: int) -> Row:
         left = [(" in force: ", "dim"), (frame.knobs.policy, "strong")]
     if frame.knobs and frame.load and 0 < frame.load.writers < frame.knobs.writers:
         left.append((f"  {frame.load.writers:,} of {frame.knobs.writers:,} writers", "warn"))
+    if stretched := _stretched(frame):
+        left = left + stretched if width_of([*left, *stretched, *right]) <= width else stretched
     left += fault_spans(frame.faults, width - width_of([*left, *right]))
     return spread(left, right, width)
 
 
 def summary_spans(picture: Picture) -> list[Span]:
-    """Return the lost writes, and the sync policy unless it is the default, for the first screen."""
+    """Return the lost writes, a stretched timeout, and the sync policy unless it is the default, for the first screen."""
     frame = picture.frame
     if frame is None or frame.knobs is None:
         return []
     has_policy = not KNOBS["sync"].refusal(frame.kind) and frame.knobs.policy != Knobs().policy
-    return _lost(frame) + [(f"  {frame.knobs.policy} ", "dim")] * has_policy
+    return _lost(frame) + _stretched(frame) + [(f"  {frame.knobs.policy} ", "dim")] * has_policy
+
+
+def _stretched(frame: ClusterFrame) -> list[Span]:
+    found = stretch_of(frame)
+    return [(f"  {found} ", "warn")] if found else []
 
 
 def _lost(frame: ClusterFrame) -> list[Span]:
@@ -310,6 +321,10 @@ def _load_spans(frame: ClusterFrame, view: View) -> list[Span]:
         return [(" counting lost writes … ", "warn")]
     if load and load.problem:
         return [*lost, (f" load: {load.problem} ", "warn")]
+    if load and not lost and reading_load(frame):
+        return [
+            (f" {load.stale:,} of {load.reads:,} answers stale ", "warn" if load.stale else "dim")
+        ]
     if load and (lost or is_on):
         return lost or [(f" {load.acked:,} acknowledged{', 0 lost' * bool(load.audits)} ", "dim")]
     can_start = frame.knobs and knobs.takes_load(frame) and not (is_on or view.readonly)

@@ -6,11 +6,19 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from cluster.knobs.table import KNOBS
+from cluster.knobs.table import KNOBS, READ_KNOBS
 from cluster.view.signs import UNKNOWN
 from cluster.view.spreads import Spread
 from cluster.view.sweeps import FIGURE_NAMES, Sweep
-from dashboard.presenter.pages.lab.effects import ALL_FIGURES, caveat, number, suited, verdict
+from dashboard.presenter.pages.lab.effects import (
+    ALL_FIGURES,
+    OF_READS,
+    OF_TIMERS,
+    caveat,
+    number,
+    suited,
+    verdict,
+)
 from dashboard.presenter.parts.bars import merged
 from dashboard.presenter.text import Row, Span, box, clip, wrapped
 from dashboard.presenter.view import Size, View
@@ -32,7 +40,35 @@ class Cells(NamedTuple):
 def swept_figure(sweep: Sweep, view: View) -> int:
     """Return the place in `ALL_FIGURES` that the user has chosen, or else the one that suits the knob."""
     chosen = view.lab.figure
-    return suited([_label(sweep)]) if chosen is None else chosen
+    return main_figure(sweep) if chosen is None else chosen
+
+
+def main_figure(sweep: Sweep) -> int:
+    """Return the place in `ALL_FIGURES` that suits the knob."""
+    return OF_TIMERS[0] if _is_of_timer(sweep) else suited([_label(sweep)])
+
+
+def measured_figures(sweep: Sweep) -> tuple[int, ...]:
+    """Return the places in `ALL_FIGURES` that this sweep measures."""
+    reads = OF_READS if sweep.knobs.has_reads or sweep.knob in READ_KNOBS else ()
+    return *range(OF_READS[0]), *reads, *(OF_TIMERS if _is_of_timer(sweep) else ())
+
+
+def _is_of_timer(sweep: Sweep) -> bool:
+    return sweep.knob in KNOBS and KNOBS[sweep.knob].part == "timers"
+
+
+def _trade_rows(sweep: Sweep) -> list[Row]:
+    """Return the table of a timer: what a short timeout gains, beside what it costs."""
+    rows: list[Row] = [
+        ((f" {'':<13}{'ms without':>12}{'needless':>16}", "dim"),),
+        ((f" {_label(sweep):<13}{'a leader':>12}{'elections/min':>16}", "dim"),),
+    ]
+    for gap, elections in zip(*(cells_of(sweep, at) for at in OF_TIMERS), strict=True):
+        rows.append(
+            ((f" {gap.value:<13}", "text"), (f"{gap.median:>12}{elections.median:>16}", "strong"))
+        )
+    return rows
 
 
 def cells_of(sweep: Sweep, at: int) -> list[Cells]:
@@ -59,7 +95,10 @@ def sweep_rows(sweep: Sweep, view: View, size: Size) -> tuple[Row, ...]:
     for x in cells:
         value = f" {clip(x.value, width):<{width}} "
         rows.append(((value, "text"), (f"{x.median:>7}", "strong"), (f"  {x.spread:<17}", "text"), x.verdict))  # fmt: skip
-    if (note := caveat([x.difference for x in curve if x.difference], sweep.machine))[0]:
+    differences = [x.difference for x in curve if x.difference]
+    if at in OF_TIMERS:
+        rows, differences = _trade_rows(sweep), []
+    if (note := caveat(differences, sweep.machine))[0]:
         rows.append(((" ", "text"), note))
     if sweep.problem:
         lines = wrapped([(f"not complete: {sweep.problem}", "warn")], max(10, inner - 2))

@@ -1,0 +1,64 @@
+"""Raft's three timers depend on each other, so those that a user has not given follow the given ones."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from cluster.system.exits import UsageError
+from cluster.view.knobs import Knobs
+from node.config import TIMER_MS_MAX, NodeSettings, Timers
+
+BEATS: Final = 3
+"""Heartbeats in the shortest election timeout, as with the defaults."""
+
+
+def timers_of(settings: Knobs | NodeSettings) -> Timers:
+    """Return the timers as they are set, without slow motion."""
+    return Timers(settings.heartbeat_ms, settings.election_ms_min, settings.election_ms_max)
+
+
+def following(before: Timers, given: Mapping[str, Any]) -> Timers:
+    """Return the timers after a change. The range keeps its proportion, and the heartbeat stays well below it."""
+    beat, low, high = (given.get(name, old) for name, old in before._asdict().items())
+    ratio = before.election_ms_max / before.election_ms_min
+    if "election_ms_min" not in given:
+        if high < low:
+            low = max(2, round(high / ratio))
+        if "heartbeat_ms" in given and beat >= low:
+            low = min(BEATS * beat, given.get("election_ms_max", TIMER_MS_MAX))
+    if "election_ms_max" not in given:
+        high = min(round(low * ratio), TIMER_MS_MAX)
+    if "heartbeat_ms" not in given and low != before.election_ms_min:
+        was_usual = beat == _usual_beat(before.election_ms_min)
+        beat = _usual_beat(low) if was_usual else min(beat, max(1, low // BEATS))
+    return Timers(beat, low, high)
+
+
+def with_fitting_timers(
+    given: Mapping[str, Any], base: NodeSettings | None = None
+) -> dict[str, Any]:
+    """Complete the settings of a new cluster, if their timers contradict the others of `base` or the defaults."""
+    before = timers_of(base or NodeSettings())
+    wanted = Timers(*(given.get(name, old) for name, old in before._asdict().items()))
+    is_valid = all(type(ms) is int and 0 < ms <= TIMER_MS_MAX for ms in wanted)
+    if not is_valid or _is_ordered(wanted):  # `ClusterSpec` names an invalid value
+        return dict(given)
+    return {**given, **following(before, given)._asdict()}
+
+
+def check_timers(timers: Timers) -> None:
+    """Raise `UsageError` if the timers contradict each other."""
+    if not _is_ordered(timers):
+        raise UsageError(
+            "timers: expected --heartbeat-ms < --election-ms-min <= --election-ms-max, got"
+            f" {', '.join(map(str, timers))}; give only one of them, and the others follow"
+        )
+
+
+def _is_ordered(timers: Timers) -> bool:
+    return timers.heartbeat_ms < timers.election_ms_min <= timers.election_ms_max
+
+
+def _usual_beat(timeout_ms: int) -> int:
+    return max(1, min(Knobs().heartbeat_ms, timeout_ms // BEATS))

@@ -1,0 +1,58 @@
+"""What the chart of the first screen adds while clients read."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from cluster.view.figures import Figures, short_number
+from cluster.view.frames import ClusterFrame
+from cluster.view.reads import reading_load
+from dashboard.presenter.history import Sample
+from dashboard.presenter.parts.bars import column
+from dashboard.presenter.text import Span, scaled, width_of
+
+
+def title_with_reads(frame: ClusterFrame, now: Figures, width: int) -> list[Span]:
+    """Return the figures of writes and reads, with as much detail as fits."""
+    load = reading_load(frame)
+    stale = [(f"  {scaled(load.stale, 6)} stale", "warn" if load.stale else "dim")] if load else []
+    for detail in (2, 1, 0):
+        title = [
+            ("Writes/s ", "title"),
+            (scaled(now.writes_per_s, 7), "strong"),
+            *_latency(now.p50_ms, now.measured_at, detail),
+            ("  ▆ ", "calm"),
+            ("Reads/s ", "title"),
+            (scaled(now.reads_per_s, 7), "strong"),
+            *_latency(now.read_p50_ms, "client" if load else "node", detail),
+            *stale,
+        ]
+        if width_of(title) <= width:
+            break
+    return title
+
+
+def _latency(ms: float | None, place: str, detail: int) -> list[Span]:
+    if ms is None:
+        return []
+    words = (" in ", " median ", f" at the {place}: median ")[detail]
+    return [(words, "dim"), (f"{short_number(ms) if ms >= 0.1 else '<0.1'} ms", "strong")]
+
+
+def operations_per_s(sample: Sample) -> float:
+    """Return the height of a bar: writes and reads together."""
+    return (sample.figures.writes_per_s or 0) + (sample.figures.reads_per_s or 0)
+
+
+def with_reads(
+    signs: Sequence[Span], samples: Sequence[Sample], top: float, height: int, line: int
+) -> list[Span]:
+    """Stack the reads on one line of the bars of writes. A cell has the colour of its larger part."""
+    stacked = list(signs)
+    floor, ceiling = top * (line - 1) / height, top * line / height
+    for cell, sample in enumerate(samples):
+        if sample.figures.reads_per_s:
+            total = operations_per_s(sample)
+            is_written = 2 * (sample.figures.writes_per_s or 0) >= floor + min(total, ceiling)
+            stacked[cell] = column(total, top, height, line), "bar" if is_written else "calm"
+    return stacked
