@@ -35,6 +35,8 @@ def scenario_of(plan: Plan) -> Scenario:
 def _omissions(plan: Plan, steps: Sequence[Step]) -> Iterator[str]:
     if plan.policy_changes:
         yield f"left out: {len(plan.policy_changes)} changes of the sync policy"
+    if plan.timer_changes:
+        yield f"left out: {len(plan.timer_changes)} changes of single nodes' timers"
     if plan.sync_turns:
         yield f"left out: {len(plan.sync_turns)} changes of the knob sync, so syncs stay on"
     if plan.rings == "neighbours" and any(x.kind is FaultKind.RING for x in plan.faults):

@@ -31,6 +31,7 @@ from cluster.faults.rounds import churn, storm
 from cluster.knobs.nodes import changed, check_vote_delay, leavers, policy_of, with_policy
 from cluster.knobs.pace import PATIENT_S, final_tempo
 from cluster.knobs.table import KNOBS, Changes, describe_change
+from cluster.knobs.timers import timers_of
 from cluster.sim.campaigns.campaign import SeedFailure, outcome_of
 from cluster.sim.campaigns.history import history_of
 from cluster.sim.checks.oracle import Op
@@ -54,12 +55,19 @@ from node.lanes.codec import decode_peer_frame
 from node.lanes.faulty import with_flipped_bit
 from node.raft.types import FOREVER, Buffer, NodeId
 from node.storage.compaction import CompactionPolicy
-from node.tempo import latency_ns
+from node.tempo import Rules, latency_ns
 from wal.common.quantities import MS, SECOND
 
 TICK_NS: Final = 5 * MS
 _FOLLOWED: Final = {
-    "cluster": ("nodes", "nodes_min", "groups", "election_ms"),
+    "cluster": (
+        "nodes",
+        "nodes_min",
+        "groups",
+        "election_ms",
+        "election_ms_min",
+        "election_ms_max",
+    ),
     "invariants": ("elections_max", "gap_s_max"),
 }
 """By table, the keys of a scenario that the simulator follows. The verdict names every other."""
@@ -125,8 +133,8 @@ def _plan_of(scenario: Scenario, seed: int) -> Plan:
     shape = scenario.cluster
     return replace(
         draw_plan(seed), profile="", faults=(), links=LinkProfile(in_order=True), codec=True,
-        nodes=shape.nodes, groups=shape.groups, heartbeat_ms=min(50, shape.election_ms // 3),
-        election_ms_min=shape.election_ms, election_ms_max=2 * shape.election_ms,
+        nodes=shape.nodes, groups=shape.groups, heartbeat_ms=shape.timers.heartbeat_ms,
+        election_ms_min=shape.timers.election_ms_min, election_ms_max=shape.timers.election_ms_max,
         clients=4, keys=8, operations=FOREVER, operations_min=0, pace_ns=8 * SECOND // RATE,
         reads=("linearizable",), compaction=CompactionPolicy(20_000, 4_000), virtual_ns_min=0,
         leases=False,
@@ -283,7 +291,8 @@ class _SimulatedSystem(SteppedSystem):
         self._network = network
         self._world = world
         self._numbers = count()
-        self._knobs = with_policy(Knobs(), world.plan.policy)
+        self._knobs = with_policy(Knobs(**world.plan.timers._asdict()), world.plan.policy)
+        self._timers = world.plan.timers
         self._tempo: Tempo | None = None
 
     def now_ns(self) -> int:
@@ -302,7 +311,7 @@ class _SimulatedSystem(SteppedSystem):
         plan, wish = self._world.plan, self._world.operator.wish
         before = replace(self._knobs, nodes=len(wish))
         knobs = changed(before, changes, plan.policy)
-        check_vote_delay(knobs, plan.election_ms_min)
+        check_vote_delay(knobs, knobs.election_ms_min)
         if (nodes := knobs.nodes) != len(wish):
             self._change(max(0, nodes - len(wish)), leavers(self.frame(), wish, nodes))
         if text := describe_change(before, knobs):
@@ -311,11 +320,15 @@ class _SimulatedSystem(SteppedSystem):
             )
         self._knobs = knobs
         self._share_policy()
-        if knobs.slow != before.slow:
+        if knobs.stretch != before.stretch:
+            self._set_tempo(self._tempo or "fast")
+        if knobs.slow != before.slow or timers_of(knobs) != timers_of(before):
+            self._timers = self._timers.bridge_to(timers_of(knobs))
             self._set_tempo("patient")
             self._world.heap.after(round(PATIENT_S * SECOND), self._end_patience)
 
     def _end_patience(self) -> None:
+        self._timers = timers_of(self._knobs)
         self._set_tempo(final_tempo(self._knobs))
 
     def _set_tempo(self, tempo: Tempo) -> None:
@@ -324,11 +337,16 @@ class _SimulatedSystem(SteppedSystem):
 
     def _share_policy(self) -> None:
         policy = policy_of(self._knobs, self._world.plan.policy)
+        rules = Rules(self._knobs.stretch)
         for node in self._world.present():
             if node.policy != policy:
                 node.change_policy(policy)
-            if self._tempo is not None and node.tempo != self._tempo:
-                node.change_tempo(self._tempo)
+            if self._tempo is not None and (node.timers, node.rules, node.tempo) != (
+                self._timers,
+                rules,
+                self._tempo,
+            ):
+                node.change_timers(self._timers, rules, self._tempo)
 
     def _procedure(self, fault: ActiveFault) -> Iterator[None]:
         verb = fault.verb
@@ -432,7 +450,7 @@ class _SimulatedSystem(SteppedSystem):
         for group in world.groups:
             if (leader := world.leader(group)) and leader != node:
                 world.nodes[leader].transfer(group, NodeId(node))
-        for _ in fault.pause(world.plan.election_ms_max / 1000):
+        for _ in fault.pause(self._timers.election_ms_max / 1000):
             yield
             if all(world.leader(group) == node for group in world.groups):
                 return

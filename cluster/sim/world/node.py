@@ -23,7 +23,7 @@ from cluster.sim.world.network import Network
 from cluster.sim.world.plan import Plan
 from node import identity
 from node.assembly import Member, Ports, assemble
-from node.config import SLOW_PACE, NodeConfig, Tempo, Timers
+from node.config import NodeConfig, Tempo, Timers
 from node.dlog.directory import DLOG_DIRECTORY
 from node.dlog.service import DlogPorts
 from node.dlog.storage import Storage
@@ -45,7 +45,7 @@ from node.raft.messages import Bulk, Message, SnapshotPart
 from node.raft.types import BatchMeta, Buffer, GroupId, NodeId
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, SnapshotStore
 from node.storage.store import WalStore, stored_groups
-from node.tempo import set_tempo
+from node.tempo import Rules, set_tempo
 from node.tuning import Tuner
 from wal import (
     AppendHandle,
@@ -211,6 +211,7 @@ class SimNode:
         self.times.sync_min += world.plan.sync_delay_ns
         self.policy = world.plan.policy
         self.tempo: Tempo | None = None
+        self.timers, self.rules = world.plan.timers, Rules()
         """What the knob `slow` has set. The network delays the messages."""
         self.unsynced_in: Period | None = None
         """While the node is down: the period of which its disk's cache has writes that were acknowledged."""
@@ -393,11 +394,14 @@ class SimNode:
             self._use_tempo(self.multi)
             self._wake()
 
+    def change_timers(self, timers: Timers, rules: Rules, tempo: Tempo = "fast") -> None:
+        """As `change_tempo`, with other timers."""
+        self.timers, self.rules = timers, rules
+        self.change_tempo(tempo)
+
     def _use_tempo(self, multi: MultiRaft) -> None:
         if self.tempo is not None:
-            plan = self._world.plan
-            fast = Timers(plan.heartbeat_ms, plan.election_ms_min, plan.election_ms_max)
-            set_tempo(multi, self.tempo, fast, Timers(*(ms * SLOW_PACE for ms in fast)))
+            set_tempo(multi, self.tempo, self.timers, self.timers.slowed(), rules=self.rules)
 
     def tune(self) -> bool:
         """Ask the process to use `policy`, with the admin verb `tune`. Return whether it has confirmed that."""

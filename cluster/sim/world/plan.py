@@ -20,6 +20,8 @@ from cluster.sim.world.schedule import (
     draw_faults,
     draw_lives,
 )
+from cluster.sim.world.timers import TimerChange, draw_timer_changes
+from node.config import Timers
 from node.dlog.copysets import RULES
 from node.dlog.quorums import Replication
 from node.raft.types import HOLD_BYTES_MAX
@@ -32,7 +34,16 @@ from wal.faults.draws import Stream
 from wal.policy import Prepare
 
 Profile = Literal[
-    "lite", "swarm", "soak", "dlog", "transactions", "settings", "failover", "policies", "syncs"
+    "lite",
+    "swarm",
+    "soak",
+    "dlog",
+    "transactions",
+    "settings",
+    "failover",
+    "policies",
+    "syncs",
+    "timers",
 ]
 DEFAULT_PROFILE: Profile = "lite"
 PROFILES: tuple[Profile, ...] = get_args(Profile)
@@ -41,7 +52,8 @@ kinds of faults themselves are drawn. soak: a minute of many faults. dlog: produ
 distributed log, instead of clients of the map. transactions: the same in transactions, and Percolator.
 settings: a log whose settings and members change while group 0 lags. failover: three nodes that lose
 one leader after the other. policies: swarm or dlog, while the nodes change their sync policies.
-syncs: swarm or dlog, while syncs are switched off and on, members change and the power fails."""
+syncs: swarm or dlog, while syncs are switched off and on, members change and the power fails.
+timers: three nodes serve lease reads and lose their leader, while each changes its timers."""
 
 
 _SEGMENT_BYTES = 64 << 10
@@ -132,6 +144,13 @@ class Plan:
     cuts_after_retiring: bool = field(default=False, kw_only=True)
     """Whether all nodes lose power as soon as a node has left while syncs are off."""
     rings: Rings = field(default="neighbours", kw_only=True)
+    timer_changes: tuple[TimerChange, ...] = field(default=(), kw_only=True)
+    """The first timers return when everything heals."""
+
+    @property
+    def timers(self) -> Timers:
+        """The timers with which the nodes begin."""
+        return Timers(self.heartbeat_ms, self.election_ms_min, self.election_ms_max)
 
     @property
     def keeps_time(self) -> bool:
@@ -375,6 +394,23 @@ def _draw_policies(seed: int) -> Plan:
     return replace(plan, policy_changes=changes, profile="policies")
 
 
+def _draw_timers(seed: int) -> Plan:
+    """A follower often restarts just after the leader was lost, while the lease still relies on its promise."""
+    stream, losses_ns = Stream(seed, "timer faults"), (700 * MS, 2_500 * MS)
+    faults: list[ScheduledFault] = []
+    for at_ns in losses_ns:
+        kind = stream.pick((*[FaultKind.CUT] * 4, FaultKind.PAUSE, FaultKind.CRASH))
+        faults.append(ScheduledFault(len(faults), at_ns, kind, "leader", 1_400 * MS))
+        if stream.chance(400):
+            soon_ns = at_ns + stream.between(1, 20) * MS
+            faults.append(ScheduledFault(len(faults), soon_ns, FaultKind.CRASH, "followers", MS))
+    return replace(
+        _draw_lite(seed), nodes=3, clients=4, keys=2, faults=tuple(faults), reads=("lease",), pace_ns=20 * MS,
+        operations=200, safety_ns=4 * SECOND, virtual_ns_min=0, profile="timers",
+        timer_changes=draw_timer_changes(seed, 3, losses_ns),
+    )  # fmt: skip
+
+
 _SLOW_SYNCS_PERMILLE = 40
 _SCRIPTED_PERMILLE = 200
 _Unnumbered = tuple[int, FaultKind, str, int, int]
@@ -491,6 +527,7 @@ _DRAWN: dict[Profile, Callable[[int], Plan]] = {
     "failover": _draw_failover,
     "policies": _draw_policies,
     "syncs": _draw_syncs,
+    "timers": _draw_timers,
     "dlog": _draw_dlog,
     "settings": _draw_settings,
     "transactions": lambda seed: replace(

@@ -18,7 +18,7 @@ from cluster.sim.world.plan import Plan
 from cluster.sim.world.schedule import GUESTS_ONLY
 from cluster.system.documents import prepared
 from cluster.system.text import TextError, parse_json
-from node.config import TIMER_MS_MAX
+from node.config import TIMER_MS_MAX, Timers
 from node.formats import NewerFormatError, check_format
 from wal.policy import fixed_changes, policy_of_text
 
@@ -95,11 +95,19 @@ def _check_values(plan: Plan) -> None:
         raise ScheduleError(f"plan.value_bytes: {size} is negative; give 0 or more")
     if not plan.dlog_groups and not (plan.keys and plan.reads):
         raise ScheduleError(f"plan.{'reads' if plan.keys else 'keys'}: give at least one")
-    if not 0 < plan.heartbeat_ms < plan.election_ms_min <= plan.election_ms_max <= TIMER_MS_MAX:
+    _check_timers("plan", plan.timers)
+    for number, change in enumerate(plan.timer_changes, 1):
+        _check_timers(place := f"plan.timer_changes {number}", change.timers)
+        if change.at_ns < 0 or change.node < 1:
+            raise ScheduleError(f"{place}: at_ns must be 0 or more, and node 1 or more")
+
+
+def _check_timers(place: str, timers: Timers) -> None:
+    beat, low, high = timers
+    if not 0 < beat < low <= high <= TIMER_MS_MAX:
         raise ScheduleError(
-            "plan: expected 0 < heartbeat_ms < election_ms_min <= election_ms_max <="
-            f" {TIMER_MS_MAX}, got {plan.heartbeat_ms}, {plan.election_ms_min},"
-            f" {plan.election_ms_max}"
+            f"{place}: expected 0 < heartbeat_ms < election_ms_min <= election_ms_max <="
+            f" {TIMER_MS_MAX}, got {beat}, {low}, {high}"
         )
 
 

@@ -35,6 +35,7 @@ from cluster.sim.world.schedule import LIVES, FaultKind, ScheduledFault
 from cluster.sim.world.seals import SealWatch
 from cluster.sim.world.sync_users import SyncUsers
 from cluster.sim.world.syncs import SyncSwitch
+from cluster.sim.world.timers import TimerChange
 from cluster.sim.world.trace import Trace
 from cluster.sim.world.transactions import TransactionUsers
 from node.assembly import assemble
@@ -53,6 +54,7 @@ from node.raft.types import (
 )
 from node.storage.store import hard_state_of
 from node.storage.transfer import SnapshotTransfer
+from node.tempo import Rules
 from wal import AppendHandle, Kind, Record, RecordHeader
 from wal.common.quantities import MS
 from wal.faults.draws import Stream
@@ -174,6 +176,7 @@ class World:
         self.play.schedule(self.plan.faults)
         for change in self.plan.policy_changes:
             self.heap.after(change.at_ns, self._change_policy, change)
+        self._schedule_timers()
         for turn in self.plan.sync_turns:
             if turn.at_ns <= self.plan.safety_ns:  # a shrunk plan ends earlier
                 self.heap.after(turn.at_ns, self._switch.turn, turn.sync)
@@ -186,6 +189,21 @@ class World:
         if node := self.nodes.get(NodeId(change.node)):  # a shrunk plan has fewer nodes
             self.note(f"node {node.node} gets the policy {change.policy}")
             node.change_policy(policy_of_text(change.policy, self.plan.policy))
+
+    def _schedule_timers(self) -> None:
+        plan = self.plan
+        changes = [x for x in plan.timer_changes if x.at_ns < plan.safety_ns]
+        nodes = sorted({change.node for change in changes})
+        for change in (*changes, *(TimerChange(plan.safety_ns, x, plan.timers) for x in nodes)):
+            self.heap.after(change.at_ns, self._change_timers, change)
+
+    def _change_timers(self, change: TimerChange) -> None:
+        if node := self.nodes.get(NodeId(change.node)):
+            beat, low, high = change.timers
+            self.note(
+                f"node {node.node} gets a heartbeat of {beat} ms and timeouts of {low} to {high} ms"
+            )
+            node.change_timers(change.timers, Rules(change.stretches))
 
     def _ask_for_snapshots(self) -> None:
         if (leader := self.leader()) is not None:

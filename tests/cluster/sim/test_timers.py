@@ -1,0 +1,63 @@
+"""Lease reads stay linearizable while the nodes change their timers, each at its own time."""
+
+from dataclasses import replace
+
+import pytest
+
+from cluster.chaos.scenario import Invariants, Scenario, ScenarioCluster, Step
+from cluster.check.verdict import Verdict
+from cluster.sim.campaigns.judges import judge_run
+from cluster.sim.checks.oracle import OracleError
+from cluster.sim.scenario import simulate_scenario
+from cluster.sim.world.plan import draw_plan
+from cluster.sim.world.plan_file import ScheduleError, decode_plan, encode_plan
+from cluster.sim.world.timers import TimerChange
+from cluster.sim.world.world import World
+from node.config import Timers
+from node.raft.core import Core
+
+
+def run(seed):
+    world = World(draw_plan(seed, "timers"))
+    world.run()
+    judge_run(world)
+
+
+@pytest.mark.long(3, core=["10"])
+@pytest.mark.parametrize("seed", [10, 12])
+def test_lease_reads_are_current_unless_a_lease_follows_its_nodes_timers(seed, monkeypatch):
+    run(seed)
+    change_timers = Core.change_timers
+
+    def with_promise(core, config, timeouts, now):
+        change_timers(core, config, timeouts, now)
+        core.promise_ns = config.election_ns_min
+
+    monkeypatch.setattr(Core, "change_timers", with_promise)
+    with pytest.raises(OracleError, match="was acknowledged before"):
+        run(seed)
+
+
+def test_a_schedule_keeps_its_changes_of_timers_and_names_a_wrong_one():
+    plan = draw_plan(1, "timers")
+    assert decode_plan(encode_plan(plan)) == plan
+    wrong = replace(plan, timer_changes=(TimerChange(0, 1, Timers(50, 20, 40)),))
+    with pytest.raises(ScheduleError, match="timer_changes 1: expected 0 < heartbeat_ms"):
+        decode_plan(encode_plan(wrong))
+
+
+@pytest.mark.long(3)
+@pytest.mark.parametrize(("timeout_ms", "verdict"), [(3_000, Verdict.PASS), (60, Verdict.FAIL)])
+def test_a_pause_of_the_leader_causes_an_election_only_with_a_short_timeout(
+    timeout_ms, verdict, tmp_path
+):
+    steps = (
+        Step(at=0.5, do=f"tune --election-ms-min {timeout_ms} --stretch off"),
+        Step(at=1, do="node pause leader --for 1s"),
+    )
+    scenario = Scenario(
+        "Timers", "timers", seconds=3, cluster=ScenarioCluster(nodes=3), step=steps,
+        invariants=Invariants(elections_max=0),
+    )  # fmt: skip
+    result = simulate_scenario(scenario, 2, tmp_path)
+    assert result.verdict is verdict, result.judgement
