@@ -30,15 +30,11 @@ def look(progress: Progress, received: int = 0, *, answered: bool = False) -> bo
     return progress.is_alive()
 
 
-def test_who_says_nothing_is_not_alive():
-    progress = make(4)
-    assert not progress.is_alive()
-    assert look(progress)
-
-
-def test_heartbeats_alone_keep_an_idle_follower_alive():
+def test_only_its_heartbeats_keep_an_idle_follower_alive():
     progress = make(4)
     assert all(look(progress) for _ in range(5))
+    assert not progress.is_alive()
+    assert look(progress)
 
 
 def test_heartbeats_alone_do_not_while_appends_do_not_arrive():

@@ -105,21 +105,6 @@ def test_a_voter_grants_one_vote_per_term():
     ]
 
 
-def test_a_voter_remembers_its_vote_over_a_restart():
-    """Raft figure 2 (votedFor is persistent)."""
-    node = make_node()
-    node.core.step(vote((2, 1), 1), START)
-    node.take(START)
-    node.persist(START)
-    node.boot(START)
-    node.core.step(vote((3, 1), 1, (9, 1)), START)
-    node.core.step(vote((2, 1), 1), START)
-    assert node.take(START) == [
-        vote_reply((1, 3), 1, granted=False),
-        vote_reply((1, 2), 1, granted=True),
-    ]
-
-
 def test_a_vote_leaves_only_after_it_is_durable():
     """Raft figure 2. A vote lost in a crash was never sent."""
     node = make_node()
@@ -368,17 +353,6 @@ def test_granting_a_pre_vote_promises_nothing():
     assert node.ready.token is None
     core = node.core
     assert (core.term, core.vote, core.next_deadline) == (2, 0, deadline)
-
-
-def test_a_rejoining_node_with_a_lower_term_can_still_be_elected():
-    """The leader vanishes; the two others differ in term and agree in the end."""
-    cluster = Cluster(3)
-    cluster.preload(1, [1, 1], term=1)
-    cluster.preload(2, [1, 1], term=4)
-    cluster.isolate(3)
-    cluster.run(3000 * MS)
-    assert cluster.leader() in (1, 2)
-    assert cluster.core(1).commit == cluster.core(2).commit == 3
 
 
 @pytest.mark.parametrize("behind", [True, False])

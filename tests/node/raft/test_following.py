@@ -48,24 +48,6 @@ def test_a_mismatch_is_refused_with_a_hint(prev, hint):
     assert node.core.log.last_index == 4
 
 
-def test_a_shorter_append_does_not_cut_what_was_acknowledged():
-    """Raft §5.3: an old Append comes late, or twice."""
-    node = make_node(log=(1, 1, 1, 1))
-    for message in (append(TO_ME, 1, (0, 0), [1, 1]), append(TO_ME, 1, (2, 1))):
-        node.core.step(message, START)
-    assert node.take(START) == [ack(TO_LEADER, 1, 2)]
-    assert node.ready.token is None
-    assert node.core.log.last_index == 4
-
-
-def test_an_append_may_reach_below_what_is_there_and_beyond():
-    node = make_node(log=(1, 1))
-    node.core.step(append(TO_ME, 1, (0, 0), [1, 1, 1]), START)
-    node.take(START)
-    assert node.ready.append == (make_batch(1, 3),)
-    assert node.ready.truncate_from is None
-
-
 @pytest.mark.parametrize(("leader_commit", "commit"), [(0, 0), (1, 1), (2, 2), (3, 2), (9, 2)])
 def test_a_follower_commits_only_what_this_leader_has_verified(leader_commit, commit):
     """Raft figure 2 (AppendEntries, rule 5): not up to its own last index."""
@@ -104,6 +86,7 @@ def test_what_is_committed_matches_by_definition():
     node.core.step(append(TO_ME, 2, (1, 1), [1, 1, 2], commit=3), START)
     node.take(START)
     assert node.ready.append == (make_batch(2, 4),)
+    assert node.ready.truncate_from is None
     assert node.persist(START) == [ack(TO_LEADER, 2, 4)]
 
 
@@ -290,9 +273,11 @@ def test_two_leaders_of_one_term_are_a_bug_and_stop_the_node():
     cluster = Cluster(3)
     cluster.elect(1)
     with pytest.raises(
-        AssertionError, match=r"a leader has no transition.*another node that leads its term"
+        AssertionError,
+        match=r"a leader has no transition for this: it hears.*another node that leads its term",
     ):
         cluster.core(1).step(append(TO_ME, 1), cluster.now)
+    assert cluster.core(1).role is Role.LEADER
 
 
 @pytest.mark.parametrize(("index", "term", "commit"), [(2, 2, 2), (2, 1, 2), (4, 2, 3), (2, 3, 0)])

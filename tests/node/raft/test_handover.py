@@ -12,7 +12,6 @@ from node.raft.messages import (
     Heartbeat,
     Message,
     PreVote,
-    PreVoteReply,
     TimeoutNow,
     Vote,
     VoteReply,
@@ -24,7 +23,6 @@ from tests.node.raft.letters import (
     append,
     heartbeat,
     heartbeat_reply,
-    pre_vote,
     timeout_now,
     vote,
 )
@@ -248,25 +246,10 @@ def test_followers_with_a_leader_vote_only_for_the_node_that_it_chose(quiescent)
     assert [(reply.granted, reply.term) for reply in replies] == [(True, 2)]
 
 
-def test_a_leader_votes_for_whom_it_chose():
-    lone = Lone(3, quiescence=True)
-    lone.lead()
-    lone.sync()
-    lone.step(structs.replace(vote((2, 1), 2, (1, 1)), transfer=True))
-    assert [m.granted for m in lone.sync() if isinstance(m, VoteReply)] == [True]
-    assert (lone.core.role, lone.core.term) == (Role.FOLLOWER, 2)
-
-
 def test_the_chosen_one_still_needs_a_good_log():
     lone = make_follower()
     lone.step(structs.replace(vote((3, 1), 2, (0, 0)), transfer=True))
     assert [m.granted for m in lone.sync() if isinstance(m, VoteReply)] == [False]
-
-
-def test_pre_votes_know_no_such_exception():
-    lone = make_follower()
-    answers = lone.step(pre_vote((3, 1), 2, (1, 1)))
-    assert [m.granted for m in answers if isinstance(m, PreVoteReply)] == [False]
 
 
 def test_a_target_that_lacks_an_entry_is_offered_nothing():

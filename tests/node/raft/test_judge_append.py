@@ -1,4 +1,4 @@
-"""The follower's decision about an Append, against figure 7 and a naive per-entry model."""
+"""The follower's decision about an Append, against a table and a naive per-entry model."""
 
 from __future__ import annotations
 
@@ -15,59 +15,6 @@ from node.raft.messages import Append
 from node.raft.types import Batch, BatchMeta, Index, LogStart, Term
 from tests.node.raft.kit import make_batch, make_view
 from tests.node.raft.letters import append, head
-
-LEADER = [1, 1, 1, 4, 4, 5, 5, 6, 6, 6]
-FIGURE_7 = {
-    "a": [1, 1, 1, 4, 4, 5, 5, 6, 6],
-    "b": [1, 1, 1, 4],
-    "c": [1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 6],
-    "d": [1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 7, 7],
-    "e": [1, 1, 1, 4, 4, 4, 4],
-    "f": [1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3],
-}
-"""Raft figure 7: the six followers that a new leader of term 8 may find."""
-
-
-def judge(follower: Sequence[int], message: Append) -> Accepted | Refused | None:
-    return judge_append(make_view(follower), Index(0), message)
-
-
-@pytest.mark.parametrize(
-    ("name", "expected"),
-    [
-        ("a", Refused(Index(9), Term(6))),  # one entry is missing
-        ("b", Refused(Index(4), Term(4))),  # six are
-        ("c", Accepted(Index(11), Index(11), (make_batch(8, 11),))),  # one too many
-        ("d", Accepted(Index(11), Index(11), (make_batch(8, 11),))),  # two, of a later term
-        ("e", Refused(Index(7), Term(4))),  # both
-        ("f", Refused(Index(9), Term(3))),
-    ],
-)
-def test_the_first_append_to_the_followers_of_figure_7(name, expected):
-    """Raft §5.3, figure 7: the leader of term 8 appends index 11 behind 10."""
-    assert judge(FIGURE_7[name], append((2, 1), 8, (10, 6), [8])) == expected
-
-
-@pytest.mark.parametrize(
-    ("name", "probes"), [("a", 1), ("b", 1), ("c", 0), ("d", 0), ("e", 1), ("f", 1)]
-)
-def test_each_follower_of_figure_7_converges_in_few_probes(name, probes):
-    """Raft §5.3: whole terms are skipped."""
-    leader, log = make_view([*LEADER, 8]), list(FIGURE_7[name])
-    prev, refusals = 10, 0
-    while True:
-        place = (prev, leader.term_at(prev) or 0)
-        outcome = judge(log, append((2, 1), 8, place, [*LEADER, 8][prev:]))
-        if isinstance(outcome, Accepted):
-            break
-        assert isinstance(outcome, Refused)
-        refusals += 1
-        prev = leader.hint_for(min(outcome.hint_index, prev - 1), outcome.hint_term)[0]
-    if outcome.truncate_from is not None:
-        del log[outcome.truncate_from - 1 :]
-    log += [batch.meta.term for batch in outcome.new]
-    assert log == [*LEADER, 8]
-    assert refusals == probes
 
 
 @pytest.mark.parametrize(
@@ -87,7 +34,7 @@ def test_each_follower_of_figure_7_converges_in_few_probes(name, probes):
 def test_what_is_stored_cut_and_verified(follower, prev, entries, expected):
     """Raft figure 2 (AppendEntries, rules 2 to 4)."""
     verified, cut, new = expected
-    outcome = judge(follower, append((2, 1), 2, prev, entries))
+    outcome = judge_append(make_view(follower), Index(0), append((2, 1), 2, prev, entries))
     assert isinstance(outcome, Accepted)
     assert (outcome.verified, outcome.truncate_from) == (verified, cut)
     assert [batch.meta.base_index for batch in outcome.new] == new

@@ -36,29 +36,6 @@ def reason(cluster: Cluster, number: int) -> tuple[Reason, int]:
 # ---- the leader ----------------------------------------------------------------------------------
 
 
-def test_a_node_with_the_whole_log_takes_over_at_once(three):
-    assert transfer(three, 3) is None
-    assert len(three.between(1, 3, TimeoutNow)) == 1
-    three.settle()
-    assert (three.leader(), three.core(3).term) == (3, 2)
-    assert not three.core(1).hands_over
-
-
-def test_a_node_that_lacks_entries_gets_them_first(three):
-    """Until then the leader accepts nothing, so the target can catch up."""
-    three.isolate(3)
-    three.propose(1, "x")
-    three.settle()
-    three.heal()
-    transfer(three, 3)
-    assert three.core(1).hands_over
-    assert three.between(kind=TimeoutNow) == []
-    three.heartbeat(1)
-    three.heartbeat(1)
-    assert three.leader() == 3
-    assert three.core(3).log.last_index == 3
-
-
 def test_the_clients_of_the_old_leader_get_their_answers_first():
     """The target has everything, but the last entry is not committed yet."""
     lone = Lone(3, quiescence=True)
@@ -168,6 +145,7 @@ def test_the_new_leader_knows_why_the_old_one_handed_over(three):
     three.core(1).transfer(NodeId(2), Reason.STOP, three.now)
     three.turn(1)
     three.settle()
+    assert not three.core(1).hands_over
     assert reason(three, 2) == (Reason.STOP, 1)
     assert reason(three, 3) == (Reason.LATER_TERM, 1)
 

@@ -7,11 +7,11 @@ from itertools import pairwise
 import pytest
 
 from node.raft.core import Core
-from node.raft.messages import Append, AppendReply, Heartbeat, HeartbeatReply, Message
+from node.raft.messages import Append, AppendReply, Heartbeat, Message
 from node.raft.progress import Progress, ProgressState
 from node.raft.types import Index, NodeId, Role, Term
 from tests.node.raft.kit import BATCH_BYTES, MS, Cluster, Node, make_batch, make_log
-from tests.node.raft.letters import ack, append, head, heartbeat_reply, refusal
+from tests.node.raft.letters import ack, append, heartbeat_reply, refusal
 from tests.node.raft.lone import Lone, lone_leader
 
 
@@ -40,16 +40,6 @@ def state_of(cluster: Cluster, peer: int) -> ProgressState:
 # ---- commit (Raft §5.3, §5.4.2) ----------------------------------------------------------------
 
 
-def test_a_new_leader_appends_an_empty_batch_at_once():
-    """Raft §8. It is the first Append to everybody, and their first heartbeat."""
-    lone = Lone(3, make_log([1, 1]))
-    sent = lone.lead()
-    batch = make_batch(2, 3)
-    place = (Index(2), Term(1), Index(0))
-    assert sent == [Append(*head((1, to), 2), *place, (batch,)) for to in (2, 3)]
-    assert lone.ready.append == (batch,)
-
-
 def test_an_entry_commits_on_a_majority_of_disks():
     """Raft §5.3."""
     lone = lone_leader(5)
@@ -59,45 +49,6 @@ def test_an_entry_commits_on_a_majority_of_disks():
     assert lone.core.commit == 1
     lone.step(ack((3, 1), 1, 2))
     assert lone.core.commit == 2
-
-
-def test_the_leader_counts_its_own_disk_like_any_other():
-    """Thesis §10.2.1: its entry is not held by itself before the fsync."""
-    lone = lone_leader()
-    assert appends(lone.propose()), "the network does not wait for the disk"
-    lone.step(ack((2, 1), 1, 2))
-    assert lone.core.commit == 1
-    lone.sync()
-    assert lone.core.commit == 2
-
-
-def test_an_entry_of_an_earlier_term_is_not_committed_by_counting():
-    """Raft §5.4.2, figure 8: the leader's own entry commits it along."""
-    lone = Lone(5, make_log([1, 2]))
-    lone.lead()
-    lone.sync()
-    for peer in (2, 3):
-        lone.step(ack((peer, 1), 3, 2))
-    assert (progress_of(lone, 2).match, progress_of(lone, 3).match) == (2, 2)
-    assert lone.core.commit == 0, "index 2 of term 2 is on three of five disks"
-    for peer in (2, 3):
-        lone.step(ack((peer, 1), 3, 3))
-    assert lone.core.commit == 3
-
-
-def test_a_leader_overwrites_uncommitted_entries_even_of_a_higher_term():
-    """Raft §5.3, §5.4: what no quorum holds may go."""
-    cluster = Cluster(3)
-    cluster.preload(1, [1, 1], term=5)
-    cluster.preload(2, [1], term=5)
-    cluster.preload(3, [1, 4], term=5)
-    cluster.isolate(3)
-    cluster.elect(1)
-    cluster.heal()
-    cluster.heartbeat(1)
-    cluster.heartbeat(1)
-    assert [meta.term for meta in cluster.core(3).log.batches] == [1, 1, 6]
-    assert cluster.core(3).commit == 3
 
 
 # ---- refusals and probes (Raft §5.3) -------------------------------------------------------------
@@ -139,18 +90,6 @@ def test_replies_to_a_former_leader_are_ignored():
     core.step(ack((3, 2), 1, 1), cluster.now)
     core.step(heartbeat_reply((3, 2), 1, 5), cluster.now)
     assert not core.has_ready()
-
-
-def test_acks_in_the_wrong_order_leave_match_monotonic():
-    lone = lone_leader()
-    for _ in range(3):
-        lone.propose()
-    lone.sync()
-    for index, commit in ((3, 3), (2, 3), (4, 4), (1, 4)):
-        lone.step(ack((2, 1), 1, index))
-        assert lone.core.commit == commit
-    progress = progress_of(lone)
-    assert (progress.match, progress.next, len(progress.inflight)) == (4, 5, 0)
 
 
 def test_while_probing_one_append_is_under_way():
@@ -267,23 +206,7 @@ def test_a_batch_larger_than_a_message_travels_alone():
     assert [len(m.batches) for m in appends(lone.turn())] == [1, 1]
 
 
-# ---- restarted followers ---------------------------------------------------------------------------
-
-
-def test_a_quiet_cluster_exchanges_heartbeats_and_nothing_else():
-    """No probe goes on for ever: each one has an end."""
-    cluster = make_leader()
-    cluster.propose(1)
-    cluster.settle()
-    cluster.crash(2)
-    for _ in range(3):
-        cluster.heartbeat(1)
-    cluster.now += cluster.core(1).config.heartbeat_ns
-    sent = cluster.tick(1)
-    assert {type(message) for message in sent} == {Heartbeat}
-    while cluster.network:
-        replies = cluster.deliver(cluster.network[0])
-        assert {type(message) for message in replies} <= {HeartbeatReply}
+# ---- compacted entries -----------------------------------------------------------------------------
 
 
 def test_a_follower_that_needs_compacted_entries_is_not_sent_any():

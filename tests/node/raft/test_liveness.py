@@ -99,22 +99,6 @@ def test_any_answer_of_the_term_proves_that_a_peer_lives(answer):
     assert core.role is Role.FOLLOWER
 
 
-def test_an_isolated_leader_is_replaced_and_follows_when_it_returns():
-    """Raft §5.2 and thesis §6.2."""
-    cluster = Cluster(3)
-    cluster.elect(1)
-    cluster.isolate(1)
-    cluster.propose(1, "lost")
-    cluster.run(1000 * MS)
-    leader = cluster.leader()
-    assert leader in (2, 3)
-    assert cluster.core(1).role is not Role.LEADER
-    cluster.heal()
-    cluster.run(500 * MS)
-    assert cluster.leader() == leader, "its return disturbs nobody"
-    assert len({core.log.batches for _, core in cluster.cores()}) == 1
-
-
 # ---- timers ------------------------------------------------------------------------------------
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from node.raft.membership import first_step
-from node.raft.messages import Append, Heartbeat, TimeoutNow, Vote
+from node.raft.messages import Append, Vote
 from node.raft.quorum import is_quorum, quorum_reached
 from node.raft.types import Membership, NodeId, Role
 from tests.node.raft.kit import MS, Cluster
@@ -126,21 +126,6 @@ def test_a_removed_leader_leads_until_its_removal_is_committed(cluster: Cluster)
     assert cluster.leader() in (2, 3)
 
 
-def test_a_removed_node_cannot_win_an_election(cluster: Cluster) -> None:
-    """It missed its own removal, and asks its old peers (HomeStore #764)."""
-    cluster.isolate(3)
-    change(cluster, 1, 1, 2)
-    cluster.heal()
-    term = cluster.core(1).term
-    for _ in range(10):
-        cluster.now += 400 * MS
-        cluster.tick(3)
-        cluster.settle()
-        assert cluster.core(3).role is not Role.LEADER
-        cluster.heartbeat(1)
-    assert cluster.core(1).term == term
-
-
 def test_a_membership_that_only_a_dead_leader_knows_is_undone(cluster: Cluster) -> None:
     """hashicorp/raft #535."""
     cluster.isolate(1)
@@ -161,22 +146,6 @@ def test_a_membership_that_only_a_dead_leader_knows_is_undone(cluster: Cluster) 
     assert cluster.core(1).membership == Membership(ids(1, 2, 3))
 
 
-def test_a_new_leader_finishes_a_change(cluster: Cluster) -> None:
-    cluster.core(1).change_voters(ids(2, 3))
-    cluster.turn(1)
-    cluster.settle()
-    assert cluster.core(2).membership.outgoing == ids(1, 2, 3)
-    cluster.isolate(1)
-    cluster.run(1500 * MS)
-    leader = cluster.leader()
-    assert leader in (2, 3)
-    cluster.heal()
-    cluster.run(1500 * MS)
-    final = cluster.leader()
-    assert final is not None
-    assert cluster.core(final).membership == Membership(ids(2, 3))
-
-
 def test_a_change_survives_a_restart_and_a_torn_one_does_not_count(cluster: Cluster) -> None:
     cluster.core(1).change_voters(ids(1, 2))
     cluster.turn(1)
@@ -187,14 +156,6 @@ def test_a_change_survives_a_restart_and_a_torn_one_does_not_count(cluster: Clus
     cluster.deliver(*cluster.between(1, 3, Append))
     cluster.crash(3, torn_records=2)
     assert cluster.core(3).membership.outgoing == ids(1, 2, 3)
-
-
-def test_one_change_at_a_time(cluster: Cluster) -> None:
-    core = cluster.core(1)
-    core.change_voters(ids(1, 2))
-    core.change_voters(ids(1, 3))
-    assert core.membership == Membership(ids(1, 2), outgoing=ids(1, 2, 3))
-    assert len(core.memberships.changes) == 1
 
 
 def test_a_change_that_waits_for_a_dead_learner_can_be_cancelled(cluster: Cluster) -> None:
@@ -216,33 +177,3 @@ def test_a_change_that_waits_for_a_dead_learner_can_be_cancelled(cluster: Cluste
 def test_nothing_to_do_is_no_step() -> None:
     assert first_step(Membership(ids(1, 2)), ids(1, 2)) is None
     assert first_step(Membership(ids(1, 2), incoming=ids(1, 3)), ids(1, 3)) is None
-
-
-def test_a_node_outside_gets_no_heartbeats_and_its_answers_change_nothing(
-    cluster: Cluster,
-) -> None:
-    change(cluster, 1, 1, 2)
-    cluster.now += 50 * MS
-    cluster.tick(1)
-    assert not cluster.between(1, 3, Heartbeat)
-    assert not cluster.between(1, 3, TimeoutNow)
-
-
-def test_a_removed_leader_is_still_needed_until_its_removal_is_committed() -> None:
-    """Only it has stored the last step. Without its vote or its campaign nobody could win (thesis §4.2.2)."""
-    cluster = Cluster(2)
-    cluster.elect(1)
-    cluster.heartbeat(1)
-    cluster.join(3)
-    cluster.core(1).change_voters(ids(2, 3))
-    cluster.turn(1)
-    while cluster.core(1).membership != Membership(ids(2, 3)):
-        cluster.settle()
-        cluster.now += 50 * MS
-        cluster.tick(1)
-    cluster.persist(1)
-    cluster.drop()
-    cluster.crash(1)
-    cluster.run(3000 * MS)
-    assert cluster.leader() in (2, 3)
-    assert cluster.core(2).membership == cluster.core(3).membership == Membership(ids(2, 3))

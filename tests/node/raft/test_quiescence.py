@@ -328,15 +328,11 @@ def rest_of(sent: list[Message]) -> list[bool]:
     return [message.quiesce for message in sent if isinstance(message, HeartbeatReply)]
 
 
-def test_a_follower_that_has_everything_agrees_and_is_quiescent_at_once():
-    lone = make_follower(entries=2, commit=2)
+@pytest.mark.parametrize("commit", [2, 1], ids=["it knows the commit", "the offer tells it"])
+def test_a_follower_that_has_everything_agrees_and_is_quiescent_at_once(commit):
+    lone = make_follower(entries=2, commit=commit)
     assert rest_of(lone.step(heartbeat((2, 1), 1, 2, quiesce=True))) == [True]
     assert (lone.core.quiescent, lone.core.next_deadline) == (True, FOREVER)
-
-
-def test_a_follower_that_learns_of_the_last_commit_by_the_offer_agrees():
-    lone = make_follower(entries=2, commit=1)
-    assert rest_of(lone.step(heartbeat((2, 1), 1, 2, quiesce=True))) == [True]
 
 
 def test_a_follower_that_is_not_asked_stays_awake():

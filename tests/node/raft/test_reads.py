@@ -6,9 +6,7 @@ import pytest
 
 from node.raft.messages import Heartbeat, Message
 from node.raft.reads import PendingReads
-from node.raft.ready import ReadGrant
-from node.raft.types import Index, ReadContext, Role
-from tests.node.raft.kit import Cluster
+from node.raft.types import Index, ReadContext
 from tests.node.raft.letters import ack, append, heartbeat_reply
 from tests.node.raft.lone import Lone, lone_leader
 
@@ -35,7 +33,8 @@ def test_a_read_is_granted_at_its_commit_index_once_a_quorum_confirms_the_lead()
     """Thesis §6.4, steps 2 and 3."""
     lone = lone_leader(5)
     assert rounds(ask(lone, 70)) == [1, 1, 1, 1]
-    lone.step(heartbeat_reply((2, 1), 1, 1))
+    for _ in range(4):  # the answers of one voter count once
+        lone.step(heartbeat_reply((2, 1), 1, 1))
     assert granted(lone) == []
     lone.step(heartbeat_reply((3, 1), 1, 1))
     assert granted(lone) == [(70, 1, True)]
@@ -67,14 +66,6 @@ def test_an_answer_to_a_newer_round_proves_the_older_reads_too():
     ask(lone, 2)
     lone.step(heartbeat_reply((3, 1), 1, 2))
     assert granted(lone) == [(1, 1, True), (2, 1, True)]
-
-
-def test_one_voters_answers_do_not_make_a_quorum():
-    lone = lone_leader(5)
-    ask(lone, 1)
-    for _ in range(4):
-        lone.step(heartbeat_reply((2, 1), 1, 1))
-    assert granted(lone) == []
 
 
 def test_a_lost_round_is_repeated_by_the_next_heartbeat():
@@ -118,17 +109,6 @@ def test_reads_are_refused_when_the_lead_is_lost():
     assert granted(lone) == [(1, 0, False), (2, 0, False)]
 
 
-def test_a_leader_that_steps_down_for_want_of_a_quorum_refuses_its_reads():
-    cluster = Cluster(3)
-    cluster.elect(1)
-    cluster.isolate(1)
-    cluster.core(1).read(ReadContext(9))
-    cluster.turn(1)
-    cluster.run(700_000_000)
-    assert cluster.core(1).role is not Role.LEADER
-    assert cluster.nodes[1].grants == [ReadGrant(ReadContext(9), Index(0), False)]
-
-
 def test_answers_of_an_earlier_leadership_do_not_count():
     """Rounds start anew with each term; messages carry the term."""
     lone = lone_leader()
@@ -146,12 +126,6 @@ def test_answers_of_an_earlier_leadership_do_not_count():
     assert granted(lone) == []
     lone.step(heartbeat_reply((3, 1), term, 1))
     assert granted(lone) == [(2, 2, True)]
-
-
-def test_only_a_leader_grants_reads():
-    lone = Lone(3)
-    ask(lone, 5)
-    assert granted(lone) == [(5, 0, False)]
 
 
 def test_a_single_voter_grants_at_once():

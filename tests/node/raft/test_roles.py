@@ -10,9 +10,8 @@ import pytest
 
 import node.raft
 from node.raft import all_roles, candidate, core, leader
-from node.raft.roles import TRANSITIONS, Event
-from node.raft.types import NO_NODE, Role
-from tests.node.raft.kit import Cluster
+from node.raft.roles import TRANSITIONS
+from node.raft.types import NO_NODE
 from tests.node.raft.transcript_files import PAGE, SCENARIOS, perform
 
 EDGES = {
@@ -59,11 +58,3 @@ def test_the_scenarios_take_every_transition_of_the_table_and_no_other(monkeypat
         if path.stem not in ("clients", "disk"):
             perform(path.read_text(encoding="utf-8"))
     assert taken == EDGES
-
-
-def test_a_leader_that_hears_another_leader_of_its_term_fails_an_assertion():
-    cluster = Cluster(3)
-    cluster.elect(1)
-    with pytest.raises(AssertionError, match="a leader has no transition for this: it hears"):
-        all_roles.change_role(cluster.core(1), Event.LEADER_HEARD, cluster.now, 2)
-    assert cluster.core(1).role is Role.LEADER

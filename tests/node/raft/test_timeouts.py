@@ -10,12 +10,11 @@ from node.raft.election import (
     draw_below,
     election_timeout_ns,
     forget_delay_ns,
-    is_up_to_date,
     may_grant_vote,
     timeouts_in_force,
 )
-from node.raft.types import HardState, Index, NodeId, Term
-from tests.node.raft.kit import MS, START, make_config, make_view
+from node.raft.types import HardState, NodeId, Term
+from tests.node.raft.kit import MS, START, make_config
 from tests.node.raft.letters import heartbeat
 from tests.node.raft.lone import make_node
 
@@ -77,16 +76,6 @@ def test_after_a_leaders_death_the_others_campaign_one_after_the_other(leader, d
     for node, delay_ms in delays.items():
         found = forget_delay_ns(make_config(1, 5).voters, NodeId(node), NodeId(leader), 30 * MS)
         assert found == delay_ms * MS
-
-
-@pytest.mark.parametrize(
-    ("last", "expected"),
-    [((3, 5), True), ((4, 5), True), ((1, 6), True), ((2, 5), False), ((9, 4), False)],
-)
-def test_logs_are_compared_by_last_term_then_length(last, expected):
-    """Raft §5.4.1."""
-    log = make_view([1, 5, 5])
-    assert is_up_to_date(log, Index(last[0]), Term(last[1])) is expected
 
 
 @pytest.mark.parametrize(

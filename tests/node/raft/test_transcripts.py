@@ -20,7 +20,6 @@ def headings(path: Path) -> list[tuple[str, str]]:
     return re.findall(r"(?m)^## (.*?) \(([^()]*)\)$", text)
 
 
-@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("path", SCENARIOS, ids=[path.stem for path in SCENARIOS])
 def test_a_scenario_happens_as_it_is_written(path: Path) -> None:
     written = path.read_text(encoding="utf-8")
