@@ -128,6 +128,13 @@ def opened(fs: MemoryDisk, policy: SyncPolicy = SMALL) -> Iterator[Log]:
     log.abort()
 
 
+def reopen(fs: MemoryDisk) -> Recovered:
+    """Open, leave at once, and return what was found."""
+    log, found = open_log(fs)
+    log.abort()
+    return found
+
+
 def batch(base: int, count: int = 1, *, group: int = 0, term: int = 1, size: int = 100) -> Record:
     """Return a batch whose entries say who they are."""
     entries = [
@@ -187,3 +194,31 @@ def overwrite(fs: MemoryDisk, path: str, data: bytes, offset: int) -> MemoryDisk
     content[offset : offset + len(data)] = data
     fs.put(path, bytes(content))
     return fs
+
+
+class Refusal:
+    """Makes one kind of change fail, from the `nth` on, until it is lifted."""
+
+    def __init__(self, operation: str, code: int, nth: int = 1) -> None:
+        self.operation = operation
+        self.code = code
+        self.left = nth
+        self.lifted = False
+        self.refused = 0
+
+    def __call__(self, operation: str, path: str) -> None:
+        if operation != self.operation or self.lifted:
+            return
+        self.left -= 1
+        if self.left <= 0:
+            self.refused += 1
+            raise OSError(self.code, f"injected at {operation}")
+
+
+def copy_of(fs: MemoryDisk) -> MemoryDisk:
+    """Return a new disk with the same files."""
+    copy = MemoryDisk()
+    copy.directories |= fs.directories
+    for path in fs.names:
+        copy.put(path, fs.read(path))
+    return copy

@@ -13,6 +13,7 @@ from tests.wal.support import (
     fill_segments,
     open_log,
     opened,
+    reopen,
     spans,
     wal_names,
 )
@@ -67,8 +68,7 @@ def test_the_hard_state_of_a_quiet_group_is_in_every_checkpoint(fs: MemoryDisk) 
         log.append([hard_state_record(7, 3, 2, b"config"), *QUIET])
         one_busy_group(fs, log)
         log.append_again(QUIET)
-    log, found = open_log(fs)
-    log.abort()
+    found = reopen(fs)
     quiet = found.groups[7]
     assert (quiet.term, quiet.vote, quiet.config) == (3, 2, b"config")
     assert spans(found, 7) == [(3, index, index) for index in range(1, 6)]
@@ -120,8 +120,7 @@ def test_copies_in_any_order_over_segments_that_are_gone_are_put_in_order(fs: Me
     log.append([truncate_record(7, 3)])
     log.append([batch(3, group=7, term=4)])
     log.abort()
-    log, found = open_log(fs)
-    log.abort()
+    found = reopen(fs)
     assert spans(found, 7) == [(3, 1, 1), (3, 2, 2), (4, 3, 3)]
 
 
@@ -146,10 +145,9 @@ def test_a_copy_whose_segment_is_missing_is_missed(fs: MemoryDisk) -> None:
     ],
 )
 def test_what_is_missing_of_a_tail_that_was_copied_in_halves_is_named(
-    halves: tuple[list[int], list[int]], missing: str
+    fs: MemoryDisk, halves: tuple[list[int], list[int]], missing: str
 ) -> None:
     """Each half lies in a segment of its own, and the first of these is gone."""
-    fs = MemoryDisk()
     with opened(fs) as log:
         log.append(QUIET)
         following = one_busy_group(fs, log)
@@ -169,6 +167,7 @@ def test_what_is_missing_of_a_tail_that_was_copied_in_halves_is_named(
         ([truncate_record(7, 4)], QUIET[3:4], "a copy of the batch at index 4"),
         ([], [batch(6, group=7)], "a copy of the batch at index 6"),
         ([], [hard_state_record(7, 3, 1)], "only batches"),
+        ([], [batch(2, 2, group=7, term=3)], "group 7: a batch at index 2 overwrites the log"),
     ],
 )
 def test_what_is_not_live_is_not_appended_again(
@@ -181,13 +180,6 @@ def test_what_is_not_live_is_not_appended_again(
         with pytest.raises(ValueError, match=reason):
             log.append_again(copy)
         log.append([batch(1, group=8)])
-
-
-def test_two_batches_in_one_are_no_copy_of_either() -> None:
-    with opened(MemoryDisk()) as log:
-        log.append(QUIET)
-        with pytest.raises(ValueError, match="group 7: a batch at index 2 overwrites the log"):
-            log.append_again([batch(2, 2, group=7, term=3)])
 
 
 def test_a_batch_that_lies_in_the_log_already_is_no_append() -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -54,9 +56,7 @@ def test_an_implementation_that_differs_is_not_chosen(
 
 
 def test_without_a_fast_wheel_the_reference_is_used(monkeypatch: pytest.MonkeyPatch) -> None:
-    def missing() -> Checksum:
-        raise ImportError("no wheel")
-
+    missing = Mock(side_effect=ImportError("no wheel"))
     monkeypatch.setattr(checksum, "_CANDIDATES", {"missing": missing})
     assert checksum.choose() == ("crcmod", checksum.reference)
 

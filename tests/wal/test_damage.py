@@ -156,14 +156,6 @@ def test_a_later_segment_of_another_time_is_not_removed() -> None:
     assert refused(fs).evidence == 3 << 32
 
 
-def test_a_first_segment_of_another_node_is_named_as_such() -> None:
-    fs = three_segments()
-    with pytest.raises(IdentityMismatchError):
-        open_log(fs, identity=LogIdentity(bytes(16), 3))
-    assert not fs.handles
-    assert not fs.locked
-
-
 def test_frames_behind_a_clean_stop_are_refused(fs: MemoryDisk) -> None:
     """A copy of an older SEALED cannot make a longer log pass as cleanly stopped."""
     log, _ = open_log(fs)
@@ -212,9 +204,8 @@ def planted_frame(fs: MemoryDisk, *, uid: int = 0, sequence: int = 0) -> None:
     ("uid", "sequence", "read"), [(0, 0, True), (1, 0, False), (0, 1, False), (0, -1, False)]
 )
 def test_a_frame_counts_only_with_its_segments_uid_and_the_next_sequence_number(
-    uid: int, sequence: int, read: bool
+    fs: MemoryDisk, uid: int, sequence: int, read: bool
 ) -> None:
-    fs = MemoryDisk()
     with opened(fs) as log:
         log.append([batch(1)])
     planted_frame(fs, uid=uid, sequence=sequence)

@@ -7,13 +7,16 @@ import os
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import psutil
 import pytest
 
+from tests.support.waiting import until
 from tests.wal.gate import PATIENCE_S, Gate
-from tests.wal.support import DIRECTORY, IDENTITY, SMALL, batch, open_log, spans
+from tests.wal.support import DIRECTORY, IDENTITY, SMALL, Refusal, batch, open_log, spans
 from wal import (
     AppendHandle,
     LockedError,
@@ -29,7 +32,7 @@ from wal.faults.memory_disk import MemoryDisk
 
 @contextmanager
 def threaded(fs: MemoryDisk, policy: SyncPolicy = SMALL) -> Iterator[Log]:
-    log, _ = Log.open(fs, DIRECTORY, IDENTITY, OpenOptions(policy, ThreadDriver))
+    log, _ = Log.open(fs, DIRECTORY, IDENTITY, OpenOptions(policy))
     log.append([batch(1)]).wait(PATIENCE_S)
     yield log
     log.abort()
@@ -57,8 +60,9 @@ def test_what_gathers_while_the_disk_syncs_shares_the_next_sync() -> None:
         assert stats.durable == stats.head
 
 
-def test_handles_complete_in_the_order_of_their_appends_and_on_the_logs_thread() -> None:
-    with threaded(Gate(), SyncPolicy(65536, 4096, job_records_max=3)) as log:
+@pytest.mark.parametrize(("driver", "thread"), [("thread", "wal"), ("pipeline", "wal-sync")])
+def test_handles_complete_in_order_on_the_syncing_thread(driver: str, thread: str) -> None:
+    with threaded(Gate(), replace(SMALL, driver=driver, job_records_max=3)) as log:
         told: list[object] = []
         threads: set[str] = set()
         done = threading.Event()
@@ -66,15 +70,15 @@ def test_handles_complete_in_the_order_of_their_appends_and_on_the_logs_thread()
         def on_complete(handles: Sequence[AppendHandle]) -> None:
             threads.add(threading.current_thread().name)
             told.extend(handle.context for handle in handles)
-            if told[-1] == 99:
+            if told[-1] == 200:
                 done.set()
 
         log.on_complete = on_complete
-        for index in range(2, 100):
-            log.append([batch(index)], context=index)
+        for index in range(2, 201):
+            log.append([batch(index, size=900)], context=index)
         assert done.wait(PATIENCE_S)
-        assert told == list(range(2, 100))
-        assert threads == {"wal"}
+        assert told == list(range(2, 201))
+        assert threads == {thread}
 
 
 def test_an_append_of_many_records_completes_once_when_the_last_is_durable() -> None:
@@ -132,10 +136,7 @@ def test_one_failed_sync_fails_all_waiting_callers() -> None:
         fs.await_one()
         handles += [log.append([batch(index)]) for index in range(3, 6)]
 
-        def fail(operation: str, path: str) -> None:
-            raise OSError(errno.EIO, "injected")
-
-        fs.before = fail
+        fs.before = Mock(side_effect=OSError(errno.EIO, "injected"))
         fs.syncs = 0
         # The sync at the gate passes; the next job fails.
         fs.open_gate()
@@ -148,20 +149,12 @@ def test_one_failed_sync_fails_all_waiting_callers() -> None:
             log.append([batch(9)])
 
 
-def test_with_a_full_disk_callers_wait_for_space() -> None:
-    fs = MemoryDisk()
-    refused = threading.Event()
-
-    def no_space(operation: str, path: str) -> None:
-        if operation == "pwritev":
-            refused.set()
-            raise OSError(errno.ENOSPC, "injected")
-
+def test_with_a_full_disk_callers_wait_for_space(fs: MemoryDisk) -> None:
     with threaded(fs) as log:
-        fs.before = no_space
+        fs.before = refusal = Refusal("pwritev", errno.ENOSPC)
         handle = log.append([batch(2)])
-        assert refused.wait(PATIENCE_S)
-        fs.before = lambda operation, path: None
+        until(lambda: refusal.refused)
+        refusal.lifted = True
         # The job may not be put aside yet: `retry` is repeated, as a node does.
         while not handle.durable:
             log.retry()
@@ -175,10 +168,7 @@ def test_with_a_full_disk_callers_wait_for_space() -> None:
 def test_no_caller_waits_for_a_thread_that_has_ended(where: str) -> None:
     fs = Gate()
     with threaded(fs) as log:
-
-        def fail(*_: object) -> None:
-            raise ZeroDivisionError("planted")
-
+        fail = Mock(side_effect=ZeroDivisionError("planted"))
         fs.close_gate()
         first = log.append([batch(2)], context="first")
         fs.await_one()
@@ -317,10 +307,7 @@ def test_names_are_handled_as_the_protocol_says(tmp_path: Path) -> None:
 def test_a_lock_that_cannot_name_its_owner_is_still_a_lock(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def full(*_: object) -> int:
-        raise OSError(errno.ENOSPC, "injected")
-
-    monkeypatch.setattr(os, "pwrite", full)
+    monkeypatch.setattr(os, "pwrite", Mock(side_effect=OSError(errno.ENOSPC, "injected")))
     lock = OsFilesystem().lock(str(tmp_path / "LOCK"))
     with pytest.raises(LockedError, match="in use by process unknown"):
         OsFilesystem().lock(str(tmp_path / "LOCK"))
@@ -330,10 +317,7 @@ def test_a_lock_that_cannot_name_its_owner_is_still_a_lock(
 def test_a_lock_that_fails_leaves_no_file_open(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def broken(fd: int, operation: int) -> None:
-        raise OSError(errno.ENOLCK, "injected")
-
-    monkeypatch.setattr("fcntl.flock", broken)
+    monkeypatch.setattr("fcntl.flock", Mock(side_effect=OSError(errno.ENOLCK, "injected")))
     before = psutil.Process().num_fds()
     with pytest.raises(OSError, match="injected"):
         OsFilesystem().lock(str(tmp_path / "LOCK"))

@@ -6,6 +6,7 @@ import errno
 import itertools
 import random
 from collections.abc import Callable, Sequence
+from unittest.mock import Mock
 
 import pytest
 
@@ -14,12 +15,14 @@ from tests.wal.support import (
     DIRECTORY,
     IDENTITY,
     SMALL,
+    Refusal,
     StepDriver,
     batch,
     cut_power,
     fill_segments,
     open_log,
     opened,
+    reopen,
     spans,
     wal_names,
 )
@@ -47,32 +50,6 @@ from wal.faults.memory_disk import MemoryDisk, MemoryFile
 from wal.frame import fields_of, record_of, release_record, truncate_record
 from wal.recovery import cut
 
-
-class Refusal:
-    """Makes one kind of change fail, from the `nth` on, until it is lifted."""
-
-    def __init__(self, operation: str, code: int, nth: int = 1) -> None:
-        self.operation = operation
-        self.code = code
-        self.left = nth
-        self.lifted = False
-        self.refused = 0
-
-    def __call__(self, operation: str, path: str) -> None:
-        if operation != self.operation or self.lifted:
-            return
-        self.left -= 1
-        if self.left <= 0:
-            self.refused += 1
-            raise OSError(self.code, f"injected at {operation}")
-
-
-def reopened(fs: MemoryDisk) -> list[tuple[int, int, int]]:
-    log, found = open_log(fs)
-    log.abort()
-    return spans(found)
-
-
 # ---- no space ----------------------------------------------------------------------------
 
 
@@ -99,7 +76,7 @@ def test_a_full_disk_delays_records_and_loses_none(operation: str, nth: int) -> 
     assert not log.disk_full
     assert all(handle.durable for handle in handles)
     log.abort()
-    assert reopened(fs) == [(1, index, index) for index in range(1, 25)]
+    assert spans(reopen(fs)) == [(1, index, index) for index in range(1, 25)]
 
 
 def test_a_disk_that_fills_up_really_is_survived_and_reading_goes_on(fs: MemoryDisk) -> None:
@@ -175,7 +152,7 @@ def test_a_log_can_be_opened_on_a_full_disk(fs: MemoryDisk) -> None:
     assert log.disk_full
     assert not log.seal_and_close()
     fs.capacity = None
-    assert reopened(fs) == [(1, 1, 1), (1, 2, 2)]
+    assert spans(reopen(fs)) == [(1, 1, 1), (1, 2, 2)]
 
 
 # ---- a failed sync -----------------------------------------------------------------------
@@ -362,10 +339,7 @@ def test_a_release_is_taken_behind_a_full_queue_because_it_frees_space() -> None
 def test_a_bug_under_the_inline_driver_ends_the_log_instead_of_leaving_it_deaf(fs):
     log, _ = open_log(fs)
 
-    def fail(operation: str, path: str) -> None:
-        raise ZeroDivisionError("planted")
-
-    fs.before = fail
+    fs.before = Mock(side_effect=ZeroDivisionError("planted"))
     with pytest.raises(ZeroDivisionError):
         log.append([batch(1)])
     fs.before = lambda operation, path: None
@@ -418,7 +392,7 @@ def test_an_open_that_fails_leaves_nothing_open_or_locked(fs: MemoryDisk, operat
     assert not fs.handles
     assert not fs.locked
     fs.before = lambda operation, path: None
-    assert len(reopened(fs)) == 9
+    assert len(spans(reopen(fs))) == 9
 
 
 def test_an_open_whose_driver_cannot_start_leaves_nothing_open_or_locked() -> None:

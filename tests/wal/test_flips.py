@@ -9,7 +9,16 @@ from collections.abc import Iterator
 import pytest
 
 from tests.wal.stepped import step_log
-from tests.wal.support import DIRECTORY, IDENTITY, batch, fill_segments, open_log, spans, wal_names
+from tests.wal.support import (
+    DIRECTORY,
+    IDENTITY,
+    batch,
+    copy_of,
+    fill_segments,
+    open_log,
+    spans,
+    wal_names,
+)
 from wal import CorruptLogError, hard_state_record, recover
 from wal.faults.memory_disk import MemoryDisk
 from wal.frame import FRAME_BYTES_MIN
@@ -112,8 +121,7 @@ def test_a_flip_under_an_open_log_is_never_served() -> None:
 def test_a_torn_tail_is_cut_before_anything_is_appended() -> None:
     fs = small_log()
     for frame in frames(fs)[-3:]:
-        copy = MemoryDisk()
-        copy.put(FIRST, fs.read(FIRST))
+        copy = copy_of(fs)
         copy.flip(FIRST, (frame.position & 0xFFFF_FFFF) + 97)
         log, found = open_log(copy)
         following = found.groups[0].last_index + 1
@@ -125,8 +133,7 @@ def test_a_torn_tail_is_cut_before_anything_is_appended() -> None:
 
 
 @pytest.mark.long(1, core=True)
-def test_after_a_clean_stop_a_flip_at_any_byte_is_corruption() -> None:
-    fs = MemoryDisk()
+def test_after_a_clean_stop_a_flip_at_any_byte_is_corruption(fs: MemoryDisk) -> None:
     log, _ = open_log(fs)
     log.append([hard_state_record(0, 3, 2), batch(1, 2, size=31)])
     log.append([batch(3, size=50)])
@@ -149,8 +156,7 @@ def test_after_a_clean_stop_a_flip_at_any_byte_is_corruption() -> None:
     assert recover(fs, DIRECTORY, IDENTITY).sealed, "every flip was taken back"
 
 
-def test_after_a_clean_stop_nothing_may_be_missing() -> None:
-    fs = MemoryDisk()
+def test_after_a_clean_stop_nothing_may_be_missing(fs: MemoryDisk) -> None:
     log, _ = open_log(fs)
     fill_segments(log, 1, 9)
     assert log.seal_and_close()
@@ -181,8 +187,7 @@ def test_after_a_clean_stop_nothing_may_be_missing() -> None:
     assert "damaged" in refused_with({"SEALED": pristine["SEALED"] + b"\0"})
 
 
-def test_a_flip_in_an_older_segment_is_corruption_wherever_it_is() -> None:
-    fs = MemoryDisk()
+def test_a_flip_in_an_older_segment_is_corruption_wherever_it_is(fs: MemoryDisk) -> None:
     log, _ = open_log(fs)
     fill_segments(log, 1, 20)
     log.abort()

@@ -24,6 +24,7 @@ from tests.wal.support import (
     open_log,
     opened,
     overwrite,
+    reopen,
     spans,
     wal_names,
 )
@@ -124,6 +125,7 @@ def test_a_log_belongs_to_one_node_of_one_cluster(fs: MemoryDisk) -> None:
         with pytest.raises(IdentityMismatchError, match="belongs to node n3"):
             open_log(fs, identity=stranger)
         assert fs.read(FIRST) == before
+        assert not fs.handles
         assert not fs.locked
     assert spans(recover(fs, DIRECTORY)) == [(1, 1, 1)], "without an identity, any may be read"
 
@@ -158,9 +160,8 @@ def newer_seal(fs: MemoryDisk) -> None:
 
 @pytest.mark.parametrize("make_newer", [newer_record, newer_checkpoint, newer_seal])
 def test_a_newer_format_is_refused_and_left_alone(
-    make_newer: Callable[[MemoryDisk], None],
+    fs: MemoryDisk, make_newer: Callable[[MemoryDisk], None]
 ) -> None:
-    fs = MemoryDisk()
     with opened(fs) as log:
         log.append([batch(1)])
     make_newer(fs)
@@ -392,18 +393,12 @@ def stop_cleanly_twice(fs: MemoryDisk) -> None:
 
 
 def roll_release_and_recycle(fs: MemoryDisk) -> None:
-    following = next_index(open_and_close(fs))
+    following = next_index(reopen(fs))
     log, _ = open_log(fs)
     for _ in range(4):
         following = fill_segments(log, following, 2, size=30_000)
         log.release(0, following - 2, 1)
     log.abort()
-
-
-def open_and_close(fs: MemoryDisk) -> Recovered:
-    log, found = open_log(fs)
-    log.abort()
-    return found
 
 
 @pytest.mark.long(1, core=True)

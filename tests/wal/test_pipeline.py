@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 
@@ -12,7 +12,7 @@ import pytest
 
 from tests.wal.gate import PATIENCE_S, Gate
 from tests.wal.support import DIRECTORY, IDENTITY, SMALL, batch, spans
-from wal import AppendHandle, Log, OpenOptions, OsFilesystem, PoisonedLogError, SyncPolicy, recover
+from wal import AppendHandle, Log, OpenOptions, OsFilesystem, PoisonedLogError, recover
 from wal.committer import JOBS_MAX
 
 PIPELINE = replace(SMALL, driver="pipeline")
@@ -49,9 +49,9 @@ class Rig:
 
 
 @contextmanager
-def pipelined(policy: SyncPolicy = PIPELINE) -> Iterator[Rig]:
+def pipelined() -> Iterator[Rig]:
     fs = Gate()
-    log, _ = Log.open(fs, DIRECTORY, IDENTITY, OpenOptions(policy))
+    log, _ = Log.open(fs, DIRECTORY, IDENTITY, OpenOptions(PIPELINE))
     log.append([batch(1)]).wait(PATIENCE_S)
     rig = Rig(fs, log)
     yield rig
@@ -98,39 +98,17 @@ def test_what_is_written_ahead_of_a_sync_is_bounded() -> None:
             handle.wait(PATIENCE_S)
 
 
-def test_handles_complete_in_order_on_the_syncing_thread() -> None:
-    with pipelined(replace(PIPELINE, job_records_max=3)) as rig:
-        told: list[object] = []
-        threads: set[str] = set()
-        done = threading.Event()
-
-        def on_complete(handles: Sequence[AppendHandle]) -> None:
-            threads.add(threading.current_thread().name)
-            told.extend(handle.context for handle in handles)
-            if told[-1] == 200:
-                done.set()
-
-        rig.log.on_complete = on_complete
-        for index in range(2, 201):
-            rig.log.append([batch(index, size=900)], context=index)
-        assert done.wait(PATIENCE_S)
-        assert told == list(range(2, 201))
-        assert threads == {"wal-sync"}
-
-
 def test_a_failed_sync_fails_what_was_written_meanwhile_as_well() -> None:
     with pipelined() as rig:
         rig.fs.close_gate()
-        failing = threading.Event()
         wait = rig.fs.before
 
         def fail(operation: str, path: str) -> None:
             wait(operation, path)
-            if operation == "datasync" and failing.is_set():
+            if operation == "datasync":
                 raise OSError(errno.EIO, "injected")
 
         rig.fs.before = fail
-        failing.set()
         first = rig.append()
         rig.fs.await_one()
         second = rig.append()

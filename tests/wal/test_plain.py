@@ -19,7 +19,7 @@ from click.testing import CliRunner
 from dashboard.cli.repair.wal import stat
 from tests.support.suites import first_by_default
 from tests.wal.gate import Gate
-from tests.wal.support import SMALL, cut_power
+from tests.wal.support import SMALL, cut_after, cut_power
 from wal import (
     ClosedLogError,
     CorruptLogError,
@@ -82,8 +82,7 @@ def test_a_log_matches_a_list_across_trims_and_restarts(policy, monkeypatch):
     assert not fs.exists(FIRST_SEGMENT)
 
 
-def test_indexes_continue_after_everything_was_trimmed():
-    fs = MemoryDisk()
+def test_indexes_continue_after_everything_was_trimmed(fs):
     for index in (1, 2, 3):
         with opened(fs) as log:
             log.trim(log.last_index)
@@ -98,13 +97,8 @@ def test_indexes_continue_after_everything_was_trimmed():
 def test_a_power_cut_at_any_operation_keeps_or_drops_only_the_call_in_flight():
     for operation in count(1):
         fs = MemoryDisk()
-        log, left = opened(fs, "driver=inline"), iter(range(operation))
-
-        def cut(*_, left=left):
-            if next(left, None) is None:
-                raise PowerCut
-
-        fs.before, after = cut, []
+        log, after = opened(fs, "driver=inline"), []
+        cut_after(fs, operation)
         with suppress(PowerCut):
             for step in range(12):
                 records = [bytes([step]) * 7000] * 3
@@ -213,9 +207,7 @@ def test_a_full_disk_refuses_appends_until_a_trim_frees_space(driver, size):
     assert content(fs) == [(last, bytes(size)), (last + 1, b"again")]
 
 
-def test_a_record_larger_than_a_segment_leaves_space_for_a_trim():
-    fs = MemoryDisk()
-
+def test_a_record_larger_than_a_segment_leaves_space_for_a_trim(fs):
     def fill_disk(operation, path):
         if operation == "rename":  # the record's own segment begins
             fs.capacity = fs.used()
@@ -259,8 +251,7 @@ def test_after_a_failed_sync_the_log_must_be_opened_again():
     assert content(fs)[0] == (1, b"kept")
 
 
-def test_damage_is_reported_and_a_repair_keeps_the_records_behind_a_trimmed_one():
-    fs = MemoryDisk()
+def test_damage_is_reported_and_a_repair_keeps_the_records_behind_a_trimmed_one(fs):
     with opened(fs) as log:
         for record in (b"first", b"second", b"third"):
             log.append(record)
@@ -373,8 +364,7 @@ def test_ctrl_c_at_any_call_of_an_append_or_trim_loses_nothing(driver, request):
     "call",
     first_by_default([Wal.flush, Wal.close, lambda log: log.submit([b"behind a hole"])], core=True),
 )
-def test_the_next_call_reports_submitted_records_that_were_dropped(call):
-    fs = MemoryDisk()
+def test_the_next_call_reports_submitted_records_that_were_dropped(fs, call):
     with opened(fs, "driver=inline") as log:
         log.append_many([b"old", b"kept"])
         fs.capacity = fs.used()
@@ -397,8 +387,7 @@ def test_close_reports_a_failed_submit_unless_its_wait_did(is_awaited):
             pending.wait() if is_awaited else log.close()
 
 
-def test_polling_a_submit_finds_new_space_and_makes_its_records_visible():
-    fs = MemoryDisk()
+def test_polling_a_submit_finds_new_space_and_makes_its_records_visible(fs):
     with opened(fs, "driver=inline") as log:
         fs.capacity = fs.used()
         pending = log.submit([bytes(100_000)])
@@ -408,8 +397,7 @@ def test_polling_a_submit_finds_new_space_and_makes_its_records_visible():
         assert log.last_index == 1
 
 
-def test_a_queue_reads_a_large_append_only_once(monkeypatch):
-    fs = MemoryDisk()
+def test_a_queue_reads_a_large_append_only_once(fs, monkeypatch):
     with opened(fs, "driver=inline") as log:
         log.append_many(b"%d" % index for index in range(1, 51))
         monkeypatch.setattr(fs, "open_read", Mock(wraps=fs.open_read))
@@ -419,8 +407,7 @@ def test_a_queue_reads_a_large_append_only_once(monkeypatch):
         assert fs.open_read.call_count == 1
 
 
-def test_a_replay_continues_when_a_tight_disk_shortens_its_trimmed_segment():
-    fs = MemoryDisk()
+def test_a_replay_continues_when_a_tight_disk_shortens_its_trimmed_segment(fs):
     policy = "segment_bytes=256KiB,fill_step_bytes=64KiB,reserve_bytes=8KiB,driver=inline"
     with opened(fs, policy) as log:
         for _ in range(8):

@@ -16,6 +16,7 @@ from tests.wal.support import (
     IDENTITY,
     POLICIES,
     SMALL,
+    Refusal,
     batch,
     cut_power,
     open_log,
@@ -452,17 +453,11 @@ def test_calls_are_counted_where_they_are_made(tmp_path: Path) -> None:
 @pytest.mark.parametrize("name", ["o_dsync", "direct", "pipeline", "buffered"])
 def test_a_full_disk_keeps_the_job_under_every_policy(name: str) -> None:
     rig = Rig(f"{POLICIES[name]},prepare=append")
-    full = True
-
-    def no_space(operation: str, path: str) -> None:
-        if operation == "pwritev" and full:
-            raise OSError(errno.ENOSPC, "injected")
-
-    rig.fs.before = no_space
+    rig.fs.before = refusal = Refusal("pwritev", errno.ENOSPC)
     handles = rig.append(2)
     rig.pump()
     assert rig.log.disk_full
-    full = False
+    refusal.lifted = True
     rig.log.retry()
     rig.pump()
     assert all(handle.complete for handle in handles)

@@ -86,9 +86,8 @@ def test_the_disk_is_full_until_the_reserve_is_whole_again(fs: MemoryDisk) -> No
 
 
 def test_spare_files_are_given_up_when_only_the_reserve_of_the_disk_is_free(
-    monkeypatch: pytest.MonkeyPatch,
+    fs: MemoryDisk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    fs = MemoryDisk()
     log, _ = open_log(fs, policy=replace(SMALL, spare_segments_max=4))
     following = fill_segments(log, 1, 40)
     log.release(0, following - 1, 1)
@@ -196,8 +195,7 @@ def test_a_large_record_does_not_leave_an_idle_log_without_its_reserve(size: int
     [[100_000], [1] * 1_000, [SMALL.segment_bytes - 5_000, SMALL.reserve - 400]],
     ids=["its own segment", "many in one write", "as large as the spare"],
 )
-def test_batches_that_begin_a_segment_leave_space_for_deletes_and_a_release(sizes):
-    fs = MemoryDisk()
+def test_batches_that_begin_a_segment_leave_space_for_deletes_and_a_release(fs, sizes):
     log, _ = open_log(fs)
     log.append([batch(1)])
     fs.before = lambda operation, _: operation == "rename" and fill(fs)

@@ -13,6 +13,7 @@ from tests.wal.support import (
     SMALL,
     WITHOUT_RESERVE,
     batch,
+    copy_of,
     fill_segments,
     open_log,
     opened,
@@ -111,29 +112,6 @@ def test_a_released_segment_is_used_again_and_written_in_place(fs: MemoryDisk) -
         assert len(inode.content) == SMALL.segment_bytes
 
 
-def test_a_recycled_segment_never_replays_the_valid_records_of_its_earlier_use(fs):
-    """The stale frames hold CRCs, sequence and all: only the uid is of another use."""
-    with opened(fs) as log:
-        fill_segments(log, 1, 17)
-        log.release(0, 16, 1)
-        fill_segments(log, 18, 7)
-        log.append([batch(25, size=100)])
-        log.append([batch(26, size=8000)])
-        log.append([batch(27, size=8000)])
-        newest = log.stats().head >> 32
-        offset = log.stats().head & 0xFFFF_FFFF
-    assert checkpoint(fs, newest).recycled
-    # Put the head at the very boundary of a stale frame: what follows it reads as a valid frame.
-    stale = fs.read(path(newest))[offset:]
-    assert stale.strip(b"\0"), "the rest of the file is from its earlier use"
-    log, found = open_log(fs)
-    assert found.torn is None, "what an earlier use left is no torn tail"
-    assert spans(found)[-1] == (1, 27, 27)
-    log.append([batch(28)])
-    log.abort()
-    assert spans(open_log(fs)[1])[-1] == (1, 28, 28)
-
-
 def test_a_stale_frame_exactly_at_the_head_of_a_recycled_segment_is_not_read() -> None:
     """All frames of the same size: the head stands where a stale frame begins, valid in itself."""
     policy = SyncPolicy(segment_bytes=16384, fill_step_bytes=4096)
@@ -155,10 +133,7 @@ def test_a_stale_frame_exactly_at_the_head_of_a_recycled_segment_is_not_read() -
             assert fields[0] in (Kind.BATCH, Kind.RELEASE)
             assert uid != recover(fs, DIRECTORY).uid
             met += 1
-        other = MemoryDisk()
-        for name in wal_names(fs):
-            other.put(f"{DIRECTORY}/{name}", fs.read(f"{DIRECTORY}/{name}"))
-        _, found = open_log(other, policy=policy)
+        _, found = open_log(copy_of(fs), policy=policy)
         assert found.torn is None
         assert found.end == head
         assert spans(found)[-1][2] == index

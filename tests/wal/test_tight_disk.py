@@ -12,9 +12,8 @@ from wal.pool import SEGMENT_BYTES_MIN
 from wal.segment import segment_name
 
 
-def test_segments_end_early_while_little_is_free() -> None:
+def test_segments_end_early_while_little_is_free(fs: MemoryDisk) -> None:
     """Only whole segments are given back."""
-    fs = MemoryDisk()
     fs.capacity = 16 * SEGMENT_BYTES_MIN
     log, _ = open_log(fs, policy=SyncPolicy(driver="inline"))
     for index in range(1, 9):
@@ -28,8 +27,7 @@ def test_segments_end_early_while_little_is_free() -> None:
     assert log.head_number == before
 
 
-def test_a_spare_file_is_used_whole_however_little_is_free() -> None:
-    fs = MemoryDisk()
+def test_a_spare_file_is_used_whole_however_little_is_free(fs: MemoryDisk) -> None:
     policy = SyncPolicy(4 * SEGMENT_BYTES_MIN, driver="inline")
     log, _ = open_log(fs, policy=policy)
     following = fill_segments(log, 1, 25, size=SEGMENT_BYTES_MIN // 2)
@@ -44,9 +42,8 @@ def test_a_spare_file_is_used_whole_however_little_is_free() -> None:
 
 
 def test_without_room_no_released_file_is_kept_and_nothing_is_prepared_ahead(
-    monkeypatch: pytest.MonkeyPatch,
+    fs: MemoryDisk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    fs = MemoryDisk()
     log, _ = open_log(fs, policy=WITHOUT_RESERVE)
     monkeypatch.setattr(fs, "space", lambda path: Space(1 << 30, 1 << 30))
     log.look_at_disk()

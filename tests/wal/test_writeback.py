@@ -45,8 +45,7 @@ def test_what_is_not_synced_is_seen_and_lost(wary: Rig) -> None:
     assert file.size() == 6
     assert wary.cache is not None
     assert wary.cache.unsynced.writes == 1
-    after = cut(wary)
-    assert after.fs.open_read(after.path("a")).pread(10, 0) == b"kept"
+    assert cut(wary).fs.open_read(wary.path("a")).pread(10, 0) == b"kept"
 
 
 def test_a_created_file_is_lost_without_a_sync_of_its_directory(wary: Rig) -> None:
@@ -56,8 +55,7 @@ def test_a_created_file_is_lost_without_a_sync_of_its_directory(wary: Rig) -> No
     assert wary.fs.listdir(wary.wal) == ["a"]
     assert not cut(wary).fs.exists(wary.path("a"))
     wary.fs.sync_dir(wary.wal)
-    after = cut(wary)
-    assert after.fs.open_read(after.path("a")).pread(10, 0) == b"content"
+    assert cut(wary).fs.open_read(wary.path("a")).pread(10, 0) == b"content"
 
 
 def test_a_rename_is_lost_without_a_sync_of_its_directory(wary: Rig) -> None:
@@ -130,8 +128,7 @@ def test_after_a_failed_sync_the_next_one_succeeds_and_lies(wary: Rig) -> None:
     file.pwritev([b"bb"], 1)
     file.datasync()
     assert file.pread(4, 0) == b"abba"
-    after = cut(wary)
-    assert after.fs.open_read(after.path("a")).pread(4, 0) == b"\0bb"
+    assert cut(wary).fs.open_read(wary.path("a")).pread(4, 0) == b"\0bb"
 
 
 def test_a_file_opened_with_dsync_is_durable_by_its_writes(wary: Rig) -> None:
@@ -139,8 +136,7 @@ def test_a_file_opened_with_dsync_is_durable_by_its_writes(wary: Rig) -> None:
     wary.fs.sync_dir(wary.wal)
     file = wary.fs.open_tuned(wary.path("a"), FileMode(dsync=True))
     file.pwritev([b"durable"], 0)
-    after = cut(wary)
-    assert after.fs.open_read(after.path("a")).pread(10, 0) == b"durable"
+    assert cut(wary).fs.open_read(wary.path("a")).pread(10, 0) == b"durable"
 
 
 def test_what_is_too_much_for_memory_is_written_early(
@@ -168,9 +164,6 @@ def test_no_descriptor_is_left_behind(wary: Rig) -> None:
             wary.fs.unlink(wary.path("new"))
         wary.fs.sync_dir(wary.wal)
     assert psutil.Process().num_fds() == before
-
-
-# Against the simulator's disk, which is another hand's model of the same promise.
 
 
 def test_torn_cuts_keep_all_nothing_and_parts(tmp_path: Path) -> None:

@@ -166,8 +166,7 @@ WRONG_AT_START = {
 
 
 @pytest.mark.parametrize("text", WRONG_FOR_LOG)
-def test_a_log_stays_usable_after_a_wrong_argument(text):
-    fs = MemoryDisk()
+def test_a_log_stays_usable_after_a_wrong_argument(fs, text):
     log, _ = Log.open(fs, "/log", OWNER, OpenOptions(SMALL))
     try:
         log.append([batch_record(0, 1, 1, [b"a", b"b", b"c"])]).wait()
@@ -190,8 +189,7 @@ def test_a_wrong_argument_changes_no_records(text):
 
 
 @pytest.mark.parametrize("text", WRONG_AT_START)
-def test_a_wrong_setting_creates_no_file(text):
-    fs = MemoryDisk()
+def test_a_wrong_setting_creates_no_file(fs, text):
     with pytest.raises((TypeError, ValueError), match=text):
         WRONG_AT_START[text](fs)
     assert (fs.names, fs.directories) == ({}, {"/"})

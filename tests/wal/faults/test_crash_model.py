@@ -9,11 +9,10 @@ life must find the acknowledged records, plus at most a prefix of those that wer
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
 
 import pytest
 
-from tests.support.suites import sized
+from tests.support.suites import first_by_default, sized
 from tests.wal.faults.lives import Lives, LostError
 from tests.wal.support import POLICIES, lie
 from wal import (
@@ -24,12 +23,11 @@ SEEDS_PER_TEST = 30
 SEEDS_PER_POLICY = 12
 
 
-def run(
-    seed: int, prepare: Callable[[Lives], None] = lambda lives: None, *, policy: str = ""
-) -> Counter[str]:
+def run(seed: int, *, policy: str = "", lies: bool = False) -> Counter[str]:
     """Run the lives of one seed; an error names the seed."""
     lives = Lives(seed, policy)
-    prepare(lives)
+    if lies:
+        lie(lives.fs)
     try:
         for _ in range(5):
             lives.live()
@@ -61,20 +59,6 @@ def test_every_policy_keeps_its_promise_whatever_happens_to_the_power(policy: st
 
 
 @pytest.mark.long(1, core=True)
-@pytest.mark.parametrize("policy", ["naive", "o_dsync", "direct, o_dsync", "pipeline", "count"])
-def test_a_disk_that_lies_is_caught_under_other_policies_too(policy: str) -> None:
-    """Each way of making a write durable is on trial: with a disk that does not, data is lost."""
-
-    caught = 0
-    for seed in range(10):
-        try:
-            run(seed, lambda lives: lie(lives.fs), policy=policy)
-        except LostError:
-            caught += 1
-    assert caught >= 6, f"{policy}: noticed in {caught} of 10 runs only"
-
-
-@pytest.mark.long(1, core=True)
 def test_the_lives_of_the_model_are_eventful() -> None:
     """A model that never rolls, tears or fails would prove nothing."""
     happened: Counter[str] = Counter()
@@ -98,16 +82,20 @@ def test_the_lives_of_the_model_are_eventful() -> None:
     assert happened["segments"] > 40 * 5
 
 
-def test_a_disk_that_lies_about_datasync_is_caught_losing_data() -> None:
-    """The control: with a disk that syncs nothing, the same test must fail."""
-
+@pytest.mark.parametrize(
+    "policy",
+    first_by_default(["", "naive", "o_dsync", "direct, o_dsync", "pipeline", "count"], core=True),
+)
+def test_a_disk_that_lies_about_syncs_is_caught_losing_data(policy: str) -> None:
+    """The control: each way of making a write durable must fail with a disk that syncs nothing."""
+    runs, caught_min = (10, 6) if policy else (20, 15)
     caught = 0
-    for seed in range(20):
+    for seed in range(runs):
         try:
-            run(seed, lambda lives: lie(lives.fs))
+            run(seed, policy=policy, lies=True)
         except LostError:
             caught += 1
-    assert caught >= 15, f"the model noticed a lying disk in {caught} of 20 runs only"
+    assert caught >= caught_min, f"noticed in {caught} of {runs} runs only"
 
 
 @pytest.mark.long(30)

@@ -6,6 +6,7 @@ import errno
 import os
 import sys
 import threading
+import time
 from pathlib import Path
 
 import pytest
@@ -15,7 +16,7 @@ from tests.wal.support import batch, open_log, spans
 from wal import CorruptLogError, OsFilesystem
 from wal.faults.faults import FAULTS_MAX, POINTS, DiskFault, FaultBoard
 from wal.faults.filesystem import FaultFilesystem, flip_bit
-from wal.filesystem import FileMode
+from wal.filesystem import File, FileMode
 
 
 @pytest.fixture
@@ -182,11 +183,9 @@ def test_odds_are_drawn_by_the_seed(rig: Rig) -> None:
     assert 10 < sum(pattern(3)) < 54
 
 
-def real_board(root: Path) -> tuple[FaultFilesystem, FaultBoard]:
-    import time
-
+def on_real_time(root: Path) -> tuple[File, FaultBoard]:
     board = FaultBoard(time.monotonic_ns, lambda text: None)
-    return FaultFilesystem(OsFilesystem(), board), board
+    return FaultFilesystem(OsFilesystem(), board).open(str(root / "a"), create=True), board
 
 
 def test_a_write_that_syncs_meets_the_faults_of_syncs_too(rig: Rig) -> None:
@@ -203,10 +202,7 @@ def test_a_write_that_syncs_meets_the_faults_of_syncs_too(rig: Rig) -> None:
 
 
 def test_a_slow_sync_takes_that_much_longer(tmp_path: Path) -> None:
-    import time
-
-    fs, board = real_board(tmp_path)
-    file = fs.open(str(tmp_path / "a"), create=True)
+    file, board = on_real_time(tmp_path)
     board.set(DiskFault("slow", 60_000, delay_ms=30, times=1))
     began = time.monotonic()
     file.datasync()
@@ -216,8 +212,7 @@ def test_a_slow_sync_takes_that_much_longer(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("for_ms", [100, 600_000], ids=["expires", "is healed"])
 def test_a_delay_ends_with_its_fault(tmp_path: Path, for_ms: int) -> None:
-    fs, board = real_board(tmp_path)
-    file = fs.open(str(tmp_path / "a"), create=True)
+    file, board = on_real_time(tmp_path)
     board.set(DiskFault("slow", for_ms, delay_ms=60_000, times=1))
     thread = threading.Thread(target=file.datasync, daemon=True)
     thread.start()
@@ -230,8 +225,7 @@ def test_a_delay_ends_with_its_fault(tmp_path: Path, for_ms: int) -> None:
 
 
 def test_a_stall_ends_when_it_is_healed(tmp_path: Path) -> None:
-    fs, board = real_board(tmp_path)
-    file = fs.open(str(tmp_path / "a"), create=True)
+    file, board = on_real_time(tmp_path)
     board.set(DiskFault("stall", 60_000))
     done = threading.Event()
 
@@ -251,8 +245,7 @@ def test_a_stall_ends_when_it_is_healed(tmp_path: Path) -> None:
 
 
 def test_a_stall_ends_by_itself(tmp_path: Path) -> None:
-    fs, board = real_board(tmp_path)
-    file = fs.open(str(tmp_path / "a"), create=True)
+    file, board = on_real_time(tmp_path)
     board.set(DiskFault("stall", 30))
     file.datasync()
     file.datasync()

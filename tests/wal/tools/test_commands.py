@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 import sys
 import threading
@@ -306,19 +307,9 @@ def test_cwal_dump_prints_entries(tmp_path: Path) -> None:
 # ---- progress ----------------------------------------------------------------------------
 
 
-class Terminal:
-    def __init__(self) -> None:
-        self.text = ""
-
+class Terminal(io.StringIO):
     def isatty(self) -> bool:
         return True
-
-    def write(self, text: str) -> int:
-        self.text += text
-        return len(text)
-
-    def flush(self) -> None:
-        pass
 
 
 @pytest.fixture
@@ -337,12 +328,12 @@ def test_long_work_tells_how_far_it_is_and_takes_the_line_away(
     monkeypatch.setattr(sys, "stderr", terminal)
     with WatchedFilesystem("verifying") as fs:
         fs.advance(1_000_000)
-        assert terminal.text == "", "short work says nothing"
+        assert terminal.getvalue() == "", "short work says nothing"
         clock[0] = 2.0
         file = fs.open_read(f"{node}/wal/00000001.wal")
         assert len(file.pread(100, 0)) == 100
         file.close()
-        assert terminal.text.endswith("verifying: 1 MB, 1 MB/s")
+        assert terminal.getvalue().endswith("verifying: 1 MB, 1 MB/s")
         fs.advance(5_000_000)
-        assert "6 MB" not in terminal.text, "not more often than five times a second"
-    assert terminal.text.endswith("\r\x1b[K")
+        assert "6 MB" not in terminal.getvalue(), "not more often than five times a second"
+    assert terminal.getvalue().endswith("\r\x1b[K")

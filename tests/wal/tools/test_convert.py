@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from tests.wal.cwal.sample import bytes_of
 from tests.wal.model import Model, Workload
 from tests.wal.support import IDENTITY, open_log
+from tests.wal.tool import flip
 from wal import OsFilesystem, RecordHeader, Recovered, batch_record, hard_state_record
 from wal.compression import Codec, compress
 from wal.cwal.convert import FOREIGN_OWNER, from_cwal, is_foreign, to_cwal
@@ -131,12 +132,6 @@ def test_the_entries_of_one_group_are_its_data_decompressed(tmp_path: Path, code
         to_cwal(FS, f"{tmp_path}/log", f"{tmp_path}/g.cwal", group=7)
 
 
-def flipped(path: Path, offset: int) -> None:
-    content = bytearray(path.read_bytes())
-    content[offset] ^= 0x10
-    path.write_bytes(content)
-
-
 @pytest.mark.parametrize("foreign", [False, True])
 @pytest.mark.long(1, core=True)
 def test_a_damaged_file_is_refused_wherever_it_is_damaged(tmp_path: Path, foreign: bool) -> None:
@@ -151,7 +146,7 @@ def test_a_damaged_file_is_refused_wherever_it_is_damaged(tmp_path: Path, foreig
     whole = path.read_bytes()
     step = 1 if len(whole) < 1000 else 41
     for number, offset in enumerate(range(0, len(whole), step)):
-        flipped(path, offset)
+        flip(path, offset)
         with pytest.raises(CwalError, match="--salvage"):
             from_cwal(FS, [str(path)], f"{tmp_path}/out{number}")
         assert not (tmp_path / f"out{number}").exists()
@@ -170,7 +165,7 @@ def _cut_inside(length: int) -> bool:
 
 def test_salvage_takes_what_stands_before_the_damage(tmp_path: Path) -> None:
     (tmp_path / "f.cwal").write_bytes(bytes_of(*ENTRIES))
-    flipped(tmp_path / "f.cwal", len(bytes_of(*ENTRIES[:2])) + 9)
+    flip(tmp_path / "f.cwal", len(bytes_of(*ENTRIES[:2])) + 9)
     done = from_cwal(FS, [f"{tmp_path}/f.cwal"], f"{tmp_path}/log", salvage=True)
     assert done.entries == 2
     assert "CRC" in done.left_out
@@ -187,7 +182,7 @@ def test_salvage_takes_what_stands_before_the_damage(tmp_path: Path) -> None:
 def test_copies_are_read_entry_by_entry(tmp_path: Path) -> None:
     for name, offset in [("a", 9), ("b", 30)]:
         (tmp_path / name).write_bytes(bytes_of(*ENTRIES))
-        flipped(tmp_path / name, offset)
+        flip(tmp_path / name, offset)
     paths = [f"{tmp_path}/a", f"{tmp_path}/b"]
     done = from_cwal(FS, paths, f"{tmp_path}/log")
     assert (done.entries, done.copies_damaged) == (len(ENTRIES), 2)
@@ -214,7 +209,7 @@ def test_a_damaged_log_is_not_converted_and_neither_is_an_empty_one(tmp_path: Pa
     for index in range(1, 9):
         log.append([batch_record(0, 1, index, [b"x" * 100])])
     log.abort()
-    flipped(tmp_path / "log" / "00000001.wal", 700)
+    flip(tmp_path / "log" / "00000001.wal", 700)
     with pytest.raises(CorruptLogError):
         to_cwal(FS, f"{tmp_path}/log", f"{tmp_path}/f.cwal")
     assert not list(tmp_path.glob("f.cwal*"))

@@ -68,7 +68,7 @@ def test_verify_locates_damage_and_names_the_evidence(node: Path) -> None:
     assert len(damage["stored"]) == len(damage["computed"]) == 8
 
 
-def test_verify_reports_a_torn_tail_and_calls_the_log_intact(node: Path) -> None:
+def test_verify_and_dump_report_a_torn_tail_and_call_it_no_damage(node: Path) -> None:
     end = json.loads(run("verify", "--json", node).stdout)["end"]["byte"]
     flip(segment(node, 2), end - 20)
     result = run("verify", node)
@@ -77,6 +77,9 @@ def test_verify_reports_a_torn_tail_and_calls_the_log_intact(node: Path) -> None
     torn = json.loads(run("verify", "--json", node).stdout)["torn_tail"]
     assert torn["at"]["byte"] < end
     assert "CRC" in torn["reason"]
+    result = run("dump", node)
+    assert result.returncode == 0
+    assert "CRC" in result.stdout.splitlines()[-1]
 
 
 def test_verify_finds_any_damage_after_a_clean_stop(tmp_path: Path) -> None:
@@ -174,14 +177,6 @@ def test_dump_reads_a_segment_whose_checkpoint_is_damaged(node: Path) -> None:
     ]
 
 
-def test_dump_shows_a_torn_tail_and_calls_it_no_damage(node: Path) -> None:
-    end = json.loads(run("verify", "--json", node).stdout)["end"]["byte"]
-    flip(segment(node, 2), end - 20)
-    result = run("dump", node)
-    assert result.returncode == 0
-    assert "CRC" in result.stdout.splitlines()[-1]
-
-
 def test_dump_does_not_show_what_an_earlier_use_left_in_a_recycled_file(tmp_path: Path) -> None:
     log, _ = open_log(directory=tmp_path)
     fill_segments(log, 1, 17)
@@ -227,15 +222,6 @@ def test_an_empty_log_is_intact(tmp_path: Path) -> None:
 
 
 # ---- usage -------------------------------------------------------------------------------
-
-
-@pytest.mark.parametrize("command", ["dump", "verify", "stat"])
-def test_a_place_without_a_log_is_a_usage_error(command: str, tmp_path: Path) -> None:
-    for place in (tmp_path, tmp_path / "missing"):
-        result = run(command, place)
-        assert result.returncode == 2
-        assert result.stdout == ""
-        assert str(place) in result.stderr
 
 
 def test_a_wrong_position_names_the_right_form(node: Path) -> None:

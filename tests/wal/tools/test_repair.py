@@ -13,6 +13,7 @@ from tests.wal.support import (
     IDENTITY,
     SMALL,
     batch,
+    copy_of,
     cut_after,
     cut_power,
     open_log,
@@ -232,7 +233,7 @@ def test_an_interrupted_copy_is_made_again(fs: MemoryDisk) -> None:
     assert content_of(fs, f"{DIRECTORY}.damaged-1") == before
 
 
-def damaged_log(seed: int) -> tuple[MemoryDisk, bytes]:
+def damaged_log(seed: int) -> MemoryDisk:
     """A log with a flipped byte in front of something durable."""
     rng = random.Random(seed)
     while True:
@@ -248,39 +249,24 @@ def damaged_log(seed: int) -> tuple[MemoryDisk, bytes]:
         try:
             recover(fs, DIRECTORY)
         except CorruptLogError:
-            return fs, fs.read(path)
-
-
-def snapshot(fs: MemoryDisk) -> dict[str, bytes]:
-    return {path: fs.read(path) for path in fs.names}
-
-
-def restored(files: dict[str, bytes]) -> MemoryDisk:
-    fs = MemoryDisk()
-    for path, content in files.items():
-        fs.put(path, content)
-    fs.directories.add(DIRECTORY)
-    return fs
+            return copy_of(fs)
 
 
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.long(3, core=True)
 def test_power_cuts_at_every_step_lead_to_the_same_log(seed: int) -> None:
     """Cut after each change to the disk, in the middle of repairing again as well."""
-    original, _ = damaged_log(seed)
-    files = snapshot(original)
-    straight = restored(files)
+    original = damaged_log(seed)
+    straight = copy_of(original)
     mend(straight)
     want = state_of(recover(straight, DIRECTORY))
     steps = straight.changes
     assert steps > 15
-    damaged = {
-        path: content for path, content in files.items() if path.endswith((".wal", "SEALED"))
-    }
+    damaged = content_of(original, DIRECTORY)
     rng = random.Random(seed)
     for step in [*range(steps), *[steps - 1, steps - 2, steps - 3] * 8]:
         rng.seed(rng.random())
-        fs = restored(files)
+        fs = copy_of(original)
         for left in (step, rng.randrange(steps)):
             cut_after(fs, left)
             try:
@@ -295,11 +281,7 @@ def test_power_cuts_at_every_step_lead_to_the_same_log(seed: int) -> None:
         mend(fs)
         assert state_of(recover(fs, DIRECTORY)) == want, f"step {step}"
         copies = [name for name in fs.directories if ".damaged-" in name]
-        kept = [
-            {f"{DIRECTORY}/{name}": data for name, data in content_of(fs, copy).items()}
-            for copy in copies
-        ]
-        assert damaged in kept, "some copy is the original"
+        assert damaged in [content_of(fs, copy) for copy in copies], "some copy is the original"
 
 
 def _check_refused_or_whole(fs: MemoryDisk, want: object) -> None:
@@ -313,8 +295,7 @@ def _check_refused_or_whole(fs: MemoryDisk, want: object) -> None:
 def test_what_the_disk_changes_on_the_way_is_noticed_before_the_old_log_goes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    original, _ = damaged_log(1)
-    fs = restored(snapshot(original))
+    fs = damaged_log(1)
     real = repair.__globals__["records_of"]
     monkeypatch.setattr("wal.tools.repair.records_of", lambda *of: list(real(*of))[:-1])
     with pytest.raises(RepairError, match="the log differs from what was written"):
@@ -325,8 +306,7 @@ def test_what_the_disk_changes_on_the_way_is_noticed_before_the_old_log_goes(
 
 
 def test_a_note_whose_copy_is_gone_is_told() -> None:
-    original, _ = damaged_log(1)
-    fs = restored(snapshot(original))
+    fs = damaged_log(1)
     fs.put(f"{DIRECTORY}/SEALED", b"raftdeck wal repair: not a log; the original is in gone-1\n")
     with pytest.raises(RepairError, match="restore it"):
         mend(fs)

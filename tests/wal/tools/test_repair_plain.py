@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from dashboard.cli.repair.wal import dump, repair_command, stat, verify
-from tests.wal.support import SMALL, cut_power
+from tests.wal.support import SMALL, copy_of, cut_after, cut_power
 from wal import (
     CorruptLogError,
     Kind,
@@ -93,9 +93,7 @@ def damages(fs):
     """Yield a frame, and a copy of the disk with a flipped bit in its prefix, header, body or padding."""
     for sight in list(walk(fs, "/log")):
         for offset in {0, 60, min(98, sight.size - 1), sight.size - 1}:
-            copy = MemoryDisk()
-            for path in fs.names:
-                copy.put(path, fs.read(path))
+            copy = copy_of(fs)
             flip(copy, sight, offset)
             yield sight.header, copy
 
@@ -186,14 +184,9 @@ def test_a_second_repair_keeps_the_records_behind_the_gap_of_the_first():
 @pytest.mark.long(1, core=True)
 def test_a_power_cut_at_any_operation_of_a_repair_changes_no_result():
     for operation in count():
-        fs, left = queue(owner=OTHER), iter(range(operation))
+        fs = queue(owner=OTHER)
         flip_job(fs, 20)
-
-        def cut(*_, left=left):
-            if next(left, None) is None:
-                raise PowerCut
-
-        fs.before = cut
+        cut_after(fs, operation)
         try:
             repaired(fs)
             break
@@ -231,8 +224,7 @@ def test_the_commands_speak_of_records(tmp_path):
         assert list(log.replay()) == [*jobs(3, 3), *jobs(5, 6)]
 
 
-def test_an_earlier_releases_log_of_another_owner_is_known_by_its_trim():
-    fs = MemoryDisk()
+def test_an_earlier_releases_log_of_another_owner_is_known_by_its_trim(fs):
     with opened(fs, OTHER) as log:
         for index in range(1, LAST + 1):
             log.append(job(index))

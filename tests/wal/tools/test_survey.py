@@ -15,8 +15,8 @@ from wal.tools.survey import Snapshot, recovered, walk
 FIRST, SECOND = f"{DIRECTORY}/00000001.wal", f"{DIRECTORY}/00000002.wal"
 
 
-def two_segments() -> MemoryDisk:
-    fs = MemoryDisk()
+def two_segments(kind: type[MemoryDisk] = MemoryDisk) -> MemoryDisk:
+    fs = kind()
     with opened(fs) as log:
         fill_segments(log, 1, 10)
     return fs
@@ -39,14 +39,6 @@ class Restless(MemoryDisk):
         return super().open_read(path)
 
 
-def restless(*damages: int) -> Restless:
-    fs = Restless()
-    with opened(fs) as log:
-        fill_segments(log, 1, 10)
-    fs.damages = damages
-    return fs
-
-
 def test_damage_that_stays_where_it_is_is_damage() -> None:
     fs = two_segments()
     fs.flip(FIRST, 10_000)
@@ -58,7 +50,8 @@ def test_damage_that_stays_where_it_is_is_damage() -> None:
 
 
 def test_damage_that_moves_is_a_log_that_changes_too_fast() -> None:
-    fs = restless(10_000, 19_000, 27_000, 35_000, 43_000, 51_000, 59_000)
+    fs = two_segments(Restless)
+    fs.damages = (10_000, 19_000, 27_000, 35_000, 43_000, 51_000, 59_000)
     with pytest.raises(OSError, match="the log changes faster than it can be read") as caught:
         recovered(fs, DIRECTORY)
     assert caught.value.errno == errno.EBUSY

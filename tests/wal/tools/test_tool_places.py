@@ -33,10 +33,6 @@ def missing(place: Path) -> None:
     """Nothing there."""
 
 
-def empty(place: Path) -> None:
-    place.mkdir()
-
-
 def empty_log_directory(place: Path) -> None:
     (place / "wal").mkdir(parents=True)
 
@@ -60,21 +56,17 @@ def dangling_link(place: Path) -> None:
     place.symlink_to(place.with_name("nowhere"))
 
 
-def pipe(place: Path) -> None:
-    os.mkfifo(place)
-
-
 @pytest.mark.parametrize("arguments", READ, ids=" ".join)
 @pytest.mark.parametrize(
     ("make", "words"),
     [
         (missing, "No such file or directory"),
-        (empty, "no log here; name a node's data directory"),
+        (Path.mkdir, "no log here; name a node's data directory"),
         (empty_log_directory, "no log here; name a node's data directory"),
         (foreign_directory, "no log here; name a node's data directory"),
         (cluster_directory, "no log here; name a node's data directory"),
         (text_file, "a file, not a node's data directory; for a CWal file, use: raftdeck wal"),
-        (pipe, "a file, not a node's data directory"),
+        (os.mkfifo, "a file, not a node's data directory"),
         (dangling_link, "No such file or directory"),
     ],
 )
