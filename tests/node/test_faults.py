@@ -152,16 +152,9 @@ def test_a_log_of_nothing_has_no_bit_to_flip(config: NodeConfig) -> None:
     disk = DiskFaults(config, OsFilesystem())
     assert disk.state().bit_ns == -1
 
-    class Young:
-        """A log that has not written yet."""
-
-        segment_bytes = 1 << 20
-
-        def stats(self) -> Any:
-            return type("Stats", (), {"durable": 0})
-
+    young = SimpleNamespace(segment_bytes=1 << 20, stats=lambda: SimpleNamespace(durable=0))
     with pytest.raises(FaultError, match="the log has no durable data"):
-        disk.apply({"kind": "flip"}, Young())  # type: ignore[arg-type]  # as much as is asked
+        disk.apply({"kind": "flip"}, young)  # type: ignore[arg-type]  # as much as is asked
 
 
 class Patience:

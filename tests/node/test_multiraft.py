@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import os
 
 import pytest
 from msgspec import structs
@@ -16,6 +15,7 @@ from node.limits import FORGET_SPREAD_NS, LATE_MESSAGES_MAX, LATE_TURN_NS
 from node.raft.messages import Append, AppendReply, Heartbeat, PreVote, Vote
 from node.raft.types import FOREVER, Batch, GroupId, Index, NodeId, Role, Term
 from tests.node.rig import GROUP, MS, SESSION, Cluster, Node, batch_of, over_the_wire, write_of
+from tests.wal.support import Refusal
 from wal import PoisonedLogError
 from wal.filesystem import Space
 
@@ -162,11 +162,7 @@ def test_a_put_reaches_every_log_byte_for_byte(three):
 def test_a_poisoned_log_ends_the_turn_before_anything_is_promised(follower):
     follower.turn(append_to(2, batch_of(1, 1, b"x")))
 
-    def fail(operation, path):
-        if operation == "datasync":
-            raise OSError(errno.EIO, os.strerror(errno.EIO), path)
-
-    follower.disk.before = fail
+    follower.disk.before = Refusal("datasync", errno.EIO)
     follower.sync()
     assert acks(follower.turn()) == []
     assert isinstance(follower.store.failure, PoisonedLogError)

@@ -286,33 +286,22 @@ def test_writes_that_are_committed_when_the_lead_is_lost_are_answered_with_their
     assert statuses(leader) == [(1, Status.OK)]
 
 
-def test_all_clients_are_answered_when_a_new_leaders_batches_overlap_ours(three):
-    """Its commit covers our index, its batch does not begin there: nothing would ever pop ours."""
+@pytest.mark.parametrize(("writes", "entries"), [(1, 1), (5, 8)], ids=["same shape", "overlap"])
+def test_the_batch_of_a_new_leader_at_our_index_is_not_taken_for_ours(three, writes, entries):
+    """With an overlap, none of its batches begins where our later ones do. Those get answers too."""
     leader = three[1]
     three.cut = {2, 3}
     last, term = leader.core.log.last_index, leader.core.term
-    for number in range(1, 6):
+    for number in range(1, writes + 1):
         leader.runtime.write(write_of(SESSION, request_id=number))
         leader.turn()
-    assert leader.core.log.last_index == last + 5
-    theirs = batch_of(7, last + 1, *[SESSION] * 8)
-    leader.turn(new_leader_append(7, (last, term), theirs, commit=last + 8))
+    assert leader.core.log.last_index == last + writes
+    theirs = batch_of(7, last + 1, *[SESSION] * entries)
+    leader.turn(new_leader_append(7, (last, term), theirs, commit=last + entries))
     leader.run_until_idle()
-    assert leader.core.commit == leader.runtime.applied == last + 8
-    assert statuses(leader) == [(number, Status.LEAD_LOST) for number in range(1, 6)]
+    assert leader.core.commit == leader.runtime.applied == last + entries
+    assert statuses(leader) == [(number, Status.LEAD_LOST) for number in range(1, writes + 1)]
     assert leader.runtime._waiting == {}
-
-
-def test_a_batch_at_our_index_by_another_leader_is_not_taken_for_ours(three):
-    leader = three[1]
-    three.cut = {2, 3}
-    last, term = leader.core.log.last_index, leader.core.term
-    leader.runtime.write(write_of(SESSION, request_id=1))
-    leader.turn()
-    theirs = batch_of(7, last + 1, SESSION)
-    leader.turn(new_leader_append(7, (last, term), theirs, commit=last + 1))
-    leader.run_until_idle()
-    assert statuses(leader) == [(1, Status.LEAD_LOST)]
 
 
 def test_who_was_told_that_the_lead_was_lost_is_told_nothing_more_after_a_re_election(three):

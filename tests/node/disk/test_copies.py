@@ -3,6 +3,7 @@
 import errno
 import os
 import stat
+from unittest.mock import Mock
 
 import pytest
 
@@ -54,10 +55,7 @@ def test_a_cut_keeps_the_metadata_of_what_it_restores(disk, names):
 
 
 def test_an_attribute_that_cannot_be_copied_is_an_error(disk, names, tmp_path, monkeypatch):
-    def refuse(*_, **__):
-        raise OSError(errno.ENOTSUP, "not supported")
-
-    monkeypatch.setattr(os, "setxattr", refuse)
+    monkeypatch.setattr(os, "setxattr", Mock(side_effect=OSError(errno.ENOTSUP, "not supported")))
     with pytest.raises(tree.CopyError, match="not supported"):
         disk.pending().copy(Outcome(), tmp_path / "copy")
 

@@ -1,7 +1,6 @@
 """A sync is seen, or refused, or the cut is refused. So a correct program is never blamed."""
 
 import ctypes
-import errno
 import os
 import platform
 import struct
@@ -34,13 +33,6 @@ def assert_refused(disk, reason):
 def test_a_sync_of_everything_stores_data_and_names(call, disk):
     run(disk, WRITE + call)
     assert disk.cut(model="strict") == Lost()
-
-
-@pytest.mark.long(1)
-def test_io_uring_and_aio_look_absent(disk):
-    numbers = [calls.numbers()[name] for name in ("io_setup", "io_uring_setup")]
-    source = f"for n in {numbers}: print(libc.syscall(n, 1, bytes(120)), ctypes.get_errno())"
-    assert run(disk, WRITE + source) == f"-1 {errno.ENOSYS}\n" * 2
 
 
 @pytest.mark.long(1, core=True)

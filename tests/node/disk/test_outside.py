@@ -6,7 +6,7 @@ import pytest
 
 from node.disk.outside import PATHS_MAX
 from tests.node.disk.rig import run, running
-from tests.support.waiting import wait_until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
 
@@ -69,7 +69,7 @@ def test_a_read_is_noticed_although_no_watched_call_follows(disk):
     run(disk, WRITE)
     disk.kill()
     with running(disk, f"{READ}; signal.pause()"):
-        wait_until(lambda: disk.figures().outside)
+        until(lambda: disk.figures().outside)
 
 
 @pytest.mark.long(1)

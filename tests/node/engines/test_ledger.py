@@ -6,6 +6,7 @@ from contextlib import closing
 from functools import cache
 from hashlib import sha256
 from itertools import accumulate
+from unittest.mock import Mock
 
 import pymerkle
 import pytest
@@ -180,10 +181,7 @@ def test_a_read_finds_a_change_that_was_made_while_the_ledger_was_open(tmp_path)
 
 def test_the_signing_key_gets_its_name_only_after_it_is_durable(tmp_path, monkeypatch):
     """Otherwise a power cut can leave a key of zeros, with which anybody can sign."""
-
-    def power_cut(_):
-        raise OSError("power cut")
-
+    power_cut = Mock(side_effect=OSError("power cut"))
     (directory := tmp_path / "0").mkdir()
     with monkeypatch.context() as patch:
         patch.setattr("node.identity.sync", power_cut)

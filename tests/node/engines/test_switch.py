@@ -2,6 +2,7 @@
 
 from contextlib import closing
 from struct import pack
+from unittest.mock import Mock
 
 import pytest
 
@@ -34,9 +35,7 @@ def leave_files(path, engine):
 
 
 def test_the_old_files_stay_trusted_if_the_snapshot_is_damaged(tmp_path):
-    def refuse(_group):
-        raise SnapshotError("snap/0", "bad chunk")
-
+    refuse = Mock(side_effect=SnapshotError("snap/0", "bad chunk"))
     leave_files(tmp_path, "lmdb")
     with pytest.raises(SnapshotError):
         clear_other_engines(config_of(tmp_path, "ledger"), refuse, print)

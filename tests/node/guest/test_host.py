@@ -1,6 +1,5 @@
 """Real clusters of a guest that does what the test tells it."""
 
-import contextlib
 import os
 import signal
 import time
@@ -17,7 +16,7 @@ from cluster.spec import ClusterSpec, prepare_data_dir
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import CommandError, UsageError
 from tests.support.puppets import PUPPET, look, running, tell
-from tests.support.waiting import until
+from tests.support.waiting import has_ended, until
 
 ECHO = {"type": "echo"}
 INIT_OK = '{"src":"n0","dest":"c0","body":{"type":"init_ok","in_reply_to":1}}'
@@ -25,12 +24,6 @@ INIT_OK = '{"src":"n0","dest":"c0","body":{"type":"init_ok","in_reply_to":1}}'
 
 def ask(client, node, dest, **body):
     return client.call(node, {"type": "ask", "dest": dest, "body": body}, timeout_s=30)["answer"]
-
-
-def has_ended(process):
-    with contextlib.suppress(psutil.NoSuchProcess):
-        return process.status() == psutil.STATUS_ZOMBIE
-    return True
 
 
 def script(tmp_path, text):

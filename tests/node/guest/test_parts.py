@@ -19,6 +19,7 @@ from node.guest.role import Role
 from node.guest.streams import QUEUE_BYTES_MAX, Streams
 from node.guest.wal_service import WalService
 from node.guest.wire import Head, MistakeError, decode_line, envelope_of
+from tests.support.waiting import until
 from wal import OsFilesystem
 from wal.common.quantities import MS, SECOND
 
@@ -55,9 +56,7 @@ def test_the_replies_that_wait_in_wal_are_limited_in_bytes(wal):
     wal.take(*message("wal", type="append", entries=["x" * (1 << 20)]))
     taken = sum(wal.take(*message("wal", type="read", msg_id=n)) for n in range(40))
     assert taken == QUEUE_BYTES_MAX >> 20
-    deadline = time.monotonic() + 30
-    while not wal.replies(0):
-        assert time.monotonic() < deadline
+    until(lambda: wal.replies(0))
     assert wal.take(*message("wal", type="read", msg_id=40))
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
+from functools import partial
 from unittest.mock import patch
 
 import pytest
@@ -72,11 +73,8 @@ class Pair:
             return
         chunks = []
         for frozen in self.frozen:
-            read = []
-            while (chunk := frozen.next_chunk(100)) is not None:
-                read.append(chunk)
+            chunks.append(list(iter(partial(frozen.next_chunk, 100), None)))
             frozen.close()
-            chunks.append(read)
         self.frozen = None
         restored = [KeyValueMachine.restore(iter(read), self.bounds) for read in chunks]
         assert restored[0].digest() == restored[1].digest()
@@ -160,9 +158,15 @@ def puts(session: int, first: int, count: int, acked: int = 1) -> list[bytes]:
     ]
 
 
-def test_a_run_takes_one_look_at_its_session_and_keeps_one_thing():
+@pytest.fixture
+def pair() -> Pair:
+    """Session 1 is open."""
     pair = Pair(WIDE)
     pair.apply([commands.encode_open_session()])
+    return pair
+
+
+def test_a_run_takes_one_look_at_its_session_and_keeps_one_thing(pair):
     with patch.object(KeyValueMachine, "_apply_once", side_effect=AssertionError):
         machine = pair.machines[0]
         entries = puts(1, 1, 1_000)
@@ -174,9 +178,7 @@ def test_a_run_takes_one_look_at_its_session_and_keeps_one_thing():
     assert (len(session._runs), session.kept) == (1, 1_000)
 
 
-def test_a_retry_of_a_run_is_answered_whole_or_in_part_and_applied_never():
-    pair = Pair(WIDE)
-    pair.apply([commands.encode_open_session()])
+def test_a_retry_of_a_run_is_answered_whole_or_in_part_and_applied_never(pair):
     first = pair.apply(puts(1, 1, 20))
     assert pair.apply(puts(1, 1, 20)) == first
     assert pair.apply(puts(1, 15, 10))[:6] == first[14:]
@@ -195,9 +197,7 @@ def test_a_run_longer_than_the_table_takes_evicts_as_its_puts_do(count):
     pair.apply(puts(2, 1, count))
 
 
-def test_a_large_value_is_kept_without_a_copy_and_read_as_any_other():
-    pair = Pair(WIDE)
-    pair.apply([commands.encode_open_session()])
+def test_a_large_value_is_kept_without_a_copy_and_read_as_any_other(pair):
     value = bytes(range(256)) * 512
     pair.apply([encode(commands.put(b"large", value), 1, 1, 1)], memoryview)
     machine = pair.machines[0]
@@ -210,9 +210,7 @@ def test_a_large_value_is_kept_without_a_copy_and_read_as_any_other():
 
 
 @pytest.mark.long(1, core=True)
-def test_views_do_not_hide_how_large_a_reply_is():
-    pair = Pair(WIDE)
-    pair.apply([commands.encode_open_session()])
+def test_views_do_not_hide_how_large_a_reply_is(pair):
     for seq in range(1, 12):
         entry = encode(commands.put(b"large%d" % seq, bytes(1 << 20)), 1, seq, 1)
         pair.apply([entry], memoryview)
@@ -230,9 +228,7 @@ def test_a_run_ends_where_another_session_begins():
 
 
 @pytest.mark.parametrize("choice", range(10))
-def test_a_run_ends_at_a_damaged_entry(choice):
-    pair = Pair(WIDE)
-    pair.apply([commands.encode_open_session()])
+def test_a_run_ends_at_a_damaged_entry(pair, choice):
     entries = puts(1, 1, 5)
     entries[2] = noise(choice, entries[2])
     pair.apply(entries)

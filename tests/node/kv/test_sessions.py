@@ -54,32 +54,25 @@ class Log:
         return 0 if result[1] is None else result[1][4]
 
 
-def test_a_retry_is_answered_not_applied():
-    log = Log()
-    session = log.open()
-    first = log.put(session, 1)
-    log.put(session, 2)
-    assert log.put(session, 1) == first == Outcome(OK, 1)
-    assert log.version() == 2
+@pytest.fixture
+def log() -> Log:
+    return Log()
 
 
-def test_a_retry_within_one_batch_is_answered_not_applied():
-    log = Log()
+def test_a_retry_within_one_batch_is_answered_not_applied(log):
     entry = encode(commands.put(b"k", b"v"), log.open(), 1, 1)
     assert log.entries(entry, entry) == [Outcome(OK, 1)] * 2
     assert log.version() == 1
 
 
-def test_sequence_numbers_may_arrive_out_of_order():
-    log = Log()
+def test_sequence_numbers_may_arrive_out_of_order(log):
     session = log.open()
     assert [log.put(session, seq).revision for seq in (3, 1, 2)] == [1, 2, 3]
     assert [log.put(session, seq).revision for seq in (1, 2, 3)] == [2, 3, 1]
     assert log.version() == 3
 
 
-def test_every_kind_of_answer_is_remembered():
-    log = Log()
+def test_every_kind_of_answer_is_remembered(log):
     session = log.open()
     operations = [
         commands.delete(b"none"),
@@ -95,8 +88,7 @@ def test_every_kind_of_answer_is_remembered():
     assert log.entries(*entries) == first
 
 
-def test_a_delayed_copy_below_the_acknowledged_is_stale():
-    log = Log()
+def test_a_delayed_copy_below_the_acknowledged_is_stale(log):
     session = log.open()
     log.put(session, 1)
     log.put(session, 3, acked_below=3)
@@ -104,16 +96,14 @@ def test_a_delayed_copy_below_the_acknowledged_is_stale():
     assert log.version() == 2
 
 
-def test_the_acknowledged_floor_never_falls():
-    log = Log()
+def test_the_acknowledged_floor_never_falls(log):
     session = log.open()
     log.put(session, 9, acked_below=9)
     assert log.put(session, 8, acked_below=1).code == STALE
     assert log.put(session, 9, acked_below=1) == Outcome(OK, 1)
 
 
-def test_a_jump_to_the_last_sequence_number_costs_nothing_and_loses_nothing():
-    log = Log()
+def test_a_jump_to_the_last_sequence_number_costs_nothing_and_loses_nothing(log):
     session = log.open()
     last = (1 << 64) - 1
     for seq in range(1, 5):
@@ -124,8 +114,7 @@ def test_a_jump_to_the_last_sequence_number_costs_nothing_and_loses_nothing():
 
 
 @pytest.mark.parametrize("session", [2, 99, (1 << 64) - 1])
-def test_an_unknown_session_is_expired_and_nothing_is_applied(session):
-    log = Log()
+def test_an_unknown_session_is_expired_and_nothing_is_applied(log, session):
     log.open()
     assert log.put(session, 1).code == EXPIRED
     assert log.version() == 0
@@ -232,8 +221,7 @@ def test_a_session_keeps_at_most_16_mib_of_answers_and_a_group_200():
     assert 10 <= len(table) < 12, "the oldest sessions made room"
 
 
-def test_nothing_of_a_closed_session_is_kept_or_applied():
-    log = Log()
+def test_nothing_of_a_closed_session_is_kept_or_applied(log):
     session, other = log.open(), log.open()
     log.put(session, 1, value=b"x" * 100)
     conflict(log, session, 2)
@@ -269,8 +257,7 @@ def test_a_replica_that_starts_from_a_snapshot_forgets_the_same_answers(steps):
         assert log.machine._sessions.size == restored.machine._sessions.size
 
 
-def test_the_table_counts_its_replies():
-    log = Log()
+def test_the_table_counts_its_replies(log):
     table = log.machine._sessions
     first, second = log.open(), log.open()
     for seq in range(1, 11):
@@ -282,8 +269,7 @@ def test_the_table_counts_its_replies():
     assert table.size == sum(s.size for s in table._sessions.values())
 
 
-def test_a_client_at_the_full_span_never_meets_the_bound():
-    log = Log()
+def test_a_client_at_the_full_span_never_meets_the_bound(log):
     session = log.open()
     span = REPLIES_PER_SESSION_MAX
     assert span >= 2 * ENTRIES_PER_REQUEST_MAX

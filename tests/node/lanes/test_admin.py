@@ -61,10 +61,7 @@ def serve_one(lane, router):
 
 
 def reply_of(pool):
-    poller = zmq.Poller()
-    for socket in pool.sockets():
-        poller.register(socket, zmq.POLLIN)
-    assert poller.poll(5000)
+    assert zmq.select(list(pool.sockets()), [], [], 5)[0]
     [answer] = pool.receive()
     return answer
 

@@ -44,6 +44,7 @@ from node.raft.messages import (
 from node.raft.types import Batch, GroupId, Index, NodeId, Term
 from tests.node.mutants import SEAL_BYTES, document_of, mutants, peer_mutants, sealed
 from tests.node.rig import CLUSTER, batch_of, lengths_of, read_of, write_of
+from wal.checksum import crc32c
 from wal.frame import Kind, RecordHeader, record_of, split_batch_body
 
 ME = Sender(CLUSTER, NodeId(2), 7)
@@ -354,8 +355,6 @@ def test_a_batch_of_a_newer_format_is_refused_like_any_other():
     """The peer is newer, not our log, so the node has no reason to exit."""
     head = bytearray(forged(GOOD_BODY, count=2)[0][:60])
     head[4] = 3
-    from wal.checksum import crc32c
-
     newer = bytes(head) + struct.pack("<I", crc32c(head))
     envelope = bytes(encode_bulk(ME, append_of(batch_of(3, 5, b"x")))[0])[SEAL_BYTES:]
     assert refused([seal(envelope, TO, 0, [newer]), newer, GOOD_BODY])
@@ -500,8 +499,6 @@ def test_no_batch_raises_anything_but_a_wire_error():
 
 def resealed(header: bytes, body: bytes) -> bytes:
     """Give a mutated header CRCs that hold, so that what stands behind them is reached."""
-    from wal.checksum import crc32c
-
     head = bytearray(header[:60])
     struct.pack_into("<II", head, 40, len(body), crc32c(body))
     return bytes(head) + struct.pack("<I", crc32c(head))

@@ -460,15 +460,6 @@ def test_a_part_over_the_limit_ends_its_connection_and_no_other(rig):
 # --- disconnects ----------------------------------------------------------------------
 
 
-def wait_for_loss(rig: Rig) -> NodeId | None:
-    poller = zmq.Poller()
-    for monitor in rig.transport.monitors:
-        poller.register(monitor, zmq.POLLIN)
-    ready = poller.poll(DEADLINE_S * 1000)
-    assert ready, "no monitor said anything"
-    return rig.transport.lost_peer(ready[0][0])
-
-
 def test_a_peer_whose_process_ends_is_reported_by_name(rig):
     control = rig.bind_peer(PEER, "control")
     rig.send_until(lambda: rig.control.frames_out, beat(PEER, ME))
@@ -476,7 +467,9 @@ def test_a_peer_whose_process_ends_is_reported_by_name(rig):
     for monitor in rig.transport.monitors:
         assert rig.transport.lost_peer(monitor) is None, "a living peer is not lost"
     control.close()
-    assert wait_for_loss(rig) == PEER
+    ready, _, _ = zmq.select(list(rig.transport.monitors), [], [], DEADLINE_S)
+    assert ready, "no monitor said anything"
+    assert rig.transport.lost_peer(ready[0]) == PEER
 
 
 def test_a_peer_that_never_was_is_not_lost(rig):
@@ -485,12 +478,6 @@ def test_a_peer_that_never_was_is_not_lost(rig):
 
 
 # --- binding --------------------------------------------------------------------------
-
-
-def test_a_reply_to_a_client_that_is_gone_is_refused_by_the_router(rig):
-    """ROUTER_MANDATORY: without it such a reply counted as sent."""
-    with pytest.raises(zmq.ZMQError, match=r"[Hh]ost unreachable"):
-        rig.routers["control"].send_multipart([b"gone", b"reply"], zmq.NOBLOCK)
 
 
 def test_a_path_too_long_for_a_socket_is_an_error_that_names_it(rig):

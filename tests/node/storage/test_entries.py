@@ -1,5 +1,7 @@
 """The words for the newest entries in a node's status (`node.status.entries`)."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from node.kv import commands, model
@@ -7,17 +9,6 @@ from node.raft.types import Membership
 from node.status.entries import BATCH_BYTES_MAX, CALM_NS, ENTRIES_MAX, NewestEntries, entry_words
 from tests.node.rig import Cluster, Node, batch_of, put_entry, write_of
 from wal import CorruptLogError
-
-
-class CountingStore:
-    def __init__(self, store, error=None):
-        self.store, self.error, self.reads = store, error, 0
-
-    def read(self, group, base):
-        self.reads += 1
-        if self.error:
-            raise self.error
-        return self.store.read(group, base)
 
 
 @pytest.fixture
@@ -67,17 +58,17 @@ def test_after_a_restart_each_small_batch_is_read_once(node):
     put(node, b"v" * BATCH_BYTES_MAX)
     put(node, b"3")
     node.boot()
-    entries = NewestEntries(store := CountingStore(node.store))
+    entries = NewestEntries(store := Mock(wraps=node.store))
     for now in range(3):
         assert entries.words(node.core, now) == ("no-op", "x←1", "x←2", "", "x←3")
-    assert store.reads == 3
+    assert store.read.call_count == 3
 
 
 def test_nothing_is_read_until_a_load_has_ended(node):
-    entries = NewestEntries(store := CountingStore(node.store))
+    entries = NewestEntries(store := Mock(wraps=node.store))
     put(node, *(b"%d" % n for n in range(40)))
     assert entries.words(node.core, 0) == entries.words(node.core, CALM_NS - 1) == ()
-    assert store.reads == 0
+    assert store.read.call_count == 0
     assert entries.words(node.core, CALM_NS) == tuple(f"x←{n}" for n in range(40 - ENTRIES_MAX, 40))
 
 
@@ -102,4 +93,4 @@ def test_an_overwritten_entry_gets_the_words_of_its_successor():
 
 @pytest.mark.parametrize("error", [OSError(5, "EIO"), CorruptLogError("wal", 0, "bad CRC")])
 def test_a_batch_that_cannot_be_read_does_not_fail_the_status(node, error):
-    assert NewestEntries(CountingStore(node.store, error)).words(node.core, 0) == ()
+    assert NewestEntries(Mock(read=Mock(side_effect=error))).words(node.core, 0) == ()

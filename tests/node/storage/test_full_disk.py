@@ -139,6 +139,11 @@ def house() -> House:
     return House()
 
 
+def accepts(house: House, operation: Operation) -> bool:
+    house.submit(operation)
+    return isinstance(house.replies()[0][1], WriteReply)
+
+
 @pytest.mark.long(30)
 def test_log_for_an_absent_node_does_not_fill_the_disk(house: House) -> None:
     for _ in range(2):
@@ -256,19 +261,12 @@ def test_a_cluster_frees_its_disk_by_itself_when_keys_are_deleted(house: House) 
     """Only a snapshot releases log, and there is not a free byte for it, but the reserve."""
     keys = [b"key %d" % number for number in range(CAPACITY // 16 // len(VALUE))]
     for key in keys:
-        house.submit(put(key, VALUE))
-        assert isinstance(house.replies()[0][1], WriteReply)
+        assert accepts(house, put(key, VALUE))
     start_without_a_free_byte(house)
     for key in keys:
-        house.submit(delete(key))
-        assert isinstance(house.replies()[0][1], WriteReply)
+        assert accepts(house, delete(key))
     house.pass_time(300)
     assert house.write(len(VALUE)), "the snapshots are small now, and the log is released"
-
-
-def accepts(house: House, operation: Operation) -> bool:
-    house.submit(operation)
-    return isinstance(house.replies()[0][1], WriteReply)
 
 
 def reserves(house: House) -> list[int]:

@@ -2,6 +2,7 @@
 
 import os
 import shutil
+from unittest.mock import Mock
 
 import pytest
 
@@ -21,6 +22,14 @@ def clock(monkeypatch):
     return now
 
 
+@pytest.fixture
+def log(tmp_path):
+    log, _ = open_log(directory=tmp_path / "n1" / "wal")
+    log.flush().wait()
+    yield log
+    log.abort()
+
+
 def test_an_end_is_noted_at_once_then_once_in_an_interval_and_at_the_stop(tmp_path, clock):
     node = LogGuard(tmp_path / "n1")
     assert node.known_end == 0
@@ -38,19 +47,14 @@ def test_an_end_is_noted_at_once_then_once_in_an_interval_and_at_the_stop(tmp_pa
     assert LogGuard(tmp_path / "n1").known_end == 2 * SEGMENT + 200
 
 
-def test_the_last_writes_before_a_rest_are_noted_at_the_next_look(tmp_path, clock):
-    log, _ = open_log(directory=tmp_path / "n1" / "wal")
-    try:
-        node = LogGuard(tmp_path / "n1")
-        log.flush().wait()
-        node.reached(log.durable)
-        log.append([batch(1)]).wait()
-        node.reached(log.durable)  # within the interval: not noted
-        assert read_end(tmp_path / "n1") < log.durable
-        node.look(log, INTERVAL_NS)
-        assert read_end(tmp_path / "n1") == log.durable
-    finally:
-        log.abort()
+def test_the_last_writes_before_a_rest_are_noted_at_the_next_look(tmp_path, clock, log):
+    node = LogGuard(tmp_path / "n1")
+    node.reached(log.durable)
+    log.append([batch(1)]).wait()
+    node.reached(log.durable)  # within the interval: not noted
+    assert read_end(tmp_path / "n1") < log.durable
+    node.look(log, INTERVAL_NS)
+    assert read_end(tmp_path / "n1") == log.durable
 
 
 def test_the_first_note_of_a_life_and_of_a_segment_is_synced(tmp_path, clock, monkeypatch):
@@ -67,11 +71,8 @@ def test_a_disk_that_takes_no_note_keeps_the_older_one(tmp_path, clock, monkeypa
     node = LogGuard(tmp_path / "n1")
     node.reached(SEGMENT + 100)
 
-    def full(*_):
-        raise OSError("full")
-
     with monkeypatch.context() as patch:
-        patch.setattr(os, "pwrite", full)
+        patch.setattr(os, "pwrite", Mock(side_effect=OSError("full")))
         clock[0] += INTERVAL_NS
         node.reached(SEGMENT + 200)
     assert read_end(tmp_path / "n1") == SEGMENT + 100
@@ -86,47 +87,37 @@ def test_a_damaged_note_is_refused_and_named(tmp_path, text):
 
 
 @pytest.mark.parametrize("replaced", [False, True])
-def test_a_log_that_is_deleted_is_noticed_once_an_interval_has_passed(tmp_path, replaced):
-    log, _ = open_log(directory=tmp_path / "n1" / "wal")
-    try:
-        log.flush().wait()
-        node = LogGuard(tmp_path / "n1")
-        node.look(log, 0)
-        segment = tmp_path / "n1" / "wal" / "00000001.wal"
-        shutil.copy(segment, tmp_path / "copy")
-        segment.unlink()
-        if replaced:
-            (tmp_path / "copy").rename(segment)
-        node.look(log, INTERVAL_NS - 1)
-        with pytest.raises(LostLogError, match=r"00000001\.wal was removed or replaced"):
-            node.look(log, INTERVAL_NS)
-    finally:
-        log.abort()
+def test_a_log_that_is_deleted_is_noticed_once_an_interval_has_passed(tmp_path, replaced, log):
+    node = LogGuard(tmp_path / "n1")
+    node.look(log, 0)
+    segment = tmp_path / "n1" / "wal" / "00000001.wal"
+    shutil.copy(segment, tmp_path / "copy")
+    segment.unlink()
+    if replaced:
+        (tmp_path / "copy").rename(segment)
+    node.look(log, INTERVAL_NS - 1)
+    with pytest.raises(LostLogError, match=r"00000001\.wal was removed or replaced"):
+        node.look(log, INTERVAL_NS)
 
 
 @pytest.mark.parametrize("removed", ["file", "directory", "replaced"])
-def test_a_removed_note_is_written_again(tmp_path, clock, removed):
-    log, _ = open_log(directory=tmp_path / "n1" / "wal")
+def test_a_removed_note_is_written_again(tmp_path, clock, removed, log):
     note = end_path(tmp_path / "n1")
-    try:
-        log.flush().wait()
-        node = LogGuard(tmp_path / "n1")
-        node.reached(log.durable)
-        if removed == "replaced":
-            (tmp_path / "other").write_text(note.read_text())
-            (tmp_path / "other").rename(note)
-        else:
-            note.unlink()
-        if removed == "directory":
-            shutil.rmtree(note.parent)
-        node.look(log, 0)
-        node.look(log, GONE_NS)
-        assert read_end(tmp_path / "n1") == log.durable
-        clock[0] += INTERVAL_NS
-        node.reached(log.durable + 8)
-        assert read_end(tmp_path / "n1") == log.durable + 8
-    finally:
-        log.abort()
+    node = LogGuard(tmp_path / "n1")
+    node.reached(log.durable)
+    if removed == "replaced":
+        (tmp_path / "other").write_text(note.read_text())
+        (tmp_path / "other").rename(note)
+    else:
+        note.unlink()
+    if removed == "directory":
+        shutil.rmtree(note.parent)
+    node.look(log, 0)
+    node.look(log, GONE_NS)
+    assert read_end(tmp_path / "n1") == log.durable
+    clock[0] += INTERVAL_NS
+    node.reached(log.durable + 8)
+    assert read_end(tmp_path / "n1") == log.durable + 8
 
 
 def test_a_clean_stop_leaves_a_note_though_it_was_removed(tmp_path):
