@@ -1,9 +1,7 @@
 """The slow oracle: every order that respects real time is tried. For a dozen operations at most."""
 
-from itertools import chain, combinations
-
-from cluster.check.history import Status
 from cluster.check.linearizable.models import ILLEGAL
+from tests.cluster.check.random_runs import has_order
 
 
 def is_linearizable(operations, model):
@@ -11,12 +9,15 @@ def is_linearizable(operations, model):
 
     Written without a thought for speed, and without anything of `cluster.check.linearizable.wgl`.
     """
-    known = [(op, a) for op in operations if (a := model.action(op)) is not None]
-    sure = [pair for pair in known if pair[0].status is Status.OK]
-    maybe = [pair for pair in known if pair[0].status is Status.INFO]
-    subsets = chain.from_iterable(combinations(maybe, n) for n in range(len(maybe) + 1))
     object_ = model(operations)
-    return any(_has_order(object_, object_.initial, [*sure, *some]) for some in subsets)
+
+    def step(state, op):
+        after = object_.step(state, op["action"])
+        return [] if after is ILLEGAL else [after]
+
+    known = [(op, a) for op in operations if (a := model.action(op)) is not None]
+    ops = [{"status": x.status.value, "call": x.call, "ret": x.ret, "action": a} for x, a in known]
+    return has_order(ops, object_.initial, step)
 
 
 def explains(operations, model):
@@ -38,17 +39,5 @@ def _extends(model, state, placed, maybe):
         others = maybe if pair is placed[0] else [other for other in maybe if other is not pair]
         in_time = all(op.ret > pair[0].call for op, _ in rest)
         if in_time and after is not ILLEGAL and _extends(model, after, rest, others):
-            return True
-    return False
-
-
-def _has_order(model, state, left):
-    if not left:
-        return True
-    for number, (op, action) in enumerate(left):
-        if any(other.ret < op.call for other, _ in left):
-            continue
-        after = model.step(state, action)
-        if after is not ILLEGAL and _has_order(model, after, left[:number] + left[number + 1 :]):
             return True
     return False

@@ -12,13 +12,13 @@ OPEN = 10**9
 """Rank of a completion that never came."""
 
 
-def run(stream, size, ask, apply):
-    """Let up to four clients act at once on an object that takes one operation at a time.
+def run(stream, size, ask, apply, *, lanes=0, odds=(65, 25, 10)):
+    """Let `lanes` clients, or up to four, act at once on an object that takes one operation at a time.
 
     `ask(stream)` returns {"f", "arg", …}, `apply(op)` takes effect and returns the answer. What ends
-    as `info` took effect, takes it later, or never.
+    as `info` took effect, takes it later, or never. `odds` are those of `ok`, `info` and `fail`.
     """
-    lanes = stream.randint(1, 4)
+    lanes = lanes or stream.randint(1, 4)
     ops: list[Op] = []
     under_way: dict[int, Op] = {}
     late: list[Op] = []
@@ -30,7 +30,7 @@ def run(stream, size, ask, apply):
         lane = stream.randrange(lanes)
         if lane not in under_way:
             if len(ops) < size:
-                ends = stream.choices(("ok", "info", "fail"), (65, 25, 10))[0]
+                ends = stream.choices(("ok", "info", "fail"), odds)[0]
                 begun = {"call": rank, "ret": OPEN, "ended": OPEN, "res": None, "status": ends}
                 op = ask(stream) | begun | {"process": processes[lane], "acted": ends == "fail"}
                 under_way[lane] = op
@@ -79,6 +79,18 @@ def has_order(ops, initial, step):
         )  # fmt: skip
 
     return extends(initial, frozenset(range(len(ops))))
+
+
+def register_step(state, op):
+    if op["f"] == "read":
+        return [state] if op["status"] == "info" or frozen(op["res"]) == state else []
+    if op["f"] == "write":
+        return [frozen(op["arg"])]
+    return [frozen(op["arg"][1])] if frozen(op["arg"][0]) == state else []
+
+
+def frozen(value):
+    return tuple(value) if isinstance(value, list) else value
 
 
 def by_key(ops):

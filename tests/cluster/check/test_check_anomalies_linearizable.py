@@ -172,10 +172,8 @@ def test_verdicts_and_explanations_of_small_histories_agree_with_brute_force(mod
 @pytest.mark.parametrize("method", Method)
 def test_a_stale_read_is_not_blamed_on_a_write_that_began_after_it(log, method):
     history = log(
-        """0 :invoke :write 100
-        0 :ok :write 100
-        0 :invoke :write 200
-        0 :ok :write 200
+        """0 write 100
+        0 write 200
         1 :invoke :read nil
         0 :invoke :write 300
         1 :ok :read 100
@@ -192,16 +190,12 @@ def test_a_stale_read_is_not_blamed_on_a_write_that_began_after_it(log, method):
 @pytest.mark.parametrize("ending", ["ok", "info"])
 def test_a_stale_read_is_no_witness_against_a_right_one(log, ending):
     history = log(
-        f"""0 :invoke :write 100
-        0 :ok :write 100
+        f"""0 write 100
         0 :invoke :cas [100 200]
         0 :{ending} :cas [100 200]
-        1 :invoke :read nil
-        1 :ok :read 200
-        1 :invoke :read nil
-        1 :ok :read 100
-        1 :invoke :read nil
-        1 :ok :read 200"""
+        1 read 200
+        1 read 100
+        1 read 200"""
     )
     *_, stale, right = history.operations
     assert find_proof(history.operations, RegisterModel, [right]).operations[0] is stale

@@ -3,10 +3,9 @@
 import contextlib
 import json
 import random
+import re
 import subprocess
 from functools import partial
-from html.parser import HTMLParser
-from pathlib import Path
 
 import psutil
 import pytest
@@ -16,7 +15,9 @@ from cluster.check.sample import SampleSpec, sample_history
 from cluster.system.exits import Exit
 from dashboard.cli.main import main
 from dashboard.cli.testing.check import EXPORTS, FORMATS, MODELS, check
-from tests.cluster.check.random_runs import as_log, has_order, run
+from tests.cluster.check.random_runs import as_log, has_order, register_step, run
+from tests.cluster.check.texts import exported
+from tests.support.children import child_process
 from tests.support.commands import RAFTDECK, call_raftdeck, run_raftdeck
 
 GOOD = "0 :invoke :write 1\n0 :ok :write 1\n0 :invoke :read\n0 :ok :read 1\n"
@@ -172,20 +173,6 @@ def test_standard_input_is_a_file_too():
 # ---- the picture ---------------------------------------------------------------------------------
 
 
-class _Page(HTMLParser):
-    def __init__(self):
-        super().__init__()
-        self.tags: list[str] = []
-        self.outside: list[str] = []
-        self.bad_bars = 0
-
-    def handle_starttag(self, tag, attrs):
-        self.tags.append(tag)
-        self.outside += [value for name, value in attrs if name in ("src", "href") and value]
-        classes = dict(attrs).get("class") or ""
-        self.bad_bars += tag == "rect" and "bad" in classes
-
-
 def test_the_picture_stands_alone_and_shows_the_culprit(file, tmp_path):
     target = tmp_path / "why.html"
     text = BAD.replace(":write 1", ':write "<b>"').replace("0 :invoke :read", "1 :invoke :read")
@@ -194,11 +181,8 @@ def test_the_picture_stands_alone_and_shows_the_culprit(file, tmp_path):
     assert code == Exit.FAILED
     assert json.loads(out)["html"] == str(target)
     content = target.read_text()
-    page = _Page()
-    page.feed(content)
-    assert page.outside == []
-    assert "script" not in page.tags
-    assert page.bad_bars == 1
+    assert not re.search(r"(?i)<script|\b(src|href)=", content)
+    assert len(re.findall(r'<rect [^>]*class="[^"]*bad', content)) == 1
     assert "<b>" not in content
     assert "write &lt;b&gt;</text>" in content
     assert "prefers-color-scheme: dark" in content
@@ -215,43 +199,31 @@ def test_there_is_nothing_to_draw_of_a_pass(file, tmp_path):
 # ---- the budget ----------------------------------------------------------------------------------
 
 
-def hard_history(path: Path, writers: int = 26) -> None:
-    """Different amounts of either sign, all at once, and an odd sum of even ones: 2^26 states."""
-    lines = [f"{n} :invoke :add {2 * (-3) ** n}" for n in range(writers)]
-    lines += ["99 :invoke :read", "99 :ok :read 1"]
-    path.write_text("\n".join(lines))
-
-
 @pytest.mark.long(3)
 def test_memory_is_bounded_by_a_flag():
     """Measured from outside: the most that the process ever held, reading what has no end."""
     bound_mib = 80
-    endless = subprocess.Popen(["yes", "0 :invoke :read"], stdout=subprocess.PIPE)
-    process = subprocess.Popen(
-        [*RAFTDECK, "check", "-", "--model", "counter",
-         "--memory", str(bound_mib)],
-        stdin=endless.stdout, stdout=subprocess.PIPE,
-    )  # fmt: skip
-    watched = psutil.Process(process.pid)
-    most = 0
-    try:
+    command = [*RAFTDECK, "check", "-", "--model", "counter", "--memory", str(bound_mib)]
+    with (
+        child_process(["yes", "0 :invoke :read"], stdout=subprocess.PIPE) as endless,
+        child_process(command, stdin=endless.stdout, stdout=subprocess.PIPE) as process,
+    ):
+        watched = psutil.Process(process.pid)
+        most = 0
         while process.poll() is None:
             with contextlib.suppress(psutil.NoSuchProcess, subprocess.TimeoutExpired):
                 most = max(most, watched.memory_info().rss)
                 process.wait(0.02)
         out, _ = process.communicate(timeout=10)
-    finally:
-        for each in (process, endless):
-            each.kill()
-            each.communicate()
     assert process.returncode == Exit.UNKNOWN, out
     assert b"--memory" in out
     assert 40 < most / 2**20 < bound_mib * 1.2
 
 
-def test_thinking_time_is_bounded_by_a_flag(tmp_path):
-    path = tmp_path / "hard.txt"
-    hard_history(path)
+def test_thinking_time_is_bounded_by_a_flag(file):
+    """Different amounts of either sign, all at once, and an odd sum of even ones: 2^26 states."""
+    lines = [f"{n} :invoke :add {2 * (-3) ** n}" for n in range(26)]
+    path = file("\n".join([*lines, "99 :invoke :read", "99 :ok :read 1"]))
     code, out, _ = call(path, "--model", "counter", "--timeout", "0.3")
     assert code == Exit.UNKNOWN
     assert "--timeout" in out
@@ -262,15 +234,9 @@ def test_thinking_time_is_bounded_by_a_flag(tmp_path):
 
 @pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("kind", ["register", "kv-append", "counter"])
-def test_a_sample_passes_as_a_file(tmp_path, kind):
-    from cluster.check.formats.exports import export_history
-
-    path = tmp_path / "history.jsonl"
-    with path.open("w") as stream:
-        export_history(
-            sample_history(SampleSpec(500, keys=5, kind=kind, crash_percent=2)), "jsonl", stream, kind
-        )  # fmt: skip
-    assert call(path, "--model", kind)[0] == Exit.HELD
+def test_a_sample_passes_as_a_file(file, kind):
+    history = sample_history(SampleSpec(500, keys=5, kind=kind, crash_percent=2))
+    assert call(file(exported(history, "jsonl", kind)), "--model", kind)[0] == Exit.HELD
 
 
 # ---- the bench -----------------------------------------------------------------------------------
@@ -304,16 +270,11 @@ def test_every_labelled_history_is_judged_as_it_is_labelled(tmp_path, capfd):
         value = drawn.choice((None, 1, 2))
         return {"f": "write" if value else "read", "arg": value}
 
-    def step(state, op):
-        if op["f"] == "write":
-            return [op["arg"]]
-        return [state] if op["status"] == "info" or op["res"] == state else []
-
     stream, labels = random.Random(1), {}
     for number in range(60):
         ops = run(stream, 5, ask, lambda op: op["arg"] or stream.choice((1, 2)))
         (tmp_path / f"{number}.log").write_text(as_log(ops, stream))
-        holds = has_order(ops, None, step)
+        holds = has_order(ops, None, register_step)
         labels[f"{number}.log"] = "linearizable" if holds else "not-linearizable"
     assert len(set(labels.values())) == 2
     (tmp_path / "VERDICTS.tsv").write_text("".join(f"{x}\t{y}\n" for x, y in labels.items()))

@@ -3,16 +3,24 @@
 import random
 from collections import Counter
 from collections.abc import Hashable
+from itertools import count
 from typing import Any
 
 import pytest
 
-from cluster.check.budget import Budget
 from cluster.check.data_types.cycles import Consistency
-from cluster.check.formats.detect import read_history
-from cluster.check.judge import Rules, judge
 from cluster.check.linearizable.methods import Method
-from tests.cluster.check.random_runs import OPEN, TEXTS, answered, by_key, has_order, run
+from tests.cluster.check.random_runs import (
+    OPEN,
+    TEXTS,
+    answered,
+    as_jsonl,
+    by_key,
+    has_order,
+    register_step,
+    run,
+)
+from tests.cluster.check.texts import verdict_of
 
 SEEDS = 400
 
@@ -67,18 +75,6 @@ def register_run(stream):
     if reads and stream.random() < 0.5:
         stream.choice(reads)["res"] = stream.choice([*values, None])
     return ops
-
-
-def register_step(state, op):
-    if op["f"] == "read":
-        return [state] if op["status"] == "info" or frozen(op["res"]) == state else []
-    if op["f"] == "write":
-        return [frozen(op["arg"])]
-    return [frozen(op["arg"][1])] if frozen(op["arg"][0]) == state else []
-
-
-def frozen(value):
-    return tuple(value) if isinstance(value, list) else value
 
 
 def text_run(stream):
@@ -182,19 +178,46 @@ def test_a_judge_agrees_with_the_definition(model, way):
         if expected and model in ("counter", "set"):
             expected = {"counter": any, "set": all}[model](shown) or None
         text = stream.choice(TEXTS)(ops, stream)
-        verdict = judge(read_history(text.encode()), model, Rules(Budget(), way)).verdict.value
+        verdict = verdict_of(text, model, method=way)
         assert verdict == {True: "pass", False: "fail", None: "unknown"}[expected], (seed, text)
         seen[expected] += 1
     assert min(seen[True], seen[False]) > SEEDS / 20, seen
 
 
+def arbitrary_set_run(stream):
+    """Each read sees a prefix, or any part, of the elements whose adds have begun."""
+    begun = []
+
+    def ask(drawn):
+        if drawn.random() < 0.5:
+            return {"f": "read", "arg": None}
+        begun.append(len(begun) + 1)
+        return {"f": "add", "arg": begun[-1]}
+
+    def apply(op):
+        size = stream.randint(0, len(begun))
+        return op["arg"] or (begun[:size] if stream.random() < 0.7 else stream.sample(begun, size))
+
+    return run(stream, 8, ask, apply, lanes=3, odds=(85, 15, 0))
+
+
+@pytest.mark.long(1, core=True)
+def test_the_judge_of_sets_agrees_with_the_definition():
+    stream, seen = random.Random(1), Counter()
+    for _ in range(SEEDS):
+        if answered(ops := arbitrary_set_run(stream), "read"):
+            expected = "pass" if has_order(ops, frozenset(), set_step) else "fail"
+            assert verdict_of(as_jsonl(ops, stream), "set") == expected, ops
+            seen[expected] += 1
+    assert min(seen["pass"], seen["fail"]) > 30, seen
+
+
 # ---- transactions --------------------------------------------------------------------------------
 
 
-def transactions_run(stream):
-    keys = stream.choice((["x"], ["x", "y"], [1, 2, 3]))
+def right_transactions(stream, keys, size, **clients):
     lists: dict[object, list[int]] = {}
-    values = iter(range(1, 100))
+    values = count(1)
 
     def ask(drawn):
         steps = [
@@ -212,7 +235,12 @@ def transactions_run(stream):
             told.append([f, key, value if f == "append" else list(lists.get(key, []))])
         return told
 
-    ops = run(stream, stream.randint(1, 6), ask, apply)
+    return run(stream, size, ask, apply, **clients)
+
+
+def transactions_run(stream):
+    keys = stream.choice((["x"], ["x", "y"], [1, 2, 3]))
+    ops = right_transactions(stream, keys, stream.randint(1, 6))
     for _ in range(stream.choice((0, 1, 1, 2))):
         change_a_read(stream, ops)
     if stream.random() < 0.2:
@@ -270,11 +298,23 @@ def test_transactions_agree_with_the_definition(consistency):
             timed = [op | {"call": 0, "ret": 1 if op["status"] == "ok" else OPEN} for op in ops]
         expected = has_order(timed, frozenset(), transaction_step)
         text = stream.choice(TEXTS)(ops, stream)
-        rules = Rules(Budget(), consistency=consistency)
-        verdict = judge(read_history(text.encode()), "list-append", rules).verdict.value
+        verdict = verdict_of(text, "list-append", consistency=consistency)
         assert (verdict == "fail") == (not expected), (seed, text)
         seen[verdict] += 1
     assert min(seen["pass"], seen["fail"]) > SEEDS / 5, seen
+
+
+@pytest.mark.long(1)
+def test_a_real_run_has_no_anomaly_and_one_with_a_changed_read_mostly_does():
+    caught = 0
+    for seed in range(60):
+        stream = random.Random(seed)
+        ops = right_transactions(stream, "wxyz", 60, lanes=6, odds=(95, 5, 0))
+        assert verdict_of(as_jsonl(ops, stream), "list-append") == "pass", seed
+        steps = [step for op in answered(ops, "txn") for step in op["res"]]
+        stream.choice([seen for f, _, seen in steps if f == "r" and seen]).pop()
+        caught += verdict_of(as_jsonl(ops, stream), "list-append") == "fail"
+    assert caught > 45
 
 
 # ---- queues --------------------------------------------------------------------------------------
@@ -347,7 +387,7 @@ def test_queues_agree_with_the_definition():
             for is_strict in (True, False)
         )
         text = stream.choice(TEXTS)(ops, stream)
-        verdict = judge(read_history(text.encode()), "queue", Rules(Budget())).verdict.value
+        verdict = verdict_of(text, "queue")
         assert not (verdict == "fail" and strict), (seed, text)
         assert verdict == "fail" or lenient, (seed, text)
         seen[verdict] += 1

@@ -6,21 +6,14 @@ import pytest
 from click.testing import CliRunner
 
 from dashboard.cli.testing.check import check
+from tests.cluster.check.texts import edn_of
 
 
 @pytest.fixture
 def checked(tmp_path):
-    """Check operations of the form `f argument>result`, separated by semicolons. `!` marks a failed one."""
 
     def run(model, operations):
-        lines = []
-        for operation in operations.split("; "):
-            f, values = operation.lstrip("!").split(" ", 1)
-            asked, _, answered = values.partition(">")
-            end = "fail" if operation.startswith("!") else "ok"
-            lines.append(f"{{:process 0 :type :invoke :f :{f} :value {asked}}}")
-            lines.append(f"{{:process 0 :type :{end} :f :{f} :value {answered or asked}}}")
-        (path := tmp_path / "history.edn").write_text("\n".join(lines))
+        (path := tmp_path / "history.edn").write_text(edn_of(operations))
         return json.loads(CliRunner().invoke(check, [str(path), "-m", model, "--json"]).stdout)
 
     return run

@@ -8,11 +8,12 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from cluster.check.formats.detect import Format, read_history, sniff
-from cluster.check.formats.exports import EXPORTS, edn, export_history
+from cluster.check.formats.exports import EXPORTS, edn
 from cluster.check.formats.read_edn import EdnReader, read_forms
 from cluster.check.formats.values import Keyword, Table, freeze, thaw
 from cluster.check.history import HistoryError, Status
 from cluster.check.sample import SampleSpec, sample_history
+from tests.cluster.check.texts import exported
 
 LOG = """
 INFO  jepsen.util - 0\t:invoke\t:read\tnil
@@ -183,15 +184,12 @@ def test_a_process_keeps_its_own_order_whatever_its_clock_says():
 
 
 def test_events_out_of_order_are_sorted_by_time():
-    lines = [
-        '{"process": 1, "type": "invoke", "f": "write", "value": 1, "time": 30}',
-        '{"process": 1, "type": "ok", "f": "write", "value": 1, "time": 40}',
-        '{"process": 2, "type": "invoke", "f": "read", "time": 10}',
-        '{"process": 2, "type": "ok", "f": "read", "value": null, "time": 30}',
-    ]
-    first, second = read("\n".join(lines)).operations
-    assert (first.process, first.call, first.ret) == (2, 0, 2)
-    assert (second.process, second.call) == (1, 1)
+    first, second = merged(
+        [("invoke", "write", 1, 30), ("ok", "write", 1, 40)],
+        [("invoke", "read", None, 10), ("ok", "read", None, 30)],
+    )
+    assert (first.process, first.call, first.ret) == (1, 0, 2)
+    assert (second.process, second.call) == (0, 1)
 
 
 def test_an_index_goes_before_times():
@@ -229,10 +227,7 @@ def test_porcupine_operations_that_touch_overlap_and_each_is_its_own_process():
 @pytest.mark.parametrize("format_", EXPORTS)
 def test_what_is_exported_is_read_back_as_it_was(format_, kind):
     history = sample_history(SampleSpec(80, keys=3, kind=kind, crash_percent=10, seed=3))
-    stream = io.StringIO()
-    count = export_history(history, format_, stream, kind)
-    assert stream.getvalue().count("\n") == count
-    back = read(stream.getvalue())
+    back = read(exported(history, format_, kind))
     if format_ == "porcupine":
         assert [s[1:6] for s in shape(back)] == [s[1:6] for s in shape(history)]
     elif format_ == "jsonl":
@@ -249,22 +244,15 @@ def test_what_is_exported_is_read_back_as_it_was(format_, kind):
 
 def test_an_open_operation_is_exported_as_returning_behind_all_others():
     text = "0 :invoke :write 1\n0 :info :write\n1 :invoke :read\n1 :ok :read 1\n"
-    stream = io.StringIO()
-    export_history(read(text), "porcupine", stream, "register")
-    write, look = map(json.loads, stream.getvalue().splitlines())
+    write, look = map(json.loads, exported(read(text), "porcupine", "register").splitlines())
     assert (write["Return"], write["Output"]) == (2**63 - 1, {"unknown": True})
     assert (look["Call"], look["Return"]) == (2, 3)
 
 
 def test_transactions_are_exported_with_the_words_that_elle_knows():
     text = "{:process 0, :type :invoke, :f :txn, :value [[:append :x 1] [:r :y nil]]}\n"
-    history = read(text)
-    stream = io.StringIO()
-    export_history(history, "edn", stream, "list-append")
-    assert ":value [[:append :x 1] [:r :y nil]]" in stream.getvalue()
-    stream = io.StringIO()
-    export_history(history, "elle", stream, "list-append")
-    (event,) = json.loads(stream.getvalue())
+    assert ":value [[:append :x 1] [:r :y nil]]" in exported(read(text), "edn", "list-append")
+    (event,) = json.loads(exported(read(text), "elle", "list-append"))
     assert event["value"] == [["append", "x", 1], ["r", "y", None]]
 
 
@@ -277,6 +265,12 @@ def test_transactions_are_exported_with_the_words_that_elle_knows():
         ("; a comment\n{:process 0}", Format.EDN),
         ("#jepsen.history.Op{:process 0}", Format.EDN),
         ("INFO jepsen.util - 0 :invoke :read nil", Format.LOG),
+        # Keys of text are EDN if no colon follows them.
+        ('{"type" :invoke}', Format.EDN),
+        ('[{"type" "invoke"}]', Format.EDN),
+        ('{"type" : null}', Format.JSON),
+        ('{"type" :null}', Format.JSON),
+        ('{"ty', Format.JSON),
     ],
 )
 def test_a_text_says_which_format_it_is_in(text, format_):
@@ -338,9 +332,8 @@ class Trickle(io.BytesIO):
 def test_a_history_that_comes_in_small_pieces_is_the_same(kind):
     content = LOG
     if kind != "log":
-        stream = io.StringIO()
-        export_history(sample_history(SampleSpec(40, kind="kv-append")), kind, stream, "kv-append")
-        content = stream.getvalue().replace("k1", "é😀")
+        history = sample_history(SampleSpec(40, kind="kv-append"))
+        content = exported(history, kind, "kv-append").replace("k1", "é😀")
     whole = read_history(content.encode())
     assert read_history(Trickle(content.encode())) == whole
 

@@ -2,17 +2,20 @@
 
 import itertools
 import random
+from functools import partial
 
 import pytest
 
 from cluster.check.data_types.cycles import FORBIDDEN, Consistency, Graph, Kind
 from cluster.check.data_types.list_append import check_list_append
-from cluster.check.history import Event, EventType, HistoryError, build_history
+from cluster.check.history import HistoryError
 from cluster.check.verdict import Verdict
+from tests.support.histories import history_of, op
 
 
-def txn(*steps, status="ok", process=None):
-    return (process, steps, status)
+def txn(*steps, status="ok"):
+    asked = [[f, key, None if f == "r" else value] for f, key, value in steps]
+    return partial(op, "txn", asked, list(map(list, steps)) if status == "ok" else None, status)
 
 
 def a(key, value):
@@ -20,30 +23,17 @@ def a(key, value):
 
 
 def r(key, *values):
-    return ("r", key, values)
+    return ("r", key, list(values))
 
 
 def overlapping(*transactions):
     """All begin before the first ends, so real time says nothing."""
-    events = [
-        Event(n, EventType.INVOKE, "txn", asked(steps)) for n, (_, steps, _) in enumerate(transactions)
-    ]  # fmt: skip
-    for n, (_, steps, status) in enumerate(transactions):
-        events.append(Event(n, EventType(status), "txn", steps if status == "ok" else asked(steps)))
-    return build_history(events)
+    return history_of(*(one(span=(n, 100 + n)) for n, one in enumerate(transactions)))
 
 
 def one_by_one(*transactions):
     """Each ends before the next begins."""
-    events = []
-    for n, (_, steps, status) in enumerate(transactions):
-        events.append(Event(n, EventType.INVOKE, "txn", asked(steps)))
-        events.append(Event(n, EventType(status), "txn", steps if status == "ok" else asked(steps)))
-    return build_history(events)
-
-
-def asked(steps):
-    return tuple((f, key, None) if f == "r" else (f, key, value) for f, key, value in steps)
+    return history_of(*(one() for one in transactions))
 
 
 def anomalies(history, consistency=Consistency.STRICT):
@@ -134,16 +124,8 @@ def test_an_anomaly_of_real_time_counts_for_strict_serializability_only(name):
 
 def test_two_anti_dependencies_that_time_closes_are_a_g2_of_real_time():
     """T1 overlaps both others, of which T2 ends before T0 begins."""
-    history = build_history(
-        [
-            Event(1, EventType.INVOKE, "txn", (a("x", 1), ("r", "y", None))),
-            Event(2, EventType.INVOKE, "txn", (a("y", 1),)),
-            Event(2, EventType.OK, "txn", (a("y", 1),)),
-            Event(0, EventType.INVOKE, "txn", (("r", "x", None),)),
-            Event(0, EventType.OK, "txn", (r("x"),)),
-            Event(1, EventType.OK, "txn", (a("x", 1), r("y"))),
-        ]
-    )
+    t0, t1, t2 = txn(r("x")), txn(a("x", 1), r("y")), txn(a("y", 1))
+    history = history_of(t0(span=(3, 4)), t1(span=(0, 5)), t2(span=(1, 2)))
     assert anomalies(history) == {"G2-realtime"}
     assert anomalies(history, Consistency.SERIALIZABLE) == set()
 
@@ -250,68 +232,6 @@ def test_a_value_that_is_appended_twice_cannot_be_traced():
 
 def test_without_a_read_nothing_is_known():
     assert check_list_append(overlapping(txn(a("x", 1)))).verdict is Verdict.UNKNOWN
-
-
-def run_of_a_database(stream, size, processes=6, crash_percent=5):
-    """Transactions that take effect at one instant each, seen from outside."""
-    lists: dict[str, list[int]] = {}
-    events = []
-    under_way: dict[int, list] = {}
-    value, left, process_of = 0, size, {n: n for n in range(processes)}
-    while left or under_way:
-        lane = stream.randrange(processes)
-        if lane not in under_way:
-            if not left:
-                continue
-            left -= 1
-            steps = []
-            for _ in range(stream.randint(1, 4)):
-                key = f"k{stream.randrange(4)}"
-                value += 1
-                steps.append(("r", key, None) if stream.random() < 0.5 else ("append", key, value))
-            under_way[lane] = [tuple(steps), None]
-            events.append(Event(process_of[lane], EventType.INVOKE, "txn", tuple(steps)))
-            continue
-        asked_, done = under_way[lane]
-        if done is None:
-            told = []
-            crashes = stream.random() * 100 < crash_percent
-            if not crashes or stream.random() < 0.5:
-                for f, key, value_ in asked_:
-                    if f == "append":
-                        lists.setdefault(key, []).append(value_)
-                    told.append((f, key, tuple(lists.get(key, ())) if f == "r" else value_))
-            under_way[lane][1] = tuple(told)
-            if crashes:
-                del under_way[lane]
-                events.append(Event(process_of[lane], EventType.INFO, "txn", asked_))
-                process_of[lane] += processes
-        else:
-            del under_way[lane]
-            events.append(Event(process_of[lane], EventType.OK, "txn", done))
-    return events
-
-
-@pytest.mark.long(1)
-def test_a_real_run_has_no_anomaly_and_one_with_a_changed_read_mostly_does():
-    stream = random.Random(8)
-    caught = 0
-    for seed in range(60):
-        events = run_of_a_database(random.Random(seed), 60)
-        finding = check_list_append(build_history(events))
-        assert finding.verdict is Verdict.PASS, (seed, finding.lines)
-        places = [
-            (n, m)
-            for n, event in enumerate(events) if event.type is EventType.OK
-            for m, step in enumerate(event.value) if step[0] == "r" and step[2]
-        ]  # fmt: skip
-        n, m = stream.choice(places)
-        f, key, values = events[n].value[m]
-        steps = list(events[n].value)
-        steps[m] = (f, key, values[:-1])
-        events[n] = events[n]._replace(value=tuple(steps))
-        caught += check_list_append(build_history(events)).verdict is Verdict.FAIL
-    assert caught > 45
 
 
 def test_parts_that_are_connected_are_those_of_the_definition():

@@ -1,17 +1,17 @@
 """Histories as people save them: the same verdict in every form, and none that rests on a lost line."""
 
 import io
-import json
 
 import pytest
 from click.testing import CliRunner
 
 from cluster.check.formats.detect import read_history
-from cluster.check.formats.exports import EXPORTS, export_history
+from cluster.check.formats.exports import EXPORTS
 from cluster.check.formats.read_json import model_of
 from cluster.check.history import HistoryError
 from cluster.check.sample import SampleSpec, sample_history
 from dashboard.cli.testing.check import check
+from tests.cluster.check.texts import exported
 
 LOG = "".join(
     f"INFO  jepsen.util - {event}\n"
@@ -23,12 +23,10 @@ END = "INFO  jepsen.util - 1\t:ok\t:read\t1\n"
 @pytest.mark.parametrize("kind", [*EXPORTS, "log"])
 @pytest.mark.parametrize(("encoding", "end"), [("utf-8-sig", "\r"), ("utf-16", "\r\n")])
 def test_a_history_is_the_same_however_it_was_saved(kind, encoding, end):
-    stream = io.StringIO(LOG + END)
-    if kind != "log":
-        stream = io.StringIO()
-        export_history(sample_history(SampleSpec(10)), kind, stream, "register")
-    saved = stream.getvalue().replace("\n", end).encode(encoding)
-    assert read_history(saved) == read_history(stream.getvalue().encode())
+    history = sample_history(SampleSpec(10))
+    text = LOG + END if kind == "log" else exported(history, kind, "register")
+    saved = text.replace("\n", end).encode(encoding)
+    assert read_history(saved) == read_history(text.encode())
     assert model_of(saved) == ("register" if kind == "jsonl" else None)
 
 
@@ -59,29 +57,6 @@ def test_other_lines_of_a_log_are_counted_and_named(tmp_path, flags):
     result = CliRunner().invoke(check, [str(tmp_path / "log"), "-m", "register", *flags])
     assert "pass" in result.stdout
     assert "skipped 3 lines without an event (lines 1, 5, 8)" in result.stderr
-
-
-CALL = {"ClientId": 0, "Input": {"f": "read"}, "Call": 1}
-
-
-@pytest.mark.parametrize(
-    ("text", "said"),
-    [
-        (
-            json.dumps(CALL | {"Output": {"value": 7}, "Return": "2"}),
-            "Return must be an integer .*, got '2'",
-        ),
-        (json.dumps(CALL | {"Output": 7, "Return": 2}), "Output must be an object or null, got 7"),
-        (json.dumps(CALL | {"output": {"value": 7}, "Return": 2}), "Return without Output"),
-        ('{"process": 0, "type": "invoke", "f": "write", "Value": 1}', "a field 'Value'"),
-        ('{"process": 0, "type": "invoke", "f": "write", "f": "read"}', "'f' is given twice"),
-        ("{:process 0 :type :invoke :f :write :f :read}", "the same key twice"),
-        ('{"process": 0, "type": "invoke", "value": ' + "[" * 300 + "]" * 300 + "}", "200 levels"),
-    ],
-)
-def test_a_field_that_cannot_be_read_is_not_dropped(text, said):
-    with pytest.raises(HistoryError, match=said):
-        read_history(text.encode())
 
 
 def test_json_lines_may_begin_with_a_comment():

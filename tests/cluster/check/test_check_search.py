@@ -15,6 +15,7 @@ from cluster.check.linearizable.zones import applies, check_zones
 from cluster.check.sample import SampleSpec, sample_events, sample_history
 from cluster.check.verdict import Verdict
 from tests.cluster.check.brute_force import explains, is_linearizable
+from tests.support import histories
 from tests.support.suites import first_by_default
 
 KINDS = {
@@ -110,14 +111,10 @@ def test_the_committed_order_is_a_witness_of_a_real_run_and_not_of_a_mutated_one
         assert check_witness(history.operations, RegisterModel) is None, seed
         changed = mutated(spec, stream)
         if changed is not None and check_witness(changed.operations, RegisterModel) is None:
-            assert is_linear(changed), seed
+            assert search(changed, RegisterModel)[0].verdict is Verdict.PASS, seed
         elif changed is not None:
             refused += 1
     assert refused > 50
-
-
-def is_linear(history):
-    return search(history, RegisterModel)[0].verdict is Verdict.PASS
 
 
 def test_a_witness_has_to_respect_real_time():
@@ -133,8 +130,7 @@ def test_a_witness_is_compared_with_whatever_began_last_and_not_with_its_neighbo
     history = log(
         """
         0 :invoke :write 1
-        2 :invoke :write 3
-        2 :ok :write 3
+        2 write 3
         1 :invoke :write 2
         0 :ok :write 1
         1 :ok :write 2
@@ -152,11 +148,9 @@ def test_a_write_of_unknown_outcome_that_a_witness_places_respects_real_time(log
     """What the read saw began after the next write of the order had ended."""
     history = log(
         """
-        0 :invoke :write 1
-        0 :ok :write 1
+        0 write 1
         1 :invoke :read
-        2 :invoke :write 7
-        2 :ok :write 7
+        2 write 7
         3 :invoke :write 5
         1 :ok :read 5
         """
@@ -173,22 +167,16 @@ def test_a_write_of_unknown_outcome_that_a_witness_places_respects_real_time(log
 OPEN = """
     0 :invoke :write 1
     1 :invoke :cas [9 1]
-    2 :invoke :write 9
-    2 :ok :write 9
-    3 :invoke :read
-    3 :ok :read 1
-    4 :invoke :write 5
-    4 :ok :write 5
-    5 :invoke :read
-    5 :ok :read 1
+    2 write 9
+    3 read 1
+    4 write 5
+    5 read 1
     """
 """Holds: the compare-and-set, then the write of unknown outcome. The witness takes them the other way."""
 
 BACKWARDS = """
-    0 :invoke :write 1
-    0 :ok :write 1
-    1 :invoke :write 2
-    1 :ok :write 2
+    0 write 1
+    1 write 2
     """
 
 
@@ -235,8 +223,7 @@ def test_a_placed_write_of_unknown_outcome_covers_no_certain_violation(log):
     operations = at_positions(
         log,
         """
-        0 :invoke :write 7
-        0 :ok :write 7
+        0 write 7
         1 :invoke :write 5
         2 :invoke :read
         3 :invoke :write 9
@@ -252,13 +239,11 @@ def test_a_placed_write_of_unknown_outcome_covers_no_certain_violation(log):
 
 
 CHAIN = """
-    0 :invoke :write 1
-    0 :ok :write 1
+    0 write 1
     1 :invoke :write 4
     2 :invoke :cas [4 5]
     3 :invoke :cas [5 6]
-    4 :invoke :read
-    4 :ok :read {seen}
+    4 read {seen}
     """
 
 
@@ -313,14 +298,10 @@ def test_what_was_taken_of_unknown_outcome_is_part_of_where_a_search_has_been(lo
         """
         8 :invoke :write 2
         9 :invoke :cas [1 2]
-        0 :invoke :write 1
-        0 :ok :write 1
-        0 :invoke :read
-        0 :ok :read 2
-        0 :invoke :write 3
-        0 :ok :write 3
-        0 :invoke :read
-        0 :ok :read 2
+        0 write 1
+        0 read 2
+        0 write 3
+        0 read 2
         """
     )
     assert is_linearizable(history.operations, RegisterModel)
@@ -339,8 +320,7 @@ def test_a_write_that_only_an_open_cas_comes_upon_is_not_placed_at_once(log):
         0 :ok :write 1
         1 :ok :write 3
         2 :ok :read 2
-        3 :invoke :read
-        3 :ok :read 2
+        3 read 2
         """
     )
     assert is_linearizable(history.operations, RegisterModel)
@@ -395,16 +375,15 @@ class _Blind(KvAppendModel):
     can_reach = Model.can_reach
 
 
+def appends(count, key):
+    """All at once, and then a get that no order of them explains."""
+    writes = [histories.op("append", f"{n},", key=key, span=(n, 100 + n)) for n in range(count)]
+    return [*writes, histories.op("get", None, "x", key=key, span=(200, 201))]
+
+
 @pytest.mark.long(3)
-def test_a_search_out_of_time_or_memory_is_unknown_and_no_pass(log):
-    lines = []
-    for n in range(40):
-        lines.append(f'{{:process {n}, :type :invoke, :f :append, :key "k", :value "{n},"}}')
-    for n in range(40):
-        lines.append(f'{{:process {n}, :type :ok, :f :append, :key "k", :value "{n},"}}')
-    lines.append('{:process 0, :type :invoke, :f :get, :key "k", :value nil}')
-    lines.append('{:process 0, :type :ok, :f :get, :key "k", :value "x"}')
-    history = log("\n".join(lines))
+def test_a_search_out_of_time_or_memory_is_unknown_and_no_pass():
+    history = histories.history_of(*appends(40, "k"))
     finding, _ = check_linearizable(history, _Blind, Budget(0.2, 4096), Method.SEARCH)
     assert finding.verdict is Verdict.UNKNOWN
     assert "--timeout" in finding.reason
@@ -420,16 +399,10 @@ def test_a_budget_counts_what_is_about_to_be_allocated():
         Budget(30, 1 << 20).check(1 << 50)
 
 
-def test_a_key_that_fails_at_once_is_not_hidden_by_one_that_is_hard(log):
-    lines = []
-    for n in range(60):
-        lines.append(f'{{:process {n}, :type :invoke, :f :append, :key "a", :value "{n},"}}')
-    for n in range(60):
-        lines.append(f'{{:process {n}, :type :ok, :f :append, :key "a", :value "{n},"}}')
-    for key, value in (("a", "x"), ("b", "y")):
-        lines.append(f'{{:process 0, :type :invoke, :f :get, :key "{key}", :value nil}}')
-        lines.append(f'{{:process 0, :type :ok, :f :get, :key "{key}", :value "{value}"}}')
-    finding, example = check_linearizable(log("\n".join(lines)), _Blind, Budget(30, 8192))
+def test_a_key_that_fails_at_once_is_not_hidden_by_one_that_is_hard():
+    wrong = histories.op("get", None, "y", key="b", span=(202, 203))
+    history = histories.history_of(*appends(60, "a"), wrong)
+    finding, example = check_linearizable(history, _Blind, Budget(30, 8192))
     assert finding.verdict is Verdict.FAIL
     assert example is not None
     assert example.key == "b"
@@ -438,12 +411,9 @@ def test_a_key_that_fails_at_once_is_not_hidden_by_one_that_is_hard(log):
 def test_the_longest_prefix_ends_at_the_read_that_nothing_explains(log):
     history = log(
         """
-        0 :invoke :write 1
-        0 :ok :write 1
-        1 :invoke :write 2
-        1 :ok :write 2
-        2 :invoke :read nil
-        2 :ok :read 1
+        0 write 1
+        1 write 2
+        2 read 1
         """
     )
     finding, example = search(history, RegisterModel)

@@ -5,11 +5,11 @@ import json
 import pytest
 from click.testing import CliRunner
 
-from cluster.check.budget import Budget
 from cluster.check.formats.detect import read_history
 from cluster.check.history import HistoryError
-from cluster.check.judge import JUDGES, Rules, judge
+from cluster.check.judge import JUDGES
 from dashboard.cli.testing.check import check
+from tests.cluster.check.texts import verdict_of
 
 STALE = [
     {"process": process, "type": type_, "f": f, "value": value}
@@ -32,10 +32,6 @@ def porcupine(asked, said, **more):
     return json.dumps(
         {"ClientId": 0, "Input": asked, "Call": 1, "Output": said, "Return": 2} | more
     )
-
-
-def verdict(text, model="register"):
-    return judge(read_history(text.encode()), model, Rules(Budget())).verdict
 
 
 MERGED = STALE[4:5] + STALE[:4] + STALE[5:]
@@ -67,13 +63,21 @@ REFUSED = [
     (porcupine({"f": "read"}, {}, Return=0), "before Call"),
     (porcupine({"f": "cas", "value": [None, 1]}, {"ok": False}), "'ok' says otherwise"),
     (jsonl(STALE[:2]) + porcupine({"f": "read"}, {"value": 3}), "line 3: .* mixed"),
+    (porcupine({"f": "read"}, {"position": "x"}), "line 1: position must be an integer, got 'x'"),
+    (porcupine({"f": "read"}, {"value": 7}, Return="2"), "Return must be an integer .*, got '2'"),
+    (porcupine({"f": "read"}, 7), "Output must be an object or null, got 7"),
+    (porcupine({"f": "read"}, {"value": 7}).replace("Output", "output"), "Return without Output"),
+    ('{"process": 0, "type": "invoke", "f": "write", "Value": 1}', "a field 'Value'"),
+    ('{"process": 0, "type": "invoke", "f": "write", "f": "read"}', "'f' is given twice"),
+    ("{:process 0 :type :invoke :f :write :f :read}", "the same key twice"),
+    ('{"process": 0, "type": "invoke", "value": ' + "[" * 300 + "]" * 300 + "}", "200 levels"),
 ]  # fmt: skip
 
 
 @pytest.mark.parametrize(("text", "said"), REFUSED, ids=[said for _, said in REFUSED])
 def test_an_ambiguous_history_is_refused_with_its_line(text, said):
     with pytest.raises(HistoryError, match=said):
-        verdict(text)
+        verdict_of(text)
 
 
 FAULT = '{"process": "nemesis", "type": "info", "f": "kill", "targets": [1]}\n'
@@ -95,7 +99,7 @@ FAILING = {
 
 @pytest.mark.parametrize("name", FAILING)
 def test_a_wrong_read_fails_in_an_unusual_form(name):
-    assert verdict(FAILING[name]) == "fail"
+    assert verdict_of(FAILING[name]) == "fail"
 
 
 def test_extra_fields_and_events_are_named_and_change_nothing():
@@ -106,7 +110,7 @@ def test_extra_fields_and_events_are_named_and_change_nothing():
     {:process 0 :type :ok :f :write :raft/index 9}
     {:process 0 :type :invoke :f :read :final? true}
     {:process 0 :type :info :f :read :exception {:via []}}"""
-    assert verdict(text) == "pass"
+    assert verdict_of(text) == "pass"
     assert read_history(text.encode()).warnings == [
         "ignored unknown fields: 'client', 'missing?', 'raft/index'",
         "skipped 1 line whose process is not a client (line 3)",
@@ -115,7 +119,7 @@ def test_extra_fields_and_events_are_named_and_change_nothing():
 
 @pytest.mark.parametrize("ends", [(17, 18), ("OK", "OK"), (True, True), (None, None)])
 def test_writes_may_end_with_a_revision_or_an_acknowledgement(ends):
-    assert verdict(jsonl(value=[3, ends[0], 4, ends[1], None, 4])) == "pass"
+    assert verdict_of(jsonl(value=[3, ends[0], 4, ends[1], None, 4])) == "pass"
 
 
 @pytest.mark.parametrize("model", ["eventual-counter", "counter"])
@@ -123,7 +127,7 @@ def test_the_final_reads_of_maelstrom_are_judged(model):
     text = """{:process 0 :type :invoke :f :add :value 2} {:process 0 :type :ok :f :add :value 2}
     {:process 0 :type :invoke :f :read :final? true}
     {:process 0 :type :ok :f :read :final? true :value %d}"""
-    assert (verdict(text % 2, model), verdict(text % 0, model)) == ("pass", "fail")
+    assert (verdict_of(text % 2, model), verdict_of(text % 0, model)) == ("pass", "fail")
 
 
 @pytest.mark.long(1, core=True)
@@ -144,5 +148,5 @@ def test_text_of_a_history_reaches_the_terminal_escaped(tmp_path, field):
 @pytest.mark.parametrize(("model", "seen"), [("eventual-set", [1]), ("eventual-counter", 1)])
 def test_an_add_to_one_key_does_not_explain_a_final_read_of_another(model, seen):
     columns = {"f": ["add", "add", "read", "read"], "value": [1, 1, "final", seen]}
-    assert verdict(jsonl(STALE[2:], key="aaaa", **columns), model) == "pass"
-    assert verdict(jsonl(STALE[2:], key="aabb", **columns), model) == "fail"
+    assert verdict_of(jsonl(STALE[2:], key="aaaa", **columns), model) == "pass"
+    assert verdict_of(jsonl(STALE[2:], key="aabb", **columns), model) == "fail"

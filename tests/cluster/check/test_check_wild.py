@@ -3,9 +3,10 @@
 import pytest
 
 from cluster.check.budget import Budget
-from cluster.check.formats.detect import Format, read_history, sniff
+from cluster.check.formats.detect import read_history
 from cluster.check.history import HistoryError
 from cluster.check.judge import Rules, judge
+from tests.cluster.check.texts import edn_of, verdict_of
 
 PLAIN = """
 {:type :invoke, :f :write, :value 3, :process 1, :time 4, :index 0}
@@ -54,10 +55,6 @@ INFO  jepsen.util - :nemesis\t:info\t:start\t[:isolated {"n1" #{"n2" "n3"}}]
 }
 
 
-def verdict_of(text: str, model: str = "register") -> str:
-    return judge(read_history(text.encode()), model, Rules(Budget())).verdict.value
-
-
 @pytest.mark.parametrize("name", FORMS)
 def test_every_form_says_what_the_plain_one_says(name: str) -> None:
     history = read_history(FORMS[name].encode())
@@ -75,12 +72,7 @@ def test_every_form_says_what_the_plain_one_says(name: str) -> None:
 
 @pytest.mark.parametrize("tag", ["", "#jepsen.independent.Tuple ", "#clojure.lang.MapEntry "])
 def test_values_with_their_keys_are_taken_apart(tag: str) -> None:
-    text = f"""
-    {{:process 0, :type :invoke, :f :write, :value {tag}[:x 1]}}
-    {{:process 0, :type :ok, :f :write, :value {tag}[:x 1]}}
-    {{:process 0, :type :invoke, :f :cas, :value {tag}[:x [1 2]]}}
-    {{:process 0, :type :ok, :f :cas, :value {tag}[:x [1 2]]}}
-    """
+    text = edn_of(f"write {tag}[:x 1]; cas {tag}[:x [1 2]]")
     assert verdict_of(text, "cas") == "pass"
     assert verdict_of(text.replace("[1 2]", "[3 2]"), "cas") == "fail"
 
@@ -130,20 +122,6 @@ def test_times_in_fractions_leave_the_order_to_the_lines() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "format_"),
-    [
-        ('{"type" :invoke}', Format.EDN),
-        ('[{"type" "invoke"}]', Format.EDN),
-        ('{"type" : null}', Format.JSON),
-        ('{"type" :null}', Format.JSON),
-        ('{"ty', Format.JSON),
-    ],
-)
-def test_keys_of_text_are_edn_if_no_colon_stands_behind_them(text: str, format_: Format) -> None:
-    assert sniff(text) is format_
-
-
-@pytest.mark.parametrize(
     ("text", "words"),
     [
         ('{"process":0,"type":"invoke","f":"write","value":' + "[" * 100_000, "nested too deep"),
@@ -168,81 +146,43 @@ def test_json_events_may_be_held_by_an_object_and_lines_be_comments() -> None:
         read_history(b'{"history": [1]}')
 
 
-def test_each_key_has_a_set_of_its_own() -> None:
-    text = """
-    {:process 0, :type :invoke, :f :add, :value [7 1]}
-    {:process 0, :type :ok, :f :add, :value [7 1]}
-    {:process 0, :type :invoke, :f :add, :value [8 2]}
-    {:process 0, :type :ok, :f :add, :value [8 2]}
-    {:process 1, :type :invoke, :f :read, :value [7 nil]}
-    {:process 1, :type :ok, :f :read, :value [7 #{1}]}
-    {:process 1, :type :invoke, :f :read, :value [8 nil]}
-    {:process 1, :type :ok, :f :read, :value [8 [2]]}
-    """
-    assert verdict_of(text, "set") == "pass"
-    assert verdict_of(text.replace("[8 [2]]", "[8 []]"), "set") == "fail"
+KEYED = "write [1 5]; read [2 nil]; read [1 nil]>[1 5]; cas [1 [5 6]]"
+VERSIONED = (
+    "write [0 [nil 1]]>[0 [1 1]]; read [0 [nil nil]]>[0 [1 1]]; cas [0 [nil [1 2]]]>[0 [2 [1 2]]]"
+)
+PAIRS = "write [1 2]; cas [[1 2] [3 4]]"
+"""This cas looks like `[key [old new]]`; that nobody reads a key tells them apart."""
 
 
-def test_versions_beside_values_are_left_out() -> None:
-    text = """
-    {:type :invoke, :f :write, :value [0 [nil 1]], :process 0}
-    {:type :ok, :f :write, :value [0 [1 1]], :process 0}
-    {:type :invoke, :f :read, :value [0 [nil nil]], :process 0}
-    {:type :ok, :f :read, :value [0 [1 1]], :process 0}
-    {:type :invoke, :f :cas, :value [0 [nil [1 2]]], :process 0}
-    {:type :ok, :f :cas, :value [0 [2 [1 2]]], :process 0}
-    {:type :invoke, :f :read, :value [0 [nil nil]], :process 0}
-    {:type :ok, :f :read, :value [0 [2 2]], :process 0}
-    """
-    assert verdict_of(text, "cas") == "pass"
-    assert verdict_of(text.replace("[0 [2 2]]", "[0 [2 1]]"), "cas") == "fail"
+@pytest.mark.parametrize(
+    ("model", "operations", "right", "wrong"),
+    [
+        ("cas", f"{KEYED}; read [1 nil]>[1 X]", "6", "5"),
+        ("cas", f"{VERSIONED}; read [0 [nil nil]]>[0 [2 X]]", "2", "1"),
+        ("cas", f"{PAIRS}; read nil>X", "[3 4]", "[1 2]"),
+        ("cas", "cas [:x [X 1]]", "nil", "2"),  # this nil is not a version
+        ("set", "add [7 1]; add [8 2]; read [7 nil]>[7 #{1}]; read [8 nil]>[8 X]", "[2]", "[]"),
+    ],
+)
+def test_keys_and_versions_are_told_from_values(model, operations, right, wrong) -> None:
+    assert verdict_of(edn_of(operations.replace("X", right)), model) == "pass"
+    assert verdict_of(edn_of(operations.replace("X", wrong)), model) == "fail"
 
 
-def test_a_register_may_hold_pairs() -> None:
-    """A cas of two of them looks like `[key [old new]]`; that nobody reads a key tells them apart."""
-    text = """
-    {:process 0, :type :invoke, :f :write, :value [1 2]}
-    {:process 0, :type :ok, :f :write, :value [1 2]}
-    {:process 0, :type :invoke, :f :cas, :value [[1 2] [3 4]]}
-    {:process 0, :type :ok, :f :cas, :value [[1 2] [3 4]]}
-    """
-    look = "{:process 0, :type :invoke, :f :read}\n{:process 0, :type :ok, :f :read, :value [3 4]}"
-    assert verdict_of(text, "cas") == "pass"
-    assert verdict_of(text + look, "cas") == "pass"
-    assert verdict_of(text + look.replace("[3 4]", "[1 2]"), "cas") == "fail"
-
-
-def test_a_cas_that_expects_nil_of_a_key_is_no_version() -> None:
-    text = """
-    {:process 0, :type :invoke, :f :cas, :value [:x [nil 1]]}
-    {:process 0, :type :ok, :f :cas, :value [:x [nil 1]]}
-    """
-    assert verdict_of(text, "cas") == "pass"
-    assert verdict_of(text.replace("nil", "2"), "cas") == "fail"
-
-
-def test_an_unread_value_still_has_its_key() -> None:
-    text = """
-    {:process 0, :type :invoke, :f :append, :value [:x "a"]}
-    {:process 0, :type :ok, :f :append, :value [:x "a"]}
-    """
-    assert verdict_of(text, "kv-append") == "pass"
-    counts = text.replace(":append", ":add").replace('"a"', "1")
-    assert verdict_of(counts, "counter") == "unknown"
-    assert verdict_of(counts, "set") == "unknown"
+def test_keys_are_told_from_values_without_a_read() -> None:
+    assert verdict_of(edn_of(PAIRS), "cas") == "pass"
+    assert verdict_of(edn_of('append [:x "a"]'), "kv-append") == "pass"
+    assert verdict_of(edn_of("add [:x 1]"), "counter") == "unknown"
+    assert verdict_of(edn_of("add [:x 1]"), "set") == "unknown"
 
 
 @pytest.mark.parametrize("answer", ["5", "[2 5]", "[5 6 7]"])
 def test_an_answer_for_another_key_is_refused(answer: str) -> None:
-    text = f"""
-    {{:process 0, :type :invoke, :f :read, :value [1 nil]}}
-    {{:process 0, :type :ok, :f :read, :value {answer}}}
-    """
     with pytest.raises(
         HistoryError,
         match=r"line 2: the result .* does not match the key of the request \(1, None\)",
     ):
-        verdict_of(text)
+        verdict_of("\n" + edn_of(f"read [1 nil]>{answer}"))
 
 
 @pytest.mark.parametrize("value", ['{"base64": "abc"}', '{"base64": "!"}'])
@@ -255,12 +195,6 @@ def test_a_map_that_only_looks_like_bytes_is_a_map(value: str) -> None:
     """
     assert verdict_of(text) == "pass"
     assert verdict_of(text.replace('"f":"read","value":', '"f":"read","value":0,"x":')) == "fail"
-
-
-def test_a_position_in_porcupine_style_is_a_number() -> None:
-    text = '{"ClientId":0,"Input":{"f":"read"},"Call":1,"Output":{"position":"x"},"Return":2}'
-    with pytest.raises(HistoryError, match="line 1: position must be an integer, got 'x'"):
-        verdict_of(text)
 
 
 @pytest.mark.parametrize("end", ["\u2028", "\x0b", "\x85"])
