@@ -7,8 +7,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -85,22 +84,22 @@ def test_every_verb_of_the_async_client(cluster):
             puts = [client.put_nowait(b"k%d" % i, b"") for i in range(500)]
             revisions = [outcome.revision for outcome in await asyncio.gather(*puts)]
             assert sorted(revisions) == list(range(4, 504))
+            bulk = await client.put_many([(b"a", b"1"), (b"b", b"2")])
+            assert [outcome.revision for outcome in bulk] == [504, 505]
+            deleted = await client.submit_many([commands.delete(b"none")])
+            assert [outcome.code for outcome in deleted] == [OutcomeCode.ABSENT]
 
     asyncio.run(story())
 
 
-def test_many_threads_share_one_client(cluster):
+def test_many_threads_share_one_client(client):
     def work(number: int) -> None:
         for i in range(40):
             client.put(b"%d-%d" % (number, i), b"v")
 
-    with Client(cluster.endpoints, GENEROUS_S) as client:
-        threads = [threading.Thread(target=work, args=(n,)) for n in range(8)]
-        for thread in threads:
-            thread.start()
-        for thread in threads:
-            thread.join()
-        assert client.get(b"7-39").revision == 320
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(work, range(8)))
+    assert client.get(b"7-39").revision == 320
 
 
 @pytest.mark.long(1, core=True)
@@ -193,12 +192,12 @@ def test_closing_a_client_of_a_silent_cluster_takes_a_bounded_time(cluster):
     assert cluster.machines[0].sessions == 1
 
 
-@contextmanager
-def connected(cluster: FakeCluster) -> Iterator[Client]:
-    """A client with a connection to the leader and a session."""
-    with Client(cluster.endpoints, GENEROUS_S) as client:
-        client.put(b"first", b"")
-        yield client
+@pytest.fixture
+def unanswered(cluster, client) -> Client:
+    """A client with a connection to the leader and a session, whose puts get no answer."""
+    client.put(b"first", b"")
+    muted(cluster)
+    return client
 
 
 def muted(cluster: FakeCluster) -> None:
@@ -267,12 +266,11 @@ def test_without_a_cluster_an_operation_fails_definitely_in_time():
         assert time.monotonic() - started < GENEROUS_S / 2
 
 
-def test_an_unanswered_put_fails_indefinitely(cluster):
-    with connected(cluster) as client:
-        muted(cluster)
-        with pytest.raises(IndefiniteError):
-            client.put(b"k", b"v", timeout=SHORT_S)
-        cluster.wait_for_fate(1, "mute")
+def test_an_unanswered_put_fails_indefinitely(cluster, unanswered):
+    with pytest.raises(IndefiniteError):
+        unanswered.put(b"k", b"v", timeout=SHORT_S)
+    cluster.wait_for_fate(1, "mute")
+    unanswered.close()
     assert cluster.version(b"k") == 1
 
 
@@ -343,20 +341,13 @@ def test_a_callback_that_fails_does_not_end_the_client(cluster, caplog):
     assert "the caller's own bug" in caplog.text
 
 
-def test_many_waiters_of_one_future_all_wake(cluster):
+def test_many_waiters_of_one_future_all_wake(cluster, client):
     held(cluster)
-    results: list[Outcome] = []
-    with Client(cluster.endpoints, GENEROUS_S) as client:
-        future = client.put_nowait(b"k", b"v")
-        threads = [
-            threading.Thread(target=lambda: results.append(future.result())) for _ in range(8)
-        ]
-        for thread in threads:
-            thread.start()
+    future = client.put_nowait(b"k", b"v")
+    with ThreadPoolExecutor(8) as pool:
+        waiters = [pool.submit(future.result) for _ in range(8)]
         cluster.released.set()
-        for thread in threads:
-            thread.join()
-    assert results == [Outcome(OutcomeCode.OK, 1)] * 8
+    assert [waiter.result() for waiter in waiters] == [Outcome(OutcomeCode.OK, 1)] * 8
 
 
 @pytest.mark.long(1)
@@ -508,68 +499,47 @@ def test_many_puts_under_one_future_over_real_sockets(client):
         client.put_many([(b"", b"")])
 
 
-def test_a_bulk_that_was_committed_and_whose_answer_was_lost_is_applied_once(cluster):
-    lost = iter([True])
-    cluster.fate = lambda node, request: (
-        "lost" if is_put(request) and next(lost, False) else "serve"
-    )
-    with Client(cluster.endpoints, GENEROUS_S) as client:
-        result = client.put_many([(b"k%d" % n, b"v") for n in range(100)])
+def test_a_bulk_that_was_committed_and_whose_answer_was_lost_is_applied_once(cluster, client):
+    cluster.fate = once("lost")
+    result = client.put_many([(b"k%d" % n, b"v") for n in range(100)])
     assert [outcome.revision for outcome in result] == list(range(1, 101))
     assert {cluster.version(b"k%d" % n) for n in range(100)} == {1}
 
 
 @pytest.mark.long(1)
-def test_a_bulk_that_cannot_be_answered_says_so_for_each_operation(cluster):
-    with connected(cluster) as client:
-        muted(cluster)
-        result = client.put_many_nowait([(b"a", b""), (b"b", b"")], SHORT_S).result()
-        errors = result.errors.values()
-        assert [isinstance(error, IndefiniteError) for error in errors] == [True] * 2
-        with pytest.raises(IndefiniteError):
-            client.put_many([(b"a", b"")], SHORT_S)
+def test_a_bulk_that_cannot_be_answered_says_so_for_each_operation(unanswered):
+    result = unanswered.put_many_nowait([(b"a", b""), (b"b", b"")], SHORT_S).result()
+    errors = result.errors.values()
+    assert [isinstance(error, IndefiniteError) for error in errors] == [True] * 2
+    with pytest.raises(IndefiniteError):
+        unanswered.put_many([(b"a", b"")], SHORT_S)
 
 
-def test_callbacks_of_bulks_keep_a_loop_going(cluster):
+def test_callbacks_of_bulks_keep_a_loop_going(cluster, client):
     ended: list[int] = []
     done = threading.Event()
-    with Client(cluster.endpoints, GENEROUS_S) as client:
 
-        def again(future: ClientFuture[BulkResult]) -> None:
-            ended.append(len(future.result().check()))
-            if len(ended) < 50:
-                client.put_many_nowait([(b"k", b"v")] * 10).add_done_callback(again)
-            else:
-                done.set()
+    def again(future: ClientFuture[BulkResult]) -> None:
+        ended.append(len(future.result().check()))
+        if len(ended) < 50:
+            client.put_many_nowait([(b"k", b"v")] * 10).add_done_callback(again)
+        else:
+            done.set()
 
-        client.put_many_nowait([(b"k", b"v")] * 10).add_done_callback(again)
-        assert done.wait(GENEROUS_S)
+    client.put_many_nowait([(b"k", b"v")] * 10).add_done_callback(again)
+    assert done.wait(GENEROUS_S)
     assert ended == [10] * 50
     assert cluster.version(b"k") == 500
 
 
-def test_bulks_on_an_asyncio_loop(cluster):
-    async def story():
-        async with AsyncClient(cluster.endpoints, GENEROUS_S) as client:
-            result = await client.put_many([(b"a", b"1"), (b"b", b"2")])
-            assert [outcome.revision for outcome in result] == [1, 2]
-            deleted = await client.submit_many([commands.delete(b"none")])
-            assert [outcome.code for outcome in deleted] == [OutcomeCode.ABSENT]
-
-    asyncio.run(story())
-
-
-def test_a_load_in_bulks_counts_every_operation(cluster):
+def test_a_load_in_bulks_counts_every_operation(client):
     plan = LoadPlan(synthetic(100, 10), outstanding=40, operations=205, bulk=20)
-    with Client(cluster.endpoints, GENEROUS_S) as client:
-        report = Load(client, plan).run()
+    report = Load(client, plan).run()
     assert (report.operations, report.acked, report.definite, report.indefinite) == (205, 205, 0, 0)
     assert report.p50_ms is not None
 
 
-def test_a_load_in_bulks_counts_what_failed(cluster):
+def test_a_load_in_bulks_counts_what_failed(unanswered):
     plan = LoadPlan(synthetic(100, 10), outstanding=40, operations=40, bulk=20, timeout_s=SHORT_S)
-    with connected(cluster) as client:
-        muted(cluster)
-        report = Load(client, plan).run()
+    report = Load(unanswered, plan).run()
     assert (report.acked, report.indefinite) == (0, 40)

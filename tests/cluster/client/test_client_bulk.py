@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import struct
 
 import pytest
@@ -14,7 +15,7 @@ from node.kv.commands import EncodeError, OutcomeCode
 from node.kv.outcomes import Outcome
 from node.lanes.client_wire import Status
 from node.limits import KEY_BYTES_MAX, REPLIES_PER_SESSION_MAX, VALUE_BYTES_MAX
-from tests.cluster.client_script import MS, SECOND, Script, opened, script
+from tests.cluster.client_script import MS, SECOND, Script, Sent, opened, script
 
 
 def puts(count: int, first: int = 0, size: int = 1) -> PutList:
@@ -31,13 +32,10 @@ def result_of(completion: Completion) -> BulkResult:
     return completion.result
 
 
-def entries_in(body: bytes, count: int) -> list[bytes]:
-    lengths = struct.unpack_from(f"<{count}I", body)
-    entries, start = [], 4 * count
-    for length in lengths:
-        entries.append(body[start : start + length])
-        start += length
-    return entries
+def puts_in(sent: Sent) -> list[bytes]:
+    """Return the key and value of each entry, without its header."""
+    body, count = io.BytesIO(bytes(sent.request.body)), sent.request.count
+    return [body.read(size)[32:] for size in struct.unpack(f"<{count}I", body.read(4 * count))]
 
 
 def test_a_bulk_is_one_request_one_completion_and_an_outcome_each():
@@ -166,8 +164,7 @@ def test_operations_of_an_expired_session_are_sent_again_in_their_order():
     assert s.core.pending == 2
     s.ok(s.poll_one())  # a session
     again = s.poll_one()
-    keys = [entry[32:38] for entry in entries_in(bytes(again.request.body), again.request.count)]
-    assert keys == [b"k00001", b"k00002"]
+    assert puts_in(again) == [b"k00001v", b"k00002v"]
     (completion,) = s.ok(again)
     assert [outcome.revision for outcome in result_of(completion).check()] == [2, 2, 3, 3]
 
@@ -210,11 +207,7 @@ def test_what_ran_out_of_time_is_cut_out_of_a_request_that_was_refused():
         s.refuse(sent, Status.BUSY)
     s.now += 100 * MS
     again = s.poll()
-    keys = [
-        entry[32:]
-        for sent in again
-        for entry in entries_in(bytes(sent.request.body), sent.request.count)
-    ]
+    keys = [key for sent in again for key in puts_in(sent)]
     assert keys == [b"k00010v", b"k00011v", b"k00012v", b"single"]
     for sent in again:
         s.ok(sent)
@@ -231,7 +224,7 @@ def test_a_bulk_and_a_single_share_a_request_when_the_window_is_nearly_full():
     s.refuse(sent, Status.BUSY)
     s.now += 200 * MS
     again = s.poll_one()
-    left = [e[32:] for e in entries_in(bytes(again.request.body), again.request.count)]
+    left = puts_in(again)
     assert left == [b"k00010v", b"k00011v", b"k00012v", b"singlev"], "the late are not sent again"
     ended = {c.ticket: c for c in s.done()}
     ended |= {c.ticket: c for c in s.ok(again)}

@@ -125,11 +125,19 @@ def test_a_full_disk_while_opening_a_session_fails_the_waiting_writes():
     assert s.core.next_deadline() is None
 
 
-def test_bad_operation_is_definite():
+@pytest.mark.parametrize(
+    ("outcomes", "kind"),
+    [
+        ([Outcome(OutcomeCode.BAD_OPERATION, 0)], DefiniteError),
+        ([Outcome(OutcomeCode.STALE, 0)], IndefiniteError),
+        ([Outcome(0, 1), Outcome(0, 2)], IndefiniteError),
+    ],
+)
+def test_a_bad_operation_is_definite_but_a_stale_or_unfitting_answer_is_not(outcomes, kind):
     s = opened()
     s.put()
-    (completion,) = s.answer(s.poll_one(), [Outcome(OutcomeCode.BAD_OPERATION, 0)])
-    assert type(completion.error) is DefiniteError
+    (completion,) = s.answer(s.poll_one(), outcomes)
+    assert type(completion.error) is kind
 
 
 def test_an_expired_session_is_replaced_and_unapplied_operations_are_sent_again():
@@ -156,20 +164,6 @@ def test_an_expired_session_after_an_unanswered_attempt_is_indefinite():
     s.ok(s.poll_one())
     (completion,) = s.ok(s.poll_one())
     assert completion.error is None
-
-
-def test_stale_is_indefinite():
-    s = opened()
-    s.put()
-    (completion,) = s.answer(s.poll_one(), [Outcome(OutcomeCode.STALE, 0)])
-    assert type(completion.error) is IndefiniteError
-
-
-def test_an_answer_that_does_not_fit_is_indefinite():
-    s = opened()
-    s.put()
-    (completion,) = s.answer(s.poll_one(), [Outcome(0, 1), Outcome(0, 2)])
-    assert type(completion.error) is IndefiniteError
 
 
 def test_abandon_is_definite_only_for_what_was_never_sent():
