@@ -46,9 +46,9 @@ def numbered(start, stop, size=0):
     return [Record((b"%d" % n).ljust(size), b"key %d" % (n % 7)) for n in range(start, stop)]
 
 
-def write(admin, records, name="log", timeout=WAIT_S):
+def write(admin, records, name="log", timeout=WAIT_S, partition=None):
     with Producer(admin.endpoints, name, timeout=timeout) as producer:
-        producer.send_many(records)
+        producer.send_many(records, partition)
 
 
 def read(admin, name="log", **options):

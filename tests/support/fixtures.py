@@ -1,5 +1,6 @@
 """The fixtures that all tests may use."""
 
+import shlex
 import socket
 import sys
 from collections.abc import Iterator
@@ -97,5 +98,17 @@ def call(capfdbinary):
         code = main([str(argument) for argument in arguments])
         captured = capfdbinary.readouterr()
         return code, captured.out, captured.err.decode()
+
+    return run
+
+
+@pytest.fixture
+def said(cluster, capfd):
+    """Run a command line on the test's cluster. Return stdout, or stderr if it is to fail with `code`."""
+
+    def run(line, code=0):
+        assert main([*shlex.split(line), "-c", cluster.spec.name]) == code
+        out, errors = capfd.readouterr()
+        return errors if code else out
 
     return run

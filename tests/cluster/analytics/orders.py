@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+import subprocess
+import sys
 
 import pyarrow as pa
 
-from cluster import Consumer, Producer, Record
-from tests.support.dlog import WAIT_S
+from cluster import Consumer, Record
+from tests.support.dlog import WAIT_S, write
 
 WORDS = ("hot pizza", "cold soup", "pizza, not hot")
 
@@ -42,10 +44,22 @@ def records_of(admin, name):
         return [(entry.key, entry.value and json.loads(entry.value)) for entry in consumer]
 
 
-def write(admin, records):
-    with Producer(admin.endpoints, "log", timeout=WAIT_S) as producer:
-        producer.send_many(records).result()
-
-
 def write_values(admin, *values):
     write(admin, [Record(json.dumps(x).encode(), b"") for x in values])
+
+
+def warned(warehouse, table):
+    warehouse.sql(f"SELECT * FROM {table}")
+    return "\n".join(warehouse.warnings)
+
+
+def on_nodes(admin):
+    return sum(map(len, admin.offsets("log").values()))
+
+
+def halted_archiver(cluster, step, timeout_s=None):
+    """Run an archiver that kills itself at a step. Return the name of that step, or "" if it has finished."""
+    command = [sys.executable, "-m", f"{__package__}.halted_archiver", cluster.run_dir, str(step)]
+    done = subprocess.run(command, stdout=subprocess.PIPE, timeout=timeout_s, check=False)
+    assert done.returncode == (-9 if done.stdout else 0)
+    return done.stdout.decode().strip()

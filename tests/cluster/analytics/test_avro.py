@@ -13,7 +13,8 @@ from cluster import Record
 from cluster.analytics.tables import archive
 from cluster.analytics.views import create_sql_view
 from cluster.dlog.schemas import register
-from tests.cluster.analytics.orders import assert_equal, drain, write
+from tests.cluster.analytics.orders import assert_equal, drain
+from tests.support.dlog import write
 
 pytestmark = pytest.mark.long(10)
 

@@ -5,10 +5,11 @@ from __future__ import annotations
 import contextlib
 import json
 import time
+from functools import partial
 
 import pytest
 
-from cluster import GroupConsumer, Producer, Record, Warehouse
+from cluster import GroupConsumer, Record, Warehouse
 from cluster.analytics.archiver import Archiver
 from cluster.analytics.catalog import DIRECTORY, Catalog, View
 from cluster.analytics.main import Work
@@ -16,21 +17,13 @@ from cluster.analytics.tables import archive
 from cluster.analytics.views import Runner, create_view, drop_view, state_of
 from cluster.client.types import ClientError
 from cluster.dlog.groups import Offset, Progress, key_of
-from dashboard.cli.main import main
-from tests.cluster.analytics.orders import drain, numbers, orders
-from tests.support.dlog import WAIT_S, launched, settled_leaders
+from tests.cluster.analytics.orders import drain, numbers, on_nodes, orders
+from tests.support.dlog import WAIT_S, launched, settled_leaders, write
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
 
-
-def on_nodes(admin):
-    return sum(map(len, admin.offsets("log").values()))
-
-
-def append(admin, records):
-    with Producer(admin.endpoints, "log", timeout=WAIT_S) as producer:
-        producer.send_many(records, 0)
+append = partial(write, partition=0)
 
 
 @pytest.mark.long(10)
@@ -74,7 +67,7 @@ def test_a_group_holds_trimming_back_before_its_first_commit(admin, work):
 
 @pytest.mark.long(30)
 def test_records_trimmed_before_the_archiver_came_are_reported(
-    cluster, admin, work, warehouse, capfd
+    cluster, admin, work, warehouse, said
 ):
     append(admin, orders(0, 3))
     admin.trim("log", 0, 3)  # before the archive begins, so this is no gap
@@ -87,8 +80,7 @@ def test_records_trimmed_before_the_archiver_came_are_reported(
             assert len(numbers(warehouse)) == turn
             assert f"(offsets: {2 * turn}, first: partition 0, 3 to 4)" in str(warehouse.warnings)
             drain(work)
-    assert main(["archive", "ls", "--json", "-c", cluster.spec.name]) == 0
-    (table,) = json.loads(capfd.readouterr().out)["tables"]
+    (table,) = json.loads(said("archive ls --json"))["tables"]
     assert (table["segments"], table["missed"], state_of(admin, view).missed) == (1, 16, 16)
     assert len([*(cluster.spec.data_dir / DIRECTORY).glob(f"log-{view.ids[2]}-*.parquet")]) == 1
 
@@ -177,9 +169,8 @@ def test_a_transaction_of_another_group_prevents_no_trim(admin):
 
 
 @pytest.mark.long(3)
-def test_future_timestamps_close_windows_if_the_view_expects_them(cluster, admin, work, warehouse):
-    line = f"view create counts --from log --window 1s --ahead 2d -c {cluster.spec.name}"
-    assert main(line.split()) == 0
+def test_future_timestamps_close_windows_if_the_view_expects_them(admin, work, warehouse, said):
+    said("view create counts --from log --window 1s --ahead 2d")
     tomorrow_ms = int(1000 * time.time()) + 86_400_000
     append(admin, [Record(b"{}", time_ms=tomorrow_ms + x) for x in (0, 0, 5_000)])
     drain(work)

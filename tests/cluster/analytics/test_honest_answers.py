@@ -23,8 +23,8 @@ from cluster.analytics.views import create_sql_view, create_view, drop_view
 from cluster.dlog.archived import archive_prefix
 from cluster.dlog.errors import LogError, QueryError, ReservedLogError
 from dashboard.cli.main import main
-from tests.cluster.analytics.orders import drain, orders, records_of, write, write_values
-from tests.support.dlog import WAIT_S
+from tests.cluster.analytics.orders import drain, orders, records_of, warned, write_values
+from tests.support.dlog import WAIT_S, write
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long(10)
@@ -42,11 +42,6 @@ def archiver_lock(directory):
     with (directory / LOCK).open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield lock
-
-
-def warned(warehouse, table):
-    warehouse.sql(f"SELECT * FROM {table}")
-    return "\n".join(warehouse.warnings)
 
 
 @pytest.mark.usefixtures("archiver_lock")
@@ -94,8 +89,7 @@ def test_only_records_of_others_behind_an_open_transaction_cause_a_warning(admin
         with producer.transaction():
             producer.send("log", b"open", partition=0).result()
             assert not warned(warehouse, "log") + warned(warehouse, "v")
-            with Producer(admin.endpoints, "log", timeout=WAIT_S) as plain:
-                plain.send(b"acknowledged", partition=0)
+            write(admin, [Record(b"acknowledged")], partition=0)
             for name in ("log", "v"):
                 assert "wait for an open transaction" in warned(warehouse, name)
         drain(work)
@@ -104,8 +98,7 @@ def test_only_records_of_others_behind_an_open_transaction_cause_a_warning(admin
 
 def test_tables_and_later_views_name_trimmed_and_compacted_records(admin, work, warehouse):
     admin.create("prices", compact=True)
-    with Producer(admin.endpoints, "prices", timeout=WAIT_S) as producer:
-        producer.send_many([Record(b"{}", key) for key in (b"a", b"b", b"b", b"b")]).result()
+    write(admin, [Record(b"{}", key) for key in (b"a", b"b", b"b", b"b")], "prices")
     admin.compact("prices")
     admin.trim("prices", 0, 1)
     create_view(admin, View("v", "tumble", ("prices",), 10))

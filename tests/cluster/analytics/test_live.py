@@ -8,8 +8,6 @@ import dataclasses
 import json
 import random
 import shlex
-import subprocess
-import sys
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -29,7 +27,6 @@ from cluster.analytics.views import create_view, state_of
 from cluster.client.store import with_prefix
 from cluster.client.types import ClientError
 from cluster.dlog.errors import QueryError
-from dashboard.cli.main import main
 from dashboard.presenter.pages.sql import sql_page
 from dashboard.presenter.text import plain
 from dashboard.presenter.view import FIRST_QUERY, Size
@@ -37,8 +34,8 @@ from dashboard.presenter.view import View as Screen
 from dashboard.sources.queries import Queries
 from node.kv.model import Delete
 from node.kv.reserved import Scope
-from tests.cluster.analytics.orders import drain, numbers, orders
-from tests.support.commands import RAFTDECK
+from tests.cluster.analytics.orders import drain, halted_archiver, numbers, on_nodes, orders
+from tests.support.commands import run_raftdeck
 from tests.support.dlog import WAIT_S, launched, write
 from tests.support.suites import sized
 
@@ -141,13 +138,7 @@ def test_a_view_reads_segments_and_tail_and_drops_what_is_late(admin, work, ware
 @pytest.mark.long(10)
 def test_the_verbs_answer_in_each_format(cluster, admin, work, tmp_path):
     def said(line, code=0, **options):
-        command = [
-            *RAFTDECK,
-            *shlex.split(line),
-            "-c",
-            cluster.spec.name,
-        ]
-        done = subprocess.run(command, capture_output=True, text=True, check=False, **options)
+        done = run_raftdeck(*shlex.split(line), "-c", cluster.spec.name, **options)
         assert done.returncode == code, done.stderr
         return done.stderr if code else done.stdout
 
@@ -162,11 +153,7 @@ def test_the_verbs_answer_in_each_format(cluster, admin, work, tmp_path):
 
 
 @pytest.mark.long(3)
-def test_the_verbs_archive_and_make_views(cluster, admin, work, capfd):
-    def said(line, code=0):
-        assert main([*shlex.split(line), "-c", cluster.spec.name]) == code
-        out, errors = capfd.readouterr()
-        return errors if code else out
+def test_the_verbs_archive_and_make_views(admin, work, said):
 
     write(admin, orders(0, 4))
     assert "no column price" in said("archive add log --sort-by price", 2)
@@ -175,11 +162,7 @@ def test_the_verbs_archive_and_make_views(cluster, admin, work, capfd):
     assert "--window" in said("view create v --from log --every 1s", 2)
     drain(work)
     (table,) = json.loads(said("archive ls --json"))["tables"]
-    assert (table["rows"], table["waiting"], sum(map(len, admin.offsets("log").values()))) == (
-        4,
-        0,
-        4,
-    )
+    assert (table["rows"], table["waiting"], on_nodes(admin)) == (4, 0, 4)
     assert json.loads(said("view ls --json"))["views"][0]["behind"] == 0
     assert len(said("dlog consume pairs").splitlines()) == 6
     said("view rm pairs --yes")
@@ -212,18 +195,7 @@ def test_an_archiver_that_is_killed_at_any_step_loses_and_repeats_nothing(
         for step in [*range(1, 61), 0]:
             write(admin, orders(written[0], written[0] + 10))
             written[0] += 10
-            command = [
-                sys.executable,
-                "-m",
-                "tests.cluster.analytics.halted_archiver",
-                cluster.run_dir,
-                str(step),
-            ]
-            done = subprocess.run(
-                command, stdout=subprocess.PIPE, text=True, timeout=WAIT_S, check=False
-            )
-            assert done.returncode == (-9 if done.stdout else 0)
-            blows[done.stdout.strip()] += 1
+            blows[halted_archiver(cluster, step, WAIT_S)] += 1
             assert numbers(warehouse) == list(range(written[0]))
     print(f"{watcher.result()} queries beside these kills: {dict(blows)}")
     assert len(blows.keys() - {""}) >= 14
@@ -274,7 +246,7 @@ def test_a_new_log_of_the_same_name_is_not_trimmed_to_the_old_archive(cluster, a
     write(admin, orders(0, 15))
     with contextlib.suppress(ClientError):
         archiver.step(log, table)
-    assert sum(map(len, admin.offsets("log").values())) == 15
+    assert on_nodes(admin) == 15
 
 
 @pytest.mark.parametrize("prefix", ["/archive/{}/tables/", "/archive/", "/dlog/catalog"])

@@ -10,8 +10,6 @@ import json
 import lzma
 import random
 import re
-import subprocess
-import sys
 from datetime import date, datetime
 from decimal import Decimal
 
@@ -31,8 +29,7 @@ from dashboard.cli.streams.sql_output import RAW_CSV, write_result
 from dashboard.presenter.pages.sql import Answer, sql_page
 from dashboard.presenter.text import plain
 from dashboard.presenter.view import FIRST_QUERY, Size, View
-from tests.support.commands import RAFTDECK
-from tests.support.homes import fresh_home
+from tests.support.commands import run_raftdeck
 
 MENU = {"dish": ["Crème", "Soup"], "price": [1250.75, -8.5]}
 CLEAN = "dish,price\nCrème,1250.75\nSoup,-8.5\n"
@@ -56,31 +53,30 @@ def read(tmp_path, monkeypatch, request):
     return read
 
 
-@pytest.mark.parametrize(
-    "content",
-    [
-        CLEAN.encode("utf-8-sig"),
-        CLEAN.replace(",", "\t").replace("\n", "\r\n").encode("utf-16"),
-        CLEAN.replace(",", "|"),
-        CLEAN.replace("\n", ",\n"),
-    ],
-)
-def test_each_form_of_a_csv_file_gives_the_same_table(read, content):
-    assert read(content) == (MENU, "")
+SEPARATORS = '"price" is read without its thousands separators'
 
 
 @pytest.mark.parametrize(
-    "content",
+    ("content", "warning"),
     [
-        "dish;price\nCrème;1.250,75\nSoup;-8,50",
-        "sep=;\ndish;price\nCrème;1\u00a0250,75\nSoup;\N{MINUS SIGN}8,50",
-        ' dish , price\n\n Crème , "1,250.75"\n   \nSoup, -8.5 \n  ',
+        (CLEAN.encode("utf-8-sig"), ""),
+        (CLEAN.replace(",", "\t").replace("\n", "\r\n").encode("utf-16"), ""),
+        (CLEAN.replace(",", "|"), ""),
+        (CLEAN.replace("\n", ",\n"), ""),
+        ("dish;price\nCrème;1.250,75\nSoup;-8,50", SEPARATORS),
+        ("sep=;\ndish;price\nCrème;1\u00a0250,75\nSoup;\N{MINUS SIGN}8,50", SEPARATORS),
+        (' dish , price\n\n Crème , "1,250.75"\n   \nSoup, -8.5 \n  ', SEPARATORS),
+        (f"Our menu\n\n{CLEAN}", "header is in line 3; lines skipped above it: 2"),
+        (f"Our menu,\n,\n{CLEAN}", "header is in line 3"),
+        ("Menu, May\n" + CLEAN.replace(",", ";"), "header is in line 2"),
+        (f"{CLEAN},\n,\n", "empty cells are skipped: 2, first in line 4"),
+        (f"{CLEAN}dish,price\n", "repeat the header are skipped: 1"),
     ],
 )
-def test_thousands_separators_are_removed_with_a_warning(read, content):
+def test_each_form_of_a_csv_file_gives_the_same_table_and_names_omissions(read, content, warning):
     table, warnings = read(content)
     assert table == MENU
-    assert '"price" is read without its thousands separators' in warnings
+    assert warning in warnings if warning else not warnings
 
 
 @pytest.mark.parametrize(
@@ -165,22 +161,6 @@ def test_only_partitions_of_a_directory_are_entered_and_they_become_columns(tmp_
         assert (table, "r/old" in warnings) == ({"s": [total]}, name == "r/")
     for name in ("h", "h/*.csv", "h/**/*.csv"):
         assert query(f"SELECT * FROM '{tmp_path}/{name}'")[0] == {"n": ["01"], "y": ["a b"]}
-
-
-@pytest.mark.parametrize(
-    ("content", "warning"),
-    [
-        (f"Our menu\n\n{CLEAN}", "header is in line 3; lines skipped above it: 2"),
-        (f"Our menu,\n,\n{CLEAN}", "header is in line 3"),
-        ("Menu, May\n" + CLEAN.replace(",", ";"), "header is in line 2"),
-        (f"{CLEAN},\n,\n", "empty cells are skipped: 2, first in line 4"),
-        (f"{CLEAN}dish,price\n", "repeat the header are skipped: 1"),
-    ],
-)
-def test_skipped_rows_are_counted(read, content, warning):
-    table, warnings = read(content)
-    assert table == MENU
-    assert warning in warnings
 
 
 @pytest.mark.parametrize(
@@ -518,9 +498,7 @@ def test_the_warning_for_a_date_has_the_call_that_reads_it(read, day):
 )
 def test_only_a_query_of_a_log_needs_a_cluster(tmp_path, text, code, said):
     (tmp_path / "a.csv").write_text(CLEAN)
-    with fresh_home():
-        command = [sys.executable, "-m", "raftdeck", "sql", f"SELECT {text}"]
-        done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    done = run_raftdeck("sql", f"SELECT {text}", cwd=tmp_path)
     assert (done.returncode, said in done.stdout + done.stderr) == (code, True)
 
 
@@ -528,7 +506,7 @@ def test_only_a_query_of_a_log_needs_a_cluster(tmp_path, text, code, said):
 @pytest.mark.long(3)
 def test_a_query_of_a_file_needs_no_quorum(tmp_path):
     (tmp_path / "a.csv").write_text(CLEAN)
-    with fresh_home(), LocalCluster.launch(ClusterSpec("files", tmp_path / "data", 1)) as cluster:
+    with LocalCluster.launch(ClusterSpec("files", tmp_path / "data", 1)) as cluster:
         cluster.wait_ready()
         cluster.node.kill("all")
         with Warehouse(cluster) as warehouse:
@@ -550,7 +528,7 @@ def test_an_unknown_table_has_its_own_error_and_the_command_says_that_no_cluster
     text = f"SELECT * FROM {table}"
     with Warehouse() as warehouse, pytest.raises(UnknownTableError, match="orders"):
         warehouse.sql(text)
-    done = subprocess.run([*RAFTDECK, "sql", text], capture_output=True, text=True, check=False)
+    done = run_raftdeck("sql", text)
     assert done.returncode == Exit.NO_CLUSTER
     assert "It is not a file, and" in done.stderr
     assert "the logs are" not in done.stderr

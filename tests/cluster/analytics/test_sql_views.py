@@ -6,9 +6,7 @@ import contextlib
 import fcntl
 import json
 import random
-import shlex
-import subprocess
-import sys
+from functools import partial
 from itertools import count
 
 import msgspec
@@ -28,13 +26,14 @@ from dashboard.cli.main import main
 from tests.cluster.analytics.orders import (
     assert_equal,
     drain,
+    halted_archiver,
     orders,
     records_of,
     rows_of,
-    write,
+    warned,
     write_values,
 )
-from tests.support.dlog import WAIT_S, launched
+from tests.support.dlog import WAIT_S, launched, write
 
 COLUMNS = {"n": "float", "dish": "text", "hot": "bool", "id": "int"}
 TOTALS = "SELECT dish, count(*) AS orders, sum(n) AS total FROM log GROUP BY dish"
@@ -85,7 +84,16 @@ def random_records(rng):
     return records
 
 
-def check_seed(seed, cluster, admin, warehouse, monkeypatch):
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(0, marks=pytest.mark.long(30)),
+        *(pytest.param(x, marks=pytest.mark.long(10)) for x in range(1, 12)),
+    ],
+)
+def test_a_view_equals_its_query_over_a_log_with_aborts_splits_and_segments(
+    seed, cluster, admin, warehouse, monkeypatch
+):
     rng, queries = random.Random(seed), {}
     monkeypatch.setattr(views, "STEP_ROWS", rng.choice([25, 50_000]))
     events = ["abort", "split", "archive", "commit"]
@@ -114,19 +122,6 @@ def check_seed(seed, cluster, admin, warehouse, monkeypatch):
         latest = dict(records_of(admin, name))
         if admin.log(name).compact and latest:
             assert sum(x is not None for x in latest.values()) == len(warehouse.sql(query)), query
-
-
-@pytest.mark.parametrize(
-    "seed",
-    [
-        pytest.param(0, marks=pytest.mark.long(30)),
-        *(pytest.param(x, marks=pytest.mark.long(10)) for x in range(1, 12)),
-    ],
-)
-def test_a_view_equals_its_query_over_a_log_with_aborts_splits_and_segments(
-    seed, cluster, admin, warehouse, monkeypatch
-):
-    check_seed(seed, cluster, admin, warehouse, monkeypatch)
 
 
 @pytest.mark.long(10)
@@ -193,11 +188,8 @@ def test_words_in_strings_and_other_uses_of_from_are_no_reason_to_refuse():
 
 @pytest.mark.long(3)
 def test_the_log_of_a_view_has_each_change_and_a_tombstone_for_a_group_that_leaves(
-    cluster, admin, work, warehouse, capfd
+    admin, work, warehouse, said
 ):
-    def said(line, code=0):
-        assert main([*shlex.split(line), "-c", cluster.spec.name]) == code
-        return "".join(capfd.readouterr())
 
     query = f"{TOTALS} HAVING count(*) < 3"
     assert "--column NAME:TYPE" in said(f"view create v --sql '{query}'", 2)
@@ -215,7 +207,7 @@ def test_the_log_of_a_view_has_each_change_and_a_tombstone_for_a_group_that_leav
         None,
     ]
     assert warehouse.frame("v").collect().rows() == [("pizza", 1, 2)]
-    (listed,) = json.JSONDecoder().raw_decode(said("view ls --json"))[0]["views"]
+    (listed,) = json.loads(said("view ls --json"))["views"]
     assert (listed["sql"], listed["behind"]) == (query, 0)
     assert "cannot read the SQL view v" in said("view create w --sql 'SELECT value FROM v'", 2)
     with pytest.raises(QueryError, match="only its current groups"):
@@ -293,9 +285,7 @@ def test_a_query_warns_of_a_view_that_is_behind_while_no_archiver_runs(
 def test_windows_joins_and_views_of_them_warn_when_they_are_out_of_date(
     view, admin, work, warehouse
 ):
-    def warnings(name):
-        warehouse.sql(f"SELECT * FROM {name}")
-        return "\n".join(warehouse.warnings)
+    warnings = partial(warned, warehouse)
 
     admin.create("other")
     create_view(admin, view)
@@ -385,10 +375,7 @@ def test_each_record_counts_once_if_the_archiver_is_killed_at_any_step(cluster, 
     create_both(admin)
     for step in count(1):
         write(admin, orders(3 * step - 3, 3 * step))
-        command = [sys.executable, "-m", "tests.cluster.analytics.halted_archiver"]
-        ended = subprocess.run([*command, cluster.run_dir, str(step)], check=False).returncode
-        assert ended in (0, -9)
-        if not ended:
+        if not halted_archiver(cluster, step):
             break
     assert step > 12
     assert_exactly_once(admin, warehouse, 3 * step)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import csv
 import io
 import signal
-import subprocess
 import threading
 from contextlib import closing
 
@@ -20,7 +19,7 @@ from cluster.dlog.errors import QueryError
 from dashboard.cli.streams.sql_output import RAW_CSV, write_result
 from dashboard.sources.queries import Queries
 from tests.support.children import child_process
-from tests.support.commands import RAFTDECK
+from tests.support.commands import RAFTDECK, run_raftdeck
 from tests.support.waiting import until
 
 ENDLESS = "SELECT max(value % 7) FROM range(1000000000000000)"
@@ -45,9 +44,7 @@ def test_only_a_semicolon_outside_comments_and_quotes_ends_a_statement(script, s
 def test_a_script_from_windows_runs_each_of_its_queries_whole(home):
     script = "SELECT 1 AS a\n-- + 5;\nWHERE false; SELECT 'x;\ny' AS b;\n-- the end"
     given = script.replace("\n", "\r\n").encode("utf-16")
-    done = subprocess.run(
-        [*RAFTDECK, "sql", "--json"], input=given, capture_output=True, check=True
-    )
+    done = run_raftdeck("sql", "--json", input=given, text=False, check=True)
     assert done.stdout == b'{"b":"x;\\ny"}\n'
 
 

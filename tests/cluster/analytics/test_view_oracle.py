@@ -14,7 +14,7 @@ from random import Random
 
 import pytest
 
-from cluster import Producer, Record, Warehouse
+from cluster import Record, Warehouse
 from cluster.analytics.catalog import DIRECTORY
 from cluster.analytics.main import Work
 from cluster.analytics.tables import archive
@@ -22,7 +22,7 @@ from cluster.analytics.views import create_sql_view, drop_view
 from cluster.dlog.errors import QueryError
 from tests.cluster.analytics import generated
 from tests.cluster.analytics.orders import drain
-from tests.support.dlog import WAIT_S, launched
+from tests.support.dlog import WAIT_S, launched, write
 from tests.support.homes import fresh_home
 
 VIEWS = 4
@@ -76,8 +76,7 @@ def differences(seed, cluster, admin, warehouse):
             if why := generated.difference(query, rows, str(error)):
                 found.append(f"{text}: the view is {why}")
     for part in (rows[: (cut := rng.randrange(len(rows)))], rows[cut:]):
-        with Producer(admin.endpoints, "log", timeout=WAIT_S) as producer:
-            producer.send_many([Record(json.dumps(x).encode()) for x in part.to_pylist()])
+        write(admin, [Record(json.dumps(x).encode()) for x in part.to_pylist()])
         with contextlib.closing(Work(admin, cluster.spec.data_dir / DIRECTORY, [].append)) as work:
             drain(work)
     for name, query in views.items():

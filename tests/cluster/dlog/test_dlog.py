@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import shlex
 import shutil
 import signal
 import subprocess
@@ -73,13 +72,8 @@ def cluster(shared):
 
 
 @pytest.fixture
-def said(admin, cluster, capfd):
-    def run(line, code=0):
-        assert main(["dlog", *shlex.split(line), "-c", cluster.spec.name]) == code
-        out, errors = capfd.readouterr()
-        return out if code == 0 else errors
-
-    return run
+def said(admin, said):
+    return lambda line, code=0: said(f"dlog {line}", code)
 
 
 def test_a_file_comes_back_byte_for_byte_also_after_a_seal(said, tmp_path):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import json
-import shlex
 import shutil
 import time
 
@@ -165,17 +164,14 @@ def test_offsets_commit_with_the_records_unless_the_group_has_moved_on(admin, pr
 
 
 @pytest.mark.long(1)
-def test_the_verbs_commit_and_continue(cluster, admin, capfd):
-    def said(line):
-        assert main(["dlog", *shlex.split(line), "-c", cluster.spec.name]) == 0
-        return capfd.readouterr().out
+def test_the_verbs_commit_and_continue(admin, said):
 
-    assert "3 records committed" in said("produce log a b c --transaction verb")
-    assert said("consume log --group a/b -n 1") == "a\n"
-    (row,) = json.loads(said("groups --json"))["groups"]
+    assert "3 records committed" in said("dlog produce log a b c --transaction verb")
+    assert said("dlog consume log --group a/b -n 1") == "a\n"
+    (row,) = json.loads(said("dlog groups --json"))["groups"]
     assert (row["group"], row["offset"], row["lag"]) == ("a/b", 1, 3)
-    assert [said("consume log --group a/b") for _ in range(2)] == ["b\nc\n", ""]
-    assert any("verb" in x and "committed" in x for x in said("transactions").splitlines())
+    assert [said("dlog consume log --group a/b") for _ in range(2)] == ["b\nc\n", ""]
+    assert any("verb" in x and "committed" in x for x in said("dlog transactions").splitlines())
 
 
 @pytest.mark.long(3)
