@@ -2,7 +2,8 @@
 
 import pytest
 
-from cluster import GroupConsumer, TransactionalProducer
+from cluster import TransactionalProducer
+from tests.cluster.operate.restored import consumed
 from tests.support.dlog import WAIT_S, launched, numbered, read, write
 
 pytestmark = [pytest.mark.process, pytest.mark.long(10)]
@@ -38,10 +39,7 @@ def test_durable_keys_and_records_survive_new_members_and_a_cut(running):
 def test_what_readers_transactions_and_operators_rely_on_survives_a_cut(running):
     cluster, admin = running
     write(admin, numbered(10, 20))
-    with GroupConsumer(admin.endpoints, "log", "group", follow=False) as group:
-        while not group.has_ended:
-            group.poll()
-        group.commit()
+    consumed(admin, group="group")
     cut_power(cluster)
     assert admin.session.run(admin.groups.positions, admin.log("log")) == {"group": [20]}
     assert read(admin) == list(range(20))

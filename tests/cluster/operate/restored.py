@@ -1,9 +1,11 @@
-"""Starts a restored cluster, and reads it as a consumer group."""
+"""Runs the commands for backups, damages files, and starts and reads a restored cluster."""
 
+import json
 from contextlib import contextmanager
 
 from cluster import Admin, GroupConsumer, LocalCluster
 from cluster.spec import load_spec
+from tests.support.commands import call_raftdeck
 from tests.support.dlog import WAIT_S
 
 
@@ -22,3 +24,15 @@ def consumed(admin, log="log", group="kitchen"):
             values += (entry.value for entry in consumer.poll())
         consumer.commit()
     return values
+
+
+def flip(path, needle=None):
+    content = bytearray(path.read_bytes())
+    content[content.index(needle) if needle else len(content) // 2] ^= 1
+    path.write_bytes(content)
+
+
+def ask(*words, code=0):
+    found, out, error = call_raftdeck(*words, "--json")
+    assert found == code, out + error
+    return json.loads(out)

@@ -23,6 +23,7 @@ from cluster.system.paths import default_data_dir
 from node.kv.commands import encode, encode_open_session, put
 from node.kv.machine import KeyValueMachine
 from node.raft.types import BatchMeta, Index, LogStart, Term
+from tests.cluster.operate.restored import flip
 from wal import Log, LogIdentity, OsFilesystem
 from wal.frame import batch_record
 
@@ -219,15 +220,9 @@ def test_a_killed_save_leaves_at_most_a_file_that_the_next_one_removes(spec, tmp
     assert set(tmp_path.iterdir()) - before == {tmp_path / "backup"}
 
 
-def damage(path):
-    content = bytearray(path.read_bytes())
-    content[len(content) // 2] ^= 1
-    path.write_bytes(content)
-
-
 def test_recovery_uses_what_can_be_read_and_keeps_the_old_data(spec, call):
     shutil.rmtree(spec.node_dir(1))
-    damage(next(spec.node_dir(2).glob("snap/*")))
+    flip(next(spec.node_dir(2).glob("snap/*")))
     code, _, error = call("recover", spec.data_dir, "--yes", "-n", 1)
     assert code == 0, error
     assert "n2: " in error

@@ -23,8 +23,10 @@ from cluster.spec import ClusterSpec, load_spec
 from cluster.system.exits import CommandError, Exit
 from cluster.system.paths import SPEC_FILE
 from node.kv.machine import KeyValueMachine
+from tests.cluster.operate.restored import ask
 from tests.support.commands import call_raftdeck
 from tests.support.hand import START_S
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
 
@@ -70,8 +72,7 @@ def test_a_backup_under_load_has_all_that_was_acknowledged_before_it(
                 cluster, tmp_path / "first", TIMEOUT_S
             )  # leaves snapshots that are too old for the next
             before = dict(acknowledged)
-            while acknowledged[KEYS[-1]] < before[KEYS[-1]] + 3:
-                threading.Event().wait(0.01)
+            until(lambda: acknowledged[KEYS[-1]] >= before[KEYS[-1]] + 3, 4 * TIMEOUT_S)
             before = dict(acknowledged)
             totals = save(cluster, tmp_path / "backup", TIMEOUT_S)
         assert [each.group for each in totals] == [0, 1]
@@ -196,6 +197,4 @@ def test_new_nodes_that_never_got_a_vote_do_not_stand_in_the_way_of_recovery(
         shutil.rmtree(spec.node_dir(node) / "wal")
     with LocalCluster.launch(changing) as cluster:
         cluster.wait_for(lambda frame: frame.reachable() == (1, 4, 5), START_S)
-    done = call_raftdeck("recover", spec.data_dir, "--yes", "--json")
-    assert done.returncode == 0, done.stderr
-    assert json.loads(done.stdout)["nodes"] == 3
+    assert ask("recover", spec.data_dir, "--yes")["nodes"] == 3

@@ -1,7 +1,6 @@
 """Records, group offsets, transactions, the archive and views in backups, recoveries and `check`."""
 
 import fcntl
-import json
 import os
 import shutil
 import tarfile
@@ -29,7 +28,8 @@ from cluster.operate.backup.restore import create_cluster, new_cluster
 from cluster.view.dlog import reports
 from node.dlog.quorums import Replication
 from node.storage import hold
-from tests.cluster.operate.restored import consumed, started
+from tests.cluster.analytics.orders import drain
+from tests.cluster.operate.restored import ask, consumed, flip, started
 from tests.releases.history import unpack
 from tests.support.dlog import WAIT_S, launched, numbered, read, write
 from tests.support.waiting import until
@@ -37,21 +37,10 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.process
 
 
-@pytest.fixture
-def ask(call):
-    def ask(*words, code=0):
-        found, out, error = call(*words, "--json")
-        assert found == code, out + error
-        return json.loads(out)
-
-    return ask
-
-
 def run_archiver(cluster, admin):
     (directory := cluster.spec.data_dir / DIRECTORY).mkdir(exist_ok=True)
     with closing(Work(admin, directory, pytest.fail)) as work:
-        while work.turn():
-            pass
+        drain(work)
 
 
 def add_clicks(admin):
@@ -84,12 +73,6 @@ def transfer(producer, number):
     with producer.transaction():
         for log in ("debits", "credits"):
             producer.send(log, b"%d" % number)
-
-
-def flip(path, needle=None):
-    content = bytearray(path.read_bytes())
-    content[content.index(needle) if needle else len(content) // 2] ^= 1
-    path.write_bytes(content)
 
 
 def kinds(document):
@@ -162,7 +145,7 @@ def assert_all_is_there(data, retain_s=9_000):
 
 @pytest.mark.long(10)
 @pytest.mark.parametrize("nodes", [1, 5])
-def test_a_restore_keeps_all_data_on_any_number_of_nodes(original, tmp_path, ask, nodes):
+def test_a_restore_keeps_all_data_on_any_number_of_nodes(original, tmp_path, nodes):
     told = ask("snapshot", "restore", original / "backup", "--data", tmp_path / "new", "-n", nodes)
     assert told["logs"][0] == {"name": "log", "partitions": 1, "records": 7, "archived_rows": 0}
     assert kinds(told) == ({"transaction", "setting"} if nodes == 1 else {"transaction"})
@@ -171,7 +154,7 @@ def test_a_restore_keeps_all_data_on_any_number_of_nodes(original, tmp_path, ask
 
 
 @pytest.mark.long(10)
-def test_recovery_keeps_all_data_of_one_survivor(data, ask):
+def test_recovery_keeps_all_data_of_one_survivor(data):
     drop_majority(data)
     told = ask("recover", data, "--yes")
     assert kinds(told) == {"tail", "transaction", "setting"}
@@ -181,7 +164,7 @@ def test_recovery_keeps_all_data_of_one_survivor(data, ask):
 
 
 @pytest.mark.long(3)
-def test_a_damaged_group_of_partitions_does_not_discard_the_survivor(data, ask):
+def test_a_damaged_group_of_partitions_does_not_discard_the_survivor(data):
     ask("recover", drop_majority(data), "--yes")
     for path in drop_majority(data).glob("n3/snap/00000[12]-*"):
         flip(path)
@@ -192,7 +175,7 @@ def test_a_damaged_group_of_partitions_does_not_discard_the_survivor(data, ask):
 
 
 @pytest.mark.long(3)
-def test_a_backup_waits_for_slow_disks(home, ask, call):
+def test_a_backup_waits_for_slow_disks(home, call):
     with launched(home, 1, dlog_groups=1) as (_, admin):
         admin.create("log")
         write(admin, numbered(0, 5))
@@ -202,7 +185,7 @@ def test_a_backup_waits_for_slow_disks(home, ask, call):
 
 
 @pytest.mark.long(1)
-def test_recovery_loses_only_the_batch_that_is_damaged_on_every_node(data, ask):
+def test_recovery_loses_only_the_batch_that_is_damaged_on_every_node(data):
     for node in ("n1", "n2", "n3"):
         flip(min(data.glob(f"{node}/dlog/*.wal")), b"5".ljust(40))
     assert spans(ask("recover", data, "--yes", "-n", 1), "records") == [("log", 5, 7)]
@@ -214,7 +197,7 @@ def test_recovery_loses_only_the_batch_that_is_damaged_on_every_node(data, ask):
 
 @pytest.mark.long(3)
 @pytest.mark.parametrize(("start", "end"), [(0, 4), (4, 7)])
-def test_recovery_names_a_damaged_segment_and_keeps_the_others(data, ask, start, end):
+def test_recovery_names_a_damaged_segment_and_keeps_the_others(data, start, end):
     drop_majority(data)
     flip(next(data.glob(f"archive/*-0-{start}-{end}-*.parquet")))
     assert spans(ask("recover", data, "--yes", "-n", 1), "archive") == [("clicks", start, end)]
@@ -225,7 +208,7 @@ def test_recovery_names_a_damaged_segment_and_keeps_the_others(data, ask, start,
 
 
 @pytest.mark.long(10)
-def test_recovery_from_an_outdated_survivor_keeps_the_newer_archive(data, ask):
+def test_recovery_from_an_outdated_survivor_keeps_the_newer_archive(data):
     with started(data) as (cluster, admin):
         cluster.act("stop", "n3")
         for number in range(10, 20):  # the segments that n3 knows are merged and deleted
@@ -251,7 +234,7 @@ def test_recovery_from_an_outdated_survivor_keeps_the_newer_archive(data, ask):
         ("archive/*.parquet", None, "archive"),
     ],
 )
-def test_check_finds_a_changed_bit_in_each_store(data, ask, files, needle, finding):
+def test_check_finds_a_changed_bit_in_each_store(data, files, needle, finding):
     flip(min(x for x in data.glob(files) if (needle or b"") in x.read_bytes()), needle)
     [failed] = [x for x in ask("check", data, code=1)["checks"] if x["verdict"] != "pass"]
     assert failed["name"].startswith(finding)
@@ -259,7 +242,7 @@ def test_check_finds_a_changed_bit_in_each_store(data, ask, files, needle, findi
 
 
 @pytest.mark.long(3)
-def test_check_finds_deleted_records_and_segments(data, ask):
+def test_check_finds_deleted_records_and_segments(data):
     shutil.rmtree(data / "n1/dlog")
     min(data.glob("archive/*.parquet")).unlink()
     checks = ask("check", data, code=1)["checks"]
@@ -284,7 +267,7 @@ def test_a_damaged_or_missing_member_of_a_backup_is_refused(original, tmp_path, 
 
 
 @pytest.mark.long(30)
-def test_what_happens_after_group_0_is_saved_does_not_tear_a_backup(data, ask, monkeypatch):
+def test_what_happens_after_group_0_is_saved_does_not_tear_a_backup(data, monkeypatch):
     """Transactions commit, logs are trimmed, split and removed, and the archiver merges its files."""
 
     def read_late(nodes, logs=saving._Nodes.logs):
@@ -327,7 +310,7 @@ def copy_orders(admin, is_done, *, follow):
 
 
 @pytest.mark.long(30, core=True)
-def test_processing_stays_exactly_once_across_backups_under_load(home, ask):
+def test_processing_stays_exactly_once_across_backups_under_load(home):
     done, written, promised = threading.Event(), [0], []
 
     def produce():
@@ -361,7 +344,7 @@ def test_processing_stays_exactly_once_across_backups_under_load(home, ask):
 
 
 @pytest.mark.long(3)
-def test_the_only_copy_is_saved_from_a_stopped_node(home, ask):
+def test_the_only_copy_is_saved_from_a_stopped_node(home):
     with launched(home, dlog_groups=1) as (cluster, admin):
         admin.create("log", nodes=(3,))
         write(admin, numbered(0, 5))
@@ -374,7 +357,7 @@ def test_the_only_copy_is_saved_from_a_stopped_node(home, ask):
 
 
 @pytest.mark.long(3)
-def test_a_backup_without_records_lets_no_group_or_archive_skip(tmp_path, ask):
+def test_a_backup_without_records_lets_no_group_or_archive_skip(tmp_path):
     old = unpack("a8dceb0", tmp_path) / "ledger.backup"
     told = ask("snapshot", "restore", old, "--data", tmp_path / "new")
     assert kinds(told) == {"records", "archive", "offset"}
@@ -395,13 +378,13 @@ def test_the_states_of_a_backup_bring_its_records_along(original, tmp_path, capl
 
 
 @pytest.mark.long(1)
-def test_check_takes_the_name_of_a_cluster(original, home, ask):
+def test_check_takes_the_name_of_a_cluster(original, home):
     made = ask("snapshot", "restore", original / "backup", "--name", "second", "-n", 1)
     assert ask("check", "second")["file"] == made["data_dir"]
 
 
 @pytest.mark.long(3)
-def test_check_does_not_pass_an_engine_that_it_has_not_read(home, ask):
+def test_check_does_not_pass_an_engine_that_it_has_not_read(home):
     with launched(home, 1, dlog_groups=1, engine="ledger"):
         told = ask("check", home / "data")
     assert "engine of n1" not in {x["name"] for x in told["checks"]}
@@ -409,7 +392,7 @@ def test_check_does_not_pass_an_engine_that_it_has_not_read(home, ask):
 
 
 @pytest.mark.long(3)
-def test_schemas_keep_their_ids_and_versions(home, ask):
+def test_schemas_keep_their_ids_and_versions(home):
     def register(cluster, *texts):
         with cluster.client() as client:
             return [schemas.register(client, "price", text) for text in texts]

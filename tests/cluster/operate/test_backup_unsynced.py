@@ -1,6 +1,5 @@
 """The tools that read a cluster's files, while its nodes hold acknowledged writes in memory."""
 
-import json
 import os
 
 import pytest
@@ -8,17 +7,11 @@ import pytest
 from cluster.dlog.transactional import TransactionalProducer
 from cluster.spec import load_spec
 from node.dlog.quorums import Replication
-from tests.cluster.operate.restored import consumed, started
+from tests.cluster.operate.restored import ask, consumed, started
 from tests.support.commands import call_raftdeck
 from tests.support.dlog import launched, numbered, read, write
 
 pytestmark = [pytest.mark.process, pytest.mark.long(3)]
-
-
-def ask(*words):
-    code, out, error = call_raftdeck(*words, "--json")
-    assert code == 0, out + error
-    return json.loads(out)
 
 
 def test_a_backup_has_everything_that_was_acknowledged_without_syncs(home):

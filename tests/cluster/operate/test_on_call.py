@@ -6,6 +6,7 @@ import os
 import resource
 import signal
 import time
+from contextlib import ExitStack, closing
 
 import pytest
 
@@ -36,15 +37,8 @@ def cluster(home):
 
 @pytest.fixture
 def dashboard():
-    opened: list[Terminal] = []
-
-    def attach(*options) -> Terminal:
-        opened.append(Terminal([*RAFTDECK, "dash", *options]))
-        return opened[-1]
-
-    yield attach
-    for one in opened:
-        one.close()
+    with ExitStack() as stack:
+        yield lambda *options: stack.enter_context(closing(Terminal([*RAFTDECK, "dash", *options])))
 
 
 def recorded_state(cluster: LocalCluster, node: int) -> str:

@@ -99,15 +99,10 @@ def test_rm_leaves_what_raftdeck_did_not_make(call, stopped, tmp_path):
     assert (tmp_path / "elsewhere" / "00000001.wal").exists()
 
 
-def test_rm_removes_what_the_faults_and_starts_of_a_recipe_have_stored(call, stopped):
+def test_rm_also_removes_what_new_nodes_former_nodes_and_recipes_have_stored(call, stopped):
     write_changes(stopped, [Change(1, "upgrade", "begin 1")])
     (stopped / STARTED_DIR).mkdir()
     (stopped / STARTED_DIR / "n1").touch()
-    assert call("rm", "deck", "--yes")[0] == 0
-    assert not stopped.exists()
-
-
-def test_rm_also_removes_nodes_that_joined_or_left(call, stopped):
     spec = ClusterSpec(name="deck", data_dir=stopped, members=(2, 3, 20), last_node=20)
     (stopped / SPEC_FILE).write_text(spec.to_json())
     for number in (1, 2, 3, 4, 20):

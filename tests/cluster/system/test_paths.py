@@ -136,27 +136,19 @@ def test_a_dead_supervisors_directory_is_recognised_and_removed(home):
     assert (run.name, run.alive, run.leftover) == ("dead", False, True)
     assert remove_leftover(run)
     assert list_runs() == []
+    assert remove_leftover(run), "another process may have removed it first"
+    assert os.listdir(run_root()) == []
 
 
-def test_a_living_supervisors_directory_is_not_removed(home):
+@pytest.mark.parametrize("holder", [HOLDER, None], ids=["lock file", "no lock file"])
+def test_a_living_supervisors_directory_is_not_removed(home, holder):
     leave_a_run_directory(run_dir_of("deck"))
     lock = FileLock(run_dir_of("deck"))
     assert lock.acquire(HOLDER)
+    if holder is None:  # as after a cleaner of temporary files
+        (run_dir_of("deck") / LOCK_FILE).unlink()
     [run] = list_runs()
-    assert (run.alive, run.leftover, run.holder) == (True, False, HOLDER)
-    assert not remove_leftover(run)
-    assert (run.path / "n1.admin").exists()
-    lock.release()
-
-
-def test_a_living_supervisors_directory_is_known_without_its_lock_file(home):
-    """A cleaner of temporary files may have removed it."""
-    leave_a_run_directory(run_dir_of("deck"))
-    lock = FileLock(run_dir_of("deck"))
-    assert lock.acquire(HOLDER)
-    (run_dir_of("deck") / LOCK_FILE).unlink()
-    [run] = list_runs()
-    assert (run.alive, run.leftover) == (True, False)
+    assert (run.alive, run.leftover, run.holder) == (True, False, holder)
     assert not remove_leftover(run)
     assert not FileLock(run_dir_of("deck")).acquire(HOLDER, patience_s=0)
     assert (run.path / "n1.admin").exists()
@@ -177,19 +169,12 @@ def test_a_run_directory_is_made_again_if_its_last_holder_removes_it(home):
     lock.release()
 
 
-def test_a_leftover_that_another_process_has_removed_counts_as_removed(home):
-    leave_a_run_directory(run_dir_of("deck"))
-    [run] = list_runs()
-    assert remove_leftover(run)
-    assert remove_leftover(run)
-    assert os.listdir(run_root()) == []
-
-
-def test_a_run_directory_that_is_removed_after_it_was_listed_is_no_leftover(home):
+def test_a_run_directory_that_is_empty_or_removed_after_it_was_listed_is_no_leftover(home):
     """`up`, `down` and `ls` look for leftovers while any other cluster may end."""
     make_private(run_root())
     make_private(run_dir_of("deck"))
     [run] = list_runs()
+    assert not run.leftover, "a supervisor may be starting"
     run.path.rmdir()
     assert not run.leftover
 
@@ -202,13 +187,6 @@ def test_a_lock_that_was_removed_is_not_taken_from_its_next_holder(tmp_path):
     old.release()
     assert FileLock.is_held(tmp_path / "L")
     new.release()
-
-
-def test_an_empty_directory_may_be_someone_starting(home):
-    make_private(run_root())
-    make_private(run_dir_of("young"))
-    [run] = list_runs()
-    assert not run.leftover
 
 
 def test_a_persons_file_in_a_run_directory_survives(home):

@@ -10,7 +10,7 @@ from cluster.chaos.workloads.own.file import read_workload
 from cluster.system.exits import UsageError
 from cluster.system.scripts import check_scripts
 from dashboard.cli.main import main
-from tests.support.commands import RAFTDECK
+from tests.support.commands import run_raftdeck
 
 SHELL = "#!/bin/sh\nif true; then\n  exit 0\nfi\n"
 PYTHON = "#!/usr/bin/env python3\nprint()\n"
@@ -117,8 +117,7 @@ def test_every_command_that_runs_a_script_names_the_cause(words, home, capsys):
 @pytest.mark.long(3)
 def test_a_check_that_fails_names_its_line_ends_once(home):
     save(SAVED["Windows line ends"](SHELL))
-    command = [*RAFTDECK, "crash-test", "--check", "sh script", "--", "true"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    done = run_raftdeck("crash-test", "--check", "sh script", "--", "true")
     assert (done.returncode, done.stderr.count("Windows line ends")) == (2, 1)
 
 
