@@ -17,7 +17,7 @@ from aetcd.rpc import rpc_pb2_grpc as stubs
 from cluster import Admin, ClusterSpec, LocalCluster
 from cluster.deck import VerdictError
 from cluster.system.exits import UsageError
-from tests.cluster.gateways.requests import WAIT_S, proof, put, version
+from tests.cluster.gateways.requests import WAIT_S, proof, put, version, watching
 from tests.support.hand import PATIENT
 from tests.support.paths import ROOT
 from tests.support.waiting import until
@@ -64,10 +64,7 @@ def put_json(address, key):
 
 def watch(channel, key, **fields):
     version(channel, key)  # a watch begins with what its node has applied, and a follower may lag
-    request = pb.WatchRequest(create_request={"key": key, **fields})
-    responses = stubs.WatchStub(channel).Watch(iter([request]), timeout=WAIT_S)
-    assert next(responses).created
-    return responses
+    return watching(channel, key=key, **fields)
 
 
 @pytest.mark.long(3)

@@ -8,10 +8,10 @@ import urllib.parse
 import urllib.request
 from contextlib import ExitStack
 
-import psutil
 import pytest
 
 from cluster import ClusterSpec, LocalCluster
+from tests.cluster.gateways.requests import listener
 from tests.support.commands import run_raftdeck
 from tests.support.paths import ROOT
 from tests.support.tools import need
@@ -93,12 +93,7 @@ def test_a_node_counts_each_new_leader_and_the_time_of_its_syncs(cluster):
 
 def test_a_killed_exporter_returns_on_its_port_and_idle_clients_hold_up_nobody(cluster):
     url = cluster.metrics_url()
-    children = psutil.Process(cluster.supervisor_pid).children()
-    (exporter,) = (
-        child
-        for child in children
-        if "cluster.gateways.metrics.exporter" in " ".join(child.cmdline())
-    )
+    exporter = listener(cluster, url.removesuffix("/metrics"))
     exporter.kill()
     assert wait_until(lambda: not exporter.is_running())
     assert wait_until(lambda: get(url))

@@ -17,7 +17,6 @@ from cluster.analytics.archiver import Archiver
 from cluster.analytics.catalog import DIRECTORY, Catalog, id_of
 from cluster.analytics.tables import archive
 from cluster.dlog.admin import Admin
-from cluster.dlog.producer import Producer
 from cluster.gateways.flight import worker
 from cluster.gateways.flight.failures import CallError, MissingRecordsError
 from cluster.gateways.flight.forker import Frame, Job
@@ -27,6 +26,8 @@ from cluster.gateways.flight.reads import LogStream, Read
 from cluster.gateways.services import probe
 from node.dlog.records import Record
 from node.limits import KIB, MIB
+from tests.cluster.gateways.requests import listener
+from tests.support import dlog
 from tests.support.commands import run_raftdeck
 from tests.support.waiting import until
 
@@ -65,9 +66,7 @@ def client(cluster, admin):
 
 
 def write(admin, log, records, partition=0):
-    with Producer(admin.endpoints, log, timeout=120) as producer:
-        producer.send_many(records, partition)
-        producer.flush()
+    dlog.write(admin, records, log, 120, partition)
 
 
 def get(client, text="", **fields):
@@ -79,13 +78,7 @@ def warnings_in(table):
 
 
 def server_of(cluster):
-    port = int(cluster.flight_url().rpartition(":")[2])
-    children = psutil.Process(cluster.supervisor_pid).children(recursive=True)
-    return next(
-        child
-        for child in children
-        if any(x.status == "LISTEN" and x.laddr.port == port for x in child.net_connections())
-    )
+    return listener(cluster, cluster.flight_url())
 
 
 @pytest.mark.long(3)

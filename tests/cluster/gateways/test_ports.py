@@ -33,13 +33,6 @@ HELLO = {
 }
 """What a server answers without its node: HTTP/2's settings, and ApiVersions."""
 SILENCE_S = 0.2
-each_api = pytest.mark.parametrize(
-    "api",
-    [
-        pytest.param("etcd", marks=pytest.mark.long(1, core=True)),
-        pytest.param("kafka", marks=pytest.mark.long(1, core=True)),
-    ],
-)
 
 
 @pytest.fixture(scope="module")
@@ -119,7 +112,8 @@ def test_a_verb_returns_only_when_the_port_has_followed(cluster):
     assert verb.result().notes == ()
 
 
-@each_api
+@pytest.mark.long(1, core=True)
+@pytest.mark.parametrize("api", HELLO)
 def test_a_port_follows_signals_that_its_node_gets_from_outside(cluster, api):
     pid, port = cluster.frame().node(3).process.pid, process_of(cluster, api, 3)
     os.kill(pid, signal.SIGSTOP)
@@ -132,7 +126,8 @@ def test_a_port_follows_signals_that_its_node_gets_from_outside(cluster, api):
     assert answers(cluster, api, 3)
 
 
-@each_api
+@pytest.mark.long(1, core=True)
+@pytest.mark.parametrize("api", HELLO)
 @pytest.mark.linux
 def test_a_throttle_and_a_shortage_of_descriptors_strike_the_port(cluster, api):
     port = process_of(cluster, api, 1)
@@ -147,7 +142,8 @@ def test_a_throttle_and_a_shortage_of_descriptors_strike_the_port(cluster, api):
     assert answers(cluster, api, 1)
 
 
-@each_api
+@pytest.mark.long(1, core=True)
+@pytest.mark.parametrize("api", HELLO)
 def test_a_port_that_crashes_is_reported_and_starts_again(cluster, api):
     port, since = process_of(cluster, api, 1), cluster.events()[-1].sequence
     port.kill()
@@ -196,7 +192,6 @@ def test_a_group_moves_to_another_coordinator_and_back_without_a_rebalance(share
     admin.create(name)
     write(admin, numbered(0, 1), name)
     with consumer_of(cluster.kafka_bootstrap(), name) as consumer:
-        consumer.list_topics(timeout=WAIT_S)  # a join during its bootstrap can hang librdkafka
         consumer.subscribe([name])
         values_of(consumer, 1)
         number, generation = admin.session.run(admin.groups.generation, name)

@@ -149,14 +149,8 @@ def test_promtool_accepts_the_rules_and_each_one_fires_in_its_case():
 
 
 def test_the_exporter_listens_on_loopback_unless_a_host_is_given(tmp_path):
-    assert ClusterSpec(name="a", data_dir=tmp_path, metrics="9464").metrics_address == (
-        "127.0.0.1",
-        9464,
-    )
-    assert ClusterSpec(name="a", data_dir=tmp_path, metrics="0.0.0.0:0").metrics_address == (
-        "0.0.0.0",
-        0,
-    )
+    for given, address in (("9464", ("127.0.0.1", 9464)), ("0.0.0.0:0", ("0.0.0.0", 0))):
+        assert ClusterSpec(name="a", data_dir=tmp_path, metrics=given).metrics_address == address
     for wrong in ("yes", ":80", "65536", "a:b:1"):
         with pytest.raises(CommandError, match="metrics: "):
             ClusterSpec(name="a", data_dir=tmp_path, metrics=wrong)

@@ -3,12 +3,12 @@
 import json
 import socket
 
-import psutil
 import pytest
 
 from cluster import ClusterSpec, LocalCluster
 from cluster.system.endpoints import SERVICES
 from cluster.system.exits import UsageError
+from tests.cluster.gateways.requests import listener
 from tests.support.commands import run_raftdeck
 from tests.support.waiting import until
 
@@ -32,17 +32,6 @@ def test_a_cluster_without_a_service_stores_no_key_that_earlier_releases_refuse(
 def test_a_wrong_setting_of_a_service_is_refused(tmp_path, settings, text):
     with pytest.raises(UsageError, match=text):
         ClusterSpec("a", tmp_path, **settings)
-
-
-def listener(cluster, url):
-    port = int(url.rpartition(":")[2])
-    for child in psutil.Process(cluster.supervisor_pid).children(recursive=True):
-        try:
-            if any(x.status == "LISTEN" and x.laddr.port == port for x in child.net_connections()):
-                return child
-        except psutil.NoSuchProcess:
-            continue
-    return None
 
 
 @pytest.mark.process

@@ -42,6 +42,7 @@ from node.kv.model import (
     pack,
     unpack_result,
 )
+from tests.cluster.gateways.requests import watching
 from tests.support.children import child_process
 from tests.support.hand import PATIENT
 
@@ -81,13 +82,6 @@ def said(cluster, capfd):
         return out.strip() if code == 0 else out + errors
 
     return run
-
-
-def watching(channel, *more, metadata=(), **fields):
-    requests = [pb.WatchRequest(create_request=fields), *more]
-    responses = stubs.WatchStub(channel).Watch(iter(requests), timeout=WAIT_S, metadata=metadata)
-    assert next(responses).created
-    return responses
 
 
 def is_open(address):

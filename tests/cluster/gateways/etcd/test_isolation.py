@@ -14,6 +14,7 @@ from cluster.analytics.catalog import Catalog
 from node.dlog.catalog import CATALOG_KEY
 from node.kv.model import Delete, ReadSummary, Select
 from tests.cluster.gateways.kafka.raw import ask
+from tests.cluster.gateways.requests import watching
 from tests.support.dlog import WAIT_S
 from tests.support.waiting import until
 
@@ -89,9 +90,7 @@ def test_a_put_of_a_reserved_key_is_refused_with_its_name(channel):
 def test_a_watch_of_all_keys_gets_no_event_of_raftdeck(cluster, store, channel):
     first = store.do(ReadSummary()).revision + 1
     transact(cluster)
-    create = pb.WatchRequest(create_request={**ALL, "start_revision": first})
-    responses = stubs.WatchStub(channel).Watch(iter([create]), timeout=WAIT_S)
-    assert next(responses).created
+    responses = watching(channel, **ALL, start_revision=first)
     transact(cluster)
     stubs.KVStub(channel).Put(pb.PutRequest(key=b"mine"))
     assert [event.kv.key for event in next(responses).events] == [b"mine"]

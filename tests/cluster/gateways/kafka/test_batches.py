@@ -11,24 +11,16 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from kafka import errors
 from kafka.record.default_records import DefaultRecordBase as Format
-from kafka.record.memory_records import MemoryRecordsBuilder
 
 from cluster.gateways.kafka.batches import decode_batch
 from cluster.gateways.kafka.wire import CodeError
 from node.dlog.records import RECORDS_MAX, Record
+from tests.cluster.gateways.kafka.batches import encoded
 from wal.checksum import crc32c
 
 FIELDS = st.none() | st.binary(max_size=8) | st.sampled_from([63, 64, 8_191, 8_192]).map(bytes)
 HEADERS = st.lists(st.tuples(st.text(max_size=4), FIELDS), max_size=2).map(tuple)
 RECORDS = st.builds(Record, FIELDS, FIELDS, st.integers(1, 1 << 62), HEADERS, st.just(0))
-
-
-def encoded(records, magic=2, codec=0):
-    builder = MemoryRecordsBuilder(magic, codec, 1 << 30)
-    for each in records:
-        builder.append(each.time_ms, each.key, each.value, list(each.headers))
-    builder.close()
-    return bytes(builder.buffer())
 
 
 def sealed(batch):

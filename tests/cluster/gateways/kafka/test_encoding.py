@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import pytest
-from kafka.record.memory_records import MemoryRecords, MemoryRecordsBuilder
+from kafka.record.memory_records import MemoryRecords
 
 from cluster.analytics.rows import base_rows
 from cluster.dlog.reader import entries_of
 from cluster.gateways.kafka.batches import decode_batch
 from cluster.gateways.kafka.encoding import encode_batch
 from node.dlog.records import Batch, Head, Origin, Record, Totals, pack
+from tests.cluster.gateways.kafka.batches import encoded
 
 EPOCH, FIRST, APPENDED_MS = 7, 100, 555
 
@@ -47,11 +48,7 @@ def test_compacted_records_leave_gaps(start, offsets, codec):
 
 @pytest.mark.parametrize("magic", [1, 2])
 def test_the_timestamp_0_comes_back_and_a_missing_one_becomes_the_time_of_the_append(magic):
-    builder = MemoryRecordsBuilder(magic, 0, 1 << 20)
-    for time_ms in (0, 1, -1):
-        builder.append(time_ms, None, b"v")
-    builder.close()
-    _, records = decode_batch(bytes(builder.buffer()))
+    _, records = decode_batch(encoded([Record(b"v", None, x) for x in (0, 1, -1)], magic))
     head = Head(0, EPOCH, FIRST, 3, (1,), 0, Totals(0, APPENDED_MS), Origin(), 0, 0)
     batch, times = Batch(head, pack(records)), [0, 1, APPENDED_MS]
     assert [x.timestamp for x in decoded(records)] == times

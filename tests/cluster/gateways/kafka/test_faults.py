@@ -9,19 +9,18 @@ import confluent_kafka as confluent
 import pytest
 from kafka import errors
 from kafka.protocol.consumer import FetchRequest, HeartbeatRequest
-from kafka.protocol.producer import InitProducerIdRequest, ProduceRequest
-from kafka.record import MemoryRecordsBuilder
+from kafka.protocol.producer import InitProducerIdRequest
 
 from cluster.system.exits import UsageError
 from dashboard.cli.main import main
+from tests.cluster.gateways.kafka.batches import NOT_LEADER, plain
 from tests.cluster.gateways.kafka.consumers import consumer_of, values_of
-from tests.cluster.gateways.kafka.raw import ask, coordinator_of
+from tests.cluster.gateways.kafka.raw import ask, coordinator_of, produced
 from tests.cluster.gateways.requests import proof
 from tests.support.dlog import WAIT_S, launched, leaders, numbered, read, settled_leaders, write
 from tests.support.hand import PATIENT
 
 pytestmark = [pytest.mark.process, pytest.mark.long(10)]
-NOT_LEADER = errors.NotLeaderForPartitionError.errno
 
 
 @pytest.fixture(scope="module")
@@ -48,12 +47,8 @@ def topic(admin):
 
 def produce_at(cluster, node, topic, value):
     """Send one record to one broker, with acks=1. Return the error code."""
-    batch = MemoryRecordsBuilder(2, 0, 1_024)
-    batch.append(time.time_ns() // 1_000_000, None, b"%d" % value)
-    batch.close()
-    topics = [{"name": topic, "partition_data": [{"index": 0, "records": bytes(batch.buffer())}]}]
-    answer = ask(cluster, node, ProduceRequest, 7, acks=1, timeout_ms=1_000, topic_data=topics)
-    return answer.responses[0].partition_responses[0].error_code
+    batch = plain(b"%d" % value, [None], time_ms=time.time_ns() // 1_000_000)
+    return produced(cluster, node, 7, topic, batch, acks=1, timeout_ms=1_000).error_code
 
 
 def fetch_at(cluster, node, topic):

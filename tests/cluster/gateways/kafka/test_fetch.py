@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import secrets
-import socket
 import time
 
 import pytest
@@ -17,10 +16,10 @@ from cluster import Record, TransactionalProducer
 from cluster.dlog.errors import BehindEndError
 from cluster.dlog.reader import Reader
 from cluster.gateways.kafka.topics import topic_id
-from cluster.gateways.kafka.wire import built
 from node.dlog.messages import Append
 from node.dlog.records import Origin, pack
 from tests.cluster.gateways.kafka.batches import plain
+from tests.cluster.gateways.kafka.raw import Line
 from tests.support.dlog import WAIT_S, launched
 from tests.support.hand import PATIENT
 from wal.checksum import crc32c
@@ -39,7 +38,7 @@ class Topic:
     def __init__(self, cluster, admin):
         self.cluster, self.admin = cluster, admin
         self.log = admin.create(f"topic-{secrets.token_hex(4)}", 3)
-        self.name, self.socket = self.log.name, None
+        self.name, self.line = self.log.name, None
         self.connect(self.now.sequencer)
 
     @property
@@ -47,10 +46,9 @@ class Topic:
         return self.admin.describe(self.name, [0])[0].now
 
     def connect(self, node):
-        if self.socket:
-            self.socket.close()
-        host, port = self.cluster.kafka_bootstrap().split(",")[node - 1].split(":")
-        self.socket = socket.create_connection((host, int(port)), 20)
+        if self.line:
+            self.line.close()
+        self.line = Line(self.cluster.api_endpoints("kafka")[node], 20)
 
     def write(self, *records, partition=0, origin=None):
         payload, session = pack(records), self.admin.session
@@ -58,18 +56,6 @@ class Topic:
             self.log.partitions[partition].id, origin or Origin(), crc32c(payload), payload
         )
         return session.run(session.router.ask, append, self.admin.deadline()).offset
-
-    def send(self, kind, version, **fields):
-        request = built(kind, fields)
-        request.API_VERSION = version
-        request.with_header(correlation_id=1)
-        self.socket.sendall(request.encode(header=True, framed=True))
-        return request
-
-    def receive(self, request):
-        size = int.from_bytes(self.socket.recv(4, socket.MSG_WAITALL))
-        with self.socket.makefile("rb") as stream:
-            return request.header.get_response_class().decode(stream.read(size), header=True)
 
     def begin_fetch(self, offsets, limit=1 << 20, epoch=-1, version=11, last_epoch=-1, **fields):
         parts = [
@@ -79,24 +65,25 @@ class Topic:
         ]  # fmt: skip
         fields = {"max_wait_ms": LONG_MS, "min_bytes": 1, "forgotten_topics_data": []} | fields
         topics = [{"topic": self.name, "topic_id": topic_id(self.log), "partitions": parts}]
-        return self.send(FetchRequest, version, topics=topics, **fields)
+        self.line.send(FetchRequest, version, topics=topics, **fields)
 
-    def fetched(self, request):
-        return self.receive(request).responses[0].partitions
+    def fetched(self):
+        return self.line.receive().responses[0].partitions
 
     def fetch(self, offsets, **fields):
-        return self.fetched(self.begin_fetch(offsets, **fields))
+        self.begin_fetch(offsets, **fields)
+        return self.fetched()
 
     def offset(self, time_ms, version=7, **fields):
         parts = [{"partition_index": 0, "timestamp": time_ms}]
         topics = [{"name": self.name, "partitions": parts}]
-        request = self.send(ListOffsetsRequest, version, topics=topics, **fields)
-        return self.receive(request).topics[0].partitions[0]
+        answer = self.line.ask(ListOffsetsRequest, version, topics=topics, **fields)
+        return answer.topics[0].partitions[0]
 
     def epoch_end(self, epoch, version=4):
         topics = [{"topic": self.name, "partitions": [{"partition": 0, "leader_epoch": epoch}]}]
-        request = self.send(OffsetForLeaderEpochRequest, version, topics=topics)
-        found = self.receive(request).topics[0].partitions[0]
+        answer = self.line.ask(OffsetForLeaderEpochRequest, version, topics=topics)
+        found = answer.topics[0].partitions[0]
         return found.error_code or (found.leader_epoch, found.end_offset)
 
 
@@ -123,7 +110,7 @@ def shared(module_home):
 def topic(shared):
     made = Topic(*shared)
     yield made
-    made.socket.close()
+    made.line.close()
 
 
 @pytest.mark.long(3)
@@ -170,20 +157,20 @@ def test_a_fetch_waits_for_min_bytes_of_all_its_partitions(topic):
     began = time.monotonic()
     assert offsets_of(topic.fetch({0: 0}, min_bytes=1_000, max_wait_ms=100)[0]) == [0]
     assert time.monotonic() - began >= 0.1
-    request = topic.begin_fetch({0: 0, 1: 0}, min_bytes=1_500)
+    topic.begin_fetch({0: 0, 1: 0}, min_bytes=1_500)
     topic.write(Record(bytes(600)), partition=1)
     topic.write(Record(bytes(600)))
-    assert [offsets_of(part) for part in topic.fetched(request)] == [[0, 1], [0]]
+    assert [offsets_of(part) for part in topic.fetched()] == [[0, 1], [0]]
 
 
 @pytest.mark.long(1)
 def test_a_waiting_consumer_adds_no_marker_and_sees_only_what_is_committed(topic):
     with TransactionalProducer(topic.admin.endpoints, topic.name) as producer:
         for offset in (0, 2, 4):
-            request = topic.begin_fetch({0: offset}, isolation_level=1)
+            topic.begin_fetch({0: offset}, isolation_level=1)
             with producer.transaction():
                 producer.send(topic.name, b"x", partition=0)
-            (part,) = topic.fetched(request)
+            (part,) = topic.fetched()
             assert (offsets_of(part), part.last_stable_offset) == ([offset], offset + 2)
 
 
@@ -221,9 +208,9 @@ def test_only_the_leader_answers(topic):
 def test_leader_epochs_show_no_truncation_after_a_new_term(topic):
     first = topic.now.term
     topic.write(Record(b"x"), Record(b"x"))
-    waiting = topic.begin_fetch({0: 2}, epoch=first)
+    topic.begin_fetch({0: 2}, epoch=first)
     empty = topic.admin.seal(topic.name, [0])[0].now.term
-    assert topic.fetched(waiting)[0].error_code in (NOT_LEADER, errors.FencedLeaderEpochError.errno)
+    assert topic.fetched()[0].error_code in (NOT_LEADER, errors.FencedLeaderEpochError.errno)
     last = topic.admin.seal(topic.name, [0])[0].now.term
     topic.write(Record(b"x"))
     topic.connect(topic.now.sequencer)
@@ -287,11 +274,12 @@ def test_the_id_of_a_deleted_topic_does_not_read_its_successor(topic):
 
 @pytest.mark.long(1)
 def test_a_refusal_names_the_leader(topic):
-    now, port = topic.now, topic.socket.getpeername()[1]
+    now, port = topic.now, topic.line.socket.getpeername()[1]
     topic.connect(now.sequencer % 3 + 1)
     batch = [{"name": topic.name, "partition_data": [{"index": 0, "records": plain()}]}]
-    produced = topic.receive(topic.send(ProduceRequest, 11, acks=-1, topic_data=batch))
-    fetched = topic.receive(topic.begin_fetch({0: 0}, version=16))
+    produced = topic.line.ask(ProduceRequest, 11, acks=-1, topic_data=batch)
+    topic.begin_fetch({0: 0}, version=16)
+    fetched = topic.line.receive()
     for part in (*produced.responses[0].partition_responses, *fetched.responses[0].partitions):
         leader = part.current_leader
         assert part.error_code == NOT_LEADER

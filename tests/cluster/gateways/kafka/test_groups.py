@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import secrets
-import socket
 
 import confluent_kafka as confluent
 import pytest
@@ -14,13 +13,13 @@ from kafka.protocol import metadata as m
 from kafka.protocol import producer as p
 
 from cluster import GroupConsumer
-from cluster.gateways.kafka.wire import built
 from cluster.view import dlog
 from dashboard.presenter.history import History
 from dashboard.presenter.pages.dlog.page import dlog_page
 from dashboard.presenter.text import plain
 from dashboard.presenter.view import Picture, Size, View
 from tests.cluster.gateways.kafka.consumers import consumer_of, values_of
+from tests.cluster.gateways.kafka.raw import Line
 from tests.support.dlog import WAIT_S, launched, numbered, read, write
 
 pytestmark = [pytest.mark.process, pytest.mark.long(1)]
@@ -42,55 +41,27 @@ def name(admin):
     return log.name
 
 
-class Line:
-    """A connection to one broker."""
-
-    def __init__(self, port):
-        self.socket = socket.create_connection(("127.0.0.1", port), WAIT_S)
-        self._sent = []
-
-    def send(self, kind, version, **fields):
-        request = built(kind, fields)
-        request.API_VERSION = version
-        request.with_header()
-        self.socket.sendall(request.encode(header=True, framed=True))
-        self._sent.append(request)
-
-    def receive(self):
-        request = self._sent.pop(0)
-        size = int.from_bytes(self.socket.recv(4, socket.MSG_WAITALL))
-        frame = b""
-        while len(frame) < size:
-            frame += self.socket.recv(size - len(frame)) or pytest.fail("the broker has hung up")
-        kind = request.header.get_response_class()[None]
-        return kind.decode(frame, version=request.API_VERSION, header=True)
-
-    def ask(self, kind, version, **fields):
-        self.send(kind, version, **fields)
-        return self.receive()
-
-
 @pytest.fixture
 def coordinator(servers):
     """Connects to the coordinator of a name, as the brokers other than `avoid` see it."""
     lines = []
 
     def connect(name, avoid=None):
-        ports = [int(x.split(":")[1]) for x in servers.split(",")]
-        lines.append(Line(next(x for x in ports if avoid is None or x != avoid.found.port)))
+        avoided = avoid and f"127.0.0.1:{avoid.found.port}"
+        lines.append(Line(next(x for x in servers.split(",") if x != avoided)))
         while True:
             found = lines[-1].ask(m.FindCoordinatorRequest, 1, key=name)
             if not found.error_code and (avoid is None or found.port != avoid.found.port):
-                line = Line(found.port)
+                line = Line(f"127.0.0.1:{found.port}")
                 if line.ask(m.FindCoordinatorRequest, 1, key=name).port == found.port:
                     line.found = found
                     lines.append(line)
                     return line
-                line.socket.close()
+                line.close()
 
     yield connect
     for line in lines:
-        line.socket.close()
+        line.close()
 
 
 def offset_of(name, offset, **more):

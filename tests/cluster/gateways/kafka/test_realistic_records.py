@@ -5,25 +5,20 @@ from __future__ import annotations
 import pytest
 from confluent_kafka import Producer
 from kafka.protocol.consumer import FetchRequest
-from kafka.protocol.producer import ProduceRequest
 from kafka.record.memory_records import MemoryRecords
 
 from cluster import Admin
 from cluster.deck import Deck
 from cluster.system.early_acks import read_early_acks
 from tests.cluster.gateways.kafka.batches import plain
-from tests.cluster.gateways.kafka.raw import ask
+from tests.cluster.gateways.kafka.raw import ask, produced
 from tests.support.dlog import WAIT_S, launched, settled_leaders
 
 pytestmark = [pytest.mark.process, pytest.mark.long(10)]
 
 
 def produce(cluster, node, batch, acks=1):
-    topics = [{"name": "orders", "partition_data": [{"index": 0, "records": batch}]}]
-    response = ask(
-        cluster, node, ProduceRequest, 11, acks=acks, timeout_ms=30_000, topic_data=topics
-    )
-    return response.responses[0].partition_responses[0].base_offset
+    return produced(cluster, node, 11, "orders", batch, acks=acks, timeout_ms=30_000).base_offset
 
 
 def create(cluster, admin):

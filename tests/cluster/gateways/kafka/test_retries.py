@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import logging
-import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 import confluent_kafka as confluent
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
-from kafka.protocol.producer import ProduceRequest, ProduceResponse
 
 from cluster.gateways.kafka import configs
-from cluster.gateways.kafka.wire import built
 from tests.cluster.gateways.kafka.batches import NOT_LEADER, plain
+from tests.cluster.gateways.kafka.raw import produced
 from tests.support.dlog import WAIT_S, launched, read
 from tests.support.hand import PATIENT
 
@@ -23,19 +21,19 @@ LED_BY_N1 = {"kafka": True, "kafka_port": 0, "preferred_leader": 1, **PATIENT}
 """After an election, a producer without idempotence may rightly repeat a batch."""
 
 
+def idempotent(cluster, caplog, settings):
+    """Return a producer that sends each record as a batch, and logs what happens to it."""
+    caplog.set_level(logging.DEBUG, "rdkafka")
+    servers = {"bootstrap.servers": cluster.kafka_bootstrap()}
+    common = {"enable.idempotence": True, "batch.num.messages": 1, "debug": "msg,eos"}
+    return confluent.Producer(servers | common | settings, logger=logging.getLogger("rdkafka"))
+
+
 def test_a_batch_in_doubt_is_stored_once_if_the_next_one_is_refused(home, caplog):
     """Of five batches in flight, the first is stored late and the second is refused. Then the outage ends."""
-    caplog.set_level(logging.DEBUG, "rdkafka")
     with launched(home, kafka=True, kafka_port=0) as (cluster, admin):
         admin.create("log")
-        settings = {
-            "bootstrap.servers": cluster.kafka_bootstrap(),
-            "enable.idempotence": True,
-            "batch.num.messages": 1,
-            "request.timeout.ms": 1_000,
-            "debug": "msg,eos",
-        }
-        producer = confluent.Producer(settings, logger=logging.getLogger("rdkafka"))
+        producer = idempotent(cluster, caplog, {"request.timeout.ms": 1_000})
         errors = []
 
         def send(*numbers):
@@ -64,18 +62,9 @@ def test_a_batch_in_doubt_is_stored_once_if_the_next_one_is_refused(home, caplog
 
 
 def test_injected_failures_open_no_gap_and_repeat_nothing(home, caplog):
-    caplog.set_level(logging.DEBUG, "rdkafka")
     with launched(home, kafka=True, kafka_port=0) as (cluster, admin):
         admin.create("log")
-        settings = {
-            "bootstrap.servers": cluster.kafka_bootstrap(),
-            "enable.idempotence": True,
-            "batch.num.messages": 1,
-            "retry.backoff.ms": 1,
-            "retry.backoff.max.ms": 10,
-            "debug": "msg,eos",
-        }
-        producer = confluent.Producer(settings, logger=logging.getLogger("rdkafka"))
+        producer = idempotent(cluster, caplog, {"retry.backoff.ms": 1, "retry.backoff.max.ms": 10})
         for error in ("REQUEST_TIMED_OUT", "NOT_ENOUGH_REPLICAS"):
             cluster.client.fail("all", "Produce", error=error, odds=15, seed=len(error))
         for number in range(60):
@@ -87,24 +76,15 @@ def test_injected_failures_open_no_gap_and_repeat_nothing(home, caplog):
 
 
 def test_only_the_leader_takes_a_batch_and_the_others_hang_up_on_acks_0(home):
-    def produce(port, acks):
-        topics = [{"name": "log", "partition_data": [{"index": 0, "records": plain(b"7")}]}]
-        request = built(ProduceRequest, {"acks": acks, "timeout_ms": 9_000, "topic_data": topics})
-        request.API_VERSION = 8
-        request.with_header()
-        with socket.create_connection(port.split(":"), WAIT_S) as line, line.makefile("rb") as file:
-            line.sendall(request.encode(header=True, framed=True))
-            if not (size := file.read(4)):
-                return "hung up"
-            response = ProduceResponse.decode(file.read(int.from_bytes(size))[4:], version=8)
-        return response.responses[0].partition_responses[0].error_code
+    def produce(node, acks):
+        return produced(cluster, node, 8, "log", plain(b"7"), acks=acks, timeout_ms=9_000)
 
     with launched(home, **LED_BY_N1) as (cluster, admin):
         admin.create("log")
         cluster.wait_for(lambda _: admin.describe("log")[0].now.sequencer == 1, WAIT_S)
-        ports = cluster.kafka_bootstrap().split(",")
-        assert [produce(port, -1) for port in ports] == [0, NOT_LEADER, NOT_LEADER]
-        assert produce(ports[1], 0) == "hung up"
+        assert [produce(node, -1).error_code for node in (1, 2, 3)] == [0, NOT_LEADER, NOT_LEADER]
+        with pytest.raises(EOFError):
+            produce(2, 0)
         assert read(admin) == [7]
 
 
