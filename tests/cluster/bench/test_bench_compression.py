@@ -10,7 +10,6 @@ from cluster.bench.harness import run_bench
 from cluster.bench.page import as_text
 from cluster.bench.wal.compression import NOISE, CompressionBench, sections
 from cluster.system.exits import CommandError, Exit
-from dashboard.cli.measure.bench import compression_command
 
 
 def run(tmp_path, source=None, **changes):
@@ -68,11 +67,6 @@ def test_an_input_without_anything_to_compress_is_a_usage_error(tmp_path):
     (tmp_path / "small").write_bytes(b"x")
     with pytest.raises(CommandError, match="at least 1024 bytes"):
         run(tmp_path, tmp_path / "small")
-
-
-def test_the_help_says_what_is_measured():
-    help_text = compression_command.get_help(compression_command.make_context("x", []))
-    assert "raftdeck bench compression --quick" in help_text
 
 
 @pytest.mark.long(3)

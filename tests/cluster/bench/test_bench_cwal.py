@@ -9,7 +9,6 @@ from cluster.bench.harness import run_bench
 from cluster.bench.page import as_text
 from cluster.bench.wal.cwal import VARIANTS, CwalBench, sections
 from cluster.bench.wal.stream import Stream
-from dashboard.cli.measure.bench import cwal_command
 
 ENTRIES = 60
 
@@ -52,8 +51,3 @@ def test_a_sync_by_cwals_method_covers_only_what_left_the_stream(
     )
     assert stream.write([str(tmp_path / "log")], [bytes(88)] * 4) == len(sizes)
     assert seen == sizes
-
-
-def test_the_help_has_an_example():
-    text = cwal_command.get_help(cwal_command.make_context("x", []))
-    assert "raftdeck bench cwal --quick" in text

@@ -23,8 +23,6 @@ from cluster.bench.replication.driver import PacedPlan, load_plan
 from cluster.bench.report import BenchReport, limit
 from cluster.bench.stage import Reading, busy_seconds
 from cluster.system.exits import Exit
-from dashboard.cli.main import main
-from dashboard.cli.measure.bench import BENCHES
 
 READING = Reading(
     at_s=10.0, frames=1_000, bytes=50_000, admin_frames=100, term=2, nodes_cpu_s=4.0,
@@ -137,9 +135,3 @@ def test_the_marker_is_followed_over_split_reads():
 def test_half_of_the_load_is_half_of_the_requests():
     full, half = load_plan(PacedPlan(1.0)), load_plan(PacedPlan(1.0, rate=1_000.0))
     assert full.bulk == half.bulk == 250
-
-
-def test_the_bench_is_on_the_command_line(capsys):
-    assert "dashboard" in BENCHES
-    assert main(["bench", "dashboard", "--help"]) == 0
-    assert "--quick" in capsys.readouterr().out

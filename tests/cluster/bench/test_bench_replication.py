@@ -32,6 +32,7 @@ from cluster.bench.replication.run import (
     ratios_of,
 )
 from cluster.bench.report import BenchReport
+from cluster.bench.wal import bare as bare_loops
 from cluster.client.types import ClientConfig
 from cluster.load.run import LatencyHistogram
 from cluster.system.exits import CommandError, Exit
@@ -174,9 +175,11 @@ def test_our_client_and_the_bare_pipes_run_the_same_plan():
 
 
 def test_every_bench_of_the_table_is_a_verb_with_an_example(capfd):
-    for name in BENCHES:
+    quick = {"compression", "cwal", "dashboard"}
+    for name in sorted(BENCHES.keys() | quick):
         assert main(["bench", name, "--help"]) == 0
-        assert f"raftdeck bench {name}" in capfd.readouterr().out
+        example = f"{name} --quick" if name in quick else name
+        assert f"raftdeck bench {example}" in capfd.readouterr().out
 
 
 @pytest.mark.parametrize("nodes", ["0", "3,x", "16", "", "3,"])
@@ -202,8 +205,9 @@ def test_a_data_directory_that_cannot_be_made_is_named(tmp_path, capfd):
 # --- the bare pipe --------------------------------------------------------------------
 
 
-def test_the_bare_pipe_imports_none_of_the_four_packages():
-    tree = ast.parse(Path(bare_pipe.__file__).read_text(encoding="utf-8"))
+@pytest.mark.parametrize("module", [bare_pipe, bare_loops])
+def test_a_baseline_imports_none_of_the_four_packages(module):
+    tree = ast.parse(Path(module.__file__).read_text(encoding="utf-8"))
     names = set()
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import ast
 import json
-import sys
+import os
 import zlib
 from dataclasses import replace
 from pathlib import Path
-from types import ModuleType
+from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 from xml.etree import ElementTree
 
 import click
@@ -31,6 +31,7 @@ from cluster.bench.wal.variants import ALL_TOGETHER, NAIVE, VARIANTS, Variant, W
 from cluster.system.exits import Exit
 from dashboard.cli.main import main
 from dashboard.cli.measure.execution import conclude
+from tests.support.commands import run_raftdeck
 from tests.support.tools import need
 from wal import SyncPolicy
 
@@ -177,18 +178,6 @@ def test_four_gib_are_scanned_in_64_mb(tmp_path: Path) -> None:
 # ---- the bare loops --------------------------------------------------------------------------
 
 
-def test_the_bare_loops_import_nothing_of_the_project() -> None:
-    source = Path(wal_bare.__file__).read_text()
-    found = set()
-    for node in ast.walk(ast.parse(source)):
-        if isinstance(node, ast.Import):
-            found |= {alias.name.split(".")[0] for alias in node.names}
-        elif isinstance(node, ast.ImportFrom):
-            assert node.level == 0
-            found.add((node.module or "").split(".")[0])
-    assert not found & {"cluster", "node", "wal", "dashboard"}
-
-
 def test_the_bare_loops_write_records_that_could_be_read_back() -> None:
     encoded = wal_bare.encode(b"123456789")
     assert encoded[:8] == (9).to_bytes(8, "little")
@@ -198,35 +187,22 @@ def test_the_bare_loops_write_records_that_could_be_read_back() -> None:
 
 @pytest.mark.linux
 def test_the_bare_loops_make_the_calls_that_they_count(tmp_path: Path, monkeypatch) -> None:
-    calls: list[str] = []
-
-    class Os(ModuleType):
-        def __getattr__(self, name: str) -> Any:
-            import os
-
-            value = getattr(os, name)
-            if name not in ("write", "pwrite", "pwritev", "fsync", "fdatasync"):
-                return value
-
-            def counting(*arguments: Any) -> Any:
-                calls.append(name)
-                return value(*arguments)
-
-            return counting
-
-    monkeypatch.setattr(wal_bare, "os", Os("os"))
+    calls = Mock(wraps=os, O_RDWR=os.O_RDWR, O_CREAT=os.O_CREAT, O_EXCL=os.O_EXCL)
+    monkeypatch.setattr(wal_bare, "os", calls)
     payloads = SMALL.payloads()
     naive = wal_bare.naive(tmp_path / "a", payloads)
-    assert (naive.writes, naive.syncs) == (calls.count("write"), calls.count("fsync")) == (40, 40)
-    calls.clear()
+    assert (
+        (naive.writes, naive.syncs) == (calls.write.call_count, calls.fsync.call_count) == (40, 40)
+    )
+    calls.reset_mock()
     grouped = wal_bare.grouped(tmp_path / "b", payloads, 10)
-    assert (grouped.writes, grouped.syncs) == (4, calls.count("fdatasync")) == (4, 4)
-    assert calls.count("pwrite") == 4 + 1, "and one that made the zeros"
-    calls.clear()
+    assert (grouped.writes, grouped.syncs) == (4, calls.fdatasync.call_count) == (4, 4)
+    assert calls.pwrite.call_count == 4 + 1, "and one that made the zeros"
+    calls.reset_mock()
     ring = wal_bare.Ring(tmp_path / "c", 1 << 20)
     for _ in range(3):
         assert ring.write([b"x" * 100_000, b"y" * 28], 7) > 0
-    assert (calls.count("pwritev"), calls.count("fdatasync")) == (21, 21)
+    assert (calls.pwritev.call_count, calls.fdatasync.call_count) == (21, 21)
     assert (tmp_path / "c").stat().st_size == 1 << 20, "round and round"
     ring.close()
     assert not list(tmp_path.iterdir())
@@ -506,10 +482,7 @@ def test_what_makes_no_sense_is_a_usage_error(arguments, message, capsys) -> Non
 
 @pytest.mark.linux
 def test_a_disk_without_room_is_unfit(tmp_path: Path, monkeypatch, capsys) -> None:
-    from collections import namedtuple
-
-    usage = namedtuple("usage", "total used free")
-    monkeypatch.setattr("shutil.disk_usage", lambda path: usage(1, 1, 1000))
+    monkeypatch.setattr("shutil.disk_usage", lambda path: SimpleNamespace(free=1000))
     assert main(["bench", "wal", "--quick", "--data", str(tmp_path)]) == Exit.UNFIT
     assert "give --data a directory on another disk" in capsys.readouterr().err
     assert not list(tmp_path.iterdir())
@@ -525,22 +498,7 @@ def test_quick_settings_write_less_than_full_ones() -> None:
 @pytest.mark.long(100)
 @pytest.mark.linux
 def test_the_quick_bench_covers_every_section(tmp_path: Path) -> None:
-    import subprocess
-
-    code = "import sys; from dashboard.cli.main import main; sys.exit(main(sys.argv[1:]))"
-    command = [
-        sys.executable,
-        "-P",
-        "-c",
-        code,
-        "bench",
-        "wal",
-        "--quick",
-        "--json",
-        "--data",
-        str(tmp_path),
-    ]
-    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=600)
+    done = run_raftdeck("bench", "wal", "--quick", "--json", "--data", tmp_path, timeout=600)
     document = json.loads(done.stdout)
     assert document["schema"] == "raftdeck.bench/1"
     assert document["bench"] == "wal"

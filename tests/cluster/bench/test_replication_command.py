@@ -6,8 +6,6 @@ import json
 import os
 import signal
 import subprocess
-import threading
-import time
 from pathlib import Path
 
 import pytest
@@ -20,34 +18,11 @@ from cluster.bench.replication.contestants import BareSide, Case, OurSide
 from cluster.bench.replication.run import ReplicationBench
 from cluster.system.exits import Exit
 from tests.support.commands import RAFTDECK
+from tests.support.homes import processes_naming
 from tests.support.tools import need
+from tests.support.waiting import until, wait_until
 
 pytestmark = [pytest.mark.process, pytest.mark.linux]
-
-
-def processes_naming(text: Path) -> list[int]:
-    """Pids of living processes with a path on their command line, this one excepted."""
-    found = []
-    for entry in Path("/proc").iterdir():
-        if not entry.name.isdigit() or int(entry.name) == os.getpid():
-            continue
-        try:
-            command = (entry / "cmdline").read_bytes()
-            state = (entry / "stat").read_text().rpartition(")")[2].split()[0]
-        except (FileNotFoundError, ProcessLookupError):
-            continue
-        if os.fsencode(text) in command and state != "Z":
-            found.append(int(entry.name))
-    return found
-
-
-def none_left(text: Path, timeout_s: float = 90.0) -> list[int]:
-    """Wait until no process names a path; return those that stay."""
-    deadline = time.monotonic() + timeout_s
-    pause = threading.Event()
-    while (left := processes_naming(text)) and time.monotonic() < deadline:
-        pause.wait(0.05)
-    return left
 
 
 @pytest.mark.long(3, core=True)
@@ -81,7 +56,7 @@ def test_a_tiny_bench_runs_every_part_and_leaves_nothing(home: Path) -> None:
     assert {row["section"] for row in document["rows"]} == set(settings.parts)
     assert len([ratio for ratio in report.ratios if ratio.goal]) == 7
     assert all(ratio["value"] > 0 for ratio in document["ratios"])
-    assert not processes_naming(home)
+    assert not processes_naming(str(home))
     assert not list(data.iterdir())
 
 
@@ -95,7 +70,7 @@ def test_the_other_products_are_measured_and_named(home: Path) -> None:
     assert all(
         row[name]["ops_per_s"] > 0 and row["versions"][name] for name in ("etcd", "pysyncobj")
     )
-    assert not processes_naming(home)
+    assert not processes_naming(str(home))
 
 
 @pytest.mark.long(30)
@@ -108,7 +83,7 @@ def test_etcd_recovers_from_each_failover_case(home: Path) -> None:
             assert etcd.measure(case).gap_ms > 0
             assert etcd.leader() != leader
             assert len({*map(etcd.pid_of, etcd.endpoints)}) == 3
-    assert not processes_naming(home)
+    assert not processes_naming(str(home))
     assert not (home / "etcd").exists()
 
 
@@ -122,7 +97,7 @@ def test_the_papers_smr_syncs_each_entry_and_group_commit_does_not(home: Path) -
         if row["batch"] > 1:
             assert min(row[side]["entries_per_fsync"] for side in ("grouped", "logs")) > 10
     assert len(points) == 2 * 3 * 3
-    assert not processes_naming(home)
+    assert not processes_naming(str(home))
 
 
 def start_and_await_both_sides(home: Path) -> subprocess.Popen[str]:
@@ -136,12 +111,10 @@ def start_and_await_both_sides(home: Path) -> subprocess.Popen[str]:
         start_new_session=True,
         env=os.environ | {"TMPDIR": str(home)},  # where the bare pipe's sockets are
     )
-    deadline = time.monotonic() + 60
-    pause = threading.Event()
-    while process.poll() is None and time.monotonic() < deadline:
-        if list((home / "data").glob("bench-*/bare-3/n3.ring")):
-            return process
-        pause.wait(0.02)
+    ring = "data/bench-*/bare-3/n3.ring"
+    wait_until(lambda: process.poll() is not None or any(home.glob(ring)))
+    if process.poll() is None and any(home.glob(ring)):
+        return process
     process.kill()
     raise AssertionError(process.communicate()[1])
 
@@ -157,7 +130,7 @@ def test_an_interrupted_bench_cleans_up(home: Path, number: signal.Signals) -> N
     assert process.returncode == Exit.INTERRUPTED, errors
     assert not out
     assert "Traceback" not in errors
-    assert not none_left(home)
+    until(lambda: not processes_naming(str(home)), 90)
     assert not list((home / "data").iterdir())
     assert not list(home.glob("bare-*"))
 
@@ -166,7 +139,9 @@ def test_an_interrupted_bench_cleans_up(home: Path, number: signal.Signals) -> N
 @pytest.mark.alone
 def test_no_process_outlives_a_bench_that_was_killed(home: Path) -> None:
     process = start_and_await_both_sides(home)
-    assert len(processes_naming(home)) >= 9, "supervisor, nodes, client; leader, followers, client"
+    assert len(processes_naming(str(home))) >= 9, (
+        "supervisor, nodes, client; leader, followers, client"
+    )
     process.kill()
     process.communicate(timeout=50)
-    assert not none_left(home)
+    until(lambda: not processes_naming(str(home)), 90)
