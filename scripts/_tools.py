@@ -141,6 +141,12 @@ def _zookeeper(home: Path) -> None:
     (home / "libs").rename(home / "lib")
 
 
+def _nats(home: Path) -> None:
+    """Debian's server is too old for `sync_interval`."""
+    module = "github.com/nats-io/nats-server/v2@v2.14.10"
+    run(home, "env", f"GOBIN={home}/bin", "go", "install", module)
+
+
 def _npm(package: str, home: Path) -> None:
     run(home, "npm", "install", "--global", f"--prefix={home}", package)
 
@@ -203,6 +209,7 @@ TOOLS: dict[str, Tool] = {
         {"LIBFAKETIME": "usr/lib/*/faketime/libfaketime.so.1"},
     ),
     "memcached": Tool((_debian("libevent-2.1-7 libsasl2-2"), _unpacked("memcached"))),
+    "nats-2.14": Tool((_nats,), "nats-server --version | grep -F v2.14."),
     "nats-server": Tool((_unpacked("nats-server"),)),
     "newest-python": Tool(
         (_conda("python", ""),), 'test -x "$NEWEST"', {"NEWEST": "env/bin/python3"}

@@ -51,7 +51,7 @@ def on(system, *values):
     """Return the parameters of a test that runs this real server, with markers for what it needs."""
     marks = [pytest.mark.unprivileged] if system == "PostgreSQL" else []
     if system:
-        tool = "zookeeper" if system == "ZooKeeper" else NEEDS[system][0]
+        tool = {"ZooKeeper": "zookeeper", "NATS": "nats-2.14"}.get(system, NEEDS[system][0])
         marks.append(pytest.mark.needs(tool, "clients"))
     return pytest.param(*values, marks=marks)
 
