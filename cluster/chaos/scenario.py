@@ -46,9 +46,8 @@ from cluster.system.names import NUMBERED, NodeNames
 from cluster.system.suggestions import as_choice, choices, did_you_mean
 from cluster.system.text import TextError, read_toml
 from cluster.view.conditions import parse_conditions
-from cluster.view.expected_returns import parse_return
+from cluster.view.expected_returns import RETURN_OF, parse_return
 from cluster.view.logs import parse_logs
-from cluster.view.returns import CAUGHT_UP
 from cluster.view.selectors import SELECTORS, is_selector
 from node.config import (
     APPEND_BATCHES_MAX,
@@ -687,7 +686,7 @@ def check_step(step: Step, known: Collection[str]) -> None:
         selectors.append(step.expect.removeprefix(LEADER_NOT))
     if step.send.startswith(("add ", "remove ")):
         selectors.append(step.send.split()[1])
-    if step.expect.startswith(CAUGHT_UP):
+    if step.expect.startswith(RETURN_OF):
         selectors.append(parse_return(step.expect).selector)
     if step.expect.startswith(CHANGED):
         selectors.append(step.expect.partition(" ")[2])
@@ -705,7 +704,7 @@ def check_step(step: Step, known: Collection[str]) -> None:
     elif "=" in step.expect:
         parse_conditions(step.expect)
     elif step.expect not in ("", *EXPECTATIONS, *DIRECTED) and not step.expect.startswith(
-        (LEADER_NOT, CAUGHT_UP, *CHANGED)
+        (LEADER_NOT, RETURN_OF, *CHANGED)
     ):
         near = did_you_mean(
             step.expect, [*EXPECTATIONS, *DIRECTED, "healthy=all", "leader=1", "caughtup=all"]
