@@ -53,6 +53,13 @@ def node_set(nodes=(1, 2, 3), w=2, *, is_open=True):
     return NodeSet("orders", nodes, (len(nodes), w, 1), "partition", 1, is_open, w)
 
 
+@pytest.mark.parametrize("is_open", [True, False])
+def test_the_advice_for_a_log_starts_no_damaged_node(is_open):
+    change = node_set(is_open=is_open), {1, 2, 3, 4, 5}, {1, 4, 5}, {2}, 1
+    assert "node start n3. If" in danger_to(*change, damaged={2})
+    assert "node start" not in danger_to(*change, damaged={2, 3})
+
+
 @pytest.mark.parametrize(
     ("stored", "dead", "leaving", "joining", "words"),
     [
