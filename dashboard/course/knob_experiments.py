@@ -7,10 +7,13 @@ from typing import Final
 
 from cluster.system.exits import UsageError
 from cluster.view.frames import ClusterFrame
+from cluster.view.reads import reading_load
+from cluster.view.returns import CAUGHT_UP
 from dashboard.course.lab import Lab
 from dashboard.presenter.history import History
 from dashboard.presenter.pages.lab.effects import (
     ALL_FIGURES,
+    OF_READS,
     SETTLE_MS,
     SPACE,
     SPAN_MS,
@@ -18,6 +21,10 @@ from dashboard.presenter.pages.lab.effects import (
     reading,
 )
 from dashboard.presenter.view import Measured
+
+STALE_WAIT_MS: Final = 25_000
+ABSENT_MS: Final = 5_000
+"""A leader takes a voter for absent after two quorum checks, each of at most 2 s."""
 
 
 def tune(lab: Lab, knobs: str) -> Iterator[str]:
@@ -29,15 +36,29 @@ def tune(lab: Lab, knobs: str) -> Iterator[str]:
     after = _measure(lab, SETTLE_MS)
     frame = lab.cluster.frame()
     lab.measured.append(Measured(from_ms, frame.unix_ms, before, after))
+    shown = (*OF_READS, 0, 1) if reading_load(frame) else range(OF_READS[0])
     words = [
         f"{figure.short} {figure.show(before[at]) + ' → ' if before else ''}{figure.show(after[at])}"
-        for at, figure in enumerate(ALL_FIGURES)
-        if figure.short != "p99"
+        for at in shown
+        if (figure := ALL_FIGURES[at]).short != "p99"
         and (figure is not SPACE or "--engine" in knobs)
         and not (figure.short == "per fsync" and frame.knobs and frame.knobs.writes_records)
     ]
     yield from (" · ".join(words[:3]), " · ".join(words[3:]))
+    if reading_load(frame) and (load := _with_enough_reads(lab, frame.unix_ms).load):
+        yield f"stale answers: {load.stale:,} of {load.reads:,}"
     yield from disturbance(frame)
+
+
+def _with_enough_reads(lab: Lab, start_ms: int) -> ClusterFrame:
+    """On a slow machine, a few seconds have too few reads to show that some are stale."""
+
+    def is_enough(frame: ClusterFrame) -> bool:
+        if not (frame.load and frame.knobs and frame.knobs.read_mode == "stale"):
+            return True
+        return frame.load.stale > 0 or frame.unix_ms > start_ms + STALE_WAIT_MS
+
+    return lab.wait_for(is_enough)
 
 
 def disturbance(frame: ClusterFrame) -> Iterator[str]:
@@ -61,12 +82,47 @@ def power_cut(lab: Lab) -> Iterator[str]:
     yield f"lost: {after.lost - before.lost:,} acknowledged writes"
 
 
+def absence(lab: Lab, writes: int) -> Iterator[str]:
+    """Kill a follower, start it again when it has missed so many writes of the load, and show how it catches up."""
+    frame = lab.wait_for(lambda x: x.leader() is not None)
+    if not (followers := {*frame.voters()} - {frame.leader()}):
+        raise UsageError("absence needs a follower; give the lesson's cluster three nodes")
+    name = frame.names(node := max(followers))
+    yield f"$ raftdeck node kill {name}"
+    lab.must(f"node kill {name}")
+    frame = lab.cluster.frame()
+    goal = writes + _acked(frame)
+    end_ms = frame.unix_ms + ABSENT_MS
+    lab.cluster.tune(load=True)
+    while _acked(frame) < goal or frame.unix_ms < end_ms:  # however slow the machine is
+        frame = _with_more_writes(lab, frame)
+    lab.cluster.tune(load=False)
+    yield f"$ raftdeck node start {name}"
+    since_ms = lab.cluster.frame().unix_ms
+    lab.must(f"node start {name}")
+
+    def returns(frame: ClusterFrame) -> list[str]:
+        recent = (x for x in frame.events if x.unix_ms >= since_ms)
+        return [f"{x.text}: {x.effect}" for x in recent if (x.kind, x.node) == (CAUGHT_UP, node)]
+
+    yield returns(lab.wait_for(lambda x: bool(returns(x))))[0]
+
+
+def _acked(frame: ClusterFrame) -> int:
+    return frame.load.acked if frame.load else 0
+
+
+def _with_more_writes(lab: Lab, earlier: ClusterFrame) -> ClusterFrame:
+    return lab.wait_for(lambda frame: _acked(frame) > _acked(earlier))
+
+
 def _has_load(frame: ClusterFrame) -> bool:
     return frame.knobs is not None and frame.knobs.load
 
 
 def _is_steady(frame: ClusterFrame) -> bool:
-    return frame.load is not None and frame.load.writes_per_s > 0 and not frame.load.is_auditing
+    load = frame.load
+    return load is not None and load.writes_per_s + load.reads_per_s > 0 and not load.is_auditing
 
 
 def _measure(lab: Lab, settle_ms: int) -> Reading:
@@ -78,9 +134,10 @@ def _measure(lab: Lab, settle_ms: int) -> Reading:
         history.add(frame)
         if frame.unix_ms < start_ms + settle_ms + SPAN_MS:
             return False
-        return not _has_load(frame) or bool(reading(history, frame.unix_ms)[0])
+        now = reading(history, frame.unix_ms)
+        return not _has_load(frame) or bool(now[OF_READS[0] if reading_load(frame) else 0])
 
     return reading(history, lab.wait_for(is_measured).unix_ms, start_ms + settle_ms)
 
 
-EXPERIMENTS: Final = (tune, power_cut)
+EXPERIMENTS: Final = (tune, power_cut, absence)

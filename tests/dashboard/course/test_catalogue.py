@@ -128,5 +128,10 @@ def test_the_answers_of_a_lesson_stand_under_the_names_of_its_parts():
     lesson = load(find("losing-nodes"))
     answers = [Answer(step.ask, "", None, "1", True) for step in lesson.step if step.ask]
     found = command._by_part(lesson, answers)
-    assert found == {"losing-a-leader": answers[:3], "losing-the-quorum": answers[3:]}
+    assert found == {
+        "losing-a-leader": answers[:3],
+        "losing-the-quorum": answers[3:6],
+        "needing-a-snapshot": answers[6:8],
+        "short-timeouts": answers[8:],
+    }
     assert command._by_part(lesson, answers[4:])["losing-a-leader"] == []
