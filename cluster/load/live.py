@@ -67,7 +67,7 @@ class OwnTarget:
     def __init__(self, client: Client) -> None:
         self._client = client
         self.put_nowait, self.close = client.put_nowait, client.close
-        self.get_many_nowait = client.get_many_nowait
+        self.get_nowait = client.get_nowait
         self.timing = WriteTiming()
         watch_sends(client, self.timing.sending)
 
@@ -263,11 +263,11 @@ class LiveLoad:
         client: Writable = sender or target
         checker = None
         if shape.read_percent and isinstance(target, OwnTarget):
-            client = ReadsAndWrites(client.put_nowait, target.get_many_nowait)
+            client = ReadsAndWrites(client.put_nowait, target.get_nowait)
             checker = CheckedReads(keys)
             plan = replace(
                 plan, read_percent=shape.read_percent, mode=MODES[shape.read_mode],
-                existing=[*map(key_of, range(shape.keys))], times_reads=False,
+                existing=[*map(key_of, range(shape.keys))], reads_apart=True,
             )  # fmt: skip
         load = Load(client, plan, checker or keys)
         load.timing = self.timing if isinstance(target, OwnTarget) else None

@@ -26,7 +26,7 @@ class ReadsAndWrites(NamedTuple):
     """A client for `Load` whose reads do not wait in the `SendWindow` of its puts."""
 
     put_nowait: Callable[[bytes, bytes, float], Any]
-    get_many_nowait: Callable[..., Any]
+    get_nowait: Callable[..., Any]
 
 
 @dataclass(slots=True)

@@ -131,8 +131,8 @@ class LoadPlan:
     """Keys that can be read before this run has written any."""
     is_ceiling: bool = field(default=False, kw_only=True)
     """Whether `rate` only limits a closed loop. Then a stall leaves no backlog, and latencies count from submission."""
-    times_reads: bool = field(default=True, kw_only=True)
-    """Whether the latencies include reads. If not, the observer measures them."""
+    reads_apart: bool = field(default=False, kw_only=True)
+    """Whether each read is a single get that only the observer times. It needs a `bulk` of 1."""
 
     def __post_init__(self) -> None:
         """Refuse a bulk that could never be submitted."""
@@ -336,7 +336,10 @@ class Load:
                 self._stopped = True
         reads = plan.read_percent and self._written
         if reads and self._rng.randrange(100) < plan.read_percent:
-            self._get(self._rng.choices(self._written, k=count), due)
+            if plan.reads_apart:
+                self._get_one(self._rng.choice(self._written))
+            else:
+                self._get(self._rng.choices(self._written, k=count), due)
         elif count > 1:
             self._put(list(islice(self._items, count)), due)
         else:
@@ -350,6 +353,15 @@ class Load:
         self._reads += len(keys)
         self._outstanding += len(keys)
         future.add_done_callback(partial(self._bulk_ended, len(keys), (), operations, due))
+
+    def _get_one(self, key: bytes) -> None:
+        """Single gets share requests. Bulks of one would each take a place in the client's window."""
+        operation = None if self._observer is None else self._observer.submitted(key, None)
+        future = self._client.get_nowait(key, self._plan.timeout_s, mode=self._plan.mode)
+        self.submitted += 1
+        self._reads += 1
+        self._outstanding += 1
+        future.add_done_callback(partial(self._one_ended, 0, operation, None))
 
     def _put(self, items: Sequence[Item], due: int) -> None:
         if not items:
@@ -378,12 +390,12 @@ class Load:
     # ---- answers, on the client's thread ---------------------------------------------------
 
     def _one_ended(
-        self, size: int, operation: Any, due: int, future: ClientFuture[Outcome]
+        self, size: int, operation: Any, due: int | None, future: ClientFuture[Any]
     ) -> None:
         error = future.exception()
         if self._observer is not None:
             self._observer.answered(operation, answer := error or future.result())
-            if self.timing is not None and not isinstance(answer, ClientError):
+            if self.timing is not None and due is not None and not isinstance(answer, ClientError):
                 self.timing.ended[answer.revision] = due, time.monotonic_ns()
         self._ended(1, 0 if error else size, due, {0: error} if error else {})
 
@@ -407,8 +419,7 @@ class Load:
         acked = items
         if errors:
             acked = [item for place, item in enumerate(items) if place not in errors]
-        began = due if items or self._plan.times_reads else None
-        self._ended(count, sum(map(len, chain.from_iterable(acked))), began, errors)
+        self._ended(count, sum(map(len, chain.from_iterable(acked))), due, errors)
 
     def _ended(
         self, count: int, size: int, due: int | None, errors: Mapping[int, ClientError]

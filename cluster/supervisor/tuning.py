@@ -54,7 +54,6 @@ from cluster.system.own_client import client_in
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.knobs import STRETCHED, TUNED, Knobs
 from cluster.view.stretching import stretch_of
-from node.config import ELECTION_MS
 from node.raft.quorum import quorum_size
 from node.raft.types import HOLD_BYTES_MAX
 from wal.policy import fixed_changes
@@ -275,10 +274,11 @@ class Tuning:
     def _tell_stretch(self, frame: ClusterFrame) -> None:
         """Add an event when a short timeout that the user has chosen is stretched, and again when that doubles."""
         knobs = self._knobs
-        if self._pacing is not None or not knobs.stretch or knobs.election_ms_min >= ELECTION_MS[0]:
+        if self._pacing is not None or not knobs.stretch:
             self._stretch_told_ms = 0
         elif (
             (found := stretch_of(frame))
+            and found.overrules_user
             and found.set_ms == knobs.election_ms_min
             and found.used_ms >= 2 * self._stretch_told_ms
         ):

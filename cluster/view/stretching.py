@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from cluster.view.frames import ClusterFrame
+from node.config import ELECTION_MS
 
 NOTICED: Final = 1.5
 """A smaller factor comes and goes under any full load."""
@@ -16,6 +17,11 @@ class Stretch(NamedTuple):
     used_ms: int
     set_ms: int
     node: int
+
+    @property
+    def overrules_user(self) -> bool:
+        """Whether somebody has asked for a timeout below the default, and does not get it."""
+        return self.set_ms < ELECTION_MS[0]
 
     def __str__(self) -> str:
         """Return "timeout stretched: 10 → 302 ms"."""

@@ -119,5 +119,7 @@ def _turn(
     for line in knob_lines(in_force, None if changes else frame.load, frame.kind):
         note(line)
     if not changes:
-        for line in (*read_lines(frame), *map(str, filter(None, [stretch_of(frame)]))):
+        for line in read_lines(frame):
             note(line)
+        if (stretch := stretch_of(frame)) and stretch.overrules_user:
+            note(f"{stretch}; to prevent that: raftdeck tune --stretch off")

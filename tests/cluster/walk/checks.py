@@ -49,6 +49,20 @@ def check_knobs(desk):
             wal, codec = part.snapshot.wal, part.snapshot.compression.codec
             used = policy_of_text(wal.policy).commit, wal.sync_delay_us, codec
             assert used == wanted, f"n{part.node} runs with {used}, not with {wanted}"
+            set_ns, used_ns = (
+                part.snapshot.election_timeout_set_ns,
+                part.snapshot.election_timeout_ns,
+            )
+            assert set_ns == knobs["election_ms_min"] * 10**6, (
+                f"n{part.node} has a timeout of {set_ns} ns"
+            )
+            assert knobs["stretch"] or used_ns == set_ns, f"n{part.node} stretches its timeout"
+        if (
+            (load := frame.load)
+            and knobs["read_mode"] != "stale"
+            and not (load.lost or load.unchecked)
+        ):
+            assert not load.stale, f"{load.stale} reads of the mode {knobs['read_mode']} were stale"
             engine = part.snapshot.map.engine
             assert engine == knobs["engine"], f"n{part.node} runs {engine}, not {knobs['engine']}"
 

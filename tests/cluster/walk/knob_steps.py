@@ -1,6 +1,7 @@
 """Steps that turn the knobs of `raftdeck tune`."""
 
 import json
+from copy import copy
 
 from cluster.knobs.table import KNOBS
 from tests.cluster.walk import checks, key_steps, log_steps, power_steps
@@ -20,6 +21,16 @@ EXTREME = {
     "sync_ms": (0, 30, 100, 100, 145),
 }
 """Some of these combinations are refused. The others must work."""
+OF_RAFT = {
+    "kept_bytes": (4 << 10, 1 << 20, 256 << 20),
+    "read_percent": (0, 50, 90),
+    "read_mode": ("lease", *KNOBS["read_mode"].steps),
+}
+TIMERS = [
+    dict(zip(("heartbeat_ms", "election_ms_min", "election_ms_max", "stretch"), row, strict=True))
+    for row in ((20, 80, 200, True), (50, 150, 300, True), (200, 1_000, 2_000, False))
+]
+"""Only long timeouts go without stretching, because the walk must pass on a busy machine."""
 POLICIES = ("natural", "io=direct", "sync=fsync", "driver=inline")
 LOAD = {"rate": 30, "writers": 2}
 USAGE_ERROR = 2
@@ -65,6 +76,8 @@ def turn_knobs(desk, rng):
     changes = {name: rng.choice(EVERYDAY[name]) for name in rng.sample(list(EVERYDAY), 2)}
     if "driver=inline" in desk.knobs["wal"]:  # that driver cannot wait
         changes.pop("wait_ms", None)
+    own = copy(rng)  # so the later choices of a seed stay the same
+    changes |= {name: own.choice(values) for name, values in OF_RAFT.items()} | own.choice(TIMERS)
     tune(desk, changes | LOAD)
     if "batch" in changes and "kafka" not in desk.plan.features:  # Kafka has no slow motion
         tune(desk, {"slow": True})

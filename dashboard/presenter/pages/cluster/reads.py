@@ -16,6 +16,7 @@ def title_with_reads(frame: ClusterFrame, now: Figures, width: int) -> list[Span
     """Return the figures of writes and reads, with as much detail as fits."""
     load = reading_load(frame)
     stale = [(f"  {scaled(load.stale, 6)} stale", "warn" if load.stale else "dim")] if load else []
+    title: list[Span] = []
     for detail in (2, 1, 0):
         title = [
             ("Writes/s ", "title"),

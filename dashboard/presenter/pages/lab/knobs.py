@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.knobs.table import KNOBS, Knob
+from cluster.knobs.table import KNOBS, READ_KNOBS, Knob
 from cluster.system.kinds.protocol import NodeKind
 from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import Knobs
@@ -14,6 +14,8 @@ from dashboard.presenter.view import Size, View
 
 POWER: Final = "power"
 """The panel's one button, which cuts the power of all nodes."""
+_OF_RAFT: Final = (*READ_KNOBS, "kept_bytes")
+"""They stand beside the timers, so that a small screen shows all knobs of writes without scrolling."""
 _TITLED_FROM: Final = 16
 """A lower panel leaves out the titles of its sections."""
 
@@ -21,10 +23,10 @@ _TITLED_FROM: Final = 16
 def _sections(frame: ClusterFrame | None) -> dict[str, list[str]]:
     """Return the controls by the titles of their sections. Those of records and of the pace show only when they apply."""
     knobs = frame.knobs if frame and frame.knobs else Knobs()
-    live = [knob for knob in KNOBS.values() if not knob.needs_restart]
+    live = [knob for knob in KNOBS.values() if not (knob.needs_restart or knob.lacks_effect(knobs))]
 
     def names(part: str) -> list[str]:
-        return [knob.name for knob in live if knob.part == part and not knob.lacks_effect(knobs)]
+        return [knob.name for knob in live if knob.part == part and knob.name not in _OF_RAFT]
 
     has_records = frame is None or not KNOBS["load_type"].refusal(frame.kind)
     records = names("records") if has_records else []
@@ -36,6 +38,7 @@ def _sections(frame: ClusterFrame | None) -> dict[str, list[str]]:
             *names("members"),
             POWER,
             *(names("pace") if knobs.slow else ()),
+            *(knob.name for knob in live if knob.name in _OF_RAFT),
             *names("timers"),
         ],
         "with a restart": [knob.name for knob in KNOBS.values() if knob.needs_restart],

@@ -288,9 +288,15 @@ def _state_row(frame: ClusterFrame, view: View, width: int) -> Row:
         left = [(" in force: ", "dim"), (frame.knobs.policy, "strong")]
     if frame.knobs and frame.load and 0 < frame.load.writers < frame.knobs.writers:
         left.append((f"  {frame.load.writers:,} of {frame.knobs.writers:,} writers", "warn"))
-    if stretched := _stretched(frame):
-        left = left + stretched if width_of([*left, *stretched, *right]) <= width else stretched
+    if (found := stretch_of(frame)) and found.overrules_user:
+        left = _stretched(frame)
     left += fault_spans(frame.faults, width - width_of([*left, *right]))
+    if (
+        found
+        and not found.overrules_user
+        and width_of([*left, *_stretched(frame), *right]) <= width
+    ):
+        left += _stretched(frame)
     return spread(left, right, width)
 
 
@@ -300,7 +306,7 @@ def summary_spans(picture: Picture) -> list[Span]:
     if frame is None or frame.knobs is None:
         return []
     has_policy = not KNOBS["sync"].refusal(frame.kind) and frame.knobs.policy != Knobs().policy
-    return _lost(frame) + _stretched(frame) + [(f"  {frame.knobs.policy} ", "dim")] * has_policy
+    return _lost(frame) + [(f"  {frame.knobs.policy} ", "dim")] * has_policy + _stretched(frame)
 
 
 def _stretched(frame: ClusterFrame) -> list[Span]:
