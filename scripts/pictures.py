@@ -13,10 +13,11 @@ import subprocess
 import sys
 import tempfile
 import time
+from contextlib import closing
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from cluster.local import LocalCluster
+from cluster.local import LocalCluster, find_run_dir
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import Exit
@@ -31,12 +32,12 @@ REPORT: Final = "report"
 FAILOVER: Final = "failover"
 FAILOVER_STEPS: Final = (
     (0, "node lead n1"),
-    (1, "tune --load on"),
+    (1, "tune --load on --value-bytes 16KiB --rate 300 --kept-bytes 16MiB"),
     (58, "node kill n1"),
-    (65, "node start n1"),
-    (76, "status"),
+    (66, "net bandwidth n1 --rate 20000000 --for 60s"),
+    (66, "node start n1"),
 )
-"""Commands, each with its second."""
+"""Commands, each with its second. n1 misses more than the kept log, and its narrow link makes the return easy to follow."""
 REPORT_PIXELS: Final = "1260,1680"
 BROWSERS: Final = ("chromium", "chromium-browser", "google-chrome")
 BROWSER_FLAGS: Final = (
@@ -144,7 +145,7 @@ def _take_dashboard(shot: Shot, scratch: Path, path: Path) -> None:
 
 
 def _take_failover(scratch: Path, path: Path) -> None:
-    """Record a cluster under load that loses its leader, and export the recording as an animation."""
+    """Record a cluster under load whose leader dies and returns, and export the recording as an animation."""
 
     def raftdeck(words: str) -> None:
         subprocess.run([sys.executable, "-m", "raftdeck", *words.split()], cwd=scratch, check=True)
@@ -152,12 +153,23 @@ def _take_failover(scratch: Path, path: Path) -> None:
     raftdeck("up -n 5 --name class --data ./data --detach")
     began = time.monotonic()
     try:
-        for second, words in FAILOVER_STEPS:
-            time.sleep(max(0, began + second - time.monotonic()))
-            raftdeck(f"{words} --cluster ./data")
+        # Without a subscriber, the recording would have only one frame a second.
+        with (
+            LocalCluster(find_run_dir(str(scratch / "data"))) as cluster,
+            closing(cluster.stream()),
+        ):
+            for second, words in FAILOVER_STEPS:
+                time.sleep(max(0, began + second - time.monotonic()))
+                raftdeck(f"{words} --cluster ./data")
+            while not ((way := cluster.frame().node(1).way_back) and way.is_over):
+                if time.monotonic() > began + 120:
+                    sys.exit("n1 has not caught up; take this picture on a quiet machine")
+                time.sleep(0.2)
+            time.sleep(4)
+            end_s = int(time.monotonic() - began)
     finally:
         raftdeck("down --cluster ./data")
-    raftdeck("export ./data --svg film.svg --size 100x26 --at 55s --until 75s --hz 2")
+    raftdeck(f"export ./data --svg film.svg --size 110x28 --at 56s --until {end_s}s --hz 2")
     shutil.copyfile(scratch / "film.svg", path)
 
 

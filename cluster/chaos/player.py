@@ -38,10 +38,9 @@ from cluster.system.exits import (
 from cluster.system.text import printable
 from cluster.view.columns import commit_index
 from cluster.view.conditions import parse_conditions
-from cluster.view.expected_returns import ExpectedReturn, parse_return
+from cluster.view.expected_returns import RETURN_OF, ExpectedReturn, parse_return
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.logs import parse_logs
-from cluster.view.returns import CAUGHT_UP
 from cluster.view.selectors import select
 from cluster.view.signs import without_guesses
 from node.faults import FOR_MS_MAX
@@ -151,7 +150,7 @@ class Player:
             return self._give_up(step, error)
         if step.send and (problem := (yield from self._send(step.send))):
             return Verdict.UNKNOWN, problem
-        if step.expect.startswith(CAUGHT_UP):
+        if step.expect.startswith(RETURN_OF):
             return (yield from self._expect_return(parse_return(step.expect)))
         if step.expect and (problem := (yield from self._expect(step.expect))):
             return Verdict.UNKNOWN if step.expect == "strike" else Verdict.FAIL, problem

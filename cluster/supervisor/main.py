@@ -326,7 +326,7 @@ class Supervisor:
         return self._step_leaving()
 
     def _timeout_ms(self) -> int:
-        if self._messages.backlog:
+        if self._messages.has_work:
             return 0
         if self._pending or self._leaving is not None or not self._faults.next_ns:
             return STEP_MS

@@ -98,7 +98,12 @@ def _led_index(name: str) -> Callable[[Reading], int | None]:
     def of(reading: Reading) -> int | None:
         frame, part, group = reading
         own, state = part.figure(name, group), part.group(group)
-        if own is None or state is None or state.role != "leader" or not part.fresh:
+        if (
+            own is None
+            or state is None
+            or state.role != "leader"
+            or not (part.fresh or part.is_overdue)
+        ):
             return own
         learned = (
             other.figure("commit", group) or 0

@@ -12,6 +12,8 @@ from cluster.view.frames import ClusterFrame
 from cluster.view.returns import CAUGHT_UP, outcome_text
 from wal.common.quantities import read_quantity
 
+RETURN_OF: Final = f"{CAUGHT_UP} "
+"""Without nodes, these words are an expectation of the stages for a user's Raft."""
 _FORM: Final = re.compile(
     rf"{CAUGHT_UP} (\S+)(?: by (snapshot|entries))?(?: with ([0-9]{{1,15}}) entries)?(?: within (\S+))?"
 )
@@ -41,13 +43,13 @@ class ExpectedReturn:
 
 
 def parse_return(text: str) -> ExpectedReturn:
-    """Parse an expectation that begins with `CAUGHT_UP`. Raises `UsageError`."""
+    """Parse an expectation that begins with `RETURN_OF`. Raises `UsageError`."""
     if (found := _FORM.fullmatch(" ".join(text.split()))) is None:
         raise UsageError(
             f"expect {text!r}: write {CAUGHT_UP} NODES [by snapshot|by entries] [with N entries] [within TIME]"
         )
     try:
-        seconds = read_quantity(found[4], "s") if found[4] else inf
-    except ValueError:
+        seconds = float(read_quantity(found[4], "s")) if found[4] else inf
+    except (ValueError, OverflowError):
         raise UsageError(f"expect {text!r}: after 'within', write a time such as 5s") from None
     return ExpectedReturn(found[1], found[2] or "", int(found[3] or 0), seconds)

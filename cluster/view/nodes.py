@@ -212,9 +212,9 @@ class NodeFrame:
         return None
 
     def has_heard(self, peer: int) -> bool:
-        """Tell whether this node's status proves that a peer was at work within `FRESH_MS`."""
+        """Tell whether a fresh status of this node proves that a peer was at work lately."""
         links = self.snapshot.links if self.snapshot and self.fresh else ()
-        within_ns = (FRESH_MS - (self.snapshot_age_ms or 0)) * 1_000_000
+        within_ns = max(SILENT_MS, FRESH_MS - (self.snapshot_age_ms or 0)) * 1_000_000
         return any(link.node == peer and 0 <= link.heard_ago_ns <= within_ns for link in links)
 
     def timer_share(self, group: int = 0) -> float | None:

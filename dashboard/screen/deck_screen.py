@@ -30,6 +30,8 @@ TAB_KEYS_FROM: Final = 4
 """With this many, each tab also names its key."""
 _ALWAYS: Final = ("help", "leave")
 """The commands at the end of even the narrowest footer."""
+SHORTCUTS_FROM: Final = 100
+"""A narrower footer offers only to kill a running node, and to restart a dead one."""
 _MENU: Final = "fault menu"
 CSS: Final = """
 DeckScreen { overflow: hidden; }
@@ -150,7 +152,9 @@ class DeckScreen(Screen[None], inherit_bindings=False):
             place = keys.index(menu) + 1
             keys[place:place] = (
                 replace(menu, keys=f"{menu.names[0]}{second} {menu.names[0]}", footer=words)
-                for second, words in self._shortcuts
+                for second, words in self._shortcuts[
+                    : 1 if self.app.size.width < SHORTCUTS_FROM else None
+                ]
             )
         room, shown = self.app.size.width, []
         in_tabs = {PAGES[name].opener.command for name in deck.tabs}  # so they can wait for room

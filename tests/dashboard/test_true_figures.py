@@ -160,6 +160,7 @@ def check_exports(frame):
 def is_calm(frame):
     """Whether all nodes report for the same moment, so that every cell has a number."""
     is_known = all(x.fresh and x.rates and not frame.late_ms(x) for x in frame.nodes)
+    is_known &= not any(x.returning for x in frame.nodes)
     return is_known and len(frame.healthy()) == len(frame.nodes)
 
 

@@ -5,6 +5,7 @@ supervisor passes the lease on to every node once a second, so it also reaches n
 
 Statuses go before notes. Joining notes is the supervisor's most expensive work, so reports wait in a queue, and each
 turn gives them a slice of time. If they wait too long, only their rare notes are kept, and a gap tells of the others.
+Even reading them costs time, so the nodes then pause their frequent notes.
 """
 
 from __future__ import annotations
@@ -38,6 +39,10 @@ FAULTS_NAMED_MAX: Final = 256
 SLICE_NS: Final = 20 * MS
 WAIT_NS_MAX: Final = SECOND
 """Half of `REPORT_TIMEOUT_US`. It also bounds the queue: a node sends 2,500 notes a second, or 1 MB."""
+PAUSE_NS: Final = 3 * SECOND
+REST_FACTOR: Final = 9
+"""During a pause and as long after it, a slice is followed by a rest that is so many times longer. Matching, serving and recording
+cost several times as much as the slice itself."""
 BACKLOG_NOTES_MIN: Final = 1_024
 """A shorter queue is never thinned, so a slow or held cluster loses no note."""
 
@@ -62,7 +67,7 @@ class MessageCollector:
         self._told: dict[int, tuple[int | None, int]] = {}
         """For each node: the process that was last told of the lease, and when."""
         self._offset_ns = time.time_ns() - time.monotonic_ns()
-        self._step_ns = self._expire_ns = 0
+        self._step_ns = self._expire_ns = self._rested_ns = self._paused_until_ns = 0
         self._reports: deque[tuple[int, int, int, Report]] = deque()
         """When each arrived, its node, and the offset of that node's clock."""
         self.backlog = 0
@@ -72,6 +77,11 @@ class MessageCollector:
     def is_watched(self) -> bool:
         """Whether a reader's lease runs."""
         return time.monotonic_ns() < self._lease_ns
+
+    @property
+    def has_work(self) -> bool:
+        """Whether the next `step` should come at once."""
+        return bool(self._reports) and time.monotonic_ns() >= self._rested_ns
 
     def take(self, node: int, payload: object) -> None:
         """Queue a node's report."""
@@ -92,8 +102,19 @@ class MessageCollector:
             if now > until_ns and not is_late:
                 return
             self._reports.popleft()
+            if is_late:
+                self._pause(now)
             self.backlog -= len(report.notes)
             self.log.take(node, thinned(report) if is_late else report, offset_ns)
+
+    def _pause(self, now: int) -> None:
+        if now < self._paused_until_ns:
+            return
+        self._paused_until_ns = now + PAUSE_NS
+        self._told.clear()
+        for process in filter(_runs, self._processes.values()):
+            words = f"notes only rare messages for {PAUSE_NS // SECOND} s: the supervisor is busy"
+            self.log.gap(process.node, self._now_us(), words)
 
     def ended(self, process: NodeProcess, names: NodeNames = NUMBERED) -> None:
         """Note that a process has ended. Only a clean stop reports the last notes."""
@@ -107,7 +128,12 @@ class MessageCollector:
     def step(self) -> None:
         """Renew the nodes' leases, and settle the fates that are known by now."""
         now = time.monotonic_ns()
-        self._join(now + SLICE_NS)
+        is_rested = now >= self._rested_ns
+        self._join(now + SLICE_NS if is_rested else -inf)
+        if is_rested and 0 < self._paused_until_ns > now - PAUSE_NS:
+            self._rested_ns = now + min(
+                WAIT_NS_MAX, (1 + REST_FACTOR) * (time.monotonic_ns() - now)
+            )
         if now < self._step_ns:
             return
         self._step_ns = now + STEP_NS
@@ -118,7 +144,7 @@ class MessageCollector:
                 self.log.started(node, self._now_us())
             pid, told_ns = self._told.get(node, (None, 0))
             is_due = pid != process.pid or now >= told_ns + RENEW_NS
-            args = {"watch_ns": max(0, self._lease_ns - now)}
+            args = {"watch_ns": 0 if now < self._paused_until_ns else max(0, self._lease_ns - now)}
             if is_due and _runs(process) and self._tell(node, "messages", args):
                 self._told[node] = process.pid, now
         self.log.match(self._now_us())

@@ -402,6 +402,7 @@ class Observer:
             clients=self._clients[1] if now < self._clients[0] + REPORT_S else None,
         )
         frame = self.controller.marked(self._progress.marked(frame, int(now * 1000)), now)
+        self._returns.see(frame.faults)
         self._note_obstacles(frame, min(as_of_s, now))
         return self.with_knobs(frame)
 
@@ -431,6 +432,8 @@ class Observer:
                     "hindered",
                     f"{self._spec.names(part.node)} is not healthy: {obstacle.value}",
                 )
+            elif part.returning and before in (Obstacle.NEEDS_SNAPSHOT, Obstacle.FAR_BEHIND):
+                text += ", and still catching up"
             self._events.add(kind, text, cause="system", node=part.node)
 
     def _node(self, node: int, now: float, as_of_s: float) -> NodeFrame:

@@ -1,7 +1,7 @@
 """Completes what nodes report about their way back, and tells each end in one event.
 
-A node times its own phases (`node.status.return_meter`), so a slow supervisor does not change them. Only the time
-until the node's code begins to run is added here.
+A node times its own phases (`node.status.return_meter`), so a slow supervisor does not change them. Only what it
+cannot see is added here: the time until its code begins to run, or from the end of a fault to the leader's first message.
 """
 
 from __future__ import annotations
@@ -10,15 +10,28 @@ import contextlib
 import time
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Final
 
 import msgspec
 
 from cluster.supervisor.children.processes import NodeProcess
 from cluster.supervisor.events import EventLog
 from cluster.system.names import NUMBERED
+from cluster.view.faults import FaultTruth
 from cluster.view.returns import CAUGHT_UP, WayBack, fetched_text, time_text
 from node.status.metrics import NodeSnapshot
-from node.status.returns import STARTING, ReturnPhase, ReturnSnapshot, progress_path
+from node.status.returns import (
+    PHASES,
+    STARTING,
+    WAITING,
+    ReturnPhase,
+    ReturnSnapshot,
+    progress_path,
+)
+
+NOTICED_NS_MAX: Final = 3_000_000_000
+"""A return that begins later than this after the end of a fault has another cause."""
+_NOTHING: Final = ReturnPhase(WAITING)
 
 
 @dataclass(slots=True)
@@ -32,6 +45,10 @@ class _Life:
     """The first one. A node can also restart within its process."""
     report: ReturnSnapshot | None = None
     way: WayBack | None = None
+    healed_ns: int = 0
+    """When its last fault was seen to be over."""
+    unseen: ReturnPhase = _NOTHING
+    """What came before the beginning of `report`."""
 
 
 class ReturnWatch:
@@ -41,6 +58,14 @@ class ReturnWatch:
         """`founders` are the nodes that start with the supervisor."""
         self._events, self._founders, self._run_dir = events, founders, run_dir
         self._lives: dict[int, _Life] = {}
+        self._struck: set[int] = set()
+
+    def see(self, faults: tuple[FaultTruth, ...]) -> None:
+        """Take the faults that stand."""
+        struck = {node for x in faults for nodes in (x.nodes, *x.links) for node in nodes}
+        for node in (self._struck | struck) & self._lives.keys():
+            self._lives[node].healed_ns = 0 if node in struck else time.monotonic_ns()
+        self._struck = struck
 
     def forget(self, process: NodeProcess) -> None:
         """Note that a process has begun or ended. An unfinished return ends without an event."""
@@ -59,11 +84,18 @@ class ReturnWatch:
             return
         life.incarnation = life.incarnation or snapshot.incarnation
         is_start = (report.number, snapshot.incarnation) == (1, life.incarnation)
+        began_ns = report.began_ns - clock_ahead_ns
+        if is_start:
+            life.unseen = ReturnPhase(STARTING, began_ns - life.spawned_ns)
+        elif life.report is None or life.report.began_ns != report.began_ns:
+            waited_ns, life.healed_ns = began_ns - life.healed_ns, 0
+            life.unseen = (
+                ReturnPhase(WAITING, waited_ns) if waited_ns < NOTICED_NS_MAX else _NOTHING
+            )
         life.report, life.way = report, None
         if is_start and life.is_founder and not snapshot.wal.recovered_frames:
             return
-        report = replace(report, began_ns=report.began_ns - clock_ahead_ns)
-        life.way = way = _way(node, report, life.spawned_ns if is_start else report.began_ns)
+        life.way = way = _way(node, replace(report, began_ns=began_ns), life.unseen)
         if way.is_over:
             self._events.add(
                 CAUGHT_UP, f"{NUMBERED(node)} {time_text(way)}", cause="system", node=node,
@@ -80,14 +112,19 @@ class ReturnWatch:
                 text = progress_path(self._run_dir, process.node).read_bytes()
                 pid, report = msgspec.json.decode(text, type=tuple[int, ReturnSnapshot])
                 if pid == process.pid:
-                    life.way = _way(process.node, report, life.spawned_ns)
+                    life.way = _way(
+                        process.node,
+                        report,
+                        ReturnPhase(STARTING, report.began_ns - life.spawned_ns),
+                    )
         return life.way
 
 
-def _way(node: int, report: ReturnSnapshot, began_ns: int) -> WayBack:
-    phases = report.phases
-    if (before_ns := report.began_ns - began_ns) > 0:
-        before_ns += sum(phase.ns for phase in phases if phase.name == STARTING)
-        phases = ReturnPhase(STARTING, before_ns), *(x for x in phases if x.name != STARTING)
+def _way(node: int, report: ReturnSnapshot, unseen: ReturnPhase) -> WayBack:
+    phases, began_ns = report.phases, report.began_ns
+    if unseen.ns > 0:
+        named = {phase.name: phase for phase in phases}
+        named[unseen.name] = replace(unseen, ns=unseen.ns + named.get(unseen.name, _NOTHING).ns)
+        phases, began_ns = tuple(named[x] for x in PHASES if x in named), began_ns - unseen.ns
     unix_ms = (time.time_ns() - time.monotonic_ns() + began_ns) // 1_000_000
     return WayBack(node, unix_ms, phases, report.phase, report.share, report.snapshots)

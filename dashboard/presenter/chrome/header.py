@@ -6,6 +6,7 @@ from typing import Final
 
 from cluster.view.dlog import lacks_catalog
 from cluster.view.frames import ClusterFrame
+from cluster.view.nodes import NodeFrame
 from cluster.view.parts import is_plain, lacks_quorum, missing_leaders, rivals
 from cluster.view.servers import title_of
 from cluster.view.signs import INFERRED, ROLES, UNKNOWN, are_roles_inferred, has_roles, why_no_roles
@@ -21,6 +22,7 @@ from dashboard.presenter.text import (
     width_of,
 )
 from dashboard.presenter.view import Picture, View, tally
+from node.status.returns import FETCHING_SNAPSHOT, LOADING_SNAPSHOT
 
 GAP: Final[Span] = ("  ", "head")
 NAME_CELLS_MIN: Final = 5
@@ -139,11 +141,19 @@ def quorum_spans(frame: ClusterFrame, group: int) -> list[Span]:
         return [("quorum unknown", "headwarn")]
     if margin < 0:
         return [(f"NO QUORUM {present}/{voters}", "bad"), (f" needs {needed}", "head")]
-    if stuck := sum(group in frame.node(node).stuck for node in frame.present(group)):
-        return [(f"{stuck} STUCK", "bad" if stuck > margin else "headwarn")]
+    if stuck := [x for x in map(frame.node, frame.present(group)) if group in x.stuck]:
+        word = "CATCHING UP" if all(map(_gets_snapshot, stuck)) else "STUCK"
+        return [(f"{len(stuck)} {word}", "bad" if len(stuck) > margin else "headwarn")]
     if not margin:
         return [("NONE MAY FAIL", "headwarn")]
     return [(f"{margin} may fail", "head")]
+
+
+def _gets_snapshot(part: NodeFrame) -> bool:
+    """Such a node confirms no entry, but it makes progress."""
+    if part.returning is None or part.snapshot is None or part.snapshot.snapshot_problem:
+        return False
+    return part.returning.phase in (FETCHING_SNAPSHOT, LOADING_SNAPSHOT)
 
 
 def leaderless(picture: Picture, group: int) -> str:

@@ -71,7 +71,7 @@ _RAFT: Final = (
     Term("group", "one Raft with its own leader and log; , and . choose one", r"\bRaft\b"),
     Term("quiet", "an idle group stops its heartbeats and timers", r"\bquiescent\b"),
     Term("cut off", "it has no links to and from a majority", "CUT OFF"),
-    Term("catching up", "it is writing entries that it has lacked for a while"),
+    Term("catching up", "it is getting entries that it has lacked for a while", "CATCHING UP"),
     Term("caught up", "a returning node has applied all that is committed", "Way back"),
     Term("replaying", "a returning node applies the entries of its own WAL again"),
     Term("fetching", "a returning node gets what it has missed from the leader"),

@@ -11,7 +11,7 @@ from cluster.system.names import NodeNames
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.node_list import lacks_wal
 from cluster.view.nodes import NodeFrame
-from cluster.view.returns import fetched_text, phase_text, progress_text, time_text
+from cluster.view.returns import outcome_text, phase_text
 from cluster.view.servers import reports_figure, reports_roles, reports_wal
 from cluster.view.signs import UNKNOWN, are_roles_inferred, ending, standings
 from dashboard.presenter.parts import cells
@@ -103,9 +103,7 @@ def _columns(seen: cells.Seen, files: NodeFiles, inner: int) -> list[Row]:
     for place, (title, rows) in enumerate(sections):
         columns[place % number] += _section(title, rows, width)
         if title == "Process":
-            columns[place % number] += _section(
-                "Way back", labelled(_way_back(part), width - 1), width
-            )
+            columns[place % number] += _section("Way back", _way_back(part, width - 1), width)
     return [
         tuple(span for row in line for span in fit(row, width))
         for line in zip_longest(*columns, fillvalue=())
@@ -218,16 +216,11 @@ def _timeouts(own: NodeSnapshot, left_ns: int) -> list[tuple[str, str]]:
     return rows
 
 
-def _way_back(part: NodeFrame) -> Values:
+def _way_back(part: NodeFrame, width: int) -> list[Row]:
     if (way := part.way_back) is None:
         return []
-    state: Values = [("state", (progress_text(way), "starting" if part.returning else "stale"))]
-    if way.is_over:
-        state = [("state", time_text(way)), ("fetched", fetched_text(way))]
-    return [
-        *state,
-        *((phase.name.removesuffix(" for a leader"), phase_text(phase)) for phase in way.phases),
-    ]
+    phases = [(x.name.removesuffix(" for a leader"), phase_text(x)) for x in way.phases]
+    return [*wrapped([(f" {outcome_text(way)}", "text")], width, 1), *labelled(phases, width)]
 
 
 def _of_server(part: NodeFrame, frame: ClusterFrame) -> Values:

@@ -24,7 +24,7 @@ def test_only_a_long_and_old_backlog_is_thinned_and_it_keeps_its_votes(
 ):
     monkeypatch.setattr("time.monotonic_ns", lambda: 0)
     home = SimpleNamespace(clock_ahead_ns=0)
-    process = SimpleNamespace(home=home, alive=True, pid=1, state=ProcessState.RUNNING)
+    process = SimpleNamespace(node=1, home=home, alive=True, pid=1, state=ProcessState.RUNNING)
     collector = MessageCollector({1: process}, lambda *_: True, lambda _: [], lambda *_: ("", ""))
     report = Report(1, 0, [*[Note("did", 0, kind="sync")] * notes, Note("sent", 0, 1, "Vote", 2)])
     collector.take(1, msgspec.to_builtins(report))

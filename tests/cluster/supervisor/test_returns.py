@@ -2,19 +2,21 @@
 
 import json
 import time
+from types import SimpleNamespace
 
 import pytest
 
 from cluster.client.api import Client
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
+from cluster.supervisor.events import EventLog
+from cluster.supervisor.observe.returns import ReturnWatch
 from cluster.view.returns import CAUGHT_UP, outcome_text
 from node.status import returns
+from node.status.metrics import NodeSnapshot
 from tests.support.commands import call_raftdeck
 from tests.support.waiting import wait_until
 from wal.policy import SyncPolicy
-
-pytestmark = pytest.mark.process
 
 WAIT_S = 90
 SCENARIO = """
@@ -26,6 +28,26 @@ step = [
     { at = 1, do = "node start away", expect = "caught up away by entries within 60s" },
 ]
 """
+
+
+def test_a_return_counts_from_the_spawn_or_the_end_of_a_fault_and_is_told_once(monkeypatch):
+    watch = ReturnWatch(events := EventLog(), {1}, None)
+    phases = (returns.ReturnPhase(returns.FETCHING_ENTRIES, 10**9, 500, 5),)
+
+    def report(node, number, began_s):
+        own = returns.ReturnSnapshot(number, int(began_s * 1e9), phases)
+        watch.take(NodeSnapshot(node, 1, 4711, 0, returning=own), 0)
+
+    for node in (1, 2):  # the first is born with the cluster
+        watch.forget(SimpleNamespace(node=node, alive=True, spawned_ns=10 * 10**9))
+        report(node, 1, 10.2)
+        report(node, 1, 10.2)
+    monkeypatch.setattr("time.monotonic_ns", lambda: 20 * 10**9)
+    watch.see((SimpleNamespace(nodes=(2,), links=()),))
+    watch.see(())
+    report(2, 2, 20.5)
+    report(2, 3, 22)
+    assert [x.text for x in events.since(0)] == [f"n2 caught up in {s} s" for s in (1.2, 1.5, 1.0)]
 
 
 def way_of(cluster, node, phase=""):
@@ -41,6 +63,7 @@ def told(cluster, node):
     ]
 
 
+@pytest.mark.process
 @pytest.mark.long(10, core=True)
 def test_a_return_waits_for_a_leader_dies_with_its_process_and_a_new_member_gets_a_snapshot(
     tmp_path,
@@ -83,6 +106,7 @@ def test_a_return_waits_for_a_leader_dies_with_its_process_and_a_new_member_gets
         assert "snapshots of" in told(cluster, 4)[0]
 
 
+@pytest.mark.process
 @pytest.mark.long(10)
 def test_a_scenario_expects_a_return_and_its_report_has_the_phases(tmp_path):
     (path := tmp_path / "back.toml").write_text(SCENARIO)

@@ -76,6 +76,11 @@ def test_a_returning_node_has_its_phase_progress_and_rate_in_its_row(size):
     )
 
 
+def test_a_node_that_fetches_a_snapshot_is_not_called_stuck():
+    frame = with_third(cluster(), way_back=replace(DONE, phase="fetching snapshot"), stuck=(0,))
+    assert "1 CATCHING UP" in words(frame)
+
+
 def test_status_and_the_node_page_have_the_figures_of_a_finished_return():
     frame = with_third(cluster(start=1_200), way_back=DONE)
     assert return_lines(frame)[0] == TOLD

@@ -18,4 +18,4 @@ def test_the_footer_offers_kill_and_restart_of_the_selected_node_and_its_keys_wo
         await send(app, "xr")
         await until(app, lambda: rig.runner.did == [("start", "n3")])
 
-    run(story, rig, size=(80, 24))
+    run(story, rig, size=(100, 24))

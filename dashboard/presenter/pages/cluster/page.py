@@ -26,7 +26,7 @@ from dashboard.presenter.pages.lab.knobs import takes_load
 from dashboard.presenter.pages.lab.page import summary_spans
 from dashboard.presenter.pages.overview.page import table_height, table_of_nodes
 from dashboard.presenter.parts.bars import side_by_side
-from dashboard.presenter.parts.cells import Seen, commit_index, seen_by_node
+from dashboard.presenter.parts.cells import Seen, commit_index, note, seen_by_node
 from dashboard.presenter.parts.events import news_rows
 from dashboard.presenter.parts.logmap import log_rows
 from dashboard.presenter.parts.nodes import brief_rows, fault_spans, is_tiny
@@ -109,7 +109,11 @@ def _fault_rows(
     left = [(f"  ↑↓ {hidden} more", "dim")] if hidden else []
     left += fault_spans(picture.frame.faults, width - width_of(left))
     notes = [(f" {picture.verdict.text} ", picture.verdict.style)] if picture.verdict else []
-    states = dict.fromkeys(seen.standing for seen in nodes if seen.standing.style == "warn")
+    states = dict.fromkeys(
+        seen.standing
+        for seen in nodes
+        if seen.standing.style == "warn" and note(seen) != "catching up"
+    )
     said = {x.note or x.word: MEANINGS[x.word] for x in states if x.word in MEANINGS}
     meanings = [(f"  {word}: {meaning} ", "dim") for word, meaning in said.items()]
     below: list[Row] = []

@@ -211,7 +211,9 @@ def _identity(seen: Seen, role_cells: int) -> Row:
         style = "crown"
     elif style in ("candidate", "starting"):
         style += " block"
-    elif style not in ("follower", "dim"):
+    elif style not in ("follower", "dim") and seen.part.node not in seen.frame.late(
+        seen.view.group
+    ):
         style = "alarm"
     is_chosen = seen.part.node == seen.view.selected
     wide = _part_cells(seen.frame)
