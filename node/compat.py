@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from functools import wraps
-from typing import Any
+from typing import Any, Final
+
+BYTES_PER_TURN: Final = 8 << 10
+"""The supervisor once read only so many bytes of a node's notes in each turn."""
 
 
 def takes_separate_groups(cls: Any) -> None:

@@ -54,6 +54,8 @@ BY_TASK: dict[str, list[tuple[str, str]]] = {
         ("node.status.disk", "DiskSnapshot"),
         ("node.status.server", "ServerSnapshot KafkaSnapshot KafkaPartition PacketCounts"),
         ("cluster.view.traffic", "ClientFigures OperationFigures=Operations PacketRates"),
+        ("cluster.view.returns", "WayBack"),
+        ("node.status.returns", "ReturnPhase ReturnSnapshot"),
         ("cluster.system.declared", "DeclaredFault"),
     ],
     "client": [

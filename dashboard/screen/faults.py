@@ -58,12 +58,7 @@ class Faults:
     def shortcuts(self) -> tuple[tuple[str, str], ...]:
         """For the footer: the menu's keys that kill and restart the selected node, each with its words."""
         deck, frame, node = self._deck, self._deck.frame, self._deck.view.selected
-        if (
-            frame is None
-            or deck.view.mode != "live"
-            or deck.picture.problem
-            or absence(frame, node)
-        ):
+        if frame is None or deck.view.mode != "live" or deck.source.problem or absence(frame, node):
             return ()
         verbs = [verb for verb in self.keyed if verb.name in _IN_FOOTER]
         keys = dict.fromkeys(verb.key for verb in verbs)

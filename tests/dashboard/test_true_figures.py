@@ -14,6 +14,8 @@ import time
 from bisect import bisect_left, bisect_right
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
+from functools import partial
+from operator import lt
 from typing import get_args
 
 import psutil
@@ -351,24 +353,26 @@ def write_until(stop, cluster, writes):
             writes.append((began_ms, now_ms()))
 
 
-def watch_until(stop, cluster):
+def watch_until(stop, cluster, late):
     """Ask for frames and for all messages, as the ring page does."""
     with closing(cluster.stream()) as stream, MessageFeed(cluster.run_dir) as feed:
         while not stop.is_set():
-            stream.newest(0.2)
+            late += frame.late() if (frame := stream.newest(0.2)) else ()
             with suppress(LateSupervisorError):
                 feed.take()
 
 
-def starve(cluster, rng):
-    """Let the supervisor run only in short slices. One pause outlasts the nodes' standing requests."""
-    for pause_s in rng.sample([0.1, 0.2, 0.3, 0.3, 0.5, 5.5], 6):
-        os.kill(cluster.supervisor_pid, signal.SIGSTOP)
+def starve(cluster, rng, writes):
+    """Stop the supervisor after each tick of CPU time, while the client writes. One pause outlasts its standing requests."""
+    pid = cluster.supervisor_pid
+    for pause_ms in rng.sample([100, 200, 300, 300, 500, 5_500], 6):
+        os.kill(pid, signal.SIGSTOP)
         try:
-            time.sleep(pause_s)
+            end_ms, used_s = now_ms() + pause_ms, cpu_seconds(pid)
+            until(lambda: writes[-1][1], partial(lt, end_ms))
         finally:
-            os.kill(cluster.supervisor_pid, signal.SIGCONT)
-        time.sleep(rng.uniform(0.01, 0.1))
+            os.kill(pid, signal.SIGCONT)
+        until(lambda: cpu_seconds(pid), partial(lt, used_s))
 
 
 def check_pages(frames):
@@ -398,7 +402,7 @@ def check_against_writes(frame, writes, changes):
 @pytest.mark.long(30)
 def test_under_random_faults_and_a_starved_supervisor_no_frame_contradicts_the_clients(tmp_path):
     print("seed", seed := sized(1, random.randrange(1 << 32)))
-    rng, stop, writes, changes = random.Random(seed), threading.Event(), [], []
+    rng, stop, writes, changes, late = random.Random(seed), threading.Event(), [], [], []
     spec = ClusterSpec("true", tmp_path / "data", election_ms_min=2_000, election_ms_max=3_000)
     with LocalCluster.launch(spec) as cluster, ThreadPoolExecutor() as pool:
 
@@ -412,15 +416,16 @@ def test_under_random_faults_and_a_starved_supervisor_no_frame_contradicts_the_c
         cluster.wait_ready(WAIT_S)
         helpers = (
             pool.submit(write_until, stop, cluster, writes),
-            pool.submit(watch_until, stop, cluster),
+            pool.submit(watch_until, stop, cluster, late),
         )
         try:
             for begin, end in rng.sample(FAULTS * sized(1, 5), sized(3, 15)):
                 change(begin, node := f"n{rng.randint(1, 3)}")
-                starve(cluster, rng)
+                starve(cluster, rng, writes)
                 cluster.frame()
                 change(end, node)
                 cluster.wait_ready(WAIT_S)
+            assert wait_until(lambda: late or starve(cluster, rng, writes), 5 * WAIT_S)
         finally:
             stop.set()
         for helper in helpers:
@@ -440,4 +445,3 @@ def test_under_random_faults_and_a_starved_supervisor_no_frame_contradicts_the_c
         is_out = check_pages(frames[max(0, place - 10) : place + 1])
         has_same_leader = (set(leads[:place]) & set(leads[place + 1 :])) - {None}
         assert not (is_out and is_serving and has_same_leader), status_table(frame)
-    assert any(part.is_overdue for frame in frames for part in frame.nodes), "no status was late"

@@ -863,6 +863,7 @@ MOVED: Final[dict[str, str]] = {
     "node.kv.index": "node.engines.index",
     "node.kv.model:Event": "node.kv.model:KeyEvent",
     "node.kv.model:Result": "node.kv.model:StoreResult",
+    "node.lanes.admin:BYTES_PER_TURN": "node.compat",
     "node.lanes.admission:DESCRIPTORS_MAX": "wal.common.system.machine",
     "node.lanes.admission:raised_limit": "wal.common.system.machine:raise_descriptor_limit",
     "node.lanes.peers:bind_router": "node.sockets",

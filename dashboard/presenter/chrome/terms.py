@@ -82,6 +82,7 @@ _DISK: Final = (
     Term("per fsync", "fsync batching: how many entries share one fsync"),
     Term("WAL", "write-ahead log: the files in which a node keeps its log", r"Write-ahead log|\bwal\b"),
     Term("MB/s", "millions of bytes per second"),
+    Term("MiB", "1,048,576 bytes"),
     Term("group commit", "writes that wait at the same time share one fsync"),
     Term("naive", "each write has an fsync of its own"),
     Term("amplification", "bytes written to files for each byte of the user's", r"(?<=\d)×"),
