@@ -193,7 +193,7 @@ _ROWS: Final = (
     Knob("writers", "writers", "load", "N", "Concurrent writers. Each waits for its answer before it writes again.", (1, 4, 16, 64, 256, 1_000), (1, 10_000), swept=(1, 16, 256)),
     Knob("value_bytes", "value size", "load", "BYTES", "Size of each value of the load.", (16, 128, 1 << 10, 16 << 10, 128 << 10, MIB), (8, VALUE_BYTES_MAX), swept=(128, 16 << 10, MIB)),
     Knob("read_percent", "reads", "load", "PERCENT", "The share of the load's operations that read a key.", (0, 10, 50, 90, 99, 100), (0, 100), swept=(10, 50, 90)),
-    Knob("read_mode", "read mode", "load", "WORD", "How the load reads. stale: from a follower, and up to 1 s old.", ("linearizable", "lease", "follower", "stale")),
+    Knob("read_mode", "read mode", "load", "WORD", "How the load reads. stale: from a follower, and up to 5 s old.", ("linearizable", "lease", "follower", "stale")),
     Knob("load_type", "load type", "records", "WORD", "keys: puts that go through Raft. records: appends to a distributed log.", ("keys", "records")),
     Knob("partitions", "partitions", "records", "N", "Partitions of the load's log. Each has a sequencer, which orders its records.", (1, 2, 4, 8, 16), (1, 64), swept=(1, 4, 16)),
     Knob("write_quorum", "write quorum", "records", "N", f"How many of a record's {COPIES} copies are on disk before the answer.", (1, 2, 3), (1, COPIES)),

@@ -20,7 +20,7 @@ class KnobValues(TypedDict, total=False):
     read_percent: int | str
     """The share of the load's operations that read a key."""
     read_mode: Literal["linearizable", "lease", "follower", "stale"]
-    """How the load reads. stale: from a follower, and up to 1 s old."""
+    """How the load reads. stale: from a follower, and up to 5 s old."""
     load_type: Literal["keys", "records"]
     """keys: puts that go through Raft. records: appends to a distributed log."""
     partitions: int | str

@@ -15,7 +15,7 @@ from dataclasses import replace
 from typing import Final, Literal, NamedTuple, Protocol, runtime_checkable
 
 from cluster.client.api import Client, watch_sends
-from cluster.client.types import ClientError, KeyValue
+from cluster.client.types import ClientError, KeyValue, ReadMode
 from cluster.knobs.records import Layout, layout_of
 from cluster.load.audit import AuditedKeys, key_of
 from cluster.load.reads import MODES, Answers, CheckedReads, ReadsAndWrites
@@ -64,16 +64,31 @@ class SizelessTarget(Protocol):
 class OwnTarget:
     """raftdeck's own nodes as a `Target`."""
 
-    def __init__(self, client: Client) -> None:
-        self._client = client
-        self.put_nowait, self.close = client.put_nowait, client.close
-        self.get_nowait = client.get_nowait
+    def __init__(self, client: Client, open_reader: Callable[[], Client] | None = None) -> None:
+        """`open_reader` returns the client for reads from followers, when the first one is due."""
+        self._client, self._open_reader = client, open_reader
+        self._reader: Client | None = None
+        self.put_nowait = client.put_nowait
         self.timing = WriteTiming()
         watch_sends(client, self.timing.sending)
 
     def read(self, keys: Sequence[bytes]) -> list[KeyValue | None]:
         """See `Target`."""
         return [result.item for result in self._client.get_many(keys)]
+
+    def reader(self, mode: ReadMode) -> Client:
+        """Return the client for the load's reads."""
+        if mode.needs_leader or self._open_reader is None:
+            return self._client
+        if self._reader is None:
+            self._reader = self._open_reader()
+        return self._reader
+
+    def close(self) -> None:
+        """See `Target`."""
+        self._client.close()
+        if self._reader is not None:
+            self._reader.close()
 
 
 class Shape(NamedTuple):
@@ -263,10 +278,11 @@ class LiveLoad:
         client: Writable = sender or target
         checker = None
         if shape.read_percent and isinstance(target, OwnTarget):
-            client = ReadsAndWrites(client.put_nowait, target.get_nowait)
+            mode = MODES[shape.read_mode]
+            client = ReadsAndWrites(client.put_nowait, target.reader(mode).get_nowait)
             checker = CheckedReads(keys)
             plan = replace(
-                plan, read_percent=shape.read_percent, mode=MODES[shape.read_mode],
+                plan, read_percent=shape.read_percent, mode=mode,
                 existing=[*map(key_of, range(shape.keys))], reads_apart=True,
             )  # fmt: skip
         load = Load(client, plan, checker or keys)

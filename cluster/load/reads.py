@@ -12,14 +12,24 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
-from cluster.client.types import FOLLOWER, LEASE, LINEARIZABLE, ClientError, ReadMode, stale
+from cluster.client.types import (
+    FOLLOWER,
+    LEASE,
+    LINEARIZABLE,
+    ClientConfig,
+    ClientError,
+    ReadMode,
+    stale,
+)
 from cluster.load.audit import AuditedKeys
 from cluster.load.run import LatencyHistogram
 
 MODES: Final[Mapping[str, ReadMode]] = {
-    "linearizable": LINEARIZABLE, "lease": LEASE, "follower": FOLLOWER, "stale": stale(1),
+    "linearizable": LINEARIZABLE, "lease": LEASE, "follower": FOLLOWER, "stale": stale(5),
 }  # fmt: skip
 """By the values of the knob `read_mode`."""
+PATIENT: Final = ClientConfig(request_timeout_ns=ClientConfig().request_timeout_ns_max)
+"""For reads from followers. After a few late answers, a usual client would send them to the leader for a whole term."""
 
 
 class ReadsAndWrites(NamedTuple):

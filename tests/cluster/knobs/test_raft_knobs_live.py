@@ -39,7 +39,7 @@ def test_only_stale_reads_give_stale_answers_and_every_clients_reads_show(cluste
         frame = cluster.wait_for(lambda x: client.get(b"a", 60) and figures_of(x).reads_per_s, 60)
     assert figures_of(frame).read_p50_ms > 0
     cluster.tune(election_ms_min=3_000, writers=500)
-    cluster.net.delay("all", by="400ms", seconds="1h")
+    cluster.net.delay("all", by="200ms", seconds="1h")
     cluster.tune(load=True, read_percent=50, read_mode="stale", value_bytes=16)
     cluster.wait_for(lambda x: x.load and x.load.stale, 90)
     for mode in ("lease", "follower", "linearizable"):
