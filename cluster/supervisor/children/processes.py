@@ -161,8 +161,8 @@ class NodeProcess:
         self.node = node
         self.home = home
         self.log = home.log
-        self.spawned_ns = 0
-        """When the newest start began, on the monotonic clock."""
+        self.spawned_ns = self.thawed_ns = 0
+        """When the newest start and the newest `thaw` began, on the monotonic clock."""
         self._intent: Intent = "none"
         self._freeze_asked = self._thaw_asked = self._held_back = False
         self._exited: Exited | None = None
@@ -262,6 +262,7 @@ class NodeProcess:
 
     def thaw(self) -> None:
         """Send SIGCONT."""
+        self.thawed_ns = time.monotonic_ns()
         self._freeze_asked, self._thaw_asked = False, True
         self.home.signal(signal.SIGCONT)
 

@@ -298,7 +298,7 @@ class Observer:
         remember(history, Seen(at_s, self._last[node]))
         if process.state is ProcessState.RUNNING:
             self._note_elections(snapshot, at_s)
-        self._returns.take(snapshot, process.home.clock_ahead_ns)
+        self._returns.take(snapshot, process.home.clock_ahead_ns, process.thawed_ns)
 
     def _note_recovery(self, snapshot: NodeSnapshot) -> None:
         """Report the recovery of a new process, if it read a log."""

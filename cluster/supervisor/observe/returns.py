@@ -77,7 +77,7 @@ class ReturnWatch:
             with contextlib.suppress(OSError):  # only a death during a slow start leaves the file
                 progress_path(self._run_dir, process.node).unlink()
 
-    def take(self, snapshot: NodeSnapshot, clock_ahead_ns: int) -> None:
+    def take(self, snapshot: NodeSnapshot, clock_ahead_ns: int, thawed_ns: int = 0) -> None:
         """Take a status of the present process."""
         life, report, node = self._lives.get(snapshot.node), snapshot.returning, snapshot.node
         if life is None or report is None or report == life.report:
@@ -88,6 +88,9 @@ class ReturnWatch:
         if is_start:
             life.unseen = ReturnPhase(STARTING, began_ns - life.spawned_ns)
         elif life.report is None or life.report.began_ns != report.began_ns:
+            is_first = life.report is None or life.report.began_ns - clock_ahead_ns < thawed_ns
+            if is_first and 0 < began_ns - thawed_ns < NOTICED_NS_MAX:
+                life.healed_ns = thawed_ns  # a frame shows the end of a freeze only later
             waited_ns, life.healed_ns = began_ns - life.healed_ns, 0
             life.unseen = (
                 ReturnPhase(WAITING, waited_ns) if waited_ns < NOTICED_NS_MAX else _NOTHING

@@ -34,9 +34,9 @@ def test_a_return_counts_from_the_spawn_or_the_end_of_a_fault_and_is_told_once(m
     watch = ReturnWatch(events := EventLog(), {1}, None)
     phases = (returns.ReturnPhase(returns.FETCHING_ENTRIES, 10**9, 500, 5),)
 
-    def report(node, number, began_s):
+    def report(node, number, began_s, thawed_s=0):
         own = returns.ReturnSnapshot(number, int(began_s * 1e9), phases)
-        watch.take(NodeSnapshot(node, 1, 4711, 0, returning=own), 0)
+        watch.take(NodeSnapshot(node, 1, 4711, 0, returning=own), 0, thawed_s * 10**9)
 
     for node in (1, 2):  # the first is born with the cluster
         watch.forget(SimpleNamespace(node=node, alive=True, spawned_ns=10 * 10**9))
@@ -47,7 +47,11 @@ def test_a_return_counts_from_the_spawn_or_the_end_of_a_fault_and_is_told_once(m
     watch.see(())
     report(2, 2, 20.5)
     report(2, 3, 22)
-    assert [x.text for x in events.since(0)] == [f"n2 caught up in {s} s" for s in (1.2, 1.5, 1.0)]
+    report(2, 4, 30.3, thawed_s=30)
+    report(2, 5, 32, thawed_s=30)
+    assert [x.text for x in events.since(0)] == [
+        f"n2 caught up in {s} s" for s in (1.2, 1.5, 1.0, 1.3, 1.0)
+    ]
 
 
 def way_of(cluster, node, phase=""):
