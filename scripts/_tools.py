@@ -85,7 +85,7 @@ def _pypi(packages: str, programs: str = "") -> Step:
         environment = home / "env" if programs else home
         python, words = (
             _setup.interpreter_of(environment),
-            ("install", "--no-compile", *packages.split()),
+            ("install", "--no-compile", "--prefer-binary", *packages.split()),
         )
         if python.exists():  # conda's; our pip may be too new for it
             run(home, str(python), "-m", "pip", *words)
