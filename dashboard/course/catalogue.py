@@ -109,7 +109,8 @@ def source_of(where: str) -> bytes:
 
 def _assignments(table: dict[str, Any]) -> Iterator[str]:
     for key, value in table.items():
-        yield f"{key if key.isidentifier() else json.dumps(key)} = {_toml(value)}"
+        if value is not None:  # TOML has no null
+            yield f"{key if key.isidentifier() else json.dumps(key)} = {_toml(value)}"
 
 
 def _toml(value: Any) -> str:
