@@ -227,6 +227,7 @@ def test_the_mistakes_of_a_running_guest_are_reported(tmp_path):
 
 
 @pytest.mark.long(3)
+@pytest.mark.alone
 def test_a_flood_is_reported_and_its_host_still_answers(tmp_path):
     line = '{"src":"n0","dest":"n0","body":{"type":"noise"}}'
     flood = script(tmp_path, f"#!/bin/sh\nread init\necho '{INIT_OK}'\nyes '{line}'\n")
@@ -327,6 +328,7 @@ def test_a_shell_can_write_to_dev_stderr_without_losing_earlier_lines(tmp_path):
 
 
 @pytest.mark.long(3)
+@pytest.mark.alone  # a flood is a rate, which a starved host does not reach
 def test_a_flood_of_messages_that_are_dropped_is_reported(tmp_path):
     line = '{"src":"n0","dest":"c1","body":{"type":"noise"}}'
     flood = script(tmp_path, f"#!/bin/sh\nread init\necho '{INIT_OK}'\nyes '{line}'\n")
