@@ -126,6 +126,7 @@ from cluster.view.nodes import NodeFrame
 from cluster.view.nodes import NodeRates
 from cluster.view.nodes import ProcessTruth
 from cluster.view.obstacles import Obstacle
+from cluster.view.returns import WayBack
 from cluster.view.spreads import Difference
 from cluster.view.spreads import MachineLoad
 from cluster.view.spreads import Spread
@@ -206,6 +207,8 @@ from node.status.metrics import PeerSnapshot
 from node.status.metrics import TrafficSnapshot
 from node.status.metrics import WalSnapshot
 from node.status.metrics import WritesSnapshot
+from node.status.returns import ReturnPhase
+from node.status.returns import ReturnSnapshot
 from node.status.server import KafkaPartition
 from node.status.server import KafkaSnapshot
 from node.status.server import PacketCounts
@@ -442,6 +445,8 @@ __all__ = [
     "ReleasedError",
     "Replication",
     "ReservedLogError",
+    "ReturnPhase",
+    "ReturnSnapshot",
     "Revoke",
     "RunResult",
     "Segments",
@@ -486,6 +491,7 @@ __all__ = [
     "WalRecord",
     "WalSnapshot",
     "Warehouse",
+    "WayBack",
     "Why",
     "WorkloadClient",
     "WorkloadOperation",
