@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Annotated, Final, TypeVar
 
 from msgspec import Meta, Struct
-from msgspec.structs import asdict
+from msgspec.structs import asdict, force_setattr
 
 from cluster.chaos.scenario import ElectionMs, HistoryKib, ScenarioCluster, SegmentKib, TimeoutMs
 from cluster.client.api import Client, timeout_for
@@ -34,8 +34,10 @@ from cluster.system.paths import list_runs
 from cluster.system.suggestions import as_choice
 from cluster.view.frames import ClusterFrame, ProcessState
 from dashboard.presenter.view import Measured
-from node.config import APPEND_BATCHES_MAX, ENGINES, NODES_MAX
+from node.config import APPEND_BATCHES_MAX, ENGINES, GROUPS_MAX, NODES_MAX, TIMER_MS_MAX, Timers
 
+USUAL_TIMERS: Final = Timers(50, 300, 600)
+"""Without `election_ms`, a lesson keeps each of these that fits the timeouts which it gives."""
 PATIENCE_S: Final = 30.0
 """How long the lab waits for something that must happen. It is no measure of speed."""
 SOURCE: Final = "source"
@@ -65,8 +67,9 @@ class LessonCluster(Struct, frozen=True, forbid_unknown_fields=True):
     nodes: Annotated[int, Meta(ge=1, le=NODES_MAX)] = 5
     engine: str = "memory"
     power_loss: bool = False
-    election_ms_min: TimeoutMs | None = None
-    election_ms_max: TimeoutMs | None = None
+    election_ms_min: TimeoutMs = 0
+    election_ms_max: TimeoutMs = 0
+    """An end that is not given comes from `election_ms`, or else from `USUAL_TIMERS`."""
     slow: bool = False
     hold: bool = False
     pre_vote: bool = True
@@ -74,13 +77,21 @@ class LessonCluster(Struct, frozen=True, forbid_unknown_fields=True):
     writer: bool = True
     """False for a lesson that measures its own load."""
     nodes_min: Annotated[int, Meta(ge=1, le=NODES_MAX)] = 1
-    groups: int = 1
-    election_ms: ElectionMs = 300
+    groups: Annotated[int, Meta(ge=1, le=GROUPS_MAX)] = 1
+    election_ms: ElectionMs | None = None
     segment_kib: SegmentKib | None = None
     """Without it, the log has the defaults of `raftdeck up`."""
     history_kib: HistoryKib = 0
     realistic: bool = False
     failover_ms: int = 0
+
+    def __post_init__(self) -> None:
+        low = self.election_ms_min or self.election_ms or USUAL_TIMERS.election_ms_min
+        high = USUAL_TIMERS.election_ms_max
+        if self.election_ms or low > high:
+            high = min(2 * low, TIMER_MS_MAX)
+        force_setattr(self, "election_ms_min", low)
+        force_setattr(self, "election_ms_max", self.election_ms_max or high)
 
     def spec(self, name: str, data_dir: Path) -> ClusterSpec:
         """Return the cluster. Raises `CommandError` (usage) if the keys do not fit together."""
@@ -89,6 +100,8 @@ class LessonCluster(Struct, frozen=True, forbid_unknown_fields=True):
         shape = ScenarioCluster(**keys)
         shape.check("the lesson")
         settings = shape.settings()
+        if self.election_ms is None and self.election_ms_min > USUAL_TIMERS.heartbeat_ms:
+            settings["heartbeat_ms"] = USUAL_TIMERS.heartbeat_ms
         if self.segment_kib is None:
             del settings["wal"]
         return ClusterSpec(name, data_dir, self.nodes, **settings)

@@ -54,6 +54,20 @@ def test_one_table_gives_a_lesson_and_a_scenario_the_same_cluster(keys, timers, 
     assert scenario.load(written(tmp_path, scenario.as_toml(test))) == test
 
 
+@pytest.mark.parametrize(
+    ("keys", "timers"),
+    [
+        ("", (50, 300, 600)),
+        ("election_ms_min = 590", (50, 590, 600)),
+        ("election_ms_min = 100\nelection_ms_max = 200", (50, 100, 200)),
+    ],
+)
+def test_a_lesson_keeps_the_default_timers_that_fit(keys, timers, tmp_path):
+    shape = load(written(tmp_path, f"{LESSON}[cluster]\n{keys}")).cluster
+    assert shape.spec("a", tmp_path).timers == timers
+    assert (shape.election_ms_min, shape.election_ms_max) == timers[1:]
+
+
 @pytest.mark.parametrize(("read", "head"), [(load, LESSON), (scenario.load, 'title = "T"\n')])
 def test_an_empty_range_of_timeouts_is_refused_with_its_file(read, head, tmp_path):
     with pytest.raises(CommandError, match=r"mine.toml: cluster.election_ms_max = 100 is below"):
