@@ -426,6 +426,8 @@ def test_under_random_faults_and_a_starved_supervisor_no_frame_contradicts_the_c
                 change(end, node)
                 cluster.wait_ready(WAIT_S)
             assert wait_until(lambda: late or starve(cluster, rng, writes), 5 * WAIT_S)
+            calm_ms = now_ms() + 3 * FRESH_MS  # so that some frames are far from all changes
+            until(lambda: writes[-1][1], partial(lt, calm_ms))
         finally:
             stop.set()
         for helper in helpers:
@@ -438,6 +440,7 @@ def test_under_random_faults_and_a_starved_supervisor_no_frame_contradicts_the_c
         (x.leader(), x.node(x.leader()).figure("term")) if x.leader() else None for x in frames
     ]
     states = [(marks(x), x.late(), x.lacks_quorum()) for x in frames]
+    assert any(check_against_writes(frame, writes, changes) for frame in frames)
     for place, frame in enumerate(frames):
         is_serving = check_against_writes(frame, writes, changes)
         if place and states[place] == states[place - 1]:

@@ -57,18 +57,21 @@ def check_knobs(desk):
                 f"n{part.node} has a timeout of {set_ns} ns"
             )
             assert knobs["stretch"] or used_ns == set_ns, f"n{part.node} stretches its timeout"
-        if (
-            (load := frame.load)
-            and knobs["read_mode"] != "stale"
-            and not (load.lost or load.unchecked)
-        ):
-            assert not load.stale, f"{load.stale} reads of the mode {knobs['read_mode']} were stale"
             engine = part.snapshot.map.engine
             assert engine == knobs["engine"], f"n{part.node} runs {engine}, not {knobs['engine']}"
 
     desk.retry(
         "the comparison of the knobs", compare, AssertionError
     )  # a thawed node gets them late
+    check_answers(desk)
+
+
+def check_answers(desk):
+    """Only the mode `stale` and a loss of writes excuse a stale answer. The load's audit finds such a loss."""
+    mode, load = desk.knobs["read_mode"], desk.cluster.frame().load
+    if load and load.stale and mode != "stale":
+        load = desk.cluster.wait_for(lambda x: not x.load.is_auditing, TIMEOUT_S).load
+        assert load.lost or load.unchecked, f"{load.stale} reads of the mode {mode} were stale"
 
 
 def check_keys(desk):

@@ -78,10 +78,33 @@ def turn_knobs(desk, rng):
         changes.pop("wait_ms", None)
     own = copy(rng)  # so the later choices of a seed stay the same
     changes |= {name: own.choice(values) for name, values in OF_RAFT.items()} | own.choice(TIMERS)
+    checks.check_answers(desk)  # a new mode counts from 0
     tune(desk, changes | LOAD)
+    if changes["read_mode"] == "lease" and not desk.absent and len(desk.members) >= 3:
+        change_timers_under_leases(desk, own)
     if "batch" in changes and "kafka" not in desk.plan.features:  # Kafka has no slow motion
         tune(desk, {"slow": True})
         tune(desk, {"slow": False})
+
+
+def change_timers_under_leases(desk, rng):
+    """Lease reads go on while the timers change and the leader is replaced. No answer may be stale."""
+
+    def await_reads():
+        goal = 10 + (load.reads if (load := desk.cluster.frame().load) else 0)
+        desk.cluster.wait_for(lambda x: not x.knobs.load or (x.load and x.load.reads >= goal), 120)
+
+    before = {name: desk.knobs[name] for name in ("load", "read_percent")}
+    tune(desk, {"load": True, "read_percent": 50})
+    await_reads()
+    tune(desk, rng.choice([x for x in TIMERS if not x.items() <= desk.knobs.items()]))
+    leader = desk.cluster.wait_for("leader=1,healthy=all", 120).leader()
+    desk.call("node", "pause", leader)
+    await_reads()
+    desk.call("node", "resume", leader)
+    await_reads()
+    checks.check_answers(desk)
+    tune(desk, before)
 
 
 def stop_a_sweep(desk, rng):
