@@ -24,6 +24,8 @@ leader's own log. Three rules make it safe:
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from node.raft import candidate, follower, handover, leader, voter
 from node.raft.all_roles import (
     answer_stale,
@@ -292,13 +294,20 @@ class Core(State):
                 leadership.transfer.wait_until += by_ns
 
     def change_timers(self, config: CoreConfig, timeouts: Timeouts, now: int) -> None:
-        """Take a configuration with other timers, and begin them anew. A leader sends its heartbeat at once."""
-        self.config, self.timeouts = config, timeouts
+        """Take a configuration with other timers, and begin them anew. A leader sends its heartbeat at once.
+
+        If only the stretching or the kept log changes, the timers run on.
+        """
+        old, self.config, self.timeouts = self.config, config, timeouts
+        if self.leadership is not None:
+            self.leadership.change_config(config)
+        untimed = replace(old, stretches=config.stretches, silent_bytes_max=config.silent_bytes_max)
+        if config != old and config == untimed:
+            return
         self.wake(now)
         if (leadership := self.leadership) is None:
             self.reset_election_timer(now)
         else:
-            leadership.change_config(config)
             leadership.heartbeat_at = now
             leadership.quorum_check.arm(now + timeouts.high)
 

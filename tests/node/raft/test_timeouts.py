@@ -143,6 +143,14 @@ def test_a_stretched_core_draws_from_the_stretched_range():
     assert max(deadlines) <= 1000 * MS
 
 
+@pytest.mark.parametrize("change", [{"stretches": False}, {"silent_bytes_max": 4096}])
+def test_a_change_that_keeps_the_timers_does_not_restart_them(change):
+    core = make_node().core
+    config, deadline = replace(core.config, **change), core.next_deadline
+    core.change_timers(config, core.timeouts, START + 100 * MS)
+    assert (core.config, core.next_deadline) == (config, deadline)
+
+
 @pytest.mark.parametrize("ranks", [2, 3, 5])
 def test_ranks_share_the_range_out_in_their_order(ranks):
     config = make_config(1, 5)
