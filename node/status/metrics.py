@@ -450,7 +450,7 @@ class NodeSnapshot:
     election_timeout_set_ns: int = field(default=0, kw_only=True)
     """The lower end as it is configured. A slow main loop stretches the range beyond it."""
     pre_vote: bool | None = field(default=None, kw_only=True)
-    returning: ReturnSnapshot | None = field(default=None, kw_only=True)
+    return_report: ReturnSnapshot | None = field(default=None, kw_only=True)
     """The node's own report. A frame has it as `NodeFrame.way_back` instead."""
 
     def group(self, group: int) -> GroupSnapshot | None:
@@ -469,7 +469,7 @@ class NodeSnapshot:
         document["map"] = plain(self.map)
         document["server"] = msgspec.to_builtins(self.server)
         document["writes"] = msgspec.to_builtins(self.writes)
-        document["returning"] = msgspec.to_builtins(self.returning)
+        document["return_report"] = msgspec.to_builtins(self.return_report)
         document["disk"] = None if self.disk is None else plain(self.disk)
         if self.dlog is not None:
             document["dlog"] = plain(self.dlog) | {

@@ -99,7 +99,7 @@ def snapshot(
         election_timeout_max_ns=pulse.timeouts.high,
         election_timeout_set_ns=config.election_ns_min,
         pre_vote=config.pre_vote,
-        returning=source.returns.report() if source.returns else None,
+        return_report=source.returns.report() if source.returns else None,
         stalls=pulse.stalls.count,
         stall_longest_ns=pulse.stalls.longest_ns,
         snapshots_taken=0 if node.compactor is None else node.compactor.snapshots_taken,

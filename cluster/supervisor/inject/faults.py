@@ -338,6 +338,10 @@ class Faults:
         members = tuple(self.operations.processes)
         faults = [fault for fault, _ in self._running.values() if not fault.is_over]
         rules = [rule for fault in faults for rule in fault.rules(members)]
+        if changed.is_over:
+            ends = {node for link in self._truth(changed).links for node in link}
+            ended_ns = min(time.monotonic_ns(), changed.until_ns)
+            self.operations.observer.returns.healed({*changed.nodes, *ends}, ended_ns)
         if rules != self._rules:
             write_rules(self.run_dir, rules)
             self._rules = rules

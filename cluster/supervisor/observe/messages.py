@@ -130,7 +130,8 @@ class MessageCollector:
         now = time.monotonic_ns()
         is_rested = now >= self._rested_ns
         self._join(now + SLICE_NS if is_rested else -inf)
-        if is_rested and 0 < self._paused_until_ns > now - PAUSE_NS:
+        has_paused_lately = self._paused_until_ns > max(0, now - PAUSE_NS)
+        if is_rested and has_paused_lately:
             self._rested_ns = now + min(
                 WAIT_NS_MAX, (1 + REST_FACTOR) * (time.monotonic_ns() - now)
             )

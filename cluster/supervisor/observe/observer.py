@@ -81,7 +81,7 @@ class Observer:
         """The newest instant for which the processes were checked."""
         self._states: dict[int, ProcessState] = {}
         self._vacancies = PartVacancies(spec.names, spec.parts)
-        self._returns = ReturnWatch(events, set(processes), run_dir)
+        self.returns = ReturnWatch(events, set(processes), run_dir)
         self._progress = ProgressWatch()
         heartbeat_ms = 0 if spec.failover_ms else HEARTBEAT_MS
         self.controller = Controller(spec.broker_session_ms, heartbeat_ms=heartbeat_ms)
@@ -237,7 +237,7 @@ class Observer:
     def forget(self, node: int) -> None:
         """Drop a node's status, because its process ended or a new one began."""
         self._history[node].clear()
-        self._returns.forget(self._processes[node])
+        self.returns.forget(self._processes[node])
         self._views[node].forget()
         self._outstanding.pop(node, None)
         self._standing.pop(node, None)
@@ -294,11 +294,11 @@ class Observer:
             self._note_recovery(snapshot)
         else:
             self._note_faults(history[-1].snapshot.wal, snapshot)
-        self._last[node] = replace(snapshot, returning=None)
+        self._last[node] = replace(snapshot, return_report=None)
         remember(history, Seen(at_s, self._last[node]))
         if process.state is ProcessState.RUNNING:
             self._note_elections(snapshot, at_s)
-        self._returns.take(snapshot, process.home.clock_ahead_ns, process.thawed_ns)
+        self.returns.take(snapshot, process.home.clock_ahead_ns, process.thawed_ns)
 
     def _note_recovery(self, snapshot: NodeSnapshot) -> None:
         """Report the recovery of a new process, if it read a log."""
@@ -402,7 +402,6 @@ class Observer:
             clients=self._clients[1] if now < self._clients[0] + REPORT_S else None,
         )
         frame = self.controller.marked(self._progress.marked(frame, int(now * 1000)), now)
-        self._returns.see(frame.faults)
         self._note_obstacles(frame, min(as_of_s, now))
         return self.with_knobs(frame)
 
@@ -444,7 +443,7 @@ class Observer:
         )
         if not process.alive or not history:
             if (last := self._last.get(node)) is None:
-                return NodeFrame(node, process.truth(), way_back=self._returns.of(process))
+                return NodeFrame(node, process.truth(), way_back=self.returns.of(process))
             known = last.server.known if last.server else None
             rest = replace(last, groups=(), links=())
             return NodeFrame(
@@ -453,7 +452,7 @@ class Observer:
                 last_groups=last.groups,
                 last_known=known,
                 last_snapshot=rest,
-                way_back=self._returns.of(process),
+                way_back=self.returns.of(process),
                 parting_rates=parting,
             )
         seen = [each for each in history if each.at_s <= as_of_s] or history
@@ -468,5 +467,5 @@ class Observer:
             rates,
             parting_rates=parting,
             packets=packet_rates(seen),
-            way_back=self._returns.of(process),
+            way_back=self.returns.of(process),
         )

@@ -17,7 +17,6 @@ import msgspec
 from cluster.supervisor.children.processes import NodeProcess
 from cluster.supervisor.events import EventLog
 from cluster.system.names import NUMBERED
-from cluster.view.faults import FaultTruth
 from cluster.view.returns import CAUGHT_UP, WayBack, fetched_text, time_text
 from node.status.metrics import NodeSnapshot
 from node.status.returns import (
@@ -46,7 +45,7 @@ class _Life:
     report: ReturnSnapshot | None = None
     way: WayBack | None = None
     healed_ns: int = 0
-    """When its last fault was seen to be over."""
+    """When its last fault of the network ended."""
     unseen: ReturnPhase = _NOTHING
     """What came before the beginning of `report`."""
 
@@ -58,14 +57,11 @@ class ReturnWatch:
         """`founders` are the nodes that start with the supervisor."""
         self._events, self._founders, self._run_dir = events, founders, run_dir
         self._lives: dict[int, _Life] = {}
-        self._struck: set[int] = set()
 
-    def see(self, faults: tuple[FaultTruth, ...]) -> None:
-        """Take the faults that stand."""
-        struck = {node for x in faults for nodes in (x.nodes, *x.links) for node in nodes}
-        for node in (self._struck | struck) & self._lives.keys():
-            self._lives[node].healed_ns = 0 if node in struck else time.monotonic_ns()
-        self._struck = struck
+    def healed(self, nodes: set[int], at_ns: int) -> None:
+        """Note that a fault of these nodes' links has ended."""
+        for node in nodes & self._lives.keys():
+            self._lives[node].healed_ns = at_ns
 
     def forget(self, process: NodeProcess) -> None:
         """Note that a process has begun or ended. An unfinished return ends without an event."""
@@ -79,7 +75,7 @@ class ReturnWatch:
 
     def take(self, snapshot: NodeSnapshot, clock_ahead_ns: int, thawed_ns: int = 0) -> None:
         """Take a status of the present process."""
-        life, report, node = self._lives.get(snapshot.node), snapshot.returning, snapshot.node
+        life, report, node = self._lives.get(snapshot.node), snapshot.return_report, snapshot.node
         if life is None or report is None or report == life.report:
             return
         life.incarnation = life.incarnation or snapshot.incarnation
@@ -88,13 +84,10 @@ class ReturnWatch:
         if is_start:
             life.unseen = ReturnPhase(STARTING, began_ns - life.spawned_ns)
         elif life.report is None or life.report.began_ns != report.began_ns:
-            is_first = life.report is None or life.report.began_ns - clock_ahead_ns < thawed_ns
-            if is_first and 0 < began_ns - thawed_ns < NOTICED_NS_MAX:
-                life.healed_ns = thawed_ns  # a frame shows the end of a freeze only later
-            waited_ns, life.healed_ns = began_ns - life.healed_ns, 0
-            life.unseen = (
-                ReturnPhase(WAITING, waited_ns) if waited_ns < NOTICED_NS_MAX else _NOTHING
-            )
+            freed_ns = max(life.healed_ns, thawed_ns)
+            is_first = life.report is None or life.report.began_ns - clock_ahead_ns < freed_ns
+            waited = ReturnPhase(WAITING, began_ns - freed_ns)
+            life.unseen = waited if is_first and waited.ns < NOTICED_NS_MAX else _NOTHING
         life.report, life.way = report, None
         if is_start and life.is_founder and not snapshot.wal.recovered_frames:
             return

@@ -30,21 +30,19 @@ step = [
 """
 
 
-def test_a_return_counts_from_the_spawn_or_the_end_of_a_fault_and_is_told_once(monkeypatch):
+def test_a_return_counts_from_the_spawn_or_the_end_of_a_fault_and_is_told_once():
     watch = ReturnWatch(events := EventLog(), {1}, None)
     phases = (returns.ReturnPhase(returns.FETCHING_ENTRIES, 10**9, 500, 5),)
 
     def report(node, number, began_s, thawed_s=0):
         own = returns.ReturnSnapshot(number, int(began_s * 1e9), phases)
-        watch.take(NodeSnapshot(node, 1, 4711, 0, returning=own), 0, thawed_s * 10**9)
+        watch.take(NodeSnapshot(node, 1, 4711, 0, return_report=own), 0, thawed_s * 10**9)
 
     for node in (1, 2):  # the first is born with the cluster
         watch.forget(SimpleNamespace(node=node, alive=True, spawned_ns=10 * 10**9))
         report(node, 1, 10.2)
         report(node, 1, 10.2)
-    monkeypatch.setattr("time.monotonic_ns", lambda: 20 * 10**9)
-    watch.see((SimpleNamespace(nodes=(2,), links=()),))
-    watch.see(())
+    watch.healed({2}, 20 * 10**9)
     report(2, 2, 20.5)
     report(2, 3, 22)
     report(2, 4, 30.3, thawed_s=30)

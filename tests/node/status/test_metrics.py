@@ -41,7 +41,7 @@ SECTIONS = {
     "compression": CompressionSnapshot,
 }
 NOT_METRICS = {
-    ("node", "snapshot_problem"), ("node", "is_inferred"), ("node", "pre_vote"), ("node", "returning"),
+    ("node", "snapshot_problem"), ("node", "is_inferred"), ("node", "pre_vote"), ("node", "return_report"),
     ("node", "node"), ("node", "pid"), ("group", "group"), ("group", "role"), ("peer", "node"),
     ("group", "lost_reason"), ("peer", "state"), ("lane", "lane"), ("link", "node"),
     ("compression", "codec"), ("wal", "policy"), ("wal", "sync_delay_us"),
