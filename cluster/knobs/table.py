@@ -217,7 +217,7 @@ _ROWS: Final = (
         swept=("natural", "prepare=append"),
     ),
     Knob("slow", "slow motion", "pace", "SWITCH", "A pace that people can follow, as with `up --slow`. A change causes no election.", (False, True)),
-    Knob("heartbeat_ms", "heartbeat", "timers", "MS", "Time between two heartbeats of a leader.", (1, 3, 10, 25, 50, 100, 500), (1, TIMER_MS_MAX), swept=(10, 50, 140)),
+    Knob("heartbeat_ms", "heartbeat", "timers", "MS", "Time between two heartbeats of a leader.", (1, 3, 10, 25, 50, 100), (1, TIMER_MS_MAX), swept=(10, 50, 140)),
     Knob("election_ms_min", "timeout from", "timers", "MS", "Shortest election timeout. The longest one and the heartbeat follow it.", (3, 5, 10, 30, 75, 150, 300, 1_000, 3_000), (2, TIMER_MS_MAX), swept=(3, 10, 30, 150, 500)),
     Knob("election_ms_max", "timeout up to", "timers", "MS", "Longest election timeout. A narrow range causes split votes.", (10, 20, 60, 150, 200, 300, 600, 2_000, 6_000), (2, TIMER_MS_MAX), swept=(150, 300, 1_000)),
     Knob("stretch", "stretching", "timers", "SWITCH", "A node that lacks CPU makes its election timeouts longer, up to 2 s.", (False, True)),

@@ -288,6 +288,7 @@ def _turn_of(value: Value, frames: list[ClusterFrame]) -> SweepTurn:
     batches = [x for x in map(entries_per_fsync, frames) if x is not None]
     amplified = amplification(map(figures_of, frames))
     reads = reading_load(frames[-1])
+    prepared = sum(figures_of(frame).prepared_bytes_per_s for frame in frames) / len(frames)
     return SweepTurn(
         value=value,
         writes_per_s=load.writes_per_s,
@@ -301,4 +302,5 @@ def _turn_of(value: Value, frames: list[ClusterFrame]) -> SweepTurn:
         reads_per_s=reads.reads_per_s if reads else None,
         read_p50_ms=reads.read_p50_ms if reads else None,
         stale_per_s=reads.stale_per_s if reads else None,
+        prepared_mb_per_s=round(prepared / 1e6, 2),
     )

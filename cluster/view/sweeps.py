@@ -61,6 +61,8 @@ class SweepTurn:
     """In a sweep of a timer: the time from freezing the leader until another node leads."""
     elections_per_min: float | None = None
     """In a sweep of a timer: new terms while no node had failed."""
+    prepared_mb_per_s: float | None = None
+    """The zeros with which all nodes prepared segments. `amplification` leaves them out."""
 
 
 class SweepPoint(NamedTuple):

@@ -211,8 +211,8 @@ class SimNode:
         self.times.sync_min += world.plan.sync_delay_ns
         self.policy = world.plan.policy
         self.tempo: Tempo | None = None
-        self.timers, self.rules = world.plan.timers, Rules()
         """What the knob `slow` has set. The network delays the messages."""
+        self.timers, self.rules = world.plan.timers, Rules()
         self.unsynced_in: Period | None = None
         """While the node is down: the period of which its disk's cache has writes that were acknowledged."""
         self.up = False

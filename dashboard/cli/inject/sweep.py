@@ -87,7 +87,12 @@ def _lines(sweep: Sweep) -> list[str]:
     from cluster.knobs.table import KNOBS
     from cluster.view.tables import aligned
     from dashboard.presenter.pages.lab.effects import OF_READS, OF_TIMERS, caveat
-    from dashboard.presenter.pages.lab.sweep import cells_of, main_figure, measured_figures
+    from dashboard.presenter.pages.lab.sweep import (
+        cells_of,
+        main_figure,
+        measured_figures,
+        timer_notes,
+    )
 
     knob = KNOBS[sweep.knob]
     main = main_figure(sweep)
@@ -102,4 +107,8 @@ def _lines(sweep: Sweep) -> list[str]:
     first, *rest = (_COLUMNS[FIGURE_NAMES[at]] for at in cells)
     differences = [x.difference for x in sweep.curve(FIGURE_NAMES[main]) if x.difference]
     titles = (knob.label.upper(), first, "SPREAD", "CHANGE", *rest)
-    return [aligned(titles, rows), *filter(None, caveat(differences, sweep.machine)[:1])]
+    return [
+        aligned(titles, rows),
+        *timer_notes(sweep),
+        *filter(None, caveat(differences, sweep.machine)[:1]),
+    ]

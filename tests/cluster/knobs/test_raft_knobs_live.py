@@ -9,6 +9,7 @@ from cluster.spec import ClusterSpec, load_spec
 from cluster.view.figures import figures_of
 from cluster.view.frames import ProcessState
 from cluster.view.knobs import STRETCHED
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.process, pytest.mark.long(10)]
 
@@ -66,17 +67,24 @@ def test_timers_reach_frozen_dead_and_new_nodes_and_leases_keep_their_first_leng
 
 
 def test_a_stretched_timeout_is_told_and_can_be_switched_off(cluster):
-    cluster.tune(election_ms_min=2, load=True, writers=1_000)
-    cluster.wait_for(lambda x: any(event.kind == STRETCHED for event in x.events), 90)
+    def is_told():
+        cluster.node.pause("n3", seconds=0.2)  # its main loop lags, however fast the machine is
+        cluster.wait_for(lambda x: not x.faults, 60)
+        return any(event.kind == STRETCHED for event in cluster.events(0))
+
+    cluster.tune(election_ms_min=100, load=True, rate=1)
+    assert wait_until(is_told, 90)
     cluster.tune(stretch=False)
-    cluster.wait_for(lambda x: {n.snapshot.election_timeout_ns for n in x.nodes} == {2 * 10**6}, 60)
+    cluster.wait_for(lambda x: {n.snapshot.election_timeout_ns for n in x.nodes} == {10**8}, 60)
 
 
 @pytest.mark.long(30)
 def test_a_sweep_of_the_timeout_measures_failovers_and_restores_all_timers(cluster):
     before = cluster.tune(rate=100, heartbeat_ms=40, election_ms_max=400)
-    sweep = cluster.sweep("election_ms_min", [100, 2_000], rounds=1)
+    sweep = cluster.sweep("election_ms_min", [500, 2_000], rounds=1)
+    assert sweep.turns[1].leaderless_ms is not None
     assert sweep.turns[1].leaderless_ms > 1_000
     assert all(turn.elections_per_min is not None for turn in sweep.turns)
+    assert all(turn.prepared_mb_per_s is not None for turn in sweep.turns)
     assert cluster.tune() == before
     assert {part.process.state for part in cluster.frame().nodes} == {ProcessState.RUNNING}

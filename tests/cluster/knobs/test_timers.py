@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.knobs.nodes import changed, changes_to
-from cluster.knobs.table import read_changes
+from cluster.knobs.table import KNOBS, read_changes
 from cluster.knobs.timers import timers_of, with_fitting_timers
 from cluster.spec import ClusterSpec
 from cluster.system.exits import UsageError
@@ -36,6 +36,11 @@ def test_the_other_timers_follow_a_given_one(given, timers, tmp_path):
 
 def test_a_new_cluster_keeps_the_default_timers_that_fit():
     assert with_fitting_timers({"election_ms_min": 200}) == {"election_ms_min": 200}
+
+
+def test_no_step_of_the_heartbeat_changes_the_default_timeouts():
+    for step in KNOBS["heartbeat_ms"].steps:
+        assert turned(Knobs(), heartbeat_ms=step) == Knobs(heartbeat_ms=step)
 
 
 def test_turning_the_timeout_down_and_up_restores_the_heartbeat():

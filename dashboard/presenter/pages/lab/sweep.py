@@ -58,6 +58,16 @@ def _is_of_timer(sweep: Sweep) -> bool:
     return sweep.knob in KNOBS and KNOBS[sweep.knob].part == "timers"
 
 
+def timer_notes(sweep: Sweep) -> list[str]:
+    """Say what limits the figures in the sweep of a timer."""
+    notes = []
+    if any(turn.elections_per_min for turn in sweep.turns):
+        notes.append("one election in a 3 s turn is about 20/min")
+    if _is_of_timer(sweep) and sweep.knobs.has_reads and sweep.knobs.read_mode == "lease":
+        notes.append("an election also waits for the lease to end")
+    return notes
+
+
 def _trade_rows(sweep: Sweep) -> list[Row]:
     """Return the table of a timer: what a short timeout gains, beside what it costs."""
     rows: list[Row] = [
@@ -68,7 +78,7 @@ def _trade_rows(sweep: Sweep) -> list[Row]:
         rows.append(
             ((f" {gap.value:<13}", "text"), (f"{gap.median:>12}{elections.median:>16}", "strong"))
         )
-    return rows
+    return rows + [((f" {note}", "dim"),) for note in timer_notes(sweep)]
 
 
 def cells_of(sweep: Sweep, at: int) -> list[Cells]:
