@@ -23,8 +23,8 @@ from dashboard.presenter.pages.lab.effects import (
 from dashboard.presenter.view import Measured
 
 STALE_WAIT_MS: Final = 25_000
-ABSENT_MS: Final = 5_000
-"""A leader takes a voter for absent after two quorum checks, each of at most 2 s."""
+STRETCHED_MS_MAX: Final = 2_000
+"""A busy node stretches its timeouts up to this."""
 
 
 def tune(lab: Lab, knobs: str) -> Iterator[str]:
@@ -92,7 +92,9 @@ def absence(lab: Lab, writes: int) -> Iterator[str]:
     lab.must(f"node kill {name}")
     frame = lab.cluster.frame()
     goal = writes + _acked(frame)
-    end_ms = frame.unix_ms + ABSENT_MS
+    # A leader takes a voter for absent after two quorum checks, each of the longest timeout.
+    timeouts = (x.snapshot.election_timeout_max_ns // 10**6 for x in frame.nodes if x.snapshot)
+    end_ms = frame.unix_ms + 2.5 * max([STRETCHED_MS_MAX, *timeouts])
     lab.cluster.tune(load=True)
     while _acked(frame) < goal or frame.unix_ms < end_ms:  # however slow the machine is
         frame = _with_more_writes(lab, frame)

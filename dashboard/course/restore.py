@@ -34,7 +34,7 @@ UNANSWERED_S: Final = 2.0
 SENT_S: Final = 0.25
 """Time for such a write to reach the leader."""
 _MEASURING: Final = frozenset({
-    "cache", "compare", "disk_failures", "elections", "ids", "little", "logs_and_cluster", "power_cut",
+    "absence", "cache", "compare", "disk_failures", "elections", "ids", "little", "logs_and_cluster", "power_cut",
     "reference", "slow_write", "spread", "tuning",
 })  # fmt: skip
 """Experiments that leave nothing behind for a later step."""
@@ -170,7 +170,7 @@ def _entries(frame: ClusterFrame) -> int:
 
 
 def _is_settled(frame: ClusterFrame) -> bool:
-    if frame.held() or len(frame.present()) < frame.quorum():
+    if frame.held() or frame.lacks_quorum():
         return True
     if len(frame.claimants()) != 1 or frame.is_leader_cut_off():
         return False

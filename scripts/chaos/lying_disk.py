@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """The lying disk: it reports that data is safe, and a power cut shows that it was not."""
 
-import contextlib
 import time
+from importlib.util import find_spec
 
-with contextlib.suppress(ModuleNotFoundError):  # a copy of this script does not need it
+if find_spec("_environment"):  # a copy of this script does not need it
     import _environment  # noqa: F401 - in a fresh clone, this sets up .venv
 
 from raftdeck import Stage

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """The rescue of a cluster: everything is down, and one disk is lost."""
 
-import contextlib
+from importlib.util import find_spec
 
-with contextlib.suppress(ModuleNotFoundError):  # a copy of this script does not need it
+if find_spec("_environment"):  # a copy of this script does not need it
     import _environment  # noqa: F401 - in a fresh clone, this sets up .venv
 
 from raftdeck import Stage
