@@ -114,6 +114,8 @@ from node.system.machine import raise_descriptor_limit
 LOOK_NS_WATCHED: Final = 100_000_000
 LOOK_NS_WITH_NOTES: Final = 400_000_000
 LOOK_NS_ALONE: Final = 1_000_000_000
+FEW_GROUPS: Final = 32
+"""Up to this number, frames are cheap, so a busy supervisor spends its time on the notes of messages."""
 MANY_NODES: Final = 6
 """With more nodes the supervisor asks half as often: 75 times a second for 15 nodes."""
 WRITE_S: Final = 0.004
@@ -368,7 +370,7 @@ class Supervisor:
         """Check all nodes. A frame follows when they have sent their status for the newest instant.
 
         Frames never take more than `SHARE_MAX` of a core. With very many active groups on many nodes,
-        there are fewer frames. The time for notes of messages must not make a status late.
+        there are fewer frames. With `FEW_GROUPS`, the time for notes of messages makes no status late.
         """
         now, spent = time.monotonic(), time.thread_time()
         is_watched = self._publisher.watched or self._ports.are_eager
@@ -377,7 +379,7 @@ class Supervisor:
             interval_ns *= 2
         while interval_ns / 1e9 < (spent - self._spent_s) / SHARE_MAX:
             interval_ns *= 2
-        if self._messages.is_watched:
+        if self._messages.is_watched and self._spec.groups <= FEW_GROUPS:
             interval_ns = min(interval_ns, LOOK_NS_WITH_NOTES if is_watched else LOOK_NS_ALONE)
         next_ns = (time.monotonic_ns() // interval_ns + 1) * interval_ns
         self._next_poll_s = next_ns / 1e9 + WRITE_S
