@@ -41,19 +41,18 @@ class Figures(NamedTuple):
     """The space that the engines of all nodes take on disk."""
     prepared_bytes_per_s: float = 0.0
     """The zeros among `all_bytes_per_s`. They prepare segments for later writes, some MiB at a time."""
-
-    @property
-    def data_bytes_per_s(self) -> float | None:
-        """All bytes without the prepared ones."""
-        whole = self.all_bytes_per_s
-        return None if whole is None else max(0, whole - self.prepared_bytes_per_s)
-
     reads_per_s: float | None = None
     """Answered gets and ranges of all clients."""
     read_p50_ms: float | None = None
     read_p99_ms: float | None = None
     stale_per_s: float | None = None
     """Only the cluster's own load can tell that an answer is stale."""
+
+    @property
+    def data_bytes_per_s(self) -> float | None:
+        """All bytes without the prepared ones."""
+        whole = self.all_bytes_per_s
+        return None if whole is None else max(0, whole - self.prepared_bytes_per_s)
 
     @property
     def measured_at(self) -> str:
@@ -72,12 +71,9 @@ def figures_of(frame: ClusterFrame) -> Figures:
     figures = figures._replace(
         wal_bytes_per_s=None, all_bytes_per_s=None, prepared_bytes_per_s=0, engine_mb=None
     )
-    if not figures.reads_per_s or any(
-        x.rates and x.rates.reads_per_s for x in map(frame.node, late)
-    ):
-        figures = figures._replace(reads_per_s=None, read_p50_ms=None, read_p99_ms=None)
     if not figures.writes_per_s or any(_acknowledges(frame.node(node)) for node in late):
-        return figures._replace(writes_per_s=None, user_bytes_per_s=None, p50_ms=None, p99_ms=None)
+        figures = figures._replace(writes_per_s=None, user_bytes_per_s=None)
+        return figures if figures.at_client else figures._replace(p50_ms=None, p99_ms=None)
     return figures
 
 
@@ -126,7 +122,7 @@ def _reported_figures(frame: ClusterFrame) -> Figures:
         figures = figures._replace(
             writes_per_s=load.writes_per_s, user_bytes_per_s=load.bytes_per_s
         )
-    if load.p50_ms is None or not figures.writes_per_s:
+    if load.p50_ms is None or not (figures.writes_per_s or frame.late()):
         return figures
     return figures._replace(p50_ms=load.p50_ms, p99_ms=load.p99_ms, at_client=True)
 

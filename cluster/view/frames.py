@@ -401,7 +401,7 @@ class ClusterFrame:
         if self.parts[1:]:
             return tuple(node for own in self.by_part() for node in own.caught_up(group))
         leader = self.leader(group)
-        if leader is None:
+        if leader is None or not self.node(leader).fresh:
             return ()
         leading = self.node(leader).group(group)
         assert leading is not None
@@ -531,7 +531,7 @@ def _obstacle_of(frame: ClusterFrame, node: int, group: int) -> Obstacle | None:
     if not part.stuck:
         return Obstacle.NO_RECORDS if _misses_records(frame, node) else None
     leader = frame.leader(part.stuck[0])
-    is_unheard = leader is not None and frame.node(leader).misses(node)
+    is_unheard = leader is not None and frame.node(leader).fresh and frame.node(leader).misses(node)
     return Obstacle.UNHEARD if is_unheard else Obstacle.NO_PROGRESS
 
 
@@ -543,13 +543,17 @@ def _misses_records(frame: ClusterFrame, node: int) -> bool:
 
 
 def _late_peers(frame: ClusterFrame, group: int) -> dict[int, Obstacle]:
-    """Return the nodes that lack many entries of the leader's log."""
+    """Return the nodes that lack many entries of the leader's log. A node's own status overrules a late leader's."""
     leader = frame.leader(group)
-    leading = None if leader is None else frame.node(leader).group(group)
+    if leader is None or (leading := frame.node(leader).group(group)) is None:
+        return {}
+    newer = () if frame.node(leader).fresh else frame.nodes
+    ends = {part.node: own.last for part in newer if (own := part.group(group))}
     late: dict[int, Obstacle] = {}
-    for peer in () if leading is None else leading.peers:
-        if peer.state == ProgressState.COMPACTED.value:
+    for peer in leading.peers:
+        end = ends.get(peer.node, -1)
+        if peer.state == ProgressState.COMPACTED.value and end < leading.start:
             late[peer.node] = Obstacle.NEEDS_SNAPSHOT
-        elif leading is not None and leading.last - peer.next >= FAR_BEHIND_ENTRIES:
+        elif leading.last - max(peer.next, end) >= FAR_BEHIND_ENTRIES:
             late[peer.node] = Obstacle.FAR_BEHIND
     return late

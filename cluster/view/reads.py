@@ -23,7 +23,17 @@ def reading_load(frame: ClusterFrame) -> LoadFigures | None:
 
 
 def reads_of(frame: ClusterFrame) -> Reads:
-    """Add up all clients. The latency is the load's if it reads, or else that of the slowest node."""
+    """Add up all clients. The latency is the load's if it reads, or else that of the slowest node.
+
+    The sum is unknown if a late node may contribute to it.
+    """
+    reads, late = _reported_reads(frame), [frame.node(node).rates for node in frame.late()]
+    if late and (not reads.reads_per_s or any(x and x.reads_per_s for x in late)):
+        return reads._replace(reads_per_s=None) if reading_load(frame) else Reads()
+    return reads
+
+
+def _reported_reads(frame: ClusterFrame) -> Reads:
     counted = [
         (part.rates.reads_per_s, part.snapshot.traffic)
         for part in frame.nodes

@@ -59,7 +59,8 @@ def progress_text(way: WayBack, room: int = 80) -> str:
     """Say "fetching snapshot 45% 12 MB/s", or less of that in a narrow `room`."""
     share = "" if way.share is None else f" {int(way.share * 100)}%"
     rate = _rate(way.spent(way.phase))
-    short = way.phase.rpartition(" ")[2] if share else way.phase.partition(" ")[0]
+    verb, _, what = way.phase.partition(" ")
+    short = what if share and way.phase in (FETCHING_SNAPSHOT, FETCHING_ENTRIES) else verb
     texts = (f"{way.phase}{share} {rate}", f"{way.phase}{share}", f"{short}{share}")
     return next((text for text in map(str.rstrip, texts) if len(text) <= room), texts[-1])
 

@@ -234,8 +234,10 @@ def _random(
 
 
 def _leader(frame: view.frames.ClusterFrame, group: int) -> int:
-    from cluster.view.signs import has_roles
+    from cluster.view.signs import has_roles, why_leader_unknown
 
+    if has_roles(frame) and (why := why_leader_unknown(frame, group)):
+        raise CommandError(Exit.FAILED, why)
     leader, parts = frame.leader(group), frame.serving().parts
     if leader is None and parts and (name := parts[0].name):
         if not parts[0].has_roles:

@@ -147,9 +147,10 @@ OBSTACLES: Final[Mapping[Obstacle, Standing]] = {
     Obstacle.NOT_READY: NOT_READY._replace(sign=""),
 }
 """Without a sign of its own, the node keeps that of its role."""
+_NO_LEADER: Final = "NO LEADER"
 MEANINGS: Final = {
     "UNAWARE": "has not heard from the leader yet",
-    "NO LEADER": "a follower, while nobody leads",
+    _NO_LEADER: "a follower, while nobody leads",
     "OUSTED": "still believes that it leads",
     "CANDIDATE": "asks for votes",
     "PRE-VOTE": "asks whether it could win",
@@ -193,7 +194,18 @@ def votes_needed(votes: int, quorum: int, room: int = 80) -> str:
     """Say how far a candidate has come: "has 1 vote, needs 2", or less of that in a narrow `room`."""
     have = f"{votes} of {quorum}"
     whole = f"has {votes} {'vote' if votes == 1 else 'votes'}, needs {quorum}"
-    return next((x for x in (whole, f"{have} votes") if len(x) <= room), have)
+    return next(
+        (x for x in (whole, f"has {votes}, needs {quorum}", f"{have} votes") if len(x) <= room),
+        have,
+    )
+
+
+def why_leader_unknown(frame: ClusterFrame, group: int) -> str:
+    """Say whose late status hides the leader; empty if it is known, or if there is none."""
+    if not frame.is_leader_unknown(group):
+        return ""
+    names = frame.names.join(frame.late(group), ", ")
+    return f"the leader is unknown, because the status of {names} is late; try again"
 
 
 def in_term(term: int) -> str:
@@ -260,7 +272,7 @@ def standings(frame: ClusterFrame, group: int) -> dict[int, Standing]:
             ROLES["leader"]._replace(word=word) if node == leader else Standing("?", word, "stale")
         )
     if frame.is_leader_unknown(group):
-        found |= {n: x._replace(word="UNAWARE") for n, x in found.items() if x.word == "NO LEADER"}
+        found |= {n: x._replace(word="UNAWARE") for n, x in found.items() if x.word == _NO_LEADER}
     return found
 
 
@@ -309,4 +321,4 @@ def _role(
         return Standing(OBSTACLES[obstacle].sign or role.sign, *OBSTACLES[obstacle][1:])
     if state.role != "follower" or state.leader:
         return role
-    return Standing(role.sign, "NO LEADER" if leader is None else "UNAWARE", "warn")
+    return Standing(role.sign, _NO_LEADER if leader is None else "UNAWARE", "warn")

@@ -218,23 +218,28 @@ def _absent(frame: ClusterFrame) -> set[Column]:
     return {column for column, there in is_there.items() if not there}
 
 
+def leader_row(frame: ClusterFrame, group: int) -> dict[str, Any]:
+    """Return a group's leader and what it reports. If it is late, the others know the commit index. None is unknown."""
+    leader = frame.leader(group)
+    term = commit = quiescent = None
+    if leader is not None:
+        part = frame.node(leader)
+        term = part.figure("term", group)
+        commit = part.figure("commit", group) if part.fresh else declared.commit_index(frame, group)
+        quiescent = state.quiescent if (state := part.group(group)) else None
+    return {
+        "group": group,
+        "leader": leader,
+        "term": term,
+        "commit": commit,
+        "quiescent": quiescent,
+        "resting": quiescent,  # its earlier name
+    }
+
+
 def leaders(frame: ClusterFrame) -> list[dict[str, Any]]:
-    """Return the leader of each group, as the leader itself reports it. None is unknown."""
-    rows: list[dict[str, Any]] = []
-    for group in range(frame.groups):
-        leader = frame.leader(group)
-        state = None if leader is None else frame.node(leader).group(group)
-        rows.append(
-            {
-                "group": group,
-                "leader": leader,
-                "term": None if leader is None else frame.node(leader).figure("term", group),
-                "commit": None if leader is None else frame.node(leader).figure("commit", group),
-                "quiescent": None if state is None else state.quiescent,
-                "resting": None if state is None else state.quiescent,  # its earlier name
-            }
-        )
-    return rows
+    """Return the `leader_row` of each group."""
+    return [leader_row(frame, group) for group in range(frame.groups)]
 
 
 def leaders_table(frame: ClusterFrame) -> str:

@@ -84,18 +84,24 @@ def unmarked(text: str) -> str:
     return _MARKED.sub(r"\1", text)
 
 
+def _truth(statement: str, frame: ClusterFrame) -> str | None:
+    """Describe a frame in the form of a statement. None: a late status hides what is true."""
+    for form, describe in _FORMS.items():
+        if not (found := re.fullmatch(form, statement)):
+            continue
+        if not found.groups():
+            return None if frame.is_leader_unknown() else describe(frame, None)
+        part = next((x for x in frame.nodes if str(x.node) == found[1]), None)
+        if part is None:
+            return f"there is no n{found[1]}"
+        needs_status = describe not in (_process, _vote)
+        return None if needs_status and part.node in frame.late() else describe(frame, part)
+    return statement
+
+
 def corrections(stated: Iterable[str], frame: ClusterFrame) -> list[str]:
-    """Return what is true in place of each statement that is false in a frame."""
-    parts = {str(part.node): part for part in frame.nodes}
-    wrong = []
-    for statement in stated:
-        for form, describe in _FORMS.items():
-            if found := re.fullmatch(form, statement):
-                node = found[1] if found.groups() else ""
-                is_gone = node and node not in parts
-                truth = f"there is no n{node}" if is_gone else describe(frame, parts.get(node))
-                wrong += [truth] if truth != statement else []
-    return wrong
+    """Return what is true in place of each statement that a frame proves false."""
+    return [truth for x in stated if (truth := _truth(x, frame)) and truth != x]
 
 
 def await_truth(text: str, lab: Lab, timeout_s: float | None = None) -> tuple[str, ...]:
@@ -104,6 +110,8 @@ def await_truth(text: str, lab: Lab, timeout_s: float | None = None) -> tuple[st
 
     def holds(frame: ClusterFrame) -> bool:
         truth[:] = corrections(stated, frame)
+        if any(_truth(x, frame) is None for x in stated):
+            truth.append("a status is late")
         return not truth
 
     if stated:

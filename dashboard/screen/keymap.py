@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import cache, partial
 from typing import Final
 
+from cluster.view.signs import why_leader_unknown
 from dashboard.presenter.view import Page
 from dashboard.screen import faults, pace, time_travel, tuning
 from dashboard.screen.deck import Deck
@@ -35,7 +36,8 @@ PAGES: Final[dict[Page, PageSpec]] = {
 
 def _select_leader(deck: Deck) -> None:
     if deck.leader is None:
-        deck.say("there is no leader to select")
+        why = deck.frame and why_leader_unknown(deck.frame, deck.view.group)
+        deck.say(why or "there is no leader to select")
     else:
         deck.select(deck.leader)
 

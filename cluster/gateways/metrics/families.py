@@ -50,12 +50,12 @@ STARTS: Final = Family("raftdeck_node_starts_total", "counter", "Starts of the n
 MEMORY: Final = Family("raftdeck_node_memory_bytes", "gauge", "Resident memory of the node's process.")
 HEALTHY: Final = Family("raftdeck_node_healthy", "gauge", "1 if the node follows the leader or leads, votes, and can store entries.")
 OBSTACLE: Final = Family("raftdeck_node_obstacle", "gauge", "1 while this reason keeps a running node from voting or storing entries.")
-LED: Final = Family("raftdeck_group_has_leader", "gauge", "1 if a node that answers leads the group.")
+LED: Final = Family("raftdeck_group_has_leader", "gauge", "1 if a node is known to lead the group.")
 VOTERS: Final = Family("raftdeck_group_voters", "gauge", "Nodes that vote in the group.")
 NEEDED: Final = Family("raftdeck_group_quorum_voters", "gauge", "Number of voters that a quorum needs.")
 ABLE: Final = Family("raftdeck_group_healthy_voters", "gauge", "Voters that are healthy.")
 OMITTED: Final = Family("raftdeck_omitted_groups", "gauge", f"Groups without metrics of their own, because at most {GROUPS_MAX} are exported.")
-LEADERLESS: Final = Family("raftdeck_leaderless_groups", "gauge", "Groups that no answering node leads, including the omitted ones.")
+LEADERLESS: Final = Family("raftdeck_leaderless_groups", "gauge", "Groups without a known leader, including the omitted ones.")
 FAULTS: Final = Family("raftdeck_faults", "gauge", "Injected faults that are active.")
 STOPPED: Final = Family("raftdeck_dlog_stopped_partitions", "gauge", "Partitions of distributed logs that do not accept records now.")
 SYNCS: Final = Family("raftdeck_wal_sync_duration_seconds", "histogram", "Time of a write to Raft's log with its sync.")
@@ -81,6 +81,8 @@ def own_points(frame: ClusterFrame) -> Iterator[Point]:
     """Yield the metrics under raftdeck's names."""
     states = (x.snapshot.groups for x in frame.nodes if x.fresh and x.snapshot)
     led = {state.group for state in chain.from_iterable(states) if state.role == "leader"}
+    if any(part.is_overdue for part in frame.nodes):
+        led.update(filter(frame.leader, set(range(frame.groups)) - led))
     if has_roles(frame):
         yield Point(LEADERLESS, {}, frame.groups - len(led))
     yield Point(OMITTED, {}, max(0, frame.groups - GROUPS_MAX))

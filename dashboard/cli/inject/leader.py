@@ -10,8 +10,8 @@ from cluster.view.elections import explain, who_elected
 from cluster.view.frames import ClusterFrame
 from cluster.view.node_list import listed
 from cluster.view.parts import is_plain, leaders_line
-from cluster.view.signs import INFERRED, UNKNOWN, are_roles_inferred, has_roles
-from cluster.view.tables import leaders, leaders_table, lost_quorum
+from cluster.view.signs import INFERRED, UNKNOWN, are_roles_inferred, has_roles, why_leader_unknown
+from cluster.view.tables import leader_row, leaders, leaders_table, lost_quorum
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb, verb_group
 from dashboard.cli.common.options import cluster_option, group_option, json_option
@@ -45,9 +45,10 @@ def show(cluster: str | None, group: int, every: bool, as_json: bool) -> None:
     if found is None:
         raise CommandError(
             Exit.NO_QUORUM,
-            f"no node leads group {group}; wait with: raftdeck status --wait leader=1",
+            why_leader_unknown(frame, group)
+            or f"no node leads group {group}; wait with: raftdeck status --wait leader=1",
         )
-    figures = {name: frame.node(found).figure(name, group) for name in ("term", "commit")}
+    figures = {name: leader_row(frame, group)[name] for name in ("term", "commit")}
     if as_json:
         document = {"schema": "raftdeck.leader/1", "group": group, "leader": found}
         if are_roles_inferred(frame):
@@ -81,12 +82,15 @@ def _show_all(frame: ClusterFrame, as_json: bool) -> None:
         click.echo(leaders_table(frame))
         shares = (f"{frame.names(part.node)} {led.count(part.node)}" for part in listed(frame))
         note("leads: " + ", ".join(shares))
-    if missing := led.count(None):
+    unknown = [*filter(frame.is_leader_unknown, range(frame.groups))]
+    if missing := led.count(None) - len(unknown):
         raise CommandError(
             Exit.NO_QUORUM,
             f"{missing} of {frame.groups} groups have no leader; a group needs a majority of its"
             " nodes: raftdeck status",
         )
+    if unknown:
+        raise CommandError(Exit.NO_QUORUM, why_leader_unknown(frame, unknown[0]))
 
 
 leader.add_command(show)
@@ -125,7 +129,7 @@ def why(cluster: str | None, group: int, as_json: bool) -> None:
     for line in () if as_json else found.ballots:
         click.echo(f"  {line}")
     if found.leader is None:
-        lost = lost_quorum(frame)
+        lost = lost_quorum(frame) or why_leader_unknown(frame, group)
         raise CommandError(Exit.NO_QUORUM, lost or f"no node leads group {group} yet")
 
 

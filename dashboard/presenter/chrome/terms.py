@@ -57,7 +57,7 @@ _RAFT: Final = (
     Term("term", "a number that rises with each election", r"\bt\d+\b"),
     Term("election", "the nodes choose a leader, by the votes of a majority", r"\belected\b"),
     Term("vote", "each node has one in a term; a leader needs a majority", r"\bvoted\b"),
-    Term("1 of 2 votes", "a candidate has the first number, and needs the second", r"\d+ of \d+ votes|has \d+ votes?, needs"),
+    Term("1 of 2 votes", "a candidate has the first number, and needs the second", r"\d+ of \d+ votes|has \d+( votes?)?, needs"),
     Term("voters", "the nodes whose votes count"),
     Term("quorum", "the nodes that a decision needs: a majority of the voters"),
     Term("entry", "one item of the log, such as a client's write", r"(?i:\bentries\b)"),

@@ -21,5 +21,5 @@ def test_a_state_is_a_role_and_a_note(standing, role, note):
 
 
 def test_votes_are_told_in_as_many_words_as_fit():
-    texts = [votes_needed(1, 2, room) for room in (19, 18, 11)]
-    assert texts == ["has 1 vote, needs 2", "1 of 2 votes", "1 of 2"]
+    texts = [votes_needed(1, 2, room) for room in (19, 18, 13, 11)]
+    assert texts == ["has 1 vote, needs 2", "has 1, needs 2", "1 of 2 votes", "1 of 2"]

@@ -1,15 +1,22 @@
 """What the screens say about a late status, a returning node, prepared segments and stretched timeouts."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
+from cluster.gateways.metrics.families import LEADERLESS, own_points
 from cluster.system.exits import UsageError
 from cluster.view.expected_returns import parse_return
 from cluster.view.figures import amplification, figures_of, return_lines
+from cluster.view.knobs import Knobs, LoadFigures
 from cluster.view.narrator import narrate
-from cluster.view.returns import WayBack
-from cluster.view.tables import headline
+from cluster.view.obstacles import Obstacle
+from cluster.view.reads import read_lines
+from cluster.view.returns import WayBack, progress_text
+from cluster.view.tables import headline, leaders
+from dashboard.cli.main import main
+from dashboard.course.statements import corrections
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import Size, View
 from node.status.returns import ReturnPhase
@@ -55,6 +62,64 @@ def test_a_late_leader_is_no_outage_and_its_rates_are_unknown(late, leader):
     for text in (*told, headline(frame), *(line for _, line in narrate([frame]))):
         assert "NO LEADER" not in text.upper()
         assert "NO QUORUM" not in text.upper()
+
+
+def with_group(frame, node, **changes):
+    part = frame.node(node)
+    own = replace(part.snapshot, groups=(replace(part.group(), **changes),))
+    return replace(
+        frame, nodes=tuple(replace(x, snapshot=own) if x is part else x for x in frame.nodes)
+    )
+
+
+def test_a_late_leaders_commit_index_is_neither_a_goal_nor_shown():
+    frame = cluster((1,))
+    assert frame.caught_up() == ()
+    assert leaders(frame)[0]["commit"] == frame.node(2).figure("commit")
+
+
+def test_a_late_leader_counts_as_a_leader_in_the_metrics():
+    assert [x.value for x in own_points(cluster((1,))) if x.family is LEADERLESS] == [0]
+
+
+def test_a_late_leaders_word_on_a_lagging_node_counts_only_if_that_node_confirms_it():
+    frame = cluster((1,))
+    peers = tuple(replace(x, next=1) for x in frame.node(1).group().peers)
+    frame = with_group(with_group(frame, 1, peers=peers), 3, last=5)
+    assert [frame.obstacle(2), frame.obstacle(3)] == [None, Obstacle.FAR_BEHIND]
+
+
+def test_a_slide_is_not_corrected_from_late_statuses():
+    stated = ["n1 leads", "n2 is a follower", "n3 is down"]
+    assert corrections(stated, cluster((1, 2, 3))) == ["n3 runs"]
+
+
+@pytest.mark.parametrize("verb", ["show", "show --all", "why"])
+def test_the_leader_command_says_that_statuses_are_late(verb, monkeypatch, capsys):
+    attached = SimpleNamespace(frame=lambda: cluster((1, 2, 3)), messages=list)
+    monkeypatch.setattr("dashboard.cli.inject.leader.attach", lambda _: attached)
+    assert main(["leader", *verb.split()])
+    assert "is unknown, because the status of n1, n2, n3 is late" in capsys.readouterr().err
+
+
+def test_the_clients_latency_stays_while_the_leader_is_late():
+    frame = replace(
+        cluster((1,)), knobs=Knobs(load=True), load=LoadFigures(writes_per_s=80, p50_ms=3, p99_ms=9)
+    )
+    assert (figures_of(frame).p50_ms, figures_of(frame).p99_ms) == (3, 9)
+
+
+def test_status_has_no_sum_of_reads_while_a_node_that_answered_some_is_late():
+    frame = cluster((1,))
+    parts = tuple(replace(x, rates=replace(x.rates, reads_per_s=10)) for x in frame.nodes)
+    assert read_lines(replace(frame, nodes=parts)) == []
+
+
+def test_a_narrow_row_tells_the_three_phases_of_a_snapshot_apart():
+    ways = (
+        replace(DONE, phase=f"{x} snapshot", share=0.45) for x in ("reading", "fetching", "loading")
+    )
+    assert [progress_text(x, 13) for x in ways] == ["reading 45%", "snapshot 45%", "loading 45%"]
 
 
 def test_a_late_follower_is_not_said_to_be_behind():

@@ -7,15 +7,18 @@ from tests.dashboard.rig import Rig
 
 
 @pytest.mark.long(1)
-def test_the_footer_offers_kill_and_restart_of_the_selected_node_and_its_keys_work():
+@pytest.mark.parametrize(
+    ("width", "offer"), [(80, "xk kill n2"), (100, "xk kill n2  xr restart n2")]
+)
+def test_the_footer_offers_kill_and_restart_of_the_selected_node_and_its_keys_work(width, offer):
     rig = Rig("minority", 3)
 
     async def story(app, _):
         await send(app, "l")
-        await until(app, "xk kill n2  xr restart n2")
+        await until(app, offer)
         await send(app, "j")
         assert "kill n" not in await until(app, "xr restart n3")
         await send(app, "xr")
         await until(app, lambda: rig.runner.did == [("start", "n3")])
 
-    run(story, rig, size=(100, 24))
+    run(story, rig, size=(width, 24))
