@@ -66,7 +66,8 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
     },
     "tune": {
         COMMON: "--load --sync --nodes --value-bytes --rate",
-        "The load": "--writers --load-type --partitions --write-quorum --copysets --coordinator",
+        "The load": "--writers --read-percent --read-mode --load-type --partitions --write-quorum --copysets --coordinator",
+        "Raft": "--heartbeat-ms --election-ms-min --election-ms-max --stretch --kept-bytes",
         "The disk": "--batch --wait-ms --sync-ms --compression --engine --power-loss --wal",
         "A sweep": "--sweep --rounds --svg",
         "Confirmations": "--unsafe --restart",
