@@ -318,7 +318,7 @@ def test_every_setting_is_an_option_of_a_verb():
         (["up", "-n", "16"], "nodes: expected an integer from 1 to 15, got 16"),
         (["up", "-n", "0"], "from 1 to 15"),
         (["up", "--name", "../x"], "cluster name"),
-        (["up", "--heartbeat-ms", "200"], "timers"),
+        (["up", "--heartbeat-ms", "200", "--election-ms-min", "150"], "timers"),
         (["up", "--segment-bytes", "1000"], "segment_bytes"),
         (["up", "--prepare", "hope"], "is not one of"),
         (["up", "--compression", "gzip"], "'none', 'lz4', 'zstd'"),
