@@ -256,9 +256,10 @@ class NodeProcess:
                 waiter.touched(("admin",))
             if clock.has_faults or faulty.latency_ns or uses != clients.passed_on + admin.uses:
                 uses, node.is_in_use = clients.passed_on + admin.uses, True
-            if received_at >= returns.look_at:
-                returns.before_turn(node, messages, clock.now_ns() - node.due_at)
-            node.turn(clock.now_ns(), messages, APPLY_SLICE_NS)
+            turn_at = clock.now_ns()  # a freeze may have come after `received_at`
+            if received_at >= returns.look_at or turn_at - clock.offset_ns >= returns.look_at:
+                returns.before_turn(node, messages, turn_at - node.due_at)
+            node.turn(turn_at, messages, APPLY_SLICE_NS)
             if returns.is_open:
                 returns.after_turn(node)
             if awaits_disk != node.awaits_disk:
