@@ -9,6 +9,9 @@ from typing import Final
 from cluster.supervisor.operations import Operation, Operations, sleep
 from cluster.view.frames import ClusterFrame, ProcessState
 
+Look = Callable[[int | None], Operation]
+"""Returns a frame, or raises `CommandError` if the sweep must stop. It gets the node that the sweep has frozen."""
+
 LOOK_S: Final = 0.02
 WAIT_S: Final = 5.0
 TIMEOUTS: Final = 4
@@ -22,18 +25,15 @@ def elections_per_min(frames: Sequence[ClusterFrame]) -> float | None:
     return round(max(0, _term(frames[-1]) - _term(frames[0])) * 60_000 / elapsed_ms, 1)
 
 
-def leaderless_ms(operations: Operations, shall_stop: Callable[[], bool]) -> Operation:
+def leaderless_ms(operations: Operations, look: Look) -> Operation:
     """Freeze the leader until another node leads. Return that time; None if no other node can, or does.
 
     A kill would not test the timers, because followers notice a closed connection at once.
+    If `look` raises an error, the leader is thawed.
     """
     deadline = time.monotonic() + WAIT_S + TIMEOUTS * operations.spec.timers.election_ms_max / 1000
-
-    def is_over() -> bool:
-        return shall_stop() or time.monotonic() > deadline
-
-    while not is_over():
-        frame: ClusterFrame = yield from operations.fresh_frame()
+    while time.monotonic() <= deadline:
+        frame: ClusterFrame = yield from look(None)
         running = {x.node for x in frame.nodes if x.process.state is ProcessState.RUNNING}
         if len(running.intersection(frame.voters())) <= frame.quorum():
             return None
@@ -41,7 +41,7 @@ def leaderless_ms(operations: Operations, shall_stop: Callable[[], bool]) -> Ope
             process, frozen_ms = operations.processes[leader], time.time() * 1000
             try:
                 yield from operations.pause(leader)
-                led_ms = yield from _until_led(operations, leader, _term(frame), is_over)
+                led_ms = yield from _until_led(look, leader, _term(frame), deadline)
             finally:
                 if process.alive:
                     process.thaw()
@@ -53,12 +53,10 @@ def leaderless_ms(operations: Operations, shall_stop: Callable[[], bool]) -> Ope
     return None
 
 
-def _until_led(
-    operations: Operations, old: int, term: int, is_over: Callable[[], bool]
-) -> Operation:
+def _until_led(look: Look, old: int, term: int, deadline: float) -> Operation:
     """Return when the next leader was elected, by its own report (Unix ms)."""
-    while not is_over():
-        frame: ClusterFrame = yield from operations.fresh_frame()
+    while time.monotonic() <= deadline:
+        frame: ClusterFrame = yield from look(old)
         for part in frame.nodes:
             row = part.group(0)
             if (

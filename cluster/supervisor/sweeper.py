@@ -191,7 +191,7 @@ class Sweeper:
         yield from self._tune({**timers._asdict(), "stretch": False, sweep.knob: value})
         knobs = replace(self._tuner.knobs, load=True)
         frames = yield from self._watch(knobs, SETTLE_S + LOAD_WINDOW_S)
-        gap_ms = yield from leaderless_ms(self._operations, lambda: self._shall_stop)
+        gap_ms = yield from leaderless_ms(self._operations, lambda node: self._look(knobs, node))
         yield from self._look(knobs)
         turn = _turn_of(value, frames)
         return replace(turn, leaderless_ms=gap_ms, elections_per_min=elections_per_min(frames))
@@ -236,7 +236,7 @@ class Sweeper:
             frames.append((yield from self._look(knobs)))
         return frames
 
-    def _look(self, knobs: Knobs) -> Operation:
+    def _look(self, knobs: Knobs, frozen: int | None = None) -> Operation:
         """Return a frame. Raises `CommandError` if something else than the sweep has changed the cluster."""
         frame = yield from self._operations.fresh_frame()
         if self._shall_stop:
@@ -245,7 +245,8 @@ class Sweeper:
             raise OperationFailedError(f"the load has stopped: {frame.load.problem}")
         if change := describe_change(knobs, self._tuner.knobs):
             raise OperationFailedError(f"the cluster was changed meanwhile ({change})")
-        if changed := _troubles(frame) ^ self._troubles:
+        own = {f"{frame.names(frozen)} {ProcessState.FROZEN.value}"} if frozen else set()
+        if changed := _troubles(frame) ^ (self._troubles | own):
             raise OperationFailedError(f"a fault began or ended ({min(changed)})")
         return frame
 

@@ -88,3 +88,11 @@ def test_a_sweep_of_the_timeout_measures_failovers_and_restores_all_timers(clust
     assert all(turn.prepared_mb_per_s is not None for turn in sweep.turns)
     assert cluster.tune() == before
     assert {part.process.state for part in cluster.frame().nodes} == {ProcessState.RUNNING}
+
+
+def test_resuming_the_leader_that_a_sweep_has_frozen_stops_the_sweep(cluster):
+    cluster.tune(rate=10)
+    cluster.start_sweep("election_ms_min", [60_000, 500], rounds=1)
+    cluster.wait_for(lambda x: any(n.process.state is ProcessState.FROZEN for n in x.nodes), 90)
+    cluster.node.resume("all")
+    assert "a fault began or ended" in cluster.wait_for(lambda x: x.sweep.problem, 60).sweep.problem
