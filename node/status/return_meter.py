@@ -258,6 +258,8 @@ class ReturnMeter:
             size = runtime.bytes_applied - group.bytes
             group.entries, group.bytes = runtime.entries_applied, runtime.bytes_applied
             fetched = min(count, max(0, runtime.applied - group.own))
+            if runtime.core.leadership is not None:  # it writes new entries itself
+                fetched = 0
             parts = {returns.FETCHING_ENTRIES: fetched, returns.REPLAYING_WAL: count - fetched}
             for phase, entries in parts.items():
                 self._entries[phase] += entries

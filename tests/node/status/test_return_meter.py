@@ -74,6 +74,10 @@ def test_a_restarted_node_waits_replays_and_fetches_and_its_phases_add_up(cluste
     assert sum(phase.ns for phase in report.phases) == node.ended_at - report.began_ns
 
 
+def test_a_node_that_becomes_the_leader_has_fetched_nothing(cluster):
+    assert returns.FETCHING_ENTRIES not in cluster[1].entries()
+
+
 def test_a_node_that_was_cut_off_returns_once(cluster):
     cluster.cut = {3}
     write(cluster, 5)
