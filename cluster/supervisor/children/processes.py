@@ -306,9 +306,10 @@ class NodeProcess:
             return self._state  # if the process has ended, `reap` will tell how
         frozen, self._cpu_percent, self._rss_bytes = usage
         frozen &= self._freeze_asked or not self._held_back
+        is_dying = self._intent == "kill" and not self._thaw_asked  # SIGKILL wakes a frozen process
         if frozen and self._state is ProcessState.RUNNING:
             self._become(ProcessState.FROZEN, "user" if self._freeze_asked else "system")
-        elif not frozen and self._state is ProcessState.FROZEN:
+        elif not (frozen or is_dying) and self._state is ProcessState.FROZEN:
             self._become(ProcessState.RUNNING, "user" if self._thaw_asked else "system")
             self._thaw_asked = False
         return self._state
