@@ -49,6 +49,11 @@ def _reported_reads(frame: ClusterFrame) -> Reads:
     )
 
 
+def _ms(value: float) -> str:
+    """Round as for writes. A read can also take less than 0.1 ms."""
+    return f"{value:.{2 if value < 1 else 1 if value < 99.95 else 0}f}"
+
+
 def read_lines(frame: ClusterFrame) -> list[str]:
     """Return the line of `status` about reads, if there are any."""
     now, load = reads_of(frame), reading_load(frame)
@@ -56,7 +61,7 @@ def read_lines(frame: ClusterFrame) -> list[str]:
         return []
     line = f"reads: {now.reads_per_s:,.0f}/s"
     if now.read_p50_ms is not None:
-        line += f"; at the {'client' if load else 'node'}, median {now.read_p50_ms:.2f} ms, p99 {now.read_p99_ms:.2f} ms"
+        line += f"; at the {'client' if load else 'node'}, median {_ms(now.read_p50_ms)} ms, p99 {_ms(now.read_p99_ms or 0)} ms"
     return [
         f"{line}; {load.stale:,} of the load's {load.reads:,} answers were stale" if load else line
     ]

@@ -12,7 +12,7 @@ import click
 from cluster.knobs.sweeps import SweepPlan
 from cluster.local import LocalCluster
 from cluster.system.exits import OperationFailedError
-from cluster.view.sweeps import FIGURE_NAMES, Sweep
+from cluster.view.sweeps import FIGURE_NAMES, Sweep, SweepTurn
 from dashboard.cli.common.output import file_errors, note, print_json
 
 _COLUMNS: Final = {
@@ -49,10 +49,7 @@ def run_sweep(
         known = len(seen[-1].turns) if seen else 0
         for number, turn in enumerate(sweep.turns[known:], known + 1):
             value = f"{plan.knob.label} {plan.knob.show(turn.value)}"
-            rates = f"{turn.writes_per_s:,.0f} writes/s"
-            if turn.reads_per_s is not None:
-                rates += f", {turn.reads_per_s:,.0f} reads/s"
-            note(f"turn {number} of {sweep.turns_planned}, {value}: {rates}")
+            note(f"turn {number} of {sweep.turns_planned}, {value}: {turn_text(turn)}")
         seen.append(sweep)
 
     hang_up = signal.getsignal(signal.SIGHUP)
@@ -80,6 +77,18 @@ def _show(sweep: Sweep, svg: Path | None, *, as_json: bool) -> None:
         with file_errors(svg):
             svg.write_text(sweep_svg(sweep), "utf-8")
         note(f"wrote {svg}")
+
+
+def turn_text(turn: SweepTurn) -> str:
+    """Return the main figures that a turn has measured."""
+    figures = (
+        ("{:,.0f} ms without a leader", turn.leaderless_ms),
+        ("{:,.0f} needless elections/min", turn.elections_per_min),
+        ("{:,.0f} writes/s", turn.writes_per_s),
+        ("{:,.0f} reads/s", turn.reads_per_s),
+        ("{:,.1f} stale answers/s", turn.stale_per_s),
+    )
+    return ", ".join(form.format(value) for form, value in figures if value is not None)
 
 
 def _lines(sweep: Sweep) -> list[str]:

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from cluster.view.knobs import Knobs, LoadFigures
 from cluster.view.sweeps import Sweep, SweepTurn
+from dashboard.cli.inject.sweep import turn_text
 from tests.dashboard.screen.lab_frames import screen
 
 
@@ -50,3 +51,21 @@ def test_a_sweep_of_a_timer_has_the_time_without_a_leader_beside_the_elections(r
     )
     rig.press("K")
     assert "10 ms 120 400" in " ".join(screen(rig).split())
+    assert "one election in a 3 s turn is about 20/min" in screen(rig, (80, 24))
+    assert turn_text(turn) == "120 ms without a leader, 400 needless elections/min, 1 writes/s"
+
+
+def test_a_sweep_of_the_read_mode_shows_what_the_fast_mode_costs(rig):
+    turn = SweepTurn(value="stale", writes_per_s=1, reads_per_s=90, read_p50_ms=2, stale_per_s=12)
+    knobs, values = Knobs(read_percent=50), ("linearizable", "stale")
+    show(
+        rig,
+        sweep=Sweep(
+            number=1, knob="read_mode", values=values, rounds=1, knobs=knobs, turns=(turn,)
+        ),
+    )
+    rig.press("K")
+    text = " ".join(screen(rig, (80, 24)).split())
+    assert "linearizable – –" in text
+    assert "stale: 12.0 stale answers/s" in text
+    assert turn_text(turn) == "1 writes/s, 90 reads/s, 12.0 stale answers/s"

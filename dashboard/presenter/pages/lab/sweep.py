@@ -100,14 +100,20 @@ def sweep_rows(sweep: Sweep, view: View, size: Size) -> tuple[Row, ...]:
     at = swept_figure(sweep, view)
     figure, curve, cells = ALL_FIGURES[at], sweep.curve(FIGURE_NAMES[at]), cells_of(sweep, at)
     inner, width = size.width - 2, max(len(_label(sweep)), *(len(x.value) for x in cells))
-    width = min(width, max(1, inner - 35))
+    room = inner - 18  # for the value and its spread
+    wide = min(17, max(room - width, *(len(x.spread) + 1 for x in cells)))
+    width = min(width, max(1, room - wide))
     rows: list[Row] = [((f" {clip(_label(sweep), width):<{width}} {'median':>7}  spread", "dim"),)]
     for x in cells:
         value = f" {clip(x.value, width):<{width}} "
-        rows.append(((value, "text"), (f"{x.median:>7}", "strong"), (f"  {x.spread:<17}", "text"), x.verdict))  # fmt: skip
+        rows.append(((value, "text"), (f"{x.median:>7}", "strong"), (f"  {x.spread:<{wide}}", "text"), x.verdict))  # fmt: skip
     differences = [x.difference for x in curve if x.difference]
     if at in OF_TIMERS:
         rows, differences = _trade_rows(sweep), []
+    for x, (_, stale, _) in zip(cells, sweep.curve("stale_per_s"), strict=True):
+        if at in OF_READS and stale and stale.high:
+            rate = number(stale.median) if stale.median else f"up to {number(stale.high)}"
+            rows.append(((f" {x.value}: {rate} stale answers/s", "warn"),))
     if (note := caveat(differences, sweep.machine))[0]:
         rows.append(((" ", "text"), note))
     if sweep.problem:
