@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from math import inf
 from typing import Any, Final
 
 import msgspec
@@ -38,6 +39,9 @@ from node.raft.progress import ProgressState
 from node.raft.quorum import quorum_size
 from node.status.metrics import GroupSnapshot
 
+LATE_MS_MAX: Final = 30_000
+UNANSWERED_MS_MAX: Final = 10_000
+"""The lower limit for a late status while the cluster's own load reports that it gets no answers."""
 FRAME_SCHEMA: Final = "raftdeck.frame/1"
 LOST_MS: Final = 9_000
 """If no fault explains a node's silence, it has failed only after this time: the session of a Kafka broker."""
@@ -173,7 +177,7 @@ class ClusterFrame:
         """Return the running nodes whose status is overdue, without evidence that they have stopped working.
 
         A leader or a candidate asks all nodes. If it reports and has links to a node that nobody hears, that node is
-        silent, and not late.
+        silent, and not late. So is one that nobody hears for too long, because all nodes may hang.
         """
         if not (overdue := [part for part in self.nodes if part.is_overdue]):
             return ()
@@ -181,7 +185,17 @@ class ClusterFrame:
         askers = [node for node, state in states if state and state.role != "follower"]
         nodes, cut = tuple(part.node for part in self.nodes), self._cut_links()
         asked = {node for asker in askers for node in _linked(asker, nodes, cut)}
-        return tuple(x.node for x in overdue if x.node not in asked or self._is_at_work(x))
+        limit_ms = self._late_ms_max()
+        return tuple(
+            x.node
+            for x in overdue
+            if self._is_at_work(x) or (x.node not in asked and (x.snapshot_age_ms or 0) <= limit_ms)
+        )
+
+    def _late_ms_max(self) -> float:
+        if self.load is None or not self.load.writers:  # it is off, or has not reported lately
+            return LATE_MS_MAX
+        return inf if self.load.writes_per_s or self.load.reads_per_s else UNANSWERED_MS_MAX
 
     def is_leader_unknown(self, group: int = 0) -> bool:
         """Tell whether no `leader` is known, but a `late` node may lead a quorum."""

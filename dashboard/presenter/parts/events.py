@@ -78,7 +78,8 @@ def event_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
 def news_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     """Return the last events as short sentences, in a box of exactly `size`.
 
-    Refused votes are left out once their election is decided. A list, a filter or a lesson gets all details.
+    Refused votes are left out once their election is decided, and a node's health during a return once that has ended.
+    A list, a filter or a lesson gets all details.
     """
     if view.chosen is not None or view.filter or view.slide or not picture.events:
         return event_rows(picture, view, size)
@@ -88,13 +89,23 @@ def news_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     for event in reversed(picture.events):
         if event.kind == "leader":
             decided.add(event.group or 0)
-        elif event.kind == "refused" and (event.group or 0) in decided:
+        is_decided = event.kind == "refused" and (event.group or 0) in decided
+        if is_decided or _is_of_finished_return(event, picture):
             continue
         more = _sentence(event, picture, size.width - 3)
         if rows and len(rows) + len(more) > room:
             break
         rows[:0] = more
     return box([("Events", "title")], rows, size.width, size.height, "v: details")
+
+
+def _is_of_finished_return(event: Event, picture: Picture) -> bool:
+    if (frame := picture.frame) is None or event.kind not in ("hindered", "healed"):
+        return False
+    way = next((part.way_back for part in frame.nodes if part.node == event.node), None)
+    if way is None or not way.is_over or frame.obstacle(way.node):
+        return False
+    return 0 <= event.unix_ms - way.began_unix_ms <= 1000 * way.seconds + STEP_SLACK_MS
 
 
 def _sentence(event: Event, picture: Picture, width: int) -> list[Row]:

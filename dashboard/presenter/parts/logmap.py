@@ -118,8 +118,11 @@ def _next_step(step: int) -> int:
 
 def _ruler(scale: _Scale, inner: int) -> Row:
     left, right = count(scale.first), count(scale.last_of(scale.cells - 1))
-    line = left.ljust(scale.cells - len(right)) + right if scale.cells > 24 else right
-    return fit([(" index ", "dim"), (line[: scale.cells], "dim")], inner)
+    line = left.ljust(scale.cells - len(right)) + right
+    if scale.cells <= 24:
+        line = f"{left} … {right}"
+        line = line if len(line) <= inner - NAME_CELLS else f"… {right}"
+    return fit([(" index ", "dim"), (line, "dim")], inner)
 
 
 def _log(

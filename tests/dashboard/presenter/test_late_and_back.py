@@ -1,11 +1,13 @@
 """What the screens say about a late status, a returning node, prepared segments and stretched timeouts."""
 
+import re
 from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
 
 from cluster.gateways.metrics.families import LEADERLESS, own_points
+from cluster.supervisor.events import EventLog
 from cluster.system.exits import UsageError
 from cluster.view.expected_returns import parse_return
 from cluster.view.figures import amplification, figures_of, return_lines
@@ -17,6 +19,7 @@ from cluster.view.returns import WayBack, progress_text
 from cluster.view.tables import headline, leaders
 from dashboard.cli.main import main
 from dashboard.course.statements import corrections
+from dashboard.presenter.parts.logmap import log_rows
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import Size, View
 from node.status.returns import ReturnPhase
@@ -120,6 +123,35 @@ def test_a_narrow_row_tells_the_three_phases_of_a_snapshot_apart():
         replace(DONE, phase=f"{x} snapshot", share=0.45) for x in ("reading", "fetching", "loading")
     )
     assert [progress_text(x, 13) for x in ways] == ["reading 45%", "snapshot 45%", "loading 45%"]
+
+
+@pytest.mark.parametrize(
+    ("age_s", "load", "is_outage"),
+    [
+        (5, LoadFigures(writers=8), False),
+        (15, LoadFigures(), False),
+        (15, LoadFigures(writers=8), True),
+        (45, LoadFigures(), True),
+        (45, LoadFigures(writers=8, writes_per_s=80), False),
+    ],
+)
+def test_nodes_that_all_hang_become_an_outage_unless_the_load_gets_answers(age_s, load, is_outage):
+    parts = tuple(replace(x, snapshot_age_ms=1000 * age_s) for x in cluster().nodes)
+    frame = replace(cluster(), nodes=parts, load=load, knobs=Knobs(load=True))
+    assert ("NO QUORUM" in headline(frame)) == is_outage
+
+
+@pytest.mark.parametrize("phase", ["", "fetching entries"])
+def test_the_first_screen_drops_the_warnings_of_a_return_when_it_has_ended(phase):
+    (log := EventLog()).add("hindered", "n3 is not healthy", cause="system", node=3)
+    events = (replace(log.since(0)[0], unix_ms=START_MS + 200),)
+    frame = with_third(cluster(), way_back=replace(DONE, phase=phase)).with_events(events)
+    assert ("n3 is not healthy" in words(frame)) == bool(phase)
+
+
+def test_a_narrow_map_of_the_logs_names_both_ends_of_its_axis():
+    text = screen_text(log_rows(picture_of([cluster()]), View(), Size(40, 6)))
+    assert re.search(r"index [\d,]+ … [\d,]+", text)
 
 
 def test_a_late_follower_is_not_said_to_be_behind():
