@@ -15,6 +15,8 @@ from cluster.check.history import History, Status
 from cluster.check.judge import Judgement
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.system.text import printable
+from cluster.view.expected_returns import RETURN_OF
+from cluster.view.returns import outcome_text
 
 TEST_SCHEMA: Final = "raftdeck.test/1"
 _OF_PROGRAM: Final = (Topic.PROTOCOL, Topic.CRASH)
@@ -81,9 +83,13 @@ def as_text(result: _Run) -> str:
 
 
 def statement(result: _Run) -> list[str]:
-    """Return what the run has exercised, and with which arguments of its server."""
+    """Return what the run has exercised, the returns if it expects one, and with which arguments of its server."""
     lines = result.coverage.lines() if result.coverage else []
-    arguments = shlex.join(result.evidence.arguments)
+    evidence = result.evidence
+    if any(step.expect.startswith(RETURN_OF) for step in evidence.scenario.step):
+        newest = {way.node: way for way in evidence.returns}
+        lines += [f"{evidence.names(node)} {outcome_text(way)}" for node, way in newest.items()]
+    arguments = shlex.join(evidence.arguments)
     return [*lines, f"with: {arguments}"] if arguments else lines
 
 

@@ -116,5 +116,6 @@ def test_a_scenario_expects_a_return_and_its_report_has_the_phases(tmp_path):
     (results,) = tmp_path.rglob("results.json")
     document = json.loads(results.read_text())
     assert document["verdict"] == "pass"
+    assert any(line.startswith("n3 caught up in") for line in document["statement"])
     assert any(way["node"] == 3 and way["entries"] for way in document["returns"])
     assert "fetching entries" in results.with_name("report.html").read_text()
