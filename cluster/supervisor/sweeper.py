@@ -38,6 +38,7 @@ SETTLE_S: Final = 1.0
 SETTLE_S_MAX: Final = 10.0
 """A turn also waits for one latency, so that writes from before the change are not counted."""
 WRITES_TIMEOUT_S: Final = 60.0
+TIMERS_TIMEOUT_S: Final = 60.0
 RESTORE_TIMEOUT_S: Final = 60.0
 """For this long, a setting that cannot return is tried again each second."""
 LOOK_S: Final = 0.25
@@ -164,7 +165,17 @@ class Sweeper:
             {*processes},
             {"options": changes, "unsafe": True, "restart": True, "step": SWEEP_STEP},
         )
-        yield from self._tuner.apply(args)
+        # Nodes that a very short timeout keeps busy with elections answer late.
+        has_timers = any(KNOBS[name].part == "timers" for name in changes)
+        deadline = time.monotonic() + TIMERS_TIMEOUT_S
+        while True:
+            try:
+                yield from self._tuner.apply(args)
+                break
+            except UnavailableError:
+                if not has_timers or self._shall_stop or time.monotonic() > deadline:
+                    raise
+            yield
         if "nodes" in changes:
             self._added |= processes.keys() - before
         # Otherwise each sweep of the nodes would leave a gigabyte that belongs to nobody.

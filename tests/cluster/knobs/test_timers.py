@@ -1,12 +1,15 @@
 """Settings that were not given follow those that were."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from cluster.knobs.nodes import changed, changes_to
 from cluster.knobs.table import KNOBS, read_changes
 from cluster.knobs.timers import timers_of, with_fitting_timers
 from cluster.spec import ClusterSpec
-from cluster.system.exits import UsageError
+from cluster.supervisor.sweeper import Sweeper
+from cluster.system.exits import UnavailableError, UsageError
 from cluster.view.knobs import Knobs
 from dashboard.cli.everyday.up import replaced_policy
 from wal import SyncPolicy
@@ -41,6 +44,20 @@ def test_a_new_cluster_keeps_the_default_timers_that_fit():
 def test_no_step_of_the_heartbeat_changes_the_default_timeouts():
     for step in KNOBS["heartbeat_ms"].steps:
         assert turned(Knobs(), heartbeat_ms=step) == Knobs(heartbeat_ms=step)
+
+
+def test_a_sweep_repeats_a_change_of_timers_that_busy_nodes_have_not_answered():
+    asked = []
+
+    def apply(args):
+        asked.append(args["options"])
+        if len(asked) == 1:
+            raise UnavailableError("no answer from n1")
+        yield
+
+    sweeper = Sweeper(SimpleNamespace(processes={}), SimpleNamespace(apply=apply))
+    list(sweeper._tune({"election_ms_min": 30}))
+    assert asked == [{"election_ms_min": 30}] * 2
 
 
 def test_turning_the_timeout_down_and_up_restores_the_heartbeat():
