@@ -96,6 +96,7 @@ def absence(lab: Lab, writes: int) -> Iterator[str]:
     timeouts = (x.snapshot.election_timeout_max_ns // 10**6 for x in frame.nodes if x.snapshot)
     end_ms = frame.unix_ms + 2.5 * max([STRETCHED_MS_MAX, *timeouts])
     lab.cluster.tune(load=True)
+    yield f"the load makes {writes:,} writes without {name} …"
     while _acked(frame) < goal or frame.unix_ms < end_ms:  # however slow the machine is
         frame = _with_more_writes(lab, frame)
     lab.cluster.tune(load=False)

@@ -204,6 +204,8 @@ def load(path: Path) -> Lesson:
     except (OSError, ValueError, msgspec.ValidationError) as error:
         why = re.sub(r"\$\.step\[(\d+)\]\.?", lambda at: f"step {int(at[1]) + 1} ", str(error))
         why = why.replace("$.", "").replace("`", "").strip()
+        if why.endswith(("required field production", "required field exercise")):
+            why += '; a lesson ends with two texts: production = "What real systems do." and exercise = "A task."'
         raise CommandError(Exit.USAGE, f"{path}: {why}") from None
     return lesson.alone(path.part_name) if isinstance(path, PartPath) else lesson
 

@@ -216,7 +216,9 @@ class _Run:
             return
         lab.is_used = True
         for line in step.before:
-            audience.progress(line if self.lesson.unknown_after(number) is None else "working …")
+            audience.progress(
+                f"preparing: {line}" if self.lesson.unknown_after(number) is None else "working …"
+            )
             lab.must(line)
 
     def _step(self, number: int) -> None:

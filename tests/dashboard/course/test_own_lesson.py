@@ -117,6 +117,11 @@ def test_a_command_that_can_work_is_accepted_and_not_run(line, capsys):
     assert capsys.readouterr() == ("", "")
 
 
+def test_a_missing_closing_text_is_explained(tmp_path):
+    with pytest.raises(CommandError, match="ends with two texts: production = "):
+        load(written(tmp_path, LESSON.replace('production = "P"', "")))
+
+
 def test_a_wrong_replay_is_only_a_warning(capsys):
     check(replay=("node kil n1",))
     assert "WARNING: f: step 1: replay" in capsys.readouterr().err

@@ -293,6 +293,8 @@ def listed(frame: ClusterFrame | None, changes: Sequence[Change]) -> tuple[int, 
 
 def suited(turned: list[str]) -> int:
     """Return the place in `FIGURES` that shows best what the knobs with these labels do."""
+    if len(turned) > 1 and not _READ_KNOBS.isdisjoint(turned):
+        return OF_READS[1]
     return next((at for name, at in _CHARTED.items() if turned == [KNOBS[name].label]), 0)
 
 

@@ -135,7 +135,10 @@ def explanation(frame: ClusterFrame, name: str) -> Span:
 def _visible(frame: ClusterFrame | None, view: View, size: Size) -> tuple[str, ...]:
     lines = _lines(frame) if size.height >= _TITLED_FROM else controls(frame)
     room = max(0, size.height - 2)
-    first = max(0, lines.index(selected(frame, view)) + 1 - room)
+    name, sweep = selected(frame, view), frame.sweep if frame else None
+    if name == lines[0] and sweep and sweep.state == "measuring" and sweep.knob in lines:
+        name = sweep.knob  # a lesson or a command began the sweep, and the cursor has not moved
+    first = max(0, lines.index(name) + 1 - room)
     return lines[first : first + room]
 
 
