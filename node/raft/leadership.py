@@ -400,6 +400,16 @@ class Leadership:
         head = self._head(peer)
         self._outbox.send_now.append(Append(*head, prev_index, prev_term, commit, batches))
 
+    @property
+    def keeps_snapshot(self) -> bool:
+        """Whether the next snapshot should wait, because a follower that answers is fetching the present one.
+
+        With a lowered `silent_bytes_max`, snapshots can follow each other faster than a follower fetches them.
+        """
+        return self._config.silent_bytes_max < self._config.hold_bytes_max and any(
+            its.offered and (its.active or its.was_alive) for its in self.progress.values()
+        )
+
     def releasable(self, own: Index) -> Index:
         """Return the index up to which no voter needs the log. `own` is committed and stored by us."""
         # Our own disk counts too: a leader may commit entries that only the others have stored.

@@ -377,7 +377,10 @@ class Compactor:
         state_bytes = group.machine.state_bytes
         if self._shortage.wants_snapshot(group):
             return True
-        return grown >= min(policy.log_bytes(state_bytes), state_bytes + self._share_bytes)
+        log_bytes = policy.log_bytes(state_bytes)
+        if core.leadership is not None and core.leadership.keeps_snapshot:
+            log_bytes = max(log_bytes, core.config.hold_bytes_max)
+        return grown >= min(log_bytes, state_bytes + self._share_bytes)
 
     def _copy_slice(self) -> None:
         """Append the next slice of the first tail again."""

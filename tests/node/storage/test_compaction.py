@@ -76,10 +76,10 @@ def test_a_snapshot_waits_for_a_disk_that_has_space_for_it(
 ) -> None:
     """An attempt would take the last space from the logs, and fail."""
     monkeypatch.setattr("node.storage.compaction.SMALL_BYTES", 0)
-    follower.compactor._policy = replace(EAGER, log_bytes_min=NEVER)
+    follower.compactor.policy = replace(EAGER, log_bytes_min=NEVER)
     for seq in range(1, 21):
         follower.append(BUSY, 1, put_entry(1, seq, b"key %d" % (seq % 10), b"x" * 20_000))
-    follower.compactor._policy = EAGER
+    follower.compactor.policy = EAGER
     full = follower.disk.capacity = follower.disk.used() + 100_000
     follower.store._look_at = 0
     follower.append(BUSY, 1, b"")
@@ -119,11 +119,11 @@ def test_a_log_of_many_small_batches_is_released_in_slices(
 ) -> None:
     """A million batches would take half a second, and then the others elect a new leader."""
     monkeypatch.setattr("node.storage.compaction.RELEASED_BATCHES_MAX", 10)
-    follower.compactor._policy = replace(EAGER, log_bytes_min=NEVER)
+    follower.compactor.policy = replace(EAGER, log_bytes_min=NEVER)
     for _ in range(95):
         follower.append(BUSY, 1, put_entry(1, 1, b"k", b"x" * 1_000))
     log = follower.multi.groups[BUSY].core.log
-    follower.compactor._policy = replace(EAGER, trailing_bytes=0)
+    follower.compactor.policy = replace(EAGER, trailing_bytes=0)
     starts = [log.start.index]
     while starts[-1] < 96:
         follower.turn()
@@ -208,9 +208,9 @@ def test_a_tail_moves_in_slices_one_per_sync(
     for _ in range(10):
         follower.append(QUIET, 1, b"?" * 900)
     compaction = replace(EAGER, pinned_segments_max=NEVER)
-    follower.compactor._policy = compaction
+    follower.compactor.policy = compaction
     follower.keep_busy(6)
-    follower.compactor._policy = EAGER
+    follower.compactor.policy = EAGER
     sizes = []
     for _ in range(40):
         follower.turn()
@@ -234,13 +234,13 @@ def test_a_tail_that_is_cut_or_released_while_it_moves_ends_the_move(
         follower.append(QUIET, 1, b"?" * 900, release=index < 3)
     uncommitted = batch_of(1, 7, b"a", b"b", group=QUIET)
     follower.turn(Append(QUIET, LEADER, ME, Term(1), Index(6), Term(1), Index(6), (uncommitted,)))
-    follower.compactor._policy = replace(EAGER, pinned_segments_max=NEVER)
+    follower.compactor.policy = replace(EAGER, pinned_segments_max=NEVER)
     follower.keep_busy(6)
-    follower.compactor._policy = EAGER
+    follower.compactor.policy = EAGER
     follower.turn()
     assert follower.store.copying
     quiet = follower.multi.groups[QUIET]
-    follower.compactor._policy = replace(EAGER, trailing_bytes=0)
+    follower.compactor.policy = replace(EAGER, trailing_bytes=0)
     while not quiet.core.log.start.index:
         follower.turn()
     assert quiet.core.log.start.index == 3
@@ -254,9 +254,9 @@ def test_a_tail_that_is_cut_or_released_while_it_moves_ends_the_move(
 
 def test_nothing_is_copied_while_the_disk_is_full(follower: Follower) -> None:
     follower.append(QUIET, 1, SESSION)
-    follower.compactor._policy = replace(EAGER, pinned_segments_max=NEVER)
+    follower.compactor.policy = replace(EAGER, pinned_segments_max=NEVER)
     follower.keep_busy(6)
-    follower.compactor._policy = EAGER
+    follower.compactor.policy = EAGER
     follower.compactor._look()
     follower.disk.capacity = follower.disk.used()
     follower.store._look_at = 0

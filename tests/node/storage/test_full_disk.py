@@ -160,7 +160,7 @@ def test_logs_are_looked_at_as_fast_as_they_grow(house: House) -> None:
     for node in house.nodes.values():
         assert node.multi.compactor is not None
         node.multi.compactor._look_at = 1 << 62
-        node.multi.compactor._policy = replace(Tenant.compaction, look_ns=1 << 62)
+        node.multi.compactor.policy = replace(Tenant.compaction, look_ns=1 << 62)
     assert house.write(2 * CAPACITY), "the disk never fills up"
 
 

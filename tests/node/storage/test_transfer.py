@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+from dataclasses import replace
 from itertools import count
 from random import Random
 from unittest.mock import patch
@@ -104,6 +105,27 @@ def test_a_follower_that_was_away_too_long_gets_a_snapshot_and_then_the_log(stor
     story.beat(4)
     assert story.transfer.fetched == 1
     story.put(2)
+    story.check()
+
+
+def test_a_leader_that_keeps_little_log_keeps_the_snapshot_that_it_has_offered(
+    story: Story,
+) -> None:
+    """Otherwise a far node would find a newer one after each fetch, and never get entries."""
+    story.leave_behind()
+    story.leader.multi.change_timers(
+        lambda x: replace(x, hold_bytes_max=1 << 20, silent_bytes_max=0)
+    )
+    with patch.object(story.transfer, "step", return_value=[]):  # its requests are slow
+        story.beat(4)
+        assert story.transfer.fetch is not None
+        offered = story.leader.runtime.snapshot_index
+        story.put(40)
+        assert story.leader.runtime.snapshot_index == offered
+    story.beat(4)
+    story.put(1)
+    assert story.transfer.fetched == 1
+    assert story.leader.runtime.snapshot_index > offered
     story.check()
 
 
