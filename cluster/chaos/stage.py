@@ -41,6 +41,8 @@ from cluster.system.exits import (
 )
 from cluster.system.text import printable
 from cluster.view import elections
+from cluster.view.expected_returns import RETURN_OF
+from cluster.view.returns import outcome_text
 from cluster.view.tables import headline, lost_quorum
 from wal.common.system.clock import monotonic
 
@@ -117,7 +119,7 @@ class Stage(Player):
         step = Step(do=do, name=name, expect=expect)
         check_step(step, self._names.keys() - {""})
         self._steps += 1
-        playing = self.play_step(step, self._steps)
+        playing, began_ms = self.play_step(step, self._steps), time.time_ns() // 1_000_000
         try:
             while True:
                 next(playing)
@@ -126,8 +128,12 @@ class Stage(Player):
             if end.value is not None:
                 error = WaitTimeoutError if "=" in expect else OperationFailedError
                 raise error(end.value[1]) from None
-        if "=" in expect:
-            self.show(headline(self.cluster.frame()))
+        if "=" in expect or expect.startswith(RETURN_OF):
+            frame = self.cluster.frame()
+            for way in filter(None, (part.way_back for part in frame.nodes)):
+                if way.is_over and way.began_unix_ms >= began_ms:
+                    self.show(f"{frame.names(way.node)} {outcome_text(way)}")
+            self.show(headline(frame))
 
     def say(self, text: str) -> None:
         """Announce the next step, wait for the presenter, and mark the step in the dashboard's events."""

@@ -94,6 +94,7 @@ class Demo:
             checks=sorted(result.judgement.findings, key=lambda x: x not in result.evidence.found),
             notes=result.notes,
             returns=tuple(self.evidence.returns),
+            began_unix_ms=self.evidence.began_unix_ms,
         )
         with self.cluster.as_step("demo"):
             self.cluster.mark("everything was read back", summary.summary)

@@ -37,6 +37,8 @@ class DemoSummary:
     notes: Sequence[str] = ()
     """Both come from `cluster.chaos.judges`."""
     returns: Sequence[WayBack] = ()
+    began_unix_ms: int = 0
+    """The times of the faults count from here."""
 
     @property
     def verdict(self) -> Verdict:
@@ -115,7 +117,8 @@ class DemoSummary:
             time = "–" if fault.next_write_ms is None else f"{fault.next_write_ms:,.0f} ms"
             yield f"  {fault.at_s:5.1f} s  {fault.kind:<7}{fault.target:<12}{time:>10}"
         for place, way in enumerate(self.returns):
-            yield f"{'' if place else 'way back':<13}n{way.node} {outcome_text(way)}"
+            at_s = (way.began_unix_ms - self.began_unix_ms) / 1000
+            yield f"{'' if place else 'way back':<13}n{way.node} {outcome_text(way)} (from {at_s:.1f} s)"
         yield "node         lives    fsyncs   entries/fsync   WAL MB/s"
         for total in self.totals:
             row = self._node_row(total)
