@@ -17,7 +17,7 @@ POWER: Final = "power"
 _OF_RAFT: Final = (*READ_KNOBS, "kept_bytes")
 """They stand beside the timers, so that a small screen shows all knobs of writes without scrolling."""
 _TITLED_FROM: Final = 16
-"""A lower panel leaves out the titles of its sections."""
+"""A lower panel leaves out the titles of its sections. So does one that can then show all knobs."""
 
 
 def _sections(frame: ClusterFrame | None) -> dict[str, list[str]]:
@@ -133,8 +133,9 @@ def explanation(frame: ClusterFrame, name: str) -> Span:
 
 
 def _visible(frame: ClusterFrame | None, view: View, size: Size) -> tuple[str, ...]:
-    lines = _lines(frame) if size.height >= _TITLED_FROM else controls(frame)
-    room = max(0, size.height - 2)
+    lines, room = _lines(frame), max(0, size.height - 2)
+    if size.height < _TITLED_FROM or len(controls(frame)) <= room < len(lines):
+        lines = controls(frame)
     name, sweep = selected(frame, view), frame.sweep if frame else None
     if name == lines[0] and sweep and sweep.state == "measuring" and sweep.knob in lines:
         name = sweep.knob  # a lesson or a command began the sweep, and the cursor has not moved

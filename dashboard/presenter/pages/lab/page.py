@@ -80,7 +80,9 @@ def panel_size(size: Size, frame: ClusterFrame | None = None) -> Size:
     if size.width < knobs.WIDTH_MIN + _FIGURES_WIDTH_MIN:
         return Size(size.width, min(knobs.height_of(frame), max(3, height - len(FIGURES) - 4)))
     if (spare := height - knobs.height_of(frame)) + _SCROLLED_MAX >= _LOWER_ROWS[0]:
-        height -= min(spare + _SCROLLED_MAX, _LOWER_ROWS[-1])
+        below_all = height - len(knobs.controls(frame)) - 2  # the titles give way first
+        lower = below_all if below_all >= _LOWER_ROWS[0] else spare + _SCROLLED_MAX
+        height -= min(lower, _LOWER_ROWS[-1])
     return Size(knobs.WIDTH_MIN + 4 * (size.width >= 110), height)
 
 
