@@ -157,8 +157,11 @@ class DeckScreen(Screen[None], inherit_bindings=False):
                 ]
             )
         room, shown = self.app.size.width, []
-        in_tabs = {PAGES[name].opener.command for name in deck.tabs}  # so they can wait for room
-        for key in sorted(keys, key=lambda x: (x.command not in _ALWAYS, x.command in in_tabs)):
+        # These wait for room: the keys that the tabs name, and beside a shortcut the one that opens a node.
+        waiting = {PAGES[name].opener.command for name in deck.tabs}
+        if self._shortcuts and room < SHORTCUTS_FROM:
+            waiting |= {key.command for key in keys if key.names[0] == "enter"}
+        for key in sorted(keys, key=lambda x: (x.command not in _ALWAYS, x.command in waiting)):
             if (cells := len(key.labels[0] + self._word(key)) + 3) <= room:
                 room -= cells
                 shown.append(key)
