@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
-from typing import ClassVar, Final, Literal
+from typing import Any, ClassVar, Final, Literal
 
 from textual import events
 from textual.app import ComposeResult
@@ -122,14 +122,31 @@ class DeckScreen(Screen[None], inherit_bindings=False):
                 part = self.get_child_by_id(name)
                 part.display, part.styles.height = height > 0, height
         playing = view.mode, not view.speed, deck.tour and deck.tour.is_over
+        shortcuts = self._shortcuts
         self._shortcuts = (
             deck.part(Faults).shortcuts if view.page == "main" and not view.slide else ()
         )
-        state = view.page, deck.tabs, playing, deck.features, deck.kind, size.width, self._shortcuts
+        state = view.page, deck.tabs, playing, deck.features, deck.kind, size.width
         if state != self._bars_for:
             self._bars_for = state
             self._show_tabs(size.width)
             self.refresh_bindings()
+        elif self._shortcuts != shortcuts:
+            self._reword_footer()
+
+    def _reword_footer(self) -> None:
+        """Keep the footer's widgets if it keeps its keys. New ones would delay each move of the selection."""
+        words = {
+            x.binding.key_display: x.binding.description for x in self.active_bindings.values()
+        }
+        shown: list[Any] = list(self.get_child_by_id("footer").children)
+        if [getattr(key, "key_display", None) for key in shown] != list(words):
+            self.refresh_bindings()
+            return
+        for key, word in zip(shown, words.values(), strict=True):
+            if key.description != word:
+                key.refresh(layout=len(word) != len(key.description))
+                key.description = word
 
     def _show_tabs(self, width: int) -> None:
         shown = self._deck.tabs

@@ -22,3 +22,18 @@ def test_the_footer_offers_kill_and_restart_of_the_selected_node_and_its_keys_wo
         await until(app, lambda: rig.runner.did == [("start", "n3")])
 
     run(story, rig, size=(width, 24))
+
+
+@pytest.mark.long(1)
+def test_selecting_another_node_does_not_rebuild_the_footer():
+    async def story(app, _):
+        await send(app, "l")
+        await until(app, "xk kill n2")
+        rebuilt = []
+        app.screen.refresh_bindings = lambda: rebuilt.append(True)
+        await send(app, "k")
+        await until(app, lambda: app.screen.active_bindings["xk"].binding.description == "kill n1")
+        assert not rebuilt
+        await until(app, "xk kill n1  xr restart n1")
+
+    run(story, Rig("minority", 3), size=(120, 36))
