@@ -65,6 +65,7 @@ _TIME_BESIDE_FROM: Final = Size(116, 19)
 """From this size on, the chart leaves room for the panel of a write's time."""
 _LOWER_ROWS: Final = range(5, 11)
 """Possible heights of the nodes and the changes."""
+_THREE_CHANGES_ROWS: Final = 8
 _SCROLLED_MAX: Final = 6
 """So many knobs may scroll out of sight, to leave room for the nodes and the changes."""
 
@@ -81,7 +82,7 @@ def panel_size(size: Size, frame: ClusterFrame | None = None) -> Size:
         return Size(size.width, min(knobs.height_of(frame), max(3, height - len(FIGURES) - 4)))
     if (spare := height - knobs.height_of(frame)) + _SCROLLED_MAX >= _LOWER_ROWS[0]:
         below_all = height - len(knobs.controls(frame)) - 2  # the titles give way first
-        lower = below_all if below_all >= _LOWER_ROWS[0] else spare + _SCROLLED_MAX
+        lower = max(below_all, min(spare + _SCROLLED_MAX, _THREE_CHANGES_ROWS))
         height -= min(lower, _LOWER_ROWS[-1])
     return Size(knobs.WIDTH_MIN + 4 * (size.width >= 110), height)
 
