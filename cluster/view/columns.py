@@ -71,6 +71,10 @@ def role_notes(frame: ClusterFrame, group: int, standing: Mapping[int, Standing]
         if own.leader(group)
         for node in set(own.deciding(group)) - set(own.present(group))
     }
+    if not any(
+        fault.links for fault in frame.faults
+    ):  # the leader's status can be older than a return
+        cut_off -= {part.node for part in frame.nodes if part.returning}
     return {
         node: "cut off" if node in cut_off and one in _UNEXPLAINED else one.note
         for node, one in standing.items()

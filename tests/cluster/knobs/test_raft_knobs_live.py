@@ -30,6 +30,7 @@ def test_a_node_that_misses_more_than_the_kept_log_fetches_a_snapshot(cluster):
     cluster.wait_for(
         lambda x: all((row := x.node(n).group(0)) and row.start > 100 for n in (1, 2)), 90
     )
+    cluster.tune(load=False)  # or n3 could fall behind again, which would be another return
     cluster.node.start("n3")
     frame = cluster.wait_for(lambda x: (way := x.node(3).way_back) and way.is_over, 90)
     assert frame.node(3).way_back.snapshot_bytes

@@ -7,7 +7,7 @@ from cluster.supervisor.main import LOOK_NS_WATCHED, Supervisor
 
 
 def test_the_cpu_time_of_the_start_is_no_cost_of_the_first_frame(monkeypatch):
-    supervisor = Mock(_processes={}, _spent_s=0.0)
+    supervisor = Mock(_processes={}, _spent_s=0.0, _messages=Mock(is_watched=False))
     supervisor._turn = lambda: Supervisor._ask(supervisor) or True
     monkeypatch.setattr(time, "thread_time", lambda: 1.0)  # a second of imports
     Supervisor.run(supervisor)

@@ -173,6 +173,17 @@ def test_a_returning_node_has_its_phase_progress_and_rate_in_its_row(size):
     )
 
 
+def test_a_returning_node_that_the_leader_has_not_reported_yet_is_not_cut_off():
+    frame = cluster()
+    leader = node_of(1, 3, 5_000, role="leader", leader=1, silent={3})
+    young = replace(frame.node(3).snapshot, uptime_ns=300_000_000)
+    frame = with_third(replace(frame, nodes=(leader, *frame.nodes[1:])), snapshot=young)
+    assert "cut off" in words(frame)
+    assert "cut off" not in words(
+        with_third(frame, way_back=replace(DONE, phase="fetching snapshot"))
+    )
+
+
 def test_a_node_that_fetches_a_snapshot_is_not_called_stuck():
     frame = with_third(cluster(), way_back=replace(DONE, phase="fetching snapshot"), stuck=(0,))
     assert "1 CATCHING UP" in words(frame)
