@@ -38,6 +38,7 @@ from cluster.system.names import NUMBERED, NodeNames
 from cluster.system.parts import Part, describe_sizes
 from cluster.system.paths import SPEC_FILE, check_name
 from node.config import ConfigError, EntryOption, NodeConfig, NodeSettings, policy_from
+from node.hardware import notation
 from wal.arguments import expand_home
 from wal.common import extras
 from wal.policy import SyncPolicy
@@ -274,8 +275,9 @@ class ClusterSpec(NodeSettings):
         for name in ("parts", "declared"):
             if not document[name]:  # earlier releases refuse this key, and such a recipe
                 del document[name]
-        if not self.kind_name:
-            del document["kind_name"]
+        for name in ("kind_name", *notation.SETTINGS):
+            if not document[name]:
+                del document[name]
         for service, port in SERVICE_PORTS.items():  # earlier releases refuse these keys
             for name, default in ((service, False), (f"{service}_port", port)):
                 if document[name] == default:

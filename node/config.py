@@ -23,6 +23,8 @@ from pathlib import Path
 from typing import Any, Final, Literal, NamedTuple, get_args
 
 from node.exits import NodeExit, StartError
+from node.hardware import notation
+from node.hardware.machines import Hardware
 from node.limits import HISTORY_BYTES_MAX, LOG_QUEUE_BYTES_MIN, PARTITIONS_MAX
 from node.system.lane_paths import LANES as LANES  # noqa: PLC0414 - re-export
 from node.system.lane_paths import Lane as Lane  # noqa: PLC0414 - re-export
@@ -216,6 +218,16 @@ class NodeSettings:
     """The name of the real server that the nodes run. It is only a label: the recipe is never a setting."""
     kind_name: str = ""
     """The name of a kind of node that does not come with raftdeck (docs/contributing/add-a-kind.md)."""
+    disk: str = _setting("", "Each node's emulated disk: rate, operations and sync time, as in 10MB/s,500iops,2ms.", "DISK")  # fmt: skip
+    nic: str = _setting("", "Each node's emulated network card, as in 2MB/s or 100Mbit/s.", "RATE")
+    regions: str = _setting("", "Where the nodes are, as in us:2,eu:2,asia:1.", "REGIONS")
+    round_trips: str = _setting("", "Round trips between regions, as in us:eu=80ms. Those of us, us-west, eu and asia are known.", "TIMES")  # fmt: skip
+    client_region: str = _setting("", "Where the load and other clients are, if not in the first region.", "REGION")  # fmt: skip
+
+    @property
+    def hardware(self) -> Hardware:
+        """The emulated machines of all nodes."""
+        return notation.read_hardware(**notation.texts_of(self))
 
     @property
     def is_strict(self) -> bool:
@@ -270,6 +282,7 @@ class NodeSettings:
             _require_int("failover_ms", self.failover_ms, FAILOVER_MS_MIN, BROKER_SESSION_MS)
         _check_log_policy(self.wal, self._shortest_timeout_ms())
         self._check_guests()
+        self._check_hardware()
         for name in ("slow", "hold", "pre_vote", "guests", "realistic"):
             if type(value := getattr(self, name)) is not bool:
                 raise ConfigError(f"{name}: {value!r} is not true or false")
@@ -312,6 +325,16 @@ class NodeSettings:
 
     def _shortest_timeout_ms(self) -> int:
         return min(self.election_ms_min, self.timers.election_ms_min)
+
+    def _check_hardware(self) -> None:
+        texts = notation.texts_of(self)
+        for name, text in texts.items():
+            if type(text) is not str:
+                raise ConfigError(f"{name}: expected a str, got {text!r:.40}")
+        try:
+            notation.read_hardware(**texts)
+        except ValueError as error:
+            raise ConfigError(str(error)) from None
 
     def _check_guests(self) -> None:
         if type(self.latency_ms) not in (int, float) or not 0 <= self.latency_ms <= TIMER_MS_MAX:
@@ -431,6 +454,7 @@ class NodeConfig(NodeSettings):
             "tuned_timers",
             "exact_timeouts",
             "kept_bytes",
+            *notation.SETTINGS,
         ):
             if not document[name]:
                 del document[name]  # earlier releases refuse unknown keys

@@ -10,6 +10,7 @@ from typing import Any, Protocol, cast
 from node.config import ConfigError, NodeConfig, Tempo, Timers, policy_from
 from node.dlog.service import Dlog
 from node.faults import DiskFaults
+from node.hardware import notation
 from node.lanes.admin import AdminError
 from node.multiraft import MultiRaft
 from node.raft.types import HOLD_BYTES_MAX
@@ -26,6 +27,7 @@ _TYPES = {
     "tuned_timers": list,
     "exact_timeouts": bool,
     "kept_bytes": int,
+    **dict.fromkeys(notation.SETTINGS, str),
 }
 _of_cores = attrgetter("tempo", "tuned_timers", "exact_timeouts", "kept_bytes")
 

@@ -54,6 +54,7 @@ from cluster.system.own_client import client_in
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.knobs import STRETCHED, TUNED, Knobs
 from cluster.view.stretching import stretch_of
+from node.hardware.notation import texts_of
 from node.raft.quorum import quorum_size
 from node.raft.types import HOLD_BYTES_MAX
 from wal.policy import fixed_changes
@@ -83,7 +84,7 @@ class Tuning:
         """What the nodes are told. During a change, these are the timers that bridge it."""
         first = Knobs(
             compression=spec.compression, power_loss=spec.power_loss, rate=SLOW_RATE * spec.slow,
-            **self._timers._asdict(),
+            **self._timers._asdict(), **texts_of(spec),
         )  # fmt: skip
         self._knobs = replace(with_policy(first, spec.wal), slow=spec.slow, engine=spec.engine)
         self._engines, self._times = EngineChange(operations, members), WriteTimes(operations)
@@ -132,6 +133,7 @@ class Tuning:
             "tuned_timers": [] if self._timers == self._first_timers else [*self._timers],
             "exact_timeouts": not knobs.stretch,
             "kept_bytes": 0 if knobs.kept_bytes == HOLD_BYTES_MAX else knobs.kept_bytes,
+            **texts_of(knobs),
         }
 
     def step(self) -> None:

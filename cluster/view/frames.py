@@ -35,6 +35,8 @@ from cluster.view.sweeps import Sweep
 from cluster.view.traffic import ClientFigures
 from cluster.view.write_time import WriteTime
 from node.dlog.status import PartitionSnapshot
+from node.hardware.machines import Hardware
+from node.hardware.notation import read_hardware, texts_of
 from node.raft.progress import ProgressState
 from node.raft.quorum import quorum_size
 from node.status.metrics import GroupSnapshot
@@ -98,6 +100,11 @@ class ClusterFrame:
     def kind(self) -> NodeKind:
         """What the nodes can do."""
         return kind_of(self)
+
+    @property
+    def hardware(self) -> Hardware:
+        """The emulated machines. It is false if there are none."""
+        return read_hardware(**texts_of(self.knobs)) if self.knobs else read_hardware()
 
     @property
     def names(self) -> NodeNames:

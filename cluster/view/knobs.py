@@ -50,6 +50,12 @@ class Knobs:
     election_ms_max: int = 300
     """Slow motion multiplies these three."""
     stretch: bool = True
+    disk: str = ""
+    nic: str = ""
+    regions: str = ""
+    round_trips: str = ""
+    client_region: str = ""
+    """These five are the texts of `node.hardware.notation`."""
 
     @property
     def is_durable(self) -> bool:

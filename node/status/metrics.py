@@ -16,6 +16,7 @@ from typing import Any, Final, Literal
 import msgspec
 
 from node.dlog.status import DlogSnapshot
+from node.hardware.use import HardwareUse
 from node.status.disk import DiskSnapshot
 from node.status.returns import ReturnSnapshot
 from node.status.server import ServerSnapshot
@@ -452,6 +453,8 @@ class NodeSnapshot:
     pre_vote: bool | None = field(default=None, kw_only=True)
     return_report: ReturnSnapshot | None = field(default=None, kw_only=True)
     """The node's own report. A frame has it as `NodeFrame.way_back` instead."""
+    hardware: HardwareUse | None = field(default=None, kw_only=True)
+    """Only a node on an emulated machine has it."""
 
     def group(self, group: int) -> GroupSnapshot | None:
         """Return the status of one group; None if the node does not run it."""
@@ -471,6 +474,8 @@ class NodeSnapshot:
         document["writes"] = msgspec.to_builtins(self.writes)
         document["return_report"] = msgspec.to_builtins(self.return_report)
         document["disk"] = None if self.disk is None else plain(self.disk)
+        if self.hardware is not None:
+            document["hardware"] = msgspec.to_builtins(self.hardware)
         if self.dlog is not None:
             document["dlog"] = plain(self.dlog) | {
                 "partitions": [*map(plain, self.dlog.partitions)],

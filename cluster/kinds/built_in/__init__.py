@@ -4,6 +4,7 @@ from dataclasses import fields
 from typing import Final, get_args
 
 from cluster.system.kinds.protocol import (
+    OF_HARDWARE,
     OF_LINKS,
     OF_PROCESSES,
     Code,
@@ -39,7 +40,7 @@ KIND: Final = NodeKind(
         client="cut reset hang delay bandwidth fail fail-after lose-reply end-watch compact expire-lease"
                " expire-token rebalance move-leader expire-transaction",
     ),
-    knobs=frozenset({
+    knobs=OF_HARDWARE | frozenset({
         "load", "rate", "writers", "value_bytes", "sync", "batch", "wait_ms", "sync_ms", "compression", "nodes",
         "power_loss", "wal", "slow", "kept_bytes", "read_percent", "read_mode",
         "heartbeat_ms", "election_ms_min", "election_ms_max", "stretch",

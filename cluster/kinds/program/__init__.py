@@ -5,6 +5,7 @@ from typing import Final
 
 from cluster.system.kinds.protocol import (
     FREE_SETTINGS,
+    OF_HARDWARE,
     OF_LINKS,
     OF_OWN_FILES,
     OF_PROCESSES,
@@ -21,7 +22,7 @@ _NO_TRANSFER: Final = (
     "raftdeck cannot ask a program to hand over its leadership; kill or isolate the leader"
 )
 _TITLE: Final = "a program of your own"
-_SETTINGS: Final = frozenset({
+_SETTINGS: Final = OF_HARDWARE | frozenset({
     "guests", "latency_ms", "latency_dist", "hold", "wal", "power_loss", "recovery",
     # These have no effect, but earlier releases accepted and stored them.
     "dlog_groups", "heartbeat_ms", "election_ms_min", "election_ms_max", "slow", "pre_vote", "append_batches",
@@ -56,7 +57,7 @@ KIND: Final = NodeKind(
         net="jam delay jitter bandwidth"
             " loss duplicate replay reorder corrupt hold release deliver drop copy",
     ),
-    knobs=frozenset({"sync_ms", "power_loss"}),
+    knobs=OF_HARDWARE | frozenset({"sync_ms", "power_loss"}),
     settings=_SETTINGS,
     scenario_keys=frozenset({
         "latency_ms", "latency_dist", "timeout_s", "settle_s", "topology", "consistency_models", "key_count",

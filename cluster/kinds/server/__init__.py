@@ -5,6 +5,7 @@ from typing import Final
 
 from cluster.system.kinds.protocol import (
     FREE_SETTINGS,
+    OF_HARDWARE,
     OF_LINKS,
     OF_OWN_FILES,
     OF_PROCESSES,
@@ -27,7 +28,7 @@ _ONLY_STREAMS: Final = "the proxy sees streams of bytes, not single messages"
 OF_PACKETS: Final = verbs_of(net="loss duplicate replay reorder corrupt")
 """The verbs that only the kind `packets` has."""
 _TITLE: Final = "a real server"
-_SETTINGS: Final = frozenset({
+_SETTINGS: Final = OF_HARDWARE | frozenset({
     "server", "etcd", "etcd_port", "kafka", "kafka_port", "kafka_partitions", "strict", "realistic",
     "latency_dist", "power_loss",
 })  # fmt: skip
@@ -63,7 +64,7 @@ _ALONE: Final = NodeKind(
         net="jam delay jitter bandwidth",
         client="cut reset hang delay bandwidth",
     ),
-    knobs=frozenset({"load", "rate", "writers", "value_bytes", "sync_ms", "power_loss"}),
+    knobs=OF_HARDWARE | frozenset({"load", "rate", "writers", "value_bytes", "sync_ms", "power_loss"}),
     settings=_SETTINGS,
     # `fitting` leaves out those of the cluster, and says so.
     scenario_keys=frozenset({

@@ -1,0 +1,85 @@
+"""`Hardware`: the disk, the network card and the region of every node. `node.hardware.notation` makes it from settings."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Final, TypeVar
+
+from wal.common.devices import Card, Disk
+
+ALL: Final = "all"
+REGION: Final = "region:"
+"""Begins the selector of a region."""
+
+_Device = TypeVar("_Device", Disk, Card)
+
+
+@dataclass(frozen=True, slots=True)
+class Hardware:
+    """The machines of a cluster, also those of nodes that have not joined yet. It is false if nothing is emulated."""
+
+    disks: Mapping[str, Disk] = field(default_factory=dict)
+    cards: Mapping[str, Card] = field(default_factory=dict)
+    """Both by selector. "n3" overrides "region:eu", which overrides "all"."""
+    seats: tuple[str, ...] = ()
+    """The regions of n1, n2 and so on. The sequence repeats."""
+    placed: Mapping[int, str] = field(default_factory=dict)
+    """The nodes that are elsewhere than `seats` says."""
+    regions: tuple[str, ...] = ()
+    """All regions, in the order in which they were named. One may have only clients."""
+    round_trips: Mapping[tuple[str, str], int] = field(default_factory=dict)
+    """In ns, for every ordered pair of `regions`."""
+    client_region: str = ""
+    """Where the load is, and every client that names no region."""
+
+    def __bool__(self) -> bool:
+        return self.has_disks or self.has_network
+
+    @property
+    def has_disks(self) -> bool:
+        """Whether any disk is emulated."""
+        return any(self.disks.values())
+
+    @property
+    def has_network(self) -> bool:
+        """Whether there is any card or region."""
+        return bool(self.regions) or any(self.cards.values())
+
+    def disk(self, node: int) -> Disk:
+        """Return a node's disk. It is false if the node uses the host's."""
+        return self._of(node, self.disks, Disk())
+
+    def card(self, node: int) -> Card:
+        """Return a node's card. It is false if it has no limit."""
+        return self._of(node, self.cards, Card())
+
+    def region(self, node: int) -> str:
+        """Return a node's region; "" in a cluster without regions."""
+        if not self.seats:
+            return ""
+        return self.placed.get(node) or self.seats[(node - 1) % len(self.seats)]
+
+    def by_region(self, nodes: Iterable[int]) -> dict[str, tuple[int, ...]]:
+        """Group nodes by region. A region that has none of them is left out."""
+        ordered = sorted(nodes)
+        groups = {x: tuple(n for n in ordered if self.region(n) == x) for x in self.regions}
+        return {name: own for name, own in groups.items() if own}
+
+    def round_trip_ns(self, one: str, other: str) -> int:
+        """Return the round trip between two regions."""
+        return self.round_trips.get((one, other), 0)
+
+    def one_way_ns(self, sender: int, receiver: int) -> int:
+        """Return how long a byte travels from one node to another."""
+        if sender == receiver:
+            return 0
+        return self.round_trip_ns(self.region(sender), self.region(receiver)) // 2
+
+    def client_one_way_ns(self, node: int, region: str = "") -> int:
+        """Return how long a byte travels between a client and a node."""
+        return self.round_trip_ns(region or self.client_region, self.region(node)) // 2
+
+    def _of(self, node: int, devices: Mapping[str, _Device], unlimited: _Device) -> _Device:
+        selectors = (f"n{node}", REGION + self.region(node), ALL)
+        return next((devices[x] for x in selectors if x in devices), unlimited)

@@ -1,0 +1,258 @@
+"""Reads the five texts that describe hardware. Options, knobs, `CLUSTER.json` and frames all carry these texts.
+
+    disk           10MB/s,500iops,2ms;n3=1MB/s;region:eu=none
+    nic            2MB/s    100Mbit/s    out:1MB/s,in:10MB/s;n3=none
+    regions        us:2,eu:2,asia:1;n6=eu    us,eu,asia
+    round_trips    100ms,us:eu=80ms,us:us=1ms
+    client_region  eu
+
+Every number needs its unit. Every mistake is a ValueError that begins with the name of the setting.
+"""
+
+from __future__ import annotations
+
+import re
+import reprlib
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from fractions import Fraction
+from functools import lru_cache
+from itertools import product
+from typing import Final, TypeVar
+
+from node.hardware.machines import ALL, REGION, Hardware
+from wal.common.devices import Card, Disk
+from wal.common.quantities import MS, SECOND, read_quantity, read_whole, refuse_thousands
+
+SETTINGS: Final = ("disk", "nic", "regions", "round_trips", "client_region")
+NONE: Final = "none"
+"""Not emulated. An empty text means the same."""
+KNOWN_ROUND_TRIPS_MS: Final[Mapping[tuple[str, str], int]] = {
+    ("us", "eu"): 86, ("us", "asia"): 162, ("eu", "asia"): 223,
+    ("us-west", "us"): 67, ("us-west", "eu"): 126, ("us-west", "asia"): 98,
+}  # fmt: skip
+"""Pings between Google Cloud's us-east1, europe-west2, asia-northeast2 and us-west1, as the fantoch project published them."""
+RATE_MIN: Final = 10_000
+"""Bytes per second. Below this, the heartbeats of a small cluster fill a card."""
+RATE_MAX: Final = 10**12
+IOPS_MAX: Final = 10**8
+SYNC_NS_MAX: Final = SECOND
+ROUND_TRIP_NS_MAX: Final = 2 * SECOND
+REGIONS_MAX: Final = 25
+TEXT_LENGTH_MAX: Final = 4096
+
+_NAME: Final = re.compile(r"[a-z][a-z0-9_-]{0,15}")
+_NODE: Final = re.compile(r"n[1-9][0-9]{0,8}")
+_RATE: Final = re.compile(r"([0-9][0-9_]*(?:\.[0-9]+)?)\s*([kKMGT]i?|[mgt](?=bit)|)(B/s|B|bits?/s|bit|bps)")  # fmt: skip
+_TIME: Final = re.compile(r"[0-9.]+\s*(?:[muµμ]?s)")
+_Device = TypeVar("_Device", Disk, Card)
+
+
+def texts_of(settings: object) -> dict[str, str]:
+    """Return the five texts of a spec, a node's configuration, or knobs."""
+    return {name: getattr(settings, name) for name in SETTINGS}
+
+
+@lru_cache(maxsize=64)
+def read_hardware(
+    disk: str = "", nic: str = "", regions: str = "", round_trips: str = "", client_region: str = ""
+) -> Hardware:
+    """Return what the texts describe together."""
+    with _about("regions"):
+        counts, placed = read_regions(regions)
+    with _about("client_region"):
+        client = read_name(client_region) if _is_given(client_region) else next(iter(counts), "")
+        if client and not counts:
+            raise ValueError("it needs regions, as in --regions us,eu")
+    names = tuple(dict.fromkeys((*counts, *placed.values(), client) if counts else ()))
+    with _about("round_trips"):
+        trips = _all_round_trips(read_round_trips(round_trips), names)
+    with _about("disk"):
+        disks = _devices(disk, read_disk, names)
+    with _about("nic"):
+        cards = _devices(nic, read_card, names)
+    seats = tuple(name for name, n in counts.items() for _ in range(1 if n is None else n))
+    return Hardware(disks, cards, seats, placed, names, trips, client)
+
+
+def split_clauses(text: str) -> dict[str, str]:
+    """Split "A;n3=B" into its values by selector. The one without a selector is that of `ALL`."""
+    clauses: dict[str, str] = {}
+    for clause in filter(str.strip, _bounded(text).split(";")):
+        selector, sign, value = (part.strip() for part in clause.rpartition("="))
+        if sign and not (selector and value):
+            raise ValueError(f"{reprlib.repr(clause)} is incomplete; write NODE=VALUE")
+        if (selector := selector.lower() or ALL) in clauses:
+            raise ValueError(f"there are two values for {selector}")
+        clauses[selector] = value
+    return clauses
+
+
+def join_clauses(clauses: Mapping[str, str]) -> str:
+    """Undo `split_clauses`."""
+    general = [clauses[ALL]] if _is_given(clauses.get(ALL, "")) else []
+    return ";".join(general + [f"{x}={value}" for x, value in clauses.items() if x != ALL])
+
+
+def read_disk(text: str) -> Disk:
+    """Read a rate, operations per second and the time of a sync. Each is optional, and has its unit."""
+    found: dict[str, int] = {}
+    for word in _words(text):
+        if word.lower().endswith("iops"):
+            refuse_thousands(word)
+            name, value = "iops", read_whole(word[:-4], "count")
+            if not 1 <= value <= IOPS_MAX:
+                raise ValueError(f"{word!r} is not from 1iops to {IOPS_MAX // 10**6}Miops")
+        elif _TIME.fullmatch(word):
+            name, value = "sync_ns", _read_time(word, SYNC_NS_MAX)
+        else:
+            name, value = "bytes_per_s", _read_rate(word, "10MB/s,500iops,2ms")
+        if name in found:
+            raise ValueError(f"{reprlib.repr(text)} has two values of the same kind")
+        found[name] = value
+    return Disk(**found)
+
+
+def read_card(text: str) -> Card:
+    """Read one rate for both directions, or "out:RATE,in:RATE"."""
+    found: dict[str, int] = {}
+    for word in _words(text):
+        way, _, given = word.rpartition(":")
+        rate = _read_rate(given.strip(), "2MB/s or 100Mbit/s")
+        for each in [way.strip()] if way else ["out", "in"]:
+            if each in found or each not in ("out", "in"):
+                raise ValueError(f"{reprlib.repr(text)} is not RATE or out:RATE,in:RATE")
+            found[each] = rate
+    return Card(found.get("out", 0), found.get("in", 0))
+
+
+def read_regions(text: str) -> tuple[dict[str, int | None], dict[int, str]]:
+    """Return the number of nodes in each region (None: they take turns), and the nodes that are placed by name."""
+    clauses = split_clauses(text)
+    counts: dict[str, int | None] = {}
+    for word in _words(clauses.pop(ALL, "")):
+        given, colon, count = word.partition(":")
+        if (name := read_name(given)) in counts:
+            raise ValueError(f"{name} is named twice")
+        if colon and not re.fullmatch("[0-9]{1,2}", count.strip()):
+            raise ValueError(f"{reprlib.repr(word)} has no valid number of nodes; write {name}:2")
+        counts[name] = int(count) if colon else None
+    if len({count is None for count in counts.values()}) > 1:
+        raise ValueError("give the number of nodes for every region, or for none")
+    if len(counts) > REGIONS_MAX:
+        raise ValueError(f"there can be at most {REGIONS_MAX}")
+    if (counts or clauses) and all(count == 0 for count in counts.values()):
+        raise ValueError("name the regions of all nodes first, as in us:2,eu:1")
+    for selector in clauses:
+        if not _NODE.fullmatch(selector):
+            raise ValueError(f"{reprlib.repr(selector)} is not a node; write us:2,eu:1 or n3=eu")
+    return counts, {int(x[1:]): read_name(name) for x, name in clauses.items()}
+
+
+def read_round_trips(text: str) -> dict[frozenset[str], int]:
+    """Return ns by pair of regions. The empty set has the time between all other pairs."""
+    found: dict[frozenset[str], int] = {}
+    for word in _words(text.replace(";", ",")):
+        pair, sign, time = word.rpartition("=")
+        if sign and pair.count(":") != 1:
+            raise ValueError(f"{reprlib.repr(word)} is not valid; write it as us:eu=80ms")
+        ends = frozenset(map(read_name, pair.split(":")) if sign else ())
+        if ends in found:
+            raise ValueError(f"there are two times for {pair or 'all pairs'}")
+        found[ends] = _read_time(time.strip(), ROUND_TRIP_NS_MAX)
+    return found
+
+
+def read_name(text: str) -> str:
+    """Read the name of a region."""
+    if not _NAME.fullmatch(name := text.strip().lower()) or name == NONE:
+        raise ValueError(
+            f"{reprlib.repr(text)} is not the name of a region; begin with a letter, and use at most 16 of a-z, 0-9, '-' and '_'"
+        )
+    return name
+
+
+def _all_round_trips(
+    given: Mapping[frozenset[str], int], names: tuple[str, ...]
+) -> dict[tuple[str, str], int]:
+    if given and not names:
+        raise ValueError("they need regions, as in --regions us,eu")
+    for name in sorted({name for ends in given for name in ends}):
+        _check_region(name, names)
+    known = {frozenset(ends): ms * MS for ends, ms in KNOWN_ROUND_TRIPS_MS.items()}
+    trips = {}
+    for one, other in product(names, repeat=2):
+        ends = frozenset((one, other))
+        usual = 0 if one == other else given.get(frozenset(), known.get(ends))
+        if (trip := given.get(ends, usual)) is None:
+            raise ValueError(
+                f"the distance between {one} and {other} is not known; add --round-trips {one}:{other}=80ms,"
+                " or one time for all pairs, or use the regions us, us-west, eu and asia"
+            )
+        trips[one, other] = trip
+    return trips
+
+
+def _devices(
+    text: str, read: Callable[[str], _Device], regions: tuple[str, ...]
+) -> dict[str, _Device]:
+    clauses = split_clauses(text)
+    for selector in clauses:
+        if selector.startswith(REGION):
+            _check_region(selector.removeprefix(REGION), regions)
+        elif selector != ALL and not _NODE.fullmatch(selector):
+            raise ValueError(
+                f"{reprlib.repr(selector)} is not a node or a region; write '2MB/s;n3=1MB/s;region:eu=none'"
+            )
+    return {selector: read(value) for selector, value in clauses.items()}
+
+
+def _check_region(name: str, regions: tuple[str, ...]) -> None:
+    if name not in regions:
+        advice = f"choose from: {', '.join(regions)}" if regions else "add --regions"
+        raise ValueError(f"there is no region {reprlib.repr(name)}; {advice}")
+
+
+def _read_rate(word: str, example: str) -> int:
+    """Return bytes per second. `Mb` and `mb` are bits to some people and bytes to others, so they are refused."""
+    if len(word) > 32 or not (found := _RATE.fullmatch(word)):
+        raise ValueError(
+            f"{reprlib.repr(word)} has no clear unit; write it as {example}. MB/s counts bytes, and Mbit/s bits"
+        )
+    refuse_thousands(word)
+    number, prefix, unit = found.groups()
+    rate = read_quantity(f"{number}{prefix}B", "bytes") / Fraction(1 if unit[0] == "B" else 8)
+    if not RATE_MIN <= rate <= RATE_MAX:
+        raise ValueError(f"{word!r} is not from 10kB/s to 1TB/s; for no limit, write {NONE}")
+    return round(rate)
+
+
+def _read_time(word: str, limit_ns: int) -> int:
+    if not _TIME.fullmatch(word):
+        raise ValueError(f"{reprlib.repr(word)} is not a time with its unit, such as 80ms")
+    refuse_thousands(word)
+    if (ns := round(read_quantity(word, "us") * 1000)) > limit_ns:
+        raise ValueError(f"{word!r} is longer than the limit of {limit_ns // SECOND}s")
+    return ns
+
+
+def _words(text: str) -> list[str]:
+    return [word.strip() for word in _bounded(text).split(",")] if _is_given(text) else []
+
+
+def _is_given(text: str) -> bool:
+    return text.strip().lower() not in ("", NONE)
+
+
+def _bounded(text: str) -> str:
+    if len(text) > TEXT_LENGTH_MAX:
+        raise ValueError(f"the text has more than {TEXT_LENGTH_MAX} characters")
+    return text
+
+
+@contextmanager
+def _about(setting: str) -> Iterator[None]:
+    try:
+        yield
+    except ValueError as error:
+        raise ValueError(f"{setting}: {error}") from None

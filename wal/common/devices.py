@@ -1,0 +1,98 @@
+"""The one model of emulated disks and wires: a size and `now` go in, the time of completion comes out. Pure; in ns.
+
+Theory of operation. A `Device` serves one request at a time, in order. It keeps its own clock of when it is free,
+so a caller that wakes late delays only its own request, and errors do not add up. Distance and the time of a sync
+are latencies: they are added to the result, and do not occupy the device.
+
+Nodes, the simulator, the packet switch, the proxy and the watcher of disks all wait for the times computed here.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from wal.common.quantities import SECOND
+
+OPERATION_BYTES: Final = 256 << 10
+"""A larger request counts as several operations, as on a cloud volume."""
+
+
+def transfer_ns(size: int, rate: int) -> int:
+    """Return the time for `size` units at `rate` units per second. A rate of 0 is unlimited."""
+    return size * SECOND // rate if rate else 0
+
+
+@dataclass(frozen=True, slots=True)
+class Disk:
+    """What a disk can do. 0 is no limit."""
+
+    bytes_per_s: int = 0
+    iops: int = 0
+    sync_ns: int = 0
+
+    def __bool__(self) -> bool:
+        return bool(self.bytes_per_s or self.iops or self.sync_ns)
+
+    def busy_ns(self, size: int) -> int:
+        """Return for how long a request occupies the disk. The stricter of its two limits decides."""
+        operations = -(-size // OPERATION_BYTES)
+        return max(transfer_ns(size, self.bytes_per_s), transfer_ns(operations, self.iops))
+
+
+@dataclass(frozen=True, slots=True)
+class Card:
+    """What a network card can do. 0 is no limit."""
+
+    out_bytes_per_s: int = 0
+    in_bytes_per_s: int = 0
+
+    def __bool__(self) -> bool:
+        return bool(self.out_bytes_per_s or self.in_bytes_per_s)
+
+
+@dataclass(frozen=True, slots=True)
+class DeviceUse:
+    """The counters of a `Device`. None of them falls while its process lives."""
+
+    bytes: int = 0
+    busy_ns: int = 0
+    waits: int = 0
+    """Requests that were delivered after an emulated wait."""
+    waited_ns: int = 0
+    """How long the model made them wait, together."""
+    late_ns: int = 0
+    """How much later than that the host delivered them, together."""
+
+
+class Device:
+    """A disk, or one direction of a card or a link. The caller provides any lock."""
+
+    __slots__ = ("_busy_ns", "_bytes", "_late_ns", "_waited_ns", "_waits", "free_ns")
+
+    def __init__(self) -> None:
+        self.free_ns = 0
+        """When all requests so far are complete."""
+        self._bytes = self._busy_ns = self._waits = self._waited_ns = self._late_ns = 0
+
+    def occupy(self, now: int, size: int, duration_ns: int) -> int:
+        """Queue a request of `size` bytes. Return when it is complete."""
+        self.free_ns = max(now, self.free_ns) + duration_ns
+        self._bytes += size
+        self._busy_ns += duration_ns
+        return self.free_ns
+
+    def carry(self, now: int, size: int, rate: int) -> int:
+        """Queue bytes on a wire. Return when the last one has left."""
+        return self.occupy(now, size, transfer_ns(size, rate))
+
+    def delivered(self, asked_ns: int, due_ns: int, now: int) -> None:
+        """Count how late the host has completed a request."""
+        self._waits += 1
+        self._waited_ns += max(0, due_ns - asked_ns)
+        self._late_ns += max(0, now - due_ns)
+
+    def use(self, now: int) -> DeviceUse:
+        """Return the counters. Time that is still queued does not count as busy yet."""
+        busy_ns = self._busy_ns - max(0, self.free_ns - now)
+        return DeviceUse(self._bytes, busy_ns, self._waits, self._waited_ns, self._late_ns)
