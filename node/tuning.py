@@ -63,6 +63,12 @@ class Tuner:
             self._configure_cores()
         if self.config.kept_bytes:
             self._limit_log()
+        if self.config.regions:
+            self._place_records()
+
+    def _place_records(self) -> None:
+        if isinstance(self.node.service, Dlog):
+            self.node.service.use_regions(self.config.hardware)
 
     def _configure_cores(self) -> None:
         config = self.config
@@ -111,6 +117,8 @@ class Tuner:
             self._configure_cores()
         if config.kept_bytes != before.kept_bytes:
             self._limit_log()
+        if config.regions or before.regions:
+            self._place_records()
         self.node.limit_batches(policy.writes_per_sync)
         self.node.compression.codec = CODECS[config.compression]
         self._expect_syncs()

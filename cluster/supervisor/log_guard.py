@@ -15,7 +15,7 @@ from cluster.view.rescue import remedy
 from node.dlog.catalog import UNLISTED
 from node.dlog.copysets import with_substitutes
 from node.dlog.host import names
-from node.dlog.status import DlogSnapshot, NodeSet
+from node.dlog.status import DlogSnapshot, NodeSet, placed_sets, placement_of
 
 
 def check_logs(frame: ClusterFrame, members: Set[int], leaving: Set[int], joining: int) -> None:
@@ -29,12 +29,19 @@ def check_logs(frame: ClusterFrame, members: Set[int], leaving: Set[int], joinin
         raise UnavailableError(
             f"{names(leaving)} cannot leave, and nothing was changed: {UNLISTED}"
         )
-    node_sets = dict.fromkeys(each for report in current for each in report.node_sets)
+    node_sets = dict.fromkeys(each for report in current for each in placed_sets(report))
     complete = {x: report for x, report in found.items() if not awaits_records(report, frame)}
-    for node_set in sorted(node_sets, key=lambda each: not each.is_open):
+    for node_set, regions in sorted(node_sets, key=lambda each: not each[0].is_open):
         repaired = {x for x, report in complete.items() if _has_repaired(report, node_set, members)}
         if danger := danger_to(
-            node_set, members, alive, leaving, joining, repaired=repaired, damaged=damaged
+            node_set,
+            members,
+            alive,
+            leaving,
+            joining,
+            repaired=repaired,
+            damaged=damaged,
+            regions=regions,
         ):
             refused = f"{names(leaving)} cannot leave" if leaving else "no node can join"
             raise UnavailableError(f"{refused}, and nothing was changed: {danger}")
@@ -55,13 +62,14 @@ def danger_to(
     *,
     repaired: Set[int] = frozenset(),
     damaged: Set[int] = frozenset(),
+    regions: tuple[str, ...] = (),
 ) -> str:
     """Say what the change would do to the epochs on a node set, and what to do instead; or nothing.
 
     Only W nodes of a copyset are sure to have a record, and those that have `repaired` the node set.
     The advice leaves out `damaged` nodes, which would refuse to start.
     """
-    log, placement, down = node_set.log, node_set.placement, members - alive
+    log, placement, down = node_set.log, placement_of(node_set, regions), members - alive
     if not node_set.is_open:
         for copyset in placement.copysets:
             holders = set(with_substitutes(copyset, tuple(sorted(members))))

@@ -9,7 +9,7 @@ from typing import Annotated, Final
 import msgspec
 
 from node import limits
-from node.dlog.copysets import rendezvous, with_substitutes
+from node.dlog.copysets import NO_REGIONS, Regions, alternating, rendezvous, with_substitutes
 from node.dlog.quorums import Placement, Promises, Replication
 from node.dlog.records import Natural, Nodes
 from node.formats import check_json_format, encode_versioned
@@ -88,7 +88,14 @@ class LogSpec(_Topic, frozen=True):
         allowed = with_substitutes(self.nodes, members) if self.nodes else members
         return tuple(node for node in allowed if self.sequencer_stores or node != sequencer)
 
-    def placement(self, partition: int, members: Nodes, sequencer: int, up: Set[int]) -> Placement:
+    def placement(
+        self,
+        partition: int,
+        members: Nodes,
+        sequencer: int,
+        up: Set[int],
+        regions: Regions = NO_REGIONS,
+    ) -> Placement:
         """Choose the node set of a new epoch. It has a node that is not `up` only if N copies need it.
 
         A dead node would use up one of the failures that the next seal tolerates.
@@ -96,6 +103,8 @@ class LogSpec(_Topic, frozen=True):
         how, nodes = self.replication, self.candidates(members, sequencer)
         if how.copysets == "partition":
             order = sorted(rendezvous(partition, nodes), key=lambda node: node != sequencer)
+            if regions:  # a dead node must not take the turn of its region
+                order = alternating(sorted(order, key=lambda node: node not in up), regions)
             for each, assigned in zip(self.partitions, self.assigned, strict=False):
                 if each.id == partition:
                     order = [x for x in dict.fromkeys((*assigned, *order)) if x in nodes]
@@ -103,15 +112,22 @@ class LogSpec(_Topic, frozen=True):
         else:
             order, size = list(nodes), max(how.n, len(up & set(nodes)))
         order.sort(key=lambda node: node not in up)
-        return Placement(how, tuple(sorted(order[:size])))
+        chosen = tuple(sorted(order[:size]))
+        return Placement(
+            how, chosen, regions=tuple(regions.get(x, "") for x in chosen) if regions else ()
+        )
 
-    def replicas(self, number: int, members: Nodes, first: int) -> Nodes:
+    def replicas(
+        self, number: int, members: Nodes, first: int, regions: Regions = NO_REGIONS
+    ) -> Nodes:
         """Return a partition's replicas in Kafka's sense: they stay when they die. The preferred leader is first.
 
-        Without an assignment, they are the node `first` and those after it.
+        Without an assignment, they are the node `first` and those after it, from each region in turn.
         """
         assigned = self.assigned[number] if number < len(self.assigned) else ()
         ring = sorted(self.candidates(members, 0), key=lambda node: (node < first, node))
+        if regions:
+            ring = alternating(ring, regions)
         return tuple(x for x in dict.fromkeys((*assigned, *ring)) if x in ring)[
             : self.replication.n
         ]

@@ -4,20 +4,27 @@ partition   one copyset for a whole epoch, as in Kafka
 record      any N nodes of the node set, anew for each batch (the DLog document, §5.4)
 sticky      the same, but anew for each block of offsets, as in LogDevice
 cidon       one of a few copysets that all partitions share (Cidon et al., USENIX ATC 2013)
+
+With regions, every rule chooses only among the copysets that are spread over them most evenly.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import lru_cache
 from itertools import combinations
 from math import ceil, comb
+from types import MappingProxyType
 from typing import Final, Literal, get_args
 
 from node.dlog.records import Nodes
 
 Rule = Literal["partition", "record", "sticky", "cidon"]
 RULES: Final[tuple[Rule, ...]] = get_args(Rule)
+Regions = Mapping[int, str]
+"""The region of each member. It is empty in a cluster without regions."""
+NO_REGIONS: Final[Regions] = MappingProxyType({})
 
 
 def stable_hash(*parts: object) -> int:
@@ -45,6 +52,48 @@ def possible(rule: Rule, nodes: Nodes, copies: int, scatter: int) -> tuple[Nodes
         ring = 2 * rendezvous(permutation, nodes)
         found |= {tuple(sorted(ring[at : at + copies])) for at in range(0, len(nodes), copies)}
     return tuple(sorted(found))
+
+
+def crowding(nodes: Iterable[int], regions: Regions) -> list[int]:
+    """Count the nodes in each region, the fullest first. The smaller of two such lists is spread better."""
+    return sorted(Counter(map(regions.get, nodes)).values(), reverse=True)
+
+
+def alternating(order: Sequence[int], regions: Regions) -> list[int]:
+    """Reorder nodes so that their regions take turns. Without regions, the order stays."""
+    names = [regions.get(node) for node in order]
+    turns = {node: names[:at].count(names[at]) for at, node in enumerate(order)}
+    return sorted(order, key=turns.__getitem__)
+
+
+@lru_cache(256)
+def possible_across(
+    rule: Rule, nodes: Nodes, copies: int, scatter: int, regions: tuple[str, ...]
+) -> tuple[Nodes, ...]:
+    """As `possible`, for nodes with one region each. Sealing relies on it: never change the result."""
+    homes = dict(zip(nodes, regions, strict=True))
+    best = crowding(alternating(nodes, homes)[:copies], homes)
+    if rule != "cidon":
+        return tuple(x for x in combinations(nodes, copies) if crowding(x, homes) == best)
+    found = set()
+    for permutation in range(ceil(scatter / max(1, copies - 1))):
+        uses = dict.fromkeys(rendezvous(permutation, nodes), 0)
+        while not all(uses.values()):
+            copyset = alternating(sorted(uses, key=uses.__getitem__), homes)[:copies]
+            found.add(tuple(sorted(copyset)))
+            uses |= {node: uses[node] + 1 for node in copyset}
+    return tuple(sorted(found))
+
+
+def in_further_regions(holders: Nodes, candidates: Nodes, regions: Regions) -> Nodes:
+    """Choose nodes for additional copies, so that a batch is in as many regions as it has `holders`.
+
+    The holders keep their copies. So nodes that disagree about the regions can only make too many copies.
+    """
+    covered = set(map(regions.get, holders))
+    others = {regions.get(node): node for node in rendezvous(holders, candidates)}
+    further = tuple(node for region, node in others.items() if region not in covered)
+    return further[: len(holders) - len(covered)]
 
 
 @lru_cache(4096)

@@ -8,6 +8,7 @@ from typing import Protocol
 import msgspec
 
 from node.dlog.catalog import LogSpec, Partition
+from node.dlog.copysets import Regions
 from node.dlog.epochs import PartitionState
 from node.dlog.loop import Loop, Signal
 from node.dlog.records import Nodes
@@ -30,6 +31,10 @@ class Known(msgspec.Struct):
 
     def node_sets(self) -> Iterator[NodeSet]:
         """Yield the node set of each epoch that is open or has records."""
+        return (node_set for node_set, _ in self.placed_sets())
+
+    def placed_sets(self) -> Iterator[tuple[NodeSet, tuple[str, ...]]]:
+        """Yield the same, each with its `Placement.regions`."""
         how = self.log.replication
         nodes_min = how.w + (not self.log.sequencer_stores)
         for epoch in self.state.epochs:
@@ -37,7 +42,7 @@ class Known(msgspec.Struct):
                 yield NodeSet(
                     self.log.name, epoch.placement.nodes, (how.n, how.w, how.r), how.copysets,
                     how.scatter, epoch.end is None, nodes_min,
-                )  # fmt: skip
+                ), epoch.placement.regions  # fmt: skip
 
 
 class Host(Protocol):
@@ -47,6 +52,9 @@ class Host(Protocol):
     loop: Loop
     members: Nodes
     leaving: Nodes
+    regions: Regions
+    round_trip_ns: int
+    """The longest one between two regions."""
     partitions: dict[int, Known]
 
     async def confirm(self) -> None:

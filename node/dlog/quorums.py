@@ -8,7 +8,7 @@ from typing import Annotated, Final
 
 import msgspec
 
-from node.dlog.copysets import Rule, possible, stable_hash
+from node.dlog.copysets import Regions, Rule, possible, possible_across, stable_hash
 from node.dlog.records import Nodes
 
 COPIES_MAX: Final = 5
@@ -32,7 +32,12 @@ class Replication(msgspec.Struct, frozen=True):
     """With "cidon": the scatter width."""
 
 
-class Placement(msgspec.Struct, frozen=True):
+class _Spread(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    regions: tuple[str, ...] = ()
+    """The region of each node when the epoch opened. It is stored, because the copysets depend on it."""
+
+
+class Placement(_Spread, frozen=True):
     """A way to copy records, on a node set. `up` always means the nodes that answer."""
 
     replication: Replication
@@ -42,7 +47,14 @@ class Placement(msgspec.Struct, frozen=True):
     def copysets(self) -> tuple[Nodes, ...]:
         """Every copyset that a batch may have. They are smaller than N if the cluster has shrunk."""
         how = self.replication
-        return possible(how.copysets, self.nodes, min(how.n, len(self.nodes)), how.scatter)
+        copies = min(how.n, len(self.nodes))
+        if self.regions:
+            return possible_across(how.copysets, self.nodes, copies, how.scatter, self.regions)
+        return possible(how.copysets, self.nodes, copies, how.scatter)
+
+    def has_moved(self, regions: Regions) -> bool:
+        """Tell whether a node is now in another region than this placement assumes."""
+        return self.regions != tuple(regions[node] for node in self.nodes if node in regions)
 
     def pick(self, partition: int, offset: int, up: Set[int]) -> Nodes | None:
         """Choose the copyset of a batch, among those that have a write quorum. None if none has."""

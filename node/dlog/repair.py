@@ -1,5 +1,6 @@
 """A storage node copies the batches that it has missed, those of a node that it replaces, and those with too few copies.
 
+It also copies batches that are in too few regions, because a region was down or the regions have changed.
 It walks through each partition up to the checkpoint. It asks other nodes only where it has no batch itself.
 Records count as checked only when its copies are durable, because then a leaving node stops.
 """
@@ -14,11 +15,12 @@ import msgspec
 
 from node.dlog import copies
 from node.dlog.copies import Found, Gap
-from node.dlog.copysets import with_substitutes
+from node.dlog.copysets import in_further_regions, with_substitutes
 from node.dlog.epochs import Epoch
 from node.dlog.host import Host, Known
 from node.dlog.loop import Signal
 from node.dlog.messages import Describe
+from node.dlog.records import Nodes
 from node.dlog.refusals import RefusalError
 from node.dlog.storage import Storage
 from wal.common.quantities import MS, SECOND
@@ -123,9 +125,11 @@ class Repair:
             end = epoch.limit(state.checkpoint.offset)
             nodes = epoch.placement.nodes
             is_short = len(nodes) < epoch.placement.replication.n
-            if self._host.node in nodes or is_short or self._has_former_members(epoch):
+            is_ours = self._host.node in nodes or is_short or self._has_former_members(epoch)
+            spare = self._spare_nodes(known, epoch) if self._host.regions else ()
+            if is_ours or self._host.node in spare:
                 span = Describe(known.partition.id, epoch.number, start, end)
-                end, gaps = await self._check(epoch, span)
+                end, gaps = await self._check(epoch, span, spare)
                 await self._storage.sync()
         assert end >= start, "a step never goes back"
         kept = (gap for gap in walk.gaps.values() if not walk.offset <= gap.start < end)
@@ -136,7 +140,15 @@ class Repair:
         if end == walk.reached:
             walk.silent_before = set()
 
-    async def _check(self, epoch: Epoch, span: Describe) -> tuple[int, list[Gap]]:
+    def _spare_nodes(self, known: Known, epoch: Epoch) -> Nodes:
+        """Return the nodes that may take additional copies; none if the epoch is in enough regions."""
+        host, placement = self._host, epoch.placement
+        nodes = known.log.candidates(host.members, epoch.sequencer)
+        wanted = min(placement.replication.n, len({host.regions[node] for node in nodes}))
+        is_spread = len(set(placement.regions)) >= wanted and not placement.has_moved(host.regions)
+        return () if is_spread else nodes
+
+    async def _check(self, epoch: Epoch, span: Describe, spare: Nodes) -> tuple[int, list[Gap]]:
         """Repair the beginning of a span. Return up to where, and the gaps before that."""
         host = self._host
         own = copies.merge({host.node: self._storage.describe(span)}, span.start, span.end)
@@ -145,13 +157,17 @@ class Repair:
         nodes = {*host.members, *host.leaving, *epoch.placement.nodes}
         stretch, answered = await copies.survey(host.loop, nodes, span, _TIMEOUT_NS)
         self._note_silent(self._walks[span.partition], stretch, nodes - answered)
+
+        def is_ours(each: Found) -> bool:
+            own = with_substitutes(each.head.copyset, host.members, epoch.placement.replication.n)
+            return host.node in (
+                own + in_further_regions(own, spare, host.regions) if spare else own
+            )
+
         wanted = [
             each
             for each in stretch
-            if isinstance(each, Found)
-            and host.node not in each.holders
-            and host.node
-            in with_substitutes(each.head.copyset, host.members, epoch.placement.replication.n)
+            if isinstance(each, Found) and host.node not in each.holders and is_ours(each)
         ]
         while wanted and (count := await self._copy(wanted)):
             del wanted[:count]

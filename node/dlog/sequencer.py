@@ -14,7 +14,6 @@ from __future__ import annotations
 
 from collections import deque
 from enum import Enum
-from functools import partial
 from operator import attrgetter
 from typing import Final
 
@@ -22,6 +21,7 @@ import msgspec
 from msgspec.structs import replace
 
 from node.dlog import copies
+from node.dlog.copysets import crowding
 from node.dlog.epochs import Checkpoint, Epoch
 from node.dlog.host import Host, Known, names
 from node.dlog.loop import Later, only, patience
@@ -39,6 +39,7 @@ from node.dlog.messages import (
     Total,
 )
 from node.dlog.producers import Open, Producers, ProducerState
+from node.dlog.quorums import Placement
 from node.dlog.records import PAYLOAD_BYTES_MAX, Head, Nodes, Totals, unpack_records
 from node.dlog.recovery import Recovery
 from node.dlog.refusals import Problem, RefusalError
@@ -59,6 +60,8 @@ TAIL_BATCHES_MAX: Final = 4 * CHECKPOINT_BATCHES
 """Batches after the committed checkpoint. Recovery reads their heads in one message of 300 KB."""
 _CONTACT_NS: Final = 100 * MS
 """A new leader has heard only a majority. It gives the other nodes so long before it counts them as dead."""
+_SPREAD_NS: Final = SECOND // 2
+"""An epoch that lacks a region checks so often whether that region has returned."""
 _CONFIRM_NS: Final = SECOND // 2
 """Clients wait one second for an answer."""
 
@@ -245,15 +248,18 @@ class Sequencer:
 
     async def _await_contact(self) -> None:
         """Wait briefly for silent nodes that the node set would have. A failover does not wait for its cause."""
-        host, known = self._host, self._known
-        deadline = min(self.began_ns.values()) + _CONTACT_NS
+        host = self._host
+        deadline = min(self.began_ns.values()) + _CONTACT_NS + host.round_trip_ns
         former = {epoch.sequencer for epoch in self._state.epochs[-1:]}
         while self._loop.now < deadline:
-            choose = partial(known.log.placement, self._id, host.members, host.node)
             expected = set(host.members) - host.disconnected() - former
-            if choose(host.up()) == choose(host.up() | expected):
+            if self._choose(host.up()) == self._choose(host.up() | expected):
                 return
             await self._loop.sleep(MS)
+
+    def _choose(self, up: set[int]) -> Placement:
+        host = self._host
+        return self._known.log.placement(self._id, host.members, host.node, up, host.regions)
 
     def _why_not_open(self) -> tuple[_Blocker, int] | None:
         """Return the blocker, and the number for its text."""
@@ -272,13 +278,15 @@ class Sequencer:
         assert self._state.open_epoch is None, "the last epoch is closed before the next one opens"
         assert self.next_offset == self.released, "an epoch begins where the last one has ended"
         settings = known.log.nodes, known.log.replication, host.members
-        placement = known.log.placement(self._id, host.members, host.node, host.up())
+        placement = self._choose(host.up())
         opening = Epoch(self.term, host.node, placement, self.released, None, host.wall_ms())
         self._state = replace(self._state, epochs=(*self._state.epochs, opening))
         await self._commit()
         self._enter("active")
         self._loop.spawn(self._write_checkpoints(), self)
         self._loop.spawn(self.syncs.run(opening, self._avoid_dead_nodes), self)
+        if host.regions or placement.regions:
+            self.spread_copies()
         await self._loop.until(
             lambda: (
                 settings != (known.log.nodes, known.log.replication, host.members)
@@ -288,6 +296,24 @@ class Sequencer:
         )
         await host.drain(self._id)
         host.end_term(self._id, self.term)
+
+    def spread_copies(self) -> None:
+        """Renew the epoch as soon as that spreads its copies better, as after the return of a region."""
+        if self.phase == "active":
+            self._loop.spawn(self._spread_copies(), self)
+
+    async def _spread_copies(self) -> None:
+        host = self._host
+        while self._could_spread(set(host.members)):
+            await self._loop.sleep(_SPREAD_NS)
+            if self._could_spread(host.up()) and self._can_renew():
+                await host.drain(self._id)
+                host.end_term(self._id, self.term)
+
+    def _could_spread(self, up: set[int]) -> bool:
+        placement, regions = self._state.epochs[-1].placement, self._host.regions
+        now, best = (crowding(x.copysets[0], regions) for x in (placement, self._choose(up)))
+        return best < now or placement.has_moved(regions)
 
     def end_epoch(self, request: EndEpoch) -> None:
         """See `EndEpoch`."""
@@ -460,9 +486,8 @@ class Sequencer:
 
     def _can_renew(self) -> bool:
         """Tell whether the living nodes can seal this epoch, and can write in the next one."""
-        host, up = self._host, self._host.up()
-        better = self._known.log.placement(self._id, host.members, host.node, up)
-        return self._state.epochs[-1].placement.can_seal(up) and better.can_write(up)
+        up = self._host.up()
+        return self._state.epochs[-1].placement.can_seal(up) and self._choose(up).can_write(up)
 
     def _release(self) -> None:
         while self._window and self._window[0].has_quorum:

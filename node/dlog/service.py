@@ -18,6 +18,7 @@ from node.dlog import messages as m
 from node.dlog.barrier import ReadBarrier
 from node.dlog.catalog import CATALOG_KEY, Catalog
 from node.dlog.cleaner import Cleaner
+from node.dlog.copysets import NO_REGIONS, Regions
 from node.dlog.ends import follow, locate
 from node.dlog.epochs import PartitionState, pack_state, unpack_state
 from node.dlog.groups import GroupWatch
@@ -31,6 +32,7 @@ from node.dlog.sequencer import Sequencer
 from node.dlog.status import EPOCHS_MAX, ROWS_MAX, DlogSnapshot, NodeSet, PartitionSnapshot
 from node.dlog.storage import Storage
 from node.formats import NewerFormatError
+from node.hardware.machines import Hardware
 from node.kv import commands
 from node.kv.machine import KeyValueMachine
 from node.kv.model import TO_THE_END, Item
@@ -85,6 +87,9 @@ class Dlog:
         )
         self.members: Nodes = ()
         self.leaving: Nodes = ()
+        self.regions: Regions = NO_REGIONS
+        self.round_trip_ns = 0
+        self._hardware = Hardware()
         self.partitions: dict[int, Known] = {}
         self.sequencers: dict[int, Sequencer] = {}
         self.storage: Storage | None = None
@@ -113,6 +118,7 @@ class Dlog:
         self._consumers = GroupWatch()
         self._node_sets: tuple[NodeSet, ...] | None = None
         """For the status. None after a change of the catalog or of an epoch."""
+        self._node_set_regions: tuple[tuple[str, ...], ...] = ()
 
     # ---- the turn -------------------------------------------------------------------------
 
@@ -162,6 +168,16 @@ class Dlog:
             self.leaving = nodes
             self._begin_repair()
 
+    def use_regions(self, hardware: Hardware) -> None:
+        """Spread new epochs over these regions, and add the copies that stored records lack for them."""
+        before, self._hardware = self.regions, hardware
+        self.regions = hardware.regions_of(self.members)
+        self.round_trip_ns = max(hardware.round_trips.values(), default=0)
+        if self.regions != before:
+            self._begin_repair()
+            for sequencer in self.sequencers.values():
+                sequencer.spread_copies()
+
     def _follow_root(self) -> None:
         """Take the members and the catalog from group 0. They may be old: see `node.dlog.barrier`."""
         if self._root.is_loading:
@@ -169,7 +185,7 @@ class Dlog:
         self._root_applied = self._root.applied
         members = tuple(sorted(self._root.core.membership.voters))
         if members != self.members:
-            self.members = members
+            self.members, self.regions = members, self._hardware.regions_of(members)
             self._begin_repair()
             self._tell_all()
         item = self._catalog_item()
@@ -526,7 +542,12 @@ class Dlog:
             if self._raft.groups[self._group_of(partition)].core.leader in (0, self.node)
         )
         if self._node_sets is None:
-            sets = {x._replace(log=""): x for known in everything for x in known.node_sets()}
+            sets = {
+                (x._replace(log=""), regions): x
+                for known in everything
+                for x, regions in known.placed_sets()
+            }
+            self._node_set_regions = tuple(regions for _, regions in sets)
             self._node_sets = tuple(sets.values())
         stats = storage.log.stats()
         blocked = [n for n, x in self.sequencers.items() if x.phase == "sealing" and x.problem]
@@ -567,6 +588,7 @@ class Dlog:
             blocked=tuple(blocked),
             needed=tuple(sorted(needed)),
             node_sets=self._node_sets,
+            node_set_regions=self._node_set_regions,
             groups=self._consumers.groups if tells_groups else (),
             has_more_groups=tells_groups and self._consumers.has_more,
         )
@@ -608,7 +630,10 @@ class Dlog:
             quorums=(how.n, how.w, how.r),
             copysets=how.copysets,
             scatter=how.scatter,
-            replicas=known.log.replicas(known.number, self.members, core.config.preferred),
+            replicas=known.log.replicas(
+                known.number, self.members, core.config.preferred, self.regions
+            ),
+            regions=state.epochs[-1].placement.regions if state.epochs else (),
         )
         if (sequencer := self.sequencers.get(partition)) is None:
             return row

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from itertools import chain, repeat
 from typing import Final, Literal, NamedTuple
 
 from node.dlog.copysets import Rule
@@ -41,11 +42,13 @@ class PartitionSnapshot:
     """Released offsets from the oldest open transaction on."""
     replicas: tuple[int, ...] = ()
     """See `LogSpec.replicas`."""
+    regions: tuple[str, ...] = field(default=(), kw_only=True)
+    """The region of each of `nodes` when the epoch opened."""
 
     @property
     def placement(self) -> Placement:
         """Where the newest epoch stores its records."""
-        return _placement(self)
+        return placement_of(self, self.regions)
 
 
 class NodeSet(NamedTuple):
@@ -62,12 +65,15 @@ class NodeSet(NamedTuple):
 
     @property
     def placement(self) -> Placement:
-        """The same, with its methods."""
-        return _placement(self)
+        """The same, with its methods, in a cluster without regions."""
+        return placement_of(self, ())
 
 
-def _placement(row: PartitionSnapshot | NodeSet) -> Placement:
-    return Placement(Replication(*row.quorums, row.copysets, scatter=row.scatter), row.nodes)
+def placement_of(row: PartitionSnapshot | NodeSet, regions: tuple[str, ...]) -> Placement:
+    """Return the placement that a row of the status describes."""
+    return Placement(
+        Replication(*row.quorums, row.copysets, scatter=row.scatter), row.nodes, regions=regions
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,3 +144,10 @@ class DlogSnapshot:
     fsync_p99_ns: int = field(default=0, kw_only=True)
     sync_latency_us: tuple[int, ...] = field(default=(), kw_only=True)
     """These three are as in `WalSnapshot`, for the log that stores the records."""
+    node_set_regions: tuple[tuple[str, ...], ...] = field(default=(), kw_only=True)
+    """For each of `node_sets`, the regions of its nodes when its epochs opened."""
+
+
+def placed_sets(report: DlogSnapshot) -> list[tuple[NodeSet, tuple[str, ...]]]:
+    """Return each node set with its regions. Earlier releases report no regions."""
+    return list(zip(report.node_sets, chain(report.node_set_regions, repeat(())), strict=False))

@@ -60,6 +60,10 @@ class Hardware:
             return ""
         return self.placed.get(node) or self.seats[(node - 1) % len(self.seats)]
 
+    def regions_of(self, nodes: Iterable[int]) -> dict[int, str]:
+        """Return the region of each node; nothing in a cluster without regions."""
+        return {node: self.region(node) for node in nodes} if self.seats else {}
+
     def by_region(self, nodes: Iterable[int]) -> dict[str, tuple[int, ...]]:
         """Group nodes by region. A region that has none of them is left out."""
         ordered = sorted(nodes)

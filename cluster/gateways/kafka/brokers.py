@@ -26,6 +26,7 @@ class Brokers:
         """The ports that clients may be sent to, by node."""
         self.members: dict[int, int] = {}
         """The ports of all nodes, also of dead ones."""
+        self.regions: dict[int, str] = {}
         self.able = [node]
         """See `ClusterFrame.able_brokers`. It is never empty."""
         self.sessions: BrokerSessions | None = None
@@ -35,6 +36,7 @@ class Brokers:
         """Take the state of the cluster."""
         parts = [part for part in frame.nodes if part.node in numbers]
         self.members = {part.node: numbers[part.node] for part in parts}
+        self.regions = frame.hardware.regions_of(self.members)
         self.able = [node for node in frame.able_brokers() if node in numbers] or [self.node]
         before, self.sessions = self.sessions, frame.brokers
         named = self.able if self.sessions else [x.node for x in parts if x.process.state.alive]

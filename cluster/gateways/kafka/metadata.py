@@ -171,10 +171,14 @@ class Metadata:
         leader = row.sequencer if row and row.sequencer in brokers.ports else NO_LEADER
         up = {leader, *brokers.able}
         if not nodes:  # it is new, or its leader is busy; these are the nodes that it chooses
-            nodes = log.placement(partition, tuple(sorted(brokers.members)), leader, up).nodes
+            nodes = log.placement(
+                partition, tuple(sorted(brokers.members)), leader, up, brokers.regions
+            ).nodes
         in_sync = tuple(node for node in nodes if node in up)
         is_sealing = row is not None and term < row.term
-        if not in_sync or (is_sealing and not Placement(log.replication, nodes).can_seal(up)):
+        regions = tuple(brokers.regions.get(x, "") for x in nodes) if brokers.regions else ()
+        placement = Placement(log.replication, nodes, regions=regions)
+        if not in_sync or (is_sealing and not placement.can_seal(up)):
             leader = NO_LEADER
         return Roles(leader, nodes, in_sync or nodes[:1])  # Kafka 3.9 never shows an empty ISR
 

@@ -26,6 +26,7 @@ from cluster.gateways.kafka.wire import CodeError, Fields, by_partition, code_of
 from cluster.spec import ClusterSpec
 from cluster.view.brokers import BrokerSessions, Roles
 from node.dlog.catalog import CATALOG_KEY, FORMAT, PARTITIONS_MAX, Catalog, LogSpec
+from node.dlog.copysets import alternating
 from node.dlog.loop import Signal
 from node.dlog.messages import EndEpoch, Inspect, PartitionReport
 from node.dlog.quorums import COPIES_MAX
@@ -166,7 +167,9 @@ class Topics:
         spec = self.spec
         group = spec.groups + log.partitions[number].id % spec.dlog_groups
         first = preferred_node(group, range(1, spec.nodes + 1), spec.preferred_leader)
-        return log.replicas(number, tuple(sorted(self.brokers.members)), first)
+        return log.replicas(
+            number, tuple(sorted(self.brokers.members)), first, self.brokers.regions
+        )
 
     def _pinned(self, log: LogSpec, since: int = 0) -> LogSpec:
         """Store the replicas, so that new nodes change nothing. From `since` on, avoid fenced brokers."""
@@ -177,6 +180,7 @@ class Topics:
             nodes = self.replicas(log, number)
             if number >= since and not any(log.assigned[number : number + 1]):
                 order = sorted(dict.fromkeys((*nodes, *able)), key=lambda node: node not in able)
+                order[: len(able)] = alternating(order[: len(able)], self.brokers.regions)
                 nodes = tuple(order[: len(nodes)])
             assigned.append(nodes)
         return replace(log, assigned=tuple(assigned))
