@@ -89,7 +89,7 @@ class AdminVerbs:
         believed = now + self._clock.offset_ns
         own = snapshot(source, self._node, self._store, lanes, now=believed)
         self._status_rows.look(self._node.groups, believed)
-        return encode_status(own, self._status_rows, args.get("since"), now)
+        return encode_status(self._disk.with_use(own), self._status_rows, args.get("since"), now)
 
     def _group_row(self, group: GroupRuntime, now: int) -> GroupSnapshot:
         contents = self._entries.words(group.core, now)

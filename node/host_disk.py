@@ -16,10 +16,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from node.config import NodeConfig
+from node.config import ConfigError, NodeConfig
 from node.console import say
 from node.fault_fields import FILES, JOURNAL, WATCH
 from node.faults import DiskFaults, FaultError
+from node.hardware.notation import SETTINGS
 from node.lanes.admin import AdminError
 from node.status.disk import DiskSnapshot
 from node.status.metrics import NodeSnapshot
@@ -122,16 +123,21 @@ class HostDisk:
             self.faults.strike("mid-sync")
 
     def tune(self, args: Mapping[str, Any], _now: int) -> bool:
-        """Answer the admin verb `tune`. Of its settings, a host has only the sync time."""
+        """Answer the admin verb `tune`. Of its settings, a disk has the sync time and the hardware."""
         delay_us = args.get("sync_delay_us")
         if type(delay_us) is not int or delay_us < 0:
             raise AdminError("tune: sync_delay_us must be an integer of 0 or more")
+        try:
+            self._config = replace(self._config, **{x: args[x] for x in SETTINGS if x in args})
+        except ConfigError as error:
+            raise AdminError(f"tune: {error}") from None
+        self._board.emulate(self._config.hardware.disk(self._config.node))
         self._board.delay_syncs(delay_us)
         return True
 
     def report(self, snapshot: NodeSnapshot, now: int) -> NodeSnapshot:
         """Add the faults and the watcher's figures to a status. The log in `snapshot` counts if it has segments."""
-        state = self.faults.state()
+        state, snapshot = self.faults.state(), self.faults.with_use(snapshot)
         wal = replace(
             snapshot.wal, faults=state.standing, fault_bites=state.bites,
             fault_bit_ns=-1 if state.bit_ns < 0 else state.bit_ns - self._started_ns,
@@ -163,6 +169,7 @@ class HostDisk:
                 unsynced_bytes=disk.unsynced_bytes + wal.unsynced_bytes,
             )
         if seen.oldest_ns:
-            wal = replace(wal, stalled_ns=max(wal.stalled_ns, now - seen.oldest_ns))
+            moved_ns = max(seen.oldest_ns, self.faults.emulated.worked_until_ns)
+            wal = replace(wal, stalled_ns=max(wal.stalled_ns, now - moved_ns))
         is_shown = snapshot.server is not None or seen.operations or seen.doubt or seen.outside
         return replace(snapshot, wal=wal, strikes=strikes, disk=disk if is_shown else None)

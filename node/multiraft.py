@@ -60,6 +60,7 @@ from node.runtime import GroupRuntime
 from node.storage.compaction import Compactor
 from node.storage.transfer import SnapshotTransfer
 from node.sync_queue import SyncQueue
+from wal.common.devices import Disk
 from wal.policy import SyncPolicy
 
 _OF_SNAPSHOTS: Final = frozenset((SnapshotFetch, SnapshotPart, LogSync, LogSyncReply))
@@ -178,8 +179,12 @@ class MultiRaft:
             group.writes_max = min(writes_max, BATCH_ENTRIES_MAX)
             group.writes_ahead = writes_max * max(1, SYNCS_AHEAD // self.key_groups)
 
-    def expect_syncs(self, policy: SyncPolicy, added_ns: int = 0) -> None:
-        """Take the log's policy, and the time that a setting adds to each sync (`node.sync_queue`)."""
+    def expect_syncs(
+        self, policy: SyncPolicy, added_ns: int = 0, *, disk: Disk | None = None
+    ) -> None:
+        """Take the log's policy, the time that a setting adds to each sync, and an emulated disk (`node.sync_queue`)."""
+        if disk is not None:  # a vote may wait behind the largest write
+            added_ns += disk.sync_ns + disk.busy_ns(policy.job_bytes_max) // SYNCS_AHEAD
         self._queue.records_max = policy.records_per_job
         self._queue.delay_ns = 1000 * policy.gather_us + added_ns
         self._measures_queue |= self._queue.may_form(len(self.groups) + len(self.unused))

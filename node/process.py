@@ -34,6 +34,7 @@ from node.drain import Drain
 from node.engines.directory import EngineDirectory
 from node.engines.protocol import EngineError
 from node.engines.switch import clear_other_engines
+from node.engines.writes import EngineWrites
 from node.exits import NodeExit, StartError
 from node.fault_rules import read_rules
 from node.faults import DiskFaults
@@ -112,6 +113,7 @@ class NodeProcess:
         log, recovered = opened
         self._recovered = recovered
         self._store = WalStore(log, recovered, wake, start.guard.reached)
+        self._store.emulated = start.disk.emulated
         self._peers: tuple[NodeId, ...] = ()
         self._monitors: dict[Socket, NodeId] = {}
         """The monitors of connections that the waiter knows."""
@@ -143,6 +145,7 @@ class NodeProcess:
             self.tuner: Tuner = Tuner(config, self._node, log, self._dlog, start.disk, delay=slow)
             self._relief = Relief(self._node, self._store.log, self._dlog, self._engines)
             self._upkeep = Upkeep(config, self._node, self._snapshots, start.disk.filesystem)
+            self._engine_writes = EngineWrites(self._engines, start.disk.emulated)
             self._waiter = self._make_waiter()
             opening.callback(self._waiter.close)
             self._hand: HandControl = HandControl(self._node, self._transport.faulty)
@@ -188,6 +191,7 @@ class NodeProcess:
             pace = SLOW_PACE if self._transport.faulty.latency_ns else 1
             for group in self._node.groups.values():
                 group.core.asks_all_until = self._clock.now_ns() + ASK_ALL_NS * pace
+        self._start.disk.emulated.warm()
         self._start.returns.started()
         try:
             self._run_turns()
@@ -286,6 +290,8 @@ class NodeProcess:
         self._dlog.look(now)
         self._upkeep.look(now)
         self._relief.look(now)
+        if self._engines:
+            self._engine_writes.look(now)
         if self.restarts:
             say("the disk is full: restarting, to drop unacknowledged writes that do not fit")
         return not self.restarts

@@ -24,7 +24,7 @@ class SyncQueue:
     records_max: int = 0
     """The most records per sync; 0: no limit."""
     delay_ns: int = 0
-    """What the settings add to each sync: the wait for a batch, and the sync time."""
+    """What the settings add to each sync: the wait for a batch, the sync time, and an emulated disk."""
     wait_ns: int = 0
     _longest_ns: int = 0
     _since: int = NEVER

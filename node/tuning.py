@@ -95,7 +95,9 @@ class Tuner:
         compactor.policy = policy
 
     def _expect_syncs(self) -> None:
-        self.node.expect_syncs(self.config.wal, 1000 * self.config.sync_delay_us)
+        config = self.config
+        disk = config.hardware.disk(config.node)
+        self.node.expect_syncs(config.wal, 1000 * config.sync_delay_us, disk=disk)
 
     def tune(self, args: Mapping[str, Any]) -> bool:
         """Apply the settings. Return False, and expect the request again, while acknowledged writes are unsynced."""
@@ -124,6 +126,7 @@ class Tuner:
         self._expect_syncs()
         if self.disk is not None:
             self.disk.filesystem.board.delay_syncs(config.sync_delay_us)
+            self.disk.filesystem.board.emulate(config.hardware.disk(config.node))
         return policy.commit == "buffered" or self._has_synced()
 
     def _has_synced(self) -> bool:

@@ -6,6 +6,7 @@ them; for all others `wal.policy.with_fallbacks` has replaced such policies.
 
 from __future__ import annotations
 
+import errno
 from contextlib import closing
 from typing import Final
 
@@ -36,7 +37,16 @@ class SegmentIO:
     For one thread. Only a `Sync` of the open file may run on another one at the same time.
     """
 
-    __slots__ = ("_directory", "_file", "_fs", "_full_sync", "_mode", "_name", "_tunable")
+    __slots__ = (
+        "_directory",
+        "_file",
+        "_fs",
+        "_full_sync",
+        "_mode",
+        "_name",
+        "_needs_zeros",
+        "_tunable",
+    )
 
     def __init__(self, fs: Filesystem, directory: str, policy: SyncPolicy | None = None) -> None:
         """Work in `directory`, which exists, with the given `policy` (see `wal.policy.with_fallbacks`)."""
@@ -46,6 +56,7 @@ class SegmentIO:
         self._name = ""
         self._mode = _PLAIN
         self._full_sync = False
+        self._needs_zeros = policy is not None and policy.prepare == "zero_fill"
         self._tunable = fs if isinstance(fs, TunableFilesystem) else None
         if policy is not None:
             self._mode = FileMode(policy.io == "direct", policy.sync == "o_dsync")
@@ -70,7 +81,10 @@ class SegmentIO:
             return
         match operation:
             case ZeroFill(name, offset, length):
-                self._open(name).zero_fill(offset, length)
+                if self._needs_zeros or not getattr(self._fs, "has_slow_zeros", False):
+                    self._open(name).zero_fill(offset, length)
+                else:
+                    _reserve_zeros(self._open(name), offset, offset + length)
             case Truncate(name, length):
                 self._open(name).truncate(length)
             case Create(name):
@@ -146,3 +160,17 @@ class SegmentIO:
     def _rename(self, source: str, target: str) -> None:
         if self._fs.exists(self._path(source)):
             self._fs.rename(self._path(source), self._path(target))
+
+
+def _reserve_zeros(file: File, begin: int, end: int) -> None:
+    """Let a range read as zeros. Beyond the end of the file, reserved blocks do that without a write."""
+    old_end = min(max(begin, file.size()), end)
+    if begin < old_end:
+        file.zero_fill(begin, old_end - begin)
+    if old_end < end:
+        try:
+            file.allocate(old_end, end - old_end)
+        except OSError as error:
+            if error.errno not in (errno.EINVAL, errno.EOPNOTSUPP):
+                raise
+            file.zero_fill(old_end, end - old_end)

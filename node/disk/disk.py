@@ -18,9 +18,9 @@ from typing import Any, Final
 
 from node.disk import channel, journal, pending
 from node.disk.calls import Mode, numbers, seccomp_filter, static_refusal
-from node.disk.faults import apply_faults
+from node.disk.faults import apply_faults, await_disk
 from node.disk.outcomes import Lost, Model
-from node.disk.panel import Figures, Panel, Word
+from node.disk.panel import ASK_FAULTS, ASK_TIME, Figures, Panel, Word
 from node.disk.records import Answer, Forget, Operation, Question, Seize
 from wal.faults.faults import FaultBoard
 
@@ -68,8 +68,9 @@ class Disk:
         self.board.on_armed = self._set_armed
         self._set_armed(self.board.armed)
 
-    def _set_armed(self, armed: bool) -> None:
-        self._panel.words[Word.HAS_FAULTS] = armed
+    def _set_armed(self, _armed: bool) -> None:
+        faults = ASK_FAULTS if self.board.has_faults else 0
+        self._panel.words[Word.HAS_FAULTS] = faults | (ASK_TIME if self.board.emulated.is_on else 0)
 
     @property
     def hook(self) -> Hook | None:
@@ -164,6 +165,8 @@ class Disk:
 
     def _answer(self, question: Question) -> Answer:
         try:
+            if question.asks == "time":
+                return await_disk(self.board.emulated, question)
             if question.asks != "hook":
                 return apply_faults(self.board, question, self.root)
             if (hook := self._hook) is not None:

@@ -1,4 +1,4 @@
-"""Turns the faults of a `FaultBoard` into answers for the watcher."""
+"""Turns the faults and the emulated disk of a `FaultBoard` into answers for the watcher."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from node.disk.records import Answer, Kind, Question
+from wal.faults.emulated_disk import EmulatedDisk
 from wal.faults.faults import FaultBoard
 from wal.faults.points import DiskOperation
 
@@ -16,6 +17,19 @@ AS_FAULT: Final[dict[Kind, DiskOperation]] = {
     "rename": "rename", "exchange": "rename", "unlink": "unlink", "rmdir": "unlink",
     "sync": "sync", "sync-all": "sync", "dir-sync": "dir-sync",
 }  # fmt: skip
+
+
+def await_disk(disk: EmulatedDisk, question: Question) -> Answer:
+    """Wait until the emulated disk has completed a write or a sync that the host has performed."""
+    operation, asked_ns = question.operation, question.asked_ns
+    if question.written:
+        disk.write(asked_ns, operation.inode, operation.offset, question.written)
+    if operation.kind == "dir-sync":
+        disk.sync_names(asked_ns)
+    elif operation.kind != "write":
+        file = None if operation.kind == "sync-all" else operation.inode
+        disk.sync(asked_ns, disk.unwritten(asked_ns, file))
+    return Answer(question.ticket)
 
 
 def apply_faults(board: FaultBoard, question: Question, root: Path) -> Answer:

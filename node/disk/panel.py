@@ -16,6 +16,9 @@ from node.disk.untested import Untested
 
 RECENT_SYNCS: Final = 1024
 """So many durations are kept: a tenth of a second of the fastest disk."""
+ASK_FAULTS: Final = 1
+ASK_TIME: Final = 2
+"""The owner emulates a disk."""
 _TEXT_BYTES: Final = 1024
 
 
@@ -76,6 +79,7 @@ class Word(IntEnum):
     OLDEST_NS = 10
     IS_RUNNING = 11
     HAS_FAULTS = 12
+    """`ASK_FAULTS` and `ASK_TIME`."""
     HAS_HOOK = 13
     RECENT = 14
 

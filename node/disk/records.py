@@ -169,7 +169,7 @@ class Forget(msgspec.Struct):
     """The owner asks the watcher to discard all notes. It comes back when that is done."""
 
 
-Topic = Literal["faults", "hook", "faults after"]
+Topic = Literal["faults", "hook", "time", "faults after"]
 
 
 class Question(msgspec.Struct):
@@ -182,6 +182,10 @@ class Question(msgspec.Struct):
     """A path to the file of a write, a change of length or an `fsync`, while the thread is held."""
     allocation: tuple[int, ...] = ()
     """The mode, offset and size of an `fallocate`."""
+    asked_ns: int = 0
+    """time: when the call reached the disk (monotonic)."""
+    written: int = 0
+    """time: the result of a write."""
 
 
 class Answer(msgspec.Struct):

@@ -3,7 +3,8 @@
 It is a process of its own, because any `waitpid` of its owner would take away the stops of ptrace. A call that is an
 operation passes three stations. While the disk has faults, the owner is asked about them. Then the call waits for its
 *turn*: changes run one at a time, so that their order and their old data are exact. With the turn, the owner's hook is
-asked, and the call runs. A sync gives the turn back when it starts, unless there is a hook.
+asked, and the call runs. A sync gives the turn back when it starts, unless there is a hook. On an emulated disk,
+a write or a sync then waits, without the turn, until the owner says that its time is over.
 
 When the owner closes the socket, the watcher kills the program and ends. When the watcher dies, the kernel does so.
 """
@@ -32,7 +33,7 @@ from node.disk.journal import HOOK_SLACK_BYTES, Journal, Notes, read_notes
 from node.disk.mappings import FILES_MAX, Mappings
 from node.disk.operations import Arguments, Call, Reader
 from node.disk.outside import Outside
-from node.disk.panel import DoubtError, Panel, Word
+from node.disk.panel import ASK_FAULTS, ASK_TIME, DoubtError, Panel, Word
 from node.disk.recorder import Recorder
 from node.disk.records import SYNC_KINDS, Answer, Forget, Question, Seize, Topic
 from node.disk.untested import Untested
@@ -57,10 +58,19 @@ class _Held:
     began_ns: int
     faults: Answer | None = None
     """What the owner has said about the faults."""
+    freed_ns: int = 0
+    """When the faults let it go on."""
     is_asked: bool = False
     result: int = 0
     restore: Callable[[], None] | None = None
     """Gives a shortened write its arguments back."""
+
+
+def _takes_time(held: _Held) -> bool:
+    """Tell whether a call that has ended gives an emulated disk any work."""
+    if held.call.operation.kind in SYNC_KINDS:
+        return held.result >= 0 and not (held.faults and held.faults.lies)
+    return held.call.operation.kind == "write" and held.result > 0
 
 
 def _signal_mail(descriptor: int) -> None:
@@ -195,7 +205,9 @@ class Tracer:
         self._asked[self._tickets] = held, then
         held.is_asked = True
         question = Question(self._tickets, held.call.operation, asks, held.call.handle)
-        if held.name in ("fsync", "fdatasync"):
+        if asks == "time":
+            question.asked_ns, question.written = held.freed_ns or held.began_ns, held.result
+        elif held.name in ("fsync", "fdatasync"):
             question.handle = f"/proc/{held.thread}/fd/{held.arguments[0] & 0xFFFF_FFFF}"
         elif held.name == "fallocate":
             question.allocation = tuple(held.arguments[1:4])
@@ -307,7 +319,7 @@ class Tracer:
         self._words[Word.OPERATIONS] += 1
         if len(self._held) == 1:
             self._words[Word.OLDEST_NS] = held.began_ns
-        if self._words[Word.HAS_FAULTS]:
+        if self._words[Word.HAS_FAULTS] & ASK_FAULTS:
             self._ask(held, "faults", self._apply_faults)
         elif self._turn is None:
             self._take_turn(held)
@@ -316,7 +328,7 @@ class Tracer:
 
     def _apply_faults(self, held: _Held, answer: Answer) -> None:
         if not self._refuses(held, answer):
-            held.faults = answer
+            held.faults, held.freed_ns = answer, time.monotonic_ns()
             self._queue.append(held)
 
     def _refuses(self, held: _Held, answer: Answer) -> bool:
@@ -382,7 +394,11 @@ class Tracer:
                 sync.number = self._number = self._number + 1
                 self._ask(held, "hook", self._finish)
                 return
-        self._finish(held)
+        if self._words[Word.HAS_FAULTS] & ASK_TIME and _takes_time(held):
+            self._end_turn(held)
+            self._ask(held, "time", self._finish)
+        else:
+            self._finish(held)
 
     def _finish(self, held: _Held, _: Answer | None = None) -> None:
         # An msync that meets unmapped addresses fails, but has synced the others.

@@ -42,6 +42,7 @@ from node.raft.types import (
 )
 from node.storage.syncs import needs_sync
 from wal import AppendHandle, BatchRef, ClosedLogError, Log, Record, Recovered
+from wal.faults.emulated_disk import EmulatedDisk
 from wal.filesystem import Space
 from wal.frame import RecordHeader, SharedRecord, hard_state_record, release_record, truncate_record
 from wal.segment import number_of_position
@@ -240,6 +241,8 @@ class WalStore:
         self._look_at = self._written = self._moved_at = 0
         self.stalled_ns = 0
         """How long entries or a sync have waited for the disk, without any progress."""
+        self.emulated: EmulatedDisk | None = None
+        self._worked_until_ns = 0
         self.look_at_disk(0)
         self.failure: Exception | None = None
         log.on_complete = self._on_complete
@@ -257,6 +260,10 @@ class WalStore:
         is_waiting = self._log.queued_bytes or (self._unsynced_at >= 0 and self._awaits_sync())
         if written != self._written or not is_waiting or not self._moved_at:
             self._written, self._moved_at = written, now
+        if (disk := self.emulated) is not None and disk.is_on:  # one write may take seconds
+            if disk.worked_until_ns > self._worked_until_ns:
+                self._moved_at = now
+            self._worked_until_ns = min(disk.worked_until_ns, disk.clock())
         self.stalled_ns = now - self._moved_at
         if now < self._look_at:
             return

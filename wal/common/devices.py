@@ -34,10 +34,13 @@ class Disk:
     def __bool__(self) -> bool:
         return bool(self.bytes_per_s or self.iops or self.sync_ns)
 
-    def busy_ns(self, size: int) -> int:
+    def busy_ns(self, size: int, operations: float | None = None) -> int:
         """Return for how long a request occupies the disk. The stricter of its two limits decides."""
-        operations = -(-size // OPERATION_BYTES)
-        return max(transfer_ns(size, self.bytes_per_s), transfer_ns(operations, self.iops))
+        if operations is None:
+            operations = -(-size // OPERATION_BYTES)
+        return max(
+            transfer_ns(size, self.bytes_per_s), round(operations * transfer_ns(1, self.iops))
+        )
 
 
 @dataclass(frozen=True, slots=True)

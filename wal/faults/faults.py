@@ -16,7 +16,6 @@ import errno
 import os
 import signal
 import threading
-import time
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -25,9 +24,11 @@ from typing import Final, Literal, get_args
 import msgspec
 
 from wal.arguments import as_number, wrong_type
+from wal.common.devices import Disk
 from wal.common.quantities import MS
 from wal.common.system.clock import monotonic_ns
 from wal.faults.draws import Stream
+from wal.faults.emulated_disk import EmulatedDisk
 from wal.faults.points import OPERATIONS as OPERATIONS  # noqa: PLC0414 - users import it from here
 from wal.faults.points import POINTS as POINTS  # noqa: PLC0414 - users import it from here
 from wal.faults.points import Deed as Deed  # noqa: PLC0414 - users import it from here
@@ -150,9 +151,11 @@ class FaultBoard:
     ) -> None:
         """Take a monotonic clock (ns), what kills the process, and what is told the first strike of a fault."""
         self.armed = False
-        """Whether any fault may be active. Every operation reads this first, without the lock."""
+        """Whether any fault may be active, or a disk is emulated. Every operation reads this first, without the lock."""
+        self.has_faults = False
+        """`armed` without the emulated disk."""
         self.on_armed: Callable[[bool], None] = lambda _: None
-        """Is told `armed` under the lock, for operations that run in another process."""
+        """Is told `armed` under the lock, and after `emulate`, for operations that run in another process."""
         self.usual_place = ""
         """If set, the points of this directory also cover every directory that has no points of its own."""
         self.bites = 0
@@ -163,6 +166,8 @@ class FaultBoard:
         """Whether any sync was skipped since the start."""
         self.sync_delay_us = 0
         """What every sync takes in addition. It is a property of the disk, so no healing ends it."""
+        self.emulated = EmulatedDisk()
+        """The disk below the faults. No healing changes it either."""
         self._clock = clock
         self._end = end
         self._tell = tell
@@ -189,6 +194,12 @@ class FaultBoard:
         """Set `sync_delay_us`. The delays of faults add to it."""
         with self._changed:
             self.sync_delay_us = delay_us
+            self._arm()
+
+    def emulate(self, disk: Disk) -> None:
+        """Let operations take as long as on this disk. The delays of faults add to that."""
+        with self._changed:
+            self.emulated.change(disk)
             self._arm()
 
     def heal(self, number: int = 0) -> list[FaultReport]:
@@ -229,8 +240,10 @@ class FaultBoard:
 
     def before(self, operation: DiskOperation, path: str) -> None:
         """Apply the faults before an operation: it may wait, raise OSError, or end the process."""
+        if not self.has_faults:
+            return
         if operation == "sync" and self.sync_delay_us:
-            time.sleep(self.sync_delay_us / 1e6)
+            self.emulated.delay(1000 * self.sync_delay_us)
         self._at_point(operation, path, "before")
         for each in self._matching(operation):
             if not self._bite(each, operation, path):
@@ -244,7 +257,8 @@ class FaultBoard:
 
     def after(self, operation: DiskOperation, path: str) -> None:
         """Apply the faults after a finished operation."""
-        self._at_point(operation, path, "after")
+        if self.has_faults:
+            self._at_point(operation, path, "after")
 
     def room(self, path: str, size: int, growth: int) -> int:
         """Return how many bytes of a write of `size` have space, if it grows the file by `growth`.
@@ -357,7 +371,8 @@ class FaultBoard:
         self._arm()
 
     def _arm(self) -> None:
-        self.armed = bool(self._standing or self.sync_delay_us)
+        self.has_faults = bool(self._standing or self.sync_delay_us)
+        self.armed = self.has_faults or self.emulated.is_on
         self.on_armed(self.armed)
 
     def _report(self, each: _Standing) -> FaultReport:

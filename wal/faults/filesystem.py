@@ -1,4 +1,4 @@
-"""A file system that adds the faults of `wal.faults.faults` to another file system.
+"""A file system that adds the faults and the emulated disk of a `FaultBoard` to another file system.
 
 Real nodes use it. Without a fault it only checks one flag per operation (docs/explanation/durability.md has the cost). If
 an fsync fails, Linux drops the data that it covered (fsyncgate): a later sync reports success but does not
@@ -10,12 +10,13 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing
 
 import msgspec
 
 from wal.arguments import wrong_type
+from wal.faults.emulated_disk import EmulatedDisk
 from wal.faults.faults import FaultBoard
 from wal.faults.power_loss import WriteBackFile
 from wal.filesystem import (
@@ -35,13 +36,14 @@ from wal.policy import Capability
 class FaultFile:
     """A `wal.filesystem.TunedFile` that adds faults to another file."""
 
-    __slots__ = ("_board", "_dsync", "_inner", "_path")
+    __slots__ = ("_board", "_direct", "_dsync", "_inner", "_path")
 
     def __init__(
         self, inner: File, path: str, board: FaultBoard, mode: FileMode | None = None
     ) -> None:
         """Wrap `inner`, which is open for writing. With `dsync`, a write is a sync too."""
         self._dsync = mode is not None and mode.dsync
+        self._direct = mode is not None and mode.direct
         self._inner = inner
         self._path = path
         self._board = board
@@ -58,7 +60,9 @@ class FaultFile:
         size = sum(map(len, buffers))
         stored = self._room(offset, size)
         if stored == size:
+            asked_ns = board.emulated.clock()
             self._inner.pwritev(buffers, offset)
+            self._await_write(asked_ns, offset, size)
             board.after("write", path)
             if self._dsync:
                 board.after("sync", path)
@@ -76,7 +80,9 @@ class FaultFile:
         self._board.before("write", self._path)
         stored = self._room(offset, length)
         if stored:
+            asked_ns = self._board.emulated.clock()
             self._inner.zero_fill(offset, stored)
+            self._await_write(asked_ns, offset, stored)
         if stored < length:
             raise _no_space(self._path)
         self._board.after("write", self._path)
@@ -95,9 +101,8 @@ class FaultFile:
     def datasync(self) -> None:
         """See `File.datasync`."""
         if self._board.armed:
-            self._before_sync()
-            if self._board.skips_sync(self._path):
-                return
+            self._sync(self._inner.datasync)
+            return
         self._inner.datasync()
         if self._board.armed:  # perhaps since the start of the disk
             self._board.after("sync", self._path)
@@ -105,9 +110,8 @@ class FaultFile:
     def sync(self) -> None:
         """See `File.sync`."""
         if self._board.armed:
-            self._before_sync()
-            if self._board.skips_sync(self._path):
-                return
+            self._sync(self._inner.sync)
+            return
         self._inner.sync()
         if self._board.armed:  # perhaps since the start of the disk
             self._board.after("sync", self._path)
@@ -137,12 +141,33 @@ class FaultFile:
 
     def start_writeback(self, offset: int, length: int) -> None:
         """See `TunedFile.start_writeback`."""
+        if self._board.armed:
+            self._board.emulated.write_back(self._path)
         if isinstance(self._inner, TunedFile):
             self._inner.start_writeback(offset, length)
 
     def close(self) -> None:
         """Close the file."""
         self._inner.close()
+
+    def _await_write(self, asked_ns: int, offset: int, size: int) -> None:
+        emulated = self._board.emulated
+        emulated.write(asked_ns, self._path, offset, size)
+        if self._dsync:
+            emulated.sync(asked_ns, emulated.unwritten(asked_ns, self._path))
+        elif self._direct:
+            emulated.write_through(asked_ns, self._path)
+
+    def _sync(self, sync: Callable[[], None]) -> None:
+        self._before_sync()
+        if self._board.skips_sync(self._path):
+            return
+        emulated = self._board.emulated
+        asked_ns = emulated.clock()
+        work = emulated.unwritten(asked_ns, self._path)
+        sync()
+        emulated.sync(asked_ns, work)
+        self._board.after("sync", self._path)
 
     def _before_sync(self) -> None:
         try:
@@ -153,8 +178,31 @@ class FaultFile:
             raise
 
     def _room(self, offset: int, size: int) -> int:
+        if not self._board.has_faults:
+            return size
         growth = min(size, max(0, offset + size - self._inner.size()))  # a hole takes no space
         return self._board.room(self._path, size, growth)
+
+
+class _ColdFile:
+    """A `ReadFile` that is not in the cache of the emulated disk."""
+
+    def __init__(self, inner: ReadFile, path: str, emulated: EmulatedDisk) -> None:
+        self._inner, self._path, self._emulated = inner, path, emulated
+
+    def pread(self, length: int, offset: int) -> bytes:
+        """The zeros behind the end of a log count as reserved blocks, which no disk has to read."""
+        asked_ns = self._emulated.clock()
+        found = self._inner.pread(length, offset)
+        size = 0 if found == bytes(len(found)) else len(found.rstrip(b"\0"))
+        self._emulated.read(asked_ns, self._path, offset, size)
+        return found
+
+    def size(self) -> int:
+        return self._inner.size()
+
+    def close(self) -> None:
+        self._inner.close()
 
 
 class FaultFilesystem:
@@ -166,6 +214,11 @@ class FaultFilesystem:
             raise wrong_type("board", "a FaultBoard", board)
         self.board = board
         self._inner = inner
+
+    @property
+    def has_slow_zeros(self) -> bool:
+        """Whether zeros would take time from an emulated disk, on which they make no later sync faster."""
+        return self.board.armed and self.board.emulated.disk.busy_ns(1 << 20) > 0
 
     def open(self, path: str, *, create: bool = False) -> File:
         """See `Filesystem.open`."""
@@ -185,7 +238,8 @@ class FaultFilesystem:
 
     def open_read(self, path: str) -> ReadFile:
         """See `Filesystem.open_read`. Files that are only read have no faults."""
-        return self._inner.open_read(path)
+        file, emulated = self._inner.open_read(path), self.board.emulated
+        return _ColdFile(file, path, emulated) if emulated.is_on and emulated.is_cold else file
 
     def capabilities(self, directory: str) -> frozenset[Capability]:
         """See `TunableFilesystem.capabilities`."""
@@ -227,8 +281,10 @@ class FaultFilesystem:
         """See `Filesystem.sync_dir`."""
         if self.board.armed:
             self.board.before("dir-sync", path)
+        asked_ns = self.board.emulated.clock()
         self._inner.sync_dir(path)
         if self.board.armed:
+            self.board.emulated.sync_names(asked_ns)
             self.board.after("dir-sync", path)
 
     def space(self, path: str) -> Space:

@@ -1,0 +1,169 @@
+"""A `Disk` behind a page cache: what each write, sync and read must wait for. Pure; in ns.
+
+Theory of operation. As on Linux, a buffered write only marks pages as dirty, and the sync of its file pays for them.
+Adjacent pages are one request. Once there are many dirty pages, they become the *backlog*, which the disk writes
+while it is idle. If the backlog grows too long, writers have to wait for it.
+
+A caller gets `Work`, and calls `serve` until none is left. Each call takes one short turn on the device. So a small
+sync never waits for the whole of a large one, and a change of the disk applies from the next turn on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterable
+from dataclasses import dataclass
+from itertools import groupby
+from typing import Final
+
+from wal.common.devices import OPERATION_BYTES, Device, DeviceUse, Disk
+from wal.common.quantities import MS
+
+PAGE_BYTES: Final = 4096
+TURN_NS: Final = 10 * MS
+DIRTY_NS_MAX: Final = 100 * MS
+DIRTY_PAGES_MAX: Final = 16_384
+"""Dirty pages join the backlog at either limit. The second bounds the memory for a fast disk."""
+BACKLOG_NS_MAX: Final = 500 * MS
+"""Linux allows gigabytes. With so little, a measurement of a few seconds already shows the lasting rate."""
+_EXCESS_SHARE: Final = 64
+"""A write waits for this part of what others have put above the limit: 0.5 s after 64 MB on a disk of 2 MB/s."""
+
+
+@dataclass(slots=True)
+class Work:
+    """What a disk still has to do. A turn may leave a fraction of an operation."""
+
+    size: int = 0
+    operations: float = 0
+
+    @classmethod
+    def of(cls, size: int) -> Work:
+        """Return the work for adjacent bytes."""
+        return cls(size, -(-size // OPERATION_BYTES))
+
+    def __bool__(self) -> bool:
+        return bool(self.size or self.operations)
+
+    def add(self, other: Work) -> None:
+        """Include more work."""
+        self.size += other.size
+        self.operations += other.operations
+
+
+class CachedDisk:
+    """One node's disk. A file is any value that identifies it. The caller provides any lock."""
+
+    def __init__(self, disk: Disk) -> None:
+        self.disk = disk
+        self.device = Device()
+        self._dirty: dict[Hashable, set[int]] = {}
+        self._dirty_pages = 0
+        self._backlog: dict[Hashable, Work] = {}
+        """Oldest first."""
+        self._idle_from = 0
+        """The backlog has had all idle time before this."""
+        self._read: dict[Hashable, set[int]] = {}
+
+    def change(self, now: int, disk: Disk) -> None:
+        """Become another disk, with a clean cache: a fast disk's backlog could occupy a slow one for hours."""
+        self._use_idle_time(now)
+        self.disk, self._dirty, self._dirty_pages, self._backlog = disk, {}, 0, {}
+
+    def write(self, now: int, file: Hashable, offset: int, size: int) -> Work:
+        """Note a buffered write. There is work only if the backlog is too long."""
+        self._use_idle_time(now)
+        pages = self._dirty.setdefault(file, set())
+        self._dirty_pages -= len(pages)
+        pages.update(_pages(offset, size))
+        self._dirty_pages += len(pages)
+        own_ns = self.disk.busy_ns(self._dirty_pages * PAGE_BYTES)
+        if own_ns > max(DIRTY_NS_MAX, self.disk.busy_ns(1)) or self._dirty_pages > DIRTY_PAGES_MAX:
+            for each in list(self._dirty):
+                self.write_back(now, each)
+        else:
+            own_ns = 0
+        excess_ns = sum(map(self._time_of, self._backlog.values())) - BACKLOG_NS_MAX
+        return self._take_backlog(min(excess_ns, own_ns + excess_ns // _EXCESS_SHARE))
+
+    def write_back(self, now: int, file: Hashable, unseen_bytes: int = 0) -> None:
+        """Add a file's dirty pages to the backlog, and bytes that were written without a call of `write`."""
+        self._use_idle_time(now)
+        work = self._clean(file)
+        work.add(Work.of(unseen_bytes))
+        if work:
+            self._backlog.setdefault(file, Work()).add(work)
+
+    def sync(self, now: int, file: Hashable | None) -> Work:
+        """Return all that is unwritten of a file, or with None of all files. `Disk.sync_ns` follows that work."""
+        self._use_idle_time(now)
+        work = Work()
+        for each in [*self._dirty, *self._backlog] if file is None else [file]:
+            work.add(self._clean(each))
+            work.add(self._backlog.pop(each, Work()))
+        return work
+
+    def read(self, file: Hashable, offset: int, size: int) -> Work:
+        """Return the work for the pages that were not read before."""
+        known = self._read.setdefault(file, set())
+        new = set(_pages(offset, size)) - known
+        known |= new
+        return _work_for(new)
+
+    def forget_reads(self) -> None:
+        """Free the memory that `read` uses."""
+        self._read.clear()
+
+    def serve(self, now: int, work: Work) -> int:
+        """Do one turn of `work`, which shrinks. Return the end of the turn, which is `now` for the next one."""
+        self._use_idle_time(now)
+        part = self._take(work, TURN_NS)
+        return self.device.occupy(now, part.size, self._time_of(part))
+
+    def use(self, now: int) -> DeviceUse:
+        """Return the counters."""
+        self._use_idle_time(now)
+        return self.device.use(now)
+
+    def _use_idle_time(self, now: int) -> None:
+        begin = max(self._idle_from, self.device.free_ns)
+        self._idle_from = max(self._idle_from, now)
+        if self._backlog and (work := self._take_backlog(now - begin)):
+            self.device.occupy(begin, work.size, self._time_of(work))
+
+    def _take_backlog(self, time_ns: int) -> Work:
+        taken = Work()
+        while self._backlog and time_ns > 0:
+            file, work = next(iter(self._backlog.items()))
+            needed_ns = self._time_of(work)
+            taken.add(self._take(work, time_ns))
+            time_ns -= needed_ns
+            if not work:
+                del self._backlog[file]
+        return taken
+
+    def _take(self, work: Work, time_ns: int) -> Work:
+        """Split off what fits into a time."""
+        share = time_ns / max(time_ns, self._time_of(work))
+        part = Work(round(work.size * share), work.operations * share)
+        work.size -= part.size
+        work.operations -= part.operations
+        return part
+
+    def _time_of(self, work: Work) -> int:
+        return self.disk.busy_ns(work.size, work.operations)
+
+    def _clean(self, file: Hashable) -> Work:
+        pages = self._dirty.pop(file, ())
+        self._dirty_pages -= len(pages)
+        return _work_for(pages)
+
+
+def _pages(offset: int, size: int) -> range:
+    return range(offset // PAGE_BYTES, -(-(offset + size) // PAGE_BYTES) if size else 0)
+
+
+def _work_for(pages: Iterable[int]) -> Work:
+    work = Work()
+    for _, run in groupby(page - place for place, page in enumerate(sorted(pages))):
+        work.add(Work.of(PAGE_BYTES * len(list(run))))
+    return work

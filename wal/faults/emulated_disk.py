@@ -1,0 +1,119 @@
+"""Makes threads wait for the times of `wal.common.cached_disk`.
+
+The caller notes the time, lets the host perform the operation, and then waits here for the rest of the emulated time.
+So the host's disk does not show in any figure unless it is the slower one, and then it counts as lateness.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Hashable
+
+from wal.common.cached_disk import PAGE_BYTES, CachedDisk, Work
+from wal.common.devices import DeviceUse, Disk
+from wal.common.system.clock import monotonic_ns
+
+
+class EmulatedDisk:
+    """The disk that all files of a node share. Any thread. Times are those of `clock`, in ns."""
+
+    def __init__(
+        self, clock: Callable[[], int] = monotonic_ns, sleep: Callable[[float], None] = time.sleep
+    ) -> None:
+        self.clock, self._sleep = clock, sleep
+        self.is_on = False
+        self.is_cold = True
+        """Whether reads pay. After `warm`, all files count as cached."""
+        self.worked_until_ns = 0
+        """The end of the latest wait, perhaps in the future. A disk that works is slow, but not stalled."""
+        self._model = CachedDisk(Disk())
+        self._lock = threading.Lock()
+        self._syncing: dict[Hashable, Work] = {}
+        """Syncs of one file share their work, because each must wait for the pages that another is writing."""
+
+    @property
+    def disk(self) -> Disk:
+        """What it can do."""
+        return self._model.disk
+
+    def change(self, disk: Disk) -> None:
+        """Become another disk, also for the operations under way. Use `FaultBoard.emulate`."""
+        with self._lock:
+            if disk != self.disk:
+                self._model.change(self.clock(), disk)
+            self.is_on = bool(disk)
+
+    def warm(self) -> None:
+        """End the start of a node."""
+        with self._lock:
+            self.is_cold = False
+            self._model.forget_reads()
+
+    def use(self) -> DeviceUse | None:
+        """Return the counters; None while no disk is emulated."""
+        with self._lock:
+            return self._model.use(self.clock()) if self.is_on else None
+
+    def write(self, asked_ns: int, file: Hashable, offset: int, size: int) -> None:
+        """Wait as a buffered write does: usually not at all."""
+        if self.is_on:
+            with self._lock:
+                work = self._model.write(asked_ns, file, offset, size)
+            self._wait(asked_ns, work)
+
+    def write_through(self, asked_ns: int, file: Hashable) -> None:
+        """Wait until the dirty pages of a file are written, without a sync."""
+        self._wait(asked_ns, self.unwritten(asked_ns, file))
+
+    def write_back(self, file: Hashable, unseen_bytes: int = 0) -> None:
+        """See `CachedDisk.write_back`. This never waits."""
+        if self.is_on:
+            with self._lock:
+                self._model.write_back(self.clock(), file, unseen_bytes)
+
+    def unwritten(self, asked_ns: int, file: Hashable | None) -> Work:
+        """Begin a sync: return what `sync` must wait for. None means all files."""
+        with self._lock:
+            self._syncing = {each: work for each, work in self._syncing.items() if work}
+            work = self._syncing.setdefault(file, Work())
+            work.add(self._model.sync(asked_ns, file))
+            return work
+
+    def sync(self, asked_ns: int, work: Work) -> None:
+        """Wait for the end of a sync."""
+        self._wait(asked_ns, work, self.disk.sync_ns)
+
+    def sync_names(self, asked_ns: int) -> None:
+        """Wait for the sync of a directory, which writes one page."""
+        self.sync(asked_ns, Work.of(PAGE_BYTES))
+
+    def read(self, asked_ns: int, file: Hashable, offset: int, size: int) -> None:
+        """Wait for a read."""
+        if self.is_on and self.is_cold:
+            with self._lock:
+                work = self._model.read(file, offset, size)
+            self._wait(asked_ns, work)
+
+    def delay(self, delay_ns: int) -> None:
+        """Wait for a time that adds to the host's, and leaves the disk free."""
+        asked_ns = self.clock()
+        self._sleep(delay_ns / 1e9)
+        with self._lock:
+            self._model.device.delivered(asked_ns, asked_ns + delay_ns, self.clock())
+
+    def _wait(self, asked_ns: int, work: Work, latency_ns: int = 0) -> None:
+        if not self.is_on or not (work or latency_ns):
+            return
+        due_ns, is_last = asked_ns, False
+        while not is_last:
+            with self._lock:
+                if work:
+                    due_ns = self._model.serve(due_ns, work)
+                if is_last := not work:
+                    due_ns += latency_ns
+                self.worked_until_ns = max(self.worked_until_ns, due_ns)
+            if (left_ns := due_ns - self.clock()) > 0:
+                self._sleep(left_ns / 1e9)
+        with self._lock:
+            self._model.device.delivered(asked_ns, due_ns, self.clock())
