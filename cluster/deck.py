@@ -30,13 +30,16 @@ from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.kinds.built_in.pool import Borrowed, ClusterPool, can_share
 from cluster.kinds.server.clients.program import ClientArgument, with_client
 from cluster.kinds.server.settings import take_server
+from cluster.knobs.timers import timer_warning, timers_of
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.arguments import check_integer, check_type
 from cluster.system.endpoints import APIS
 from cluster.system.exits import InconclusiveError, UnsupportedFaultError, UsageError
+from cluster.system.kinds.protocol import OF_HARDWARE
 from cluster.system.text import printable
+from node.config import NodeSettings
 from node.disk.outcomes import Model
 from wal import SyncPolicy
 from wal.arguments import expand_home
@@ -98,7 +101,8 @@ class Deck:
     ) -> Iterator[LocalCluster]:
         """Yield a cluster that is ready. At the end of the block it is healed, judged and stopped.
 
-        A `workload` runs beside the test's own clients. `settings` are fields of `ClusterSpec`.
+        A `workload` runs beside the test's own clients. `settings` are fields of `ClusterSpec`, and
+        `hardware`: a preset or a file (docs/how-to/hardware.md).
         With `bin`, the nodes are that program (docs/how-to/own-node.md).
         With `real`, they are the real etcd or Kafka. `server` names a recipe or an installation, perhaps followed
         by flags, and `properties` are further lines of its configuration (docs/how-to/real-servers.md).
@@ -111,9 +115,10 @@ class Deck:
         if shared and self.pool is None:
             raise UsageError("shared=True needs the pytest fixture `raftdeck`; leave it out here")
         server = self._server([api for api in APIS if settings.get(api)], real, server, bin)
+        hardware = {name: settings.pop(name) for name in sorted(OF_HARDWARE & settings.keys())}
         request = TestRequest(
             program=_real_nodes(server, properties, settings, client, workload), bin=bin_of(bin),
-            overrides=Overrides(nodes=nodes, kind=located(workload) if workload else None),
+            overrides=Overrides(nodes=nodes, kind=located(workload) if workload else None, **hardware),
             settings=settings, watches_disks=self.watches_disks, block=self.name,
         )  # fmt: skip
         plan = plan_test(request)
@@ -127,7 +132,7 @@ class Deck:
             cluster = running.enter_context(
                 _launched(spec, program, directory)
                 if pool is None
-                else pool.lend(spec, (nodes, settings), evidence)
+                else pool.lend(spec, (nodes, settings | hardware), evidence)
             )
             cluster.seeds = random.Random(self.seed)
             prelude_ms = 0 if isinstance(cluster, Borrowed) else PRELUDE_MS
@@ -178,11 +183,12 @@ class Deck:
         client: ClientArgument | None = None,
         workload: str | None = None,
         network: str | None = None,
+        hardware: str | None = None,
     ) -> RunResult:
         """Run a scenario, by its name or file. Raises `VerdictError` if the verdict is not `pass`.
 
         A `client` of the `server` sends the `workload`. The default is that of the scenario, or else the client's.
-        `network` is "proxy" or "packets", and overrides the server's recipe.
+        `network` is "proxy" or "packets", and overrides the server's recipe. `hardware` is a preset or a file.
         """
         __tracebackhide__ = True
         if workload is not None and client is None:
@@ -192,7 +198,7 @@ class Deck:
         program = _real_nodes(
             server, None, {"network": network} if network else {}, client, workload
         )
-        given = Overrides(kind=located(workload) if workload else None)
+        given = Overrides(kind=located(workload) if workload else None, hardware=hardware)
         plan = plan_test(
             TestRequest(scenario=scenario, overrides=given, bin=bin_of(bin), program=program)
         )
@@ -297,10 +303,13 @@ def _launched(
 
 
 def _warned(spec: ClusterSpec) -> ClusterSpec:
-    """Warn the caller of `Deck.cluster` of settings that have no effect."""
+    """Warn the caller of `Deck.cluster` of settings that have no effect, or cannot work."""
     if (spec.realistic or spec.failover_ms) and not spec.server:
         for warning in spec.idle_settings():
             warnings.warn(f"raftdeck: {warning}", stacklevel=4)
+    has_own_timers = timers_of(spec) != timers_of(NodeSettings())
+    if has_own_timers and (warning := timer_warning(timers_of(spec), spec.hardware)):
+        warnings.warn(f"raftdeck: {warning}", stacklevel=4)
     return spec
 
 

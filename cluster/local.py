@@ -74,6 +74,7 @@ from cluster.system.release import VERSION
 from cluster.system.sizes import LOAD_S_MAX, load_allowance_s
 from cluster.view.states import ProcessState
 from node.exits import PROGRAM_ENDS, NodeExit
+from node.hardware.notation import texts_of
 from node.system.lane_paths import lane_endpoint
 from wal.arguments import expand_home
 from wal.common.system.clock import monotonic
@@ -473,11 +474,19 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         cannot make the change. Raises `CommandError`; after a `UsageError` nothing has changed.
         """
         self._build_engines([changes.get("engine")])
+        if "hardware" in changes:
+            from cluster.knobs.presets import locate
+
+            changes["hardware"] = locate(
+                changes["hardware"]
+            )  # the supervisor has another directory
         args = {"options": changes, "unsafe": unsafe, "restart": restart, "step": self._step}
         done = self._control.request("tune", args, ACT_TIMEOUT_S)
         knobs = msgspec.convert(done, view.knobs.Knobs)
         if "engine" in changes:
             self._spec = dataclasses.replace(self.spec, engine=knobs.engine)
+        if (texts := texts_of(knobs)) != texts_of(self.spec):
+            self._spec = dataclasses.replace(self.spec, **texts)
         return knobs
 
     def sweep(

@@ -22,7 +22,7 @@ class KnobValues(TypedDict, total=False):
 '''
 _TYPES = {
     "SWITCH": "bool", "N": "int | str", "BYTES": "int | str", "RATE": "float | str", "MS": "float | str", "POLICY": "str",
-    "PERCENT": "int | str",
+    "PERCENT": "int | str", "TEXT": "str",
 }  # fmt: skip
 
 

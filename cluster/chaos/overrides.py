@@ -2,22 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from typing import Any
 
 from msgspec.structs import replace
 
 from cluster.chaos.kinds import OF_LINKS
 from cluster.chaos.request import CLIENTS_MAX, Overrides
-from cluster.chaos.scenario import Scenario, check, parse_command
+from cluster.chaos.scenario import Scenario, ScenarioCluster, check, parse_command
 from cluster.faults.guests import refusal
+from cluster.knobs.placement import size_of
+from cluster.knobs.presets import texts_in
 from cluster.local import LocalCluster
 from cluster.system.exits import UsageError
+from cluster.system.kinds.protocol import OF_HARDWARE
 
 
 def resized(scenario: Scenario, given: Overrides, cluster: LocalCluster | None = None) -> Scenario:
     """Return a scenario with the `[cluster]` of the options or of a running cluster. Raises `UsageError`."""
     keys = ("nodes", "engine", "latency_ms", "latency_dist")
     shape = replace(scenario.cluster, **given.of_table(keys))
+    if hardware := given.of_table(sorted(OF_HARDWARE)):
+        if cluster is not None:
+            raise UsageError("a running cluster keeps its hardware; change it with: raftdeck tune")
+        shape = _on_hardware(shape, hardware)
+        shape = replace(shape, nodes=given.nodes or size_of(shape.regions) or shape.nodes)
     if cluster is None:
         return replace(scenario, cluster=shape)
     own = "so it needs a cluster of its own"
@@ -32,6 +41,14 @@ def resized(scenario: Scenario, given: Overrides, cluster: LocalCluster | None =
         if size != (wanted := getattr(shape, key))
     ]
     return replace(scenario, cluster=replace(shape, **sizes)).noting(*changes)
+
+
+def _on_hardware(shape: ScenarioCluster, given: Mapping[str, Any]) -> ScenarioCluster:
+    """A preset without regions leaves those of the scenario, because its steps may select them."""
+    if "hardware" in given and not (texts := texts_in(given["hardware"]))["regions"]:
+        shape = shape.on_hardware({"disk": texts["disk"], "nic": texts["nic"]})
+        given = {**given, "hardware": ""}
+    return shape.on_hardware(given)
 
 
 def overridden(scenario: Scenario, given: Overrides, tell: Callable[[str], None]) -> Scenario:

@@ -27,6 +27,12 @@ class Overrides:
     engine: str | None = None
     latency_ms: int | None = None
     latency_dist: LatencyDist | None = None
+    hardware: str | None = None
+    disk: str | None = None
+    nic: str | None = None
+    regions: str | None = None
+    round_trips: str | None = None
+    client_region: str | None = None
     # Keys of the table workload.
     kind: str | None = None
     rate: float | None = None

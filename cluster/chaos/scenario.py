@@ -16,10 +16,10 @@ runs. It runs no code but the Python file that `workload.kind` may name.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from itertools import cycle
 from pathlib import Path
-from typing import Annotated, Any, Final, Literal, NamedTuple
+from typing import Annotated, Any, Final, Literal, NamedTuple, Self
 
 import msgspec
 from msgspec import Meta, Struct
@@ -35,7 +35,11 @@ from cluster.chaos.workloads.catalog import CLIENT_API, located
 from cluster.faults.actions import ACTIONS_BY_COMMAND, Action
 from cluster.faults.guests import check_fits
 from cluster.faults.options import OPTIONS, SELECTING, Options
+from cluster.knobs.hardware import check_named_nodes, check_size, hardware_of, merged
+from cluster.knobs.placement import size_of
+from cluster.knobs.presets import texts_in
 from cluster.knobs.steps import Tune, is_tune, parse_tune
+from cluster.knobs.timers import timer_warning
 from cluster.system.declared import DECLARED
 from cluster.system.documents import prepared
 from cluster.system.exits import CommandError, Exit
@@ -60,6 +64,7 @@ from node.config import (
     Timers,
 )
 from node.faults import FOR_MS_MAX
+from node.hardware.notation import NONE, texts_of
 from wal import SyncPolicy
 from wal.arguments import expand_home
 from wal.common.quantities import is_unit
@@ -140,6 +145,19 @@ class ScenarioCluster(_Table, frozen=True):
     """Without it, the longest timeout is twice the shortest."""
     power_loss: bool = False
     """True: power-loss mode is on even if no step needs it."""
+    hardware: str = ""
+    disk: str = ""
+    nic: str = ""
+    regions: str = ""
+    round_trips: str = ""
+    client_region: str = ""
+    """These six are as for `raftdeck up`."""
+
+    def on_hardware(self, given: Mapping[str, Any], folder: Path = Path()) -> Self:
+        """Return it with the figures of its preset or file, and with `given` on top. Raises `UsageError`."""
+        own = texts_in(self.hardware or NONE, folder)
+        own = merged(own, {name: text for name, text in texts_of(self).items() if text})
+        return replace(self, hardware="", **merged(own, given))
 
     @property
     def timers(self) -> Timers:
@@ -157,6 +175,7 @@ class ScenarioCluster(_Table, frozen=True):
         return {
             **{key: getattr(self, key) for key in same},
             **self.timers._asdict(),
+            **{name: text for name, text in texts_of(self.on_hardware({})).items() if text},
             "history_bytes": self.history_kib << 10,
             "wal": SyncPolicy(segment_bytes=size, fill_step_bytes=min(size, 256 << 10)),
         }
@@ -169,6 +188,9 @@ class ScenarioCluster(_Table, frozen=True):
             raise _wrong(
                 f"cluster.engine: there is no {self.engine!r}{choices(self.engine, ENGINES)}"
             )
+        texts = texts_of(self.on_hardware({}))
+        check_size(texts["regions"], self.nodes)
+        check_named_nodes(texts, self.nodes)
         _, low, high = self.timers
         if high < low:
             raise _wrong(
@@ -345,7 +367,10 @@ class Scenario(_Table, frozen=True):
         return self.kind.has_own_files and (
             "powercut" in self.nemesis.faults
             or any(parse_command(line).verb.name in OF_WATCHED_DISKS for line in self.faults)
-            or any(tune.changes.get("sync_ms") for tune in self.tunes)
+            or any(
+                x.changes.get(key) for x in self.tunes for key in ("sync_ms", "disk", "hardware")
+            )
+            or bool(self.cluster.on_hardware({}).disk)
         )
 
     def for_kind(self, name: str) -> Scenario:
@@ -502,6 +527,9 @@ def load(where: str | Path, *, server: str = "") -> Scenario:
         scenario = msgspec.convert(prepared(document, Scenario), Scenario).noting(*ignored)
         kind = located(as_choice(scenario.workload.kind, WORKLOADS), path.parent)
         shape = replace(scenario.cluster, engine=as_choice(scenario.cluster.engine, ENGINES))
+        shape = shape.on_hardware({}, path.parent)
+        if "nodes" not in document.get("cluster", ()):
+            shape = replace(shape, nodes=size_of(shape.regions) or shape.nodes)
         scenario = replace(scenario, cluster=shape, workload=replace(scenario.workload, kind=kind))
         kinds = tuple(as_choice(kind, NEMESES) for kind in scenario.nemesis.faults)
         scenario = replace(scenario, nemesis=replace(scenario.nemesis, faults=kinds))
@@ -666,8 +694,12 @@ def check_commands(scenario: Scenario) -> None:
 
 
 def warnings(scenario: Scenario) -> list[str]:
-    """Return what is allowed but probably not meant: faults that last longer than the scenario."""
-    found, at = [], 0.0
+    """Return what is allowed but probably not meant: timers that cannot work, and faults that last longer than the scenario."""
+    found, at, shape = [], 0.0, scenario.cluster.on_hardware({})
+    if shape.timers != ScenarioCluster().timers and (
+        why := timer_warning(shape.timers, hardware_of(shape))
+    ):
+        found.append(f"{scenario.name}: {why}")
     for number, step in enumerate(scenario.step, 1):
         at = step.at or at
         for_ms = parse_command(step.do).options.get("for_ms", 0) if step.fault else 0

@@ -6,12 +6,17 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
 from typing import Any, Final
 
+from cluster.knobs.hardware import hardware_of, merged
+from cluster.knobs.placement import crowding
+from cluster.knobs.presets import preset_of
 from cluster.knobs.table import KNOBS, Changes, Value
-from cluster.knobs.timers import check_timers, following, timers_of
+from cluster.knobs.timers import check_timers, fitting_timers, following, timers_of
 from cluster.system.exits import UsageError
+from cluster.system.kinds.protocol import OF_HARDWARE
 from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import Knobs
 from node.config import Timers
+from node.hardware.notation import texts_of
 from wal.policy import Commit, SyncPolicy, policy_of_text
 
 _COMMITS: Final[Mapping[str, Commit]] = {"naive": "record", "group": "group", "off": "buffered"}
@@ -50,8 +55,24 @@ def changed(knobs: Knobs, changes: Changes, first: SyncPolicy) -> Knobs:
                 "segment_bytes cannot change while the cluster runs; give it to: raftdeck up --wal"
             )
         knobs = with_policy(knobs, policy)
+    if not OF_HARDWARE.isdisjoint(values):
+        knobs = _on_hardware(knobs, merged(texts_of(knobs), values))
+        values = {name: value for name, value in values.items() if name not in OF_HARDWARE}
     check_timers(timers := following(timers_of(knobs), values))
     return replace(knobs, **values | timers._asdict())
+
+
+def with_texts(knobs: Knobs, texts: Mapping[str, Any]) -> Knobs:
+    """Return the knobs with the five texts of other hardware."""
+    return replace(knobs, hardware=preset_of(texts), **texts)
+
+
+def _on_hardware(knobs: Knobs, texts: Mapping[str, str]) -> Knobs:
+    """Timers that are the default of the old hardware become that of the new."""
+    after = with_texts(knobs, texts)
+    if timers_of(knobs) != fitting_timers(hardware_of(knobs)):
+        return after
+    return replace(after, **fitting_timers(hardware_of(after))._asdict())
 
 
 def changes_to(wanted: Knobs, now: Knobs) -> dict[str, Value]:
@@ -60,7 +81,7 @@ def changes_to(wanted: Knobs, now: Knobs) -> dict[str, Value]:
     return {
         name: knob.of(wanted)
         for name, knob in KNOBS.items()
-        if knob.of(wanted) != knob.of(now) or name in timers
+        if (knob.of(wanted) != knob.of(now) and name != "hardware") or name in timers
     }
 
 
@@ -74,9 +95,11 @@ def check_vote_delay(knobs: Knobs, timeout_ms: int) -> None:
 
 
 def leavers(frame: ClusterFrame, members: Sequence[int], count: int) -> tuple[int, ...]:
-    """Choose the nodes that leave so that `count` stay: unhealthy ones, then the newest, and leaders last."""
+    """Choose the nodes that leave so that `count` stay: unhealthy ones, then the newest of the fullest region, and leaders last."""
     leaders, healthy = {frame.leader(group) for group in range(frame.groups)}, frame.healthy()
     order = sorted(members, key=lambda node: (node not in healthy, node not in leaders, node))
+    fullness = crowding(frame.hardware, order)
+    order.sort(key=lambda node: (node not in healthy, fullness[node]))
     return tuple(sorted(order[count:]))
 
 

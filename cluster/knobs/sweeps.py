@@ -62,11 +62,13 @@ def read_plan(
 
 
 def parse_plan(text: str, rounds: int = ROUNDS, kind: NodeKind = DEFAULT_KIND) -> SweepPlan:
-    """Read "nodes=3,5,7", "sync-ms=0,4" or "nodes". Raises `UsageError`."""
+    """Read "nodes=3,5,7", "nodes", or "regions=us,eu|us,asia" for values with commas. Raises `UsageError`."""
     name, has_values, rest = text.partition("=")
     name = name.strip().lower().removeprefix("--")
     name = next((x.name for x in KNOBS.values() if x.label == name), name.replace("-", "_"))
-    values = [word.strip() for word in rest.split(",")] if has_values else []
+    values = (
+        [word.strip() for word in rest.split("|" if "|" in rest else ",")] if has_values else []
+    )
     if not all(values):
         raise UsageError(f"{reprlib.repr(text)} has an empty value; write it as nodes=3,5,7")
     if any(re.match(r"0\d", word) for word in values):
@@ -78,8 +80,9 @@ def parse_plan(text: str, rounds: int = ROUNDS, kind: NodeKind = DEFAULT_KIND) -
 
 def usual_text(knob: Knob) -> str:
     """Return the sweep of a knob's usual values, as `parse_plan` reads it."""
-    values = (knob.show(value).replace(" ", "") for value in knob.swept or knob.steps)
-    return f"{knob.flag.removeprefix('--')}={','.join(values)}"
+    values = [knob.show(value).replace(" ", "") for value in knob.swept or knob.steps]
+    between = "|" if any("," in value for value in values) else ","
+    return f"{knob.flag.removeprefix('--')}={between.join(values)}"
 
 
 def _ask(request: Request, **args: object) -> Sweep | None:

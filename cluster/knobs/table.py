@@ -11,6 +11,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
+from cluster.knobs.hardware import merged, read_setting
+from cluster.knobs.presets import PRESETS
 from cluster.knobs.records import COPIES
 from cluster.system.exits import UnsupportedFaultError, UsageError
 from cluster.system.kinds.names import DEFAULT_KIND
@@ -19,6 +21,7 @@ from cluster.system.suggestions import choices
 from cluster.view.knobs import Knobs
 from node.config import ENGINES, NODES_MAX, TIMER_MS_MAX
 from node.dlog.copysets import RULES
+from node.hardware.notation import NONE, texts_of
 from node.limits import MIB, VALUE_BYTES_MAX
 from node.raft.types import HOLD_BYTES_MAX
 from wal.common.quantities import read_quantity, read_whole
@@ -40,8 +43,8 @@ class Knob:
 
     name: str
     label: str
-    part: Literal["load", "records", "log", "members", "pace", "timers"]
-    kind: Literal["SWITCH", "WORD", "N", "RATE", "BYTES", "MS", "PERCENT", "POLICY"]
+    part: Literal["load", "records", "log", "members", "pace", "timers", "hardware"]
+    kind: Literal["SWITCH", "WORD", "N", "RATE", "BYTES", "MS", "PERCENT", "POLICY", "TEXT"]
     help: str
     steps: tuple[Value, ...]
     """The values that the dashboard turns through. A WORD has no others."""
@@ -72,7 +75,11 @@ class Knob:
     @property
     def is_simulated(self) -> bool:
         """Whether `raftdeck test --simulated` can turn it. The simulator has clients and disks of its own."""
-        return self.name in ("sync", "batch", "wait_ms", "nodes") or self.part in ("pace", "timers")
+        return self.name in ("sync", "batch", "wait_ms", "nodes") or self.part in (
+            "pace",
+            "timers",
+            "hardware",
+        )
 
     @property
     def values(self) -> str:
@@ -81,6 +88,8 @@ class Knob:
             return ", ".join(map(self.show, self.steps))
         if self.kind == "POLICY":
             return "as for `up --wal`"
+        if self.kind == "TEXT":
+            return " | ".join([*map(self.show, self.steps), "..."])
         return " to ".join(map(self.show, self.limits)) + ", or unlimited" * self.may_be_unlimited
 
     def of(self, knobs: Knobs) -> Value:
@@ -90,6 +99,8 @@ class Knob:
 
     def read(self, given: object) -> Value:
         """Return the value for a person's text or a program's value. Raises `UsageError`."""
+        if self.kind == "TEXT":
+            return read_setting(self.name, given)
         try:
             if self.kind == "POLICY":
                 policy_of_text(str(given))
@@ -103,7 +114,7 @@ class Knob:
     def show(self, value: Value) -> str:
         """Return a value as people write it. `read` accepts the result."""
         if isinstance(value, str):
-            return value
+            return value or NONE
         if self.kind == "SWITCH":
             return "on" if value else "off"
         if self.may_be_unlimited and not value:
@@ -144,6 +155,8 @@ class Knob:
             return "it applies only with --load-type keys"
         if self.name == "read_mode" and not knobs.read_percent:
             return "it applies only with reads, as with --read-percent 50"
+        if self.name in ("round_trips", "client_region") and not knobs.regions:
+            return "it applies only with --regions"
         is_of_log = self.part == "records" and self.name != "load_type"
         return (
             "it applies only with --load-type records"
@@ -221,6 +234,12 @@ _ROWS: Final = (
     Knob("election_ms_min", "timeout from", "timers", "MS", "Shortest election timeout. The longest one and the heartbeat follow it.", (3, 5, 10, 30, 75, 150, 300, 1_000, 3_000), (2, TIMER_MS_MAX), swept=(3, 10, 30, 150, 500)),
     Knob("election_ms_max", "timeout up to", "timers", "MS", "Longest election timeout. A narrow range causes split votes.", (10, 20, 60, 150, 200, 300, 600, 2_000, 6_000), (2, TIMER_MS_MAX), swept=(150, 300, 1_000)),
     Knob("stretch", "stretching", "timers", "SWITCH", "A node that lacks CPU makes its election timeouts longer, up to 2 s.", (False, True)),
+    Knob("hardware", "hardware", "hardware", "TEXT", "A preset or a TOML file, which sets disks, cards and regions at once.", tuple(PRESETS), swept=("classroom", "slow", "global")),
+    Knob("disk", "disk", "hardware", "TEXT", "Each node's emulated disk, as in 10MB/s,500iops,2ms. For one node: n3=1MB/s.", ("500kB/s", "1MB/s", "2MB/s", "10MB/s", ""), swept=("500kB/s", "1MB/s", "2MB/s")),
+    Knob("nic", "network card", "hardware", "TEXT", "Each node's emulated card, which its links and clients share.", ("500kB/s", "1MB/s", "2MB/s", "100Mbit/s", ""), swept=("500kB/s", "1MB/s", "2MB/s")),
+    Knob("regions", "regions", "hardware", "TEXT", "Where the nodes are, as in us:2,eu:2,asia:1. To move one: n3=eu.", ("", "us", "us,eu", "us,eu,asia"), swept=("us", "us,eu", "us,eu,asia")),
+    Knob("round_trips", "round trips", "hardware", "TEXT", "Between all regions, or as in us:eu=80ms. none: the known distances.", ("", "10ms", "50ms", "100ms", "200ms"), swept=("10ms", "50ms", "200ms")),
+    Knob("client_region", "client region", "hardware", "TEXT", "Where the load and other clients are. none: in the first region.", ("", "us", "eu", "asia"), swept=("us", "eu", "asia")),
 )  # fmt: skip
 KNOBS: Final[Mapping[str, Knob]] = {knob.name: knob for knob in _ROWS}
 
@@ -236,14 +255,18 @@ def read_changes(given: Mapping[str, object], kind: NodeKind = DEFAULT_KIND) -> 
 
 
 def with_watching(changes: Changes, knobs: Knobs, kind: NodeKind) -> dict[str, Value]:
-    """Add what a change implies: raftdeck can delay the syncs of a real server only in power-loss mode."""
+    """Add what a change implies: raftdeck can slow down the disk of a real server only in power-loss mode."""
     if not kind.needs_watcher:
         return dict(changes)
+    preset = merged(texts_of(knobs), {"hardware": changes.get("hardware")})
+    disk = changes.get("disk", preset["disk"])
     if changes.get("power_loss") is False:
+        if disk:
+            raise UsageError(f"disk: with {kind.flag}, it needs power-loss mode; add --disk none")
         if changes.get("sync_ms"):
             raise UsageError(f"sync time: with {kind.flag}, it needs power-loss mode")
         return {**changes, "sync_ms": 0}
-    needs_mode = changes.get("sync_ms") and not knobs.power_loss
+    needs_mode = (changes.get("sync_ms") or disk) and not knobs.power_loss
     return {**changes, "power_loss": True} if needs_mode else dict(changes)
 
 
@@ -253,4 +276,5 @@ def describe_change(before: Knobs, after: Knobs) -> str:
         f"{knob.label}: {knob.show(knob.of(before))} → {knob.show(knob.of(after))}"
         for knob in _ROWS
         if knob.of(before) != knob.of(after)
+        and (knob.name != "hardware" or after.hardware in PRESETS)
     )

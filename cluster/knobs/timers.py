@@ -1,4 +1,4 @@
-"""Raft's three timers depend on each other, so those that a user has not given follow the given ones."""
+"""Raft's three timers depend on each other, so those that a user has not given follow the given ones, or the hardware."""
 
 from __future__ import annotations
 
@@ -7,10 +7,18 @@ from typing import Any, Final
 
 from cluster.system.exits import UsageError
 from cluster.view.knobs import Knobs
-from node.config import TIMER_MS_MAX, NodeSettings, Timers
+from node.config import ELECTION_MS, TIMER_MS_MAX, NodeSettings, Timers
+from node.hardware.machines import Hardware
+from wal.common.devices import transfer_ns
+from wal.common.quantities import MS, SECOND
 
 BEATS: Final = 3
 """Heartbeats in the shortest election timeout, as with the defaults."""
+_VOTES: Final = 3
+"""A default timeout has time for so many votes: a PreVote, the vote, and a margin."""
+_QUEUE_BYTES: Final = 64 << 10
+"""What a vote may find ahead of it, at a busy card and at a busy disk."""
+_STEP_MS: Final = 50
 
 
 def timers_of(settings: Knobs | NodeSettings) -> Timers:
@@ -45,6 +53,36 @@ def with_fitting_timers(
     if not is_valid or _is_ordered(wanted):  # `ClusterSpec` names an invalid value
         return dict(given)
     return {**given, **following(before, given)._asdict()}
+
+
+def fitting_timers(hardware: Hardware) -> Timers:
+    """Return the default timers for emulated machines."""
+    rates = [
+        rate for x in hardware.cards.values() for rate in (x.out_bytes_per_s, x.in_bytes_per_s)
+    ]
+    queue_ns = max((transfer_ns(_QUEUE_BYTES, rate) for rate in rates), default=0)
+    queue_ns += max((disk.busy_ns(_QUEUE_BYTES) for disk in hardware.disks.values()), default=0)
+    needed_ns = _VOTES * (_vote_ns(hardware) + min(queue_ns, SECOND))
+    low = max(ELECTION_MS[0], -(-needed_ns // (_STEP_MS * MS)) * _STEP_MS)
+    return Timers(max(Knobs().heartbeat_ms, low // 6), low, 2 * low)
+
+
+def timer_warning(timers: Timers, hardware: Hardware) -> str:
+    """Say why timers cannot work on emulated machines; "" if they can."""
+    vote_ms = round(_vote_ns(hardware) / MS)
+    if not vote_ms or vote_ms + timers.heartbeat_ms < timers.election_ms_min:
+        return ""
+    return (
+        f"the election timeout of {timers.election_ms_min} ms is too short for this hardware, where a vote takes up to"
+        f" {vote_ms} ms: elections may fail or repeat; use --election-ms-min {fitting_timers(hardware).election_ms_min}"
+    )
+
+
+def _vote_ns(hardware: Hardware) -> int:
+    """Return the longest round trip between nodes, with a sync at each end."""
+    regions = {*hardware.seats, *hardware.placed.values()}
+    trip = max((hardware.round_trip_ns(a, b) for a in regions for b in regions), default=0)
+    return trip + 2 * max((x.sync_ns + x.busy_ns(1) for x in hardware.disks.values()), default=0)
 
 
 def check_timers(timers: Timers) -> None:

@@ -11,6 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from cluster.knobs.hardware import fitted_spec
 from cluster.spec import ClusterSpec, load_spec, require_extra
 from cluster.supervisor.children.child import cause_in
 from cluster.supervisor.children.environment import module_environment
@@ -59,6 +60,11 @@ def start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProgr
     undo_interrupted_recovery(spec.data_dir)
     if (found := load_spec(spec.data_dir)) is not None:
         spec = replace(spec, cluster_id=found.cluster_id)
+    spec = fitted_spec(spec, found)
+    if spec.kind.needs_watcher and spec.hardware.has_disks:
+        from cluster.faults.guests import check_watchable
+
+        check_watchable("an emulated disk", spec.kind)
     run_dir = run_dir_of(spec.name)
     make_private(run_dir.parent)
     check_socket_paths(run_dir, spec.nodes)

@@ -29,9 +29,11 @@ import os
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from typing import Final
+from typing import Any, Final
 
 from cluster.faults.options import OPTIONS, Options
+from cluster.knobs.hardware import unfitted_spec
+from cluster.knobs.placement import pinned, places_of_new, seated
 from cluster.spec import ClusterSpec
 from cluster.supervisor.log_guard import check_logs
 from cluster.supervisor.operations import Operation, Operations
@@ -46,6 +48,7 @@ from cluster.view.tables import lost_quorum
 from cluster.view.voters import groups_with
 from node.config import NODES_MAX
 from node.dlog.status import DlogSnapshot
+from node.hardware.notation import texts_of
 from node.identity import write_atomically
 from node.raft.quorum import quorum_size
 from node.status.metrics import GroupSnapshot
@@ -140,7 +143,10 @@ class Members:
                 members=(*spec.node_ids, *new),
                 leaving=tuple(sorted({*spec.leaving, *leaving})),
                 last_node=last + count,
-            )
+            ),
+            places_of_new(
+                spec.hardware, new, [x for x in self.wanted if x not in leaving], leaving
+            ),
         )
         with events.credited(new, step):
             for node in new:
@@ -321,7 +327,16 @@ class Members:
         """Make an engine the one with which the cluster starts again. Raises `CommandError`."""
         self._write(replace(self.spec, engine=engine))
 
-    def _write(self, spec: ClusterSpec) -> None:
+    def store_hardware(self, texts: Mapping[str, Any]) -> None:
+        """Make these machines the cluster's, also after a new start. Raises `CommandError`."""
+        if texts["regions"] != self.spec.regions:
+            texts = {**texts, "regions": seated(texts["regions"], self.wanted)}
+        if texts != texts_of(self.spec):
+            self._write(replace(unfitted_spec(self.spec), **texts))
+
+    def _write(self, spec: ClusterSpec, new_places: Mapping[int, str] | None = None) -> None:
+        places = {node: spec.hardware.region(node) for node in spec.node_ids}
+        spec = replace(spec, regions=pinned(spec.regions, {**places, **(new_places or {})}))
         try:
             write_atomically(spec.data_dir / SPEC_FILE, spec.to_json())
         except OSError as error:

@@ -7,7 +7,7 @@ request is repeated until the process answers or ends, so a frozen or starting n
 The cluster is durable again only when every living process has synced, and a quorum has the earlier writes.
 Frames and the command `tune` both follow `Tuning._has_unsynced`, so they cannot disagree.
 
-Only the members and the engine are stored. So a cluster never comes up without syncs because of an earlier experiment.
+Only the members, the engine and the hardware are stored. So a cluster never comes up without syncs because of an earlier experiment.
 """
 
 from __future__ import annotations
@@ -21,8 +21,17 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.faults.guests import check_watchable
-from cluster.knobs.nodes import changed, check_vote_delay, leavers, policy_of, with_policy
+from cluster.knobs.hardware import check_named_nodes, with_selected
+from cluster.knobs.nodes import (
+    changed,
+    check_vote_delay,
+    leavers,
+    policy_of,
+    with_policy,
+    with_texts,
+)
 from cluster.knobs.pace import PATIENT_S, final_tempo, publish
+from cluster.knobs.presets import preset_of
 from cluster.knobs.records import LOG, check_nodes
 from cluster.knobs.table import (
     KNOBS,
@@ -50,9 +59,11 @@ from cluster.system.exits import (
     UnsupportedFaultError,
     UsageError,
 )
+from cluster.system.kinds.protocol import OF_HARDWARE
 from cluster.system.own_client import client_in
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.knobs import STRETCHED, TUNED, Knobs
+from cluster.view.selectors import select
 from cluster.view.stretching import stretch_of
 from node.hardware.notation import texts_of
 from node.raft.quorum import quorum_size
@@ -84,7 +95,7 @@ class Tuning:
         """What the nodes are told. During a change, these are the timers that bridge it."""
         first = Knobs(
             compression=spec.compression, power_loss=spec.power_loss, rate=SLOW_RATE * spec.slow,
-            **self._timers._asdict(), **texts_of(spec),
+            **self._timers._asdict(), **texts_of(spec), hardware=preset_of(texts_of(spec)),
         )  # fmt: skip
         self._knobs = replace(with_policy(first, spec.wal), slow=spec.slow, engine=spec.engine)
         self._engines, self._times = EngineChange(operations, members), WriteTimes(operations)
@@ -112,8 +123,9 @@ class Tuning:
 
     @property
     def knobs(self) -> Knobs:
-        """The values in force. `node add` and `node remove` change the number of nodes too."""
-        return replace(self._knobs, nodes=len(self._members.wanted))
+        """The values in force. `node add` and `node remove` change the number of nodes and their places too."""
+        members = self._members
+        return replace(self._knobs, nodes=len(members.wanted), regions=members.spec.regions)
 
     @property
     def settings(self) -> dict[str, Any]:
@@ -133,13 +145,16 @@ class Tuning:
             "tuned_timers": [] if self._timers == self._first_timers else [*self._timers],
             "exact_timeouts": not knobs.stretch,
             "kept_bytes": 0 if knobs.kept_bytes == HOLD_BYTES_MAX else knobs.kept_bytes,
-            **texts_of(knobs),
+            **texts_of(self._members.spec),
         }
 
     def step(self) -> None:
         """Keep the load's process running, and go on with the requests to nodes. Called once per turn."""
         if (failure := self._load.step()) and self._knobs.load:
             self._stop_load(failure)
+        if self._knobs.regions != self._members.spec.regions:
+            self._adopt(self.knobs, self.knobs, "")
+            self._deliveries = {node: self._deliver(node, 0) for node in self._operations.processes}
         self.sweeper.step()
         self._times.step()
         self._engines.step(is_restarting=self._is_restarting)
@@ -195,8 +210,10 @@ class Tuning:
 
     def _checked(self, changes: Changes, args: Mapping[str, Any]) -> Knobs:
         """Return the knobs after a change. Raises `CommandError` if they cannot work, or are not confirmed."""
-        after = changed(self.knobs, changes, self._first.wal)
+        after = self._changed(changes)
         self._spec_of(after)
+        stored = self._members.spec
+        check_named_nodes(texts_of(after), max(stored.last_node, *stored.node_ids))
         if any(KNOBS[name].part in ("records", "members") for name in changes):
             check_nodes(after)
         if after.writes_records and not self._first.dlog_groups:
@@ -205,9 +222,25 @@ class Tuning:
             raise UsageError(f"{NOT_DURABLE}; confirm it with --unsafe (in Python: unsafe=True)")
         return after
 
+    def _changed(self, changes: Changes) -> Knobs:
+        first = self._first
+        if (
+            first.elects_as_etcd or not first.kind.runs_raft
+        ):  # the timers cannot follow the hardware
+            changes = (
+                {**timers_of(self._knobs)._asdict(), **changes}
+                if OF_HARDWARE & {*changes}
+                else changes
+            )
+        return changed(self.knobs, changes, first.wal)
+
+    def _select(self, selector: str) -> tuple[int, ...]:
+        return select(selector, self._operations.observer.newest_frame(os.getpid())).nodes
+
     def _read(self, given: Mapping[str, Any]) -> Changes:
         kind = self._first.kind
-        changes = with_watching(read_changes(given, kind), self._knobs, kind)
+        changes = with_selected(read_changes(given, kind), self._select)
+        changes = with_watching(changes, self._knobs, kind)
         if changes.get("power_loss"):
             check_watchable("power-loss mode", kind)
         is_of_load = any(KNOBS[name].part == "load" for name in changes)
@@ -239,11 +272,14 @@ class Tuning:
         frame = self._operations.observer.newest_frame(os.getpid())
         if fixed := ["engine"] if is_new_engine else _fixed_changes(self._operations.spec, spec):
             _check_restart(frame, fixed, args)
+        told = self.settings
         if after.nodes != before.nodes:
             self._members.change(*self._checked_resize(frame, after.nodes), by)
-        told = self.settings
+        kept = self._members.spec if after.regions == before.regions else after
+        self._members.store_hardware({**texts_of(after), "regions": kept.regions})
+        after = replace(after, regions=self._members.spec.regions)
         is_repeated = bool(self._deliveries) and any(
-            KNOBS[x].part in ("log", "timers") for x in changes
+            KNOBS[x].part in ("log", "timers", "hardware") for x in changes
         )
         self._engines.begin(after.engine)
         self._adopt(before, after, by)
@@ -256,7 +292,7 @@ class Tuning:
             yield from self._engines.until_stored()
         if after.is_durable and not changes.keys().isdisjoint(("sync", "wal")):
             yield from self._until_durable()
-        if any(KNOBS[name].part in ("pace", "timers") for name in changes):
+        if any(KNOBS[name].part in ("pace", "timers", "hardware") for name in changes):
             yield from self._until_paced()
         if "nodes" in changes:
             yield from self._members.until_settled(f"the cluster changes to {after.nodes} nodes")
@@ -321,6 +357,7 @@ class Tuning:
         return replace(
             first, wal=policy_of(knobs, first.wal), compression=knobs.compression,
             engine=knobs.engine, power_loss=knobs.power_loss, slow=first.slow or knobs.slow, **timers._asdict(),
+            **texts_of(knobs),
         )  # fmt: skip
 
     def _adopt(self, before: Knobs, after: Knobs, by: str) -> None:
@@ -479,7 +516,7 @@ class Tuning:
     # --- rolling restart --------------------------------------------------------------
 
     def _needs_restart(self, changes: Mapping[str, Any]) -> bool:
-        after = self._spec_of(changed(self.knobs, changes, self._first.wal))
+        after = self._spec_of(self._changed(changes))
         return bool(_fixed_changes(self._operations.spec, after))
 
     def _prepare_engine(self, changes: Changes, args: Mapping[str, Any]) -> Operation:
@@ -518,7 +555,11 @@ class Tuning:
                 name: x.of(before) for name, x in KNOBS.items() if x.part in ("log", "timers")
             }
             old["engine"] = self._engines.stored
-            self._adopt(self._knobs, replace(self._knobs, **old), by)
+            texts = texts_of(before if self._first.kind.needs_watcher else self.knobs)
+            self._members.store_hardware(
+                texts
+            )  # without its watcher, a server has no emulated disk
+            self._adopt(self._knobs, with_texts(replace(self._knobs, **old), texts), by)
             new = [node for node, x in operations.processes.items() if x.starts != lives.get(node)]
             text = f"the rolling restart failed and was undone: {error}"
             if old["engine"] != before.engine:

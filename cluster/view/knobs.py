@@ -50,6 +50,8 @@ class Knobs:
     election_ms_max: int = 300
     """Slow motion multiplies these three."""
     stretch: bool = True
+    hardware: str = "none"
+    """The preset that has the next five values, or "custom"."""
     disk: str = ""
     nic: str = ""
     regions: str = ""

@@ -23,6 +23,7 @@ _NODE = re.compile(r"n?([0-9]{1,9})")
 _LEADER = re.compile(r"leader:([0-9]{1,9})")
 _PARTITION = re.compile(r"(?i:leader):([\w.-]+)(?:/([0-9]{1,9}))?")
 _COORDINATOR = re.compile(r"(?i:coordinator):(.+)")
+_REGION = re.compile(r"region:([a-z][a-z0-9_-]*)")
 _OF_PART = re.compile(r"(?!leader:|coordinator:)([a-z][a-z0-9_]*):([a-z]+)")
 
 
@@ -101,6 +102,7 @@ SELECTORS: Final[Mapping[str, str]] = {
     "down": "the nodes that are killed, stopped or crashed",
     "random": "one node to which the verb applies, chosen with --seed",
     "all": "every node",
+    "region:eu": "the nodes in this region (up --regions)",
     "app:leader": "any of these words within one part of a recipe, such as etcd:all or app:random",
 }
 
@@ -114,6 +116,8 @@ def describe_selectors() -> str:
 def is_selector(term: str) -> bool:
     """Tell whether a word could select nodes in some cluster."""
     term = term.lower()
+    if _REGION.fullmatch(term):
+        return True
     if match := _OF_PART.fullmatch(term):
         return match[2] in _WORDS
     return any(x.fullmatch(term) for x in (_NODE, _PARTITION, _COORDINATOR)) or term in SELECTORS
@@ -122,8 +126,29 @@ def is_selector(term: str) -> bool:
 def check_parts(text: str, parts: Sequence[Part]) -> None:
     """Raise `UsageError` if a list of selectors names a part that is not among these."""
     for term in re.split(",-?", text.lower()):
-        if match := _OF_PART.fullmatch(term.strip()):
+        if (match := _OF_PART.fullmatch(term.strip())) and not _region_in(term.strip(), parts):
             part_named(parts, match[1])
+
+
+def _region_in(term: str, parts: Sequence[Part]) -> str:
+    """Return the region that a selector names. A recipe's part that is called "region" keeps its selectors."""
+    if not (match := _REGION.fullmatch(term)):
+        return ""
+    return "" if match[1] in _WORDS and any(x.name == "region" for x in parts) else match[1]
+
+
+def _of_region(frame: view.frames.ClusterFrame, name: str) -> list[int]:
+    hardware = frame.hardware
+    if name not in hardware.regions:
+        advice = (
+            choices(name, hardware.regions)
+            if hardware.regions
+            else "; to have regions: raftdeck tune --regions us,eu,asia"
+        )
+        raise UsageError(f"there is no region {name!r} in cluster {frame.name!r}{advice}")
+    if not (nodes := hardware.by_region(_all(frame)).get(name)):
+        raise CommandError(Exit.FAILED, f"selector 'region:{name}': there is no such node now")
+    return list(nodes)
 
 
 def refuse_coordinators(text: str) -> None:
@@ -173,6 +198,8 @@ def _term(
     term = typed.lower()
     if any(part.name == term for part in frame.parts if part.name):
         term += ":all"
+    if region := _region_in(term, frame.parts):
+        return _of_region(frame, region), ""
     if match := _OF_PART.fullmatch(term):
         return _within(frame, match[1], match[2], candidates, seed)
     if match := _NODE.fullmatch(term):
@@ -319,6 +346,7 @@ def _valid(frame: view.frames.ClusterFrame) -> str:
             "follower",
             "random",
             *of_kafka,
+            *(f"region:{name}" for name in frame.hardware.by_region(_all(frame))),
             *(x for part in frame.parts if part.name for x in (part.name, f"{part.name}:leader")),
         ]
     )

@@ -104,7 +104,7 @@ def _raftdeck_pool(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster
 
 
 def _names_disk(code: CodeType | None) -> bool:
-    """Tell whether a test uses `cluster.disk`, or the knob `sync_ms`.
+    """Tell whether a test uses `cluster.disk`, or a knob that slows the disk down.
 
     A watcher cannot join a real server that runs, and would slow down every test that does not need it. A fault that this misses, such as one in a helper, is refused with the advice to pass `power_loss=True`.
     """
@@ -112,7 +112,11 @@ def _names_disk(code: CodeType | None) -> bool:
         return False
     inner = (one for one in code.co_consts if isinstance(one, CodeType))
     keywords = (word for one in code.co_consts if isinstance(one, tuple) for word in one)
-    return "disk" in code.co_names or "sync_ms" in keywords or any(map(_names_disk, inner))
+    return (
+        "disk" in code.co_names
+        or any(x in ("sync_ms", "disk", "hardware") for x in keywords)
+        or any(map(_names_disk, inner))
+    )
 
 
 @pytest.fixture

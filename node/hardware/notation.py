@@ -18,7 +18,7 @@ from contextlib import contextmanager
 from fractions import Fraction
 from functools import lru_cache
 from itertools import product
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from node.hardware.machines import ALL, REGION, Hardware
 from wal.common.devices import Card, Disk
@@ -48,7 +48,7 @@ _TIME: Final = re.compile(r"[0-9.]+\s*(?:[muµμ]?s)")
 _Device = TypeVar("_Device", Disk, Card)
 
 
-def texts_of(settings: object) -> dict[str, str]:
+def texts_of(settings: object) -> dict[str, Any]:
     """Return the five texts of a spec, a node's configuration, or knobs."""
     return {name: getattr(settings, name) for name in SETTINGS}
 
@@ -64,15 +64,19 @@ def read_hardware(
         client = read_name(client_region) if _is_given(client_region) else next(iter(counts), "")
         if client and not counts:
             raise ValueError("it needs regions, as in --regions us,eu")
-    names = tuple(dict.fromkeys((*counts, *placed.values(), client) if counts else ()))
+    names = tuple(dict.fromkeys((*counts, client) if counts else ()))
     with _about("round_trips"):
         trips = _all_round_trips(read_round_trips(round_trips), names)
     with _about("disk"):
         disks = _devices(disk, read_disk, names)
     with _about("nic"):
         cards = _devices(nic, read_card, names)
-    seats = tuple(name for name, n in counts.items() for _ in range(1 if n is None else n))
-    return Hardware(disks, cards, seats, placed, names, trips, client)
+    return Hardware(disks, cards, seats_of(counts), placed, names, trips, client)
+
+
+def seats_of(counts: Mapping[str, int | None]) -> tuple[str, ...]:
+    """Return `Hardware.seats` for the counts of `read_regions`."""
+    return tuple(name for name, n in counts.items() for _ in range(1 if n is None else n))
 
 
 def split_clauses(text: str) -> dict[str, str]:
@@ -89,9 +93,10 @@ def split_clauses(text: str) -> dict[str, str]:
 
 
 def join_clauses(clauses: Mapping[str, str]) -> str:
-    """Undo `split_clauses`."""
-    general = [clauses[ALL]] if _is_given(clauses.get(ALL, "")) else []
-    return ";".join(general + [f"{x}={value}" for x, value in clauses.items() if x != ALL])
+    """Undo `split_clauses`. The result is empty, or begins with the value of `ALL`."""
+    general = clauses[ALL] if _is_given(clauses.get(ALL, "")) else ""
+    others = [f"{selector}={value}" for selector, value in clauses.items() if selector != ALL]
+    return ";".join([general or NONE, *others]) if others else general
 
 
 def read_disk(text: str) -> Disk:
@@ -146,7 +151,10 @@ def read_regions(text: str) -> tuple[dict[str, int | None], dict[int, str]]:
     for selector in clauses:
         if not _NODE.fullmatch(selector):
             raise ValueError(f"{reprlib.repr(selector)} is not a node; write us:2,eu:1 or n3=eu")
-    return counts, {int(x[1:]): read_name(name) for x, name in clauses.items()}
+    placed = {int(selector[1:]): read_name(name) for selector, name in clauses.items()}
+    for name in placed.values():
+        _check_region(name, tuple(counts))
+    return counts, placed
 
 
 def read_round_trips(text: str) -> dict[frozenset[str], int]:

@@ -31,13 +31,13 @@ from cluster.knobs.steps import is_tune, parse_tune
 from cluster.system.endpoints import Api
 from cluster.system.exits import UnsupportedFaultError, UsageError
 from cluster.system.kinds.names import load_kind
-from cluster.system.kinds.protocol import NodeKind
+from cluster.system.kinds.protocol import OF_HARDWARE, NodeKind
 
 KAFKA_PACE: Final = {"rate": 20, "concurrency": 4}
 """Each record has a transaction of its own."""
 LOSS_MAX: Final = 10
 """Percent of packets, in a step of a scenario that comes with raftdeck. At 30, a write to etcd can take a minute."""
-_KEPT: Final = "nodes", "nodes_min", "realistic"
+_KEPT: Final = "nodes", "nodes_min", "realistic", *OF_HARDWARE
 
 
 def adapted(scenario: Scenario, api: Api | None, *, traffic: Traffic | None = None) -> Scenario:

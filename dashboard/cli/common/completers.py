@@ -45,12 +45,14 @@ def selectors(context: click.Context, _: click.Parameter, begun: str) -> list[st
     from cluster.view.selectors import SELECTORS
 
     nodes: set[str] = set()
+    regions: list[str] = []
     with contextlib.suppress(CommandError, OSError):  # the command itself will explain it
         for run in list_runs():
             if context.params.get("cluster") in (None, run.name):
                 spec = load_spec(Path(run.holder.data_dir)) if run.holder else None
                 nodes.update(map(spec.names if spec else NUMBERED, nodes_of(run.path)))
-    words = [*filter(str.isalpha, SELECTORS), *sorted(nodes, key=NUMBERED.number)]
+                regions += [f"region:{name}" for name in spec.hardware.regions] if spec else []
+    words = [*filter(str.isalpha, SELECTORS), *sorted(nodes, key=NUMBERED.number), *regions]
     before, comma, last = begun.rpartition(",")
     return [before + comma + word for word in words if word.startswith(last)]
 

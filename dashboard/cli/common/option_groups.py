@@ -17,6 +17,9 @@ _PORTS: Final = {
     "Ports for other programs": "--etcd --etcd-port --kafka --kafka-port --kafka-partitions --kafka-dead-brokers"
     " --realistic --failover-ms --strict --registry --registry-port --flight --flight-port",
 }
+_HARDWARE: Final = {
+    "Emulated hardware": "--hardware --disk --nic --regions --round-trips --client-region",
+}
 _NODES: Final = {
     "Raft": "--groups --dlog-groups --heartbeat-ms --election-ms-min --election-ms-max --pre-vote --preferred-leader"
     " --append-batches --hold",
@@ -41,13 +44,19 @@ _SIMULATED: Final = {
 GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
     "up": {
         COMMON: "--nodes --detach --name --data --slow --power-loss",
+        **_HARDWARE,
         **_PORTS,
         **_SERVER,
         "Your own node": "--bin --workload --rate --latency --latency-dist",
         "What is recorded": "--record --metrics --archive --telemetry",
         **_NODES,
     },
-    "config show": {COMMON: "--cluster --nodes --name --data --slow", **_PORTS, **_NODES},
+    "config show": {
+        COMMON: "--cluster --nodes --name --data --slow",
+        **_HARDWARE,
+        **_PORTS,
+        **_NODES,
+    },
     "test": {
         COMMON: "--list --nodes --seconds --workload --seed --repeat --simulated",
         "Random faults": f"--nemesis {_FAULTS}",
@@ -55,6 +64,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "Your own node": f"--bin --latency --latency-dist {_OUTPUT}",
         **_REQUESTS,
         "Where it runs": "--cluster --engine --on",
+        **_HARDWARE,
         "Results": "--out --junit --json",
     },
     "run": {
@@ -62,6 +72,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "Faults": f"{_FAULTS} --scenario --seconds",
         "The ports": "--realistic --failover-ms --strict --registry --kafka-partitions --kafka-dead-brokers --engine",
         **_SERVER,
+        **_HARDWARE,
         "Results": "--out --junit --json",
     },
     "tune": {
@@ -69,6 +80,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "The load": "--writers --read-percent --read-mode --load-type --partitions --write-quorum --copysets --coordinator",
         "Raft": "--heartbeat-ms --election-ms-min --election-ms-max --stretch --kept-bytes",
         "The disk": "--batch --wait-ms --sync-ms --compression --engine --power-loss --wal",
+        **_HARDWARE,
         "A sweep": "--sweep --rounds --svg",
         "Confirmations": "--unsafe --restart",
     },

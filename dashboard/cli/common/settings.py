@@ -13,6 +13,7 @@ from typing import Any, Final, get_args
 
 from cluster.system.endpoints import SERVICE_PORTS
 from cluster.system.exits import CommandError, Exit
+from cluster.system.kinds.protocol import OF_HARDWARE
 from cluster.system.suggestions import did_you_mean
 from cluster.system.text import parse_toml, read_text
 from dashboard.cli.common.options import CLUSTER_SETTING, Decorator, Setting, all_of, option_of
@@ -36,7 +37,7 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     Setting("nodes", int, "How many nodes, 1 to 15; with --bin, to 25.", "3", "N"),
     *(
         Setting(
-            each.name, type(each.default), default=str(each.default).lower(), **each.metadata
+            each.name, type(each.default), default=str(each.default).lower() or "none", **each.metadata
         )
         for each in fields(NodeSettings)
         if each.metadata
@@ -44,6 +45,10 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     *(
         Setting(f"{name}_port", int, f"With --{name}: its port. 0: any free port.", str(port), "PORT")
         for name, port in SERVICE_PORTS.items()
+    ),
+    Setting(
+        "hardware", str, "Emulated machines: classroom, slow, cloud, global, or a TOML file (docs/how-to/hardware.md).",
+        "none", "PRESET|FILE",
     ),
     Setting(
         "segment_bytes", int, "Size of a log segment.", str(_POLICY.segment_bytes), "BYTES"
@@ -69,6 +74,7 @@ SETTINGS_BY_NAME: Final[Mapping[str, Setting]] = {setting.name: setting for sett
 
 node_options: Final = all_of(*(option_of(SETTINGS_BY_NAME[name]) for name in NODE_SETTINGS))
 """An option for every setting that nodes must know."""
+hardware_options: Final = all_of(*(option_of(x) for x in SETTINGS if x.name in OF_HARDWARE))
 
 
 def setting_option(name: str, *short: str, **extra: Any) -> Decorator:

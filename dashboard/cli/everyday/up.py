@@ -38,6 +38,7 @@ _POLICY: Final[tuple[str, ...]] = ("segment_bytes", "fill_step_bytes", "prepare"
     example="raftdeck up -n 5 --detach\n"
     "raftdeck up --data ./deck --groups 4   # Ctrl-C ends it, its data stays\n"
     "raftdeck up -n 5 --slow                 # for a class; then: raftdeck dash\n"
+    "raftdeck up --disk 10MB/s,2ms --nic 2MB/s --regions us:2,eu:2,asia:1\n"
     "raftdeck up --etcd --engine lmdb        # then: etcdctl put colour blue\n"
     "raftdeck up --kafka                     # then: kcat -b 127.0.0.1 -L\n"
     "raftdeck up --kafka --registry          # then: curl 127.0.0.1:8081/subjects\n"
@@ -160,6 +161,7 @@ def up(
     launch = LocalCluster.launch_detached if detach else LocalCluster.launch
     with contextlib.closing(launch(spec, program)) as cluster:
         try:
+            _warn_of_timers(cluster.spec, settings)
             frame = cluster.wait_ready(timeout, most=most)
             if not detach:
                 _announce(cluster, frame, time.monotonic() - began, as_json=as_json)
@@ -174,8 +176,24 @@ def up(
                     note(f"warning: {event.text}")
 
 
+def _warn_of_timers(spec: ClusterSpec, given: dict[str, Any]) -> None:
+    from cluster.knobs.timers import timer_warning
+
+    timers = spec.timers_at(slow=False)
+    if not (spec.hardware and spec.kind.runs_raft):
+        return
+    if warning := timer_warning(timers, spec.hardware):
+        note(f"warning: {warning}")
+    elif any(given.get(name) not in (None, getattr(spec, name)) for name in timers._fields):
+        note(
+            "warning: the given timers are the usual defaults, which are too short for this hardware, so the election"
+            f" timeout is {timers.election_ms_min} ms; to force them: raftdeck tune --election-ms-min 150"
+        )
+
+
 def chosen_spec(given: dict[str, Any]) -> ClusterSpec:
     """Make the spec of what was given, over what the data directory holds, over defaults."""
+    from cluster.knobs.hardware import unfitted_spec, with_hardware
     from cluster.knobs.timers import with_fitting_timers
     from cluster.spec import ClusterSpec, load_spec
     from cluster.supervisor.launch import require_extras
@@ -188,7 +206,8 @@ def chosen_spec(given: dict[str, Any]) -> ClusterSpec:
         data_dir = default_data_dir(given.get("name", DEFAULT_NAME))
     undo_interrupted_recovery(data_dir)
     found = load_spec(data_dir)
-    base = found or ClusterSpec(name=given.get("name", DEFAULT_NAME), data_dir=data_dir)
+    base = unfitted_spec(found) if found else ClusterSpec(given.get("name", DEFAULT_NAME), data_dir)
+    given = with_hardware(given, found)
     policy = {name: given.pop(name) for name in _POLICY if name in given}
     changes = given | {"wal": replaced_policy(base, given.pop("wal", ""), policy)}
     spec = replace(base, **with_fitting_timers(changes, base))

@@ -8,10 +8,13 @@ from typing import Any
 
 import click
 
+from cluster.knobs.hardware import check_size, hardware_of
 from cluster.knobs.sweeps import parse_plan
 from cluster.knobs.table import KNOBS, read_changes
+from cluster.knobs.timers import timer_warning, timers_of
 from cluster.local import LocalCluster
 from cluster.system.exits import UsageError
+from cluster.system.kinds.protocol import OF_HARDWARE
 from cluster.view.sweeps import ROUNDS
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
@@ -20,6 +23,7 @@ from dashboard.cli.common.output import note, print_json
 from dashboard.cli.inject.sweep import confirmed, run_sweep, stop_sweep
 from dashboard.cli.measure.options import file_option
 from node.config import Timers
+from node.hardware.notation import SETTINGS
 
 # The prefix keeps the settings file, which has defaults for `up`, from turning knobs of the same name.
 _knob_options = all_of(
@@ -36,12 +40,13 @@ _knob_options = all_of(
     "tune",
     example="raftdeck tune\nraftdeck tune --load on --writers 1000 --sync-ms 4 --sync naive\n"
     "raftdeck tune --sync group --batch 10 --wait-ms 5\nraftdeck tune --nodes 7\n"
+    "raftdeck tune --hardware classroom\nraftdeck tune --disk leader=500kB/s\n"
     "raftdeck tune --wal io=direct --restart\nraftdeck tune --sweep nodes=3,5,7 --svg nodes.svg",
 )
 @_knob_options
 @click.option(
     "--sweep", metavar="KNOB=A,B,C",
-    help="Measure the load at these values by turns, and then turn the knob back. `stop` ends a running sweep.",
+    help="Measure the load at these values by turns, and then turn the knob back. Separate values that have commas by |. `stop` ends a running sweep.",
 )  # fmt: skip
 @click.option(
     "--rounds",
@@ -60,7 +65,7 @@ _knob_options = all_of(
 def tune(*, unsafe: bool, restart: bool, cluster: str | None, as_json: bool, **given: Any) -> None:
     """Change the settings of a running cluster; without options, show them.
 
-    The changes last until the cluster goes down. Only the number of nodes stays after that.
+    The changes last until the cluster goes down. Only the nodes, the engine and the hardware stay after that.
     """
     sweep, rounds = given.pop("sweep", None), given.pop("sweep_rounds", None)
     svg: Path | None = given.pop("svg", None)
@@ -93,6 +98,8 @@ def _turn(
 
     for name, value in changes.items():
         unsafe = unsafe or confirmed(KNOBS[name].warning(value))
+    if ":" in (regions := changes.get("regions", "")) and "=" not in regions:
+        check_size(regions, changes.get("nodes") or found.tune().nodes)
     try:
         knobs = found.tune(unsafe=unsafe, restart=restart, **changes)
     except KeyboardInterrupt:
@@ -107,12 +114,24 @@ def _turn(
     names = [*changes]
     if not changes.keys().isdisjoint(Timers._fields):  # the other timers may have followed
         names = [*dict.fromkeys([*Timers._fields, *changes])]
+    if not OF_HARDWARE.isdisjoint(changes):  # so may they here, and a preset turns all five
+        names = [
+            *dict.fromkeys([*changes, *(x for x in SETTINGS if getattr(knobs, x)), *Timers._fields])
+        ]
     shown = [KNOBS[name] for name in names or KNOBS if not KNOBS[name].refusal(frame.kind)]
     shown = [knob for knob in shown if changes or not knob.lacks_effect(knobs)]
     click.echo(aligned(("KNOB", "VALUE"), [(x.flag, x.show(x.of(knobs))) for x in shown]))
     for knob in shown:
         if why := knob.lacks_effect(knobs):
             note(f"{knob.label}: {why}")
+    hardware = hardware_of(knobs)
+    if "regions" in names:
+        places = hardware.by_region(part.node for part in frame.nodes)
+        note(
+            "; ".join(f"{x}: {frame.names.join(own)}" for x, own in places.items()) or "no regions"
+        )
+    if frame.kind.runs_raft and (warning := timer_warning(timers_of(knobs), hardware)):
+        note(f"warning: {warning}")
     in_force = (
         knobs if changes else frame.knobs or knobs
     )  # the frame also knows of nodes that do not sync yet

@@ -15,7 +15,7 @@ from dashboard.cli.common import completers, guests, servers
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import all_of, json_option
 from dashboard.cli.common.output import file_errors, note
-from dashboard.cli.common.settings import setting_option
+from dashboard.cli.common.settings import hardware_options, setting_option
 from dashboard.cli.testing import results
 from node.config import NODES_MAX
 
@@ -36,6 +36,7 @@ _cluster_options: Final = all_of(
     servers.network_option,
     click.option("--nodes", "--node-count", "-n", "size", type=click.IntRange(1, NODES_MAX), metavar="N", help="Number of nodes. [3, or the scenario's]"),
     *map(setting_option, _SETTINGS),
+    hardware_options,
 )  # fmt: skip
 _fault_options: Final = all_of(
     guests.nemesis_option,

@@ -37,6 +37,7 @@ from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option, on_option
 from dashboard.cli.common.output import fitted, note, print_json
+from dashboard.cli.common.settings import hardware_options
 from dashboard.cli.common.workloads import NameOrFile
 from dashboard.cli.testing import grading
 from node.config import ENGINES, GUESTS_MAX
@@ -108,6 +109,7 @@ class _Series:
     help="Operations per second; 0: as fast as the cluster answers, but none with --bin. [without a scenario: 5; with --client: 50]",
 )
 @click.option("--engine", type=click.Choice(ENGINES), help="Where the nodes keep the keys.")
+@hardware_options
 @click.option(
     "--concurrency",
     callback=guests.read_concurrency,

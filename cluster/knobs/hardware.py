@@ -1,0 +1,175 @@
+"""Changes the hardware of a cluster, for `up`, `tune`, scenarios and the fixture alike.
+
+A preset or a file replaces all five texts, and the other settings come on top. A text that names only single nodes
+or regions, such as "n3=1MB/s", leaves the others as they are.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import replace
+from typing import Any, Final
+
+from cluster.knobs.placement import seated, size_of
+from cluster.knobs.presets import locate, texts_in
+from cluster.knobs.timers import fitting_timers, timers_of
+from cluster.spec import ClusterSpec
+from cluster.system.exits import UsageError
+from cluster.system.kinds.protocol import OF_HARDWARE
+from node.config import NodeSettings
+from node.hardware import notation
+from node.hardware.machines import ALL, REGION, Hardware
+from node.hardware.notation import NONE, SETTINGS, join_clauses, split_clauses, texts_of
+
+_BY_NODE: Final = ("disk", "nic", "regions")
+"""The settings whose clauses can have selectors."""
+_NODE: Final = re.compile(r"n([0-9]+)")
+
+
+def hardware_of(settings: object) -> Hardware:
+    """Return the machines of knobs, or of anything else that has the five texts."""
+    return notation.read_hardware(**texts_of(settings))
+
+
+def read_setting(name: str, given: object) -> str:
+    """Check one setting as far as that needs no cluster. Return "" for `NONE`. Raises `UsageError`."""
+    if name == "hardware":
+        texts_in(given)
+        return locate(given)
+    if not isinstance(given, str):
+        raise UsageError(f"{name}: expected a str, got {given!r:.40}")
+    if (text := given.strip()).lower() in ("", NONE):
+        return ""
+    try:
+        if name == "client_region":
+            return notation.read_name(text)
+        if name == "round_trips":
+            notation.read_round_trips(text)
+            return text
+        for selector, value in split_clauses(text).items():
+            of_regions = notation.read_regions if selector == ALL else notation.read_name
+            {"disk": notation.read_disk, "nic": notation.read_card}.get(name, of_regions)(value)
+    except ValueError as error:
+        raise UsageError(f"{name}: {error}") from None
+    return text
+
+
+def with_selected(changes: Mapping[str, Any], select: Callable[[str], Iterable[int]]) -> dict[str, Any]:  # fmt: skip
+    """Replace selectors such as `leader` by the nodes that they mean now. A region's disk and card stay the region's."""
+    found = dict(changes)
+    for name in filter(changes.get, _BY_NODE):
+        clauses = {}
+        for selector, value in split_clauses(changes[name]).items():
+            is_region = re.fullmatch(f"{REGION}[^,]+", selector) and name != "regions"
+            if selector == ALL or is_region or re.fullmatch("n[1-9][0-9]*", selector):
+                clauses[selector] = value
+            else:
+                clauses |= {f"n{node}": value for node in select(selector)}
+        found[name] = ";".join(f"{selector}={value}" for selector, value in clauses.items())
+    return found
+
+
+def merged(before: Mapping[str, str], changes: Mapping[str, Any]) -> dict[str, str]:
+    """Return the five texts after a change. Other keys of `changes` are ignored. Raises `UsageError`."""
+    texts = texts_in(changes["hardware"]) if changes.get("hardware") else dict(before)
+    given = {name: read_setting(name, changes[name]) for name in SETTINGS if name in changes}
+    try:
+        for name in sorted(given, key=lambda name: name != "regions"):
+            text = _over(texts[name], given[name]) if name in _BY_NODE else given[name]
+            texts = _in_regions(texts, text) if name == "regions" else {**texts, name: text}
+        notation.read_hardware(**texts)
+    except ValueError as error:
+        raise UsageError(str(error)) from None
+    return texts
+
+
+def check_named_nodes(texts: Mapping[str, str], last_node: int) -> None:
+    """Raise `UsageError` for a clause about a node that the cluster has never had."""
+    for name in _BY_NODE:
+        for selector in split_clauses(texts[name]):
+            if (found := _NODE.fullmatch(selector)) and int(found[1]) > last_node:
+                raise UsageError(
+                    f"{name}: there is no node {selector}; the last one is n{last_node}"
+                )
+
+
+def check_size(regions: str, nodes: int) -> None:
+    """Raise `UsageError` if the regions count another number of nodes."""
+    if (size := size_of(regions)) not in (0, nodes):
+        names = ",".join(notation.read_regions(regions)[0])
+        raise UsageError(
+            f"regions: {regions} counts {size} nodes, but the cluster has {nodes}; correct the numbers, or write {names}"
+        )
+
+
+def with_hardware(given: Mapping[str, Any], stored: ClusterSpec | None = None) -> dict[str, Any]:
+    """Turn options into fields of `ClusterSpec`. A new cluster has as many nodes as its regions count."""
+    if OF_HARDWARE.isdisjoint(given):
+        return dict(given)
+    texts = merged(texts_of(stored or NodeSettings()), given)
+    settings = {name: x for name, x in given.items() if name != "hardware"} | texts
+    if stored is None:
+        return {"nodes": size, **settings} if (size := size_of(texts["regions"])) else settings
+    if split_clauses(texts["regions"]).get(ALL) != split_clauses(stored.regions).get(ALL):
+        check_size(texts["regions"], len(stored.node_ids))
+    elif "=" not in texts["regions"]:  # the same command again must not move a node that has joined
+        settings["regions"] = stored.regions
+    return settings
+
+
+def fitted_spec(spec: ClusterSpec, stored: ClusterSpec | None) -> ClusterSpec:
+    """Complete the settings of a cluster that starts: places, default timers, and a watcher. Raises `UsageError`."""
+    if not any(texts_of(spec).values()):
+        return spec
+    texts, members = merged(texts_of(NodeSettings()), texts_of(spec)), stored or spec
+    check_named_nodes(texts, max(members.last_node, *members.node_ids))
+    if stored is None:
+        check_size(texts["regions"], len(spec.node_ids))
+    changes: dict[str, Any] = {**texts, "regions": seated(texts["regions"], members.node_ids)}
+    timers = fitting_timers(spec.hardware)
+    has_defaults = spec.kind.runs_raft and timers_of(spec) == timers_of(NodeSettings())
+    if has_defaults and timers.election_ms_min > spec.timers_at(slow=False).election_ms_min:
+        changes |= timers._asdict()
+    if spec.kind.needs_watcher and spec.hardware.has_disks:
+        changes["power_loss"] = True
+    return replace(spec, **changes)
+
+
+def unfitted_spec(spec: ClusterSpec) -> ClusterSpec:
+    """Give a stored cluster the default timers back, if its hardware has chosen them."""
+    if timers_of(spec) != fitting_timers(spec.hardware):
+        return spec
+    return replace(spec, **timers_of(NodeSettings())._asdict())
+
+
+def _over(before: str, given: str) -> str:
+    clauses = split_clauses(given)
+    return join_clauses(clauses if ALL in clauses or not given else split_clauses(before) | clauses)
+
+
+def _in_regions(texts: Mapping[str, str], regions: str) -> dict[str, str]:
+    """Return the texts with other regions, and without what they say about regions that are gone."""
+    client = texts["client_region"]
+    gone = _names(texts["regions"]) - _names(regions) | (set() if regions else {client})
+    trips = [x for x in re.split("[,;]", texts["round_trips"]) if _avoids(x, gone)]
+    devices = {
+        name: join_clauses({x: v for x, v in split_clauses(texts[name]).items() if x.removeprefix(REGION) not in gone})
+        for name in ("disk", "nic")
+    }  # fmt: skip
+    return devices | {
+        "regions": regions,
+        "round_trips": ",".join(trips) if regions else "",
+        "client_region": "" if client in gone else client,
+    }
+
+
+def _names(regions: str) -> set[str]:
+    try:
+        return set(notation.read_regions(regions)[0])
+    except ValueError as error:
+        raise ValueError(f"regions: {error}") from None
+
+
+def _avoids(round_trip: str, regions: Collection[str]) -> bool:
+    return all(ends.isdisjoint(regions) for ends in notation.read_round_trips(round_trip))

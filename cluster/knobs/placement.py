@@ -1,0 +1,62 @@
+"""Decides the region of each member, also when nodes join and leave. Pure.
+
+A node finds its region by its number (`Hardware.region`). But a user who writes "us:2,eu:1" means the present
+members in their order, and numbers are never used again. So the stored text names every node for which either rule
+would be wrong. Giving that text again then moves nobody.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from itertools import cycle
+
+from node.hardware.machines import ALL, Hardware
+from node.hardware.notation import join_clauses, read_regions, seats_of, split_clauses
+
+
+def size_of(regions: str) -> int:
+    """Return the number of nodes that a text counts; 0 if its regions take turns."""
+    return sum(count or 0 for count in read_regions(regions)[0].values())
+
+
+def seated(regions: str, members: Sequence[int]) -> str:
+    """Return the text to store for one that a user has given."""
+    counts, placed = read_regions(regions)
+    in_order = zip(sorted(members), cycle(seats_of(counts)))
+    return pinned(regions, {node: placed.get(node, seat) for node, seat in in_order})
+
+
+def pinned(regions: str, places: Mapping[int, str]) -> str:
+    """Return the text to store for members that are in these regions."""
+    if not (seats := seats_of(read_regions(regions)[0])):
+        return ""
+    pins = {
+        f"n{node}": region
+        for position, (node, region) in enumerate(sorted(places.items()))
+        if {seats[position % len(seats)], seats[(node - 1) % len(seats)]} != {region}
+    }
+    return join_clauses({ALL: split_clauses(regions)[ALL], **pins})
+
+
+def places_of_new(
+    hardware: Hardware, new: Sequence[int], staying: Sequence[int], leaving: Sequence[int]
+) -> dict[int, str]:
+    """A new node takes the region of the one that it replaces, or else the one that is furthest below its share."""
+    places = dict(zip(new, map(hardware.region, leaving), strict=False))
+    shares = Counter(hardware.seats)
+    for node in new[len(places) :]:
+        sizes = Counter([*map(hardware.region, staying), *places.values()])
+        fullness = {name: sizes[name] / share for name, share in shares.items()}
+        places[node] = min(fullness, key=fullness.__getitem__, default="")
+    return places
+
+
+def crowding(hardware: Hardware, nodes: Sequence[int]) -> dict[int, float]:
+    """Return for each node how full its region is with the nodes before it. The highest should leave first."""
+    shares, sizes, found = Counter(hardware.seats), Counter[str](), {}
+    for node in nodes:
+        region = hardware.region(node)
+        found[node] = sizes[region] / max(1, shares[region])
+        sizes[region] += 1
+    return found
