@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
@@ -88,6 +89,8 @@ class AdminVerbs:
         lanes = (self._transport, self._clients, self.lane)
         believed = now + self._clock.offset_ns
         own = snapshot(source, self._node, self._store, lanes, now=believed)
+        if self._transport.card.is_used:
+            own = dataclasses.replace(own, hardware=self._transport.card.added_to(own.hardware))
         self._status_rows.look(self._node.groups, believed)
         return encode_status(self._disk.with_use(own), self._status_rows, args.get("since"), now)
 

@@ -14,11 +14,13 @@ ends, `leaves_at` can take its share out, and the messages under way go on as un
 from __future__ import annotations
 
 import json
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final, Literal, NamedTuple
 
+from wal.common.devices import Device
 from wal.faults.draws import Stream
 
 RULES_FILE: Final = "rules.json"
@@ -170,8 +172,8 @@ class FaultRules:
         self.read_ns = 0
         """The last reading of a clock that has a fault."""
         self._draws: dict[int, Stream] = {}
-        self._free_ns: dict[tuple[int, int], int] = {}
-        """By fault and peer: when the last message leaves. The next one must not overtake it."""
+        self._queues = defaultdict[tuple[int, int], Device](Device)
+        """By fault and peer, for the faults that keep messages in order."""
 
     def replace(self, rules: Iterable[Rule]) -> None:
         """Take the rules of the whole cluster instead of the earlier ones."""
@@ -189,7 +191,8 @@ class FaultRules:
                     self.links.setdefault(receiver, []).append(rule)
         self._draws, self.has_faults = draws, bool(draws)
         self._gains = {rule.fault: self._gains.get(rule.fault, 0) for rule in self.clock_rules}
-        self._free_ns = {key: at for key, at in self._free_ns.items() if key[0] in draws}
+        for key in [key for key in self._queues if key[0] not in draws]:
+            del self._queues[key]
         ended = [fault for fault in self.strikes if fault not in draws]
         for fault in ended[: max(0, len(self.strikes) - COUNTED_MAX)]:
             del self.strikes[fault]
@@ -288,18 +291,16 @@ class FaultRules:
         ]
 
     def _occupy(self, rule: Rule, now: int, peer: int, size: int) -> Wait:
-        begin = max(now, self._free_ns.get((rule.fault, peer), 0))
-        self._free_ns[rule.fault, peer] = begin + size * 1_000_000_000 // rule.rate
+        self._queues[rule.fault, peer].carry(now, size, rule.rate)
         return self._in_turn(rule, peer)
 
     def _in_turn(self, rule: Rule, peer: int) -> Wait:
         """Return the wait of the last message in the queue of a fault."""
-        return Wait(rule.fault, min(self._free_ns.get((rule.fault, peer), 0), rule.until_ns))
+        return Wait(rule.fault, min(self._queues[rule.fault, peer].free_ns, rule.until_ns))
 
     def _moved(self, rule: Rule, transit: Transit, peer: int, size: int) -> list[Transit]:
         """Return the copies of a message after a rule."""
         draws, key, now = self._draws[rule.fault], (rule.fault, peer), transit.sent_ns
-        free = self._free_ns.get(key, 0)
         match rule.effect:
             case "jam":
                 wait = Wait(rule.fault, rule.until_ns)
@@ -310,9 +311,9 @@ class FaultRules:
             case "reorder":
                 wait = Wait(rule.fault, by_ns=draws.below(rule.by_ns))
             case "jitter":
-                self._free_ns[key] = max(free, now + draws.below(rule.by_ns))
+                self._queues[key].occupy(now + draws.below(rule.by_ns), size, 0)
                 wait = self._in_turn(rule, peer)
-            case "bandwidth" if free < now + _QUEUE_NS:
+            case "bandwidth" if self._queues[key].free_ns < now + _QUEUE_NS:
                 wait = self._occupy(rule, now, peer, size)
             case _:
                 return []

@@ -131,6 +131,7 @@ class NodeProcess:
             self._clock = self._transport.faulty.rules
             """Raft's clock, which a fault may change. Everything else uses the machine's."""
             self._clients = RelayingLane(self._lanes["client"], me, self._transport, self._group)
+            card = self._clients.card = self._transport.card
             self._snapshots = self._open_snapshots(opening)
             self._snapshots.on_read = start.returns.read_snapshot
             self._engines = self._open_engines()
@@ -142,7 +143,9 @@ class NodeProcess:
             self._node.note_in(self._transport.ring)
             self._node.limit_batches(config.wal.writes_per_sync)
             slow = self._transport.faulty.slow_down
-            self.tuner: Tuner = Tuner(config, self._node, log, self._dlog, start.disk, delay=slow)
+            self.tuner: Tuner = Tuner(
+                config, self._node, log, self._dlog, start.disk, delay=slow, card=card
+            )
             self._relief = Relief(self._node, self._store.log, self._dlog, self._engines)
             self._upkeep = Upkeep(config, self._node, self._snapshots, start.disk.filesystem)
             self._engine_writes = EngineWrites(self._engines, start.disk.emulated)
@@ -195,6 +198,7 @@ class NodeProcess:
         self._start.returns.started()
         try:
             self._run_turns()
+            self._transport.card.finish()
             self._admin.report_notes(last=True)
             self._dlog.close()
             for engine in self._engines:
@@ -231,10 +235,11 @@ class NodeProcess:
         faulty, guard, returns = transport.faulty, self._start.guard, self._start.returns
         node.meter.clock = time.monotonic_ns
         transport.paced.lag_ns = lambda: node.pulse.stalls.lag_p99_ns
+        card, frames, requests = transport.card, transport.metered.arrived, clients.arrived
         replied = uses = 0
         awaits_disk = True
         while True:
-            ready = self._wait(NEVER if node.has_backlog else node.due_at)
+            ready = self._wait(NEVER if node.has_backlog or frames or requests else node.due_at)
             if clock.holds or hand.held_at is not None:
                 hand.follow()
             if (self._stopping or self._orphaned) and self._may_end(clock.now_ns()):
@@ -247,11 +252,13 @@ class NodeProcess:
             if clock.clock_rules or now + clock.offset_ns >= node.due_at:
                 ready |= self._wait(NEVER)  # read all sockets before a timer counts as expired
             messages: Sequence[Message] = ()
-            if ready & _PEER_LANE_NAMES:
+            if card.is_used:
+                card.release()
+            if frames or ready & _PEER_LANE_NAMES:
                 messages = clients.take_relayed(node, transport.receive(ready))
                 if transport.unread:
                     waiter.touched(transport.unread)
-            if "client" in ready and clients.receive(node):
+            if (requests or "client" in ready) and clients.receive(node):
                 waiter.touched(("client",))
             received_at = time.monotonic_ns()
             if admin.push(received_at):

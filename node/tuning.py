@@ -12,6 +12,7 @@ from node.dlog.service import Dlog
 from node.faults import DiskFaults
 from node.hardware import notation
 from node.lanes.admin import AdminError
+from node.lanes.card import NetworkCard
 from node.multiraft import MultiRaft
 from node.raft.types import HOLD_BYTES_MAX
 from node.storage.compaction import CompactionPolicy
@@ -54,10 +55,13 @@ class Tuner:
     """Delays the syncs. The simulator's disk does that itself."""
     delay: Callable[[int], None] = field(default=lambda _: None, kw_only=True)
     """Lets each message take so many ns."""
+    card: NetworkCard | None = field(default=None, kw_only=True)
     _flushes: list[AppendHandle] = field(default_factory=list)
     _usual_compaction: CompactionPolicy | None = None
 
     def __post_init__(self) -> None:
+        if self.card is not None:
+            self.card.follow(self.config.hardware)
         self._expect_syncs()
         if self.config.slow or any(_of_cores(self.config)):
             self._configure_cores()
@@ -124,6 +128,8 @@ class Tuner:
         self.node.limit_batches(policy.writes_per_sync)
         self.node.compression.codec = CODECS[config.compression]
         self._expect_syncs()
+        if self.card is not None:
+            self.card.follow(config.hardware)
         if self.disk is not None:
             self.disk.filesystem.board.delay_syncs(config.sync_delay_us)
             self.disk.filesystem.board.emulate(config.hardware.disk(config.node))

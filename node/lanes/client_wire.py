@@ -15,6 +15,7 @@ Reply: part 0 = msgpack `[2, request_id, status, group, leader, term, text]`, an
     to a READ    part 1: msgpack list of results; fewer than queries if the reply was full
 
 A client with `via` sends a part with a `TARGET` in front of each request (`node.lanes.relay`).
+A client that names its region has the ZeroMQ identity `@REGION/RANDOM`.
 
 Nothing here looks into an entry: part 1 of a WRITE has the layout of a batch's body. A request that
 becomes a batch of its own is that body; of several, a node joins the lengths, then the entries. It
@@ -57,6 +58,9 @@ WIRE_VERSION: Final = 2
 """Version 1 had lengths and entries of a WRITE in two parts, and no runs."""
 TARGET: Final = struct.Struct("<I")
 """The node that a relayed request is meant for. No header is so short."""
+REGION_MARK: Final = b"@"
+ON_NODE: Final = "."
+"""In place of a region: the client runs on the node's own machine, as a port of etcd's or Kafka's API does."""
 _BLOCK_BYTES: Final = 8 << 10
 """ZeroMQ receives into shared blocks of this size. A write that waits for its commit must not keep a whole block."""
 _KIND_WRITE: Final = 1

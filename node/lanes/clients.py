@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import time
+from collections import deque
 from collections.abc import Sequence
+from functools import partial
 from typing import Protocol
 
 import zmq
 
+from node.lanes.card import NetworkCard
 from node.lanes.client_wire import (
+    ON_NODE,
+    REGION_MARK,
     ReplyOrigin,
     Request,
     RequestError,
@@ -35,6 +41,10 @@ class ClientLane:
         """Answer only requests that carry `cluster_id`."""
         self._socket = socket
         self._cluster_id = cluster_id
+        self.card = NetworkCard(0, time.monotonic_ns)
+        """A node replaces it with the card that its peers use too."""
+        self.arrived: deque[tuple[bytes, Sequence[Buffer]]] = deque()
+        """Requests that have passed the card, and wait for `receive`."""
         self.requests = 0
         self.malformed = 0
         self.foreign = 0
@@ -56,6 +66,14 @@ class ClientLane:
         inbox = drain(self._socket, REQUESTS_BYTES_PER_TURN_MAX)
         self.frames_in += inbox.frames
         self.bytes_in += inbox.size
+        if self.card.is_used:
+            for client, parts in inbox.messages:
+                arrive, size = partial(self._arrive, client, parts), sum(map(len, parts))
+                distance_ns = self._distance_ns(client)
+                self.dropped += not self.card.receive(client, size, arrive, distance_ns=distance_ns)
+            inbox.messages = []
+        while self.arrived:
+            self._take(node, *self.arrived.popleft())
         for client, parts in inbox.messages:
             self._take(node, client, parts)
         return inbox.has_more
@@ -69,12 +87,37 @@ class ClientLane:
         size = sum(map(len, parts))
         self.sends += 1
         try:
-            send_parts(self._socket, [client, *parts])
+            if not self.card.is_used:
+                send_parts(self._socket, [client, *parts])
+            else:
+                leave = partial(self._leave, [client, *map(bytes, parts)])
+                self.dropped += not self.card.send(client, size, leave, self._distance_ns(client))
         except zmq.ZMQError:
             self.dropped += 1
             return
         self.frames_out += 1
         self.bytes_out += size
+
+    def _distance_ns(self, client: bytes) -> int:
+        """A client whose region has been removed is where the other clients are."""
+        hardware, region = self.card.hardware, ""
+        if client.startswith(REGION_MARK):
+            region = client[1:].partition(b"/")[0].decode(errors="replace")
+        if region == ON_NODE:
+            return 0
+        return hardware.client_one_way_ns(
+            self.card.node, region if region in hardware.regions else ""
+        )
+
+    def _arrive(self, client: bytes, parts: Sequence[Buffer], _took_ns: int) -> None:
+        self.arrived.append((client, parts))
+
+    def _leave(self, addressed: Sequence[Buffer], _took_ns: int) -> None:
+        self.sends += 1
+        try:
+            send_parts(self._socket, addressed)
+        except zmq.ZMQError:
+            self.dropped += 1
 
     def _take(self, node: RequestSink, client: bytes, parts: Sequence[Buffer]) -> None:
         if request := self._decode(client, parts):

@@ -9,6 +9,7 @@ never block: a full queue drops the message and counts it, and Raft sends again.
 DEALER from queueing for a dead peer and delivering to its next incarnation. Frames of foreign
 clusters, of older incarnations, and those that were received before, are dropped and counted as
 well (see `lives`). On a link that may be narrow, large frames travel in pieces (see `paced`).
+On an emulated machine, every frame and piece then passes the network card (see `metered`).
 A monitor on each control DEALER reports DISCONNECTED: over ipc the kernel closes a dead process's
 sockets at once.
 """
@@ -26,6 +27,7 @@ import zmq
 
 from node.config import PeerLane
 from node.fault_rules import FaultRules
+from node.lanes.card import NetworkCard
 from node.lanes.codec import (
     Sender,
     WireError,
@@ -36,8 +38,9 @@ from node.lanes.codec import (
 )
 from node.lanes.faulty import FaultyLinks
 from node.lanes.lives import Freshness, PeerLives
+from node.lanes.metered import STAMP, MeteredLinks
 from node.lanes.paced import PacedLinks
-from node.lanes.pacer import IsCrossing
+from node.lanes.pacer import Flow, IsCrossing
 from node.lanes.ring import NO_ROUTE
 from node.lanes.tcp import UnknownHostError
 from node.lanes.write_trace import WriteTracer
@@ -125,11 +128,13 @@ class PeerTransport:
         """The lanes on which the last `receive` reached a limit, and may have left messages."""
         self.monitors: dict[Socket, NodeId] = {}
         rules = FaultRules(me.node, time.monotonic_ns)
+        self.card = NetworkCard(me.node, time.monotonic_ns)
+        self.metered = MeteredLinks(self.card, rules, self._send_metered)
         self.paced = PacedLinks(me, rules, self._send, paces_all=bool(credentials))
         self.faulty = FaultyLinks(
             rules, self._send_frame_of, can_send=self._can_send, is_paced=self._is_paced
         )
-        self.is_crossing: IsCrossing = self.paced.is_crossing
+        self.is_crossing: IsCrossing = self._is_crossing
         self.ring = self.faulty.ring
         self.tracer = WriteTracer()
         self._credentials = credentials or {}
@@ -147,18 +152,30 @@ class PeerTransport:
 
     @property
     def next_ns(self) -> int:
-        """When `release` has something to do, on the machine's clock."""
+        """When a fault or a pacer has something to do, on the machine's clock."""
         due = self.faulty.next_ns
         return min(due, self.paced.next_ns) if self.paced.is_used else due
 
     def release(self) -> int:
-        """Send the frames and pieces whose time has come. Return `next_ns`."""
+        """Send the frames and pieces whose time has come. Return when to call this again."""
         if not (self.faulty.queue or self.faulty.is_holding or self.paced.is_used):
-            return FOREVER
+            return self.metered.release() if self.card.is_used else FOREVER
         self.faulty.release()
         if self.paced.is_used:
             self.paced.release()
-        return self.next_ns
+        return min(self.next_ns, self.metered.release()) if self.card.is_used else self.next_ns
+
+    def crossing_appends(self, peer: int) -> tuple[int, ...]:
+        """Return the groups whose Appends to a peer are slow, but move."""
+        paced = self.paced.crossing_appends(peer) if self.paced.is_used else ()
+        if not self.card.is_used:
+            return paced
+        return tuple(sorted(self.metered.crossing_appends(peer).union(paced)))
+
+    def _is_crossing(self, peer: int, flow: Flow) -> bool:
+        if self.card.is_used and self.metered.is_crossing(peer, flow):
+            return True
+        return self.paced.is_crossing(peer, flow)
 
     def counters(self, lane: PeerLane) -> LaneCounters:
         """Return the traffic of a lane."""
@@ -174,6 +191,7 @@ class PeerTransport:
             monitor.close(0)
             del self.monitors[monitor]
             self.paced.forget(peer)
+            self.metered.forget(peer)
             for lane in self._lanes.values():
                 lane.out.pop(peer).close(0)
         for peer in [peer for peer in self._lives.current if peer not in peers]:
@@ -220,7 +238,8 @@ class PeerTransport:
                 frame = encode_control(self._me, some, next(self._numbers))
                 if self.tracer.open:
                     for message in some:
-                        self.tracer.left(message, is_far=bool(self._credentials))
+                        is_far = bool(self._credentials) or self.card.is_used
+                        self.tracer.left(message, is_far=is_far)
                 if not self._send("control", peer, [frame]):
                     for message in some:
                         ring.update(noted.get(id(message), 0), "lost", NO_ROUTE)
@@ -228,7 +247,9 @@ class PeerTransport:
     def receive(self, lanes: Collection[str] = PEER_LANES) -> list[Message]:
         """Receive from the named lanes, control first, up to a limit of frames and bytes for each."""
         messages: list[Message] = []
-        self.unread = []
+        self.unread, arrived = [], self.metered.arrived
+        while arrived:
+            messages += self._decode(*arrived.popleft())
         for name in PEER_LANES:
             if name in lanes:
                 lane = self._lanes[name]
@@ -237,6 +258,8 @@ class PeerTransport:
                 lane.counters.bytes_in += inbox.size
                 for _, parts in inbox.messages:
                     messages += self._decode(parts, name)
+                    while arrived:  # before the next frame, which may have met no card
+                        messages += self._decode(*arrived.popleft())
                 if inbox.has_more:
                     self.unread.append(name)
         if messages:
@@ -255,6 +278,7 @@ class PeerTransport:
                 return lost
             lost = self.monitors[monitor]
             self.paced.forget(lost)
+            self.metered.forget(lost)
 
     def close(self) -> None:
         """Close all sending sockets and monitors. Unsent messages are dropped."""
@@ -271,7 +295,7 @@ class PeerTransport:
         counters = self._lanes[name].counters
         is_piece = bool(parts) and not parts[0]
         try:
-            if is_piece and not (parts := self._joined(parts)):
+            if is_piece and not (parts := self._joined(parts, name)):
                 return []
             sender, messages = decode_peer_frame(self._me.node, parts)
         except WireError:
@@ -300,8 +324,11 @@ class PeerTransport:
         heard = self._lives.current
         return (node in heard or len(heard) < PEERS_MAX) and node not in (NO_NODE, self._me.node)
 
-    def _joined(self, parts: Sequence[Buffer]) -> Sequence[Buffer]:
-        """Take a piece or a receipt, and return the frame that it completes. Raises `WireError`."""
+    def _joined(self, parts: Sequence[Buffer], lane: PeerLane) -> Sequence[Buffer]:
+        """Take a piece, a receipt or a stamped frame. Return the frame that a piece completes. Raises `WireError`."""
+        if len(parts) > 2 and len(parts[1]) == STAMP.size:
+            self.metered.receive(lane, parts)
+            return ()
         header = self.paced.header_of(parts)
         is_connected = header.sender in self._lanes["control"].out  # a receipt opens a connection
         has_place = len(self.monitors) < PEERS_MAX and self._may_send_to_us(header.sender)
@@ -323,28 +350,40 @@ class PeerTransport:
         lane = _LANE_OF[type(message)]
         is_paced = bool(self.paced.is_used or self.faulty.rules.links) and self._is_paced(message)
         if self.tracer.open:
-            is_far = bool(self._credentials) or is_paced
+            is_far = bool(self._credentials) or is_paced or self.card.is_used
             was_delayed = self.faulty.takes_all or message.to in self.faulty.rules.links
             self.tracer.left(message, is_far=is_far, was_delayed=was_delayed)
         if not is_paced:
-            return self._send(lane, message.to, parts)
+            return self._send(lane, message.to, parts, message)
         is_sent = self._can_send(message) and self.paced.send(lane, message, parts)
         self.dropped += not is_sent
         return is_sent
 
-    def _send(self, name: PeerLane, peer: NodeId, parts: Sequence[Any]) -> bool:
+    def _send(
+        self, name: PeerLane, peer: NodeId, parts: Sequence[Any], message: Message | None = None
+    ) -> bool:
         """Send one frame, or count that it was dropped and return False."""
         lane = self._lanes[name]
         try:
             if peer not in lane.out:
                 self._connect(peer)
-            send_parts(lane.out[peer], parts)
+            if not self.card.is_used:
+                send_parts(lane.out[peer], parts)
+            elif not (has_room(lane.out[peer]) and self.metered.send(name, peer, parts, message)):
+                self.dropped += 1
+                return False
         except zmq.ZMQError:  # the queue is full, or no connection could be opened
             self.dropped += 1
             return False
         lane.counters.frames_out += 1
         lane.counters.bytes_out += sum(map(len, parts))
         return True
+
+    def _send_metered(self, name: PeerLane, peer: NodeId, parts: Sequence[Buffer]) -> None:
+        try:
+            send_parts(self._lanes[name].out[peer], parts)
+        except (KeyError, zmq.ZMQError):  # the peer has left meanwhile, or its queue is full
+            self.dropped += 1
 
     def _dealer(self, endpoint: str) -> Socket:
         socket: Socket = self._context.socket(zmq.DEALER)

@@ -111,7 +111,7 @@ def snapshot(
         else "",
         strikes=tuple(source.strikes.items()),
         clock_offset_ns=source.clock_offset_ns,
-        links=links(pulse, now, crossing=lanes[0].paced.crossing_appends),
+        links=links(pulse, now, crossing=lanes[0].crossing_appends),
         compression=_compression(node.compression),
         map=_map(node, source),
         dlog=node.service.snapshot() if isinstance(node.service, Dlog) else None,
