@@ -145,6 +145,15 @@ def _of_packets(of: Callable[[PacketRates], float]) -> Callable[[Reading], float
     return lambda x: of(x.part.packets) if x.part.fresh and x.part.packets else None
 
 
+def _busy_percent(*devices: str) -> Callable[[Reading], float | None]:
+    def value(reading: Reading) -> float | None:
+        frame, part, _ = reading
+        busy = frame.emulation.busy(part.node, *devices) if frame.emulation else None
+        return None if busy is None else 100 * busy
+
+    return value
+
+
 def _resident_mb(reading: Reading) -> float | None:
     size = reading.part.process.rss_bytes
     return None if size is None else size / 1e6
@@ -193,11 +202,14 @@ WAITING: Final = Column("waiting", "operations of its clients that have no answe
 PACKETS_OUT: Final = Column("out/s", "packets that it sent in the last second", _of_packets(lambda x: x.sent_per_s))
 PACKETS_IN: Final = Column("in/s", "packets that it received in the last second", _of_packets(lambda x: x.received_per_s))
 DROPPED: Final = Column("dropped/s", "packets that it sent, and that did not arrive", _of_packets(lambda x: x.dropped_per_s))
+REGION: Final = Column("region", "where its emulated machine is", header="REGION")
+DISK_USE: Final = Column("disk %", "how much of the time its emulated disk is busy", _busy_percent("disk"), "DISK%")
+CARD_USE: Final = Column("card %", "the same for the busier direction of its network card", _busy_percent("sent", "received"), "CARD%")
 OF_TRAFFIC: Final = OPERATIONS, ERRORS, LATENCY, WAITING, PACKETS_OUT, PACKETS_IN, DROPPED
 
 COLUMNS: Final = (
     NODE, PART, ROLE, PROCESS, PID, TERM, VOTE, LAST, COMMIT, APPLIED, BEHIND, TIME_BEHIND, WAL_RATE, PER_FSYNC, FSYNCS,
-    FSYNC_TIMES, TRAFFIC, REPLIES, CPU, MEMORY, TIMER, CLOCK, *OF_TRAFFIC, DISK_RATE, FSYNC_MEDIAN,
+    FSYNC_TIMES, TRAFFIC, REPLIES, CPU, MEMORY, TIMER, CLOCK, *OF_TRAFFIC, REGION, DISK_USE, CARD_USE, DISK_RATE, FSYNC_MEDIAN,
     BYTES_PER_FSYNC, UNSYNCED,
 )
 """The last four are those of a server or program whose files are watched."""

@@ -24,6 +24,7 @@ from cluster.system.kinds.protocol import NodeKind
 from cluster.system.names import NodeNames
 from cluster.system.parts import Part
 from cluster.view.brokers import BrokerSessions
+from cluster.view.emulation import Emulation
 from cluster.view.events import Event
 from cluster.view.faults import HOLD, FaultTruth
 from cluster.view.knobs import Knobs, LoadFigures
@@ -39,7 +40,7 @@ from node.hardware.machines import Hardware
 from node.hardware.notation import read_hardware, texts_of
 from node.raft.progress import ProgressState
 from node.raft.quorum import quorum_size
-from node.status.metrics import GroupSnapshot
+from node.status.metrics import GroupSnapshot, WalSnapshot
 
 LATE_MS_MAX: Final = 30_000
 UNANSWERED_MS_MAX: Final = 10_000
@@ -47,6 +48,7 @@ UNANSWERED_MS_MAX: Final = 10_000
 FRAME_SCHEMA: Final = "raftdeck.frame/1"
 LOST_MS: Final = 9_000
 """If no fault explains a node's silence, it has failed only after this time: the session of a Kafka broker."""
+_NO_HARDWARE: Final = Hardware()
 MOMENT_MS: Final = 50
 """Statuses with a larger distance are from different times, and are not compared."""
 
@@ -95,6 +97,8 @@ class ClusterFrame:
     """The faults that the recipe of a real server declares."""
     clients: ClientFigures | None = field(default=None, kw_only=True)
     """Only while a test runs a workload through a user's client."""
+    emulation: Emulation | None = field(default=None, kw_only=True)
+    """Only a cluster on emulated hardware has it."""
 
     @property
     def kind(self) -> NodeKind:
@@ -104,7 +108,10 @@ class ClusterFrame:
     @property
     def hardware(self) -> Hardware:
         """The emulated machines. It is false if there are none."""
-        return read_hardware(**texts_of(self.knobs)) if self.knobs else read_hardware()
+        knobs = self.knobs
+        if knobs is None or not (knobs.disk or knobs.nic or knobs.regions):
+            return _NO_HARDWARE
+        return read_hardware(**texts_of(knobs))
 
     @property
     def names(self) -> NodeNames:
@@ -541,7 +548,9 @@ def _obstacle_of(frame: ClusterFrame, node: int, group: int) -> Obstacle | None:
         return Obstacle.NO_VOTE
     if part.snapshot.wal.disk_full:
         return Obstacle.DISK_FULL
-    if part.snapshot.wal.stalled_ns > STALLED_NS:
+    if part.snapshot.wal.stalled_ns > STALLED_NS and not _is_only_slow(
+        frame, node, part.snapshot.wal
+    ):
         return Obstacle.DISK_STALLED
     state = part.group(group)
     if state is not None and state.applied < state.start:
@@ -554,6 +563,14 @@ def _obstacle_of(frame: ClusterFrame, node: int, group: int) -> Obstacle | None:
     leader = frame.leader(part.stuck[0])
     is_unheard = leader is not None and frame.node(leader).fresh and frame.node(leader).misses(node)
     return Obstacle.UNHEARD if is_unheard else Obstacle.NO_PROGRESS
+
+
+def _is_only_slow(frame: ClusterFrame, node: int, wal: WalSnapshot) -> bool:
+    """Tell whether an emulated disk explains a long write: a sync of it takes that long, or it is at work."""
+    is_busy = frame.emulation is not None and (frame.emulation.busy(node, "disk") or 0) > 0.25
+    return not wal.faults and (
+        is_busy or wal.stalled_ns <= STALLED_NS + 2 * frame.hardware.disk(node).sync_ns
+    )
 
 
 def _misses_records(frame: ClusterFrame, node: int) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from statistics import fmean, median_low
 from typing import Final, Literal, NamedTuple
 
@@ -15,6 +15,8 @@ SATURATED: Final = 0.9
 """With this share of all cores busy, processes wait for a core."""
 DISTURBED: Final = 0.25
 """If other programs take this share of a saturated machine, their ups and downs move the figures."""
+BEHIND: Final = 0.3
+"""Figures are the host's if it did not keep up with emulated hardware for this share of their time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,6 +26,13 @@ class MachineLoad:
     busy: float
     others: float = 0
     """What programs outside the cluster use. It is measured only while the machine is nearly saturated."""
+    behind: float | None = field(default=None, kw_only=True)
+    """The share of the time in which it did not keep up with emulated hardware; None without such hardware."""
+
+    @property
+    def is_hidden(self) -> bool:
+        """Whether emulated hardware decides the figures, so that this load does not matter."""
+        return self.behind is not None and self.behind < BEHIND
 
     @property
     def is_saturated(self) -> bool:
@@ -33,11 +42,13 @@ class MachineLoad:
     @property
     def is_disturbed(self) -> bool:
         """Whether the cluster competes with other programs for the cores."""
-        return self.is_saturated and self.others >= DISTURBED
+        return self.is_saturated and self.others >= DISTURBED and not self.is_hidden
 
     @property
     def warning(self) -> str:
         """What a reader of the figures must know; empty if the machine has room."""
+        if self.behind is not None:
+            return "" if self.is_hidden else "host too slow: these are the host's figures"
         if self.is_disturbed:
             return f"machine saturated: other programs use {self.others:.0%}"
         return "machine saturated: CPU limits the figures" if self.is_saturated else ""
@@ -47,13 +58,22 @@ def mean_load(loads: Iterable[MachineLoad | None]) -> MachineLoad | None:
     """Return the mean of the known loads."""
     if not (known := [load for load in loads if load]):
         return None
-    return MachineLoad(fmean(x.busy for x in known), fmean(x.others for x in known))
+    behind = [x.behind for x in known if x.behind is not None]
+    return MachineLoad(
+        fmean(x.busy for x in known),
+        fmean(x.others for x in known),
+        behind=fmean(behind) if behind else None,
+    )
 
 
 def worst_load(loads: Iterable[MachineLoad | None]) -> MachineLoad | None:
     """Return the load that casts the most doubt on a comparison."""
     known = [load for load in loads if load]
-    return max(known, key=lambda x: (x.is_saturated, x.others, x.busy), default=None)
+    return max(
+        known,
+        key=lambda x: (bool(x.warning), x.behind or 0, x.is_saturated, x.others, x.busy),
+        default=None,
+    )
 
 
 class Spread(NamedTuple):

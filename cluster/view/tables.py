@@ -37,11 +37,12 @@ from node.console import shortened
 
 _NUMBERS: Final = (
     declared.TERM, declared.COMMIT, declared.APPLIED, declared.BEHIND, declared.FSYNCS, declared.PER_FSYNC,
-    declared.WAL_RATE, declared.CPU, declared.MEMORY, declared.PID,
+    declared.WAL_RATE, declared.DISK_USE, declared.CARD_USE, declared.CPU, declared.MEMORY, declared.PID,
 )  # fmt: skip
 _OF_GROUP: Final = _NUMBERS[:4]
 _FIRST_TO_GO: Final = (
     declared.APPLIED, declared.MEMORY, declared.PID, declared.CPU, declared.FSYNCS, declared.PER_FSYNC, declared.WAL_RATE,
+    declared.DISK_USE, declared.CARD_USE,
 )  # fmt: skip
 """A narrow terminal does not show these columns, in this order."""
 
@@ -189,7 +190,14 @@ def status_table(frame: ClusterFrame, group: int = 0, width: int | None = None) 
     """
     notes = role_notes(frame, group, standings(frame, group))
     rows = [_row(Reading(frame, x, group), notes[x.node]) for x in listed(frame)]
-    shown = [declared.NODE, declared.PART, declared.ROLE, *_NUMBERS, declared.PROCESS]
+    shown = [
+        declared.NODE,
+        declared.PART,
+        declared.REGION,
+        declared.ROLE,
+        *_NUMBERS,
+        declared.PROCESS,
+    ]
     absent = _absent(frame)
     shown = [column for column in shown if column not in absent]
     right, spare = frozenset(x.header for x in _NUMBERS), [x for x in _FIRST_TO_GO if x in shown]
@@ -202,7 +210,13 @@ def status_table(frame: ClusterFrame, group: int = 0, width: int | None = None) 
 
 def _absent(frame: ClusterFrame) -> set[Column]:
     """Return the columns for which no node has a value. Real servers report only some figures."""
-    is_there = {declared.PART: has_parts(frame)}
+    hardware = frame.hardware
+    is_there = {
+        declared.PART: has_parts(frame),
+        declared.REGION: bool(hardware.regions),
+        declared.DISK_USE: hardware.has_disks,
+        declared.CARD_USE: any(hardware.cards.values()),
+    }
     if frame.kind.is_polled:
         has_writes = reports_wal(frame) or frame.has_watched_disks
         is_there |= {
@@ -269,6 +283,7 @@ def _row(reading: Reading, note: str) -> dict[Column, str]:
     return row | {
         declared.NODE: frame.names(part.node),
         declared.PART: part_of(frame, part.node),
+        declared.REGION: frame.hardware.region(part.node),
         declared.ROLE: _role(reading, note),
         declared.PROCESS: ", ".join([_process(reading), *_remarks(reading)]),
     }

@@ -148,7 +148,9 @@ class Repair:
         is_spread = len(set(placement.regions)) >= wanted and not placement.has_moved(host.regions)
         return () if is_spread else nodes
 
-    async def _check(self, epoch: Epoch, span: Describe, spare: Nodes) -> tuple[int, list[Gap]]:
+    async def _check(
+        self, epoch: Epoch, span: Describe, spare: Nodes = ()
+    ) -> tuple[int, list[Gap]]:
         """Repair the beginning of a span. Return up to where, and the gaps before that."""
         host = self._host
         own = copies.merge({host.node: self._storage.describe(span)}, span.start, span.end)

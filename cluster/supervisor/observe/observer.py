@@ -27,6 +27,7 @@ from cluster.supervisor.observe.returns import ReturnWatch
 from cluster.supervisor.observe.status_view import StatusView
 from cluster.supervisor.observe.vacancies import PartVacancies
 from cluster.system.exits import UsageError
+from cluster.view.device_watch import DeviceWatch
 from cluster.view.events import EVENTS_MAX
 from cluster.view.faults import FaultTruth
 from cluster.view.frames import ClusterFrame, ProcessState
@@ -83,6 +84,7 @@ class Observer:
         self._vacancies = PartVacancies(spec.names, spec.parts)
         self.returns = ReturnWatch(events, set(processes), run_dir)
         self._progress = ProgressWatch()
+        self._devices: DeviceWatch | None = None
         heartbeat_ms = 0 if spec.failover_ms else HEARTBEAT_MS
         self.controller = Controller(spec.broker_session_ms, heartbeat_ms=heartbeat_ms)
         self._sequence = 0
@@ -401,9 +403,13 @@ class Observer:
             kind_name=self._spec.kind_name,
             clients=self._clients[1] if now < self._clients[0] + REPORT_S else None,
         )
+        frame = self.with_knobs(frame)
+        self._devices = (self._devices or DeviceWatch()) if frame.hardware else None
+        if self._devices is not None:
+            frame = self._devices.marked(frame, now)
         frame = self.controller.marked(self._progress.marked(frame, int(now * 1000)), now)
         self._note_obstacles(frame, min(as_of_s, now))
-        return self.with_knobs(frame)
+        return frame
 
     def _note_obstacles(self, frame: ClusterFrame, as_of_s: float) -> None:
         """Report what newly keeps a running node from storing entries, and when that is over.

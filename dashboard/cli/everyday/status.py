@@ -131,6 +131,10 @@ def _print(frame: ClusterFrame, group: int, *, ascii_only: bool) -> None:
         note(shown(kafka.summary(frame)))
     knobs = knob_lines(frame.knobs, frame.load, frame.kind) + figure_lines(frame, group)
     knobs += return_lines(frame)
+    if frame.emulation:
+        from cluster.view.hardware import hardware_lines
+
+        knobs += hardware_lines(frame, group)
     note(
         shown(
             "\n".join([headline(frame, group), *troubles(frame), *without_sequencer(frame), *knobs])
@@ -165,7 +169,13 @@ def _verdicts(frame: ClusterFrame, group: int) -> dict[str, Any]:
     from cluster.view.parts import leaders_by_part
 
     found = ((part.node, frame.obstacle(part.node, group)) for part in frame.nodes)
+    emulated = {}
+    if frame.emulation:
+        from cluster.view.hardware import hardware_document
+
+        emulated["hardware"] = hardware_document(frame, group)
     return {
+        **emulated,
         "leader": frame.leader(group),
         "leaders": frame.leaders(group),
         "leaders_by_part": leaders_by_part(frame),

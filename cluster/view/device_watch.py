@@ -1,0 +1,226 @@
+"""Measures the emulated devices from frame to frame, and judges whether the host keeps up with them. Pure.
+
+A full device sets the rate, however busy the host is, because its queue hides late deliveries. Without one, the
+figures are the host's in two cases: it delivers late, or writes take much longer than the hardware explains while
+the CPU is short. A judgement changes only when the opposite has held for `STEADY_S`.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+from dataclasses import replace
+from math import inf
+from operator import attrgetter, sub
+from typing import Final, NamedTuple, get_args
+
+from cluster.view.dlog import partitions
+from cluster.view.emulation import DeviceLoad, Emulation
+from cluster.view.figures import Figures, figures_of
+from cluster.view.frames import ClusterFrame
+from cluster.view.knobs import Knobs
+from cluster.view.limits import DeviceName, Limit, capacity, commit_ns, group_limit, spread_limit
+from node.hardware.use import HardwareUse
+from wal.common.devices import DeviceUse
+from wal.common.quantities import MS, SECOND
+
+WINDOW_NS: Final = 2 * SECOND
+STEADY_S: Final = 2.0
+FULL: Final = 0.9
+STILL_FULL: Final = 0.8
+LATE_SHARE: Final = 0.1
+LATE_MS_MIN: Final = 3.0
+"""A write passes several timers, and even an idle host overruns each by up to a millisecond."""
+UNEXPLAINED_SHARE: Final = 0.25
+BUSY_PERCENT: Final = 80
+"""A node has one main thread, so it is short of CPU even beside idle cores."""
+_counters: Final = attrgetter("bytes", "busy_ns", "waits", "waited_ns", "late_ns")
+
+
+class _Reading(NamedTuple):
+    starts: int
+    uptime_ns: int
+    use: HardwareUse
+
+
+class _Allowed(NamedTuple):
+    """The formulas' results for the present leaders."""
+
+    limit: Limit
+    commit_ms: float
+    client_ms: float
+    leader: int | None
+    """Set if one Raft group takes all writes."""
+
+
+class DeviceWatch:
+    """Remembers the counters of the last seconds, and the last judgement."""
+
+    def __init__(self) -> None:
+        self._readings: dict[int, deque[_Reading]] = {}
+        self._last = Emulation()
+        self._doubted_s: float | None = None
+
+    def marked(self, frame: ClusterFrame, now_s: float) -> ClusterFrame:
+        """Return a frame that has hardware with its `emulation`. `now_s` is from a monotonic clock."""
+        devices, late_ms = self._measure(frame)
+        figures, allowed = figures_of(frame), _allowed(frame)
+        busiest = _busiest(frame, devices, allowed.leader if allowed else None)
+        full = self._full(busiest, devices)
+        problem = "" if full else _host_problem(frame, figures, allowed, busiest, late_ms)
+        self._last = found = Emulation(
+            devices=tuple(devices), full=full, late_ms=round(late_ms, 1), host_problem=self._steady(problem, now_s)
+        )  # fmt: skip
+        if allowed is not None:
+            rate, device, copies = allowed.limit
+            is_near = (figures.user_bytes_per_s or 0) > rate / 2  # else something else fills it
+            found = replace(
+                found,
+                copies=copies
+                if is_near and allowed.leader and full and full.device == device
+                else None,
+                allowed_bytes_per_s=None if rate == inf else round(rate),
+                least_write_ms=allowed.commit_ms + allowed.client_ms,
+            )
+        machine = frame.machine and replace(frame.machine, behind=float(bool(found.host_problem)))
+        return replace(frame, emulation=found, machine=machine)
+
+    def _measure(self, frame: ClusterFrame) -> tuple[list[DeviceLoad], float]:
+        """Return the devices that have a limit, and the mean lateness of a sync and a round trip together."""
+        self._remember(frame)
+        hardware, devices, late_ns = frame.hardware, [], 0.0
+        for device in get_args(DeviceName):
+            waits = overrun_ns = 0
+            for node, (old, *_, new) in ((n, x) for n, x in self._readings.items() if len(x) > 1):
+                if (grown := _growth(old.use, new.use, device)) is None:
+                    continue
+                waits, overrun_ns = waits + grown.waits, overrun_ns + grown.late_ns
+                if capacity(hardware, node, device) < inf:
+                    ns = new.uptime_ns - old.uptime_ns
+                    busy = round(min(1, max(0, grown.busy_ns / ns)), 2)
+                    devices.append(DeviceLoad(node, device, busy, grown.bytes * SECOND // ns))
+            late_ns += overrun_ns / max(1, waits) * (1 if device == "disk" else 2)
+        return devices, late_ns / MS
+
+    def _remember(self, frame: ClusterFrame) -> None:
+        earlier, self._readings = self._readings, {}
+        for part in frame.nodes:
+            if not (part.fresh and part.snapshot and part.snapshot.hardware):
+                continue
+            new = _Reading(part.process.starts, part.snapshot.uptime_ns, part.snapshot.hardware)
+            own = earlier.get(part.node)
+            if own is None or own[0].starts != new.starts:
+                own = deque([new])
+            if new.uptime_ns > own[-1].uptime_ns + WINDOW_NS // 10:
+                own.append(new)
+            while len(own) > 2 and own[1].uptime_ns <= new.uptime_ns - WINDOW_NS:
+                own.popleft()
+            self._readings[part.node] = own
+
+    def _full(self, busiest: DeviceLoad | None, devices: Sequence[DeviceLoad]) -> DeviceLoad | None:
+        """Of equally full devices, keep naming the same one."""
+        last = self._last.full
+        if busiest is None or busiest.busy < (STILL_FULL if last else FULL):
+            return None
+        same = (x for x in devices if last and (x.node, x.device) == (last.node, last.device))
+        return next((x for x in same if x.busy >= FULL * busiest.busy), busiest)
+
+    def _steady(self, problem: str, now_s: float) -> str:
+        last = self._last.host_problem
+        if bool(problem) == bool(last):
+            self._doubted_s = None
+        elif self._doubted_s is None:
+            self._doubted_s = now_s
+        elif now_s >= self._doubted_s + STEADY_S:
+            self._doubted_s = None
+            return problem
+        return last
+
+
+def _growth(old: HardwareUse, new: HardwareUse, device: str) -> DeviceUse | None:
+    before, after = getattr(old, device), getattr(new, device)
+    if before is None or after is None or after.bytes < before.bytes:
+        return None
+    return DeviceUse(*map(sub, _counters(after), _counters(before)))
+
+
+def _allowed(frame: ClusterFrame) -> _Allowed | None:
+    """Apply the formulas. None without a quorum, and for a system whose replication is not known."""
+    hardware, nodes, leader = frame.hardware, frame.present(), frame.leader()
+    if not (frame.kind.runs_raft or frame.server == "etcd"):
+        return None
+    if leader is None or len(nodes) < frame.quorum():
+        return None
+    rates = [part.rates for part in frame.nodes if part.rates]
+    has_records = sum(x.dlog_bytes_per_s - x.wal_bytes_per_s for x in rates) > 0
+    rows = [x for x in partitions(frame) if x.phase == "active"] if has_records else []
+    paths = {(x.nodes, x.sequencer, min(x.quorums[1], len(x.nodes))) for x in rows} or {
+        (nodes, part.node, frame.quorum())
+        for part in map(frame.node, nodes if frame.groups > 1 else [leader])
+        if part.snapshot and any(x.role == "leader" for x in part.snapshot.groups)
+    }
+    if not (leaders := {node for _, node, _ in paths}):
+        return None
+    if is_spread := bool(rows) or len(leaders) > 1:
+        stores = {node for own, _, _ in paths for node in own}
+        copies = min([len(nodes), *(x.quorums[0] for x in rows)])
+        limit = spread_limit(hardware, stores, leaders, copies)
+    else:
+        limit = group_limit(hardware, nodes, leader, frame.quorum())
+    if frame.knobs and frame.knobs.compression != "none":
+        limit = limit._replace(bytes_per_s=inf)  # it depends on the values
+    commit_ms = max(commit_ns(hardware, *path) for path in paths) / MS
+    client_ms = 2 * max(map(hardware.client_one_way_ns, leaders)) / MS
+    return _Allowed(limit, commit_ms, client_ms, None if is_spread else leader)
+
+
+def _busiest(
+    frame: ClusterFrame, devices: Sequence[DeviceLoad], leader: int | None
+) -> DeviceLoad | None:
+    """Return the busiest device for which writes wait. They do not wait for the followers that a quorum can spare."""
+    ordered = sorted(devices, key=attrgetter("busy"), reverse=True)
+    if leader is not None:
+        present = frame.present()
+        followers = [
+            *dict.fromkeys(x.node for x in ordered if x.node != leader and x.node in present)
+        ]
+        needed = {leader, *followers[len(present) - frame.quorum() :]}
+        ordered = [x for x in ordered if x.node in needed]
+    return next(iter(ordered), None)
+
+
+def _host_problem(
+    frame: ClusterFrame,
+    figures: Figures,
+    allowed: _Allowed | None,
+    busiest: DeviceLoad | None,
+    late_ms: float,
+) -> str:
+    knobs, latency_ms = frame.knobs or Knobs(), figures.p50_ms
+    if frame.kind.runs_raft and not figures.writes_per_s:
+        return ""
+    is_paced = knobs.load and 0 < FULL * knobs.rate <= (figures.writes_per_s or 0) + (
+        figures.reads_per_s or 0
+    )
+    if latency_ms and allowed and not (is_paced or knobs.slow or frame.faults):
+        explained = _usual_ms(knobs, allowed) / latency_ms + (busiest.busy if busiest else 0)
+        if explained < 1 - UNEXPLAINED_SHARE and _lacks_cpu(frame):
+            return "its CPU is the limit"
+    latency_ms = latency_ms or max(frame.hardware.round_trips.values(), default=0) / MS
+    return "it delivers late" if late_ms > max(LATE_MS_MIN, LATE_SHARE * latency_ms) else ""
+
+
+def _usual_ms(knobs: Knobs, allowed: _Allowed) -> float:
+    """Return how long a write may take on idle devices. It waits for the batches before it, and then for its own."""
+    batch = 1 if knobs.sync == "naive" else knobs.batch or knobs.writers
+    rounds = 1 + max(1, knobs.writers / batch)
+    return allowed.client_ms + rounds * (allowed.commit_ms + knobs.sync_ms + knobs.wait_ms)
+
+
+def _lacks_cpu(frame: ClusterFrame) -> bool:
+    time = frame.write_time
+    return (
+        (frame.machine is not None and frame.machine.is_saturated)
+        or any((part.process.cpu_percent or 0) >= BUSY_PERCENT for part in frame.nodes)
+        or (time is not None and time.at_client and time.bottleneck == "cpu")
+    )

@@ -1,0 +1,109 @@
+"""Emulated hardware in words, for `status`, the dashboard, `load` and reports."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from itertools import combinations
+from typing import Any, Final
+
+from cluster.view.emulation import Emulation
+from cluster.view.figures import figures_of, megabytes
+from cluster.view.frames import ClusterFrame
+from cluster.view.knobs import Knobs
+from cluster.view.limits import capacity
+from cluster.view.regions import dangers, outlook
+from node.hardware.machines import Hardware
+from node.hardware.notation import texts_of
+from wal.common.quantities import MS
+
+HOSTS_FIGURES: Final = "the host cannot keep up, so these figures are the host's"
+_LABELS: Final = {"nic": "card", "round_trips": "round trips", "client_region": "clients in"}
+
+
+def described(knobs: Knobs | None) -> str:
+    """Return "disk 2MB/s,5ms, card 1MB/s"; empty without hardware."""
+    texts = texts_of(knobs or Knobs()).items()
+    return ", ".join(f"{_LABELS.get(name, name)} {text}" for name, text in texts if text)
+
+
+def distances(hardware: Hardware) -> dict[tuple[str, str], str]:
+    """Return the round trip of each pair of regions, as in "86 ms"."""
+    return {x: f"{hardware.round_trip_ns(*x) / MS:g} ms" for x in combinations(hardware.regions, 2)}
+
+
+def limit_phrases(frame: ClusterFrame) -> list[str]:
+    """Name what limits the writes, and then what the hardware allows. A narrow screen drops the last phrases."""
+    if (found := frame.emulation) is None:
+        return []
+    phrases = [_cause(frame, found)]
+    if found.allowed_bytes_per_s:
+        phrases.append(f"this hardware allows {megabytes(found.allowed_bytes_per_s)} MB/s")
+    if found.least_write_ms and not found.full and frame.knobs and frame.knobs.is_durable:
+        phrases.insert(
+            2 if found.host_problem else 1, f"a write needs {found.least_write_ms:.4g} ms"
+        )
+    return phrases
+
+
+def _cause(frame: ClusterFrame, found: Emulation) -> str:
+    if found.host_problem:
+        return f"{HOSTS_FIGURES}: {found.host_problem}"
+    if (full := found.full) is not None:
+        device = "disk" if full.device == "disk" else "network"
+        work = f"{megabytes(full.bytes_per_s / (found.copies or 1))} MB/s"
+        if found.copies and found.copies > 1:
+            work = f"{found.copies} copies of {work}"
+        elif full.device != "disk":
+            work += f" {full.device}"
+        elif iops := frame.hardware.disk(full.node).iops:
+            is_by_bytes = full.bytes_per_s > 0.7 * capacity(frame.hardware, full.node, "disk")
+            work = work if is_by_bytes else f"{iops:,} operations/s"
+        return f"{frame.names(full.node)}'s {device} is full: {work}"
+    knobs, load = frame.knobs, frame.load
+    if not (knobs and knobs.load and load and load.writes_per_s):
+        return "writes wait for no full device" if figures_of(frame).writes_per_s else "no writes"
+    if 0 < 0.8 * knobs.rate <= load.writes_per_s + load.reads_per_s:
+        return "the load's rate is the limit"
+    return f"latency limits {load.writers:,} writer{'' if load.writers == 1 else 's'}"
+
+
+def hardware_lines(frame: ClusterFrame, group: int) -> list[str]:
+    """Return the lines of `status`."""
+    hardware, lines = frame.hardware, [f"emulated hardware: {described(frame.knobs)}"]
+    if trips := [f"{a}:{b} {time}" for (a, b), time in distances(hardware).items()]:
+        lines.append(f"round trips: {', '.join(trips)}; clients are in {hardware.client_region}")
+    if found := dangers(frame, group):
+        lines.append(outlook(found))
+    if phrases := limit_phrases(frame):
+        lines.append(f"limit: {'; '.join(phrases)}")
+    return lines
+
+
+def hardware_document(frame: ClusterFrame, group: int) -> dict[str, Any]:
+    """Return the same for `status --json`."""
+    hardware, found, nodes = frame.hardware, dangers(frame, group), [x.node for x in frame.nodes]
+    return {
+        "nodes": [
+            {
+                "node": x,
+                "region": hardware.region(x) or None,
+                "disk": asdict(hardware.disk(x)),
+                "nic": asdict(hardware.card(x)),
+            }
+            for x in nodes
+        ],
+        "regions": [
+            {
+                "name": name,
+                "nodes": own,
+                "may_fail": not found[name] if found else None,
+                "reason": f"{found[name]} {name}" if found.get(name) else "",
+                "round_trips_ms": {
+                    x: hardware.round_trip_ns(name, x) / MS for x in hardware.regions
+                },
+            }
+            for name, own in hardware.by_region(nodes).items()
+        ],
+        "client_region": hardware.client_region or None,
+        "limit": "; ".join(limit_phrases(frame)),
+    }

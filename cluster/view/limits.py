@@ -1,0 +1,68 @@
+"""What emulated hardware allows, by formula. Pure. The formulas leave out headers, so a cluster stays a little below."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from math import inf
+from typing import Literal, NamedTuple
+
+from node.hardware.machines import Hardware
+from wal.common.devices import OPERATION_BYTES
+
+DeviceName = Literal["disk", "sent", "received"]
+
+
+class Limit(NamedTuple):
+    """The most bytes of users per second. Each of them passes the `device` that decides `copies` times."""
+
+    bytes_per_s: float
+    device: DeviceName
+    copies: int = 1
+
+
+def capacity(hardware: Hardware, node: int, device: DeviceName) -> float:
+    """Return the bytes per second of one device; infinity if it has no limit."""
+    if device == "disk":
+        disk = hardware.disk(node)
+        return min(disk.bytes_per_s or inf, disk.iops * OPERATION_BYTES or inf)
+    card = hardware.card(node)
+    return (card.out_bytes_per_s if device == "sent" else card.in_bytes_per_s) or inf
+
+
+def group_limit(hardware: Hardware, nodes: Collection[int], leader: int, quorum: int) -> Limit:
+    """Return the limit of one Raft group on its running `nodes`: min(D, C / (n - 1)) if they are equal.
+
+    The leader sends to all followers, but only the fastest quorum must keep up.
+    """
+
+    def intake(node: int) -> Limit:
+        return min(Limit(capacity(hardware, node, x), x) for x in ("disk", "received"))
+
+    limits = [
+        sorted(map(intake, nodes))[-quorum],
+        Limit(capacity(hardware, leader, "received"), "received"),
+    ]
+    if followers := len(nodes) - 1:
+        limits.append(Limit(capacity(hardware, leader, "sent") / followers, "sent", followers))
+    return min(limits)
+
+
+def spread_limit(
+    hardware: Hardware, nodes: Collection[int], leaders: Collection[int], copies: int
+) -> Limit:
+    """Return the limit of groups or partitions that share the load evenly: n × D / r, if the cards allow it."""
+    limits = [
+        Limit(sum(capacity(hardware, node, device) for node in nodes) / copies, device, copies)
+        for device in ("disk", "received")
+    ]
+    if sent := copies - any(node in nodes for node in leaders):
+        limits.append(
+            Limit(sum(capacity(hardware, x, "sent") for x in leaders) / sent, "sent", sent)
+        )
+    return min(limits)
+
+
+def commit_ns(hardware: Hardware, nodes: Collection[int], leader: int, quorum: int) -> int:
+    """Return the least time of a write at its leader: the round trip to the nearest quorum, and one sync."""
+    copies = (2 * hardware.one_way_ns(leader, node) + hardware.disk(node).sync_ns for node in nodes)
+    return sorted(copies)[quorum - 1]
