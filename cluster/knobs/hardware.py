@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 from typing import Any, Final
 
-from cluster.knobs.placement import seated, size_of
+from cluster.knobs.placement import pinned, places_of_new, seated, size_of
 from cluster.knobs.presets import locate, texts_in
 from cluster.knobs.timers import fitting_timers, timers_of
 from cluster.spec import ClusterSpec
@@ -109,13 +109,8 @@ def with_hardware(given: Mapping[str, Any], stored: ClusterSpec | None = None) -
         return dict(given)
     texts = merged(texts_of(stored or NodeSettings()), given)
     settings = {name: x for name, x in given.items() if name != "hardware"} | texts
-    if stored is None:
-        return {"nodes": size, **settings} if (size := size_of(texts["regions"])) else settings
-    if split_clauses(texts["regions"]).get(ALL) != split_clauses(stored.regions).get(ALL):
-        check_size(texts["regions"], len(stored.node_ids))
-    elif "=" not in texts["regions"]:  # the same command again must not move a node that has joined
-        settings["regions"] = stored.regions
-    return settings
+    size = 0 if stored else size_of(texts["regions"])
+    return {"nodes": size, **settings} if size else settings
 
 
 def fitted_spec(spec: ClusterSpec, stored: ClusterSpec | None) -> ClusterSpec:
@@ -124,8 +119,11 @@ def fitted_spec(spec: ClusterSpec, stored: ClusterSpec | None) -> ClusterSpec:
         return spec
     texts, members = merged(texts_of(NodeSettings()), texts_of(spec)), stored or spec
     check_named_nodes(texts, max(members.last_node, *members.node_ids))
-    if stored is None:
-        check_size(texts["regions"], len(spec.node_ids))
+    general = split_clauses(stored.regions).get(ALL) if stored else None
+    if split_clauses(texts["regions"]).get(ALL) != general:
+        check_size(texts["regions"], len(members.node_ids))
+    elif texts["regions"] == general:  # the same command again must not move a node that has joined
+        texts["regions"] = members.regions
     changes: dict[str, Any] = {**texts, "regions": seated(texts["regions"], members.node_ids)}
     timers = fitting_timers(spec.hardware)
     has_defaults = spec.kind.runs_raft and timers_of(spec) == timers_of(NodeSettings())
@@ -141,6 +139,24 @@ def unfitted_spec(spec: ClusterSpec) -> ClusterSpec:
     if timers_of(spec) != fitting_timers(spec.hardware):
         return spec
     return replace(spec, **timers_of(NodeSettings())._asdict())
+
+
+def renumbered(spec: ClusterSpec, nodes: int) -> dict[str, Any]:
+    """Return the texts for a restored cluster. With as many nodes, n1, n2 and so on get the machines of the members."""
+    same = spec.node_ids if nodes == len(spec.node_ids) else ()
+    names = {f"n{old}": f"n{new}" for new, old in enumerate(sorted(same), 1)}
+    texts = texts_of(spec)
+    for name in ("disk", "nic"):
+        kept = (
+            x
+            for x in split_clauses(texts[name]).items()
+            if x[0] in names or not _NODE.fullmatch(x[0])
+        )
+        texts[name] = join_clauses(
+            {names.get(selector, selector): value for selector, value in kept}
+        )
+    places = places_of_new(spec.hardware, range(1, nodes + 1), (), sorted(same))
+    return texts | {"regions": pinned(spec.regions, places)}
 
 
 def _over(before: str, given: str) -> str:

@@ -61,3 +61,15 @@ class KnobValues(TypedDict, total=False):
     """Longest election timeout. A narrow range causes split votes."""
     stretch: bool
     """A node that lacks CPU makes its election timeouts longer, up to 2 s."""
+    hardware: str
+    """A preset or a TOML file, which sets disks, cards and regions at once."""
+    disk: str
+    """Each node's emulated disk, as in 10MB/s,500iops,2ms. For one node: n3=1MB/s."""
+    nic: str
+    """Each node's emulated card, which its links and clients share."""
+    regions: str
+    """Where the nodes are, as in us:2,eu:2,asia:1. To move one: n3=eu."""
+    round_trips: str
+    """Between all regions, or as in us:eu=80ms. none: the known distances."""
+    client_region: str
+    """Where the load and other clients are. none: in the first region."""

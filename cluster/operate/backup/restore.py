@@ -27,6 +27,7 @@ from itertools import chain
 from pathlib import Path
 
 from cluster.analytics.catalog import DIRECTORY
+from cluster.knobs.hardware import renumbered
 from cluster.operate.backup.adapt import Adaptation
 from cluster.operate.backup.archive import GroupState, Source
 from cluster.operate.backup.logs import Logs, Loss, Show, show_nothing
@@ -76,6 +77,7 @@ def new_cluster(old: ClusterSpec, name: str, data_dir: Path, nodes: int) -> Clus
         leaving=(),
         last_node=0,
         preferred_leader=0,
+        **renumbered(old, nodes),
     )
 
 

@@ -43,6 +43,9 @@ def check_knobs(desk):
         frame = desk.cluster.frame()
         for name in knobs.keys() - {"nodes", "load"}:  # the load may switch itself off
             shown = getattr(frame.knobs, name)
+            if name == "regions":  # new members are named behind the regions
+                assert shown.split(";")[0] == knobs[name].split(";")[0]
+                continue
             assert shown == knobs[name], f"the knob {name} is {shown}, not {knobs[name]}"
         for part in frame.nodes:
             assert part.snapshot, f"n{part.node} has no status"
@@ -58,6 +61,9 @@ def check_knobs(desk):
             )
             assert knobs["stretch"] or used_ns == set_ns, f"n{part.node} stretches its timeout"
             engine = part.snapshot.map.engine
+            use, machines = part.snapshot.hardware, frame.hardware
+            assert (use and use.disk) or not machines.disk(part.node), f"n{part.node} has no disk"
+            assert (use and use.sent) or not machines.card(part.node), f"n{part.node} has no card"
             assert engine == knobs["engine"], f"n{part.node} runs {engine}, not {knobs['engine']}"
 
     desk.retry(

@@ -4,6 +4,8 @@ import json
 from copy import copy
 
 from cluster.knobs.table import KNOBS
+from cluster.system.kinds.protocol import OF_HARDWARE
+from node.config import Timers
 from tests.cluster.walk import checks, key_steps, log_steps, power_steps
 from tests.cluster.walk.model import Log
 
@@ -31,6 +33,11 @@ TIMERS = [
     for row in ((20, 80, 200, True), (50, 150, 300, True), (200, 1_000, 2_000, False))
 ]
 """Only long timeouts go without stretching, because the walk must pass on a busy machine."""
+HARDWARE = {
+    "disk": ("none", "20MB/s,2000iops,1ms", "10MB/s"),
+    "nic": ("none", "100Mbit/s", "out:5MB/s,in:20MB/s"),
+    "regions": ("none", "us,eu", "us,eu,asia", "us,eu,asia"),
+}
 POLICIES = ("natural", "io=direct", "sync=fsync", "driver=inline")
 LOAD = {"rate": 30, "writers": 2}
 USAGE_ERROR = 2
@@ -105,6 +112,20 @@ def change_timers_under_leases(desk, rng):
     await_reads()
     checks.check_answers(desk)
     tune(desk, before)
+
+
+def change_hardware(desk, rng):
+    """Other machines, under whatever else goes on. They stay through restarts, new members and restores."""
+    desk.settle()
+    changes = {name: rng.choice(values) for name, values in HARDWARE.items()}
+    if rng.random() < 0.3:
+        changes["disk"] += f";n{rng.choice(sorted(desk.members))}=5MB/s,3ms"
+    if changes["regions"] != "none":
+        changes["round_trips"] = rng.choice(["2ms", "20ms"])
+    shown = json.loads(desk.call("tune", *words_for(changes), "--json"))["knobs"]
+    desk.knobs |= {name: shown[name] for name in (*OF_HARDWARE, *Timers._fields)}
+    assert (shown["disk"] or "none", shown["nic"] or "none") == (changes["disk"], changes["nic"])
+    checks.check_knobs(desk)
 
 
 def stop_a_sweep(desk, rng):

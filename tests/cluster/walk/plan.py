@@ -79,6 +79,9 @@ ENGINE_CHANGES = "engines"
 SQL = "sql"
 """Views, Flight and the schema registry. Every fifth seed has it."""
 
+HARDWARE = "hardware"
+"""Every sixth seed has it, and begins with it."""
+
 STEPS = (
     Step(compare_with_model, 1),
     Step(key_steps.put_keys, 2),
@@ -122,6 +125,7 @@ STEPS = (
     Step(knob_steps.load_records, 0.5, "knobs"),
     Step(knob_steps.roll_out_policy, 1, "knobs"),
     Step(knob_steps.try_extreme_knobs, 1.5, "knobs"),
+    Step(knob_steps.change_hardware, 2, HARDWARE),
     Step(engine_steps.change_engine, 4, ENGINE_CHANGES),
     Step(trouble_steps.repeat_obstructed_command, 2, "faults"),
     Step(trouble_steps.write_while_healthy, 2, "faults", all_logs),
@@ -132,7 +136,9 @@ STEPS = (
     Step(power_steps.cut_some_or_all, 2, POWER),
 )
 FEATURES = tuple(
-    dict.fromkeys(x.feature for x in STEPS if x.feature not in (None, POWER, ENGINE_CHANGES, SQL))
+    dict.fromkeys(
+        x.feature for x in STEPS if x.feature not in (None, POWER, ENGINE_CHANGES, SQL, HARDWARE)
+    )
 )
 
 METADATA_STEPS = (log_steps.toggle_retention, log_steps.archive_log, node_steps.resize)
@@ -159,6 +165,8 @@ class Plan:
             self.features.append(ENGINE_CHANGES)
         if seed % 5 == 3:
             self.features.append(SQL)
+        if seed % 6 == 1:
+            self.features.append(HARDWARE)
         self.engine = rng.choice(ENGINES)
         if seed in BADGER_SEEDS:
             self.engine = "badger"
@@ -180,6 +188,8 @@ class Plan:
         """Yield steps without end. The choice depends on the seed and the model, so on what a cut has left."""
         rng = Random(f"steps of {self.seed}")
         enabled = [x for x in STEPS if x.feature is None or x.feature in self.features]
+        if HARDWARE in self.features:
+            yield knob_steps.change_hardware
         while True:
             possible = [x for x in enabled if x.is_possible(desk)]
             (step,) = rng.choices(possible, [x.weight for x in possible])
