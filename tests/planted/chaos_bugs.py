@@ -164,6 +164,11 @@ def appends_before_recovery() -> AbstractContextManager[object]:
     return dlog_bugs.planted("appends before recovery")
 
 
+def copies_ignore_regions() -> AbstractContextManager[object]:
+    """Two of a record's three copies can be in one region."""
+    return patch("node.dlog.service.Dlog.use_regions", lambda self, hardware: None)
+
+
 BUGS: dict[str, raft_bugs.Planted] = {
     "crash-mid-compaction": history_is_not_saved,
     "sequencer-gauntlet": appends_before_recovery,
@@ -190,6 +195,8 @@ BUGS: dict[str, raft_bugs.Planted] = {
     "pause-storm-backlog": raft_bugs.duplicate_apply,
     "power-cut-all": raft_bugs.fsync_skipped,
     "power-cut-partition": raft_bugs.vote_for_an_older_log,
+    "region-loss": commit_waits_for_all,
+    "region-loss-log": copies_ignore_regions,
     "rejoin-high-term": no_pre_vote,
     "remove-leader": members_are_not_rolled_back,
     "restart-all-skewed": raft_bugs.half_is_a_majority,

@@ -87,6 +87,13 @@ def test_every_scenario_passes_on_real_processes(name, seed, tmp_path):
 
 
 @pytest.mark.long(30)
+@pytest.mark.parametrize("name", names())
+@pytest.mark.parametrize("preset", ["slow", "global"])
+def test_every_scenario_passes_on_emulated_hardware(name, preset, tmp_path):
+    assert main(["test", name, f"--hardware={preset}", "--seed=1", f"--out={tmp_path}"]) == 0
+
+
+@pytest.mark.long(30)
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda path: path.stem)
 def test_a_script_tells_its_story_to_the_end(script, home):
     assert len(script.read_text().splitlines()) < 60

@@ -12,6 +12,7 @@ from cluster.knobs.table import KNOBS, read_changes, with_watching
 from cluster.sim.scenario import simulate_scenario
 from cluster.system.exits import CommandError, UsageError
 from cluster.system.kinds.names import load_kind
+from cluster.system.kinds.protocol import OF_HARDWARE
 from cluster.view.knobs import Knobs
 from scripts import _typed_knobs, reference
 from wal.policy import PRESETS, SyncPolicy, policy_of_text
@@ -57,12 +58,15 @@ def test_the_sync_time_of_a_real_server_comes_and_goes_with_power_loss_mode():
     assert with_watching({"sync_ms": 2}, on, server) == {"sync_ms": 2}
     assert with_watching({"power_loss": False}, on, server) == {"sync_ms": 0, "power_loss": False}
     assert with_watching({"sync_ms": 4}, Knobs(), GUEST) == {"sync_ms": 4}
+    assert with_watching({"hardware": "slow"}, Knobs(), server)["power_loss"]
+    with pytest.raises(UsageError, match="add --disk none"):
+        with_watching({"power_loss": False}, Knobs(disk="1ms", power_loss=True), server)
     with pytest.raises(UsageError, match="needs power-loss mode"):
         with_watching({"sync_ms": 4, "power_loss": False}, on, server)
 
 
-@pytest.mark.parametrize("name", [name for name in KNOBS if name not in ("sync_ms", "power_loss")])
-def test_a_users_program_has_only_the_knobs_of_its_disk(name):
+@pytest.mark.parametrize("name", sorted({*KNOBS} - {"sync_ms", "power_loss"} - OF_HARDWARE))
+def test_a_users_program_has_only_the_knobs_of_its_machine(name):
     with pytest.raises(UsageError, match="program"):
         read_changes({name: KNOBS[name].steps[0]}, GUEST)
 
