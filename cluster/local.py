@@ -359,7 +359,10 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         own_wait = self.spec.kind.code.await_ready
         if timeout_s is None:
             timeout_s = self.spec.start_timeout_ms / 1000 if own_wait else READY_TIMEOUT_S
-            timeout_s += load_allowance_s(self.spec.data_dir)
+            timeout_s += load_allowance_s(self.spec.data_dir) + max(
+                reading_allowance_s(self.spec.node_dir(node), self.spec.hardware.disk(node))
+                for node in self.spec.node_ids
+            )
         check_seconds("timeout_s", timeout_s)
 
         def ready(frame: view.frames.ClusterFrame) -> bool:

@@ -92,6 +92,16 @@ class WorkingSpace(msgspec.Struct):
         return self.snapshot_bytes + self.nodes * self.moved_bytes
 
 
+class WorkingDisk(Protocol):
+    """What tells a slow emulated disk from a stalled one (`wal.faults.emulated_disk`)."""
+
+    is_on: bool
+    worked_until_ns: int
+
+    def clock(self) -> int:
+        """Return the time on the clock of `worked_until_ns`."""
+
+
 class LogStore(Protocol):
     """The log of all groups of a node (implemented with `wal`)."""
 

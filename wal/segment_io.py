@@ -81,10 +81,7 @@ class SegmentIO:
             return
         match operation:
             case ZeroFill(name, offset, length):
-                if self._needs_zeros or not getattr(self._fs, "has_slow_zeros", False):
-                    self._open(name).zero_fill(offset, length)
-                else:
-                    _reserve_zeros(self._open(name), offset, offset + length)
+                self._zero_fill(self._open(name), offset, length)
             case Truncate(name, length):
                 self._open(name).truncate(length)
             case Create(name):
@@ -136,6 +133,13 @@ class SegmentIO:
                 return plain.pread(length, offset)
 
         return BlockFile(file, read)
+
+    def _zero_fill(self, file: File, offset: int, length: int) -> None:
+        """See `wal.faults.filesystem.FaultFilesystem.has_slow_zeros`. Other file systems need not have that."""
+        if self._needs_zeros or not getattr(self._fs, "has_slow_zeros", False):
+            file.zero_fill(offset, length)
+        else:
+            _reserve_zeros(file, offset, offset + length)
 
     def _advise(self, advice: DropCache | StartWriteback) -> None:
         file = self._open(advice.name)

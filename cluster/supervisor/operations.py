@@ -41,7 +41,7 @@ from cluster.system.features import require
 from cluster.system.kinds.names import load_code
 from cluster.system.names import NUMBERED
 from cluster.system.paths import DATA_LOCK_FILE, FileLock
-from cluster.system.sizes import load_allowance_s
+from cluster.system.sizes import load_allowance_s, reading_allowance_s
 from cluster.view.events import Cause
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.selectors import NoPartitionLeaderError, Selection, refuse_coordinators, select
@@ -328,6 +328,9 @@ class Operations:
             is_late = time.monotonic() > started_at + timeout_s
             if is_late and not is_extended:  # not sooner: measuring holds up the supervisor's loop
                 timeout_s += load_allowance_s(self.spec.data_dir)
+                timeout_s += reading_allowance_s(
+                    self.spec.node_dir(node), self.spec.hardware.disk(node)
+                )
                 is_extended = True
             elif is_late:
                 raise UnfitEnvironmentError(

@@ -51,6 +51,7 @@ from cluster.supervisor.observe.machine import MachineMeter
 from cluster.supervisor.operations import ActionRequest, Operation, Operations, sleep
 from cluster.supervisor.own_load import OwnLoad
 from cluster.supervisor.sweeper import Sweeper
+from cluster.supervisor.unmetered import unmetered
 from cluster.supervisor.write_times import WriteTimes
 from cluster.system.exits import (
     CommandError,
@@ -119,6 +120,8 @@ class Tuning:
         self._changes_under_way = 0
         self._stretch_told_ms = 0
         self.sweeper = Sweeper(operations, self)
+        self._unmetered = ""
+        self._tell_unmetered()
         operations.observer.with_knobs = self._with_knobs
 
     @property
@@ -380,6 +383,12 @@ class Tuning:
             self.sweeper.hide()
             effect = "" if after.is_durable else "NOT DURABLE"
             self._operations.events.add(TUNED, text, cause="user", effect=effect, step=by)
+        self._tell_unmetered()
+
+    def _tell_unmetered(self) -> None:
+        before, self._unmetered = self._unmetered, unmetered(self._operations.spec)
+        if self._unmetered not in ("", before):
+            self._operations.events.add("doubt", self._unmetered, cause="system")
 
     def _stop_load(self, reason: str) -> None:
         before, self._knobs = self._knobs, replace(self._knobs, load=False)

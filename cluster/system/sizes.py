@@ -7,6 +7,9 @@ import os
 from pathlib import Path
 from typing import Final
 
+from wal.common.devices import Disk
+
+_SYNCS_AT_START: Final = 30
 GIB_BYTES: Final = 1 << 30
 LOAD_S_PER_GIB: Final = 30.0
 """Nodes load a gibibyte in a few seconds on a quiet machine, and several times slower on a busy one."""
@@ -23,6 +26,15 @@ def file_states(path: Path) -> list[os.stat_result]:
             with contextlib.suppress(FileNotFoundError):  # a running node removed it meanwhile
                 found.append(os.lstat(os.path.join(root, name)))
     return found
+
+
+def reading_allowance_s(node_dir: Path, disk: Disk) -> float:
+    """Return how much longer a start may take on an emulated disk: for all files, and for its small operations."""
+    try:
+        stored = sum(file.st_size for file in file_states(node_dir.resolve())) if disk else 0
+    except OSError:
+        stored = 0
+    return (2 * disk.busy_ns(stored) + _SYNCS_AT_START * (disk.busy_ns(4096) + disk.sync_ns)) / 1e9
 
 
 def load_allowance_s(data_dir: Path) -> float:

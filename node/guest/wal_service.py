@@ -264,6 +264,8 @@ class WalService:
         except LostLogError as error:
             raise StartError(NodeExit.CORRUPT_LOG, str(error)) from None
         entries = recovered_entries(self.log, self.recovered)
+        disk.emulated.warm()
+        self._emulated = disk.emulated
         self._list = WalList(self.log, entries, recovered_first(self.recovered))
         self._done: deque[AppendHandle] = deque()
         self.log.on_complete = self._completed
@@ -289,7 +291,8 @@ class WalService:
     @property
     def stalled_ns(self) -> int:
         """How long requests have waited for the disk, without any progress."""
-        return time.monotonic_ns() - self._moved_ns if self._list.is_waiting else 0
+        moved_ns = max(self._moved_ns, self._emulated.worked_until_ns)
+        return max(0, time.monotonic_ns() - moved_ns) if self._list.is_waiting else 0
 
     def take(self, request: Envelope, head: Head) -> bool:
         """See `WalList.take`."""

@@ -28,7 +28,7 @@ import msgspec
 from node.kv.commands import holds_membership, membership_in, pack_membership, unpack_membership
 from node.lanes.write_trace import WriteTracer
 from node.limits import CACHE_BYTES_MAX, QUEUED_BYTES_MAX, UNCACHED_BYTES_MIN
-from node.ports import GroupWrite, StoredGroup, WorkingSpace, WriteDone
+from node.ports import GroupWrite, StoredGroup, WorkingDisk, WorkingSpace, WriteDone
 from node.raft.types import (
     Batch,
     BatchMeta,
@@ -42,7 +42,6 @@ from node.raft.types import (
 )
 from node.storage.syncs import needs_sync
 from wal import AppendHandle, BatchRef, ClosedLogError, Log, Record, Recovered
-from wal.faults.emulated_disk import EmulatedDisk
 from wal.filesystem import Space
 from wal.frame import RecordHeader, SharedRecord, hard_state_record, release_record, truncate_record
 from wal.segment import number_of_position
@@ -241,7 +240,7 @@ class WalStore:
         self._look_at = self._written = self._moved_at = 0
         self.stalled_ns = 0
         """How long entries or a sync have waited for the disk, without any progress."""
-        self.emulated: EmulatedDisk | None = None
+        self.emulated: WorkingDisk | None = None
         self._worked_until_ns = 0
         self.look_at_disk(0)
         self.failure: Exception | None = None

@@ -34,6 +34,11 @@ class Disk:
     def __bool__(self) -> bool:
         return bool(self.bytes_per_s or self.iops or self.sync_ns)
 
+    @property
+    def is_limited(self) -> bool:
+        """Whether more bytes take more time."""
+        return bool(self.bytes_per_s or self.iops)
+
     def busy_ns(self, size: int, operations: float | None = None) -> int:
         """Return for how long a request occupies the disk. The stricter of its two limits decides."""
         if operations is None:

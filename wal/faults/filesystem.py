@@ -218,7 +218,7 @@ class FaultFilesystem:
     @property
     def has_slow_zeros(self) -> bool:
         """Whether zeros would take time from an emulated disk, on which they make no later sync faster."""
-        return self.board.armed and self.board.emulated.disk.busy_ns(1 << 20) > 0
+        return self.board.armed and self.board.emulated.disk.is_limited
 
     def open(self, path: str, *, create: bool = False) -> File:
         """See `Filesystem.open`."""

@@ -1,0 +1,29 @@
+"""Names the work that an emulated disk cannot see (docs/reference/hardware.md)."""
+
+from __future__ import annotations
+
+import sys
+
+from cluster.spec import ClusterSpec
+from node.config import DISK_ENGINES
+from node.fault_fields import WATCH
+
+
+def unmetered(spec: ClusterSpec) -> str:
+    """Return a warning for a cluster with these settings; "" if there is none."""
+    what = _unseen(spec) if spec.hardware.has_disks else ""
+    return what and f"the emulated disk does not slow down {what}"
+
+
+def _unseen(spec: ClusterSpec) -> str:
+    if not spec.kind.has_own_files:
+        if spec.engine in ("lmdb", "badger") and sys.platform != "linux":
+            return f"the engine {spec.engine}, whose writes this system does not count"
+        return f"the reads of the engine {spec.engine}" if spec.engine in DISK_ENGINES else ""
+    from node.disk.support import refusal
+
+    if reason := refusal():
+        return f"the program's own files, which cannot be watched: {reason}"
+    if not spec.entry_options.get(WATCH, spec.power_loss):
+        return "the program's own files, which are not watched; turn on --power-loss"
+    return "the program's reads, its stores into mapped files, or files outside its directory"
