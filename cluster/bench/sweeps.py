@@ -47,5 +47,14 @@ def sweep_svg(sweep: Sweep) -> str:
         spreads = {at: x.spread for at, x in enumerate(sweep.curve(name)) if x.spread}
         curves = {legend: {at: x.median for at, x in spreads.items()}} | notes
         ranges = {at: (x.low, x.high) for at, x in spreads.items()}
-        charts.append(Chart(title, curves, "", linear=True, labels=labels, spreads=ranges))
+        charts.append(
+            Chart(
+                f"{title}, emulated" if sweep.is_emulated else title,
+                curves,
+                "",
+                linear=True,
+                labels=labels,
+                spreads=ranges,
+            )
+        )
     return side_by_side(charts)

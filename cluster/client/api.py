@@ -21,6 +21,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
 from sys import is_finalizing
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
@@ -570,6 +571,12 @@ class AsyncClient:
             if not self._loop.is_closed():
                 raise
             # The loop was closed before the client: nobody waits for the results.
+
+
+def limit_requests(client: Client, operations: int) -> None:
+    """Change `ClientConfig.request_operations` of a running client, for the cluster's own load."""
+    shared = client._engine._core._shared
+    shared.config = replace(shared.config, request_operations=operations)
 
 
 def watch_sends(client: Client, on_send: Callable[[list[int]], None]) -> None:

@@ -123,6 +123,10 @@ class ActiveFault:
             links=tuple(link for rule in rules for link in rule.links),
             sign=_sign(rules[0]) if rules else "",
             cut_messages=rules[0].messages if rules and _lets_none_arrive(rules[0]) else (),
+            delay_ms=max(
+                (x.by_ns for x in rules if x.effect in ("delay", "jitter", "reorder")), default=0
+            )
+            // MS,
             operation=str(self.given.get("on", "")),
             doubt=self.doubt,
             is_repairable=self.is_repairable,

@@ -2,7 +2,8 @@
 
 Theory of operation. The values take turns (3 5 7 3 5 7 …), so a machine that slows down affects them all. In a turn
 the load settles, and then runs for exactly the window that its own figures cover. The turn of a timer also
-freezes the leader (`cluster.supervisor.failover`).
+freezes the leader (`cluster.supervisor.failover`). On emulated hardware, answers come in bursts and new members are
+slow to catch up. So the load pauses while nodes join, and a turn averages several windows until its rate is steady.
 
 The sweep lives in the supervisor. So the settings return whatever becomes of the program that asked for it, and
 every screen and recording has the same curve.
@@ -15,6 +16,7 @@ import time
 from collections import deque
 from collections.abc import Mapping
 from dataclasses import replace
+from statistics import fmean
 from typing import Any, Final, Protocol
 
 import msgspec
@@ -29,7 +31,7 @@ from cluster.supervisor.operations import Operation, Operations, sleep
 from cluster.system.exits import CommandError, OperationFailedError, UnavailableError, UsageError
 from cluster.view.figures import amplification, entries_per_fsync, figures_of
 from cluster.view.frames import ClusterFrame, ProcessState
-from cluster.view.knobs import LOAD_WINDOW_S, Knobs
+from cluster.view.knobs import LOAD_WINDOW_S, Knobs, LoadFigures
 from cluster.view.reads import reading_load
 from cluster.view.spreads import mean_load
 from cluster.view.sweeps import SWEEP_STEP, Sweep, SweepTurn
@@ -41,6 +43,13 @@ WRITES_TIMEOUT_S: Final = 60.0
 TIMERS_TIMEOUT_S: Final = 60.0
 RESTORE_TIMEOUT_S: Final = 60.0
 """For this long, a setting that cannot return is tried again each second."""
+JOIN_TIMEOUT_S: Final = 600.0
+"""On emulated hardware. Four new members need 70 s to get the load's largest map through a card of 1 MB/s."""
+JOIN_KEPT_BYTES: Final = 64 << 10
+"""With so little log, a new member gets a snapshot, and not the writes of all earlier turns."""
+STEADY: Final = 1.05
+"""A turn is steady if the rates of its two halves differ by less than this factor."""
+HALVES_MAX: Final = 5
 LOOK_S: Final = 0.25
 KEPT: Final = 4
 """Ended sweeps, for a program that asks for its own after the next one has begun."""
@@ -157,6 +166,36 @@ class Sweeper:
         self._update(state="ended", problem="; ".join(problems))
 
     def _tune(self, changes: Changes) -> Operation:
+        knobs = self._tuner.knobs
+        if (knobs.disk or knobs.nic) and int(changes.get("nodes", 0)) > knobs.nodes:
+            yield from self._grow(knobs, changes["nodes"])
+        yield from self._apply(changes)
+
+    def _grow(self, knobs: Knobs, nodes: Value) -> Operation:
+        """Add members behind slow devices. After a failure, `_restore` turns the other knobs back."""
+        yield from self._apply({"load": False, "kept_bytes": JOIN_KEPT_BYTES})
+        yield from self._take_snapshots()
+        yield from self._apply({"nodes": nodes}, JOIN_TIMEOUT_S)
+        yield from self._apply(
+            {"load": knobs.load and not self._keeps_load_off, "kept_bytes": knobs.kept_bytes}
+        )
+
+    def _take_snapshots(self) -> Operation:
+        frame = yield from self._operations.fresh_frame()
+        deadline = time.monotonic() + WRITES_TIMEOUT_S
+        for group in range(frame.groups):
+            if (leader := frame.leader(group)) is None:
+                continue
+            wish = {"group": group, "index": frame.node(leader).figure("applied", group)}
+            while time.monotonic() < deadline and not self._shall_stop:
+                if (yield from self._operations.asked(leader, "snapshot", wish))[
+                    "snapshot"
+                ] >= wish["index"]:
+                    break
+                yield from sleep(LOOK_S)
+        yield from sleep(LOOK_S)  # a node releases its log at its next check
+
+    def _apply(self, changes: Changes, patience_s: float = 0) -> Operation:
         """The user has confirmed every value, and the earlier ones were in force."""
         if not changes:
             return
@@ -166,14 +205,16 @@ class Sweeper:
             {"options": changes, "unsafe": True, "restart": True, "step": SWEEP_STEP},
         )
         # Nodes that a very short timeout keeps busy with elections answer late.
-        has_timers = any(KNOBS[name].part == "timers" for name in changes)
-        deadline = time.monotonic() + TIMERS_TIMEOUT_S
+        if any(KNOBS[name].part == "timers" for name in changes):
+            patience_s = TIMERS_TIMEOUT_S
+        deadline = time.monotonic() + patience_s
         while True:
             try:
                 yield from self._tuner.apply(args)
                 break
             except UnavailableError:
-                if not has_timers or self._shall_stop or time.monotonic() > deadline:
+                is_refused = changes.get("nodes") not in (None, self._tuner.knobs.nodes)
+                if is_refused or self._shall_stop or time.monotonic() >= deadline:
                     raise
             yield
         if "nodes" in changes:
@@ -187,6 +228,8 @@ class Sweeper:
     def _changed(self, sweep: Sweep) -> dict[str, Value]:
         """Return the earlier values of the knobs that differ now. A `node add` meanwhile is not undone."""
         first = replace(sweep.knobs, load=False) if self._keeps_load_off else sweep.knobs
+        if KNOBS[sweep.knob].part != "hardware":  # the text names the places of new members
+            first = replace(first, regions=self._tuner.knobs.regions)
         changes = changes_to(first, self._tuner.knobs).items()
         return {
             name: x for name, x in changes if KNOBS[name].part != "members" or name == sweep.knob
@@ -223,7 +266,27 @@ class Sweeper:
         frame = yield from self._look(knobs)
         if frame.load and (longer_s := (frame.load.p50_ms or 0) / 1000) > LOOK_S:
             yield from self._watch(knobs, min(longer_s, SETTLE_S_MAX))
+        if frame.emulation is not None:
+            return (yield from self._measure_steadily(value, knobs))
         return _turn_of(value, (yield from self._watch(knobs, LOAD_WINDOW_S)))
+
+    def _measure_steadily(self, value: Value, knobs: Knobs) -> Operation:
+        """Measure two halves of at least three latencies each, and go on while their rates differ."""
+        last = (yield from self._watch(knobs, LOAD_WINDOW_S))[-1]
+        latency_s = (
+            (last.load.p50_ms or 1000 * SETTLE_S_MAX) / 1000 if knobs.read_percent < 100 else 0
+        )
+        half_s = min(SETTLE_S_MAX, max(LOAD_WINDOW_S, 3 * latency_s))
+        newer = yield from self._watch(knobs, half_s)
+        for _ in range(HALVES_MAX - 1):
+            older, newer = newer, (yield from self._watch(knobs, half_s))
+            low, high = sorted(_mean_load(half).writes_per_s for half in (older, newer))
+            if high <= STEADY * low and not any(part.returning for part in older[0].nodes):
+                break
+        frames = older + newer
+        turn = _turn_of(value, [*frames[:-1], replace(frames[-1], load=_mean_load(frames))])
+        allowed = frames[-1].emulation.allowed_bytes_per_s
+        return replace(turn, allowed_mb_per_s=allowed and allowed / 1e6)
 
     def _until_writing(self, knobs: Knobs) -> Operation:
         """Wait until new writes are acknowledged, or new reads are answered."""
@@ -292,6 +355,16 @@ def _troubles(frame: ClusterFrame) -> set[str]:
         if part.node in frame.voters() and part.process.state is not ProcessState.RUNNING
     )
     return {*halted, *(fault.text for fault in frame.faults)}
+
+
+def _mean_load(frames: list[ClusterFrame]) -> LoadFigures:
+    """Average overlapping windows. Then a burst of answers at the edge of one hardly counts."""
+    loads = [frame.load for frame in frames if frame.load]
+    means: dict[str, Any] = {}
+    for name in ("writes_per_s", "bytes_per_s", "reads_per_s", "stale_per_s", "p50_ms", "p99_ms"):
+        if known := [x for load in loads if (x := getattr(load, name)) is not None]:
+            means[name] = round(fmean(known), 2)
+    return replace(loads[-1], **means)
 
 
 def _turn_of(value: Value, frames: list[ClusterFrame]) -> SweepTurn:

@@ -123,4 +123,9 @@ class WriteTimes:
             self._paths.popleft()
         paths = [path for _, path in self._paths]
         paths = [path for path in paths if path.client_socket is not None] or paths
-        self._typical = typical(paths, self._shortest) if paths else None
+        shortest = self._shortest
+        if (
+            self._operations.spec.hardware.has_network
+        ):  # the client's leg includes a card and a distance
+            shortest = shortest._replace(client=float("inf"))
+        self._typical = typical(paths, shortest) if paths else None

@@ -20,6 +20,7 @@ from cluster.view.figures import Figures, figures_of
 from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import Knobs
 from cluster.view.limits import DeviceName, Limit, capacity, commit_ns, group_limit, spread_limit
+from cluster.view.write_time import WriteTime
 from node.hardware.use import HardwareUse
 from wal.common.devices import DeviceUse
 from wal.common.quantities import MS, SECOND
@@ -34,6 +35,7 @@ LATE_MS_MIN: Final = 3.0
 UNEXPLAINED_SHARE: Final = 0.25
 BUSY_PERCENT: Final = 80
 """A node has one main thread, so it is short of CPU even beside idle cores."""
+_CPU_BOUND: Final = "its CPU is the limit"
 _counters: Final = attrgetter("bytes", "busy_ns", "waits", "waited_ns", "late_ns")
 
 
@@ -65,9 +67,9 @@ class DeviceWatch:
         """Return a frame that has hardware with its `emulation`. `now_s` is from a monotonic clock."""
         devices, late_ms = self._measure(frame)
         figures, allowed = figures_of(frame), _allowed(frame)
-        busiest = _busiest(frame, devices, allowed.leader if allowed else None)
-        full = self._full(busiest, devices)
-        problem = "" if full else _host_problem(frame, figures, allowed, busiest, late_ms)
+        awaited = _awaited(frame, devices, allowed.leader if allowed else None)
+        full = self._full(awaited)
+        problem = "" if full else _host_problem(frame, figures, allowed, awaited, late_ms)
         self._last = found = Emulation(
             devices=tuple(devices), full=full, late_ms=round(late_ms, 1), host_problem=self._steady(problem, now_s)
         )  # fmt: skip
@@ -83,7 +85,9 @@ class DeviceWatch:
                 least_write_ms=allowed.commit_ms + allowed.client_ms,
             )
         machine = frame.machine and replace(frame.machine, behind=float(bool(found.host_problem)))
-        return replace(frame, emulation=found, machine=machine)
+        return replace(
+            frame, emulation=found, machine=machine, write_time=_blamed(frame.write_time, found)
+        )
 
     def _measure(self, frame: ClusterFrame) -> tuple[list[DeviceLoad], float]:
         """Return the devices that have a limit, and the mean lateness of a sync and a round trip together."""
@@ -117,9 +121,9 @@ class DeviceWatch:
                 own.popleft()
             self._readings[part.node] = own
 
-    def _full(self, busiest: DeviceLoad | None, devices: Sequence[DeviceLoad]) -> DeviceLoad | None:
+    def _full(self, devices: Sequence[DeviceLoad]) -> DeviceLoad | None:
         """Of equally full devices, keep naming the same one."""
-        last = self._last.full
+        last, busiest = self._last.full, next(iter(devices), None)
         if busiest is None or busiest.busy < (STILL_FULL if last else FULL):
             return None
         same = (x for x in devices if last and (x.node, x.device) == (last.node, last.device))
@@ -135,6 +139,20 @@ class DeviceWatch:
             self._doubted_s = None
             return problem
         return last
+
+
+def _blamed(time: WriteTime | None, found: Emulation) -> WriteTime | None:
+    """A trace cannot tell an emulated wire from a busy reader. Give the CPU what the wires do not explain."""
+    if time is None or time.bottleneck != "network" or found.host_problem != _CPU_BOUND:
+        return time
+    busy = max((x.busy for x in found.devices if x.device != "disk"), default=0)
+    excess_ms = max(0, time.network_ms - (found.least_write_ms or 0) - busy * time.latency_ms)
+    return replace(
+        time,
+        network_ms=time.network_ms - excess_ms,
+        cpu_ms=time.cpu_ms + excess_ms,
+        bottleneck="cpu",
+    )
 
 
 def _growth(old: HardwareUse, new: HardwareUse, device: str) -> DeviceUse | None:
@@ -174,10 +192,10 @@ def _allowed(frame: ClusterFrame) -> _Allowed | None:
     return _Allowed(limit, commit_ms, client_ms, None if is_spread else leader)
 
 
-def _busiest(
+def _awaited(
     frame: ClusterFrame, devices: Sequence[DeviceLoad], leader: int | None
-) -> DeviceLoad | None:
-    """Return the busiest device for which writes wait. They do not wait for the followers that a quorum can spare."""
+) -> list[DeviceLoad]:
+    """Return the devices for which writes wait, the busiest first. A quorum can spare the slowest followers."""
     ordered = sorted(devices, key=attrgetter("busy"), reverse=True)
     if leader is not None:
         present = frame.present()
@@ -186,14 +204,14 @@ def _busiest(
         ]
         needed = {leader, *followers[len(present) - frame.quorum() :]}
         ordered = [x for x in ordered if x.node in needed]
-    return next(iter(ordered), None)
+    return ordered
 
 
 def _host_problem(
     frame: ClusterFrame,
     figures: Figures,
     allowed: _Allowed | None,
-    busiest: DeviceLoad | None,
+    awaited: Sequence[DeviceLoad],
     late_ms: float,
 ) -> str:
     knobs, latency_ms = frame.knobs or Knobs(), figures.p50_ms
@@ -203,9 +221,11 @@ def _host_problem(
         figures.reads_per_s or 0
     )
     if latency_ms and allowed and not (is_paced or knobs.slow or frame.faults):
-        explained = _usual_ms(knobs, allowed) / latency_ms + (busiest.busy if busiest else 0)
+        # At worst, the three kinds of devices take turns.
+        busy = sum({x.device: x.busy for x in reversed(awaited)}.values())
+        explained = _usual_ms(knobs, allowed) / latency_ms + busy
         if explained < 1 - UNEXPLAINED_SHARE and _lacks_cpu(frame):
-            return "its CPU is the limit"
+            return _CPU_BOUND
     latency_ms = latency_ms or max(frame.hardware.round_trips.values(), default=0) / MS
     return "it delivers late" if late_ms > max(LATE_MS_MIN, LATE_SHARE * latency_ms) else ""
 

@@ -55,6 +55,8 @@ class FaultTruth:
     """Whether it damaged the own files of a server or program, which may refuse them or start from them."""
     own_files: tuple[CutTruth, ...] = field(default=(), kw_only=True)
     """For a power cut of servers or programs: its effect on each node."""
+    delay_ms: int = field(default=0, kw_only=True)
+    """How long it may hold back a message on its `links`."""
 
     def cuts(self, kind: str, sender: int, receiver: int) -> bool:
         """Tell whether it cuts some types of messages on a link, and `kind` is one of them."""

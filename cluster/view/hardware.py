@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from dataclasses import asdict
 from itertools import combinations
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from cluster.view.emulation import Emulation
 from cluster.view.figures import figures_of, megabytes
 from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import Knobs
-from cluster.view.limits import capacity
+from cluster.view.limits import DeviceName, capacity
 from cluster.view.regions import dangers, outlook
 from node.hardware.machines import Hardware
 from node.hardware.notation import texts_of
@@ -50,18 +50,21 @@ def _cause(frame: ClusterFrame, found: Emulation) -> str:
         return f"{HOSTS_FIGURES}: {found.host_problem}"
     if (full := found.full) is not None:
         device = "disk" if full.device == "disk" else "network"
-        work = f"{megabytes(full.bytes_per_s / (found.copies or 1))} MB/s"
+        most = capacity(frame.hardware, full.node, cast("DeviceName", full.device))
+        rate = min(most, full.bytes_per_s) if full.device == "disk" else most * full.busy
+        work = f"{megabytes(rate / (found.copies or 1))} MB/s"
         if found.copies and found.copies > 1:
             work = f"{found.copies} copies of {work}"
         elif full.device != "disk":
             work += f" {full.device}"
         elif iops := frame.hardware.disk(full.node).iops:
-            is_by_bytes = full.bytes_per_s > 0.7 * capacity(frame.hardware, full.node, "disk")
-            work = work if is_by_bytes else f"{iops:,} operations/s"
+            work = work if rate > most / 2 else f"{iops:,} operations/s"
         return f"{frame.names(full.node)}'s {device} is full: {work}"
     knobs, load = frame.knobs, frame.load
     if not (knobs and knobs.load and load and load.writes_per_s):
-        return "writes wait for no full device" if figures_of(frame).writes_per_s else "no writes"
+        return (
+            "no writes" if figures_of(frame).writes_per_s == 0 else "no full device holds up writes"
+        )
     if 0 < 0.8 * knobs.rate <= load.writes_per_s + load.reads_per_s:
         return "the load's rate is the limit"
     return f"latency limits {load.writers:,} writer{'' if load.writers == 1 else 's'}"

@@ -1,4 +1,4 @@
-"""What emulated hardware allows, by formula. Pure. The formulas leave out headers, so a cluster stays a little below."""
+"""What emulated hardware allows, by formula. Pure. The formulas count only the headers of packets, so a cluster stays a little below."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import Literal, NamedTuple
 
 from node.hardware.machines import Hardware
 from wal.common.devices import OPERATION_BYTES
+from wal.common.wires import SEGMENT_BYTES, with_headers
 
 DeviceName = Literal["disk", "sent", "received"]
 
@@ -21,12 +22,13 @@ class Limit(NamedTuple):
 
 
 def capacity(hardware: Hardware, node: int, device: DeviceName) -> float:
-    """Return the bytes per second of one device; infinity if it has no limit."""
+    """Return the payload per second of one device; infinity if it has no limit."""
     if device == "disk":
         disk = hardware.disk(node)
         return min(disk.bytes_per_s or inf, disk.iops * OPERATION_BYTES or inf)
     card = hardware.card(node)
-    return (card.out_bytes_per_s if device == "sent" else card.in_bytes_per_s) or inf
+    rate = card.out_bytes_per_s if device == "sent" else card.in_bytes_per_s
+    return rate * SEGMENT_BYTES / with_headers(SEGMENT_BYTES) or inf
 
 
 def group_limit(hardware: Hardware, nodes: Collection[int], leader: int, quorum: int) -> Limit:

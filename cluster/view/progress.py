@@ -4,7 +4,7 @@ One frame cannot tell, because a follower under load always lacks some entries. 
 frames. A wait continues across elections: if no Append arrives anywhere, no leader lasts for a second.
 A stuck node stays so until it confirms an entry, or until another node confirms one to it as the leader.
 The time in which an Append crosses a narrow link does not count. It does not end the wait either, because a follower
-may drop every Append that arrives.
+may drop every Append that arrives. Distance, delays and an emulated sync extend the limit.
 """
 
 from __future__ import annotations
@@ -125,6 +125,8 @@ class _Look(NamedTuple):
                 return None  # a slow disk has its own obstacle
             # Only the time counts in which both nodes ran, as their statuses prove.
             waited_ms = self.now_ms - max(member.age_ms, leader.age_ms) - wait.since_ms
+            if waited_ms >= STUCK_MS:
+                waited_ms -= answer_ms(self.frame, lead.node, part.node)
             wait = wait._replace(is_stuck=is_cut or waited_ms >= _limit_ms(lead))
         return wait._replace(match=match)
 
@@ -140,6 +142,16 @@ class _Look(NamedTuple):
         if (leader.part.node, part.node, state.group) in self.crossing:
             return wait._replace(since_ms=min(self.now_ms, wait.since_ms + self.step_ms))
         return wait
+
+
+def answer_ms(frame: ClusterFrame, leader: int, node: int) -> int:
+    """Return how long a healthy follower may need to confirm an entry, for its distance, delays and its sync."""
+    hardware, ways = frame.hardware, ((leader, node), (node, leader))
+    delays_ms = sum(x.delay_ms for x in frame.faults for way in ways if way in x.links)
+    return (
+        delays_ms
+        + (2 * hardware.one_way_ns(leader, node) + hardware.disk(node).sync_ns) // 1_000_000
+    )
 
 
 def crossing_appends(frame: ClusterFrame) -> set[tuple[int, int, int]]:

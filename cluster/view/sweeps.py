@@ -43,7 +43,7 @@ FIGURE_NAMES: Final[tuple[FigureName, ...]] = get_args(FigureName)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SweepTurn:
-    """Two seconds of the cluster's own load at one value. None is unknown."""
+    """Two seconds of the cluster's own load at one value, or more on emulated hardware. None is unknown."""
 
     value: bool | int | float | str
     writes_per_s: float
@@ -63,6 +63,8 @@ class SweepTurn:
     """In a sweep of a timer: new terms while no node had failed."""
     prepared_mb_per_s: float | None = None
     """The zeros with which all nodes prepared segments. `amplification` leaves them out."""
+    allowed_mb_per_s: float | None = None
+    """What emulated hardware allows for `user_mb_per_s`, by formula."""
 
 
 class SweepPoint(NamedTuple):
@@ -101,6 +103,17 @@ class Sweep:
         """The load of the machine, at the value at which it was worst."""
         return worst_load(mean_load(x.machine for x in self._at(value)) for value in self.values)
 
+    @property
+    def is_emulated(self) -> bool:
+        """Whether a turn ran on emulated hardware."""
+        return any(x.machine and x.machine.behind is not None for x in self.turns)
+
+    @property
+    def host_limited(self) -> tuple[bool | int | float | str, ...]:
+        """The values at which the host did not keep up with emulated hardware."""
+        loads = {value: mean_load(x.machine for x in self._at(value)) for value in self.values}
+        return tuple(value for value, x in loads.items() if x and x.behind and not x.is_hidden)
+
     def curve(self, figure: FigureName = "writes_per_s") -> list[SweepPoint]:
         """Return a figure's median and spread at each value, and how it differs from the first value."""
         spreads = [spread_of(getattr(x, figure) for x in self._at(value)) for value in self.values]
@@ -115,6 +128,7 @@ class Sweep:
         """Return the JSON document of `raftdeck tune --sweep --json`."""
         load = self.machine
         return {"schema": SWEEP_SCHEMA} | asdict(self) | {
+            "emulated": self.is_emulated, "host_limited": self.host_limited,
             "curves": {name: [*map(_encoded, self.curve(name))] for name in FIGURE_NAMES},
             "machine": load and asdict(load) | {"saturated": load.is_saturated, "disturbed": load.is_disturbed},
         }  # fmt: skip

@@ -119,5 +119,22 @@ def _lines(sweep: Sweep) -> list[str]:
     return [
         aligned(titles, rows),
         *timer_notes(sweep),
+        *(_hardware_notes(sweep) if sweep.is_emulated else ()),
         *filter(None, caveat(differences, sweep.machine)[:1]),
     ]
+
+
+def _hardware_notes(sweep: Sweep) -> list[str]:
+    from cluster.knobs.table import KNOBS
+    from cluster.view.figures import megabytes
+
+    knob, allowed = KNOBS[sweep.knob], {x.value: x.allowed_mb_per_s for x in sweep.turns}
+    rates = ", ".join(megabytes(mb and mb * 1e6) for mb in allowed.values())
+    notes = [
+        "on emulated hardware" + (f", which allows {rates} MB/s" if any(allowed.values()) else "")
+    ]
+    if limited := sweep.host_limited:
+        notes.append(
+            f"the host did not keep up at {knob.label} {', '.join(map(knob.show, limited))}"
+        )
+    return notes

@@ -125,6 +125,7 @@ def sweep_rows(sweep: Sweep, view: View, size: Size) -> tuple[Row, ...]:
         ("Sweep: ", "mark"),
         (figure.label, "title"),
         (figure.unit and f" in{figure.unit}", "dim"),
+        (", emulated" if sweep.is_emulated else "", "dim"),
     ]
     return box(title, rows, size.width, max(2, size.height), _state(sweep))
 
