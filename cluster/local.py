@@ -71,7 +71,7 @@ from cluster.system.paths import (
     run_dir_of,
 )
 from cluster.system.release import VERSION
-from cluster.system.sizes import LOAD_S_MAX, load_allowance_s
+from cluster.system.sizes import LOAD_S_MAX, load_allowance_s, reading_allowance_s
 from cluster.view.states import ProcessState
 from node.exits import PROGRAM_ENDS, NodeExit
 from node.hardware.notation import texts_of
@@ -563,9 +563,13 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
 
     # --- clients ----------------------------------------------------------------------
 
-    def endpoints(self) -> Endpoints:
-        """Return what a client needs to find the nodes. It can be passed to another process."""
+    def endpoints(self, *, region: str = "") -> Endpoints:
+        """Return what a client needs to find the nodes. It can be passed to another process.
+
+        The client is in `region`, or else in $RAFTDECK_REGION, or else in the cluster's `client_region`.
+        """
         from cluster.client.connections import Endpoints
+        from cluster.system.network import REGION_VARIABLE, check_region
         from node.raft.types import NodeId
 
         outline = outline_of(self)
@@ -575,8 +579,18 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         members = nodes_of(self.run_dir) or self.spec.node_ids
         nodes = {NodeId(node): lane_endpoint(self.run_dir, node, "client") for node in members}
         slow = outline.slow or is_slowed(self.run_dir)
+        if not region and (region := os.environ.get(REGION_VARIABLE, "")):
+            try:
+                check_region(self.run_dir, region)
+            except ValueError as error:
+                raise UsageError(f"{REGION_VARIABLE}: {error}") from None
         return Endpoints(
-            bytes.fromhex(outline.cluster_id), nodes, outline.groups, self.run_dir, slow=slow
+            bytes.fromhex(outline.cluster_id),
+            nodes,
+            outline.groups,
+            self.run_dir,
+            slow=slow,
+            region=region,
         )
 
     def server_endpoints(self, port: str = "", *, inside: bool = False) -> dict[int, str]:
@@ -665,14 +679,14 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         client: ClientVerbs
     else:
 
-        def client(self) -> Client:
+        def client(self, *, region: str = "") -> Client:
             """Return a new client of this cluster. The caller closes it.
 
             `client` also has the faults of etcd's and Kafka's clients: `cluster.client.hang("leader")`.
             """
             from cluster.client.api import Client, timeout_for
 
-            endpoints = self.endpoints()
+            endpoints = self.endpoints(region=region)
             return Client(endpoints, timeout_for(endpoints))
 
 
