@@ -41,7 +41,7 @@ from cluster.system.features import require
 from cluster.system.kinds.names import load_code
 from cluster.system.names import NUMBERED
 from cluster.system.paths import DATA_LOCK_FILE, FileLock
-from cluster.system.sizes import load_allowance_s, reading_allowance_s
+from cluster.system.sizes import load_allowance_s, reading_allowance_s, writing_allowance_ms
 from cluster.view.events import Cause
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.selectors import NoPartitionLeaderError, Selection, refuse_coordinators, select
@@ -306,11 +306,12 @@ class Operations:
         process = self.processes[node]
         life = process.starts
         process.ask_to_stop()
-        deadline = time.monotonic() + self.spec.stop_timeout_ms / 1000
+        timeout_ms = self.spec.stop_timeout_ms + writing_allowance_ms(self.spec.hardware.disk(node))
+        deadline = time.monotonic() + timeout_ms / 1000
         while process.lives(life) and time.monotonic() < deadline:
             yield
         if process.lives(life):
-            text = f"{self.spec.names(node)} did not stop within {self.spec.stop_timeout_ms} ms: SIGKILL"
+            text = f"{self.spec.names(node)} did not stop within {timeout_ms} ms: SIGKILL"
             self.events.add("forced", text, cause="system", node=node)
             yield from self.kill(node)
 

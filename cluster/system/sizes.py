@@ -1,4 +1,4 @@
-"""How much a directory holds, and how long nodes may take to load that at their start."""
+"""How much a directory holds, and how long nodes may take to load that at their start, or to stop."""
 
 from __future__ import annotations
 
@@ -9,7 +9,11 @@ from typing import Final
 
 from wal.common.devices import Disk
 
-_SYNCS_AT_START: Final = 30
+_SYNCS_MAX: Final = 30
+"""Of a start or a stop."""
+_QUEUED_BYTES: Final = 32 << 20
+"""Two of the largest writes of a log."""
+_STOP_MS_MAX: Final = 20_000
 GIB_BYTES: Final = 1 << 30
 LOAD_S_PER_GIB: Final = 30.0
 """Nodes load a gibibyte in a few seconds on a quiet machine, and several times slower on a busy one."""
@@ -34,7 +38,13 @@ def reading_allowance_s(node_dir: Path, disk: Disk) -> float:
         stored = sum(file.st_size for file in file_states(node_dir.resolve())) if disk else 0
     except OSError:
         stored = 0
-    return (2 * disk.busy_ns(stored) + _SYNCS_AT_START * (disk.busy_ns(4096) + disk.sync_ns)) / 1e9
+    return (2 * disk.busy_ns(stored) + _SYNCS_MAX * (disk.busy_ns(4096) + disk.sync_ns)) / 1e9
+
+
+def writing_allowance_ms(disk: Disk) -> int:
+    """Return how much longer a clean stop may take on an emulated disk."""
+    needed_ns = disk.busy_ns(_QUEUED_BYTES) + _SYNCS_MAX * disk.sync_ns
+    return min(needed_ns // 1_000_000, _STOP_MS_MAX)
 
 
 def load_allowance_s(data_dir: Path) -> float:
