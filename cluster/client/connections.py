@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from sys import is_finalizing
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import zmq
 
@@ -16,8 +17,9 @@ from cluster.client.types import (
     DefiniteError,
 )
 from cluster.system.arguments import check_has, check_number, check_type
+from cluster.system.network import check_region, read_network
 from cluster.system.paths import nodes_of
-from node.lanes.client_wire import TARGET
+from node.lanes.client_wire import ON_NODE, REGION_MARK, TARGET
 from node.lanes.tcp import connect
 from node.limits import WRITE_DETAILS_BYTES_MAX
 from node.raft.types import Buffer, NodeId
@@ -26,6 +28,9 @@ from node.system.lane_paths import lane_endpoint
 from node.system.waiting import Wake
 from node.waiter import Waiter
 from wal.common.system.clock import monotonic_ns
+
+if TYPE_CHECKING:
+    from node.hardware.machines import Hardware
 
 _RECONNECT_MS: Final = 10
 _MEMBERS_NS: Final = 250_000_000
@@ -48,6 +53,8 @@ class Endpoints:
     """Clients connect to this node alone. It relays what is meant for other nodes over its links."""
     slow: bool = field(default=False, kw_only=True)
     """Whether a commit takes a second (`up --slow`). Then clients wait longer before they repeat a request."""
+    region: str = field(default="", kw_only=True)
+    """Where the clients are, in a cluster with regions. Empty: in its `client_region`."""
 
     def __post_init__(self) -> None:
         """Raise TypeError or ValueError for a wrong field."""
@@ -55,6 +62,9 @@ class Endpoints:
         check_has("nodes", self.nodes, "items", "a dictionary of addresses")
         check_number("groups", self.groups)
         check_type("run_dir", self.run_dir, os.PathLike | str | bytes | int | None, "a path")
+        check_type("region", self.region, str, "the name of a region")
+        if self.region not in ("", ON_NODE) and self.run_dir is not None:
+            check_region(self.run_dir, self.region)
         if self.via is not None and self.via not in self.nodes:
             nodes = ", ".join(map(str, self.nodes))
             raise ValueError(f"via: there is no node {self.via!r}; nodes are {nodes}")
@@ -74,6 +84,13 @@ def check_endpoints(endpoints: Endpoints) -> None:
         )
 
 
+def _allowance_ns(hardware: Hardware, nodes: int, size: int) -> int:
+    """Return the time of a trip to the leader and one to its followers, with a copy of `size` bytes for each node."""
+    rates = [x for c in hardware.cards.values() for x in (c.out_bytes_per_s, c.in_bytes_per_s) if x]
+    copies_ns = nodes * size * 1_000_000_000 // min(rates) if rates else 0
+    return 2 * max(hardware.round_trips.values(), default=0) + copies_ns
+
+
 class Connections:
     """For the client's own thread. Other threads may only call `wake`."""
 
@@ -86,6 +103,9 @@ class Connections:
         """Whether the next `wait` ends at once."""
         self.members_at = 0
         """When `follow_members` is due."""
+        self.allowance_ns: Callable[[int], int] | None = None
+        """On an emulated network: how much longer an answer may take, with so many bytes under way."""
+        self._region = endpoints.region.encode()
         self._run_dir, self._messages_max = endpoints.run_dir, messages_max
         self._via = None if endpoints.via is None else endpoints.nodes[NodeId(endpoints.via)]
         """The address to which all sockets connect. A reply still arrives on the socket of its node."""
@@ -162,6 +182,8 @@ class Connections:
         self.members_at = now + _MEMBERS_NS
         if self._run_dir is None or not (members := [*map(NodeId, nodes_of(self._run_dir))]):
             return None  # the cluster may be down, and come back
+        hardware = read_network(self._run_dir)
+        self.allowance_ns = partial(_allowance_ns, hardware, len(members)) if hardware else None
         gone = self.sockets.keys() - members
         for node in gone:
             self._disconnect(node)
@@ -172,6 +194,8 @@ class Connections:
     def _connect(self, node: NodeId, address: str) -> None:
         socket = self._context.socket(zmq.DEALER)
         self.sockets[node] = socket
+        if self._region:
+            socket.setsockopt(zmq.ROUTING_ID, REGION_MARK + self._region + b"/" + os.urandom(8))
         socket.setsockopt(zmq.IMMEDIATE, 1)
         socket.setsockopt(zmq.LINGER, 0)
         socket.setsockopt(zmq.RECONNECT_IVL, _RECONNECT_MS)

@@ -291,6 +291,7 @@ class Engine:
         gone = self._connections.follow_members(now)
         if gone is not None:
             self._core.set_nodes(list(self._connections.sockets))
+            self._core.allow(self._connections.allowance_ns)
             for node in gone:
                 self._core.peer_lost(node, now)
 

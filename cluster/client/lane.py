@@ -287,7 +287,11 @@ class Lane:
     def _timeout(self, flight: Flight) -> int:
         config = self._shared.config
         usual = max(config.request_timeout_ns, _SERVICE_TIMES * self._service_ns[flight.is_read])
-        return min(usual << min(flight.silences, 32), config.request_timeout_ns_max)
+        timeout = min(usual << min(flight.silences, 32), config.request_timeout_ns_max)
+        if (allowance_ns := self._shared.allowance_ns) is not None:
+            window = config.requests_in_flight * config.request_bytes
+            timeout += allowance_ns(min(self._shared.pending_bytes, window))
+        return timeout
 
     # --- what happened to an attempt --------------------------------------------------
 

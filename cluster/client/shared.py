@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Generic, TypeVar
 
 from cluster.client.request import Flight
@@ -18,6 +18,7 @@ class Shared(Generic[LaneT]):
 
     __slots__ = (
         "_next_request_id",
+        "allowance_ns",
         "cluster_id",
         "completions",
         "config",
@@ -47,6 +48,8 @@ class Shared(Generic[LaneT]):
         self.first = first
         """Where this client begins to look for a follower, so that clients use different ones."""
         self.config = config
+        self.allowance_ns: Callable[[int], int] | None = None
+        """See `Connections.allowance_ns`."""
         self.requests: dict[int, tuple[LaneT, Flight]] = {}
         """Every unanswered attempt, by request id."""
         self.outgoing: list[Outgoing] = []

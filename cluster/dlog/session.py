@@ -134,6 +134,7 @@ class Session:
         now = monotonic_ns()
         if now >= connections.members_at:
             lost += connections.follow_members(now) or ()
+            loop.allowance_ns = connections.allowance_ns
         for node in lost:
             loop.lost(node)
         while self._inbox:

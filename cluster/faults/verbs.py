@@ -69,14 +69,14 @@ class ConnectingVerbs(Verbs, Generic[_Client_co]):
     """`cluster.client` has the verbs of its group, and `cluster.client()` connects."""
 
     def __init__(
-        self, group: Group, act: Callable[..., ActionResult], connect: Callable[[], _Client_co]
+        self, group: Group, act: Callable[..., ActionResult], connect: Callable[..., _Client_co]
     ) -> None:
         super().__init__(group, act)
         self._connect = connect
 
-    def __call__(self) -> _Client_co:
-        """Return a new client of this cluster. The caller closes it."""
-        return self._connect()
+    def __call__(self, *, region: str = "") -> _Client_co:
+        """Return a new client of this cluster, which is in `region`. The caller closes it."""
+        return self._connect(region=region) if region else self._connect()
 
 
 def signature_of(verb: Action) -> Signature:

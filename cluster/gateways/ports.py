@@ -29,8 +29,10 @@ from cluster.local import LocalCluster
 from cluster.proxy.faults import PortFaults
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.port_channel import Lines, Order, Receipt, line_of
+from cluster.system.cards import Way
 from cluster.system.endpoints import Api
 from cluster.view.frames import ClusterFrame
+from node.lanes.client_wire import ON_NODE
 from node.raft.types import NodeId
 from node.system.machine import raise_descriptor_limit
 from node.system.orphans import die_with_parent
@@ -99,7 +101,7 @@ class _Link:
         first = orders[0]
         assert first.view is not None
         with LocalCluster(run_dir := Path(sys.argv[1])) as cluster:
-            spec, endpoints = cluster.spec, cluster.endpoints().through(NodeId(node))
+            spec, endpoints = cluster.spec, cluster.endpoints(region=ON_NODE).through(NodeId(node))
         faults, view = PortFaults(run_dir, node, api), first.view
         self._port = Port(node, run_dir, spec, endpoints, faults, view.frame, view.numbers)
         self._port.down_since_ns = int(sys.argv[4])
@@ -145,6 +147,15 @@ class _Link:
             self._see(self._port.frame)  # it was true until now
             self._port.numbers = order.view.numbers
             self._see(order.view.frame)
+            self._follow_distance(order.view.frame)
+
+    def _follow_distance(self, frame: ClusterFrame) -> None:
+        """A client pays its distance at the door, however many requests the port then sends to its node."""
+        distance_ns, faults = frame.hardware.client_one_way_ns(self._port.node), self._port.faults
+        way = Way(distance_ns) if distance_ns else None
+        if faults.ways != (way, way):
+            faults.ways = way, way
+            faults.replace(faults.rules)
 
     def _see(self, frame: ClusterFrame) -> None:
         self._port.frame = replace(frame, unix_ms=time.time_ns() // 1_000_000)

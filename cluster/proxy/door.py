@@ -3,7 +3,7 @@
 Theory of operation. A `Passage` stands between the socket and the protocol of the API, and looks like the one
 to the other. While no fault stands, it only passes calls on. Under `hang`, `delay` and `bandwidth`, the bytes
 of each direction wait in a `_Queue`. A full queue stops its sender, so no byte is lost, and their order stays.
-When the fault ends, all that waits is delivered.
+When the fault ends, all that waits is delivered. On emulated hardware, bytes also wait there for their `Way`.
 
 Under `cut`, the door still accepts a connection, and resets it at once. The kernel could refuse it instead, but
 then nobody could count it as the proof of the fault. A cut of one direction lets connections live until bytes come
@@ -27,10 +27,13 @@ from typing import Any, Final
 
 from cluster.faults.client_rules import ClientRule
 from cluster.proxy.faults import PortFaults
+from cluster.system.cards import Way
 from cluster.system.endpoints import HOST
 from node.limits import MIB
 from node.system.sockets import peer_has_closed
 from wal import checksum
+from wal.common.devices import Device
+from wal.common.wires import EARLY_NS, SEGMENT_BYTES, with_headers
 
 QUEUED_BYTES_MAX: Final = 1 * MIB
 """For each direction of a connection, plus the one read or write that exceeds it. Like the window of TCP,
@@ -40,6 +43,8 @@ _PIECE_BYTES: Final = 128
 """What a queue needs for each piece, besides its bytes."""
 _SLICES_PER_S: Final = 50
 """A narrow connection delivers its bytes in so many steps."""
+_TURNS_PER_S: Final = 200
+"""Of an emulated card. A heartbeat waits for one turn of each busy connection."""
 _SLOWING: Final = ("hang", "delay", "bandwidth")
 _NO_LINGER: Final = struct.pack("ii", 1, 0)
 """With this, closing a socket sends RST."""
@@ -62,10 +67,14 @@ class Brake:
     """Draws a further delay for a piece."""
     rate: int = 0
     """Bytes per second; 0: no limit."""
-    busy_until_s: memoryview[float] | None = None
-    """One number, common to the connections that share the rate. None: each has the whole rate."""
+    link: Device | None = None
+    """Common to the connections that share the rate. None: each has the whole rate."""
     count: Callable[[], None] = lambda: None
     """Called when bytes meet the brake, for the proof. It may reset the connection."""
+
+
+_NO_BRAKE: Final = Brake()
+_NO_WAY: Final = Way(0)
 
 
 class _Scratch(threading.local):
@@ -157,6 +166,14 @@ def reset(connection: asyncio.Transport) -> None:
     connection.abort()
 
 
+def _slice_bytes(link_rate: int, card_rate: int) -> int | None:
+    """Return how much a connection sends in one turn; None: everything."""
+    sizes = [max(1, link_rate // _SLICES_PER_S)] if link_rate else []
+    if card_rate:
+        sizes.append(SEGMENT_BYTES * max(1, card_rate // _TURNS_PER_S // SEGMENT_BYTES))
+    return min(sizes, default=None)
+
+
 class _Queue:
     """The bytes that wait in one direction. An empty piece is the end of the stream."""
 
@@ -165,12 +182,14 @@ class _Queue:
         self.is_stopped = False
         """Whether the receiver wants nothing now."""
         self.brake: Brake | None = None
+        self.way: Way | None = None
         self._send, self._moved = send, moved
         self._pieces: deque[tuple[float, memoryview]] = deque()
-        self._busy_until_s = [0.0]
-        """When the last slice has passed a narrow connection."""
-        self._booked = 0, 0.0
-        """The rate at which the next slice is passing, and when it arrives."""
+        self._link = Device()
+        self._booked: tuple[int, Way] | None = None
+        """The rate and the way for which the next slice has booked its time."""
+        self._passed_ns = 0
+        """When the last booked slice has passed."""
         self._timer: asyncio.TimerHandle | None = None
         self._loop = asyncio.get_running_loop()
 
@@ -185,8 +204,8 @@ class _Queue:
     def set_brake(self, brake: Brake | None) -> None:
         if brake and brake is not self.brake and self._pieces and self._pieces[0][1]:
             brake.count()
-        if brake and brake is not self.brake:  # a jitter may have ended while another fault goes on
-            latest_s = self._loop.time() + brake.jitter_s()
+        if (brake or self.way) and brake is not self.brake:  # a jitter may have ended
+            latest_s = self._loop.time() + (brake or _NO_BRAKE).jitter_s()
             self._pieces = deque((min(came_s, latest_s), piece) for came_s, piece in self._pieces)
         self.brake = brake
 
@@ -203,16 +222,21 @@ class _Queue:
         """Send what is due, and set a timer for the rest."""
         self._cancel_timer()
         while self._pieces and not self.is_stalled and not self.is_stopped:
-            (came_s, piece), brake = self._pieces[0], self.brake
-            part, due_s = piece, came_s + brake.delay_s if brake else 0.0
-            if brake and brake.rate and due_s <= self._loop.time():
-                part = piece[: max(1, brake.rate // _SLICES_PER_S)]
-                due_s = self._book(brake, len(part), due_s)
+            came_s, piece = self._pieces[0]
+            brake, way = self.brake or _NO_BRAKE, self.way or _NO_WAY
+            part, due_s = piece, 0.0
+            if self.brake or self.way:
+                due_s = came_s + brake.delay_s + way.distance_ns / 1e9
+            if (brake.rate or way.cards) and due_s <= self._loop.time():
+                part = piece[: _slice_bytes(brake.rate, way.rate)]
+                due_s = self._book(brake, way, len(part), due_s)
             if due_s > self._loop.time():
                 self._cancel_timer()  # the receiver may have called us meanwhile
                 self._timer = self._loop.call_at(due_s, self.deliver)
                 break
-            self._booked = 0, 0.0
+            if way.cards and not self.brake:
+                way.delivered(int(came_s * 1e9), self._passed_ns, int(self._loop.time() * 1e9))
+            self._booked = None
             self.size -= len(part)
             if len(part) < len(piece):
                 self._pieces[0] = came_s, piece[len(part) :]
@@ -222,15 +246,20 @@ class _Queue:
             self._send(bytes(part))
         self._moved()
 
-    def _book(self, brake: Brake, size: int, ready_s: float) -> float:
+    def _book(self, brake: Brake, way: Way, size: int, ready_s: float) -> float:
         """Return when the next slice arrives. It books its time once, so that connections take turns."""
-        if self._booked[0] != brake.rate:
-            busy_until_s = brake.busy_until_s or self._busy_until_s
+        if self._booked != (brake.rate, way):
             # A connection that stood still has saved up no more than two slices.
-            begins_s = max(ready_s, busy_until_s[0], self._loop.time() - 2 / _SLICES_PER_S)
-            busy_until_s[0] = ends_s = begins_s + size / brake.rate
-            self._booked = brake.rate, ends_s
-        return self._booked[1]
+            begins_ns = int(1e9 * max(ready_s, self._loop.time() - 2 / _SLICES_PER_S))
+            begins_ns = begins_ns if self._booked else max(begins_ns, self._passed_ns)
+            self._booked, self._passed_ns = (
+                (brake.rate, way),
+                way.book(begins_ns, with_headers(size)),
+            )
+            if brake.rate:
+                ends_ns = (brake.link or self._link).carry(begins_ns, size, brake.rate)
+                self._passed_ns = max(self._passed_ns, ends_ns)
+        return (self._passed_ns if brake.rate else self._passed_ns - EARLY_NS) / 1e9
 
     def clear(self) -> None:
         self._cancel_timer()
@@ -267,6 +296,7 @@ class Passage(Receiver, asyncio.Transport):
             reset(self)
         elif cuts:
             (self.interrupt if self.is_admitted else self.reset_by)(cuts)
+        self.inbound.way, self.outbound.way = faults.ways
         self.admit()
         self.set_brakes(*(self._brake(way, is_proof=is_proof) for way in ("requests", "replies")))
 
@@ -375,7 +405,7 @@ class Passage(Receiver, asyncio.Transport):
     def buffer_updated(self, nbytes: int) -> None:
         """See `asyncio.BufferedProtocol`."""
         piece = self.buffer[:nbytes].tobytes()
-        if self.inbound.brake or self.inbound.size:
+        if self.inbound.brake or self.inbound.way or self.inbound.size:
             self.inbound.put(piece)
         elif not self._is_closing:
             self._protocol.data_received(piece)
@@ -410,7 +440,7 @@ class Passage(Receiver, asyncio.Transport):
         """See `asyncio.Transport`."""
         if not data or self.is_closing():
             return
-        if self.outbound.brake or self.outbound.size:
+        if self.outbound.brake or self.outbound.way or self.outbound.size:
             self.outbound.put(bytes(data))
         else:
             self._socket.write(data)

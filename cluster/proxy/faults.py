@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from cluster.faults.client_rules import ClientRule, Tally
+from cluster.system.cards import Way
 from cluster.system.endpoints import FirstClient
 from wal.faults.draws import Stream
 
@@ -20,6 +21,8 @@ class PortFaults:
     def __init__(self, run_dir: Path, node: int, api: str = "etcd") -> None:
         """Begin without faults."""
         self.rules: tuple[ClientRule, ...] = ()
+        self.ways: tuple[Way | None, Way | None] = None, None
+        """The emulated hardware for requests and for replies. A change takes effect at `replace`."""
         self.listeners: list[Callable[[], None]] = []
         """Called when the rules have changed."""
         self.verbs: dict[str, Callable[[ClientRule], None]] = {}

@@ -228,6 +228,7 @@ class Supervisor:
             self._poller.register(socket, zmq.POLLIN)
         if self._spec.tcp_port:
             make_key(self._spec.data_dir)
+        self._supervision.follow_network(self._spec)
         self._supervision.open()
         self._ports.open()  # first, because they load the most code
         for node in self._spec.node_ids:

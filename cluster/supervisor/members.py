@@ -339,6 +339,7 @@ class Members:
         spec = replace(spec, regions=pinned(spec.regions, {**places, **(new_places or {})}))
         try:
             write_atomically(spec.data_dir / SPEC_FILE, spec.to_json())
+            self._operations.supervision.follow_network(spec)
         except OSError as error:
             raise UnfitEnvironmentError(f"{spec.data_dir}: {error.strerror}") from None
         self.spec = spec

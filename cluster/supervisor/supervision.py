@@ -14,8 +14,10 @@ from cluster.supervisor.children.processes import NodeProcess, NodeProgram
 from cluster.supervisor.events import EventLog
 from cluster.supervisor.observe.observer import Observer
 from cluster.system.exits import CommandError, UsageError, exit_of_node
+from cluster.system.network import write_network
 from cluster.view import raft_messages
 from cluster.view.frames import ClusterFrame
+from node.hardware.notation import texts_of
 
 
 class Supervision:
@@ -23,6 +25,7 @@ class Supervision:
 
     select_s: float = 2.0
     """How long a selector waits for the leader of a new partition."""
+    _has_network = False
 
     def __init__(
         self,
@@ -42,6 +45,22 @@ class Supervision:
 
     def open(self) -> None:
         """Prepare for the first start of a node. Raises `CommandError`."""
+
+    def follow_network(self, spec: ClusterSpec) -> None:
+        """Publish the cards and regions, before the nodes start and after each change. Raises OSError."""
+        has_network = spec.hardware.has_network
+        write_network(self._run_dir, texts_of(spec) if has_network else None)
+        if has_network and not self._has_network and (text := self.unmetered_traffic()):
+            self._events.add("doubt", text, cause="system")
+        self._has_network = has_network
+
+    def unmetered_traffic(self) -> str:
+        """Say what the emulated network leaves out, if anything."""
+        if self._spec.guests:
+            return "the emulated network leaves out messages to services such as lin-kv"
+        if self._spec.apis:
+            return "for the clients of a port, the emulated card counts raftdeck's own encoding of their requests"
+        return ""
 
     @property
     def descriptors(self) -> dict[int, zmq.PollEvent]:

@@ -19,7 +19,7 @@ LINK_BYTES_MAX: Final = 8 * MIB
 """What waits on one link. It exceeds the largest window of TCP, 6 MiB, so that a delay alone loses nothing."""
 WAITING_BYTES_MAX: Final = 128 * MIB
 """On all links together."""
-_PACKET_BYTES: Final = 512
+PACKET_BYTES: Final = 512
 """What a waiting packet needs besides its bytes."""
 _OF_CLIENTS: Final[dict[str, LinkEffect]] = {
     "hang": "jam",
@@ -63,6 +63,11 @@ class Links:
         """Tell whether a link has a rule."""
         return link[1] in self._senders[link[0]].links
 
+    def is_cut(self, link: Link) -> bool:
+        """Tell whether a link drops everything now."""
+        rules = self._senders[link[0]].links.get(link[1], ())
+        return any(x.effect == "cut" and x.hits("", self._clock()) for x in rules)
+
     def replace(self, rules: Sequence[Rule]) -> None:
         """Take new rules. What waits is no longer delayed by those that have ended."""
         for sender in self._senders.values():
@@ -86,7 +91,7 @@ class Links:
             if self._bytes[link] >= LINK_BYTES_MAX or self._total_bytes >= WAITING_BYTES_MAX:
                 self._drop(link[0])
             else:
-                self._book(link, len(packet) + _PACKET_BYTES)
+                self._book(link, len(packet) + PACKET_BYTES)
                 waiting = _Waiting(due_ns, next(self._order), link, transit, packet)
                 heapq.heappush(self._waiting, waiting)
 
@@ -95,7 +100,7 @@ class Links:
         now = self._clock()
         while self.next_ns <= now:
             _, _, link, transit, packet = heapq.heappop(self._waiting)
-            self._book(link, -len(packet) - _PACKET_BYTES)
+            self._book(link, -len(packet) - PACKET_BYTES)
             if cuts := self._senders[link[0]].late_cuts(link[1], "", transit):
                 for fault in cuts:
                     self._strike(fault)

@@ -49,11 +49,13 @@ class _Loop:
 
     def run(self) -> None:
         poll, readers, links = self._poller.poll, self._readers, self._switch.links
+        metered = self._switch.metered
         while True:
             timeout_s = -1.0
-            if links.next_ns != FOREVER:
+            if metered.bytes or links.next_ns != FOREVER:
                 self._switch.deliver_due()
-                timeout_s = min(_WAIT_S_MAX, max(0, links.next_ns - time.monotonic_ns()) / 1e9)
+                due_ns = min(links.next_ns, metered.next_ns)
+                timeout_s = min(_WAIT_S_MAX, max(0, due_ns - time.monotonic_ns()) / 1e9)
             for descriptor, _ in poll(timeout_s, 64):
                 if reader := readers.get(descriptor):  # an order may have replaced a wire
                     reader()

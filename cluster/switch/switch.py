@@ -1,7 +1,8 @@
 """Passes each packet from the interface of its sender to that of its receiver.
 
 Theory of operation. A packet on a link without a fault costs one read, one lookup and one write. All others take
-the long way, through `Resets` and `Links`. A broadcast or multicast becomes a packet on each link of its sender.
+the long way, through `Resets`, `Links` and, on emulated hardware, `MeteredPackets`.
+A broadcast or multicast becomes a packet on each link of its sender.
 Any other address is answered with an ICMP error, so nothing leads outside.
 
 A node that is killed keeps its namespace, whose kernel resets connections and refuses new ones. A power cut must
@@ -25,9 +26,11 @@ from cluster.switch import packets
 from cluster.switch.counts import DROPPED, RECEIVED, RECEIVED_BYTES, ROW, SENT, SENT_BYTES, Counts
 from cluster.switch.entry import CLIENTS, NEW_NET, SUBNET, address_of, set_namespace
 from cluster.switch.links import Links, rules_of_clients
+from cluster.switch.metered import MeteredPackets
 from cluster.switch.packets import BYTES_MAX, IP, PROTOCOL, TARGET, WHOLE_BYTES_MAX, End
 from cluster.switch.resets import Resets
 from cluster.switch.wires import QUEUE_PACKETS, Wire
+from cluster.system.cards import Cards
 from cluster.system.endpoints import FirstClient
 from node.fault_rules import Link, read_rules
 from node.system.connections import tcp_connections
@@ -36,6 +39,8 @@ Power = Literal["on", "failing", "off"]
 _PREFIX: Final = inet_aton(f"{SUBNET}0")[:3]
 _BROADCASTS: Final = _PREFIX + b"\xff", b"\xff" * 4
 _MULTICAST: Final = range(224, 240)
+_OFFLOAD_RATE_MIN: Final = 16_000_000
+"""On a slower card, a packet of 64 KiB would hold up the other flows for more than 4 ms."""
 _FLAGS: Final = IP + 20 + 13
 """Of TCP, in a packet without IP options."""
 
@@ -53,17 +58,21 @@ class Switch:
         self.links = Links(
             self.wires, time.monotonic_ns, strike=self._counts.strike, drop=self._count_drop
         )
+        self.cards = Cards(run_dir)
+        self.metered = MeteredPackets(self.cards)
         self._resets = Resets(strike=self._counts.strike, deliver=self._deliver)
         self._clear: dict[int, dict[bytes, tuple[int, int]]] = {node: {} for node in self.wires}
         """By sender and address, for the links without a fault: the receiver's descriptor and row of counts."""
         self.read_rules()
 
     def read_rules(self) -> None:
-        """Apply the rules in the run directory. Raises OSError."""
+        """Apply the rules and the hardware in the run directory. Raises OSError."""
         of_clients = [x for x in read_client_rules(self._run_dir) if x.api in ("", self._api)]
         rules = [*read_rules(self._run_dir), *rules_of_clients(of_clients)]
         self._counts.expect({x.fault for x in rules} | {x.fault for x in of_clients})
         self.links.replace(rules)
+        self.cards.follow()
+        self.metered.discard(self.links.is_cut)
         self.deliver_due()  # before any new packet can overtake
         self._resets.replace(of_clients, _connections)
         self._route()
@@ -76,6 +85,7 @@ class Switch:
         """Change the power of a node. "off" replaces its `Wire`. Raises OSError."""
         self._power[node] = power
         if power == "off":
+            self.metered.discard(lambda link: link[0] == node)
             old, self.wires[node] = self.wires[node], Wire(node)
             set_namespace(self.wires[CLIENTS].namespace, NEW_NET)
             threading.Thread(target=old.close, daemon=True).start()
@@ -87,10 +97,13 @@ class Switch:
             for address, receiver in self._nodes.items():
                 link = sender, receiver
                 has_power = self._power[sender] == "on" and self._power[receiver] != "off"
-                if has_power and not (self.links.has_fault(link) or self._resets.concerns(link)):
+                is_slow = self.links.has_fault(link) or self.cards.hardware is not None
+                if has_power and not (is_slow or self._resets.concerns(link)):
                     clear[address] = self.wires[receiver].tun, ROW * receiver
             has_fault = any(self.links.has_fault((sender, other)) for other in self.wires)
-            self.wires[sender].offload(is_on=not has_fault)
+            ways = (self.cards.way(sender, other) for other in self.wires)
+            is_narrow = any(way and 0 < way.rate < _OFFLOAD_RATE_MIN for way in ways)
+            self.wires[sender].offload(is_on=not (has_fault or is_narrow))
 
     def reader(self, node: int) -> Callable[[], None]:
         """Return what passes on one packet of a node's present `Wire`. Nearly all of the switch's time is spent there."""
@@ -159,14 +172,22 @@ class Switch:
             self._count_drop(link[0])
         elif self.links.has_fault(link):
             self.links.send(link, packet)
-        elif not self._deliver(link[1], packet):
+        elif not self._transmit(link, packet):
             self._count_drop(link[0])
 
     def deliver_due(self) -> None:
-        """Deliver the packets that faults have let go."""
-        for (sender, receiver), packet in self.links.due():
+        """Deliver the packets that faults and cards have let go."""
+        for link, packet in self.links.due():
+            if not self._transmit(link, packet):
+                self._count_drop(link[0])
+        for (sender, receiver), packet in self.metered.due(time.monotonic_ns()):
             if not self._deliver(receiver, packet):
                 self._count_drop(sender)
+
+    def _transmit(self, link: Link, packet: bytes) -> bool:
+        if self.cards.hardware is None:
+            return self._deliver(link[1], packet)
+        return self.metered.send(link, packet, time.monotonic_ns())
 
     def _deliver(self, receiver: int, packet: bytes) -> bool:
         if self._power[receiver] != "off":

@@ -101,6 +101,9 @@ class Loop:
         No request to a node times out while messages are still crossing a narrow link to or from it.
         """
         self.now = 0
+        self.allowance_ns: Callable[[int], int] | None = None
+        """On an emulated network: how much longer a reply may take, with so many bytes under way."""
+        self._bytes_asked = 0
         self._send = send
         self._is_crossing = is_crossing
         self._numbers = count(first_number)
@@ -198,9 +201,18 @@ class Loop:
 
     def ask(self, node: int, request: Request, timeout: int) -> Later[Reply]:
         """Send a request, once."""
-        number, later = self._expect(node, timeout)
+        if self.allowance_ns is None:
+            number, later = self._expect(node, timeout)
+        else:
+            size = len(getattr(request, "payload", None) or b"")
+            self._bytes_asked += size
+            number, later = self._expect(node, timeout + self.allowance_ns(self._bytes_asked))
+            later.then(partial(self._answered, size))
         self._send(node, number, request)
         return later
+
+    def _answered(self, size: int, _: object) -> None:
+        self._bytes_asked -= size
 
     def ask_all(
         self,

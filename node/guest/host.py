@@ -47,6 +47,7 @@ from node.guest.wire import (
     envelope_of,
     is_client,
 )
+from node.hardware.notation import SETTINGS
 from node.host_disk import HostDisk, wants_watching
 from node.lanes.admin import MESSAGE_BYTES_MAX, AdminError, AdminLane
 from node.sockets import Socket, bind_router, has_message
@@ -300,7 +301,7 @@ class Host:
             "status": self._status,
             "rules": self._rules,
             "fault": self._fault,
-            "tune": self._disk.tune,
+            "tune": self._tune,
             "hand": self._hand,
         }
         self._admin = AdminLane(socket, verbs)
@@ -325,6 +326,7 @@ class Host:
             traffic=self._network.traffic(),
             strikes=tuple(self._network.faulty.rules.strikes.items()),
             links=() if group is None else self._network.links(now),
+            hardware=self._network.card.added_to(None) if self._network.card.is_used else None,
             is_inferred=inferred is not None and group is not None,
         )
         row = {} if group is None else plain(group)
@@ -351,6 +353,12 @@ class Host:
     def _rules(self, _: Mapping[str, Any], _now: int) -> bool:
         self._network.faulty.replace(read_rules(self._config.run_dir))
         return True
+
+    def _tune(self, args: Mapping[str, Any], now: int) -> bool:
+        is_done = self._disk.tune(args, now)  # it checks the settings
+        self._config = replace(self._config, **{x: args[x] for x in SETTINGS if x in args})
+        self._network.card.follow(self._config.hardware)
+        return is_done
 
     def _fault(self, args: Mapping[str, Any], _: int) -> dict[str, Any]:
         return self._disk.apply(args, None if self._wal is None else self._wal.log)

@@ -5,6 +5,8 @@ forwarded under a client's name does not cross a partition. As for any node, the
 link (`node.lanes.faulty`). The receiver adds the latency, so a message on its way survives its sender.
 Between hosts, each line begins with the time of its sending, so a busy receiver does not lengthen the latency.
 Waking costs a host more than a message does. So with a long constant latency, it reads its peers only at intervals.
+On emulated hardware, a message also passes the cards (`node.lanes.card`), and its time is followed by `+` and the ns
+that it has spent in the sender's card.
 
 A guest may answer a client whose request went to another node. Clients are therefore connected to all hosts. A
 host that does not know a client's name sends the reply over all its client connections.
@@ -21,7 +23,7 @@ from itertools import count
 from typing import Final
 
 from node.config import GUESTS_MAX, SLOW_LATENCY_MS, NodeConfig, lane_path
-from node.fault_rules import FaultRules
+from node.fault_rules import FaultRules, Transit, Wait
 from node.guest.addresses import check_dest, check_src
 from node.guest.counts import CLIENTS, DROPPED, PEERS, SERVERS, counts_of, map_counts
 from node.guest.guess import HostGuess
@@ -37,6 +39,7 @@ from node.guest.wire import (
     guest_numbers,
     is_client,
 )
+from node.lanes.card import NetworkCard
 from node.lanes.faulty import FaultyLinks
 from node.lanes.ring import EXCERPT_BYTES, NO_ROUTE, GuestMessage, excerpt
 from node.raft.messages import Message
@@ -89,6 +92,8 @@ class Network:
         )
         self.faulty.slow_down(SLOW_LATENCY_MS * MS if config.slow else 0)
         self.faulty.ring.frequent_ns *= max(1, len(config.voters) ** 2 // _LINKS_PER_STEP)
+        self.card = NetworkCard(config.node, time.monotonic_ns)
+        self.card.follow(config.hardware)
         self.counts = counts_of(map_counts(config.data_dir.parent), config.node)
         self.inferred: HostGuess | None = HostGuess(config.node)
         """The host removes it at the guest's first status."""
@@ -120,6 +125,8 @@ class Network:
     def next_ns(self) -> int:
         """When `release` has something to do."""
         arrival_ns = self._under_way[0][0] if self._under_way else FOREVER
+        if self.card.is_used:
+            arrival_ns = min(arrival_ns, self.card.next_ns)
         return min(arrival_ns, self._read_ns, self.faulty.next_ns)
 
     def release(self, now: int) -> None:
@@ -133,6 +140,8 @@ class Network:
             _, _, size, arrive = heapq.heappop(self._under_way)
             self._under_way_bytes -= size
             arrive()
+        if self.card.is_used:
+            self.card.release()
 
     def _read_peers(self, now: int) -> None:
         """What is sent from now on cannot be due before the next call."""
@@ -178,7 +187,14 @@ class Network:
         elif is_client(dest):
             self.note(message, head)
             self._acks += head.type != "error"
-            self._to_client(dest, line)
+            if (card := self.card).is_used:
+                distance_ns = card.hardware.client_one_way_ns(card.node)
+                if not card.send(
+                    dest, len(line), lambda _: self._to_client(dest, line), distance_ns
+                ):
+                    self.counts[DROPPED] += 1
+            else:
+                self._to_client(dest, line)
         else:
             self.note(message, head)
             self._later(len(line), partial(self._put, self._supervisor, line, "data"))
@@ -198,7 +214,17 @@ class Network:
             ring.update(number, "lost", NO_ROUTE)
 
     def _put_stamped(self, peer: int, line: bytes) -> bool:
-        return self._put(self._peer(peer), line, "data", b"%d " % time.monotonic_ns())
+        card, stream, now = self.card, self._peer(peer), time.monotonic_ns()
+        if not card.is_used or stream is None:
+            return self._put(stream, line, "data", b"%d " % now)
+
+        def leave(took_ns: int) -> None:
+            if not self.faulty.rules.late_cuts(peer, "", Transit(now, (Wait(0),))):
+                self._put(stream, line, "data", b"%d+%d " % (time.monotonic_ns(), took_ns))
+
+        is_queued = card.send(peer, len(line), leave, card.hardware.one_way_ns(card.node, peer))
+        self.counts[DROPPED] += not is_queued
+        return is_queued
 
     def _leave(self, message: Message, parts: Sequence[Buffer]) -> bool:
         """A message that `net corrupt` has damaged is discarded, as by the checksum of a real network."""
@@ -251,14 +277,31 @@ class Network:
         self._named[message.src] = stream
         self.note(message, head)
         message.id = next(self._ids)
-        self._deliver(message.line(), "client")
+        if self.card.is_used:
+            deliver = partial(self._deliver, message.line(), "client")
+            distance_ns = self.card.hardware.client_one_way_ns(self.card.node)
+            self._pass_card(message.src, len(line), deliver, distance_ns=distance_ns)
+        else:
+            self._deliver(message.line(), "client")
+
+    def _pass_card(
+        self, sender: int | str, size: int, arrive: Callable[[], object], **times: int
+    ) -> None:
+        if not self.card.is_used:  # the sender was tuned first
+            arrive()
+        elif not self.card.receive(sender, size, lambda _: arrive(), **times):
+            self.counts[DROPPED] += 1
 
     def _from_peer(self, _: Stream, stamped: bytes) -> None:
         sent_ns, line = stamped.split(b" ", 1)
         self._count_in(line, "data")
         sender = int(line[line.rindex(b":") + 1 : -1]) % _SENDERS  # `id` is the last field
         noted = _noted(line) if self.faulty.ring.watched else None  # cheaper for many at once
-        self._later(len(line), partial(self._arrive, sender, line, noted), int(sent_ns))
+        arrive = partial(self._arrive, sender, line, noted)
+        if b"+" in sent_ns:
+            sent_ns, took_ns = sent_ns.split(b"+")
+            arrive = partial(self._pass_card, sender, len(line), arrive, took_ns=int(took_ns))
+        self._later(len(line), arrive, int(sent_ns))
 
     def _arrive(
         self, sender: int, line: bytes, noted: tuple[str, dict[str, object]] | None

@@ -58,6 +58,15 @@ class SwitchSupervision(ServerSupervision):
         except OSError as error:
             raise UnfitEnvironmentError(f"the packet switch cannot start: {error}") from None
 
+    def follow_network(self, spec: ClusterSpec) -> None:
+        """See `Supervision`."""
+        super().follow_network(spec)
+        self.order("rules")
+
+    def unmetered_traffic(self) -> str:
+        """See `Supervision`."""
+        return "for clients on 127.0.0.1, the emulated network leaves out TCP's handshake, slow start and acknowledgements"
+
     def _start(self) -> None:
         self._start_at_s = time.monotonic() + RESTART_S
         ours, theirs = socket.socketpair()

@@ -63,6 +63,13 @@ class ServerSupervision(Supervision):
         """See `Supervision`."""
         return occupy_ports(spec, run_dir, program)
 
+    def unmetered_traffic(self) -> str:
+        """See `Supervision`."""
+        return (
+            "behind the proxy, the emulated network leaves out UDP, and TCP's handshake, slow start and"
+            " acknowledgements; --network packets has them"
+        )
+
     def await_start(self, node: int, observer: Observer) -> Generator[None, None, str | None]:
         """See `Supervision`. A server may need a majority to become ready, so without one, return a note."""
         process, name, began = self._processes[node], self._spec.names(node), monotonic()

@@ -7,6 +7,8 @@ import sysconfig
 from collections.abc import Iterable
 from pathlib import Path
 
+from cluster.system.network import REGION_VARIABLE
+
 
 def module_environment(paths: Iterable[str | Path] = ()) -> dict[str, str]:
     """Return an environment in which `python -P -m` finds the packages of this process.
@@ -20,6 +22,7 @@ def module_environment(paths: Iterable[str | Path] = ()) -> dict[str, str]:
     installed = {Path(sysconfig.get_path(name)).resolve() for name in ("purelib", "platlib")}
     search = [str(path) for path in paths] + ([] if root in installed else [str(root)])
     environment = {name: text for name, text in os.environ.items() if name != "PYTHONOPTIMIZE"}
+    environment.pop(REGION_VARIABLE, None)  # the load is in the cluster's client region
     if inherited := environment.get("PYTHONPATH"):
         search += [entry for entry in inherited.split(os.pathsep) if entry not in search]
     if search:

@@ -1,7 +1,7 @@
 """A host on the packet switch: it moves into its node's namespace, and keeps a door on loopback for each named port.
 
 The doors are bound before the move, on the machine and in the clients' namespace. Every caller there is a client.
-Its connection goes on inside the node's namespace, so it does not pass the switch.
+Its connection goes on inside the node's namespace, so it does not pass the switch. The door books the node's card.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from cluster.proxy.door import BACKLOG, Door
 from cluster.proxy.faults import PortFaults
 from cluster.switch.counts import Counts
 from cluster.switch.entry import BOOT, NEW_NET, Ticket, set_namespace
+from cluster.system.cards import CLIENT, Cards
 from cluster.system.endpoints import HOST
 from node.config import NodeConfig
 from node.lanes.admin import Verb
@@ -47,6 +48,7 @@ class Doors:
         self._faults = PortFaults(config.run_dir, self._node, api)
         self._faults.verbs["reset"] = self._reset
         self._counts = Counts(config.run_dir)
+        self._cards = Cards(config.run_dir)
         self._doors: list[Door] = []
         self._closed: dict[int, list[socket.socket]] = {pair.inner: [] for pair in self._ports}
         """By the server's port: the sockets of the doors that do not listen yet."""
@@ -88,7 +90,7 @@ class Doors:
         server = replace(snapshot.server or ServerSnapshot(), packets=packets)
         if self.failure is not None:
             server = replace(server, ready=False, problem=str(self.failure))
-        return replace(snapshot, server=server)
+        return self._cards.report(replace(snapshot, server=server), now_ns)
 
     async def _await_server(self) -> None:
         began = time.monotonic()
@@ -109,6 +111,8 @@ class Doors:
                 self._tasks.append(asyncio.create_task(door.serve(listener)))
 
     def _on_rules(self, args: Mapping[str, Any], now_ns: int) -> dict[str, Any]:
+        self._cards.follow()
+        self._faults.ways = self._cards.way(CLIENT, self._node), self._cards.way(self._node, CLIENT)
         self._faults.replace(read_client_rules(self._run_dir))
         return {}
 

@@ -231,7 +231,7 @@ class Host:
         self._socket = bind_router(
             zmq.Context.instance(), self._config.endpoint("admin"), MESSAGE_BYTES_MAX
         )
-        verbs = {"status": self._status, "fault": self._fault, "tune": self._disk.tune}
+        verbs = {"status": self._status, "fault": self._fault, "tune": self._tune}
         self._admin = AdminLane(self._socket, {**verbs, **self._proxy.verbs})
         asyncio.get_running_loop().add_reader(self._socket.fileno(), self._serve_admin)
         self._serve_admin()
@@ -246,6 +246,10 @@ class Host:
         # Any use of a ZeroMQ socket may hide a waiting request from the selector (`node.waiter`).
         wait_s = 0 if has_message(self._socket) else min(LOOK_S, (self._admin.next_ns - now) / 1e9)
         self._timer = asyncio.get_running_loop().call_later(wait_s, self._serve_admin)
+
+    def _tune(self, args: Mapping[str, Any], now: int) -> bool:
+        self._proxy.verbs["rules"]({}, now)  # it reads the cards and regions too
+        return self._disk.tune(args, now)
 
     def _fault(self, args: Mapping[str, Any], _: int) -> dict[str, Any]:
         return self._disk.apply(args)

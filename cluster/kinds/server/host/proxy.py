@@ -3,7 +3,7 @@
 Theory of operation. A door applies the faults of both directions to the connections that it has accepted. Which
 faults apply depends on the caller: another node, this node, or a client. A *survey* in a thread finds the callers
 of all connections at once, and also the connections that bypass the doors. Without a fault, bytes never wait for
-it. Under a fault, a connection waits until its caller is known, so nothing slips through. It also waits while
+it. Under a fault or on emulated hardware, a connection waits until its caller is known, so nothing slips through. It also waits while
 `raftdeck run` expects its first client, which must not be mistaken for a node.
 
 A stream cannot lose bytes. So a cut holds them back and delivers them when it heals, as TCP's retransmission
@@ -34,6 +34,7 @@ from cluster.kinds.server.host.relay import Relay
 from cluster.kinds.server.layout import Layout
 from cluster.proxy.door import QUEUED_BYTES_MAX, Brake, Door, Passage, has_hung_up, reset
 from cluster.proxy.faults import PortFaults
+from cluster.system.cards import Cards
 from node.config import NodeConfig
 from node.console import say
 from node.fault_rules import read_rules
@@ -79,6 +80,7 @@ class Proxy:
         inner = {pair.inner: name for name, pair in self._ports.items()}
         self._callers = Callers(run_dir, node, layout, inner)
         self._links = Links(run_dir, node)
+        self._cards = Cards(run_dir)
         self._faults = PortFaults(run_dir, node, api)
         self._faults.verbs["reset"] = self._note_reset
         self._doors = {
@@ -115,6 +117,7 @@ class Proxy:
         server = replace(snapshot.server or ServerSnapshot(), bypasses=tuple(self._bypasses))
         if self.failure is not None:
             server = replace(server, ready=False, problem=str(self.failure))
+        snapshot = self._cards.report(snapshot, now_ns)
         return replace(snapshot, strikes=tuple(self._links.strikes.items()), server=server)
 
     # --- the rules ---------------------------------------------------------------------------
@@ -146,6 +149,8 @@ class Proxy:
             self._timer.cancel()
         if next_ns != FOREVER:
             self._timer = self._loop.call_later((next_ns - now) / 1e9, self._read_rules)
+        self._cards.follow()
+        self._faults.ways = self._cards.way(CLIENT, self._node), self._cards.way(self._node, CLIENT)
         self._faults.replace(read_client_rules(self._run_dir))  # the doors steer all connections
         self._entrances.follow_links()
 
@@ -158,7 +163,7 @@ class Proxy:
         call = self._calls.get(passage) or self._note_call(passage)
         brakes = self._links.brakes
         needs_caller = brakes or self._faults.rules or not self._faults.first_client.has_come()
-        if call.caller is None and needs_caller:
+        if call.caller is None and (needs_caller or self._cards.hardware is not None):
             self._wants_survey.set()
             passage.set_brakes(_WAIT, _WAIT)
         elif call.caller == _GONE and any(
@@ -199,6 +204,8 @@ class Proxy:
         self._bypasses = list(dict.fromkeys(self._bypasses + texts))[:BYPASSES_MAX]
 
     def _treat_as_node(self, passage: Passage, caller: int) -> None:
+        passage.inbound.way = self._cards.way(caller, self._node)
+        passage.outbound.way = self._cards.way(self._node, caller)
         if not passage.is_admitted:
             if passage.inbound.brake not in (_WAIT, None) and has_hung_up(passage):
                 reset(passage)  # across a real cut, it would never have connected

@@ -1,0 +1,45 @@
+"""`RUN_DIR/network.json`: the cards and regions in force, for clients, doors and the switch. Without any, it is absent."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from node.hardware.machines import Hardware
+
+REGION_VARIABLE: Final = "RAFTDECK_REGION"
+_FILE: Final = "network.json"
+
+
+def write_network(run_dir: Path, texts: Mapping[str, str] | None) -> None:
+    """Publish the texts of the hardware; None if it has no network. Raises OSError."""
+    if texts is None:
+        (run_dir / _FILE).unlink(missing_ok=True)
+        return
+    temporary = run_dir / f"{_FILE}.new"
+    temporary.write_text(json.dumps(texts), encoding="ascii")
+    temporary.replace(run_dir / _FILE)
+
+
+def read_network(run_dir: Path) -> Hardware | None:
+    """Return the hardware of a running cluster; None if it has no card and no region."""
+    try:
+        with open(f"{run_dir}{os.sep}{_FILE}", "rb") as file:
+            texts = json.load(file)
+    except OSError:
+        return None
+    from node.hardware.notation import read_hardware  # most clients never need it
+
+    return read_hardware(**texts)
+
+
+def check_region(run_dir: Path, region: str) -> None:
+    """Raise ValueError unless a running cluster has this region."""
+    hardware = read_network(run_dir)
+    if region not in (known := hardware.regions if hardware else ()):
+        advice = f"choose from: {', '.join(known)}" if known else "start it with --regions"
+        raise ValueError(f"the cluster has no region {region!r:.40}; {advice}")
