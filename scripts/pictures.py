@@ -110,6 +110,12 @@ SHOTS: Final = {
         until=r"(?s).*BATCH",
         size=(120, 24),
     ),
+    "hardware": Shot(
+        {"nodes": 5, "disk": "2MB/s,500iops,5ms", "nic": "1MB/s", "regions": "us:2,eu:2,asia:1"},
+        (("lead n1", 2), ("tune --load on", 25), ("node kill region:asia", 25)),
+        until=r"(?s).*is(&#160;|\s)full",
+        size=(120, 28),
+    ),
     "etcd": Shot(
         {"nodes": 3, "etcd_port": 0},
         (("tune --load on --rate 500", 25), ("node kill leader", 15)),

@@ -36,6 +36,7 @@ from cluster.view.faults import FaultTruth
 from cluster.view.figures import figures_of
 from cluster.view.frames import ClusterFrame
 from cluster.view.guests import GuestReport
+from cluster.view.hardware import described
 from cluster.view.messages import GAP, MessageRecord, merged
 from cluster.view.returns import WayBack
 from cluster.view.signs import are_roles_inferred, standings, without_guesses
@@ -88,6 +89,7 @@ def _charted(frame: ClusterFrame) -> dict[str, float]:
         if part.fresh and part.rates and part.rates.shown_entries_per_fsync is not None
     }
     values = figures_of(frame)._asdict() | {
+        "host_behind": frame.emulation and bool(frame.emulation.host_problem),
         "commit_max": max(commits, default=None),
         "commit_min": min(commits, default=None),
         "leader_per_fsync": batching.get(leader or 0),
@@ -182,6 +184,8 @@ class Evidence:
     """None in the run of an earlier release."""
     arguments: list[str] = field(default_factory=list, kw_only=True)
     """The options that change a real server or its client, as a report shows them (`Profile.arguments`)."""
+    hardware: list[str] = field(default_factory=list, kw_only=True)
+    """Each emulated hardware that the samples have seen, in words."""
 
     @property
     def names(self) -> NodeNames:
@@ -221,6 +225,8 @@ class Evidence:
                 and way not in reversed(self.returns)
             ):
                 self.returns.append(way)
+        if frame.emulation and (machines := described(frame.knobs)) not in self.hardware:
+            self.hardware.append(machines)
         at_s, figures = self.at(frame.unix_ms), _charted(frame)
         self.samples.append(
             Sample(at_s, states, _leaders(frame), terms=terms, figures=figures, inferred=inferred)

@@ -16,6 +16,7 @@ from cluster.check.judge import Judgement
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.system.text import printable
 from cluster.view.expected_returns import RETURN_OF
+from cluster.view.hardware import described
 from cluster.view.returns import outcome_text
 
 TEST_SCHEMA: Final = "raftdeck.test/1"
@@ -89,8 +90,23 @@ def statement(result: _Run) -> list[str]:
     if any(step.expect.startswith(RETURN_OF) for step in evidence.scenario.step):
         newest = {way.node: way for way in evidence.returns}
         lines += [f"{evidence.names(node)} {outcome_text(way)}" for node, way in newest.items()]
+    if emulated := emulation(evidence):
+        lines.append(f"emulated hardware: {'; then '.join(emulated['hardware'])}")
+        if share := emulated["host_behind"]:
+            lines.append(
+                f"the host could not keep up for {share:.0%} of the run, so those figures are the host's"
+            )
     arguments = shlex.join(evidence.arguments)
     return [*lines, f"with: {arguments}"] if arguments else lines
+
+
+def emulation(evidence: Evidence) -> dict[str, Any]:
+    """Return the emulated hardware, and the share of the run in which the host fell behind it; empty without any."""
+    hardware = evidence.hardware or [*filter(None, [described(evidence.scenario.cluster)])]
+    if not hardware:
+        return {}
+    behind = sum(sample.figures.get("host_behind", 0) for sample in evidence.samples)
+    return {"hardware": hardware, "host_behind": round(behind / max(1, len(evidence.samples)), 2)}
 
 
 def in_brief(result: _Run) -> str:
@@ -193,6 +209,7 @@ def as_document(result: _Run) -> dict[str, Any]:
         "checks": [finding.document() for finding in result.judgement.findings],
         "report": str(result.directory / REPORT),
         **result.measures,
+        **({"emulated": emulated} if (emulated := emulation(evidence)) else {}),
         **({"returns": [way.document() for way in evidence.returns]} if evidence.returns else {}),
         **({"arguments": evidence.arguments} if evidence.arguments else {}),
         **({"coverage": result.coverage.document()} if result.coverage else {}),

@@ -18,7 +18,7 @@ from cluster.chaos.episodes import (
 )
 from cluster.chaos.evidence import EVIDENCE, REPORT, RESULTS, SIMULATED, Evidence
 from cluster.chaos.judges import judge_directory
-from cluster.chaos.rendering import statement, story
+from cluster.chaos.rendering import emulation, statement, story
 from cluster.chaos.result import RunResult
 from cluster.check.anomalies import Failure, explanation
 from cluster.check.budget import Budget
@@ -67,6 +67,7 @@ def page(result: RunResult) -> str:
     facts += [printable(shlex.join(evidence.client.words))] if evidence.client else []
     facts += [f"workload {scenario.workload.kind}"] if evidence.model else []
     facts += ["all times are simulated"] if evidence.system == SIMULATED else []
+    facts += ["on emulated hardware"] if emulation(evidence) else []
     facts += [f"based on {scenario.source}"] if scenario.source else []
     if crash := evidence.crash:
         facts = [f"program: {shlex.join(crash.command)}"]

@@ -9,7 +9,6 @@ from typing import Any, Final, cast
 from cluster.view.emulation import Emulation
 from cluster.view.figures import figures_of, megabytes
 from cluster.view.frames import ClusterFrame
-from cluster.view.knobs import Knobs
 from cluster.view.limits import DeviceName, capacity
 from cluster.view.regions import dangers, outlook
 from node.hardware.machines import Hardware
@@ -20,9 +19,9 @@ HOSTS_FIGURES: Final = "the host cannot keep up, so these figures are the host's
 _LABELS: Final = {"nic": "card", "round_trips": "round trips", "client_region": "clients in"}
 
 
-def described(knobs: Knobs | None) -> str:
-    """Return "disk 2MB/s,5ms, card 1MB/s"; empty without hardware."""
-    texts = texts_of(knobs or Knobs()).items()
+def described(settings: object) -> str:
+    """Return "disk 2MB/s,5ms, card 1MB/s" for anything with the five texts; empty without hardware."""
+    texts = texts_of(settings).items()
     return ", ".join(f"{_LABELS.get(name, name)} {text}" for name, text in texts if text)
 
 

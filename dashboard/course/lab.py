@@ -23,6 +23,7 @@ from msgspec.structs import asdict, force_setattr
 from cluster.chaos.scenario import ElectionMs, HistoryKib, ScenarioCluster, SegmentKib, TimeoutMs
 from cluster.client.api import Client, timeout_for
 from cluster.client.future import ClientFuture
+from cluster.knobs.timers import fitting_timers, timers_of
 from cluster.load.probe import KeyProbe
 from cluster.local import STEP_VARIABLE, LocalCluster, end_cluster_of
 from cluster.spec import ClusterSpec
@@ -84,6 +85,12 @@ class LessonCluster(Struct, frozen=True, forbid_unknown_fields=True):
     history_kib: HistoryKib = 0
     realistic: bool = False
     failover_ms: int = 0
+    hardware: str = ""
+    disk: str = ""
+    nic: str = ""
+    regions: str = ""
+    round_trips: str = ""
+    client_region: str = ""
 
     def __post_init__(self) -> None:
         low = self.election_ms_min or self.election_ms or USUAL_TIMERS.election_ms_min
@@ -104,7 +111,10 @@ class LessonCluster(Struct, frozen=True, forbid_unknown_fields=True):
             settings["heartbeat_ms"] = USUAL_TIMERS.heartbeat_ms
         if self.segment_kib is None:
             del settings["wal"]
-        return ClusterSpec(name, data_dir, self.nodes, **settings)
+        spec = ClusterSpec(name, data_dir, self.nodes, **settings)
+        if spec.hardware and timers_of(spec) == USUAL_TIMERS:
+            return replace(spec, **max(USUAL_TIMERS, fitting_timers(spec.hardware))._asdict())
+        return spec
 
     @property
     def has_writer(self) -> bool:

@@ -12,15 +12,19 @@ from cluster.view.frames import ClusterFrame
 from cluster.view.node_list import lacks_wal
 from cluster.view.nodes import NodeFrame
 from cluster.view.parts import part_of
+from cluster.view.regions import dangers
 from cluster.view.signs import has_roles, standings
 from dashboard.presenter.chrome.fault_menu import Choice, ChordView
 from dashboard.presenter.parts.cells import is_slow
 from node.fault_fields import FOR_MS_MAX
+from node.hardware.machines import REGION
 from node.raft.quorum import quorum_size
 
 PARTITION: Final = "net-partition"
 FIRST: Final = ("kill", PARTITION, "net-isolate", "pause", "resume", "start", "restart", "heal")
 """The verbs at the top of the menu, where even the smallest screen shows them."""
+REGION_KEY: Final = "R"
+_FOR_ONE_NODE: Final = ("lead", "replace")
 
 
 def _refusal(action: Action, part: NodeFrame | None, frame: ClusterFrame | None) -> str:
@@ -122,7 +126,25 @@ def chord_view(frame: ClusterFrame, node: int, group: int, actions: Sequence[Act
         for action, choice in zip(actions, choices_for(actions, part, frame), strict=True)
     ]
     choices.sort(key=lambda choice: (*FIRST, choice.name).index(choice.name))
+    if region := frame.hardware.region(node):
+        choices.insert(1, Choice(REGION_KEY, "region", f"choose a fault for all nodes in {region}"))
     return ChordView(target, _outlook(frame.around(node), node, group), tuple(choices))
+
+
+def region_view(frame: ClusterFrame, node: int, group: int, actions: Sequence[Action]) -> ChordView:
+    """Return the content of the open chord for the region of a node."""
+    view = chord_view(frame, node, group, [x for x in actions if x.name not in _FOR_ONE_NODE])
+    if absence(frame, node) or not (region := frame.hardware.region(node)):
+        return view
+    nodes = frame.hardware.by_region(part.node for part in frame.nodes)[region]
+    effects = {
+        PARTITION: f"splits {region} from the other regions",
+        "region": f"back to {frame.names(node)} alone",
+    }
+    choices = tuple(replace(x, effect=effects.get(x.name, x.effect)) for x in view.choices)
+    danger = dangers(frame, group).get(region)
+    outlook = "" if danger is None else f"{danger} {region}" if danger else f"{region} may fail"
+    return ChordView(f"{REGION}{region} ({frame.names.join(nodes)})", outlook, choices)
 
 
 def _outlook(frame: ClusterFrame, node: int, group: int) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,6 +30,8 @@ class Menu:
     """The fault menu. Only the user changes its `node`, while the selection moves when its node is removed."""
 
     node: int
+    has_region: bool = field(default=False, kw_only=True)
+    """Whether the verbs apply to the node's whole region."""
 
 
 @dataclass(frozen=True, slots=True)

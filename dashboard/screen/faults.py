@@ -12,13 +12,22 @@ from cluster.faults.guests import effect_of
 from cluster.system.declared import DECLARED
 from dashboard.presenter.chrome.fault_menu import ChordView
 from dashboard.presenter.view import UndoStep
-from dashboard.screen.chord import absence, action_for, chord_view, options_for, selector_for
+from dashboard.screen.chord import (
+    REGION_KEY,
+    absence,
+    action_for,
+    chord_view,
+    options_for,
+    region_view,
+    selector_for,
+)
 from dashboard.screen.deck import Deck
 from dashboard.screen.dialogs import Menu, Question
 from dashboard.screen.guests import verb_refusal, verbs_for
 from dashboard.screen.hints import layout_hint
 from dashboard.screen.keys import Key, move_node
 from dashboard.screen.undo import Runner, UndoList
+from node.hardware.machines import REGION
 
 _IN_FOOTER: Final = {"kill": "kill", "start": "restart", "restart": "restart"}
 
@@ -52,7 +61,8 @@ class Faults:
         deck = self._deck
         if deck.frame is None or not isinstance(deck.dialog, Menu):
             return None
-        return chord_view(deck.frame, deck.dialog.node, deck.view.group, self.keyed)
+        view = region_view if deck.dialog.has_region else chord_view
+        return view(deck.frame, deck.dialog.node, deck.view.group, self.keyed)
 
     @property
     def shortcuts(self) -> tuple[tuple[str, str], ...]:
@@ -83,6 +93,10 @@ class Faults:
             move_node(deck, -1 if key == "up" else 1)
             menu.node = deck.view.selected
             return
+        region = deck.frame.hardware.region(menu.node) if deck.frame else ""
+        if key == REGION_KEY and region:
+            menu.has_region = not menu.has_region
+            return
         deck.dialog, node = None, menu.node
         if (
             key in ("escape", "x", "ctrl+c", "ctrl+q", "q")
@@ -96,7 +110,8 @@ class Faults:
         if action is None:
             deck.say(layout_hint(key) or f"{key}: this key does nothing for {deck.names(node)} now")
             return
-        words = selector_for(action, frame, node) + options_for(action, frame)
+        words = REGION + region if menu.has_region else selector_for(action, frame, node)
+        words += options_for(action, frame)
         if action.name == "disk-full":  # otherwise the log would first fill its prepared segments
             words += " --writes all"
         self.ask_or_act(action, words, f"you (x {key})")
@@ -135,7 +150,8 @@ class Faults:
         now = self._deck.clock_ms()
         known = [part.node for part in self._deck.frame.nodes] if self._deck.frame else []
         words = set(map(self._deck.names.renamed, selector.partition(" ")[0].split(",")))
-        named = [node for node in known if self._deck.names(node) in words]
+        regions = self._deck.frame.hardware.regions_of(known) if self._deck.frame else {}
+        named = [x for x in known if words & {self._deck.names(x), REGION + regions.get(x, "")}]
         step = UndoStep(now, now, tuple(named or known), cause)
         self.undo_list.begin(action, selector, step, undoing=undoing)
         self._deck.say(f"{action.name} {selector} …")

@@ -22,6 +22,7 @@ from dashboard.screen.keys import Key, PageSpec
 from dashboard.screen.pace import FASTER, SLOWER
 from dashboard.screen.pages import groups, lab
 from dashboard.screen.tuning import spellings, typed_changes
+from node.hardware.machines import REGION
 
 if TYPE_CHECKING:
     from dashboard.screen.controller import Controller
@@ -160,6 +161,9 @@ def _knobs(deck: Controller, typed: str) -> list[Entry]:
     """Match "sync naive", "tune --writers 1 --wait-ms 10", or the beginning of a knob's name or label."""
     text = " ".join(typed.split())
     rest = re.sub(r"^tune\b ?", "", text, flags=re.IGNORECASE)
+    second = [*text.lower().split(), "", ""][1] if text.lower().startswith("disk ") else ""
+    if second.isalpha() and second != "none":  # "disk slow n1" is a fault, and no value of the knob
+        return []
     if changes := typed_changes(rest):
         help = " ".join(KNOBS[name].help for name in changes)
         return [Entry(text, help, partial(deck.tuning.change, changes), acts=True)]
@@ -187,19 +191,27 @@ def _verbs(deck: Controller, typed: str, actions: Sequence[Action]) -> list[Entr
         first = f"{first}-{rest.pop(0).lower()}".removeprefix("node-")
     node = deck.dialog.node if isinstance(deck.dialog, Palette) else deck.view.selected
     selector = " ".join(rest) or deck.names(node)
+    regions = (
+        deck.frame.hardware.by_region(x.node for x in deck.frame.nodes)
+        if deck.frame and first
+        else {}
+    )
+    begun = [REGION + x for x in regions if f"{REGION}{x}".startswith(" ".join(rest))]
+    selectors = dict.fromkeys(begun if rest and begun else [selector, *begun])
     same_word = [action.name for action in actions if action.word == first]
     # `loss` is enough for net-loss.
     named = same_word[0] if len(same_word) == 1 else first
     return [
         Entry(
-            f"{action.name} {selector}",
+            f"{action.name} {each}",
             effect_of(action, deck.kind) or action.help,
-            partial(_act, deck, action, selector),
-            action.name == named,
+            partial(_act, deck, action, each),
+            action.name == named and each == selector,
             acts=True,
         )
         for action in actions
         if f"-{first}" in f"-{action.name}"
+        for each in selectors
     ]
 
 

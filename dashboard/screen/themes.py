@@ -32,6 +32,7 @@ _DARK: Final = {
     "term4": "#7888ff", "term5": "#f080e0", "block": "bold reverse",
     "crown": "bold #10151b on #62baf0", "alarm": "bold #10151b on #f09030", "calm": "#46688a",
     "wall": "#f09030", "majority": "on #15334f", "minority": "on #40260f",
+    "region0": "on #14283a", "region1": "on #172e22", "region2": "on #2c2038", "region3": "on #2e2a16",
 }  # fmt: skip
 _LIGHT: Final = {
     "text": "#1d2733", "strong": "bold #05090e", "dim": "#5a6775", "frame": "#aab4be",
@@ -51,6 +52,7 @@ _LIGHT: Final = {
     "term4": "#2818a8", "term5": "#9a3070", "block": "bold reverse",
     "crown": "bold #ffffff on #0060a8", "alarm": "bold #ffffff on #b85400", "calm": "#8fb0cf",
     "wall": "#b85400", "majority": "on #d3e6f7", "minority": "on #fbe1c6",
+    "region0": "on #e3eefa", "region1": "on #e2f3e2", "region2": "on #f1e6f8", "region3": "on #f6f0d4",
 }  # fmt: skip
 _MONO: Final = {
     "strong": "bold", "title": "bold", "leader": "bold", "candidate": "bold", "frozen": "bold",

@@ -58,6 +58,8 @@ OMITTED: Final = Family("raftdeck_omitted_groups", "gauge", f"Groups without met
 LEADERLESS: Final = Family("raftdeck_leaderless_groups", "gauge", "Groups without a known leader, including the omitted ones.")
 FAULTS: Final = Family("raftdeck_faults", "gauge", "Injected faults that are active.")
 STOPPED: Final = Family("raftdeck_dlog_stopped_partitions", "gauge", "Partitions of distributed logs that do not accept records now.")
+DEVICE_BUSY: Final = Family("raftdeck_device_busy_ratio", "gauge", "Share of the last two seconds in which an emulated disk, or a direction of a card, was busy.")
+HOST_BEHIND: Final = Family("raftdeck_host_behind", "gauge", "1 while the host cannot keep up with the emulated hardware.")
 SYNCS: Final = Family("raftdeck_wal_sync_duration_seconds", "histogram", "Time of a write to Raft's log with its sync.")
 
 ETCD_HAS_LEADER: Final = Family("etcd_server_has_leader", "gauge", "1 if the node knows a leader.")
@@ -88,6 +90,10 @@ def own_points(frame: ClusterFrame) -> Iterator[Point]:
     yield Point(OMITTED, {}, max(0, frame.groups - GROUPS_MAX))
     frame = frame.slimmed(GROUPS_MAX)
     yield Point(FAULTS, {}, len(frame.faults))
+    if frame.emulation is not None:
+        yield Point(HOST_BEHIND, {}, bool(frame.emulation.host_problem))
+        for use in frame.emulation.devices:
+            yield Point(DEVICE_BUSY, {"node": f"n{use.node}", "device": use.device}, use.busy)
     if dlog.reports(frame):
         yield Point(STOPPED, {}, len(dlog.stopped(frame)))
     for part in frame.nodes:

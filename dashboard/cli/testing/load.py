@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from cluster.load.history import LoadHistory
     from cluster.load.run import Load, LoadReport
     from cluster.load.workload import Workload
+    from cluster.local import LocalCluster
 
 KEYS_MAX: Final = 10_000_000
 """Their names are held in memory: 50 bytes each, 500 MB."""
@@ -141,9 +142,9 @@ def load(
             with _progress(run, record) as tick:
                 report = run.run(tick)
         except Interrupted as end:
-            _print(end.report, as_json=as_json)
+            _print(end.report, found, as_json=as_json)
             raise click.exceptions.Exit(int(Exit.INTERRUPTED)) from None
-        _print(report, as_json=as_json)
+        _print(report, found, as_json=as_json)
     if not report.acked:
         raise CommandError(
             Exit.NO_QUORUM,
@@ -216,15 +217,35 @@ def _progress(run: Load, record: LoadHistory | None) -> Iterator[Callable[[float
             sys.stderr.flush()
 
 
-def _print(report: LoadReport, *, as_json: bool) -> None:
+def _emulation(cluster: LocalCluster) -> dict[str, str]:
+    """Say on which hardware the load ran, and what limited its last seconds; nothing on the host's own."""
+    try:
+        frame = cluster.frame()
+    except CommandError:  # the cluster has gone down, and the figures are still worth printing
+        return {}
+    if frame.emulation is None:
+        return {}
+    from cluster.view.hardware import described, limit_phrases
+
+    return {
+        "hardware": described(frame.knobs),
+        "limit": "; ".join(limit_phrases(frame)),
+        "host_problem": frame.emulation.host_problem,
+    }
+
+
+def _print(report: LoadReport, cluster: LocalCluster, *, as_json: bool) -> None:
     from dashboard.presenter.text import byte_rate
 
+    emulated = _emulation(cluster)
     if as_json:
-        print_json(report.encode())
+        print_json(report.encode() | ({"emulated": emulated} if emulated else {}))
         return
     mb = report.mb_per_s
     rate = f"{mb:,.2f} MB/s" if mb >= 1 else byte_rate(mb * 1e6)
-    click.echo(f"{report.ops_per_s:,.0f} ops/s, {rate} acknowledged")
+    click.echo(
+        f"{report.ops_per_s:,.0f} ops/s, {rate} acknowledged{' (emulated)' if emulated else ''}"
+    )
     if report.p50_ms is not None and report.p99_ms is not None and report.max_ms is not None:
         click.echo(
             f"latency p50 {report.p50_ms:.2f} ms, p99 {report.p99_ms:.2f} ms,"
@@ -235,6 +256,8 @@ def _print(report: LoadReport, *, as_json: bool) -> None:
         f" {report.workload}"
     )
     note(f"{report.definite:,} failed, {report.indefinite:,} of unknown outcome")
+    if emulated:
+        note(f"emulated hardware: {emulated['hardware']}\nlimit: {emulated['limit']}")
     if report.unsent:
         note(f"{report.unsent:,} were not sent in time: the cluster is too slow for this rate")
     if report.last_error:

@@ -41,6 +41,12 @@ def header_row(picture: Picture, view: View, width: int) -> Row:
     left: list[Span] = [(f" {name} ", "name"), mode_span(picture, view)]
     if frame and frame.knobs and not frame.knobs.is_durable:
         left += [(" ", "head"), (" NOT DURABLE ", "bad")]
+    if frame and frame.emulation:
+        is_late = frame.emulation.host_problem
+        left += [
+            (" ", "head"),
+            (" HOST TOO SLOW ", "bad") if is_late else (" EMULATED ", "readonly"),
+        ]
     if frame is None or picture.problem:
         words = picture.problem or "waiting for the first frame"
         return fit([*left, GAP, (words, "headwarn")], width, "head")

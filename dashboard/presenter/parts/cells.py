@@ -19,6 +19,7 @@ from cluster.view.figures import short_number
 from cluster.view.frames import ClusterFrame
 from cluster.view.nodes import NodeFrame, NodeRates
 from cluster.view.parts import part_of
+from cluster.view.progress import answer_ms
 from cluster.view.returns import progress_text
 from cluster.view.signs import PROCESSES, UNKNOWN, Standing, ending, standings
 from dashboard.presenter.history import Lag
@@ -88,7 +89,10 @@ class Seen(NamedTuple):
         """Whether the node has lacked committed entries for longer than replication takes."""
         if self.state is None or self.lag is None or self.state.last >= self.committed:
             return False
-        return self.lag.surely_ms > LAGGING_MS + self.late_ms
+        limit_ms = LAGGING_MS + self.late_ms
+        if self.frame.emulation and (leader := self.frame.leader(self.view.group)):
+            limit_ms += answer_ms(self.frame, leader, self.part.node)
+        return self.lag.surely_ms > limit_ms
 
 
 def seen_by_node(picture: Picture, frame: ClusterFrame, view: View) -> dict[int, Seen]:
@@ -149,6 +153,11 @@ def name(seen: Seen) -> Span:
 def part_name(seen: Seen) -> Span:
     """The part of the recipe."""
     return part_of(seen.frame, seen.part.node), "text"
+
+
+def region(seen: Seen) -> Span:
+    """Where its emulated machine is."""
+    return seen.frame.hardware.region(seen.part.node), "text"
 
 
 def role(seen: Seen) -> Span:
@@ -272,7 +281,8 @@ def latencies(seen: Seen) -> Span:
     if not seen.part.fresh or (times_ns := seen.part.fsync_times_ns) is None:
         return UNKNOWN, "dim"
     p50, p99 = (ns / 1e6 for ns in times_ns)
-    style = "warn" if p99 > P99_WARN_MS else "text"
+    is_slow_by_design = seen.frame.emulation and seen.frame.hardware.disk(seen.part.node)
+    style = "warn" if p99 > P99_WARN_MS and not is_slow_by_design else "text"
     style = style if seen.syncs else "dim"
     return f"{short_number(p50)}/{short_number(p99)}", style
 
@@ -364,7 +374,8 @@ CELLS: Final[Mapping[Column, Callable[[Seen], Span]]] = {
     columns.FSYNC_TIMES: latencies, columns.TRAFFIC: traffic, columns.REPLIES: replies, columns.CPU: cpu,
     columns.MEMORY: rss, columns.TIMER: timer, columns.CLOCK: clock, columns.DISK_RATE: wal_rate,
     columns.FSYNC_MEDIAN: median_sync, columns.BYTES_PER_FSYNC: bytes_per_fsync, columns.UNSYNCED: unsynced,
-    **{column: partial(_of_traffic, column) for column in columns.OF_TRAFFIC},
+    **{column: partial(_of_traffic, column) for column in (*columns.OF_TRAFFIC, columns.DISK_USE, columns.CARD_USE)},
+    columns.REGION: region,
 }  # fmt: skip
 """How the screens draw each declared column."""
 

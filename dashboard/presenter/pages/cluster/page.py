@@ -2,6 +2,7 @@
 
 tiles           the four values for the whole cluster
 table           the same for each node
+limit           only on emulated hardware
 faults          one row, so that nothing jumps when a fault begins
 writes          writes per second over the last minute, and their latency; in a test with a client, its operations
 lanes           each node's MB/s in that minute; without room, a column of the table
@@ -28,6 +29,7 @@ from dashboard.presenter.pages.overview.page import table_height, table_of_nodes
 from dashboard.presenter.parts.bars import side_by_side
 from dashboard.presenter.parts.cells import Seen, commit_index, note, seen_by_node
 from dashboard.presenter.parts.events import news_rows
+from dashboard.presenter.parts.hardware import limit_rows
 from dashboard.presenter.parts.logmap import log_rows
 from dashboard.presenter.parts.nodes import brief_rows, fault_spans, is_tiny
 from dashboard.presenter.parts.throughput import throughput_rows
@@ -126,7 +128,7 @@ def _fault_rows(
     notes += summary_spans(picture)
     while notes and width_of([*left, *notes]) > width:
         notes.pop()
-    return (spread(left, notes[::-1], width), *below)
+    return (*limit_rows(picture.frame, width), spread(left, notes[::-1], width), *below)
 
 
 def _lacks_load(picture: Picture, view: View) -> bool:

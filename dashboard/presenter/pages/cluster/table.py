@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from itertools import compress
 from typing import Final, NamedTuple
 
 from cluster.view import columns
@@ -14,6 +15,7 @@ from cluster.view.signs import PROCESSES, ending, has_roles
 from dashboard.presenter.parts import cells
 from dashboard.presenter.parts.bars import median_ceiling, meter
 from dashboard.presenter.parts.cells import TIMER_WIDTH, Seen
+from dashboard.presenter.parts.hardware import device_spans
 from dashboard.presenter.parts.throughput import SCALE_MIN, ThroughputLanes
 from dashboard.presenter.text import Row, Span, duration, fit, highlighted, width_of
 
@@ -41,6 +43,16 @@ _TRAFFIC_SPARE: Final = (
 """Beside the traffic of real servers, the columns give way in this order."""
 _SPARE: Final = (columns.FSYNC_MEDIAN, columns.BYTES_PER_FSYNC)
 """They give way to a note, in this order."""
+_OF_DEVICES: Final = (columns.DISK_USE, columns.CARD_USE)
+_DEVICE_CELLS: Final = range(10, 24)
+"""The possible widths of an emulated device's bar with its number."""
+_DEVICE_SPARE: Final = (
+    *_SPARE,
+    columns.FSYNCS,
+    columns.PER_FSYNC,
+    columns.UNSYNCED,
+    *_TRAFFIC_SPARE,
+)
 BARE_ROLE_CELLS: Final = 15
 """The figures of watched files fit into 80 cells only beside a role without a note."""
 LEFT_CELLS: Final = 1 + NAME_CELLS + ROLE_CELLS + sum(_PROGRESS.values())
@@ -97,8 +109,31 @@ def _plan(nodes: Sequence[Seen], width: int) -> tuple[int, dict[Column, int]]:
 
 
 def _part_cells(frame: ClusterFrame) -> int:
-    """Return the width of the column with each node's part; 0 if the recipe has no parts."""
-    return max((max(len(part.name), 4) + 1 for part in frame.parts if part.name), default=0)
+    """Return the width of the columns with each node's part and region; 0 if there are none."""
+    return len(_place(frame, "", "")) if frame.parts or frame.emulation else 0
+
+
+def _place(frame: ClusterFrame, part: str, region: str) -> str:
+    """Return a part and a region in their columns, as far as the cluster has these."""
+    parts = max((max(len(x.name), 4) + 1 for x in frame.parts if x.name), default=0)
+    regions = max((max(len(x), 6) + 1 for x in frame.hardware.regions), default=0)
+    return part.ljust(parts)[:parts] + region.ljust(regions)[:regions]
+
+
+def _with_devices(frame: ClusterFrame, shown: Mapping[Column, int], room: int) -> dict[Column, int]:
+    """Add the bars of emulated devices. Other columns give way to them."""
+    hardware, kept = frame.hardware, dict(shown)
+    devices = [*compress(_OF_DEVICES, (hardware.has_disks, any(hardware.cards.values())))]
+    for column in _DEVICE_SPARE:
+        if sum(kept.values()) + len(devices) * _DEVICE_CELLS[0] > room:
+            kept.pop(column, None)
+    each = (room - sum(kept.values())) // max(1, len(devices))
+    return kept | dict.fromkeys(devices, max(_DEVICE_CELLS[0], min(each, _DEVICE_CELLS[-1])))
+
+
+def _title(column: Column, width: int) -> str:
+    whole = f"emulated {column.title}"
+    return whole if column in _OF_DEVICES and len(whole) + 2 <= width else column.title
 
 
 def _has_timers(frame: ClusterFrame) -> bool:
@@ -114,22 +149,29 @@ def table_rows(nodes: Sequence[Seen], width: int, *, with_past: bool) -> tuple[R
     has_timers = _has_timers(frame)
     room = width - LEFT_CELLS + ROLE_CELLS - role_cells - _part_cells(frame) - sum(rates.values())
     room -= 1 + has_timers * (TIMER_WIDTH + 2)
+    if frame.emulation is not None:
+        room += sum(rates.values())
+        rates = _with_devices(frame, rates, room)
+        room -= sum(rates.values())
+    has_bars = not frame.has_watched_disks and columns.DISK_USE not in rates
     past = 0
     if with_past and room > PAST_CELLS_MIN:
         past = min(PAST_CELLS_MAX, room // 2 if room > 6 * BAR_CELLS_MIN else room - 1)
-    bars = _bars(nodes, 0 if frame.has_watched_disks else (room - past - bool(past)) // 3)
+    bars = _bars(nodes, (room - past - bool(past)) // 3 if has_bars else 0)
     lanes = ThroughputLanes(picture, view.group, past, STEP_MS)
     gap = " " * bars.cells
-    part = columns.PART.title.ljust(_part_cells(frame)) if _part_cells(frame) else ""
+    part = _place(frame, columns.PART.title, columns.REGION.title) if _part_cells(frame) else ""
     titles = f" {columns.NODE.title} {part}"
     titles += columns.ROLE.title.ljust(role_cells)
     titles += "".join(x.title.rjust(wide) for x, wide in _progress_columns(frame).items()) + gap
     for column, wide in rates.items():
         # A wide screen's tile also counts all files, so the title takes room from the bar before it.
         title = (
-            column.lines.replace("\n", " ") if gap and column is columns.WAL_RATE else column.title
+            column.lines.replace("\n", " ")
+            if gap and column is columns.WAL_RATE
+            else _title(column, wide)
         )
-        titles = (titles + " " * wide)[: -len(title)] + title + gap
+        titles = (titles + " " * wide)[: -len(title)] + title + (gap if column in _OF_LOGS else "")
     titles += f"  {columns.TIMER.title:<{TIMER_WIDTH}}" * has_timers + f"  last {past} s" * bool(
         past
     )
@@ -172,13 +214,15 @@ def _traffic_rows(nodes: Sequence[Seen], width: int, *, with_past: bool) -> tupl
     picture, frame, view = nodes[0].picture, nodes[0].frame, nodes[0].view
     room = width - 2 - NAME_CELLS - ROLE_CELLS - _part_cells(frame)
     shown = _traffic_columns(frame, view.group, room)
+    if frame.emulation is not None:
+        shown = _with_devices(frame, shown, room)
     own = {column: wide for column, wide in shown.items() if column not in _OF_CLIENTS}
     past = min(PAST_CELLS_MAX, room - sum(shown.values()) - 2)
     past = past if with_past and past >= PAST_CELLS_MIN else 0
     lanes = ThroughputLanes(picture, view.group, past, STEP_MS)
-    part = columns.PART.title.ljust(_part_cells(frame)) if _part_cells(frame) else ""
+    part = _place(frame, columns.PART.title, columns.REGION.title) if _part_cells(frame) else ""
     titles = f" {columns.NODE.title} {part}{columns.ROLE.title:<{ROLE_CELLS}}"
-    titles += "".join(column.title.rjust(wide) for column, wide in shown.items())
+    titles += "".join(_title(column, wide).rjust(wide) for column, wide in shown.items())
     rows = [fit([(titles + (f"  last {past} s" if past else ""), "dim")], width)]
     for seen in nodes:
         spans = list(_identity(seen, ROLE_CELLS))
@@ -217,7 +261,8 @@ def _identity(seen: Seen, role_cells: int) -> Row:
         style = "alarm"
     is_chosen = seen.part.node == seen.view.selected
     wide = _part_cells(seen.frame)
-    text = f" {cells.name(seen)[0]:<{NAME_CELLS - 1}}{cells.part_name(seen)[0]:<{wide}}{words}"
+    place = _place(seen.frame, cells.part_name(seen)[0], cells.region(seen)[0]) if wide else ""
+    text = f" {cells.name(seen)[0]:<{NAME_CELLS - 1}}{place}{words}"
     row = fit([(text, style)], NAME_CELLS + wide + role_cells, style)
     return (
         ("▸" if is_chosen else " ", "cursor"),
@@ -259,6 +304,9 @@ def _rates(seen: Seen, shown: Mapping[Column, int], bars: _Bars) -> list[Span]:
     tops = {columns.PER_FSYNC: bars.per_fsync, columns.WAL_RATE: bars.bytes_per_s / 1e6}
     spans: list[Span] = []
     for column, wide in shown.items():
+        if column in _OF_DEVICES:
+            spans += device_spans(column.of(seen.reading), wide)
+            continue
         spans.append(_cell(seen, column, wide))
         if column in tops:
             spans += bars.draw((column.of(seen.reading) or 0) / tops[column], "bar")

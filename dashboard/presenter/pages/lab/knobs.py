@@ -33,6 +33,7 @@ def _sections(frame: ClusterFrame | None) -> dict[str, list[str]]:
     return {
         "": names("load") + records[:1],
         "distributed log": records[1:],
+        "emulated": hardware_controls(frame) if frame and frame.emulation else [],
         "log": names("log"),
         "cluster": [
             *names("members"),
@@ -43,6 +44,12 @@ def _sections(frame: ClusterFrame | None) -> dict[str, list[str]]:
         ],
         "with a restart": [knob.name for knob in KNOBS.values() if knob.needs_restart],
     }
+
+
+def hardware_controls(frame: ClusterFrame) -> list[str]:
+    """Return the knobs of a cluster on emulated hardware. Without any, the palette offers them."""
+    knobs = frame.knobs or Knobs()
+    return [x.name for x in KNOBS.values() if x.part == "hardware" and not x.lacks_effect(knobs)]
 
 
 def controls(frame: ClusterFrame | None) -> tuple[str, ...]:
@@ -129,6 +136,8 @@ def explanation(frame: ClusterFrame, name: str) -> Span:
         return "Cut the power of all nodes, and count the acknowledged writes that are lost.", "dim"
     knob = KNOBS[name]
     why = knob.refusal(frame.kind)
+    if knob.kind == "TEXT" and frame.knobs and not why:  # the panel clips a long value
+        return f"{knob.show(knob.of(frame.knobs))} · {knob.help}", "dim"
     return (f"{knob.label}: {why}", "warn") if why else (knob.help, "dim")
 
 

@@ -48,6 +48,7 @@ from dashboard.presenter.pages.lab.write_time import (
 )
 from dashboard.presenter.parts import cells
 from dashboard.presenter.parts.bars import column, merged, nice_ceiling, side_by_side, sparkline
+from dashboard.presenter.parts.hardware import limit_rows
 from dashboard.presenter.parts.nodes import brief_rows, fault_spans
 from dashboard.presenter.parts.throughput import WINDOW_MS, time_axis
 from dashboard.presenter.text import Row, Span, box, clip, cut, fit, scaled, spread, width_of
@@ -76,11 +77,17 @@ def panel_size(size: Size, frame: ClusterFrame | None = None) -> Size:
         size.height
         - 1
         - (size.height >= _HELP_FROM)
+        - (frame is not None and frame.emulation is not None)
         - LOW_ROWS * (_time_place(frame, size) == "below")
     )
     if size.width < knobs.WIDTH_MIN + _FIGURES_WIDTH_MIN:
         return Size(size.width, min(knobs.height_of(frame), max(3, height - len(FIGURES) - 4)))
-    if (spare := height - knobs.height_of(frame)) + _SCROLLED_MAX >= _LOWER_ROWS[0]:
+    spare = height - knobs.height_of(frame)
+    if (
+        frame is not None and frame.emulation is not None
+    ):  # its knobs and its limit take no room from the changes
+        spare += len(knobs.hardware_controls(frame)) + 2
+    if spare + _SCROLLED_MAX >= _LOWER_ROWS[0]:
         below_all = height - len(knobs.controls(frame)) - 2  # the titles give way first
         lower = max(below_all, min(spare + _SCROLLED_MAX, _THREE_CHANGES_ROWS))
         height -= min(lower, _LOWER_ROWS[-1])
@@ -101,7 +108,7 @@ def lab_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     rows, width = knobs.knob_rows(frame, view, panel), size.width - panel.width
     place, measured = _time_place(frame, size), printed(picture.events, view.slide)
     times = time_rows(frame, size.width, measured) if place == "below" else ()
-    bottom = [*times, _state_row(frame, view, size.width)]
+    bottom = [*times, *limit_rows(frame, size.width), _state_row(frame, view, size.width)]
     if size.height >= _HELP_FROM:
         bottom.append(((" ", "text"), knobs.explanation(frame, knobs.selected(frame, view))))
     room = size.height - len(bottom)

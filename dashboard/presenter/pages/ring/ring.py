@@ -24,6 +24,7 @@ from dashboard.presenter.pages.ring.flights import (
     Flights,
     token,
 )
+from dashboard.presenter.pages.ring.regions import draw_distances, grounds
 from dashboard.presenter.pages.ring.seats import CLIENT, Seats, seats_for
 from dashboard.presenter.pages.ring.sides import ONE_WAY_WALL, WALL, Side, backdrop, divided, seated
 from dashboard.presenter.pages.ring.sketch import Area, Dot, Sketch, cell_of
@@ -61,13 +62,17 @@ def ring_rows(
         _draw_note(sketch, one, seats.areas[node], size)
     legend |= _draw_links(sketch, seats, frame, view, sides)
     replies = _draw_client(sketch, seats, frame)
+    if frame.emulation is not None:
+        legend |= draw_distances(sketch, seats, frame, frame.leader(view.group))
     _draw_flights(sketch, seats, frame, flights.shown[:FLIGHTS_MAX], is_sample=flights.is_sample)
     return sketch.rows(), legend | ({} if view.is_for_beginners else replies)
 
 
 def seats_of(frame: ClusterFrame, room: Size) -> Seats | None:
-    """Seat the nodes by name, but each side of a partition together. If faults leave a cycle of links, along it."""
+    """Seat the nodes by region and name, but each side of a partition together. If faults leave a cycle of links, along it."""
     nodes, cut = [part.node for part in listed(frame)], _cut_links(frame)
+    if frame.emulation and (regions := frame.hardware.by_region(nodes)):
+        nodes = [node for own in regions.values() for node in own]
     if len(sides := divided(nodes, cut)) > 1:
         return seats_for(seated(nodes, sides), room)
     linked = {a: [b for b in nodes if b != a and not {(a, b), (b, a)} <= cut] for a in nodes}
@@ -87,7 +92,7 @@ def _divide(
     """Begin the drawing with the sides of a partition, if there is one. Also return them, and the wall's sign."""
     nodes, cut = tuple(node for node in seats.areas if node != CLIENT), _cut_links(frame)
     if len(groups := divided(nodes, cut)) == 1:
-        return Sketch(size), groups, {}
+        return Sketch(size, grounds(frame, nodes, size) if frame.emulation else None), groups, {}
     sides = tuple(_side(frame, view, group, at) for at, group in enumerate(groups))
     one_way = frozenset((b, a) for a, b in cut if (b, a) not in cut and {a, b} <= {*nodes})
     words = " │ ".join(frame.names.join(sorted(group), " ") for group in groups)
@@ -194,6 +199,9 @@ def _draw_client(sketch: Sketch, seats: Seats, frame: ClusterFrame) -> Legend:
     rates = {p.node: p.rates.acks_per_s for p in frame.nodes if p.fresh and p.rates}
     area, total = seats.areas[CLIENT], sum(rates.values())
     sketch.write(area.x, area.y, ((" clients ", "replay" if total else "dim selected"),))
+    if frame.emulation and (region := frame.hardware.client_region):
+        below = area._replace(y=area.y + 1).centre
+        sketch.label([below], ((f"in {region}".center(area.width), "dim selected"),))
     for node, rate in rates.items():
         if rate:
             sketch.dots(seats.paths[CLIENT, node], "term5")

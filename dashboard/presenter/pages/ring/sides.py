@@ -55,19 +55,23 @@ def seated(nodes: Sequence[int], sides: Sequence[tuple[int, ...]]) -> tuple[int,
 
 @lru_cache(maxsize=8)
 def backdrop(
-    nodes: tuple[int, ...], size: Size, sides: tuple[Side, ...], one_way: frozenset[Link]
+    nodes: tuple[int, ...], size: Size, sides: tuple[Side, ...], one_way: frozenset[Link] | None
 ) -> Backdrop:
-    """Draw the grounds, walls and labels for the seats of `nodes`. Only a new fault or size repeats the work."""
+    """Draw the grounds, walls and labels for the seats of `nodes`. Only a new fault or size repeats the work.
+
+    With `one_way` None, the sides are regions, and only a gap divides them.
+    """
     seats = seats_for(nodes, size)
     assert seats is not None
     owners = _owners(size, [[seats.areas[n] for n in nodes if n in side.nodes] for side in sides])
     home = {node: at for at, side in enumerate(sides) for node in side.nodes}
-    passable = {frozenset((home[a], home[b])) for a, b in one_way}
+    passable = {frozenset((home[a], home[b])) for a, b in one_way or ()}
     cells = [[(" ", sides[at].ground) for at in row] for row in owners[::2]]
     wall = _wall(owners, sides, passable)
     for (x, y), span in wall.items():
-        cells[y][x] = span
-    taken = set(wall)
+        cells[y][x] = (" ", "text") if one_way is None else span
+    solid = frozenset(() if one_way is None else wall)
+    taken = set(solid)
     cards = {cell for area in seats.areas.values() for cell in _around(area)}
     for at, side in enumerate(sides):
         links = (path for link, path in seats.paths.items() if {*link} <= {*side.nodes})
@@ -79,7 +83,7 @@ def backdrop(
         for (x, y), letter in _label(side.labels, free - lines - cards, lines, own).items():
             cells[y][x] = letter, f"{side.ground} strong"
             taken.add((x, y))
-    return Backdrop(cells, frozenset(taken), frozenset(wall))
+    return Backdrop(cells, frozenset(taken), solid)
 
 
 def _owners(size: Size, sides: Sequence[Sequence[Area]]) -> list[list[int]]:

@@ -1,0 +1,50 @@
+"""The regions of the ring: a ground for each, and the round trips between them."""
+
+from __future__ import annotations
+
+from itertools import product
+from typing import Final
+
+from cluster.view.frames import ClusterFrame
+from cluster.view.hardware import distances
+from dashboard.presenter.pages.ring.seats import Seats
+from dashboard.presenter.pages.ring.sides import Side, backdrop
+from dashboard.presenter.pages.ring.sketch import Backdrop, Sketch
+from dashboard.presenter.text import Span
+from dashboard.presenter.view import Size
+
+_GROUNDS: Final = 4
+LABELLED_MAX: Final = 4
+"""With more regions, only the distances from the leader's are labelled."""
+
+
+def grounds(frame: ClusterFrame, nodes: tuple[int, ...], size: Size) -> Backdrop | None:
+    """Return the grounds and names; None unless the nodes of several regions sit together."""
+    hardware = frame.hardware
+    regions = hardware.by_region(nodes)
+    borders = sum(
+        hardware.region(x) != hardware.region(nodes[at - 1]) for at, x in enumerate(nodes)
+    )
+    if len(regions) < 2 or borders > len(regions):
+        return None
+    sides = (
+        Side(own, f"region{at % _GROUNDS}", (name,))
+        for at, (name, own) in enumerate(regions.items())
+    )
+    return backdrop(nodes, size, tuple(sides), None)
+
+
+def draw_distances(
+    sketch: Sketch, seats: Seats, frame: ClusterFrame, leader: int | None
+) -> dict[str, Span]:
+    """Label the shortest link between each two regions. Return the legend, which has those without room."""
+    regions = frame.hardware.by_region(part.node for part in frame.nodes)
+    legend: dict[str, Span] = {"emulated round trip": ("ms", "mark")} if len(regions) > 1 else {}
+    for (one, other), time in distances(frame.hardware).items():
+        links = list(product(regions.get(one, ()), regions.get(other, ())))
+        if len(regions) > LABELLED_MAX and not any(leader in link for link in links):
+            continue
+        paths = sorted((seats.paths[link] for link in links), key=len)
+        if not sketch.label((path[len(path) // 2] for path in paths), ((time, "mark"),)):
+            legend[f"{one}:{other}"] = time, "mark"
+    return legend | {frame.names.join(own, " "): (name, "strong") for name, own in regions.items()}

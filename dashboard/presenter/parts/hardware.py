@@ -1,0 +1,33 @@
+"""The line that names the limit of emulated hardware, and the bar of a device."""
+
+from __future__ import annotations
+
+from cluster.view.device_watch import FULL
+from cluster.view.frames import ClusterFrame
+from cluster.view.hardware import HOSTS_FIGURES, limit_phrases
+from cluster.view.signs import UNKNOWN
+from dashboard.presenter.parts.bars import meter
+from dashboard.presenter.text import Row, Span, fit, width_of
+
+
+def limit_rows(frame: ClusterFrame, width: int) -> tuple[Row, ...]:
+    """Return one row; none without emulated hardware."""
+    if frame.emulation is None:
+        return ()
+    cause, *others = limit_phrases(frame)
+    spans: list[Span] = [(f"  {cause}", "strong" if frame.emulation.full else "text")]
+    if frame.emulation.host_problem:
+        spans = [(f"  {cause if len(cause) + 2 <= width else HOSTS_FIGURES}", "warn")]
+    for phrase in others:
+        if width_of(spans) + len(phrase) + 3 <= width:
+            spans.append((f" · {phrase}", "dim"))
+    return (fit(spans, width),)
+
+
+def device_spans(percent: float | None, width: int) -> list[Span]:
+    """Return a bar that the device's limit would fill, and its number, in exactly `width`."""
+    if percent is None:
+        return [(UNKNOWN.rjust(width), "dim")]
+    is_full = percent >= 100 * FULL
+    bar = meter(percent / 100, width - 6, "warn" if is_full else "bar")
+    return [("  ", "text"), *bar, (f"{percent:4.0f}", "warn" if is_full else "text")]
