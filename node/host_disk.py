@@ -1,6 +1,6 @@
 """The disk of a host: the faults of `node.faults`, for the own files of its program too. Both hosts use it.
 
-Theory of operation. In power-loss mode, the program runs under the watcher of `node.disk`, which asks the same
+Theory of operation. In power-loss mode or on an emulated disk, the program runs under the watcher of `node.disk`, which asks the same
 `FaultBoard` as the service `wal`. Otherwise the watcher's code is not even loaded. For a power cut, the host only
 chooses the moment and ends itself. The journal outlives it, and a thread of the supervisor then undoes what was not
 synced, so a cut works in the same way on a node that is frozen or too busy to answer.
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 def wants_watching(config: NodeConfig) -> bool:
     """Tell whether the own files of a node shall be watched."""
-    return bool(config.entry_options.get(WATCH, config.power_loss))
+    return bool(config.entry_options.get(WATCH, config.power_loss or config.hardware.has_disks))
 
 
 def forget_unsynced(node_dir: Path) -> None:
@@ -96,9 +96,10 @@ class HostDisk:
     def excuse(self) -> str:
         """Return how the watcher may have caused the end of the program; empty if it cannot have."""
         call = "" if self._watched is None else self._watched.figures().refused_call
+        causes = "the emulated disk, " if self.faults.emulated.is_on else ""
         return call and (
             f"it may need {call}, which raftdeck refuses while it watches the files; let the program use ordinary"
-            " writes, or leave out power-loss mode and the disk faults"
+            f" writes, or leave out {causes}power-loss mode and the disk faults"
         )
 
     def apply(self, args: Mapping[str, Any], log: Log | None = None) -> dict[str, Any]:

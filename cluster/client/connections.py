@@ -84,10 +84,11 @@ def check_endpoints(endpoints: Endpoints) -> None:
         )
 
 
-def _allowance_ns(hardware: Hardware, nodes: int, size: int) -> int:
-    """Return the time of a trip to the leader and one to its followers, with a copy of `size` bytes for each node."""
+def hardware_allowance_ns(hardware: Hardware, nodes: int, size: int) -> int:
+    """Return the time of a trip to the leader and one to its followers, with a durable copy of `size` bytes for each node."""
     rates = [x for c in hardware.cards.values() for x in (c.out_bytes_per_s, c.in_bytes_per_s) if x]
     copies_ns = nodes * size * 1_000_000_000 // min(rates) if rates else 0
+    copies_ns += max((x.busy_ns(size) + 2 * x.sync_ns for x in hardware.disks.values()), default=0)
     return 2 * max(hardware.round_trips.values(), default=0) + copies_ns
 
 
@@ -183,7 +184,9 @@ class Connections:
         if self._run_dir is None or not (members := [*map(NodeId, nodes_of(self._run_dir))]):
             return None  # the cluster may be down, and come back
         hardware = read_network(self._run_dir)
-        self.allowance_ns = partial(_allowance_ns, hardware, len(members)) if hardware else None
+        self.allowance_ns = (
+            partial(hardware_allowance_ns, hardware, len(members)) if hardware else None
+        )
         gone = self.sockets.keys() - members
         for node in gone:
             self._disconnect(node)

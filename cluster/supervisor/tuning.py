@@ -386,7 +386,7 @@ class Tuning:
         self._tell_unmetered()
 
     def _tell_unmetered(self) -> None:
-        before, self._unmetered = self._unmetered, unmetered(self._operations.spec)
+        before, self._unmetered = self._unmetered, unmetered(self._operations.spec, self._first)
         if self._unmetered not in ("", before):
             self._operations.events.add("doubt", self._unmetered, cause="system")
 

@@ -6,16 +6,15 @@ import sys
 
 from cluster.spec import ClusterSpec
 from node.config import DISK_ENGINES
-from node.fault_fields import WATCH
 
 
-def unmetered(spec: ClusterSpec) -> str:
-    """Return a warning for a cluster with these settings; "" if there is none."""
-    what = _unseen(spec) if spec.hardware.has_disks else ""
+def unmetered(spec: ClusterSpec, first: ClusterSpec) -> str:
+    """Return a warning for a cluster that has begun with the settings `first`; "" if there is none."""
+    what = _unseen(spec, first) if spec.hardware.has_disks else ""
     return what and f"the emulated disk does not slow down {what}"
 
 
-def _unseen(spec: ClusterSpec) -> str:
+def _unseen(spec: ClusterSpec, first: ClusterSpec) -> str:
     if not spec.kind.has_own_files:
         if spec.engine in ("lmdb", "badger") and sys.platform != "linux":
             return f"the engine {spec.engine}, whose writes this system does not count"
@@ -24,6 +23,6 @@ def _unseen(spec: ClusterSpec) -> str:
 
     if reason := refusal():
         return f"the program's own files, which cannot be watched: {reason}"
-    if not spec.entry_options.get(WATCH, spec.power_loss):
-        return "the program's own files, which are not watched; turn on --power-loss"
+    if not (spec.power_loss or first.hardware.has_disks):
+        return "the own files of a program that has started without it; restart the nodes"
     return "the program's reads, its stores into mapped files, or files outside its directory"

@@ -24,6 +24,7 @@ from dashboard.cli.inject.sweep import confirmed, run_sweep, stop_sweep
 from dashboard.cli.measure.options import file_option
 from node.config import Timers
 from node.hardware.notation import SETTINGS
+from wal.common.system.clock import time_ns
 
 # The prefix keeps the settings file, which has defaults for `up`, from turning knobs of the same name.
 _knob_options = all_of(
@@ -100,6 +101,7 @@ def _turn(
         unsafe = unsafe or confirmed(KNOBS[name].warning(value))
     if ":" in (regions := changes.get("regions", "")) and "=" not in regions:
         check_size(regions, changes.get("nodes") or found.tune().nodes)
+    began_ms = time_ns() // 1_000_000
     try:
         knobs = found.tune(unsafe=unsafe, restart=restart, **changes)
     except KeyboardInterrupt:
@@ -132,6 +134,9 @@ def _turn(
         )
     if frame.kind.runs_raft and (warning := timer_warning(timers_of(knobs), hardware)):
         note(f"warning: {warning}")
+    for event in frame.events:
+        if event.kind == "doubt" and event.unix_ms >= began_ms:
+            note(f"warning: {event.text}")
     in_force = (
         knobs if changes else frame.knobs or knobs
     )  # the frame also knows of nodes that do not sync yet
