@@ -10,8 +10,11 @@ from typing import Final
 
 from cluster.chaos.scenario import Scenario, ScenarioCluster, Step
 from cluster.faults.actions import ACTIONS
+from cluster.knobs.placement import pinned
+from cluster.sim.world.machines import Machines
 from cluster.sim.world.plan import Plan
 from cluster.sim.world.schedule import LIVES, FaultKind, ScheduledFault
+from node.hardware.notation import texts_of
 from wal.common.quantities import MS, SECOND
 
 _REPLACED: Final = (
@@ -27,9 +30,18 @@ def scenario_of(plan: Plan) -> Scenario:
         f"The faults of the simulator's seed {plan.seed}.",
         name="schedule",
         seconds=max([plan.safety_ns / SECOND, *(step.at for step in steps)]) + 1,
-        cluster=ScenarioCluster(plan.nodes, groups=plan.groups, election_ms=plan.election_ms_min),
+        cluster=ScenarioCluster(
+            plan.nodes, groups=plan.groups, election_ms=plan.election_ms_min
+        ).on_hardware(_first_hardware(plan)),
         step=steps,
     ).noting(_REPLACED, *_omissions(plan, steps))
+
+
+def _first_hardware(plan: Plan) -> dict[str, str]:
+    """A plan's regions need not count its nodes, so each node is placed by its name."""
+    first = next((x for x in plan.machines if not x.at_ns), Machines())
+    places = {node: first.hardware.region(node) for node in plan.node_ids}
+    return {**texts_of(first), "regions": pinned(",".join(first.hardware.regions), places)}
 
 
 def _omissions(plan: Plan, steps: Sequence[Step]) -> Iterator[str]:
@@ -37,6 +49,8 @@ def _omissions(plan: Plan, steps: Sequence[Step]) -> Iterator[str]:
         yield f"left out: {len(plan.policy_changes)} changes of the sync policy"
     if plan.timer_changes:
         yield f"left out: {len(plan.timer_changes)} changes of single nodes' timers"
+    if changes := sum(x.at_ns > 0 for x in plan.machines):
+        yield f"left out: {changes} changes of the hardware"
     if plan.sync_turns:
         yield f"left out: {len(plan.sync_turns)} changes of the knob sync, so syncs stay on"
     if plan.rings == "neighbours" and any(x.kind is FaultKind.RING for x in plan.faults):

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
+from cluster.knobs.nodes import with_policy, with_texts
 from cluster.recording.schema import RunHeader
 from cluster.recording.writer import Recorder
 from cluster.sim.campaigns.campaign import SeedFailure, outcome_of
@@ -22,13 +23,16 @@ from cluster.sim.world.node import CLUSTER_ID, SimNode
 from cluster.sim.world.noting import NotingWorld
 from cluster.sim.world.plan import Plan
 from cluster.sim.world.schedule import ScheduledFault
+from cluster.sim.world.world import World
 from cluster.view.ballots import EventFilter
 from cluster.view.elections import who_elected
 from cluster.view.events import Cause, Event
 from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.knobs import Knobs
 from cluster.view.messages import MessageRecord, merged
 from cluster.view.nodes import NodeFrame, ProcessTruth
 from cluster.view.rates import HISTORY_MAX, Seen, parting_rates, rates_of, remember
+from node.hardware.notation import texts_of
 from node.raft.messages import Message
 from node.raft.types import GroupId, NodeId, Role
 from node.status.metrics import NodeSnapshot
@@ -162,10 +166,17 @@ class RecordedWorld(NotingWorld):
                 for node in self.nodes.values()
             ),
             events=tuple(tale.events[-64:]),
+            knobs=knobs_of(self) if self.plan.machines else None,
         )
         messages, tale.messages_to = self.messages.since(tale.messages_to, None)
         write_frame(tale.recorder, frame, tale.events[tale.recorded :], messages)
         tale.recorded = len(tale.events)
+
+
+def knobs_of(world: World) -> Knobs:
+    """Return the first timers and policy of a world, with its present hardware."""
+    knobs = Knobs(nodes=len(world.operator.wish), **world.plan.timers._asdict())
+    return with_texts(with_policy(knobs, world.plan.policy), texts_of(world.machines))
 
 
 def frame_of_node(node: SimNode, life: Life, at_ns: int) -> NodeFrame:
@@ -199,6 +210,7 @@ def frame_of_node(node: SimNode, life: Life, at_ns: int) -> NodeFrame:
         wal=wal_snapshot(node.store),
         links=links(node.multi.pulse, now),
         writes=writes_snapshot(node.multi.meter),
+        hardware=node.hardware_use(),
     )
     remember(life.history, Seen(at_ns / 1e9, snapshot))
     return NodeFrame(node.node, truth, snapshot, 0, rates_of(life.history))

@@ -28,15 +28,25 @@ from cluster.check.formats.exports import export_history
 from cluster.check.verdict import Finding, Verdict
 from cluster.faults.fault import ActiveFault
 from cluster.faults.rounds import churn, storm
-from cluster.knobs.nodes import changed, check_vote_delay, leavers, policy_of, with_policy
+from cluster.knobs.hardware import check_named_nodes, with_selected
+from cluster.knobs.nodes import (
+    changed,
+    check_vote_delay,
+    leavers,
+    policy_of,
+    with_texts,
+)
 from cluster.knobs.pace import PATIENT_S, final_tempo
+from cluster.knobs.placement import pinned, places_of_new, seated
 from cluster.knobs.table import KNOBS, Changes, describe_change
-from cluster.knobs.timers import timers_of
+from cluster.knobs.timers import fitting_timers, timers_of
 from cluster.sim.campaigns.campaign import SeedFailure, outcome_of
 from cluster.sim.campaigns.history import history_of
 from cluster.sim.checks.oracle import Op
-from cluster.sim.record import Life, frame_of_node
+from cluster.sim.record import Life, frame_of_node, knobs_of
+from cluster.sim.world.driver import DiskTimes
 from cluster.sim.world.heap import EventHeap
+from cluster.sim.world.machines import Machines
 from cluster.sim.world.network import Deliver, LinkProfile, Network
 from cluster.sim.world.node import CLUSTER_ID, SimNode
 from cluster.sim.world.noting import NotingWorld
@@ -44,13 +54,16 @@ from cluster.sim.world.plan import Plan, draw_plan
 from cluster.sim.world.schedule import FaultKind, ScheduledFault
 from cluster.sim.world.world import World
 from cluster.system.exits import CommandError, OperationFailedError, UsageError
+from cluster.system.kinds.protocol import OF_HARDWARE
 from cluster.view.ballots import EventFilter
 from cluster.view.events import Event
 from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import TUNED, Knobs
 from cluster.view.messages import MessageRecord
+from cluster.view.selectors import select
 from node.config import Tempo
 from node.fault_rules import FaultRules, Transit
+from node.hardware.notation import texts_of
 from node.lanes.codec import decode_peer_frame
 from node.lanes.faulty import with_flipped_bit
 from node.raft.types import FOREVER, Buffer, NodeId
@@ -67,6 +80,7 @@ _FOLLOWED: Final = {
         "election_ms",
         "election_ms_min",
         "election_ms_max",
+        *OF_HARDWARE,
     ),
     "invariants": ("elections_max", "gap_s_max"),
 }
@@ -130,11 +144,14 @@ def _refusal(changes: Changes) -> str:
 
 def _plan_of(scenario: Scenario, seed: int) -> Plan:
     """Return the plan of the seed, with the scenario's cluster, and without faults of its own."""
-    shape = scenario.cluster
+    shape, plan = scenario.cluster.on_hardware({}), draw_plan(seed)
+    timers, machines = shape.timers, Machines(0, **texts_of(shape))
+    if hardware := machines.hardware:
+        plan = replace(plan, machines=(machines,), disk=DiskTimes())
+        timers = fitting_timers(hardware) if timers == timers_of(Knobs()) else timers
     return replace(
-        draw_plan(seed), profile="", faults=(), links=LinkProfile(in_order=True), codec=True,
-        nodes=shape.nodes, groups=shape.groups, heartbeat_ms=shape.timers.heartbeat_ms,
-        election_ms_min=shape.timers.election_ms_min, election_ms_max=shape.timers.election_ms_max,
+        plan, profile="", faults=(), links=LinkProfile(in_order=True), codec=True,
+        nodes=shape.nodes, groups=shape.groups, **timers._asdict(),
         clients=4, keys=8, operations=FOREVER, operations_min=0, pace_ns=8 * SECOND // RATE,
         reads=("linearizable",), compaction=CompactionPolicy(20_000, 4_000), virtual_ns_min=0,
         leases=False,
@@ -291,7 +308,7 @@ class _SimulatedSystem(SteppedSystem):
         self._network = network
         self._world = world
         self._numbers = count()
-        self._knobs = with_policy(Knobs(**world.plan.timers._asdict()), world.plan.policy)
+        self._knobs = knobs_of(world)
         self._timers = world.plan.timers
         self._tempo: Tempo | None = None
 
@@ -301,17 +318,29 @@ class _SimulatedSystem(SteppedSystem):
     def frame(self) -> ClusterFrame:
         now, groups = self.now_ns(), self._world.plan.groups
         nodes = tuple(frame_of_node(node, Life(), now) for node in self._world.present())
+        knobs = self._in_force() if self._world.machines.hardware else None
         return ClusterFrame(
-            0, now // MS, CLUSTER_ID.hex(), "simulated", 0, groups, nodes, faults=self.standing()
-        )
+            0, now // MS, CLUSTER_ID.hex(), "simulated", 0, groups, nodes, faults=self.standing(),
+            knobs=knobs,
+        )  # fmt: skip
+
+    def _in_force(self) -> Knobs:
+        knobs = replace(self._knobs, nodes=len(self._world.operator.wish))
+        return with_texts(knobs, texts_of(self._world.machines))
 
     def tune(self, *, unsafe: bool = False, restart: bool = False, **changes: Any) -> None:
         if why := _refusal(changes):
             raise UsageError(why)
         plan, wish = self._world.plan, self._world.operator.wish
-        before = replace(self._knobs, nodes=len(wish))
+        before = self._in_force()
+        changes = with_selected(changes, lambda text: select(text, self.frame()).nodes)
         knobs = changed(before, changes, plan.policy)
         check_vote_delay(knobs, knobs.election_ms_min)
+        if (texts := texts_of(knobs)) != texts_of(before):
+            check_named_nodes(texts, max(self._world.nodes))
+            if knobs.regions != before.regions:
+                texts["regions"] = seated(knobs.regions, wish)
+            self._world.use_machines(Machines(self.now_ns(), **texts))
         if (nodes := knobs.nodes) != len(wish):
             self._change(max(0, nodes - len(wish)), leavers(self.frame(), wish, nodes))
         if text := describe_change(before, knobs):
@@ -473,7 +502,13 @@ class _SimulatedSystem(SteppedSystem):
                 "the change would leave too many nodes or too few good disks"
             )
         self._share_policy()
-        return [node for node in operator.wish if node not in before]
+        new: list[int] = [node for node in operator.wish if node not in before]
+        if (machines := self._world.machines).regions:
+            hardware, staying = machines.hardware, [x for x in before if x not in leaving]
+            places = {int(node): hardware.region(node) for node in before}
+            places |= places_of_new(hardware, new, staying, leaving)
+            self._world.use_machines(replace(machines, regions=pinned(machines.regions, places)))
+        return new
 
     def _until_settled(self, _: str = "") -> Iterator[None]:
         while not self._world.operator.settled:

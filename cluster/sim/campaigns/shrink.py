@@ -136,6 +136,7 @@ def _faults(search: Search[Plan]) -> None:
         return search.tries(replace(search.plan, faults=tuple(faults)))
 
     minimal(search.plan.faults, fails)
+    minimal(search.plan.machines, lambda x: search.tries(replace(search.plan, machines=tuple(x))))
 
 
 def _operations(search: Search[Plan]) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from cluster.client.core import ClientCore, group_of
@@ -68,6 +68,10 @@ class Caller(ABC):
         self._core = ClientCore(CLUSTER_ID, nodes, plan.groups, config, first=number, nonce=nonce)
         self._open: dict[Ticket, Op] = {}
         self._timer_at: int | None = None
+
+    def allow(self, allowance_ns: Callable[[int], int]) -> None:
+        """Wait longer before a retry, as a real client does on emulated hardware."""
+        self._core.allow(allowance_ns)
 
     @property
     def done(self) -> bool:

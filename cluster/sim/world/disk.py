@@ -71,6 +71,8 @@ class SimDisk(MemoryDisk):
         """Whether files refuse to grow (ENOSPC)."""
         self.tight = False
         """Whether little space is free. The node then keeps less for later, and the disk may fill up."""
+        self.has_slow_zeros = False
+        """As that of `wal.faults.filesystem.FaultFilesystem`."""
         self.failing_syncs = 0
         """How many of the next syncs fail with EIO. The pages that they covered are dropped."""
         self.failing_writes = 0

@@ -29,6 +29,7 @@ from node.dlog.messages import Describe, EndEpoch, Failed, Inspect, PartitionRep
 from node.dlog.records import Head, Record
 from node.dlog.refusals import Problem
 from node.dlog.service import Dlog
+from node.hardware.machines import Hardware
 from node.kv import commands
 from node.lanes.client_wire import DlogRequest, encode_dlog_request
 from node.raft.messages import Message
@@ -75,6 +76,7 @@ class LogUsers:
         self.history = LogHistory(compacted=log.compact)
         self._loop = Loop(self._send)
         self._transactions: Transactions | None = None
+        self._hardware = Hardware()
         self._read_pause_ns = 300 * MS
         self._timer_at = FOREVER
         self._healed: Later[None] = Later()
@@ -94,6 +96,10 @@ class LogUsers:
         assert isinstance(reply, messages.Reply)
         self._loop.receive(node, number, reply)
         self._run()
+
+    def follow(self, hardware: Hardware, allowance_ns: Callable[[int], int]) -> None:
+        """Take new hardware, and wait as long as a real client does on it."""
+        self._hardware, self._loop.allowance_ns = hardware, allowance_ns
 
     def node_lost(self, node: int) -> None:
         """Note a broken connection."""
@@ -116,9 +122,14 @@ class LogUsers:
         members = tuple(node.node for node in self._world.members())
         copies = min(self._log.replication.n, len(members))
 
+        def are_enough(holders: set[int]) -> bool:
+            """No region may have all copies, if that can be avoided."""
+            used, known = (set(map(self._hardware.region, x)) for x in (holders, members))
+            return len(holders) >= copies and len(used) >= min(2, copies, len(known))
+
         def is_repaired(head: Head) -> bool:
             owners = set(with_substitutes(head.copyset, members))
-            return self._has_copies(head, lambda x: owners <= x and len(x & set(members)) >= copies)
+            return self._has_copies(head, lambda x: owners <= x and are_enough(x & set(members)))
 
         self._last_heads = [head for head in self._last_heads if not is_repaired(head)]
         return [f"{head} is not repaired" for head in self._last_heads[:1]]

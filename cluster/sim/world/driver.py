@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
+from cluster.sim.world.devices import HeapDisk
 from cluster.sim.world.heap import EventHeap
 from node.storage.snapshots import Done
 from wal import AppendHandle, Job, JobRunner, SegmentIO
@@ -73,6 +74,7 @@ class HeapOperations:
         self._times = times
         self._stream = stream
         self._queue: deque[tuple[Operation | None, Done | None]] = deque()
+        self.disk: HeapDisk | None = None
         self._failure: OSError | None = None
         self._busy = False
         self._paused = False
@@ -109,7 +111,10 @@ class HeapOperations:
             if isinstance(self._queue[0][0], _SYNCS):
                 times = self._times
                 delay += times.sync_min + self._stream.below(times.sync_spread) + times.slow
-            self._heap.after(delay, self._perform)
+            if self.disk is not None and self.disk.is_on:
+                self._heap.after(delay, self.disk.after, self._io, self._queue[0][0], self._perform)
+            else:
+                self._heap.after(delay, self._perform)
 
     def _perform(self) -> None:
         self._busy = False
@@ -152,6 +157,9 @@ class HeapDriver:
         self._observer = observer
         self.has_unsynced = False
         """Whether a job has completed without a sync, and none has followed."""
+        self.disk: HeapDisk | None = None
+        self._has_waited = False
+        """Whether `disk` has had its time for the next operation."""
         self._job: Job | None = None
         self._place = 0
         self._began = 0
@@ -224,6 +232,11 @@ class HeapDriver:
                     self._heap.after(wake_at_ns - self._heap.now, self._wake)
                 return
         operations = self._job.operations
+        if self.disk is not None and self.disk.is_on and not self._has_waited:
+            self._has_waited = True
+            self.disk.after(self._runner.io, operations[self._place], self._perform)
+            return
+        self._has_waited = False
         try:
             self._runner.io.perform(operations[self._place])
         except OSError as error:

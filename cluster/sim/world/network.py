@@ -10,14 +10,18 @@ definite only because a request arrives at most once, and ZeroMQ guarantees that
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
+from functools import partial
 
+from cluster.sim.world.devices import HeapCards
 from cluster.sim.world.heap import EventHeap
 from node.lanes.faulty import with_flipped_bit
 from node.lanes.paced import HEADER_BYTES
 from node.lanes.pacer import Flow, Pacer, Piece
 from node.raft.messages import Bulk, Message, SnapshotPart
+from wal.common.devices import Device
 from wal.common.quantities import SECOND
 from wal.faults.draws import Stream
 
@@ -96,8 +100,9 @@ class Network:
         self._deliver = deliver
         self._links: dict[tuple[int, int], Link] = {}
         self._generation = 0
-        self._free_at: dict[_Wire, int] = {}
-        """When a narrow link has sent its queue."""
+        self.cards: HeapCards | None = None
+        """From the first emulated network on. The faults of links come on top."""
+        self._narrow = defaultdict[_Wire, Device](Device)
         self._pacers: dict[_Wire, Pacer[Callable[[], None]]] = {}
 
     def link(self, source: int, target: int) -> Link:
@@ -157,7 +162,7 @@ class Network:
             self._schedule(link, frame, link.stream.bits() >> 10, bulk)
 
     def send_narrow(self, message: Message, frame: object, size: int) -> None:
-        """Send the frame of a message when its `size` bytes have passed the link. Bulk frames are paced."""
+        """Send the frame of a message when its `size` bytes have passed the link and the cards. Bulk frames are paced."""
         now, generation, is_bulk = self._heap.now, self._generation, isinstance(message, Bulk)
         wire = self._wire(message.sender, message.to, type(message))
 
@@ -165,13 +170,13 @@ class Network:
             if generation == self._generation:
                 self.send(message.sender, message.to, frame, is_bulk)
 
-        if not self._rate(wire):
+        if not self._rate(wire) and self.cards is None:
             leave()
             return
         if is_bulk and not (pacer := self._pacer(wire)).lets_pass(size, now):
             has_room = pacer.add(message, leave, size, now)
-        elif has_room := self._free_at.get(wire, 0) < now + _QUEUE_NS:
-            self._heap.at(self._occupy(wire, size), leave)
+        elif has_room := self._narrow[wire].free_ns < now + _QUEUE_NS:
+            self._pass(wire, "bulk" if is_bulk else "control", size, leave)
         if not has_room:
             self.sent += 1
             self._drop(frame, "the queue of the narrow link is full")
@@ -187,6 +192,8 @@ class Network:
     def disconnect(self, node: int) -> None:
         """Lose the frames that wait for a narrow link to or from a process that has ended."""
         self._pacers = {wire: x for wire, x in self._pacers.items() if node not in wire[:2]}
+        if self.cards is not None:
+            self.cards.clear(node)
 
     def _wire(self, source: int, target: int, kind: type[Message]) -> _Wire:
         return source, target, kind is SnapshotPart and self._profile.snapshot_rate > 0
@@ -196,19 +203,34 @@ class Network:
 
     def _occupy(self, wire: _Wire, size: int) -> int:
         """Return when `size` further bytes have passed."""
-        begin, rate = max(self._heap.now, self._free_at.get(wire, 0)), self._rate(wire)
-        self._free_at[wire] = begin + (size * SECOND // rate if rate else 0)
-        return self._free_at[wire]
+        return self._narrow[wire].carry(self._heap.now, size, self._rate(wire))
+
+    def _pass(self, wire: _Wire, lane: str, size: int, then: Callable[[], None]) -> None:
+        if self.cards is not None:
+            then = partial(self.cards.carry, wire[0], wire[1], lane, size, then)
+        self._heap.at(self._occupy(wire, size), then)
 
     def _pacer(self, wire: _Wire) -> Pacer[Callable[[], None]]:
         """Pieces and receipts are never lost, as in a connection. Faults strike the joined frame."""
         if wire in self._pacers:
             return self._pacers[wire]
 
+        def answer(cards: HeapCards, piece: Piece[Callable[[], None]]) -> None:
+            if piece.content is not None and piece.end == piece.size:
+                piece.content()
+            cards.carry(
+                wire[1], wire[0], "control", HEADER_BYTES,
+                lambda: pacer.confirm(piece.number, self._heap.now),
+            )  # fmt: skip
+
         def send(piece: Piece[Callable[[], None]]) -> bool:
             if self._pacers.get(wire) is not pacer or self.link(*wire[:2]).cuts:
                 return False
-            at = self._occupy(wire, HEADER_BYTES + piece.end - piece.start)
+            size = HEADER_BYTES + piece.end - piece.start
+            if self.cards is not None:
+                self._pass(wire, "bulk", size, partial(answer, self.cards, piece))
+                return True
+            at = self._occupy(wire, size)
             if piece.content is not None and piece.end == piece.size:
                 self._heap.at(at, piece.content)
             at += 2 * self._profile.delay_min
@@ -239,6 +261,11 @@ class Network:
                 arrival = link.last_arrival[bulk]
             else:
                 link.last_arrival[bulk] = arrival
+        if self.cards is not None and min(link.source, link.target) < 0:
+            assert isinstance(frame, list)
+            size, then = sum(map(len, frame)), partial(self._arrive, self._generation, link, frame)
+            self._heap.at(arrival, self.cards.carry, link.source, link.target, "client", size, then)
+            return
         self._heap.at(arrival, self._arrive, self._generation, link, frame)
 
     def _arrive(self, generation: int, link: Link, frame: object) -> None:

@@ -16,6 +16,7 @@ from typing import Protocol, cast
 
 from cluster.sim.checks.exposure import Period
 from cluster.sim.world.clock import SimClock
+from cluster.sim.world.devices import HeapDisk
 from cluster.sim.world.disk import SimDisk
 from cluster.sim.world.driver import HeapDriver, HeapOperations, StorageObserver, Unwatched
 from cluster.sim.world.heap import EventHeap
@@ -25,9 +26,11 @@ from node import identity
 from node.assembly import Member, Ports, assemble
 from node.config import NodeConfig, Tempo, Timers
 from node.dlog.directory import DLOG_DIRECTORY
-from node.dlog.service import DlogPorts
+from node.dlog.service import Dlog, DlogPorts
 from node.dlog.storage import Storage
 from node.exits import StartError
+from node.hardware.machines import Hardware
+from node.hardware.use import HardwareUse
 from node.identity import IDENTITY_FILE, Identity, encode_identity
 from node.kv.machine import KeyValueMachine
 from node.kv.outcomes import Outcome, Outcomes
@@ -210,6 +213,8 @@ class SimNode:
         self.times = replace(world.plan.disk)
         self.times.sync_min += world.plan.sync_delay_ns
         self.policy = world.plan.policy
+        self._hardware = Hardware()
+        self._emulated = HeapDisk(world.heap, writes_zeros=self.policy.prepare == "zero_fill")
         self.tempo: Tempo | None = None
         """What the knob `slow` has set. The network delays the messages."""
         self.timers, self.rules = world.plan.timers, Rules()
@@ -309,6 +314,7 @@ class SimNode:
                 self.disk, LOG_DIRECTORY, LogIdentity(CLUSTER_ID, self.node), options
             )
             self._store = WalStore(log, found, self._wake)
+            self._store.emulated = self._emulated
             self._multi = self._assembled(found)
         except PowerCut:
             self._forget()
@@ -364,7 +370,7 @@ class SimNode:
             multi.start_group(number)
         multi.begin_groups(list(multi.groups), self._world.last_voters(), self.clock.now_ns())
         multi.limit_batches(self.policy.writes_per_sync)
-        multi.expect_syncs(self.policy, plan.sync_delay_ns)
+        self._use_hardware(multi)
         self._use_tempo(multi)
         if self.policy.commit == "buffered" and found.number and not found.sealed:
             for group in multi.groups.values():
@@ -386,6 +392,27 @@ class SimNode:
                     log.change_policy(policy)
             self.multi.limit_batches(policy.writes_per_sync)
             self._wake()
+
+    def change_hardware(self, hardware: Hardware) -> None:
+        """Use another disk and other regions, now and after a restart. The network has the card."""
+        self._hardware, disk = hardware, hardware.disk(self.node)
+        self._emulated.change(disk)
+        self.disk.has_slow_zeros = disk.is_limited
+        if self.up:
+            self._use_hardware(self.multi)
+            self._wake()
+
+    def _use_hardware(self, multi: MultiRaft) -> None:
+        disk = self._emulated.model.disk
+        multi.expect_syncs(self.policy, self._world.plan.sync_delay_ns, disk=disk)
+        if isinstance(multi.service, Dlog):
+            multi.service.use_regions(self._hardware)
+
+    def hardware_use(self) -> HardwareUse | None:
+        """Return `NodeSnapshot.hardware`."""
+        disk, cards = self._emulated, self._world.network.cards
+        use = HardwareUse(disk.model.use(self._heap.now)) if disk.is_on else None
+        return cards.of(self.node).added_to(use) if cards and self._hardware.has_network else use
 
     def change_tempo(self, tempo: Tempo) -> None:
         """Change the timers of this life, and of later ones (`node.tempo`)."""
@@ -424,6 +451,9 @@ class SimNode:
             return self._tuner.tune({"wal": asdict(self.policy)})
         except AdminError:  # a log has failed, so the node ends in its next turn
             return False
+        finally:
+            if self._hardware:  # the tuner does not know it
+                self._use_hardware(self.multi)
 
     def _open_records(self) -> DlogPorts:
         options = self._options(Unwatched(self.wrote))
@@ -436,6 +466,7 @@ class SimNode:
         self.disk.mkdirs(SNAPSHOT_DIRECTORY)
         io = SegmentIO(self.disk, SNAPSHOT_DIRECTORY)
         self._operations = HeapOperations(io, self._heap, self.times, self._stream)
+        self._operations.disk = self._emulated
         owner = LogIdentity(CLUSTER_ID, self.node)
         return SnapshotStore(
             self.disk,
@@ -545,7 +576,11 @@ class SimNode:
             frame = self._encoded(message) if codec else (self._sender, [message])
             if world.holds(message, frame):
                 continue
-            if links.rate or (links.snapshot_rate and type(message) is SnapshotPart):
+            if (
+                network.cards
+                or links.rate
+                or (links.snapshot_rate and type(message) is SnapshotPart)
+            ):
                 network.send_narrow(message, frame, sum(map(len, self._encoded(message))))
             else:
                 network.send(self.node, message.to, frame, isinstance(message, Bulk))
@@ -675,6 +710,7 @@ class SimNode:
         driver = HeapDriver(
             runner, done, heap=self._heap, times=self.times, stream=self._stream, observer=observer
         )
+        driver.disk = self._emulated
         self._drivers.append(driver)
         return driver
 

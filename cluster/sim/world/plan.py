@@ -6,7 +6,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import Literal, get_args
 
+from cluster.knobs.timers import fitting_timers
 from cluster.sim.world.driver import DiskTimes
+from cluster.sim.world.machines import Machines, draw_machines
 from cluster.sim.world.network import LinkProfile
 from cluster.sim.world.policies import PolicyChange, SyncTurn, draw_policy_changes
 from cluster.sim.world.schedule import (
@@ -44,6 +46,7 @@ Profile = Literal[
     "policies",
     "syncs",
     "timers",
+    "hardware",
 ]
 DEFAULT_PROFILE: Profile = "lite"
 PROFILES: tuple[Profile, ...] = get_args(Profile)
@@ -53,7 +56,8 @@ distributed log, instead of clients of the map. transactions: the same in transa
 settings: a log whose settings and members change while group 0 lags. failover: three nodes that lose
 one leader after the other. policies: swarm or dlog, while the nodes change their sync policies.
 syncs: swarm or dlog, while syncs are switched off and on, members change and the power fails.
-timers: three nodes serve lease reads and lose their leader, while each changes its timers."""
+timers: three nodes serve lease reads and lose their leader, while each changes its timers.
+hardware: one of the others on emulated disks, cards and regions, which may change."""
 
 
 _SEGMENT_BYTES = 64 << 10
@@ -146,6 +150,8 @@ class Plan:
     rings: Rings = field(default="neighbours", kw_only=True)
     timer_changes: tuple[TimerChange, ...] = field(default=(), kw_only=True)
     """The first timers return when everything heals."""
+    machines: tuple[Machines, ...] = field(default=(), kw_only=True)
+    """`links` and `disk` add to their times."""
 
     @property
     def timers(self) -> Timers:
@@ -411,6 +417,25 @@ def _draw_timers(seed: int) -> Plan:
     )  # fmt: skip
 
 
+def _draw_hardware(seed: int) -> Plan:
+    """If the hardware needs longer timers, the faults and the clients slow down as much."""
+    bases: tuple[Profile, ...] = ("swarm", "swarm", "failover", "dlog", "dlog", "settings", "transactions")  # fmt: skip
+    plan = _DRAWN[Stream(seed, "base").pick(bases)](seed)
+    drawn = draw_machines(seed, plan.safety_ns)
+    fitting = (fitting_timers(machines.hardware) for machines in drawn)
+    timers = max(plan.timers, *fitting, key=lambda each: each.election_ms_min)
+
+    def slowed(ns: int) -> int:
+        return ns * timers.election_ms_min // plan.election_ms_min
+
+    faults = (replace(x, at_ns=slowed(x.at_ns), duration_ns=slowed(x.duration_ns)) for x in plan.faults)  # fmt: skip
+    return replace(
+        plan, **timers._asdict(), machines=tuple(replace(x, at_ns=slowed(x.at_ns)) for x in drawn),
+        faults=tuple(faults), safety_ns=slowed(plan.safety_ns), liveness_ns=slowed(plan.liveness_ns),
+        pace_ns=slowed(plan.pace_ns), disk=DiskTimes(), profile="hardware",
+    )  # fmt: skip
+
+
 _SLOW_SYNCS_PERMILLE = 40
 _SCRIPTED_PERMILLE = 200
 _Unnumbered = tuple[int, FaultKind, str, int, int]
@@ -528,6 +553,7 @@ _DRAWN: dict[Profile, Callable[[int], Plan]] = {
     "policies": _draw_policies,
     "syncs": _draw_syncs,
     "timers": _draw_timers,
+    "hardware": _draw_hardware,
     "dlog": _draw_dlog,
     "settings": _draw_settings,
     "transactions": lambda seed: replace(

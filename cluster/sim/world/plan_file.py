@@ -20,6 +20,7 @@ from cluster.system.documents import prepared
 from cluster.system.text import TextError, parse_json
 from node.config import TIMER_MS_MAX, Timers
 from node.formats import NewerFormatError, check_format
+from node.hardware.notation import read_hardware, texts_of
 from wal.policy import fixed_changes, policy_of_text
 
 SCHEMA: Final = "raftdeck.schedule/1"
@@ -65,6 +66,7 @@ def decode_as(kind: type[_Plan], text: str) -> _Plan:
     if isinstance(plan, Plan):
         _check_values(plan)
         _check_policy_changes(plan)
+        _check_machines(plan)
     return plan
 
 
@@ -122,6 +124,16 @@ def _check_policy_changes(plan: Plan) -> None:
             raise ScheduleError(f"{place}: a running log cannot change {', '.join(fixed)}")
         if change.at_ns < 0 or change.node < 1:
             raise ScheduleError(f"{place}: at_ns must be 0 or more, and node 1 or more")
+
+
+def _check_machines(plan: Plan) -> None:
+    for number, machines in enumerate(plan.machines, 1):
+        if machines.at_ns < 0:
+            raise ScheduleError(f"plan.machines {number}: at_ns must be 0 or more")
+        try:
+            read_hardware(**texts_of(machines))
+        except ValueError as error:
+            raise ScheduleError(f"plan.machines {number}: {error}") from None
 
 
 def _check_schema(schema: object, wanted: str) -> None:

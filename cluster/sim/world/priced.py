@@ -23,6 +23,7 @@ from node.lanes.client_wire import WriteRequest, decode_request
 from node.raft.messages import Append, Message
 from node.raft.types import Batch, NodeId
 from wal import SyncPolicy
+from wal.common.devices import Device
 from wal.common.quantiles import quantile
 from wal.common.quantities import MS, SECOND
 
@@ -78,12 +79,10 @@ class _PricedNode(SimNode):
     def __init__(self, world: World, number: int, prices: Prices) -> None:
         super().__init__(world, number)
         self._prices = prices
-        self._processor_at = self._card_at = 0
-        """When each is free again."""
+        self._processor, self._card = Device(), Device()
 
     def _work(self, duration_ns: int) -> int:
-        self._processor_at = max(self._processor_at, self._heap.now) + duration_ns
-        return self._processor_at
+        return self._processor.occupy(self._heap.now, 0, duration_ns)
 
     def receive(self, source: int, frame: object) -> None:
         work = sum(
@@ -98,9 +97,8 @@ class _PricedNode(SimNode):
         for message in messages:
             batches = _batches(message) or [(0, 0)]  # a heartbeat costs as much as an empty batch
             ready = self._work(sum(self._prices.sending.of(*batch) for batch in batches))
-            wire_s = sum(size for _, size in batches) / self._prices.network_bytes_per_s
-            self._card_at = max(self._card_at, ready) + round(wire_s * SECOND)
-            self._heap.at(self._card_at, super().send, [message])
+            size, rate = sum(size for _, size in batches), round(self._prices.network_bytes_per_s)
+            self._heap.at(self._card.carry(ready, size, rate), super().send, [message])
 
 
 class PricedWorld(World):

@@ -9,7 +9,9 @@ run afterwards.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 
+from cluster.client.connections import hardware_allowance_ns
 from cluster.sim.checks.coverage import Coverage, CoverageWatch, Mark
 from cluster.sim.checks.exposure import Exposure, Period
 from cluster.sim.checks.fetches import FetchProgress, unfinished
@@ -19,12 +21,14 @@ from cluster.sim.checks.oracle import Applied, Op, OracleError
 from cluster.sim.checks.timeline import Timeline
 from cluster.sim.world.caller import Caller
 from cluster.sim.world.client import SimClient
+from cluster.sim.world.devices import HeapCards
 from cluster.sim.world.dlog import LogUsers
 from cluster.sim.world.faults import FaultPlay
 from cluster.sim.world.heap import EventHeap
 from cluster.sim.world.holder import LeaseHolder
 from cluster.sim.world.lives import LifePlay
 from cluster.sim.world.log_settings import SettingsUsers
+from cluster.sim.world.machines import Machines
 from cluster.sim.world.members import Operator
 from cluster.sim.world.network import Network
 from cluster.sim.world.node import Assemble, SimNode
@@ -99,6 +103,8 @@ class World:
         self.cover = None if coverage is None else CoverageWatch(coverage)
         self.heap = EventHeap()
         self.network = Network(self.heap, plan.seed, plan.links, self._deliver)
+        self.machines = Machines()
+        """The hardware in force."""
         self.trace = Trace() if tracing else None
         self.groups = [GroupId(number) for number in range(plan.groups + plan.dlog_groups)]
         voters = [NodeId(node) for node in plan.node_ids]
@@ -145,6 +151,11 @@ class World:
     def run(self) -> None:
         """Run until the healed cluster agrees. Every violation is raised as an AssertionError."""
         plan, heap = self.plan, self.heap
+        for machines in plan.machines:
+            if not machines.at_ns:
+                self.use_machines(machines)
+            elif machines.at_ns <= plan.safety_ns:
+                heap.at(machines.at_ns, self.use_machines, machines)
         for node in self.nodes.values():
             node.boot()
         for client in self.callers:
@@ -166,6 +177,21 @@ class World:
             if heap.now >= end:
                 raise LivenessError(self._what_is_missing())
             heap.run_until(heap.now + _LOOK_NS)
+
+    def use_machines(self, machines: Machines) -> None:
+        """Give all nodes other hardware, also those that join later."""
+        self.note(f"the hardware is {machines}")
+        self.machines, hardware, network = machines, machines.hardware, self.network
+        if network.cards or hardware.has_network:
+            network.cards = network.cards or HeapCards(self.heap)
+            network.cards.follow(hardware)
+        for node in self.nodes.values():
+            node.change_hardware(hardware)
+        allowance_ns = partial(hardware_allowance_ns, hardware, len(self.nodes))
+        for caller in self.callers:
+            caller.allow(allowance_ns)
+        if self.log is not None:
+            self.log.follow(hardware, allowance_ns)
 
     def _snapshot_transfers(self) -> dict[NodeId, SnapshotTransfer]:
         running = (node for node in self.nodes.values() if node.up)
@@ -329,6 +355,7 @@ class World:
         number = NodeId(max(self.nodes) + 1)
         self.nodes[number] = SimNode(self, number, self._build)
         self.nodes[number].policy = self._switch.policy
+        self.nodes[number].change_hardware(self.machines.hardware)
         for watch in self.watches:
             watch.join(number)
         self.play.boot(number)

@@ -45,7 +45,7 @@ _MARKS_SEEDS: Final = 500
 
 _PROFILE: Final = click.option(
     "--profile", type=click.Choice(PROFILES), default=DEFAULT_PROFILE, show_default=True,
-    help="How a cluster is generated: lite (short, alike), swarm (all sizes), soak (long), dlog (with a log), transactions, settings (a log whose settings change), failover (faults of leaders), policies (durable sync policies change), syncs (syncs go off and on), or timers (they change under lease reads).",
+    help="How a cluster is generated: lite (short, alike), swarm (all sizes), soak (long), dlog (with a log), transactions, settings (a log whose settings change), failover (faults of leaders), policies (durable sync policies change), syncs (syncs go off and on), timers (they change under lease reads), or hardware (emulated disks, cards and regions).",
 )  # fmt: skip
 _JOBS: Final = click.option(
     "--jobs", type=click.IntRange(1, 256), metavar="N", help="Processes. [the machine's cores]"
