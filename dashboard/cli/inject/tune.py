@@ -134,9 +134,8 @@ def _turn(
         )
     if frame.kind.runs_raft and (warning := timer_warning(timers_of(knobs), hardware)):
         note(f"warning: {warning}")
-    for event in frame.events:
-        if event.kind == "doubt" and event.unix_ms >= began_ms:
-            note(f"warning: {event.text}")
+    for text in (x.text for x in frame.events if x.kind == "doubt" and x.unix_ms >= began_ms):
+        note(f"warning: {text}")
     in_force = (
         knobs if changes else frame.knobs or knobs
     )  # the frame also knows of nodes that do not sync yet

@@ -8,6 +8,7 @@ import pytest
 from node.disk.outcomes import Lost
 from tests.node.disk.rig import contents, run, running
 from tests.support.waiting import until
+from wal.common.devices import Disk
 from wal.faults.faults import DiskFault
 
 pytestmark = pytest.mark.process
@@ -117,3 +118,17 @@ def test_a_stalled_sync_holds_only_its_own_thread(end, disk):
             disk.board.heal()
             assert child.wait() == 0
         assert disk.cut().size == (3 if end == "cut" else 0)
+
+
+@pytest.mark.long(1)
+def test_an_emulated_disk_charges_each_kind_of_sync_and_a_fault_adds_to_that(disk):
+    disk.board.emulate(Disk(409_600, sync_ns=20_000_000))
+    disk.board.set(DiskFault("slow", LONG_MS, delay_ms=50))
+    program = """
+        os.write(file := os.open("f", os.O_WRONLY), bytes(5 * 4096))
+        os.fsync(file)
+        os.write(os.open("g", os.O_WRONLY | os.O_DSYNC), bytes(5 * 4096))
+    """
+    run(disk, program)
+    assert disk.board.emulated.use().bytes == 10 * 4096
+    assert [ns >= 120_000_000 for ns in disk.figures().recent_sync_ns] == [True, True]

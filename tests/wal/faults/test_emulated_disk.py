@@ -1,0 +1,112 @@
+"""What files cost on an emulated disk. The clock is virtual, so the times are exact."""
+
+from contextlib import closing
+
+import pytest
+
+from wal import OsFilesystem, SegmentIO, SyncPolicy
+from wal.common.cached_disk import BACKLOG_NS_MAX, DIRTY_NS_MAX, TURN_NS, CachedDisk, Work
+from wal.common.devices import Disk
+from wal.common.quantities import MS, SECOND
+from wal.faults.emulated_disk import EmulatedDisk
+from wal.faults.faults import FaultBoard
+from wal.faults.filesystem import FaultFilesystem
+from wal.faults.power_loss import WriteBackFilesystem
+from wal.operations import Create, Sync, Write, ZeroFill
+
+PAGE = 4096
+DISK = Disk(1000 * PAGE, 250, 5 * MS)
+"""A page takes 1 ms, and an operation 4 ms."""
+
+
+class Rig:
+    def __init__(self):
+        self.now, self.board = 0, FaultBoard()
+        self.disk = self.board.emulated = EmulatedDisk(lambda: self.now, self.sleep)
+        self.board.emulate(DISK)
+        self.fs = FaultFilesystem(WriteBackFilesystem(OsFilesystem()), self.board)
+
+    def sleep(self, seconds):
+        self.now += round(seconds * SECOND)
+
+    def times_ms(self, directory, operations, **policy):
+        with closing(SegmentIO(self.fs, str(directory), SyncPolicy(**policy))) as io:
+            io.perform(Create("f"))
+            for operation in operations:
+                began = self.now
+                io.perform(operation)
+                yield round((self.now - began) / MS)
+
+
+def write(page, size):
+    return Write("f", page * PAGE, [b"x" * size], size)
+
+
+@pytest.mark.parametrize(
+    ("policy", "expected"),
+    [({}, [0, 0, 25]), ({"io": "direct"}, [20, 20, 5]), ({"sync": "o_dsync"}, [25, 25, 5])],
+)
+def test_the_call_that_reaches_the_disk_pays_even_after_healing(policy, expected, tmp_path):
+    rig, operations = Rig(), [write(0, 20 * PAGE), write(0, 20 * PAGE), Sync("f")]
+    rig.board.heal()
+    assert [*rig.times_ms(tmp_path, operations, **policy)] == expected
+
+
+def test_adjacent_pages_are_one_operation(tmp_path):
+    operations = [*(write(page, 1) for page in (0, 1, 5, 9)), Sync("f")]
+    assert sum(Rig().times_ms(tmp_path, operations)) == 3 * 4 + 5
+
+
+@pytest.mark.parametrize(
+    ("policy", "expected"), [({}, 5), ({"io": "direct"}, 5), ({"prepare": "zero_fill"}, 205)]
+)
+def test_only_the_policy_zero_fill_spends_the_disk_on_zeros(policy, expected, tmp_path):
+    rig = Rig()
+    operations = [ZeroFill("f", 0, 200 * PAGE), Sync("f")]
+    assert sum(rig.times_ms(tmp_path, operations, **policy)) == expected
+    assert rig.fs.open_read(f"{tmp_path}/f").size() == 200 * PAGE
+
+
+@pytest.mark.parametrize("unseen_pages", [0, 90])
+def test_writing_without_syncs_cannot_exceed_the_rate(unseen_pages):
+    rig = Rig()
+    for number in range(2000):
+        rig.disk.write_back("engine", unseen_pages * PAGE)
+        rig.disk.write(rig.now, "log", number * 10 * PAGE, 10 * PAGE)
+    needed = 2000 * (10 + unseen_pages) * MS
+    assert 0.95 * needed - BACKLOG_NS_MAX - DIRTY_NS_MAX <= rig.now <= needed
+
+
+def test_writing_below_the_rate_never_waits():
+    rig = Rig()
+    for number in range(200):
+        rig.disk.write(rig.now, "log", number * 10 * PAGE, 10 * PAGE)
+        rig.sleep(0.012)
+    assert rig.disk.use().waits == 0
+
+
+def test_a_small_sync_waits_one_turn_for_a_large_one_which_follows_a_new_rate():
+    model, large = CachedDisk(DISK), Work.of(10_000 * PAGE)
+    model.serve(0, large)
+    assert model.serve(0, Work.of(PAGE)) == TURN_NS + 4 * MS
+    model.change(TURN_NS, Disk())
+    assert (model.serve(TURN_NS, large), large) == (TURN_NS + 4 * MS, Work())
+
+
+@pytest.mark.parametrize(("host_ms", "total_ms", "late_ms"), [(3, 9, 0), (12, 12, 3)])
+def test_the_time_of_the_host_shows_only_as_lateness(host_ms, total_ms, late_ms):
+    rig = Rig()
+    rig.now = host_ms * MS
+    rig.disk.sync_names(0)
+    assert (rig.now, rig.disk.use().late_ns) == (total_ms * MS, late_ms * MS)
+
+
+def test_a_start_pays_once_for_data_and_nothing_for_reserved_blocks(tmp_path):
+    rig = Rig()
+    (tmp_path / "f").write_bytes(b"x" * 30 * PAGE + bytes(30 * PAGE))
+    with closing(rig.fs.open_read(f"{tmp_path}/f")) as file:
+        file.pread(10 * PAGE, 0)
+        file.pread(60 * PAGE, 0)
+        rig.disk.warm()
+        file.pread(60 * PAGE, 0)
+    assert rig.now == 30 * MS
