@@ -21,7 +21,7 @@ from cluster.system.suggestions import choices
 from cluster.view.knobs import Knobs
 from node.config import ENGINES, NODES_MAX, TIMER_MS_MAX
 from node.dlog.copysets import RULES
-from node.hardware.notation import NONE, texts_of
+from node.hardware.notation import NONE, read_disk, texts_of
 from node.limits import MIB, VALUE_BYTES_MAX
 from node.raft.types import HOLD_BYTES_MAX
 from wal.common.quantities import read_quantity, read_whole
@@ -130,9 +130,22 @@ class Knob:
 
     def turned(self, value: Value, direction: int) -> Value:
         """Return the next step above (1) or below (-1) a value; at the end, the value itself."""
+        if self.kind == "TEXT" and value not in self.steps:
+            return self._turned_rate(str(value), direction)
         steps = self.steps[::direction]
         rank = self._rank(value)
         return next((x for x in steps if self._rank(x) * direction > rank * direction), value)
+
+    def _turned_rate(self, text: str, direction: int) -> str:
+        """Turn only the rate with which a text begins. Other texts have no order, and stay."""
+        first = re.split("[,;]", text)[0]
+        try:
+            rate = read_disk(first).bytes_per_s if self.name in ("disk", "nic") else 0
+        except ValueError:  # it begins with a selector or a direction
+            return text
+        steps = (str(x) for x in self.steps[::direction] if x and rate)
+        further = (x for x in steps if (read_disk(x).bytes_per_s - rate) * direction > 0)
+        return next(further, first) + text.removeprefix(first)
 
     def warning(self, value: Value) -> str:
         """Say why a value needs a confirmation; empty if it needs none."""

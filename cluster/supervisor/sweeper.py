@@ -2,8 +2,8 @@
 
 Theory of operation. The values take turns (3 5 7 3 5 7 …), so a machine that slows down affects them all. In a turn
 the load settles, and then runs for exactly the window that its own figures cover. The turn of a timer also
-freezes the leader (`cluster.supervisor.failover`). On emulated hardware, answers come in bursts and new members are
-slow to catch up. So the load pauses while nodes join, and a turn averages several windows until its rate is steady.
+freezes the leader (`cluster.supervisor.failover`). On emulated hardware, answers come in bursts, so a turn
+averages several windows until its rate is steady.
 
 The sweep lives in the supervisor. So the settings return whatever becomes of the program that asked for it, and
 every screen and recording has the same curve.
@@ -43,10 +43,6 @@ WRITES_TIMEOUT_S: Final = 60.0
 TIMERS_TIMEOUT_S: Final = 60.0
 RESTORE_TIMEOUT_S: Final = 60.0
 """For this long, a setting that cannot return is tried again each second."""
-JOIN_TIMEOUT_S: Final = 600.0
-"""On emulated hardware. Four new members need 70 s to get the load's largest map through a card of 1 MB/s."""
-JOIN_KEPT_BYTES: Final = 64 << 10
-"""With so little log, a new member gets a snapshot, and not the writes of all earlier turns."""
 STEADY: Final = 1.05
 """A turn is steady if the rates of its two halves differ by less than this factor."""
 HALVES_MAX: Final = 5
@@ -68,6 +64,9 @@ class Tuner(Protocol):
 
     def apply(self, args: Mapping[str, Any]) -> Operation:
         """Make a change."""
+
+    def without_limits(self, operation: Operation) -> Operation:
+        """Run an operation while emulated disks and cards have no limits."""
 
 
 class Sweeper:
@@ -166,36 +165,15 @@ class Sweeper:
         self._update(state="ended", problem="; ".join(problems))
 
     def _tune(self, changes: Changes) -> Operation:
+        """New members need the writes of all earlier turns, which would take minutes through a slow card."""
         knobs = self._tuner.knobs
         if (knobs.disk or knobs.nic) and int(changes.get("nodes", 0)) > knobs.nodes:
-            yield from self._grow(knobs, changes["nodes"])
+            yield from self._apply({"load": False})
+            yield from self._tuner.without_limits(self._apply({"nodes": changes["nodes"]}))
+            changes = {"load": knobs.load and not self._keeps_load_off, **changes}
         yield from self._apply(changes)
 
-    def _grow(self, knobs: Knobs, nodes: Value) -> Operation:
-        """Add members behind slow devices. After a failure, `_restore` turns the other knobs back."""
-        yield from self._apply({"load": False, "kept_bytes": JOIN_KEPT_BYTES})
-        yield from self._take_snapshots()
-        yield from self._apply({"nodes": nodes}, JOIN_TIMEOUT_S)
-        yield from self._apply(
-            {"load": knobs.load and not self._keeps_load_off, "kept_bytes": knobs.kept_bytes}
-        )
-
-    def _take_snapshots(self) -> Operation:
-        frame = yield from self._operations.fresh_frame()
-        deadline = time.monotonic() + WRITES_TIMEOUT_S
-        for group in range(frame.groups):
-            if (leader := frame.leader(group)) is None:
-                continue
-            wish = {"group": group, "index": frame.node(leader).figure("applied", group)}
-            while time.monotonic() < deadline and not self._shall_stop:
-                if (yield from self._operations.asked(leader, "snapshot", wish))[
-                    "snapshot"
-                ] >= wish["index"]:
-                    break
-                yield from sleep(LOOK_S)
-        yield from sleep(LOOK_S)  # a node releases its log at its next check
-
-    def _apply(self, changes: Changes, patience_s: float = 0) -> Operation:
+    def _apply(self, changes: Changes) -> Operation:
         """The user has confirmed every value, and the earlier ones were in force."""
         if not changes:
             return
@@ -205,16 +183,14 @@ class Sweeper:
             {"options": changes, "unsafe": True, "restart": True, "step": SWEEP_STEP},
         )
         # Nodes that a very short timeout keeps busy with elections answer late.
-        if any(KNOBS[name].part == "timers" for name in changes):
-            patience_s = TIMERS_TIMEOUT_S
-        deadline = time.monotonic() + patience_s
+        has_timers = any(KNOBS[name].part == "timers" for name in changes)
+        deadline = time.monotonic() + TIMERS_TIMEOUT_S
         while True:
             try:
                 yield from self._tuner.apply(args)
                 break
             except UnavailableError:
-                is_refused = changes.get("nodes") not in (None, self._tuner.knobs.nodes)
-                if is_refused or self._shall_stop or time.monotonic() >= deadline:
+                if not has_timers or self._shall_stop or time.monotonic() > deadline:
                     raise
             yield
         if "nodes" in changes:

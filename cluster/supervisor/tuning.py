@@ -110,7 +110,7 @@ class Tuning:
         """Why a node has refused the last request of its delivery."""
         self._syncing: set[int] = set()
         """The nodes that have answered their delivery, but have not synced yet."""
-        self._is_restarting = False
+        self._is_restarting = self._are_limits_lifted = False
         self._has_unsynced = not self._knobs.is_durable
         """Whether a power cut may take acknowledged writes."""
         self._lives: dict[int, int] = {}
@@ -149,15 +149,32 @@ class Tuning:
             "exact_timeouts": not knobs.stretch,
             "kept_bytes": 0 if knobs.kept_bytes == HOLD_BYTES_MAX else knobs.kept_bytes,
             **texts_of(self._members.spec),
+            **({"disk": "", "nic": ""} if self._are_limits_lifted else {}),
         }
+
+    def without_limits(self, operation: Operation) -> Operation:
+        """See `Tuner`. The stored hardware stays, so a cluster that goes down meanwhile keeps it."""
+        text = "disks and cards have no limits while the sweep adds nodes"
+        self._operations.events.add("doubt", text, cause="system")
+        try:
+            self._are_limits_lifted = True
+            self._send_settings()
+            yield from operation
+        finally:
+            self._are_limits_lifted = False
+            self._send_settings()
+        yield from self._tell_nodes(0)
+
+    def _send_settings(self) -> None:
+        self._adopt(self.knobs, self.knobs, "")
+        self._deliveries = {node: self._deliver(node, 0) for node in self._operations.processes}
 
     def step(self) -> None:
         """Keep the load's process running, and go on with the requests to nodes. Called once per turn."""
         if (failure := self._load.step()) and self._knobs.load:
             self._stop_load(failure)
         if self._knobs.regions != self._members.spec.regions:
-            self._adopt(self.knobs, self.knobs, "")
-            self._deliveries = {node: self._deliver(node, 0) for node in self._operations.processes}
+            self._send_settings()
         self.sweeper.step()
         self._times.step()
         self._engines.step(is_restarting=self._is_restarting)

@@ -178,7 +178,7 @@ def short_number(value: float | None) -> str:
 
 def new_values(change: str) -> str:
     """Shorten the text of a change of settings for a chart: "writers: 64 → 1" becomes "writers 1"."""
-    return re.sub(r": [^;]* →", "", change)
+    return re.sub(r": (?:[^;]|;(?! ))* →", "", change)
 
 
 def figure_lines(frame: ClusterFrame, group: int) -> list[str]:

@@ -29,7 +29,10 @@ def _move(deck: Deck, step: int) -> None:
 
 
 def _turn(deck: Deck, direction: int) -> None:
-    if (control := selected(deck.frame, deck.view)) != POWER:
+    control, wanted = selected(deck.frame, deck.view), deck.view.lab.control
+    if wanted != control and wanted in KNOBS and KNOBS[wanted].part == "hardware":
+        deck.say("that knob is gone with its hardware; to get it back, type :hardware")
+    elif control != POWER:
         deck.part(Tuning).turn(KNOBS[control], direction)
 
 

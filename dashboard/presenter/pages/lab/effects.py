@@ -46,7 +46,7 @@ NOISE_MS: Final = 5_000
 """A figure's spread covers this time."""
 IDLE_WRITES_PER_S: Final = 2
 """A rate counts the writes of one second. So few say nothing about a cluster's speed."""
-_TURN: Final = re.compile(r"([^:;]+): ([^;]+) → ([^;]+)(?:; |$)")
+_TURN: Final = re.compile(r"([^:;]+): ((?:[^;]|;(?! ))+) → ((?:[^;]|;(?! ))+)(?:; |$)")
 
 Reading = tuple[float | None, ...]
 """A value for each of `ALL_FIGURES`; None if it is unknown."""
@@ -111,6 +111,11 @@ _CHARTED: Final = {
     "wait_ms": 1,
     "value_bytes": 4,
     "nodes": 4,
+    "disk": 4,
+    "nic": 4,
+    "regions": 1,
+    "round_trips": 1,
+    "client_region": 1,
     "compression": 5,
     "engine": 5,
     "kept_bytes": 5,
