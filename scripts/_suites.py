@@ -95,7 +95,7 @@ SUITES = {
         cluster/supervisor/members_live dashboard/true_figures node/engines/in_nodes
         node/lanes/hostile_frames node/storage/small_disk""",
     "rust": "cluster/sim/native cluster/sim/rust",
-    "kernel": "node/disk/real_ext4",
+    "kernel": "node/disk/real_ext4 node/disk/throttled_drive",
 }
 """Released names of suites, with the folders and files below tests/ that hold their tests. Add no name."""
 FORMER_NAMES = {

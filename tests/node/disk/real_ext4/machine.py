@@ -55,10 +55,18 @@ def _call(*command, codes=(0,)):
     return output
 
 
-def build(home):
-    """Return the program that runs steps."""
-    _call("gcc", "-Wall", "-static", "-o", home / "steps", Path(__file__).with_name("steps.c"))
-    return home / "steps"
+def build(home, name="steps"):
+    """Return the program that runs steps, or another one of this folder."""
+    _call(
+        "gcc",
+        "-Wall",
+        "-static",
+        "-pthread",
+        "-o",
+        home / name,
+        Path(__file__).with_name(f"{name}.c"),
+    )
+    return home / name
 
 
 def _archive(files):
@@ -69,6 +77,32 @@ def _archive(files):
         archive += b"070701" + b"%08x" * 13 % fields + name.encode() + b"\0"
         archive += bytes(-len(archive) % 4) + content + bytes(-len(content) % 4)
     return archive
+
+
+def _qemu(initrd, arguments=()):
+    line = " ".join(["console=ttyS0 quiet panic=-1 --", *map(str, arguments)])
+    return (
+        "qemu-system-x86_64", "-accel", "tcg", "-m", "256", "-nodefaults", "-nic", "none",
+        "-display", "none", "-serial", "stdio", "-no-reboot",
+        "-kernel", kernel(), "-initrd", initrd, "-append", line,
+    )  # fmt: skip
+
+
+def run_throttled(files, program, limits, arguments):
+    """Return the output of a program that runs in a copy of a directory, on a drive with the limits of a `Disk`."""
+    disk, initrd = files.with_name("disk"), files.with_name("initrd")
+    initrd.write_bytes(_archive({"init": program.read_bytes()}))
+    _call(
+        "mkfs.ext4", "-qF", "-T", "default", "-b", str(PAGE), "-N", "16", "-d", files,
+        "-E", "lazy_itable_init=0,lazy_journal_init=0", disk, "32M",
+    )  # fmt: skip
+    return _call(
+        *_qemu(initrd, arguments),
+        "-object", f"throttle-group,id=slow,x-bps-total={limits.bytes_per_s},x-iops-total={limits.iops}",
+        "-blockdev", f"driver=file,node-name=disk,filename={disk},cache.no-flush=on",
+        "-blockdev", "driver=throttle,node-name=throttled,throttle-group=slow,file=disk",
+        "-device", "nvme,drive=throttled,serial=1",
+    )  # fmt: skip
 
 
 def _script(programs):
@@ -97,9 +131,7 @@ def _boot(home, runner, programs):
     image = disk.read_bytes()
     # A real disk is slower than the processor. Without the throttle, no commit would overtake a write.
     output = _call(
-        "qemu-system-x86_64", "-accel", "tcg", "-m", "256", "-nodefaults", "-nic", "none",
-        "-display", "none", "-serial", "stdio", "-no-reboot",
-        "-kernel", kernel(), "-initrd", initrd, "-append", "console=ttyS0 quiet panic=-1",
+        *_qemu(initrd),
         "-object", "throttle-group,id=slow,x-bps-write=1000000",
         "-blockdev", f"driver=file,node-name=disk,filename={disk},cache.no-flush=on",
         "-blockdev", f"driver=file,node-name=log,filename={log},cache.no-flush=on",

@@ -1,0 +1,124 @@
+"""The emulated disk agrees with ext4 on a drive that QEMU throttles. With `-s`, each setting prints a row.
+
+The rates are so low that the processor hardly matters. QEMU's throttle cannot delay a flush, so no row has a sync time.
+"""
+
+import os
+import re
+import subprocess
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from statistics import mean, median
+from typing import NamedTuple
+
+import pytest
+
+from node.disk.disk import Disk
+from node.disk.support import refusal
+from node.hardware.notation import read_disk
+from tests.node.disk.real_ext4 import machine
+from wal import OsFilesystem
+from wal.faults.faults import FaultBoard
+from wal.faults.filesystem import FaultFilesystem
+
+pytestmark = [
+    pytest.mark.process,
+    pytest.mark.long(30),
+    pytest.mark.needs("kernel"),
+    pytest.mark.timeout(600),
+]
+
+KIB = 1024
+WARM_UP = 3
+"""Rounds that do not count, because QEMU allows a burst after a pause."""
+
+
+class Load(NamedTuple):
+    """The arguments of real_ext4/timed.c."""
+
+    rounds: int
+    threads: int
+    pieces: int
+    size: int
+    stride: int
+    reads: int = 0
+
+
+SETTINGS = {
+    "rate": ("500kB/s", Load(27, 1, 1, 64 * KIB, 64 * KIB)),
+    "operations": ("10MB/s,10iops", Load(33, 1, 1, 4 * KIB, 4 * KIB)),
+    "small writes": ("40kB/s", Load(33, 1, 1, 100, 100)),
+    "scattered pages": ("10MB/s,20iops", Load(15, 1, 5, 4 * KIB, 64 * KIB)),
+    "two writers": ("500kB/s", Load(17, 2, 1, 64 * KIB, 64 * KIB)),
+    "buffered, then a sync": ("1MB/s,50iops", Load(11, 1, 24, 16 * KIB, 16 * KIB)),
+    "reading": ("500kB/s", Load(27, 1, 1, 64 * KIB, 64 * KIB, reads=1)),
+}
+
+
+@pytest.fixture(scope="module")
+def program(tmp_path_factory):
+    if reason := refusal() or machine.missing():
+        pytest.skip(f"no throttled drive can be tried: {reason}")
+    return machine.build(tmp_path_factory.mktemp("program"), "timed")
+
+
+def times_in(output):
+    times = [int(ns) for ns in re.findall(r"took (\d+)", output)]
+    assert times, output
+    return times
+
+
+def in_a_node(files, board, load):
+    fs = FaultFilesystem(OsFilesystem(), board)
+
+    def work(number):
+        with closing((fs.open_read if load.reads else fs.open)(f"{files}/{number}")) as file:
+            for first in range(0, load.rounds * load.pieces, load.pieces):
+                began = time.monotonic_ns()
+                for piece in range(first, first + load.pieces):
+                    if load.reads:
+                        file.pread(load.size, piece * load.stride)
+                    else:
+                        file.pwritev([b"x" * load.size], piece * load.stride)
+                if not load.reads:
+                    file.datasync()
+                yield time.monotonic_ns() - began
+
+    with ThreadPoolExecutor(load.threads) as pool:
+        by_thread = pool.map(list, map(work, range(load.threads)))
+        return [ns for times in zip(*by_thread, strict=True) for ns in times]
+
+
+def watched(files, board, load, program):
+    with closing(Disk(files, files.with_name("side"), board)) as disk:
+        child = disk.start([program, *map(str, load)], cwd=files, stdout=subprocess.PIPE, text=True)
+        return times_in(child.communicate(timeout=120)[0])
+
+
+def figures(times, load):
+    """Return kB/s, and the median of a round in ms."""
+    times = times[WARM_UP * load.threads :]
+    return load.threads * load.pieces * load.size / mean(times) * 1e6, median(times) / 1e6
+
+
+@pytest.mark.parametrize("name", SETTINGS)
+def test_throughput_and_latency_are_those_of_a_throttled_drive(name, program, tmp_path):
+    (text, load), board = SETTINGS[name], FaultBoard()
+    board.emulate(disk := read_disk(text))
+    (files := tmp_path / "files").mkdir()
+    for number in range(load.threads):
+        with (files / str(number)).open("wb", buffering=0) as file:
+            file.write(b"o" * (load.rounds * load.pieces * load.stride))
+            os.fsync(file)
+    times = {"QEMU": times_in(machine.run_throttled(files, program, disk, load))}
+    times["node"] = in_a_node(files, board, load)
+    if not load.reads:  # the watcher does not see reads
+        times["watched"] = watched(files, board, load, program)
+    found = {side: figures(each, load) for side, each in times.items()}
+    cells = (f"{side} {rate:7.2f} kB/s {ms:5.1f} ms" for side, (rate, ms) in found.items())
+    print(f"\n{name:21} | {text:13} | {' | '.join(cells)}", end=" ")
+    expected = dict.fromkeys(found, pytest.approx(found["QEMU"], rel=0.1))
+    if found != expected and (use := board.emulated.use()).late_ns > use.waited_ns / 50:
+        pytest.skip(f"the host is too busy: it was late by {use.late_ns / use.waited_ns:.0%}")
+    assert found == expected
