@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
@@ -15,6 +16,7 @@ from cluster.knobs.timers import timer_warning, timers_of
 from cluster.local import LocalCluster
 from cluster.system.exits import UsageError
 from cluster.system.kinds.protocol import OF_HARDWARE
+from cluster.view.events import Event
 from cluster.view.sweeps import ROUNDS
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
@@ -134,8 +136,7 @@ def _turn(
         )
     if frame.kind.runs_raft and (warning := timer_warning(timers_of(knobs), hardware)):
         note(f"warning: {warning}")
-    for text in (x.text for x in frame.events if x.kind == "doubt" and x.unix_ms >= began_ms):
-        note(f"warning: {text}")
+    _note_doubts(frame.events, began_ms)
     in_force = (
         knobs if changes else frame.knobs or knobs
     )  # the frame also knows of nodes that do not sync yet
@@ -146,3 +147,9 @@ def _turn(
             note(line)
         if (stretch := stretch_of(frame)) and stretch.overrules_user:
             note(f"{stretch}; to prevent that: raftdeck tune --stretch off")
+
+
+def _note_doubts(events: Iterable[Event], since_ms: int) -> None:
+    for event in events:
+        if event.kind == "doubt" and event.unix_ms >= since_ms:
+            note(f"warning: {event.text}")
