@@ -24,7 +24,7 @@ timeouts of all groups, and a lag beyond half of a timeout is counted as a stall
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -73,6 +73,8 @@ class Pulse:
         self.stalls = Stalls()
         self.round_trip_ns_min = 0
         """What a slow network takes at least. An earlier answer belongs to an earlier question."""
+        self.distance_ns: Callable[[NodeId], int] | None = None
+        """Returns the emulated way to a peer, which counts in the same manner."""
         self._config = config
         self.peers = tuple(node for node in config.voters if node != config.node)
         self.node = config.node
@@ -150,7 +152,8 @@ class Pulse:
         beat = isinstance(message, NodeBeat) and not message.ack
         if beat or isinstance(message, HeartbeatReply):
             asked_at = self._questions.get(message.sender)
-            if asked_at is not None and now - asked_at >= self.round_trip_ns_min:
+            far_ns = 2 * self.distance_ns(message.sender) if self.distance_ns else 0
+            if asked_at is not None and now - asked_at >= self.round_trip_ns_min + far_ns:
                 del self._questions[message.sender]
                 self._round_trips[message.sender] = (now, now - asked_at)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
+from functools import partial
 from operator import attrgetter
 from typing import Any, Protocol, cast
 
@@ -60,8 +61,7 @@ class Tuner:
     _usual_compaction: CompactionPolicy | None = None
 
     def __post_init__(self) -> None:
-        if self.card is not None:
-            self.card.follow(self.config.hardware)
+        self._follow_network()
         self._expect_syncs()
         if self.config.slow or any(_of_cores(self.config)):
             self._configure_cores()
@@ -73,6 +73,12 @@ class Tuner:
     def _place_records(self) -> None:
         if isinstance(self.node.service, Dlog):
             self.node.service.use_regions(self.config.hardware)
+
+    def _follow_network(self) -> None:
+        if self.card is not None:
+            self.card.follow(hardware := self.config.hardware)
+            distance_ns = partial(hardware.one_way_ns, self.config.node)
+            self.node.pulse.distance_ns = distance_ns if hardware.regions else None
 
     def _configure_cores(self) -> None:
         config = self.config
@@ -128,8 +134,7 @@ class Tuner:
         self.node.limit_batches(policy.writes_per_sync)
         self.node.compression.codec = CODECS[config.compression]
         self._expect_syncs()
-        if self.card is not None:
-            self.card.follow(config.hardware)
+        self._follow_network()
         if self.disk is not None:
             self.disk.filesystem.board.delay_syncs(config.sync_delay_us)
             self.disk.filesystem.board.emulate(config.hardware.disk(config.node))

@@ -9,6 +9,7 @@ from cluster.compat import with_old_fields
 from cluster.view.frames import ClusterFrame
 from cluster.view.nodes import NodeFrame
 from cluster.view.parts import claims, leadership, missing_leaders, part_of, rivals
+from node.hardware.notation import SETTINGS
 from node.status.server import WAL_FIELDS
 
 _OF_HOSTS: Final = (
@@ -21,6 +22,7 @@ _OF_HOSTS: Final = (
     "strikes",
     "server",
     "disk",
+    "hardware",
 )
 _RATES: Final = "fsyncs_per_s", "entries_per_fsync", "wal_bytes_per_s", "applied_per_s"
 
@@ -32,7 +34,17 @@ def user_document(frame: ClusterFrame) -> dict[str, Any]:
         return document
     _keep(
         document["knobs"] or {},
-        ("load", "rate", "writers", "value_bytes", "nodes", "sync_ms", "power_loss"),
+        (
+            "load",
+            "rate",
+            "writers",
+            "value_bytes",
+            "nodes",
+            "sync_ms",
+            "power_loss",
+            "hardware",
+            *SETTINGS,
+        ),
     )
     for node in document["nodes"]:
         groups = [(group, node["last_known"] or ()) for group in node["last_groups"]]
