@@ -40,7 +40,7 @@ from node.hardware.machines import Hardware
 from node.hardware.notation import read_hardware, texts_of
 from node.raft.progress import ProgressState
 from node.raft.quorum import quorum_size
-from node.status.metrics import GroupSnapshot, WalSnapshot
+from node.status.metrics import GroupSnapshot
 
 LATE_MS_MAX: Final = 30_000
 UNANSWERED_MS_MAX: Final = 10_000
@@ -548,9 +548,7 @@ def _obstacle_of(frame: ClusterFrame, node: int, group: int) -> Obstacle | None:
         return Obstacle.NO_VOTE
     if part.snapshot.wal.disk_full:
         return Obstacle.DISK_FULL
-    if part.snapshot.wal.stalled_ns > STALLED_NS and not _is_only_slow(
-        frame, node, part.snapshot.wal
-    ):
+    if part.snapshot.wal.stalled_ns > STALLED_NS:
         return Obstacle.DISK_STALLED
     state = part.group(group)
     if state is not None and state.applied < state.start:
@@ -563,14 +561,6 @@ def _obstacle_of(frame: ClusterFrame, node: int, group: int) -> Obstacle | None:
     leader = frame.leader(part.stuck[0])
     is_unheard = leader is not None and frame.node(leader).fresh and frame.node(leader).misses(node)
     return Obstacle.UNHEARD if is_unheard else Obstacle.NO_PROGRESS
-
-
-def _is_only_slow(frame: ClusterFrame, node: int, wal: WalSnapshot) -> bool:
-    """Tell whether an emulated disk explains a long write: a sync of it takes that long, or it is at work."""
-    is_busy = frame.emulation is not None and (frame.emulation.busy(node, "disk") or 0) > 0.25
-    return not wal.faults and (
-        is_busy or wal.stalled_ns <= STALLED_NS + 2 * frame.hardware.disk(node).sync_ns
-    )
 
 
 def _misses_records(frame: ClusterFrame, node: int) -> bool:

@@ -261,3 +261,7 @@ def test_records_that_no_member_can_have_are_only_a_warning(silent, is_lost):
     (line,) = troubles(frame)
     assert line.startswith("10 records")
     assert ALL_WELL(frame) == ("dlog consume LOG" in line) == ("dlog trim" in line) == is_lost
+
+
+def test_a_follower_behind_a_long_delay_is_stuck_only_after_its_round_trip():
+    assert healthy(*[under("net delay n3 --by 1s", cluster())] * 6) == [3] * 5 + [2]

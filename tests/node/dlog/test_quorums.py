@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from itertools import combinations, product
 
+import msgspec
 import pytest
 
 from node.dlog.catalog import LogSpec
@@ -80,3 +81,20 @@ def test_a_new_epoch_without_its_dead_nodes_survives_one_more_death(rule):
 def test_a_new_epoch_keeps_a_dead_node_if_there_is_no_spare_one(rule):
     log = LogSpec("log", (), Replication(3, 2, 1, rule))
     assert log.placement(0, FIVE[:3], 1, {1, 3}).nodes == FIVE[:3]
+
+
+REGIONS = dict(zip(FIVE, ("us", "us", "eu", "eu", "asia"), strict=True))
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_both_quorums_survive_any_region_also_after_the_placement_was_stored(rule):
+    log = LogSpec("log", (), Replication(3, 2, 2, rule))
+    for partition, sequencer, dead in product(range(4), (1, 3, 5), (0, 2, 4)):
+        chosen = log.placement(partition, FIVE, sequencer, set(FIVE) - {dead}, REGIONS)
+        placement = msgspec.msgpack.decode(msgspec.msgpack.encode(chosen), type=Placement)
+        assert {*sum(placement.copysets, ())} == {*placement.nodes}
+        for lost in ("us", "eu", "asia"):
+            up = {node for node in FIVE if REGIONS[node] != lost} - {dead}
+            assert all(x(up) for x in (placement.can_seal, placement.can_read, placement.can_write))
+    assert log.replicas(0, FIVE, 1, REGIONS) == (1, 3, 5)
+    assert b"regions" not in msgspec.msgpack.encode(log.placement(0, FIVE, 1, set(FIVE)))

@@ -1,0 +1,38 @@
+"""Logs while regions appear, fail and return, on real processes."""
+
+import pytest
+
+from cluster.view.dlog import partitions
+from cluster.view.regions import dangers
+from dashboard.cli.main import main
+from node.dlog.quorums import Replication
+from tests.support.dlog import WAIT_S, launched, numbered, read, write
+
+pytestmark = pytest.mark.process
+
+
+@pytest.mark.long(15)
+@pytest.mark.parametrize("rule", ["record", "cidon"])
+def test_records_from_before_the_regions_and_from_an_outage_survive_a_region(home, rule):
+    with launched(home, 5) as (cluster, admin):
+
+        def run(command):
+            assert main([*command.split(), "-c", str(cluster.spec.data_dir)]) == 0
+
+        def until_any_region_may_fail():
+            cluster.wait_for(lambda x: partitions(x) and [*dangers(x).values()] == [""] * 3, WAIT_S)
+
+        # With two copies, some of the first batches are only in one region.
+        admin.create("log", replication=Replication(2, 2, 1, rule, scatter=4))
+        for at in range(40):
+            write(admin, numbered(at, at + 1))
+        cluster.tune(regions="us:2,eu:2,asia:1", round_trips="10ms")
+        admin.create("usual", replication=Replication(3, 2, 1, rule))
+        for at, region in enumerate(("us", "eu")):
+            write(admin, numbered(2 * at, 2 * at + 1), "usual")
+            until_any_region_may_fail()
+            run(f"node kill region:{region}")
+            assert read(admin) == list(range(40))
+            write(admin, numbered(2 * at + 1, 2 * at + 2), "usual")
+            assert read(admin, "usual") == list(range(2 * at + 2))
+            run(f"node start region:{region}")

@@ -1,0 +1,66 @@
+"""What limits a cluster on emulated hardware, and which regions it can lose."""
+
+from dataclasses import replace
+
+import pytest
+
+from cluster.bench.sweeps import sweep_svg
+from cluster.view.frames import ClusterFrame
+from cluster.view.hardware import HOSTS_FIGURES, limit_phrases
+from cluster.view.regions import dangers, outlook
+from cluster.view.sweeps import Sweep, SweepTurn
+from node.dlog.status import DlogSnapshot, NodeSet
+from tests.support.emulated import emulated
+
+THREE = "us:2,eu:2,asia:1"
+
+
+@pytest.mark.parametrize(
+    ("second", "knobs", "expected"),
+    [
+        ({"sent": 1, "p50_ms": 140, "late_ms": 30}, {}, "n1's network is full: 4 copies of 0.48 MB/s; this hardware allows 0.48 MB/s"),
+        ({"p50_ms": 140}, {}, f"{HOSTS_FIGURES}: its CPU is the limit"),
+        ({"p50_ms": 140}, {"rate": 450}, "the load's rate is the limit"),
+        ({"p50_ms": 140}, {"sync": "naive"}, "latency limits"),
+        ({"p50_ms": 140}, {"regions": THREE}, "latency limits 64 writers; a write needs 88 ms"),
+        ({"p50_ms": 140, "late_ms": 30}, {"regions": THREE}, f"{HOSTS_FIGURES}: it delivers late"),
+        ({"disk": 1}, {}, "latency limits"),
+        ({"disk": 1}, {"dead": (4, 5)}, "n3's disk is full"),
+    ],
+)  # fmt: skip
+def test_the_limit_is_named_and_the_host_is_blamed_only_for_its_own(second, knobs, expected):
+    frame = ClusterFrame.decode(emulated([second] * 5, **knobs)[-1].encode())
+    assert "; ".join(limit_phrases(frame)).startswith(expected)
+    assert frame.machine.is_disturbed == (HOSTS_FIGURES in expected)
+
+
+def test_one_odd_second_changes_no_judgement():
+    frames = emulated([{"p50_ms": 140 if x == "#" else 4} for x in ".#.###.#..."])
+    assert "".join(".#"[bool(x.emulation.host_problem)] for x in frames) == ".....#####."
+
+
+def test_a_sweep_names_the_values_at_which_the_figures_are_the_hosts():
+    first, *_, last = emulated([{"p50_ms": 140}] * 4)
+    turns = tuple(
+        SweepTurn(value=n, writes_per_s=9, machine=x.machine) for n, x in ((3, first), (11, last))
+    )
+    sweep = Sweep(number=1, knob="nodes", values=(3, 11), rounds=1, knobs=first.knobs, turns=turns)
+    assert sweep.encode()["host_limited"] == (11,)
+    assert all(words in sweep_svg(sweep) for words in ("emulated", "host too slow"))
+
+
+@pytest.mark.parametrize(
+    ("dead", "stores", "expected"),
+    [
+        ((), (1, 3, 5), "one region may fail: us, eu, asia"),
+        ((), (1, 2, 3), "one region may fail: eu, asia; log orders needs us"),
+        ((4,), (1, 3, 5), "one region may fail: eu, asia; the quorum needs us"),
+        ((3,), (1, 3, 5), "one region may fail: eu; the quorum needs us; log orders needs asia"),
+        ((3, 4), (1, 3, 5), "NO REGION MAY FAIL; the quorum needs us, asia; already out: eu"),
+    ],
+)
+def test_a_region_may_fail_if_the_quorum_and_all_logs_can_spare_it(dead, stores, expected):
+    frame = emulated(regions=THREE, dead=dead)[-1]
+    log = DlogSnapshot(node_sets=(NodeSet("orders", stores, (3, 2, 1), "partition", 1, True, 2),))
+    first = replace(frame.node(1), snapshot=replace(frame.node(1).snapshot, dlog=log))
+    assert outlook(dangers(replace(frame, nodes=(first, *frame.nodes[1:])))) == expected

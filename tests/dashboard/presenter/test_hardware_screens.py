@@ -1,0 +1,28 @@
+"""The pages of a cluster on emulated hardware."""
+
+import pytest
+
+from cluster.knobs.table import KNOBS
+from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.view import Size, View
+from tests.dashboard.scenes import picture_of
+from tests.support.emulated import emulated
+
+
+@pytest.mark.parametrize("size", [Size(80, 24), Size(120, 36)])
+@pytest.mark.parametrize("nodes", [5, 11])
+def test_bars_limit_and_distances_fit_the_screen(nodes, size):
+    picture = picture_of(emulated([{"sent": 1}] * 3, nodes=nodes, regions="us,eu,asia"))
+    limit = f"n1's network is full: {nodes - 1} copies", "this hardware allows"
+    for page, expected in {
+        "main": (*limit, "disk %", "card %", "━━━━ 100", "n3  asia"),
+        "lab": (*limit, "network card"),
+        "ring": ("86 ms", "162 ms", "223 ms", "asia"),
+    }.items():
+        text = screen_text(compose(picture, View(page=page), size, Beside()))
+        assert [x for x in ("EMULATED", *expected) if x not in text] == [], text
+
+
+def test_an_arrow_turns_only_the_rate_of_a_disk():
+    assert [KNOBS["disk"].turned("2MB/s,5ms", x) for x in (-1, 1)] == ["1MB/s,5ms", "10MB/s,5ms"]
+    assert KNOBS["regions"].turned("us:2,eu:1", 1) == "us:2,eu:1"
