@@ -17,7 +17,7 @@ from cluster.client.types import (
     DefiniteError,
 )
 from cluster.system.arguments import check_has, check_number, check_type
-from cluster.system.network import check_region, read_network
+from cluster.system.network import check_region, read_machines
 from cluster.system.paths import nodes_of
 from node.lanes.client_wire import ON_NODE, REGION_MARK, TARGET
 from node.lanes.tcp import connect
@@ -105,7 +105,7 @@ class Connections:
         self.members_at = 0
         """When `follow_members` is due."""
         self.allowance_ns: Callable[[int], int] | None = None
-        """On an emulated network: how much longer an answer may take, with so many bytes under way."""
+        """On emulated hardware: how much longer an answer may take, with so many bytes under way."""
         self._region = endpoints.region.encode()
         self._run_dir, self._messages_max = endpoints.run_dir, messages_max
         self._via = None if endpoints.via is None else endpoints.nodes[NodeId(endpoints.via)]
@@ -183,7 +183,7 @@ class Connections:
         self.members_at = now + _MEMBERS_NS
         if self._run_dir is None or not (members := [*map(NodeId, nodes_of(self._run_dir))]):
             return None  # the cluster may be down, and come back
-        hardware = read_network(self._run_dir)
+        hardware = read_machines(self._run_dir)
         self.allowance_ns = (
             partial(hardware_allowance_ns, hardware, len(members)) if hardware else None
         )

@@ -47,9 +47,9 @@ class Supervision:
         """Prepare for the first start of a node. Raises `CommandError`."""
 
     def follow_network(self, spec: ClusterSpec) -> None:
-        """Publish the cards and regions, before the nodes start and after each change. Raises OSError."""
+        """Publish the hardware, before the nodes start and after each change. Raises OSError."""
         has_network = spec.hardware.has_network
-        write_network(self._run_dir, texts_of(spec) if has_network else None)
+        write_network(self._run_dir, texts_of(spec) if spec.hardware else None)
         if has_network and not self._has_network and (text := self.unmetered_traffic()):
             self._events.add("doubt", text, cause="system")
         self._has_network = has_network

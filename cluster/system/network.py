@@ -1,4 +1,4 @@
-"""`RUN_DIR/network.json`: the cards and regions in force, for clients, doors and the switch. Without any, it is absent."""
+"""`RUN_DIR/network.json`: the hardware in force, for clients, doors and the switch. Without any, it is absent."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _FILE: Final = "network.json"
 
 
 def write_network(run_dir: Path, texts: Mapping[str, str] | None) -> None:
-    """Publish the texts of the hardware; None if it has no network. Raises OSError."""
+    """Publish the texts of the hardware; None if there is none. Raises OSError."""
     if texts is None:
         (run_dir / _FILE).unlink(missing_ok=True)
         return
@@ -27,6 +27,12 @@ def write_network(run_dir: Path, texts: Mapping[str, str] | None) -> None:
 
 def read_network(run_dir: Path) -> Hardware | None:
     """Return the hardware of a running cluster; None if it has no card and no region."""
+    hardware = read_machines(run_dir)
+    return hardware if hardware and hardware.has_network else None
+
+
+def read_machines(run_dir: Path) -> Hardware | None:
+    """Return the hardware of a running cluster, even if that is only a disk."""
     try:
         with open(f"{run_dir}{os.sep}{_FILE}", "rb") as file:
             texts = json.load(file)
