@@ -220,7 +220,8 @@ def _host_problem(
     is_paced = knobs.load and 0 < FULL * knobs.rate <= (figures.writes_per_s or 0) + (
         figures.reads_per_s or 0
     )
-    if latency_ms and allowed and not (is_paced or knobs.slow or frame.faults):
+    is_hindered = any(x.action not in ("kill", "stop", "pause") for x in frame.faults)
+    if latency_ms and allowed and not (is_paced or knobs.slow or is_hindered):
         # At worst, the three kinds of devices take turns.
         busy = sum({x.device: x.busy for x in reversed(awaited)}.values())
         explained = _usual_ms(knobs, allowed) / latency_ms + busy

@@ -21,6 +21,8 @@ from node.status.metrics import GroupSnapshot
 STUCK_MS: Final = 1_000
 """A follower is stuck after this time without progress, and after two election timeouts of its leader.
 These are longer on a busy machine."""
+_ELECTION_TRIPS: Final = 4
+"""A pre-vote, a vote, a rejected Append and an accepted one."""
 
 
 class _Member(NamedTuple):
@@ -126,9 +128,16 @@ class _Look(NamedTuple):
             # Only the time counts in which both nodes ran, as their statuses prove.
             waited_ms = self.now_ms - max(member.age_ms, leader.age_ms) - wait.since_ms
             if waited_ms >= STUCK_MS:
-                waited_ms -= answer_ms(self.frame, lead.node, part.node)
+                waited_ms -= self._excused_ms(member, lead, wait)
             wait = wait._replace(is_stuck=is_cut or waited_ms >= _limit_ms(lead))
         return wait._replace(match=match)
+
+    def _excused_ms(self, member: _Member, lead: NodeFrame, wait: _Wait) -> int:
+        """A wait from an earlier term also includes an election, and the search for the end of the node's log."""
+        once_ms = answer_ms(self.frame, lead.node, member.part.node)
+        if once_ms and wait.term != member.state.term:
+            return _limit_ms(lead) + _ELECTION_TRIPS * once_ms
+        return once_ms
 
     def _continued(self, member: _Member, leader: _Member, match: int) -> _Wait | None:
         """Return the earlier wait, or after progress a new one."""

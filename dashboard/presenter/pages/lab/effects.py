@@ -107,6 +107,8 @@ _OF_BYTES: Final = (0, 4, 5)
 _BYTE_KNOBS: Final = {
     KNOBS[name].label for name in ("value_bytes", "compression", "nodes", "engine", "kept_bytes")
 }
+_HARDWARE_KNOBS: Final = {x.label for x in KNOBS.values() if x.part == "hardware"}
+_TIMER_KNOBS: Final = {x.label for x in KNOBS.values() if x.part == "timers"}
 _CHARTED: Final = {
     "wait_ms": 1,
     "value_bytes": 4,
@@ -241,6 +243,8 @@ def changes_of(events: Sequence[Event]) -> list[Change]:
             found[-1] = last._replace(end_ms=at_ms)
         elif event.kind == TUNED:
             turns = {label: (old, new) for label, old, new in _TURN.findall(event.text)}
+            if not _HARDWARE_KNOBS.isdisjoint(turns):  # the timers have only followed it
+                turns = {label: x for label, x in turns.items() if label not in _TIMER_KNOBS}
             moved_ms = max(swept_ms, found[-1].last_ms if found else 0)
             steady_ms = moved_ms + SETTLE_MS if moved_ms or found else 0
             if last and at_ms < last.turned_ms + SETTLE_MS:
