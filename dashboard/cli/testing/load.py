@@ -234,10 +234,10 @@ def _emulation(cluster: LocalCluster) -> dict[str, str]:
     }
 
 
-def _print(report: LoadReport, cluster: LocalCluster, *, as_json: bool) -> None:
+def _print(report: LoadReport, cluster: LocalCluster | None = None, *, as_json: bool) -> None:
     from dashboard.presenter.text import byte_rate
 
-    emulated = _emulation(cluster)
+    emulated = _emulation(cluster) if cluster else {}
     if as_json:
         print_json(report.encode() | ({"emulated": emulated} if emulated else {}))
         return
