@@ -48,7 +48,7 @@ KEEPERS_S: Final = 80.0
 taken more than 30 s."""
 HOSTS_FILE: Final = "hosts.json"
 """See `cluster.supervisor.hosts.placement`."""
-SPEC_FORMAT: Final = 4
+SPEC_FORMAT: Final = 5
 """The version of the whole data directory. Every release checks it before it starts a node, so it must rise with
 any stored format that an earlier release would misread (`tests/releases/test_mark.py`)."""
 SPEC_BYTES_MAX: Final = 64 << 10

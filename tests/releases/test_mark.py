@@ -12,7 +12,7 @@ from cluster.operate.backup.archive import Backup
 from cluster.operate.backup.restore import new_cluster, restore_cluster
 from cluster.spec import SPEC_FORMAT, load_spec, prepare_data_dir
 from cluster.system.exits import UnfitEnvironmentError
-from node.dlog import epochs, producers, records
+from node.dlog import epochs, producers, quorums, records
 from node.kv.commands import Opcode, decode
 from node.kv.model import Write
 from node.kv.records import Record
@@ -25,7 +25,7 @@ VERSIONS = (
 )
 LOG_VALUES = (
     records.Record, records.Head, records.Origin, records.Totals, epochs.Epoch, epochs.Checkpoint,
-    producers.ProducerState, producers.Written, producers.Open,
+    producers.ProducerState, producers.Written, producers.Open, quorums.Placement,
 )  # fmt: skip
 STORED = {
     2: {
@@ -40,6 +40,7 @@ STORED = {
 STORED[3] = STORED[2] | {part: f"{STORED[2][part]} Access:2" for part in ("requests", "state")}
 STORED[3]["logs"] = STORED[2]["logs"].replace("Head:10", "Head:11")
 STORED[4] = STORED[3] | {"flags of each opcode": [4, 2, 1, 1, 2, 0, 1, 256, 4]}
+STORED[5] = STORED[4] | {"logs": f"{STORED[4]['logs']} Placement:3"}
 
 
 def decodable_flags(opcode):
@@ -74,7 +75,7 @@ def test_no_stored_format_changes_without_the_version_of_the_directory():
     assert stored_formats() == STORED[SPEC_FORMAT], "raise SPEC_FORMAT, and add a row to STORED"
 
 
-@pytest.mark.parametrize("release", RELEASES[:4])  # the later ones wrote today's version
+@pytest.mark.parametrize("release", RELEASES)
 def test_a_start_marks_the_directory_although_no_setting_changes(release, tmp_path):
     data = unpack(release, tmp_path) / "memory"
     spec = load_spec(data)
