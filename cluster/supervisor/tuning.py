@@ -12,10 +12,9 @@ Only the members, the engine and the hardware are stored. So a cluster never com
 
 from __future__ import annotations
 
-import contextlib
 import os
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, Final
@@ -48,8 +47,18 @@ from cluster.supervisor.children.starter import Starter
 from cluster.supervisor.engine_change import LEDGER, EngineChange
 from cluster.supervisor.members import Members
 from cluster.supervisor.observe.machine import MachineMeter
-from cluster.supervisor.operations import ActionRequest, Operation, Operations, sleep
+from cluster.supervisor.operations import Operation, Operations, sleep
 from cluster.supervisor.own_load import OwnLoad
+from cluster.supervisor.rolling import (
+    HEALTHY_TIMEOUT_S,
+    LOOK_S,
+    check_restart,
+    is_recovering,
+    restart,
+    restart_again,
+    restart_reasons,
+    until_healthy,
+)
 from cluster.supervisor.sweeper import Sweeper
 from cluster.supervisor.unmetered import unmetered
 from cluster.supervisor.write_times import WriteTimes
@@ -69,12 +78,8 @@ from cluster.view.stretching import stretch_of
 from node.hardware.notation import texts_of
 from node.raft.quorum import quorum_size
 from node.raft.types import HOLD_BYTES_MAX
-from wal.policy import fixed_changes
 
-HEALTHY_TIMEOUT_S: Final = 30.0
-"""How long a rolling restart waits until all nodes are healthy: before it begins, and after each node."""
 DELIVERY_TIMEOUT_S: Final = 10.0
-LOOK_S: Final = 0.05
 LOAD_NOTICE_S: Final = 0.2
 """The load hears of a slower policy this long before the nodes, so it leaves no long queue at the leader."""
 SLOW_RATE: Final = 0.5
@@ -223,8 +228,8 @@ class Tuning:
                 "a sweep of the engine would end this cluster's ledger for good; sweep a cluster with another engine"
             )
         frame = self._operations.observer.newest_frame(os.getpid())
-        if fixed := _fixed_changes(self._operations.spec, self._spec_of(after)):
-            _check_restart(frame, fixed, args)
+        if fixed := restart_reasons(self._operations.spec, self._spec_of(after)):
+            check_restart(frame, fixed, args)
         if after.nodes != self.knobs.nodes:
             self._checked_resize(frame, after.nodes)
 
@@ -290,8 +295,8 @@ class Tuning:
         after = self._checked(changes, args)
         spec = self._spec_of(after)
         frame = self._operations.observer.newest_frame(os.getpid())
-        if fixed := ["engine"] if is_new_engine else _fixed_changes(self._operations.spec, spec):
-            _check_restart(frame, fixed, args)
+        if fixed := ["engine"] if is_new_engine else restart_reasons(self._operations.spec, spec):
+            check_restart(frame, fixed, args)
         told = self.settings
         if after.nodes != before.nodes:
             self._members.change(*self._checked_resize(frame, after.nodes), by)
@@ -543,7 +548,7 @@ class Tuning:
 
     def _needs_restart(self, changes: Mapping[str, Any]) -> bool:
         after = self._spec_of(self._changed(changes))
-        return bool(_fixed_changes(self._operations.spec, after))
+        return bool(restart_reasons(self._operations.spec, after))
 
     def _prepare_engine(self, changes: Changes, args: Mapping[str, Any]) -> Operation:
         """Refuse what cannot work before any node writes a snapshot. A rolling restart refuses the change later."""
@@ -551,7 +556,7 @@ class Tuning:
         yield from self._let_nodes_recover()
         if not self._is_restarting:
             frame = yield from self._operations.fresh_frame()
-            _check_restart(frame, ["engine"], args)
+            check_restart(frame, ["engine"], args)
             yield from self._engines.prepare(frame)
 
     def _let_nodes_recover(self) -> Operation:
@@ -559,7 +564,7 @@ class Tuning:
         deadline = time.monotonic() + HEALTHY_TIMEOUT_S
         while not self._is_restarting and time.monotonic() < deadline:
             frame = yield from self._operations.fresh_frame()
-            if not _unhealthy(frame) or _needs_repair(frame):
+            if not is_recovering(frame):
                 return
             yield from sleep(LOOK_S)
 
@@ -571,11 +576,11 @@ class Tuning:
         try:
             yield from self._members.until_settled("the membership is changing")
             leader = operations.observer.newest_frame(os.getpid()).leader()
-            yield from self._until_healthy()
+            yield from until_healthy(operations)
             for node in sorted(self._members.wanted, key=lambda node: node == leader):
                 lives[node] = 0  # it needs the undo even if it only stops
-                yield from self._restart(node, by)
-                yield from self._until_healthy()
+                yield from restart(operations, node, by)
+                yield from until_healthy(operations)
         except CommandError as error:
             old: dict[str, Any] = {
                 name: x.of(before) for name, x in KNOBS.items() if x.part in ("log", "timers")
@@ -593,7 +598,9 @@ class Tuning:
                     f"; but the engine is now {old['engine']}. When all nodes are healthy, run:"
                     f" raftdeck tune --engine {old['engine']}"
                 )
-            if left := (yield from self._undo(new, by)):
+            if left := (yield from restart_again(operations, new, by)):
+                # While a delivery lasts, frames do not count the node as durable.
+                self._deliveries |= {node: self._deliver(node, 0) for node in left}
                 text += (
                     f"; the new settings stay on {self._first.names.join(left, ', ')}, because"
                     " another restart could break the quorum. When all nodes are healthy, restart"
@@ -602,66 +609,6 @@ class Tuning:
             raise CommandError(error.exit_code, text) from None
         finally:
             self._is_restarting = False
-
-    def _undo(self, nodes: Collection[int], by: str) -> Operation:
-        """Restart nodes, the sick ones first. Return those that must keep running because others are sick."""
-        processes = self._operations.processes
-        healthy = (yield from self._operations.fresh_frame()).healthy()
-        left = sorted(processes.keys() & nodes, key=lambda x: (processes[x].alive, x in healthy, x))
-        while left and (yield from self._may_restart(left[0])):
-            with contextlib.suppress(CommandError):  # the node's own event has the cause
-                yield from self._restart(left.pop(0), by)
-        # While a delivery lasts, frames do not count the node as durable.
-        self._deliveries |= {node: self._deliver(node, 0) for node in left}
-        return sorted(left)
-
-    def _may_restart(self, node: int) -> Operation:
-        """Tell whether a node is down, or all others are healthy. Wait for those that run."""
-        processes = self._operations.processes
-        if node not in processes or not processes[node].alive:
-            return True
-        others = processes.keys() - {node}
-        if not others <= self._nodes_in(ProcessState.RUNNING):
-            return False
-        try:
-            yield from self._until_healthy(but=node)
-        except CommandError:
-            return False
-        return True
-
-    def _restart(self, node: int, by: str) -> Operation:
-        yield from self._operations.act(ActionRequest("restart", self._first.names(node), step=by))
-
-    def _until_healthy(self, but: int = 0) -> Operation:
-        deadline = time.monotonic() + HEALTHY_TIMEOUT_S
-        while names := _unhealthy((yield from self._operations.fresh_frame()), but):
-            if time.monotonic() > deadline:
-                raise UnavailableError(f"not healthy after {HEALTHY_TIMEOUT_S:.0f} s: {names}")
-            yield from sleep(LOOK_S)
-
-
-def _fixed_changes(old: ClusterSpec, new: ClusterSpec) -> list[str]:
-    """Name the differences that a running node cannot take over."""
-    fixed = fixed_changes(old.wal, new.wal) + ["engine"] * (old.engine != new.engine)
-    return fixed + [KNOBS["power_loss"].label] * (old.power_loss != new.power_loss)
-
-
-def _check_restart(frame: ClusterFrame, fixed: list[str], args: Mapping[str, Any]) -> None:
-    if args.get("restart") is not True and fixed != ["engine"]:
-        raise UsageError(
-            f"a running log cannot change {', '.join(fixed)}; to restart the nodes one by one, add --restart"
-            " (in Python: restart=True)"
-        )
-    if names := _unhealthy(frame):
-        raise UnavailableError(
-            f"a rolling restart needs all nodes healthy; first start or heal {names}"
-        )
-
-
-def _needs_repair(frame: ClusterFrame) -> bool:
-    """Tell whether a node is down or frozen, or a link is cut."""
-    is_down = any(part.process.state is not ProcessState.RUNNING for part in frame.nodes)
-    return is_down or any(fault.sign == "CUT" for fault in frame.faults)
 
 
 def _has_quorum(frame: ClusterFrame, group: int, index: int) -> bool:
@@ -676,11 +623,6 @@ def _not_durable(why: str) -> UnavailableError:
     return UnavailableError(
         f"NOT DURABLE yet: {why}. The change continues; repeat the command to wait for it"
     )
-
-
-def _unhealthy(frame: ClusterFrame, but: int = 0) -> str:
-    healthy = (*frame.healthy(), but)
-    return frame.names.join([x.node for x in frame.nodes if x.node not in healthy], ", ")
 
 
 def _changes_pace(before: Knobs, after: Knobs) -> bool:
