@@ -22,8 +22,7 @@ AS_FAULT: Final[dict[Kind, DiskOperation]] = {
 def await_disk(disk: EmulatedDisk, question: Question) -> Answer:
     """Wait until the emulated disk has completed a write or a sync that the host has performed."""
     operation, asked_ns = question.operation, question.asked_ns
-    if question.written:
-        disk.write(asked_ns, operation.inode, operation.offset, question.written)
+    disk.write_all(asked_ns, question.writes)
     if operation.kind == "dir-sync":
         disk.sync_names(asked_ns)
     elif operation.kind != "write":

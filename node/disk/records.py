@@ -184,8 +184,8 @@ class Question(msgspec.Struct):
     """The mode, offset and size of an `fallocate`."""
     asked_ns: int = 0
     """time: when the call reached the disk (monotonic)."""
-    written: int = 0
-    """time: the result of a write."""
+    writes: tuple[tuple[Inode, int, int], ...] = ()
+    """time: the file, offset and size of writes of which the owner has not heard yet."""
 
 
 class Answer(msgspec.Struct):

@@ -4,7 +4,7 @@ It is a process of its own, because any `waitpid` of its owner would take away t
 operation passes three stations. While the disk has faults, the owner is asked about them. Then the call waits for its
 *turn*: changes run one at a time, so that their order and their old data are exact. With the turn, the owner's hook is
 asked, and the call runs. A sync gives the turn back when it starts, unless there is a hook. On an emulated disk,
-a write or a sync then waits, without the turn, until the owner says that its time is over.
+a sync then waits, without the turn, until the owner says that its time is over. So does a write from time to time.
 
 When the owner closes the socket, the watcher kills the program and ends. When the watcher dies, the kernel does so.
 """
@@ -35,11 +35,13 @@ from node.disk.operations import Arguments, Call, Reader
 from node.disk.outside import Outside
 from node.disk.panel import ASK_FAULTS, ASK_TIME, DoubtError, Panel, Word
 from node.disk.recorder import Recorder
-from node.disk.records import SYNC_KINDS, Answer, Forget, Question, Seize, Topic
+from node.disk.records import PAGE, SYNC_KINDS, Answer, Forget, Inode, Question, Seize, Topic
 from node.disk.untested import Untested
 
 STOPS_AT_ONCE: Final = 64
 """After so many stops, the watcher looks for messages of its owner."""
+UNTOLD_BYTES_MAX: Final = 256 << 10
+"""An emulated disk hears of buffered writes together, because a question for each would slow the program down."""
 _MAIL: Final = signal.SIGUSR1
 """The socket and inotify send this. Its number is below SIGCHLD's, so a busy program cannot keep it waiting."""
 _WAKERS: Final = {signal.SIGCHLD, _MAIL}
@@ -64,13 +66,6 @@ class _Held:
     result: int = 0
     restore: Callable[[], None] | None = None
     """Gives a shortened write its arguments back."""
-
-
-def _takes_time(held: _Held) -> bool:
-    """Tell whether a call that has ended gives an emulated disk any work."""
-    if held.call.operation.kind in SYNC_KINDS:
-        return held.result >= 0 and not (held.faults and held.faults.lies)
-    return held.call.operation.kind == "write" and held.result > 0
 
 
 def _signal_mail(descriptor: int) -> None:
@@ -106,6 +101,7 @@ class Tracer:
         self._asked: dict[int, tuple[_Held, Callable[[_Held, Answer], None]]] = {}
         """By ticket, with what follows the answer."""
         self._tickets = 0
+        self._untold: list[tuple[Inode, int, int]] = []
         self._queue: deque[_Held] = deque()
         self._turn: _Held | None = None
         self._received, self._unsent = bytearray(), bytearray()
@@ -206,7 +202,8 @@ class Tracer:
         held.is_asked = True
         question = Question(self._tickets, held.call.operation, asks, held.call.handle)
         if asks == "time":
-            question.asked_ns, question.written = held.freed_ns or held.began_ns, held.result
+            question.asked_ns = held.freed_ns or held.began_ns
+            question.writes, self._untold = tuple(self._untold), []
         elif held.name in ("fsync", "fdatasync"):
             question.handle = f"/proc/{held.thread}/fd/{held.arguments[0] & 0xFFFF_FFFF}"
         elif held.name == "fallocate":
@@ -394,11 +391,21 @@ class Tracer:
                 sync.number = self._number = self._number + 1
                 self._ask(held, "hook", self._finish)
                 return
-        if self._words[Word.HAS_FAULTS] & ASK_TIME and _takes_time(held):
+        if self._words[Word.HAS_FAULTS] & ASK_TIME and self._must_wait(held):
             self._end_turn(held)
             self._ask(held, "time", self._finish)
         else:
             self._finish(held)
+
+    def _must_wait(self, held: _Held) -> bool:
+        """Note a call that has ended for the emulated disk, and tell whether to ask the owner now."""
+        operation = held.call.operation
+        if held.result > 0 and (operation.kind == "write" or operation.is_synchronous):
+            self._untold.append((operation.inode, operation.offset, held.result))
+        if operation.kind in SYNC_KINDS:
+            return held.result >= 0 and not (held.faults and held.faults.lies)
+        untold = sum(max(PAGE, size) for _, _, size in self._untold)
+        return operation.kind == "write" and untold >= UNTOLD_BYTES_MAX
 
     def _finish(self, held: _Held, _: Answer | None = None) -> None:
         # An msync that meets unmapped addresses fails, but has synced the others.

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterable
 
 from wal.common.cached_disk import PAGE_BYTES, CachedDisk, Work
 from wal.common.devices import DeviceUse, Disk
@@ -58,9 +58,15 @@ class EmulatedDisk:
     def write(self, asked_ns: int, file: Hashable, offset: int, size: int) -> None:
         """Wait as a buffered write does: usually not at all."""
         if self.is_on:
-            with self._lock:
-                work = self._model.write(asked_ns, file, offset, size)
-            self._wait(asked_ns, work)
+            self.write_all(asked_ns, [(file, offset, size)])
+
+    def write_all(self, asked_ns: int, writes: Iterable[tuple[Hashable, int, int]]) -> None:
+        """As `write`, for several. Another thread's sync finds all their pages, even while this one waits."""
+        work = Work()
+        with self._lock:
+            for file, offset, size in writes:
+                work.add(self._model.write(asked_ns, file, offset, size))
+        self._wait(asked_ns, work)
 
     def write_through(self, asked_ns: int, file: Hashable) -> None:
         """Wait until the dirty pages of a file are written, without a sync."""
