@@ -7,6 +7,7 @@ from typing import Final
 
 from cluster.system.exits import UsageError
 from cluster.view.frames import ClusterFrame
+from cluster.view.hardware import HOSTS_FIGURES
 from cluster.view.reads import reading_load
 from cluster.view.returns import CAUGHT_UP
 from dashboard.course.lab import Lab
@@ -63,7 +64,9 @@ def _with_enough_reads(lab: Lab, start_ms: int) -> ClusterFrame:
 
 def disturbance(frame: ClusterFrame) -> Iterator[str]:
     """Warn if other programs move the figures, which may then contradict the lesson's explanation."""
-    if frame.machine and frame.machine.is_disturbed:
+    if frame.emulation and frame.emulation.host_problem:
+        yield HOSTS_FIGURES
+    elif frame.machine and frame.machine.is_disturbed:
         yield "other programs keep this machine busy, so these figures may mislead"
 
 
