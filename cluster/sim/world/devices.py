@@ -7,6 +7,8 @@ from collections.abc import Callable, Hashable
 from cluster.sim.world.heap import EventHeap
 from node.hardware.machines import Hardware
 from node.lanes.card import NetworkCard
+from node.lanes.pacer import Flow, flow_of
+from node.raft.messages import Bulk, Message
 from wal.common.cached_disk import PAGE_BYTES, CachedDisk, Work
 from wal.common.devices import Disk
 from wal.common.wires import IDLE
@@ -63,6 +65,7 @@ class HeapCards:
     def __init__(self, heap: EventHeap) -> None:
         self._heap, self._hardware = heap, Hardware()
         self._cards: dict[int, NetworkCard] = {}
+        self._under_way: dict[tuple[int, int, Flow], set[Then]] = {}
         self._armed: dict[int, int] = {}
 
     def follow(self, hardware: Hardware) -> None:
@@ -101,8 +104,28 @@ class HeapCards:
             self.of(source).send((target, lane), size, receive, distance_ns)
             self._arm(source)
 
+    def carry_message(self, message: Message, size: int, then: Then) -> None:
+        """As `carry`, for a whole frame between nodes."""
+        source, target = message.sender, message.to
+        if not isinstance(message, Bulk):
+            self.carry(source, target, "control", size, then)
+            return
+
+        def arrive() -> None:
+            under_way.remove(arrive)
+            then()
+
+        under_way = self._under_way.setdefault((source, target, flow_of(message)), set())
+        under_way.add(arrive)
+        self.carry(source, target, "bulk", size, arrive)
+
+    def is_crossing(self, node: int, peer: int, flow: Flow) -> bool:
+        """Tell whether a flow has a frame under way. Both ends know that, as with `node.lanes.metered`."""
+        return any(map(self._under_way.get, ((node, peer, flow), (peer, node, flow))))
+
     def clear(self, node: int) -> None:
         """Lose what waits in the card of a process that has ended."""
+        self._under_way = {key: x for key, x in self._under_way.items() if node not in key[:2]}
         for wire in (self.of(node).sent, self.of(node).received):
             wire.discard(lambda _: True, self._heap.now)
         self._arm(node)

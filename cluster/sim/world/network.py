@@ -162,7 +162,7 @@ class Network:
             self._schedule(link, frame, link.stream.bits() >> 10, bulk)
 
     def send_narrow(self, message: Message, frame: object, size: int) -> None:
-        """Send the frame of a message when its `size` bytes have passed the link and the cards. Bulk frames are paced."""
+        """Send the frame of a message when its `size` bytes have passed the link and the cards. A narrow link paces bulk frames."""
         now, generation, is_bulk = self._heap.now, self._generation, isinstance(message, Bulk)
         wire = self._wire(message.sender, message.to, type(message))
 
@@ -170,8 +170,11 @@ class Network:
             if generation == self._generation:
                 self.send(message.sender, message.to, frame, is_bulk)
 
-        if not self._rate(wire) and self.cards is None:
-            leave()
+        if not self._rate(wire):
+            if self.cards is None:
+                leave()
+            else:
+                self.cards.carry_message(message, size, leave)
             return
         if is_bulk and not (pacer := self._pacer(wire)).lets_pass(size, now):
             has_room = pacer.add(message, leave, size, now)
@@ -183,6 +186,8 @@ class Network:
 
     def is_crossing(self, node: int, peer: int, flow: Flow) -> bool:
         """See `node.lanes.pacer.IsCrossing`."""
+        if self.cards is not None and self.cards.is_crossing(node, peer, flow):
+            return True
         if not self._pacers:
             return False
         wires = self._wire(node, peer, flow[0]), self._wire(peer, node, flow[0])

@@ -405,6 +405,8 @@ class SimNode:
     def _use_hardware(self, multi: MultiRaft) -> None:
         disk = self._emulated.model.disk
         multi.expect_syncs(self.policy, self._world.plan.sync_delay_ns, disk=disk)
+        distance_ns = partial(self._hardware.one_way_ns, self.node)
+        multi.pulse.distance_ns = distance_ns if self._hardware.regions else None
         if isinstance(multi.service, Dlog):
             multi.service.use_regions(self._hardware)
 
