@@ -14,7 +14,7 @@ from wal.common.devices import Disk
 from wal.common.wires import IDLE
 from wal.operations import Operation, Sync, SyncDir, Write, ZeroFill
 
-Then = Callable[[], object]
+Then = Callable[[], None]
 
 
 class HeapDisk:
