@@ -166,8 +166,8 @@ class Sweeper:
 
     def _tune(self, changes: Changes) -> Operation:
         """New members need the writes of all earlier turns, which would take minutes through a slow card."""
-        knobs = self._tuner.knobs
-        if (knobs.disk or knobs.nic) and int(changes.get("nodes", 0)) > knobs.nodes:
+        knobs = self._tuner.knobs if "nodes" in changes else None
+        if knobs and (knobs.disk or knobs.nic) and int(changes["nodes"]) > knobs.nodes:
             yield from self._apply({"load": False})
             yield from self._tuner.without_limits(self._apply({"nodes": changes["nodes"]}))
             changes = {"load": knobs.load and not self._keeps_load_off, **changes}
@@ -253,7 +253,7 @@ class Sweeper:
             (last.load.p50_ms or 1000 * SETTLE_S_MAX) / 1000 if knobs.read_percent < 100 else 0
         )
         half_s = min(SETTLE_S_MAX, max(LOAD_WINDOW_S, 3 * latency_s))
-        newer = yield from self._watch(knobs, half_s)
+        older = newer = yield from self._watch(knobs, half_s)
         for _ in range(HALVES_MAX - 1):
             older, newer = newer, (yield from self._watch(knobs, half_s))
             low, high = sorted(_mean_load(half).writes_per_s for half in (older, newer))
