@@ -106,13 +106,14 @@ def _gaps(acked: Sequence[float], evidence: Evidence) -> list[tuple[float, float
     faults = [max(0.0, evidence.at(fault.began_unix_ms)) for fault in evidence.faults.values()]
     first = min([*acked[:1], *faults], default=0.0)
     times = [first, *(at for at in acked if at < evidence.seconds), evidence.seconds]
-    return [(begin, end) for begin, end in pairwise(times) if end - begin > _least_gap_s(evidence)]
+    least_s = _least_gap_s(evidence)
+    return [(begin, end) for begin, end in pairwise(times) if end - begin > least_s]
 
 
 def _least_gap_s(evidence: Evidence) -> float:
-    """At a low rate, a short time without a write is normal."""
+    """At a low rate, or far from the nodes, a short time without a write is normal."""
     rate = evidence.scenario.workload.rate
-    return max(GAP_S, 10 / rate if rate else 0)
+    return max(GAP_S, 10 / rate if rate else 0, 2 * evidence.scenario.answer_s)
 
 
 def _faults_struck(evidence: Evidence) -> Finding:

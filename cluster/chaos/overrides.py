@@ -11,11 +11,15 @@ from cluster.chaos.kinds import OF_LINKS
 from cluster.chaos.request import CLIENTS_MAX, Overrides
 from cluster.chaos.scenario import Scenario, ScenarioCluster, check, parse_command
 from cluster.faults.guests import refusal
-from cluster.knobs.placement import size_of
+from cluster.knobs.hardware import hardware_of, renumbered
+from cluster.knobs.placement import pinned, size_of
 from cluster.knobs.presets import texts_in
 from cluster.local import LocalCluster
+from cluster.spec import ClusterSpec
 from cluster.system.exits import UsageError
 from cluster.system.kinds.protocol import OF_HARDWARE
+from cluster.view.selectors import regions_in
+from node.hardware.notation import read_regions, texts_of
 
 
 def resized(scenario: Scenario, given: Overrides, cluster: LocalCluster | None = None) -> Scenario:
@@ -40,7 +44,26 @@ def resized(scenario: Scenario, given: Overrides, cluster: LocalCluster | None =
         for key, size in sizes.items()
         if size != (wanted := getattr(shape, key))
     ]
-    return replace(scenario, cluster=replace(shape, **sizes)).noting(*changes)
+    machines = _machines_of(cluster.spec)
+    if any(texts_of(shape).values()) and machines != texts_of(shape):
+        changes.append("the running cluster keeps its own hardware")
+    return replace(scenario, cluster=replace(shape, **sizes, **machines)).noting(*changes)
+
+
+def _machines_of(spec: ClusterSpec) -> dict[str, str]:
+    """Return the keys with which a new cluster gets the hardware of a running one."""
+    names = ",".join(read_regions(spec.regions)[0])
+    places = dict(enumerate(map(spec.hardware.region, sorted(spec.node_ids)), 1))
+    return renumbered(spec, len(places)) | {"regions": pinned(names, places)}
+
+
+def missing_regions(scenario: Scenario) -> list[str]:
+    """Return the regions that steps select, but in which the cluster has no node."""
+    if any(x.changes.keys() & {"hardware", "regions", "nodes"} for x in scenario.tunes):
+        return []
+    lines = " ".join([*scenario.faults, scenario.nemesis.on, scenario.nemesis.peer])
+    present = hardware_of(scenario.cluster).by_region(range(1, scenario.cluster.nodes + 1))
+    return sorted(regions_in(lines) - present.keys())
 
 
 def _on_hardware(shape: ScenarioCluster, given: Mapping[str, Any]) -> ScenarioCluster:

@@ -22,7 +22,7 @@ from msgspec.structs import replace
 from cluster.chaos.client_apis import check_apis
 from cluster.chaos.command import plan as commands
 from cluster.chaos.declared import check_declared
-from cluster.chaos.overrides import overridden, resized
+from cluster.chaos.overrides import missing_regions, overridden, resized
 from cluster.chaos.plan import Plan
 from cluster.chaos.planner import Planner
 from cluster.chaos.profiles import profile_for
@@ -37,10 +37,11 @@ from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import CommandError, UnsupportedFaultError, UsageError
 from cluster.system.features import require
 from cluster.system.kinds.names import DEFAULT_KIND, load_kind
+from cluster.system.kinds.protocol import OF_HARDWARE
 from cluster.system.own_client import CLIENT
 from node.system.features import lacking, refusal
 
-_OF_ANY_CLUSTER: Final = ("nodes", "nodes_min", "groups", "server", "kind")
+_OF_ANY_CLUSTER: Final = ("nodes", "nodes_min", "groups", "server", "kind", *OF_HARDWARE)
 """The keys of `[cluster]` that are fitted to a running cluster."""
 _ONLY_OWN_CLIENTS: Final = (
     "only raftdeck's own clients were judged; for a verdict on your program, use: raftdeck run"
@@ -179,6 +180,10 @@ def _placed(written: Scenario, request: TestRequest) -> Scenario:
 
     if request.is_optional and shape.nodes < shape.nodes_min:
         raise refusal(f"{name} needs at least {shape.nodes_min} nodes")
+    if missing := missing_regions(scenario):
+        raise refusal(
+            f"{name} needs nodes in {' and '.join(missing)}", "; place some with --regions"
+        )
     if shape.hold and (cluster or request.is_simulated or shape.nodes != written.cluster.nodes):
         raise refusal(
             f"{name} delivers messages by hand, on {written.cluster.nodes} new real nodes",

@@ -218,9 +218,9 @@ class Player:
     def _expect(self, what: str) -> Generator[None, None, str]:
         """Wait for something. Return what is wrong, or an empty string."""
         if what == "no writes":
-            wrote = yield from self._wait_for_write(
-                SLOW_SILENCE_S if self.evidence.scenario.cluster.slow else SILENCE_S
-            )
+            scenario = self.evidence.scenario
+            silence_s = SLOW_SILENCE_S if scenario.cluster.slow else SILENCE_S
+            wrote = yield from self._wait_for_write(max(silence_s, 2 * scenario.answer_s))
             return "a write was acknowledged, but none was expected" if wrote else ""
         if what == "writes":
             wrote = yield from self._wait_for_write(self._timeout_s)

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from itertools import cycle
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal, NamedTuple, Self
@@ -39,7 +40,7 @@ from cluster.knobs.hardware import check_named_nodes, check_size, hardware_of, m
 from cluster.knobs.placement import size_of
 from cluster.knobs.presets import texts_in
 from cluster.knobs.steps import Tune, is_tune, parse_tune
-from cluster.knobs.timers import timer_warning
+from cluster.knobs.timers import answer_s, timer_warning
 from cluster.system.declared import DECLARED
 from cluster.system.documents import prepared
 from cluster.system.exits import CommandError, Exit
@@ -360,6 +361,15 @@ class Scenario(_Table, frozen=True):
         return (
             self.cluster.power_loss or is_named or (self.kind.needs_watcher and self.needs_watching)
         )
+
+    @property
+    def answer_s(self) -> float:
+        """What its slowest hardware adds to a request. Timeouts, leases and judges must allow for it."""
+        shapes = [self.cluster.on_hardware({})]
+        for tune in self.tunes:
+            with suppress(CommandError):  # only the running cluster can resolve a selector
+                shapes.append(shapes[-1].on_hardware(tune.changes))
+        return max(answer_s(hardware_of(shape)) for shape in shapes)
 
     @property
     def needs_watching(self) -> bool:

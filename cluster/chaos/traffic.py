@@ -55,6 +55,7 @@ def options_of(scenario: Scenario, seed: int) -> Options:
             value_bytes=traffic.value_bytes,
             input=traffic.input,
             api=traffic.api,
+            answer_s=scenario.answer_s,
         )
     except ValueError as error:
         raise UsageError(str(error)) from None

@@ -78,6 +78,12 @@ def timer_warning(timers: Timers, hardware: Hardware) -> str:
     )
 
 
+def answer_s(hardware: Hardware) -> float:
+    """Return how long idle machines may need for a write, with the worst leader; 0 without emulation."""
+    trips = (hardware.round_trip_ns(hardware.client_region, x) for x in hardware.regions)
+    return (max(trips, default=0) + _vote_ns(hardware)) / SECOND
+
+
 def _vote_ns(hardware: Hardware) -> int:
     """Return the longest round trip between nodes, with a sync at each end."""
     regions = {*hardware.seats, *hardware.placed.values()}

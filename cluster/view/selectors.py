@@ -130,6 +130,12 @@ def check_parts(text: str, parts: Sequence[Part]) -> None:
             part_named(parts, match[1])
 
 
+def regions_in(text: str) -> set[str]:
+    """Return the regions that the selectors in a text name for certain."""
+    terms = (_REGION.fullmatch(term) for term in re.split(r"[\s=\"']|,-?", text.lower()))
+    return {found[1] for found in terms if found and found[1] not in _WORDS}
+
+
 def _region_in(term: str, parts: Sequence[Part]) -> str:
     """Return the region that a selector names. A recipe's part that is called "region" keeps its selectors."""
     if not (match := _REGION.fullmatch(term)):

@@ -44,6 +44,8 @@ class Options:
     api: str = "raftdeck"
     prefix: bytes = b"test/"
     """All keys in raftdeck's own store begin with this."""
+    answer_s: float = 0
+    """What emulated hardware adds to a request."""
 
     def __post_init__(self) -> None:
         """Check every setting."""

@@ -31,6 +31,7 @@ from cluster.dlog.admin import Admin
 from cluster.dlog.consumer import Consumer
 from cluster.dlog.percolator.client import Percolator, PercolatorTransaction
 from cluster.dlog.producer import Producer
+from cluster.knobs.timers import answer_s
 from cluster.local import LocalCluster
 from node.kv import model
 from node.raft.types import NodeId
@@ -46,12 +47,14 @@ class StoreTransport(Transport):
     ) -> None:
         self._endpoints = cluster.endpoints()
         self._gateway = gateway
+        self._margin_s = 3 * answer_s(cluster.spec.hardware)
+        """Added to each timeout: a request may be redirected, and wait for an earlier one."""
         self._transactions: dict[int, tuple[PercolatorTransaction, contextlib.ExitStack]] = {}
         """By client. Closing the stack commits."""
         with contextlib.ExitStack() as opening:
             self._leader = opening.enter_context(cluster.client())
             self._probing = opening.enter_context(
-                api.Client(self._endpoints, slowness * PROBE_TIMEOUT_S)
+                api.Client(self._endpoints, slowness * PROBE_TIMEOUT_S + self._margin_s)
             )
             self._open = opening.pop_all()
 
@@ -88,7 +91,7 @@ class StoreTransport(Transport):
                 with Admin(self._endpoints, 60) as admin:
                     admin.create(name, partitions)
                 self._log = name
-                self._producer = Producer(self._endpoints, name, timeout=2)
+                self._producer = Producer(self._endpoints, name, timeout=2 + self._margin_s)
                 self._open.callback(self._producer.abandon)
                 self._consumer = self._open.enter_context(Consumer(self._endpoints, name))
             case Append(key, value):
@@ -103,7 +106,11 @@ class StoreTransport(Transport):
         match request:
             case OpenPercolator():
                 self._percolator = self._open.enter_context(
-                    Percolator(self._endpoints, ttl_ms=500, timeout=2)
+                    Percolator(
+                        self._endpoints,
+                        ttl_ms=500 + round(1000 * self._margin_s),
+                        timeout=2 + self._margin_s,
+                    )
                 )
             case Begin():
                 stack = contextlib.ExitStack()

@@ -114,6 +114,12 @@ def test_a_scenario_finds_its_file_and_stores_the_figures(tmp_path):
     assert (slow.cluster.disk, slow.cluster.regions) == (PRESETS["slow"]["disk"], spec.regions)
 
 
+def test_a_scenario_is_refused_without_its_regions_and_allows_for_their_distance():
+    with pytest.raises(UsageError, match="region-loss needs nodes in eu"):
+        plan_test(TestRequest(scenario="region-loss", overrides=Overrides(regions="us,asia")))
+    assert (load("region-loss").answer_s, load("random").answer_s) == (0.385, 0)
+
+
 @pytest.mark.parametrize(
     ("text", "problem"),
     [

@@ -16,6 +16,8 @@ from node.kv import model
 PAUSE_EVERY: Final = 25
 """Of so many holders of a lock, one pauses for longer than its lease."""
 LOCK_WAIT_S: Final = 0.1
+_REQUESTS: Final = 10
+"""A lease must last for the holder's five requests, each of which may wait for one of another client."""
 
 
 class Locked(Register):
@@ -30,13 +32,14 @@ class Locked(Register):
     def change(self, rng: Random) -> Routine[bool]:
         """Take a lock, read its counter, perhaps pause, and write: once without fencing, once with it."""
         which = self._skewed(rng)
-        key, lease = self._key(which), (yield model.Grant(model.TTL_S_MIN)).lease
+        ttl_s = model.TTL_S_MIN + round(_REQUESTS * self.options.answer_s)
+        key, lease = self._key(which), (yield model.Grant(ttl_s)).lease
         try:
             held = yield Acquire(key + b"lock", lease, LOCK_WAIT_S)
             item = (yield Get(key)).item
             following = 1 + int(item.value if item else 0)
             if next(self._numbers) % PAUSE_EVERY == 0:
-                yield Pause(1.25 * model.TTL_S_MIN)
+                yield Pause(1.25 * ttl_s)
             value, told = self._value(following), (held.token, following)
             yield from self._write("unfenced", which, told, ask(Put(key + b"unfenced", value)))
             fenced = model.Txn([held.guard], [model.Put(key, value)])

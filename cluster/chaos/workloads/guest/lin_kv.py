@@ -60,7 +60,8 @@ class LinKv(MessageWorkload):
     @property
     def timeout_s(self) -> float:
         """See `MessageWorkload.timeout_s`: a second, or ten times the latency."""
-        return self.options.timeout_s or max(1.0, 10 * self.options.latency_ms / 1000)
+        options = self.options
+        return options.timeout_s or max(1.0, 10 * options.latency_ms / 1000) + 4 * options.answer_s
 
     def operate(self, client: Client) -> Exchange:
         """See `Workload.operate`."""
