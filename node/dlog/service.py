@@ -207,10 +207,11 @@ class Dlog:
 
     def _take_catalog(self, catalog: Catalog) -> None:
         """Run exactly the partitions of a catalog. Delete only the records that it names as removed."""
-        self._node_sets = None
+        self._node_sets, has_other_nodes = None, False
         for log in catalog.logs:
             for number, partition in enumerate(log.partitions):
                 known = self.partitions.setdefault(partition.id, Known(log, number))
+                has_other_nodes |= known.log.nodes != log.nodes
                 known.log, known.number = log, number
                 self._raft.start_group(self._group_of(partition.id))
                 self._followed[self._group_of(partition.id)] = (-1, 0)
@@ -229,6 +230,8 @@ class Dlog:
             self._depose(gone)
             del self.partitions[gone]
             self._revisions.pop(gone, None)
+        if has_other_nodes and self.regions:  # stored records may now reach a further region
+            self._begin_repair()
         self._tell_all()
 
     def _follow(self, group: GroupRuntime, term: int) -> None:

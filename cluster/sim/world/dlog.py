@@ -6,7 +6,7 @@ here, because no client can see them: a released batch has W durable copies, and
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final, Protocol, cast
 
 from msgspec.structs import replace
@@ -122,10 +122,14 @@ class LogUsers:
         members = tuple(node.node for node in self._world.members())
         copies = min(self._log.replication.n, len(members))
 
+        def regions(nodes: Iterable[int]) -> int:
+            return len(set(map(self._hardware.region, nodes)))
+
+        possible = min(regions(self._log.candidates(members, sequencer)) for sequencer in members)
+
         def are_enough(holders: set[int]) -> bool:
             """No region may have all copies, if that can be avoided."""
-            used, known = (set(map(self._hardware.region, x)) for x in (holders, members))
-            return len(holders) >= copies and len(used) >= min(2, copies, len(known))
+            return len(holders) >= copies and regions(holders) >= min(2, copies, possible)
 
         def is_repaired(head: Head) -> bool:
             owners = set(with_substitutes(head.copyset, members))

@@ -79,7 +79,8 @@ def test_a_scenario_moves_its_nodes_and_loses_a_region(tmp_path):
 
 
 @pytest.mark.long(3)
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", [*range(11), 29])
 def test_drawn_hardware_breaks_no_promise(seed):
+    """In seed 29, a log gets a node in a second region after its records were written."""
     outcome = run_seed(seed, profile="hardware")
     assert not isinstance(outcome, SeedFailure), outcome.text
