@@ -71,7 +71,8 @@ class DeviceWatch:
         full = self._full(awaited)
         problem = "" if full else _host_problem(frame, figures, allowed, awaited, late_ms)
         self._last = found = Emulation(
-            devices=tuple(devices), full=full, late_ms=round(late_ms, 1), host_problem=self._steady(problem, now_s)
+            devices=tuple(devices), busiest=full or next(iter(awaited), None), full=full,
+            late_ms=round(late_ms, 1), host_problem=self._steady(problem, now_s),
         )  # fmt: skip
         if allowed is not None:
             rate, device, copies = allowed.limit

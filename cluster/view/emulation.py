@@ -22,8 +22,10 @@ class Emulation:
     """What the hardware allows, what limits the cluster now, and whether the host keeps up. None is unknown."""
 
     devices: tuple[DeviceLoad, ...] = ()
+    busiest: DeviceLoad | None = None
+    """The busiest of the devices for which writes wait."""
     full: DeviceLoad | None = None
-    """The device for which writes wait, if it is full."""
+    """The same, if it is full."""
     copies: int | None = None
     """How often each write passes that device."""
     allowed_bytes_per_s: float | None = None

@@ -6,7 +6,7 @@ from dataclasses import asdict
 from itertools import combinations
 from typing import Any, Final, cast
 
-from cluster.view.emulation import Emulation
+from cluster.view.emulation import DeviceLoad, Emulation
 from cluster.view.figures import figures_of, megabytes
 from cluster.view.frames import ClusterFrame
 from cluster.view.limits import DeviceName, capacity
@@ -37,36 +37,47 @@ def limit_phrases(frame: ClusterFrame) -> list[str]:
     phrases = [_cause(frame, found)]
     if found.allowed_bytes_per_s:
         phrases.append(f"this hardware allows {megabytes(found.allowed_bytes_per_s)} MB/s")
-    if found.least_write_ms and not found.full and frame.knobs and frame.knobs.is_durable:
-        phrases.insert(
-            2 if found.host_problem else 1, f"a write needs {found.least_write_ms:.4g} ms"
-        )
+    if found.least_write_ms and not _is_busy(found) and frame.knobs and frame.knobs.is_durable:
+        phrases.insert(1, f"a write needs {found.least_write_ms:.4g} ms")
     return phrases
+
+
+def _is_busy(found: Emulation) -> bool:
+    """Tell whether rates matter more than distances. If devices take turns on one batch, none gets full."""
+    return found.busiest is not None and found.busiest.busy >= 0.4
 
 
 def _cause(frame: ClusterFrame, found: Emulation) -> str:
     if found.host_problem:
         return f"{HOSTS_FIGURES}: {found.host_problem}"
-    if (full := found.full) is not None:
-        device = "disk" if full.device == "disk" else "network"
-        most = capacity(frame.hardware, full.node, cast("DeviceName", full.device))
-        rate = min(most, full.bytes_per_s) if full.device == "disk" else most * full.busy
-        work = f"{megabytes(rate / (found.copies or 1))} MB/s"
-        if found.copies and found.copies > 1:
-            work = f"{found.copies} copies of {work}"
-        elif full.device != "disk":
-            work += f" {full.device}"
-        elif iops := frame.hardware.disk(full.node).iops:
-            work = work if rate > most / 2 else f"{iops:,} operations/s"
-        return f"{frame.names(full.node)}'s {device} is full: {work}"
-    knobs, load = frame.knobs, frame.load
-    if not (knobs and knobs.load and load and load.writes_per_s):
-        return (
-            "no writes" if figures_of(frame).writes_per_s == 0 else "no full device holds up writes"
-        )
-    if 0 < 0.8 * knobs.rate <= load.writes_per_s + load.reads_per_s:
+    if found.full is not None:
+        return f"{_name(frame, found.full)} is full: {_work(frame.hardware, found.full, found.copies or 1)}"
+    knobs = frame.knobs
+    load = frame.load if knobs and knobs.load else None
+    if knobs and load and 0 < 0.8 * knobs.rate <= load.writes_per_s + load.reads_per_s:
         return "the load's rate is the limit"
-    return f"latency limits {load.writers:,} writer{'' if load.writers == 1 else 's'}"
+    if found.busiest and _is_busy(found):
+        return (
+            f"{_name(frame, found.busiest)} is the busiest device: {100 * found.busiest.busy:.0f} %"
+        )
+    if load and load.writes_per_s:
+        return f"latency limits {load.writers:,} writer{'' if load.writers == 1 else 's'}"
+    return "no writes" if figures_of(frame).writes_per_s == 0 else "no full device holds up writes"
+
+
+def _name(frame: ClusterFrame, use: DeviceLoad) -> str:
+    return f"{frame.names(use.node)}'s {'disk' if use.device == 'disk' else 'network'}"
+
+
+def _work(hardware: Hardware, use: DeviceLoad, copies: int) -> str:
+    """Say what fills a device."""
+    most = capacity(hardware, use.node, cast("DeviceName", use.device))
+    if use.device != "disk":
+        each = f"{megabytes(most * use.busy / copies)} MB/s"
+        return f"{copies} copies of {each}" if copies > 1 else f"{each} {use.device}"
+    if (iops := hardware.disk(use.node).iops) and use.bytes_per_s < most / 2:
+        return f"{iops:,} operations/s"
+    return f"{megabytes(min(most, use.bytes_per_s))} MB/s"
 
 
 def hardware_lines(frame: ClusterFrame, group: int) -> list[str]:

@@ -24,6 +24,7 @@ THREE = "us:2,eu:2,asia:1"
         ({"p50_ms": 140}, {"sync": "naive"}, "latency limits"),
         ({"p50_ms": 140}, {"regions": THREE}, "latency limits 64 writers; a write needs 88 ms"),
         ({"p50_ms": 140, "late_ms": 30}, {"regions": THREE}, f"{HOSTS_FIGURES}: it delivers late"),
+        ({"sent": 0.78, "p50_ms": 140}, {}, "n1's network is the busiest device: 78 %"),
         ({"disk": 1}, {}, "latency limits"),
         ({"disk": 1}, {"dead": (4, 5)}, "n3's disk is full"),
     ],
