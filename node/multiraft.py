@@ -60,6 +60,7 @@ from node.runtime import GroupRuntime
 from node.storage.compaction import Compactor
 from node.storage.transfer import SnapshotTransfer
 from node.sync_queue import SyncQueue
+from wal.common.cached_disk import BACKLOG_NS_MAX, PAGE_BYTES
 from wal.common.devices import Disk
 from wal.policy import SyncPolicy
 
@@ -183,8 +184,11 @@ class MultiRaft:
         self, policy: SyncPolicy, added_ns: int = 0, *, disk: Disk | None = None
     ) -> None:
         """Take the log's policy, the time that a setting adds to each sync, and an emulated disk (`node.sync_queue`)."""
-        if disk is not None:  # a vote may wait behind the largest write
-            added_ns += disk.sync_ns + disk.busy_ns(policy.job_bytes_max) // SYNCS_AHEAD
+        self._queue.disk = disk = disk or None
+        if disk is not None:
+            added_ns += disk.sync_ns + disk.busy_ns(PAGE_BYTES)
+            if disk.is_limited and policy.commit == "buffered":  # a vote syncs the backlog
+                added_ns += BACKLOG_NS_MAX // SYNCS_AHEAD
         self._queue.records_max = policy.records_per_job
         self._queue.delay_ns = 1000 * policy.gather_us + added_ns
         self._measures_queue |= self._queue.may_form(len(self.groups) + len(self.unused))
@@ -486,6 +490,8 @@ class MultiRaft:
     def _measure_queue(self, now: int, lateness: int) -> None:
         """Tell the groups how long writes wait for their syncs."""
         age_ns = now - lateness - self._in_flight[0].queued_at if self._in_flight else None
+        if self._queue.disk is not None:
+            self._queue.queued_bytes = self._store.queued_bytes
         if self._queue.look(now, age_ns, len(self.groups), self.pulse.timeouts.low):
             for group in self.groups.values():
                 group.core.note_queue(self._queue.wait_ns, now)

@@ -7,12 +7,15 @@ the groups add this estimate to their timeouts (`node.raft.election.timeouts_beh
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from node.lanes.backlog import SYNCS_AHEAD
 from node.raft.types import NEVER
+from wal.common.devices import Disk
 
+_WRITERS: Final = 3
+"""The log takes turns on its disk with the records of distributed logs, and with snapshots."""
 _WRITES_PER_GROUP: Final = 3
 """An election adds a term, a vote and the new leader's first entry."""
 
@@ -25,6 +28,9 @@ class SyncQueue:
     """The most records per sync; 0: no limit."""
     delay_ns: int = 0
     """What the settings add to each sync: the wait for a batch, the sync time, and an emulated disk."""
+    disk: Disk | None = field(default=None, kw_only=True)
+    queued_bytes: int = field(default=0, kw_only=True)
+    """What the log has yet to write to that emulated disk."""
     wait_ns: int = 0
     _longest_ns: int = 0
     _since: int = NEVER
@@ -46,6 +52,8 @@ class SyncQueue:
             # A working disk syncs in less than this. Smaller changes are not worth a pass over all groups.
             step_ns = timeout_ns // 4
             limit_ns = self._syncs_max(groups) * (self.delay_ns + step_ns)
+            if self.disk is not None:
+                limit_ns += _WRITERS * self.disk.busy_ns(self.queued_bytes)
             age_ns = max(0, min(age_ns, limit_ns)) // step_ns * step_ns
             self._longest_ns = max(self._longest_ns, age_ns)
             self.wait_ns = max(before, age_ns)

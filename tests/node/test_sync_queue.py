@@ -10,6 +10,7 @@ import pytest
 from node.sync_queue import SyncQueue
 from tests.node.rig import MS, Cluster, Node
 from tests.wal.support import SMALL
+from wal.common.devices import Disk
 
 TIMEOUT = 160 * MS
 
@@ -60,4 +61,11 @@ def test_the_estimate_rises_at_once_and_falls_after_the_queue_has_been_short():
 def test_a_stalled_disk_counts_only_as_far_as_the_settings_explain(records_max, delay_ms, wait_ms):
     queue = SyncQueue(records_max, delay_ms * MS)
     queue.look(0, 60_000 * MS, 1, TIMEOUT)
+    assert queue.wait_ns == wait_ms * MS
+
+
+@pytest.mark.parametrize(("queued_bytes", "wait_ms"), [(0, 200), (2_000_000, 5_000)])
+def test_an_emulated_disk_explains_only_the_wait_for_what_is_queued(queued_bytes, wait_ms):
+    queue = SyncQueue(0, MS, disk=Disk(1_000_000), queued_bytes=queued_bytes)
+    queue.look(0, 5_000 * MS, 1, 200 * MS)
     assert queue.wait_ns == wait_ms * MS
