@@ -218,6 +218,8 @@ def _draw_links(
     signs = {link: f.sign for f in frame.faults if f.action != HOLD for link in f.links}
     cut, leader = _cut_links(frame), frame.leader(view.group)
     alive = [part.node for part in listed(frame) if part.process.state.alive]
+    if frame.emulation is not None:  # regions change who is a neighbour
+        alive = [node for node in seats.areas if node in alive]
     lines: dict[str, list[Dot]] = {"frame": [], "spark": [], "event": []}
     spoke = seats.paths[CLIENT, leader] if leader else ()
     lines["frame"] += spoke
