@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 from cluster.chaos.clients import Transport
-from cluster.chaos.etcd_client import Gateway
+from cluster.chaos.etcd_client import TIMEOUT_S, Gateway
 from cluster.chaos.workloads.base import Client, Workload
 from cluster.chaos.workloads.requests import Batch, Get, Put
 from cluster.client import api
@@ -31,9 +32,11 @@ def call_store(store: api.Client | Gateway, request: object) -> object:
 class GatewayTransport(Transport):
     """For another product, whose members n1, n2, … have etcd's gateway at `ports`."""
 
-    def __init__(self, ports: Sequence[int]) -> None:
-        self._gateways = {NUMBERED(node): Gateway([port]) for node, port in enumerate(ports, 1)}
-        self._gateways[""] = Gateway(ports)
+    def __init__(self, ports: Sequence[int], *, answer_s: float = 0) -> None:
+        """`answer_s` is what emulated hardware adds to a request."""
+        gateway = partial(Gateway, timeout_s=TIMEOUT_S + 3 * answer_s)
+        self._gateways = {NUMBERED(node): gateway([port]) for node, port in enumerate(ports, 1)}
+        self._gateways[""] = gateway(ports)
 
     def call(self, workload: Workload, client: Client, request: Any) -> Any:
         """See `Transport`."""

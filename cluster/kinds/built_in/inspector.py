@@ -68,7 +68,8 @@ class BuiltInInspector(Inspector):
         if api == "etcd":
             addresses = self.cluster.etcd_endpoints().values()
             ports = [int(address.rpartition(":")[2]) for address in addresses]
-            gateway = Gateway(ports, takes_turns=True, timeout_s=factor * TIMEOUT_S)
+            timeout_s = factor * TIMEOUT_S + 3 * self.evidence.scenario.answer_s
+            gateway = Gateway(ports, takes_turns=True, timeout_s=timeout_s)
         return StoreTransport(self.cluster, factor, gateway)
 
     def begin(self) -> None:

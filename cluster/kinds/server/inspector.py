@@ -52,7 +52,9 @@ class ServerInspector(Inspector):
 
             return KafkaTransport(self.cluster)
         addresses = self.cluster.server_endpoints().values()
-        return GatewayTransport([int(x.rpartition(":")[2]) for x in addresses])
+        return GatewayTransport(
+            [int(x.rpartition(":")[2]) for x in addresses], answer_s=self.evidence.scenario.answer_s
+        )
 
     def player(self) -> Player:
         """Wait for writes that a fault could lose. The first transactions of a new Kafka take seconds."""
