@@ -1,5 +1,6 @@
 """Large writes over narrow links between real processes."""
 
+import time
 from dataclasses import replace
 from itertools import cycle
 from random import Random
@@ -71,3 +72,15 @@ def test_a_new_node_gets_one_copy_of_a_snapshot(home):
         frame = cluster.wait_for("healthy=all,caughtup=all", WAIT_S)
         assert (frame.node(4).snapshot.map.keys, frame.node(4).group(0).term) == (20, term)
         assert 1_000_000 < received(frame, 4) < 1.2 * needed
+
+
+def test_acknowledged_bytes_never_run_ahead_of_the_link(home):
+    spec, draws, times = ClusterSpec("rate", home / "data", 3, **PATIENT), Random(4), []
+    with LocalCluster.launch(spec) as cluster, cluster.client() as client:
+        client.put(b"key", b"", WAIT_S)
+        cluster.net.bandwidth("all", rate=2_000_000, seconds=10 * WAIT_S)
+        values, began = [draws.randbytes(65_536) for _ in range(128)], time.monotonic()
+        for put in [client.put_nowait(b"key", value, WAIT_S) for value in values]:
+            put.result()
+            times.append(time.monotonic() - began)
+    assert max(65_536 * count / at for count, at in enumerate(times, 1)) <= 2_000_000
