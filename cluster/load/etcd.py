@@ -14,10 +14,12 @@ from base64 import b64decode, b64encode
 from collections import deque
 from collections.abc import Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from pathlib import Path
 from typing import Any, Final
 
 from cluster.client.types import ClientError, DefiniteError, IndefiniteError, KeyValue
 from cluster.load.audit import PREFIX
+from cluster.system.network import read_network
 from node.kv.commands import OutcomeCode
 from node.kv.outcomes import Outcome
 
@@ -26,6 +28,8 @@ CONNECTIONS_MAX: Final = 256
 TIMEOUT_S: Final = 3.0
 """More than an election. Then the target looks for the leader again."""
 STATUS_TIMEOUT_S: Final = 0.5
+_PATIENCE: Final = 3
+"""On an emulated network, timeouts are so many times as long. etcd itself gives a put up after 7 s."""
 HISTORY_BYTES: Final = 32 << 20
 """etcd keeps between one and two times this much of the load's history."""
 QUOTA_BYTES: Final = 2 << 30
@@ -41,7 +45,8 @@ _REVISION_BYTES: Final = 256
 class EtcdTarget:
     """Talks to the leader, and never repeats a put. Any thread may call it."""
 
-    def __init__(self, addresses: Sequence[str]) -> None:
+    def __init__(self, addresses: Sequence[str], *, run_dir: Path | None = None) -> None:
+        self._run_dir = run_dir
         self._idle = {address: deque[http.client.HTTPConnection]() for address in addresses}
         self._leader = ""
         self._threads = ThreadPoolExecutor(CONNECTIONS_MAX)
@@ -121,6 +126,8 @@ class EtcdTarget:
 
     def _call(self, address: str, path: str, body: object, timeout_s: float = TIMEOUT_S) -> Any:
         """Every failure counts as indefinite, so that the load reads its keys, which finds the leader."""
+        if self._run_dir is not None and (hardware := read_network(self._run_dir)):
+            timeout_s = _PATIENCE * timeout_s + max(hardware.round_trips.values(), default=0) / 1e9
         try:
             link = self._idle[address].pop()
         except IndexError:

@@ -41,6 +41,8 @@ _BROADCASTS: Final = _PREFIX + b"\xff", b"\xff" * 4
 _MULTICAST: Final = range(224, 240)
 _OFFLOAD_RATE_MIN: Final = 16_000_000
 """On a slower card, a packet of 64 KiB would hold up the other flows for more than 4 ms."""
+_BURST_PACKETS: Final = 128
+"""A few ms of work. Then the other nodes have their turn."""
 _FLAGS: Final = IP + 20 + 13
 """Of TCP, in a packet without IP options."""
 
@@ -122,7 +124,7 @@ class Switch:
                 return
             way = clear.get(packet[TARGET])
             if way is None or packet[IP] != 0x45:
-                self._inspect(node, packet)
+                self._inspect_burst(node, tun, packet)
                 return
             size = len(packet)
             count = 1 if size <= WHOLE_BYTES_MAX else packets.count_of(packet)
@@ -143,6 +145,13 @@ class Switch:
     def _note_client(self, packet: bytes) -> None:
         if packet[PROTOCOL] != packets.TCP or packet[_FLAGS : _FLAGS + 1] == bytes([packets.SYN]):
             self._first_client.announce()
+
+    def _inspect_burst(self, sender: int, tun: int, first: bytes) -> None:
+        """Also take the packets behind the first. In the kernel's queue, they would be late without a sign."""
+        self._inspect(sender, first)
+        with contextlib.suppress(BlockingIOError):
+            for _ in range(_BURST_PACKETS):
+                self._inspect(sender, os.read(tun, BYTES_MAX))
 
     def _inspect(self, sender: int, packet: bytes) -> None:
         power = self._power[sender]

@@ -2,7 +2,7 @@
 
 The interface is a TUN device with an MTU of 1,500 bytes. While a node's links have no fault, its kernel may hand
 over up to 64 KiB of TCP at once and leave out checksums, as with a network card that offloads this work. Under a
-fault, the kernel cuts and sums the packets itself, so a fault strikes single packets.
+fault or on a slow emulated card, the kernel cuts and sums the packets itself, so they are single packets.
 """
 
 from __future__ import annotations
@@ -34,6 +34,9 @@ _SETTINGS: Final = {
     "ipv6/conf/eth0/disable_ipv6": "1",
 }
 """They belong to the new namespace."""
+_CONGESTION_CONTROLS: Final = "reno", "cubic"
+"""The last one that the kernel allows. A namespace would inherit the host's, and BBR believes in an old round trip
+for 10 s: after a new delay, it shrinks its window to a few packets."""
 
 
 class Wire:
@@ -49,6 +52,8 @@ class Wire:
         fcntl.ioctl(self.tun, _TUNSETIFF, struct.pack("16sH22x", _INTERFACE, _TUN_WITH_VNET_HEADER))
         for name, value in _SETTINGS.items():
             try_network_setting(name, value)
+        for name in _CONGESTION_CONTROLS:
+            try_network_setting("ipv4/tcp_congestion_control", name)
         _configure(address_of(node))
 
     def offload(self, *, is_on: bool) -> None:

@@ -17,4 +17,4 @@ def load_target(cluster: LocalCluster) -> Target:
         from cluster.load.kafka import KafkaTarget
 
         return KafkaTarget(cluster.kafka_bootstrap())
-    return EtcdTarget(list(cluster.etcd_endpoints().values()))
+    return EtcdTarget(list(cluster.etcd_endpoints().values()), run_dir=cluster.run_dir)
