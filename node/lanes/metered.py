@@ -32,7 +32,9 @@ _NOTICE: Final = 255
 _NOTICE_NS: Final = 100 * MS
 _FLOWS_MAX: Final = 65_536
 """Appends and snapshots of 2,048 groups, with 16 peers."""
-_NUMBERS: Final = {kind: n for n, kind in MESSAGE_TYPES.items() if issubclass(kind, Bulk)}
+_NUMBERS: Final[dict[type[Message], int]] = {
+    kind: n for n, kind in MESSAGE_TYPES.items() if issubclass(kind, Bulk)
+}
 assert 0 not in _NUMBERS.values()
 
 

@@ -19,6 +19,7 @@ from tests.cluster.hardware import tbf
 from tests.support.hand import PATIENT
 from tests.support.packets import inside, needs_packets
 from tests.support.pinned import etcd_on_path
+from tests.support.puppets import running
 from tests.support.servers import ask, servers, toy_recipe
 from tests.support.waiting import until
 
@@ -107,6 +108,20 @@ def test_a_record_that_takes_longer_than_every_timeout_is_written_and_read(home)
         assert all(
             x.snapshot.hardware.received.bytes < 2 * len(value) for x in cluster.frame().nodes
         )
+
+
+@pytest.mark.long(3)
+def test_a_program_gets_cards_and_regions_while_it_runs(tmp_path):
+    with running(tmp_path, 2) as (cluster, client):
+        cluster.tune(nic="100kB/s", regions="a,b", round_trips="200ms")
+        with at_least(0.6):
+            request = {
+                "type": "ask",
+                "dest": "n0",
+                "body": {"type": "echo", "ballast": "x" * 20_000},
+            }
+            assert client.call(1, request, timeout_s=WAIT_S)["answer"]["by"] == "n0"
+        until(lambda: cluster.frame().node(2).snapshot.hardware.received.bytes > 20_000)
 
 
 @pytest.mark.long(3)
