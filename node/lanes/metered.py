@@ -86,9 +86,10 @@ class MeteredLinks:
         return min(self._card.next_ns, self._notice_ns)
 
     def is_crossing(self, peer: int, flow: Flow) -> bool:
-        """See `node.lanes.pacer.IsCrossing`."""
+        """See `node.lanes.pacer.IsCrossing`. Distance alone does not count, or steady traffic would stop all timeouts."""
         key = _Key(NodeId(peer), _NUMBERS.get(flow[0], 0), flow[1])
-        return key in self._waiting or self._card.clock() < self._slow_until.get(key, 0)
+        now, late_ns = self._card.clock(), self._waiting.get(key)
+        return bool(late_ns and late_ns[0] < now) or now < self._slow_until.get(key, 0)
 
     def crossing_appends(self, peer: int) -> set[int]:
         """Return the groups whose Appends to a peer are slow, but move."""
