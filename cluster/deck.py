@@ -39,7 +39,6 @@ from cluster.system.endpoints import APIS
 from cluster.system.exits import InconclusiveError, UnsupportedFaultError, UsageError
 from cluster.system.kinds.protocol import OF_HARDWARE
 from cluster.system.text import printable
-from node.config import NodeSettings
 from node.disk.outcomes import Model
 from wal import SyncPolicy
 from wal.arguments import expand_home
@@ -307,8 +306,7 @@ def _warned(spec: ClusterSpec) -> ClusterSpec:
     if (spec.realistic or spec.failover_ms) and not spec.server:
         for warning in spec.idle_settings():
             warnings.warn(f"raftdeck: {warning}", stacklevel=4)
-    has_own_timers = timers_of(spec) != timers_of(NodeSettings())
-    if has_own_timers and (warning := timer_warning(timers_of(spec), spec.hardware)):
+    if spec.keeps_timers and (warning := timer_warning(timers_of(spec), spec.hardware)):
         warnings.warn(f"raftdeck: {warning}", stacklevel=4)
     return spec
 

@@ -480,9 +480,8 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         if "hardware" in changes:
             from cluster.knobs.presets import locate
 
-            changes["hardware"] = locate(
-                changes["hardware"]
-            )  # the supervisor has another directory
+            # The supervisor has another working directory.
+            changes["hardware"] = locate(changes["hardware"])
         args = {"options": changes, "unsafe": unsafe, "restart": restart, "step": self._step}
         done = self._control.request("tune", args, ACT_TIMEOUT_S)
         knobs = msgspec.convert(done, view.knobs.Knobs)

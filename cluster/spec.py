@@ -129,6 +129,8 @@ class ClusterSpec(NodeSettings):
     """Whether the cluster serves Arrow Flight for its logs and for queries."""
     flight_port: int = SERVICE_PORTS["flight"]
     """Its port on 127.0.0.1; 0: any free port."""
+    keeps_timers: bool = field(default=False, repr=False, compare=False)
+    """Whether the election timeouts count although they are the defaults, which otherwise follow the hardware. Not stored."""
     # The earlier way to give `LocalCluster.launch` a `NodeProgram`. These three are never stored.
     entry_module: str = field(default="node", repr=False, compare=False)
     entry_paths: tuple[Path, ...] = field(default=(), repr=False, compare=False)
@@ -267,7 +269,7 @@ class ClusterSpec(NodeSettings):
         """Return the content of `CLUSTER.json`. It does not contain its own place."""
         document = asdict(self) | {"format": SPEC_FORMAT}
         unused = (() if self.guests else _OF_GUESTS) + (() if self.server else _OF_SERVERS)
-        for name in ("data_dir", *_IGNORED, *unused):
+        for name in ("data_dir", "keeps_timers", *_IGNORED, *unused):
             del document[name]
         # Earlier releases refuse this key. They would begin new groups with nodes that have left.
         if not self.last_voters:

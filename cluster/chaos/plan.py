@@ -13,7 +13,7 @@ from cluster.chaos.profiles import profile_of
 from cluster.chaos.programs import server_of
 from cluster.chaos.request import TestRequest
 from cluster.chaos.scenario import Scenario, ScenarioCluster
-from cluster.knobs.timers import with_fitting_timers
+from cluster.knobs.timers import names_timeouts, with_fitting_timers
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.endpoints import APIS, SERVICES, Api
@@ -86,6 +86,7 @@ class Plan(TestRequest):
             "nodes": shape.nodes,
             "seed": seed % (1 << 64),
             "kind_name": shape.kind,
+            "keeps_timers": names_timeouts(self.settings) or shape.has_own_timeouts,
             "on": self.on,
             "is_scratch": bool(self.on),
             "power_loss": self.power_loss,

@@ -166,6 +166,11 @@ class ScenarioCluster(_Table, frozen=True):
         low = self.election_ms_min or self.election_ms
         return Timers(min(50, low // 3), low, self.election_ms_max or min(2 * low, TIMER_MS_MAX))
 
+    @property
+    def has_own_timeouts(self) -> bool:
+        """Whether the election timeouts are chosen, and so do not follow the hardware."""
+        return bool(self.election_ms_min) or self.timers != ScenarioCluster().timers
+
     def settings(self) -> dict[str, Any]:
         """Return the fields of `ClusterSpec` that the keys choose for each node. A lesson uses this too."""
         same = (
@@ -706,9 +711,7 @@ def check_commands(scenario: Scenario) -> None:
 def warnings(scenario: Scenario) -> list[str]:
     """Return what is allowed but probably not meant: timers that cannot work, and faults that last longer than the scenario."""
     found, at, shape = [], 0.0, scenario.cluster.on_hardware({})
-    if shape.timers != ScenarioCluster().timers and (
-        why := timer_warning(shape.timers, hardware_of(shape))
-    ):
+    if shape.has_own_timeouts and (why := timer_warning(shape.timers, hardware_of(shape))):
         found.append(f"{scenario.name}: {why}")
     for number, step in enumerate(scenario.step, 1):
         at = step.at or at

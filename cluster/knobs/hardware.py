@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from cluster.knobs.placement import pinned, places_of_new, seated, size_of
 from cluster.knobs.presets import locate, texts_in
-from cluster.knobs.timers import fitting_timers, timers_of
+from cluster.knobs.timers import refitted, timers_of
 from cluster.spec import ClusterSpec
 from cluster.system.exits import UsageError
 from cluster.system.kinds.protocol import OF_HARDWARE
@@ -75,9 +75,9 @@ def merged(before: Mapping[str, str], changes: Mapping[str, Any]) -> dict[str, s
     texts = texts_in(changes["hardware"]) if changes.get("hardware") else dict(before)
     given = {name: read_setting(name, changes[name]) for name in SETTINGS if name in changes}
     try:
-        for name in sorted(given, key=lambda name: name != "regions"):
-            text = _over(texts[name], given[name]) if name in _BY_NODE else given[name]
-            texts = _in_regions(texts, text) if name == "regions" else {**texts, name: text}
+        for name in filter(given.get, _BY_NODE):
+            given[name] = _over(texts[name], given[name])
+        texts = _without_lost_regions(texts, given) | given
         notation.read_hardware(**texts)
     except ValueError as error:
         raise UsageError(str(error)) from None
@@ -125,9 +125,9 @@ def fitted_spec(spec: ClusterSpec, stored: ClusterSpec | None) -> ClusterSpec:
     elif texts["regions"] == general:  # the same command again must not move a node that has joined
         texts["regions"] = members.regions
     changes: dict[str, Any] = {**texts, "regions": seated(texts["regions"], members.node_ids)}
-    timers = fitting_timers(spec.hardware)
-    has_defaults = spec.kind.runs_raft and timers_of(spec) == timers_of(NodeSettings())
-    if has_defaults and timers.election_ms_min > spec.timers_at(slow=False).election_ms_min:
+    timers = refitted(timers_of(spec), Hardware(), spec.hardware)
+    may_follow = spec.kind.runs_raft and not spec.keeps_timers
+    if may_follow and timers.election_ms_min > spec.timers_at(slow=False).election_ms_min:
         changes |= timers._asdict()
     if spec.kind.needs_watcher and spec.hardware.has_disks:
         changes["power_loss"] = True
@@ -136,9 +136,7 @@ def fitted_spec(spec: ClusterSpec, stored: ClusterSpec | None) -> ClusterSpec:
 
 def unfitted_spec(spec: ClusterSpec) -> ClusterSpec:
     """Give a stored cluster the default timers back, if its hardware has chosen them."""
-    if timers_of(spec) != fitting_timers(spec.hardware):
-        return spec
-    return replace(spec, **timers_of(NodeSettings())._asdict())
+    return replace(spec, **refitted(timers_of(spec), spec.hardware, Hardware())._asdict())
 
 
 def renumbered(spec: ClusterSpec, nodes: int) -> dict[str, Any]:
@@ -161,13 +159,15 @@ def renumbered(spec: ClusterSpec, nodes: int) -> dict[str, Any]:
 
 def _over(before: str, given: str) -> str:
     clauses = split_clauses(given)
-    return join_clauses(clauses if ALL in clauses or not given else split_clauses(before) | clauses)
+    return join_clauses(clauses if ALL in clauses else split_clauses(before) | clauses)
 
 
-def _in_regions(texts: Mapping[str, str], regions: str) -> dict[str, str]:
-    """Return the texts with other regions, and without what they say about regions that are gone."""
-    client = texts["client_region"]
-    gone = _names(texts["regions"]) - _names(regions) | (set() if regions else {client})
+def _without_lost_regions(texts: Mapping[str, str], given: Mapping[str, str]) -> dict[str, str]:
+    """Return the texts without what they say about the regions that a change removes."""
+    regions, client = given.get("regions", texts["regions"]), texts["client_region"]
+    moves_client = "client_region" in given or not regions
+    gone = _names(texts["regions"]) | ({client} if moves_client else set())
+    gone -= {*_names(regions), given.get("client_region", "")}
     trips = [x for x in re.split("[,;]", texts["round_trips"]) if _avoids(x, gone)]
     devices = {
         name: join_clauses({x: v for x, v in split_clauses(texts[name]).items() if x.removeprefix(REGION) not in gone})

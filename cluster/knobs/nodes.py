@@ -10,7 +10,7 @@ from cluster.knobs.hardware import hardware_of, merged
 from cluster.knobs.placement import crowding
 from cluster.knobs.presets import preset_of
 from cluster.knobs.table import KNOBS, Changes, Value
-from cluster.knobs.timers import check_timers, fitting_timers, following, timers_of
+from cluster.knobs.timers import check_timers, following, refitted, timers_of
 from cluster.system.exits import UsageError
 from cluster.system.kinds.protocol import OF_HARDWARE
 from cluster.view.frames import ClusterFrame
@@ -56,7 +56,9 @@ def changed(knobs: Knobs, changes: Changes, first: SyncPolicy) -> Knobs:
             )
         knobs = with_policy(knobs, policy)
     if not OF_HARDWARE.isdisjoint(values):
-        knobs = _on_hardware(knobs, merged(texts_of(knobs), values))
+        after = with_texts(knobs, merged(texts_of(knobs), values))
+        timers = refitted(timers_of(knobs), hardware_of(knobs), hardware_of(after))
+        knobs = replace(after, **timers._asdict())
         values = {name: value for name, value in values.items() if name not in OF_HARDWARE}
     check_timers(timers := following(timers_of(knobs), values))
     return replace(knobs, **values | timers._asdict())
@@ -65,14 +67,6 @@ def changed(knobs: Knobs, changes: Changes, first: SyncPolicy) -> Knobs:
 def with_texts(knobs: Knobs, texts: Mapping[str, Any]) -> Knobs:
     """Return the knobs with the five texts of other hardware."""
     return replace(knobs, hardware=preset_of(texts), **texts)
-
-
-def _on_hardware(knobs: Knobs, texts: Mapping[str, str]) -> Knobs:
-    """Timers that are the default of the old hardware become that of the new."""
-    after = with_texts(knobs, texts)
-    if timers_of(knobs) != fitting_timers(hardware_of(knobs)):
-        return after
-    return replace(after, **fitting_timers(hardware_of(after))._asdict())
 
 
 def changes_to(wanted: Knobs, now: Knobs) -> dict[str, Value]:

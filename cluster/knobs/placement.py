@@ -36,6 +36,8 @@ def pinned(regions: str, places: Mapping[int, str]) -> str:
         for position, (node, region) in enumerate(sorted(places.items()))
         if {seats[position % len(seats)], seats[(node - 1) % len(seats)]} != {region}
     }
+    if not pins and size_of(regions) not in (0, len(places)):
+        pins = {f"n{max(places)}": places[max(places)]}  # without a name, the counts must be exact
     return join_clauses({ALL: split_clauses(regions)[ALL], **pins})
 
 

@@ -22,7 +22,7 @@ PRESETS: Final[Mapping[str, Mapping[str, str]]] = {
     "cloud": {"disk": "125MiB/s,3000iops,1ms", "nic": "1Gbit/s"},
     "global": {"disk": "125MiB/s,3000iops,1ms", "nic": "1Gbit/s", "regions": "us,eu,asia"},
 }
-"""docs/reference/hardware.md has the sources. A cluster stores the figures, so changing a preset changes no cluster."""
+"""docs/reference/hardware-settings.md has the sources. A cluster stores the figures, so changing a preset changes no cluster."""
 CUSTOM: Final = "custom"
 FILE_BYTES_MAX: Final = 64 << 10
 

@@ -57,14 +57,23 @@ def with_fitting_timers(
 
 def fitting_timers(hardware: Hardware) -> Timers:
     """Return the default timers for emulated machines."""
-    rates = [
-        rate for x in hardware.cards.values() for rate in (x.out_bytes_per_s, x.in_bytes_per_s)
-    ]
-    queue_ns = max((transfer_ns(_QUEUE_BYTES, rate) for rate in rates), default=0)
-    queue_ns += max((disk.busy_ns(_QUEUE_BYTES) for disk in hardware.disks.values()), default=0)
-    needed_ns = _VOTES * (_vote_ns(hardware) + min(queue_ns, SECOND))
+    needed_ns = _VOTES * (_vote_ns(hardware) + _queue_ns(hardware))
     low = max(ELECTION_MS[0], -(-needed_ns // (_STEP_MS * MS)) * _STEP_MS)
     return Timers(max(Knobs().heartbeat_ms, low // 6), low, 2 * low)
+
+
+def refitted(timers: Timers, before: Hardware, after: Hardware) -> Timers:
+    """Return the timers on other hardware. Default timeouts become its defaults, and so does a default heartbeat."""
+    old, new = fitting_timers(before), fitting_timers(after)
+    if timers._replace(heartbeat_ms=old.heartbeat_ms) != old:
+        return timers
+    is_chosen = old.heartbeat_ms != timers.heartbeat_ms < new.election_ms_min
+    return new._replace(heartbeat_ms=timers.heartbeat_ms) if is_chosen else new
+
+
+def names_timeouts(given: Mapping[str, Any]) -> bool:
+    """Tell whether settings choose an election timeout."""
+    return any(given.get(name) for name in ("election_ms_min", "election_ms_max"))
 
 
 def timer_warning(timers: Timers, hardware: Hardware) -> str:
@@ -79,9 +88,19 @@ def timer_warning(timers: Timers, hardware: Hardware) -> str:
 
 
 def answer_s(hardware: Hardware) -> float:
-    """Return how long idle machines may need for a write, with the worst leader; 0 without emulation."""
+    """Return how long emulated machines may need for a write, with the worst leader; 0 without emulation."""
     trips = (hardware.round_trip_ns(hardware.client_region, x) for x in hardware.regions)
-    return (max(trips, default=0) + _vote_ns(hardware)) / SECOND
+    return (max(trips, default=0) + _vote_ns(hardware) + _queue_ns(hardware)) / SECOND
+
+
+def _queue_ns(hardware: Hardware) -> int:
+    """Return how long a message may wait at the slowest card and disk."""
+    rates = (
+        x for card in hardware.cards.values() for x in (card.out_bytes_per_s, card.in_bytes_per_s)
+    )
+    card_ns = max((transfer_ns(_QUEUE_BYTES, rate) for rate in rates), default=0)
+    disk_ns = max((disk.busy_ns(_QUEUE_BYTES) for disk in hardware.disks.values()), default=0)
+    return min(card_ns + disk_ns, SECOND)
 
 
 def _vote_ns(hardware: Hardware) -> int:

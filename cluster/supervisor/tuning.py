@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.faults.guests import check_watchable
-from cluster.knobs.hardware import check_named_nodes, with_selected
+from cluster.knobs.hardware import check_named_nodes, check_size, with_selected
 from cluster.knobs.nodes import (
     changed,
     check_vote_delay,
@@ -238,6 +238,8 @@ class Tuning:
         after = self._changed(changes)
         self._spec_of(after)
         stored = self._members.spec
+        if after.regions != stored.regions and "=" not in after.regions:
+            check_size(after.regions, after.nodes)
         check_named_nodes(texts_of(after), max(stored.last_node, *stored.node_ids))
         if any(KNOBS[name].part in ("records", "members") for name in changes):
             check_nodes(after)
@@ -249,14 +251,9 @@ class Tuning:
 
     def _changed(self, changes: Changes) -> Knobs:
         first = self._first
-        if (
-            first.elects_as_etcd or not first.kind.runs_raft
-        ):  # the timers cannot follow the hardware
-            changes = (
-                {**timers_of(self._knobs)._asdict(), **changes}
-                if OF_HARDWARE & {*changes}
-                else changes
-            )
+        has_fixed_timers = first.elects_as_etcd or not first.kind.runs_raft
+        if has_fixed_timers and not OF_HARDWARE.isdisjoint(changes):
+            changes = {**timers_of(self._knobs)._asdict(), **changes}
         return changed(self.knobs, changes, first.wal)
 
     def _select(self, selector: str) -> tuple[int, ...]:
@@ -586,10 +583,9 @@ class Tuning:
                 name: x.of(before) for name, x in KNOBS.items() if x.part in ("log", "timers")
             }
             old["engine"] = self._engines.stored
+            # Without its watcher, a server has no emulated disk.
             texts = texts_of(before if self._first.kind.needs_watcher else self.knobs)
-            self._members.store_hardware(
-                texts
-            )  # without its watcher, a server has no emulated disk
+            self._members.store_hardware(texts)
             self._adopt(self._knobs, with_texts(replace(self._knobs, **old), texts), by)
             new = [node for node, x in operations.processes.items() if x.starts != lives.get(node)]
             text = f"the rolling restart failed and was undone: {error}"

@@ -15,6 +15,7 @@ import click
 from cluster.chaos.kinds import NEMESES, SECONDS_MAX, GuestKind, LatencyDist
 from cluster.chaos.request import Overrides
 from cluster.system.exits import UsageError
+from cluster.system.kinds.protocol import OF_HARDWARE
 from dashboard.cli.common.options import all_of
 from dashboard.cli.common.output import note
 from dashboard.cli.common.spellings import NODE_ARGUMENTS
@@ -165,4 +166,4 @@ def overrides_of(given: Mapping[str, Any]) -> Overrides:
     """Return those options of a verb that replace keys of a scenario."""
     names = (one.name for one in fields(Overrides))
     values: dict[str, Any] = {name: given.get(_OPTIONS.get(name, name)) for name in names}
-    return Overrides(**values)
+    return Overrides(**values | {name: given.get(f"given_{name}") for name in OF_HARDWARE})

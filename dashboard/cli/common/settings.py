@@ -11,6 +11,8 @@ from dataclasses import fields
 from pathlib import Path
 from typing import Any, Final, get_args
 
+import click
+
 from cluster.system.endpoints import SERVICE_PORTS
 from cluster.system.exits import CommandError, Exit
 from cluster.system.kinds.protocol import OF_HARDWARE
@@ -74,7 +76,14 @@ SETTINGS_BY_NAME: Final[Mapping[str, Setting]] = {setting.name: setting for sett
 
 node_options: Final = all_of(*(option_of(SETTINGS_BY_NAME[name]) for name in NODE_SETTINGS))
 """An option for every setting that nodes must know."""
-hardware_options: Final = all_of(*(option_of(x) for x in SETTINGS if x.name in OF_HARDWARE))
+hardware_options: Final = all_of(
+    *(
+        click.option(x.flag, f"given_{x.name}", metavar=x.metavar, help=x.help)
+        for x in SETTINGS
+        if x.name in OF_HARDWARE
+    )
+)
+"""For `test` and `run`. The prefix keeps the settings file, which has defaults for `up`, from changing a scenario."""
 
 
 def setting_option(name: str, *short: str, **extra: Any) -> Decorator:

@@ -161,7 +161,7 @@ def up(
     launch = LocalCluster.launch_detached if detach else LocalCluster.launch
     with contextlib.closing(launch(spec, program)) as cluster:
         try:
-            _warn_of_timers(cluster.spec, settings)
+            _warn_of_timers(cluster.spec)
             frame = cluster.wait_ready(timeout, most=most)
             if not detach:
                 _announce(cluster, frame, time.monotonic() - began, as_json=as_json)
@@ -176,25 +176,23 @@ def up(
                     note(f"warning: {event.text}")
 
 
-def _warn_of_timers(spec: ClusterSpec, given: dict[str, Any]) -> None:
-    from cluster.knobs.timers import timer_warning
+def _warn_of_timers(spec: ClusterSpec) -> None:
+    from cluster.knobs.timers import fitting_timers, timer_warning
+    from node.config import ETCD_ELECTION_MS
 
-    timers = spec.timers_at(slow=False)
-    if not (spec.hardware and spec.kind.runs_raft):
-        return
-    if warning := timer_warning(timers, spec.hardware):
-        note(f"warning: {warning}")
-    elif any(given.get(name) not in (None, getattr(spec, name)) for name in timers._fields):
+    if spec.kind.runs_raft:
+        if warning := timer_warning(spec.timers_at(slow=False), spec.hardware):
+            note(f"warning: {warning}")
+    elif (needed_ms := fitting_timers(spec.hardware).election_ms_min) > ETCD_ELECTION_MS:
         note(
-            "warning: the given timers are the usual defaults, which are too short for this hardware, so the election"
-            f" timeout is {timers.election_ms_min} ms; to force them: raftdeck tune --election-ms-min 150"
+            f"warning: these nodes keep their own timers, and this hardware needs an election timeout of about {needed_ms} ms"
         )
 
 
 def chosen_spec(given: dict[str, Any]) -> ClusterSpec:
     """Make the spec of what was given, over what the data directory holds, over defaults."""
     from cluster.knobs.hardware import unfitted_spec, with_hardware
-    from cluster.knobs.timers import with_fitting_timers
+    from cluster.knobs.timers import names_timeouts, with_fitting_timers
     from cluster.spec import ClusterSpec, load_spec
     from cluster.supervisor.launch import require_extras
     from cluster.system.paths import DEFAULT_NAME, default_data_dir
@@ -210,7 +208,7 @@ def chosen_spec(given: dict[str, Any]) -> ClusterSpec:
     given = with_hardware(given, found)
     policy = {name: given.pop(name) for name in _POLICY if name in given}
     changes = given | {"wal": replaced_policy(base, given.pop("wal", ""), policy)}
-    spec = replace(base, **with_fitting_timers(changes, base))
+    spec = replace(base, keeps_timers=names_timeouts(given), **with_fitting_timers(changes, base))
     require_extras(spec)  # here, so that an installation is no part of the time of the start
     try:
         require(CODECS[spec.compression])

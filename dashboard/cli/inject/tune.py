@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from cluster.knobs.hardware import check_size, hardware_of
+from cluster.knobs.hardware import hardware_of
 from cluster.knobs.sweeps import parse_plan
 from cluster.knobs.table import KNOBS, read_changes
 from cluster.knobs.timers import timer_warning, timers_of
@@ -101,8 +101,6 @@ def _turn(
 
     for name, value in changes.items():
         unsafe = unsafe or confirmed(KNOBS[name].warning(value))
-    if ":" in (regions := changes.get("regions", "")) and "=" not in regions:
-        check_size(regions, changes.get("nodes") or found.tune().nodes)
     began_ms = time_ns() // 1_000_000
     try:
         knobs = found.tune(unsafe=unsafe, restart=restart, **changes)

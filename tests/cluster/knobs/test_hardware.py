@@ -20,6 +20,7 @@ from cluster.operate.backup.restore import new_cluster
 from cluster.spec import ClusterSpec, load_spec
 from cluster.system.exits import UsageError
 from cluster.view.knobs import Knobs
+from dashboard.cli.everyday.up import chosen_spec
 from node.hardware.notation import SETTINGS, read_hardware
 from wal import SyncPolicy
 
@@ -54,6 +55,8 @@ def test_what_names_a_region_goes_with_it():
     moved = turned(knobs, regions="us,asia")
     assert (moved.nic, moved.round_trips, moved.client_region) == ("1MB/s", "9ms", "")
     assert turned(knobs, regions="none", nic="none") == Knobs()
+    apart = turned(Knobs(), regions="us", client_region="moon", round_trips="us:moon=1s")
+    assert not turned(apart, client_region="us").round_trips
 
 
 def test_default_timers_follow_the_hardware_and_chosen_ones_get_a_warning(tmp_path):
@@ -67,6 +70,9 @@ def test_default_timers_follow_the_hardware_and_chosen_ones_get_a_warning(tmp_pa
     assert timers_of(fitted_spec(spec, None)) == timers_of(far)
     assert unfitted_spec(fitted_spec(spec, None)) == spec
     assert fitted_spec(replace(spec, election_ms_min=200), None).election_ms_min == 200
+    assert timers_of(fitted_spec(replace(spec, heartbeat_ms=40), None)) == (40, 700, 1_400)
+    given = {"data": tmp_path, "hardware": "global", "election_ms_min": 150}
+    assert fitted_spec(chosen_spec(given), None).election_ms_min == 150
 
 
 def test_a_cluster_without_hardware_stores_nothing_about_it(tmp_path):
@@ -150,6 +156,8 @@ def test_hardware_survives_heal_new_members_and_a_new_start(tmp_path):
         cluster.tune(disk="1ms;minority=2ms")
         with pytest.raises(UsageError, match="no node n9"):
             cluster.tune(nic="n9=1MB/s")
+        with pytest.raises(UsageError, match="counts 4 nodes"):
+            cluster.tune(regions="us:2,eu:2")
         with pytest.raises(UsageError, match="no region 'asia'"):
             cluster.node.kill("region:asia")
         assert cluster.node.kill("region:eu").nodes == (3,)
