@@ -39,6 +39,8 @@ def sweep_svg(sweep: Sweep) -> str:
     notes: dict[str, dict[int, float]] = (
         {machine.warning: {}} if machine and machine.warning else {}
     )
+    if sweep.unsteady:
+        notes[sweep.unsteady] = {}
     charts = []
     titles = (
         _OF_TIMERS if knob.part == "timers" else _OF_READS if knob.name in READ_KNOBS else _TITLES

@@ -231,9 +231,11 @@ class Sweeper:
         if KNOBS[sweep.knob].part == "timers":
             return (yield from self._take_timer_turn(sweep, value))
         # A preset of the log also turns other knobs, which must not stay for the next value.
+        # Hardware returns as a whole, because timers and round trips depend on the swept value.
         others = self._changed(sweep).items()
+        staying = ("load",) if KNOBS[sweep.knob].part == "hardware" else ("load", sweep.knob)
         yield from self._tune(
-            {name: x for name, x in others if name not in ("load", sweep.knob) and not KNOBS[name].needs_restart}
+            {name: x for name, x in others if name not in staying and not KNOBS[name].needs_restart}
         )  # fmt: skip
         yield from self._tune({"load": True, sweep.knob: value})
         knobs = replace(self._tuner.knobs, load=True)
@@ -254,15 +256,17 @@ class Sweeper:
         )
         half_s = min(SETTLE_S_MAX, max(LOAD_WINDOW_S, 3 * latency_s))
         older = newer = yield from self._watch(knobs, half_s)
+        is_steady = False
         for _ in range(HALVES_MAX - 1):
             older, newer = newer, (yield from self._watch(knobs, half_s))
-            low, high = sorted(_mean_load(half).writes_per_s for half in (older, newer))
-            if high <= STEADY * low and not any(part.returning for part in older[0].nodes):
+            low, high = sorted(_averaged(half).writes_per_s for half in (older, newer))
+            is_steady = high <= STEADY * low and not any(x.returning for x in older[0].nodes)
+            if is_steady:
                 break
         frames = older + newer
-        turn = _turn_of(value, [*frames[:-1], replace(frames[-1], load=_mean_load(frames))])
+        turn = _turn_of(value, [*frames[:-1], replace(frames[-1], load=_averaged(frames))])
         allowed = frames[-1].emulation.allowed_bytes_per_s
-        return replace(turn, allowed_mb_per_s=allowed and allowed / 1e6)
+        return replace(turn, allowed_mb_per_s=allowed and allowed / 1e6, is_steady=is_steady)
 
     def _until_writing(self, knobs: Knobs) -> Operation:
         """Wait until new writes are acknowledged, or new reads are answered."""
@@ -333,7 +337,7 @@ def _troubles(frame: ClusterFrame) -> set[str]:
     return {*halted, *(fault.text for fault in frame.faults)}
 
 
-def _mean_load(frames: list[ClusterFrame]) -> LoadFigures:
+def _averaged(frames: list[ClusterFrame]) -> LoadFigures:
     """Average overlapping windows. Then a burst of answers at the edge of one hardly counts."""
     loads = [frame.load for frame in frames if frame.load]
     means: dict[str, Any] = {}

@@ -20,7 +20,6 @@ from cluster.view.figures import Figures, figures_of
 from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import Knobs
 from cluster.view.limits import DeviceName, Limit, capacity, commit_ns, group_limit, spread_limit
-from cluster.view.write_time import WriteTime
 from node.hardware.use import HardwareUse
 from wal.common.devices import DeviceUse
 from wal.common.quantities import MS, SECOND
@@ -72,7 +71,7 @@ class DeviceWatch:
         problem = "" if full else _host_problem(frame, figures, allowed, awaited, late_ms)
         self._last = found = Emulation(
             devices=tuple(devices), busiest=full or next(iter(awaited), None), full=full,
-            late_ms=round(late_ms, 1), host_problem=self._steady(problem, now_s),
+            late_ms=round(late_ms, 1), host_problem=self._steady(problem or "", now_s),
         )  # fmt: skip
         if allowed is not None:
             rate, device, copies = allowed.limit
@@ -85,10 +84,16 @@ class DeviceWatch:
                 allowed_bytes_per_s=None if rate == inf else round(rate),
                 least_write_ms=allowed.commit_ms + allowed.client_ms,
             )
-        machine = frame.machine and replace(frame.machine, behind=float(bool(found.host_problem)))
-        return replace(
-            frame, emulation=found, machine=machine, write_time=_blamed(frame.write_time, found)
-        )
+        machine, time = frame.machine, frame.write_time
+        if machine is not None:
+            machine = replace(
+                machine, behind=float(bool(found.host_problem)), is_judged=problem is not None
+            )
+        if time is not None and found.host_problem == _CPU_BOUND:
+            time = replace(
+                time, bottleneck="cpu"
+            )  # a trace cannot tell an emulated wire from a busy reader
+        return replace(frame, emulation=found, machine=machine, write_time=time)
 
     def _measure(self, frame: ClusterFrame) -> tuple[list[DeviceLoad], float]:
         """Return the devices that have a limit, and the mean lateness of a sync and a round trip together."""
@@ -140,20 +145,6 @@ class DeviceWatch:
             self._doubted_s = None
             return problem
         return last
-
-
-def _blamed(time: WriteTime | None, found: Emulation) -> WriteTime | None:
-    """A trace cannot tell an emulated wire from a busy reader. Give the CPU what the wires do not explain."""
-    if time is None or time.bottleneck != "network" or found.host_problem != _CPU_BOUND:
-        return time
-    busy = max((x.busy for x in found.devices if x.device != "disk"), default=0)
-    excess_ms = max(0, time.network_ms - (found.least_write_ms or 0) - busy * time.latency_ms)
-    return replace(
-        time,
-        network_ms=time.network_ms - excess_ms,
-        cpu_ms=time.cpu_ms + excess_ms,
-        bottleneck="cpu",
-    )
 
 
 def _growth(old: HardwareUse, new: HardwareUse, device: str) -> DeviceUse | None:
@@ -214,22 +205,35 @@ def _host_problem(
     allowed: _Allowed | None,
     awaited: Sequence[DeviceLoad],
     late_ms: float,
-) -> str:
-    knobs, latency_ms = frame.knobs or Knobs(), figures.p50_ms
-    if frame.kind.runs_raft and not figures.writes_per_s:
-        return ""
-    is_paced = knobs.load and 0 < FULL * knobs.rate <= (figures.writes_per_s or 0) + (
-        figures.reads_per_s or 0
-    )
+) -> str | None:
+    """Say why the figures are the host's; "" if they are not, and None if its CPU cannot be judged."""
+    knobs, latency_ms = frame.knobs or Knobs(), figures.p50_ms or figures.read_p50_ms
+    if frame.kind.runs_raft and not (figures.writes_per_s or figures.reads_per_s):
+        return None
+    is_judged = reaches_rate(frame)
     is_hindered = any(x.action not in ("kill", "stop", "pause") for x in frame.faults)
-    if latency_ms and allowed and not (is_paced or knobs.slow or is_hindered):
+    if latency_ms and allowed and not (is_judged or knobs.slow or is_hindered):
         # At worst, the three kinds of devices take turns.
         busy = sum({x.device: x.busy for x in reversed(awaited)}.values())
         explained = _usual_ms(knobs, allowed) / latency_ms + busy
         if explained < 1 - UNEXPLAINED_SHARE and _lacks_cpu(frame):
             return _CPU_BOUND
+        is_judged = bool(figures.writes_per_s)  # a read may need far less than `_usual_ms`
     latency_ms = latency_ms or max(frame.hardware.round_trips.values(), default=0) / MS
-    return "it delivers late" if late_ms > max(LATE_MS_MIN, LATE_SHARE * latency_ms) else ""
+    if late_ms > max(LATE_MS_MIN, LATE_SHARE * latency_ms):
+        return "it delivers late"
+    return "" if is_judged else None
+
+
+def reaches_rate(frame: ClusterFrame) -> bool:
+    """Tell whether the cluster's own load runs at the rate that was set."""
+    knobs, load = frame.knobs, frame.load
+    return bool(
+        knobs
+        and knobs.load
+        and load
+        and 0 < FULL * knobs.rate <= load.writes_per_s + load.reads_per_s
+    )
 
 
 def _usual_ms(knobs: Knobs, allowed: _Allowed) -> float:

@@ -6,6 +6,7 @@ from dataclasses import asdict
 from itertools import combinations
 from typing import Any, Final, cast
 
+from cluster.view.device_watch import reaches_rate
 from cluster.view.emulation import DeviceLoad, Emulation
 from cluster.view.figures import figures_of, megabytes
 from cluster.view.frames import ClusterFrame
@@ -16,6 +17,8 @@ from node.hardware.notation import texts_of
 from wal.common.quantities import MS
 
 HOSTS_FIGURES: Final = "the host cannot keep up, so these figures are the host's"
+_BUSY: Final = 0.4
+"""If three devices take turns, the busiest has at least a third of the time."""
 _LABELS: Final = {"nic": "card", "round_trips": "round trips", "client_region": "clients in"}
 
 
@@ -44,7 +47,7 @@ def limit_phrases(frame: ClusterFrame) -> list[str]:
 
 def _is_busy(found: Emulation) -> bool:
     """Tell whether rates matter more than distances. If devices take turns on one batch, none gets full."""
-    return found.busiest is not None and found.busiest.busy >= 0.4
+    return found.busiest is not None and found.busiest.busy >= _BUSY
 
 
 def _cause(frame: ClusterFrame, found: Emulation) -> str:
@@ -54,8 +57,10 @@ def _cause(frame: ClusterFrame, found: Emulation) -> str:
         return f"{_name(frame, found.full)} is full: {_work(frame.hardware, found.full, found.copies or 1)}"
     knobs = frame.knobs
     load = frame.load if knobs and knobs.load else None
-    if knobs and load and 0 < 0.8 * knobs.rate <= load.writes_per_s + load.reads_per_s:
+    if reaches_rate(frame):
         return "the load's rate is the limit"
+    if frame.machine and frame.machine.warning:
+        return frame.machine.warning
     if found.busiest and _is_busy(found):
         return (
             f"{_name(frame, found.busiest)} is the busiest device: {100 * found.busiest.busy:.0f} %"

@@ -31,10 +31,15 @@ def capacity(hardware: Hardware, node: int, device: DeviceName) -> float:
     return rate * SEGMENT_BYTES / with_headers(SEGMENT_BYTES) or inf
 
 
+def has_disk_limits(hardware: Hardware) -> bool:
+    """Tell whether any disk can be full. One with only a sync time cannot."""
+    return any(disk.is_limited for disk in hardware.disks.values())
+
+
 def group_limit(hardware: Hardware, nodes: Collection[int], leader: int, quorum: int) -> Limit:
     """Return the limit of one Raft group on its running `nodes`: min(D, C / (n - 1)) if they are equal.
 
-    The leader sends to all followers, but only the fastest quorum must keep up.
+    The leader sends to all followers, but only the fastest quorum must keep up. So must its own disk, in the long run.
     """
 
     def intake(node: int) -> Limit:
@@ -42,7 +47,7 @@ def group_limit(hardware: Hardware, nodes: Collection[int], leader: int, quorum:
 
     limits = [
         sorted(map(intake, nodes))[-quorum],
-        Limit(capacity(hardware, leader, "received"), "received"),
+        intake(leader),
     ]
     if followers := len(nodes) - 1:
         limits.append(Limit(capacity(hardware, leader, "sent") / followers, "sent", followers))

@@ -28,11 +28,18 @@ class MachineLoad:
     """What programs outside the cluster use. It is measured only while the machine is nearly saturated."""
     behind: float | None = field(default=None, kw_only=True)
     """The share of the time in which it did not keep up with emulated hardware; None without such hardware."""
+    is_judged: bool = field(default=True, kw_only=True)
+    """False if `behind` counts only late deliveries, because nothing tells whether the CPU limits the figures."""
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether the figures are the host's, and not those of emulated hardware."""
+        return (self.behind or 0) >= BEHIND
 
     @property
     def is_hidden(self) -> bool:
         """Whether emulated hardware decides the figures, so that this load does not matter."""
-        return self.behind is not None and self.behind < BEHIND
+        return self.behind is not None and self.is_judged and not self.is_behind
 
     @property
     def is_saturated(self) -> bool:
@@ -47,7 +54,7 @@ class MachineLoad:
     @property
     def warning(self) -> str:
         """What a reader of the figures must know; empty if the machine has room."""
-        if self.behind is not None:
+        if self.is_behind or self.is_hidden:
             return "" if self.is_hidden else "host too slow: these are the host's figures"
         if self.is_disturbed:
             return f"machine saturated: other programs use {self.others:.0%}"
@@ -63,6 +70,7 @@ def mean_load(loads: Iterable[MachineLoad | None]) -> MachineLoad | None:
         fmean(x.busy for x in known),
         fmean(x.others for x in known),
         behind=fmean(behind) if behind else None,
+        is_judged=fmean(x.is_judged for x in known) > 1 - BEHIND,
     )
 
 

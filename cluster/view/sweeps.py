@@ -65,6 +65,8 @@ class SweepTurn:
     """The zeros with which all nodes prepared segments. `amplification` leaves them out."""
     allowed_mb_per_s: float | None = None
     """What emulated hardware allows for `user_mb_per_s`, by formula."""
+    is_steady: bool | None = None
+    """On emulated hardware: whether the rate had settled within the turn."""
 
 
 class SweepPoint(NamedTuple):
@@ -112,7 +114,13 @@ class Sweep:
     def host_limited(self) -> tuple[bool | int | float | str, ...]:
         """The values at which the host did not keep up with emulated hardware."""
         loads = {value: mean_load(x.machine for x in self._at(value)) for value in self.values}
-        return tuple(value for value, x in loads.items() if x and x.behind and not x.is_hidden)
+        return tuple(value for value, x in loads.items() if x and x.is_behind)
+
+    @property
+    def unsteady(self) -> str:
+        """Say how many turns never reached a steady rate; empty if there are none."""
+        count = sum(turn.is_steady is False for turn in self.turns)
+        return f"the rate was not steady in {count} of {len(self.turns)} turns" if count else ""
 
     def curve(self, figure: FigureName = "writes_per_s") -> list[SweepPoint]:
         """Return a figure's median and spread at each value, and how it differs from the first value."""

@@ -12,6 +12,7 @@ from cluster.view.columns import Column, Reading, role_notes, votes_note
 from cluster.view.dlog import partitions
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.knobs import Knobs, LoadFigures
+from cluster.view.limits import has_disk_limits
 from cluster.view.node_list import listed
 from cluster.view.nodes import NodeFrame
 from cluster.view.obstacles import Obstacle
@@ -214,7 +215,7 @@ def _absent(frame: ClusterFrame) -> set[Column]:
     is_there = {
         declared.PART: has_parts(frame),
         declared.REGION: bool(hardware.regions),
-        declared.DISK_USE: hardware.has_disks,
+        declared.DISK_USE: has_disk_limits(hardware),
         declared.CARD_USE: any(hardware.cards.values()),
     }
     if frame.kind.is_polled:

@@ -114,7 +114,7 @@ class LessonCluster(Struct, frozen=True, forbid_unknown_fields=True):
         spec = ClusterSpec(name, data_dir, self.nodes, **settings)
         if spec.hardware and timers_of(spec) == USUAL_TIMERS:
             return replace(spec, **max(USUAL_TIMERS, fitting_timers(spec.hardware))._asdict())
-        return spec
+        return replace(spec, keeps_timers=True)
 
     @property
     def has_writer(self) -> bool:

@@ -54,7 +54,7 @@ def possible(rule: Rule, nodes: Nodes, copies: int, scatter: int) -> tuple[Nodes
     return tuple(sorted(found))
 
 
-def crowding(nodes: Iterable[int], regions: Regions) -> list[int]:
+def region_counts(nodes: Iterable[int], regions: Regions) -> list[int]:
     """Count the nodes in each region, the fullest first. The smaller of two such lists is spread better."""
     return sorted(Counter(map(regions.get, nodes)).values(), reverse=True)
 
@@ -72,9 +72,9 @@ def possible_across(
 ) -> tuple[Nodes, ...]:
     """As `possible`, for nodes with one region each. Sealing relies on it: never change the result."""
     homes = dict(zip(nodes, regions, strict=True))
-    best = crowding(alternating(nodes, homes)[:copies], homes)
+    best = region_counts(alternating(nodes, homes)[:copies], homes)
     if rule != "cidon":
-        return tuple(x for x in combinations(nodes, copies) if crowding(x, homes) == best)
+        return tuple(x for x in combinations(nodes, copies) if region_counts(x, homes) == best)
     found = set()
     for permutation in range(ceil(scatter / max(1, copies - 1))):
         uses = dict.fromkeys(rendezvous(permutation, nodes), 0)

@@ -73,7 +73,9 @@ async def follow(host: Host, sequencers: Mapping[int, Sequencer], request: m.Fol
         version = sequencer.term, known.state.start, sequencer.released
         return is_deposed() or version != request.seen
 
-    await host.loop.until(lambda: is_deposed() or sequencer.knows_end, known.changed, _READY_NS)
+    await host.loop.until(
+        lambda: is_deposed() or sequencer.knows_end, known.changed, _READY_NS + host.loop.slack_ns
+    )
     await host.loop.until(has_news, known.changed, request.wait_ms * MS)
     if is_deposed():
         raise RefusalError(Problem.NOT_SEQUENCER)

@@ -60,6 +60,8 @@ class Handovers:
         """Refuse new batches until those in flight are answered. The caller must end the term at once."""
         self._drains[group] += 1
         try:
-            await self._loop.until(lambda: not self._appends[group], self._answered, DRAIN_NS)
+            await self._loop.until(
+                lambda: not self._appends[group], self._answered, DRAIN_NS + self._loop.slack_ns
+            )
         finally:
             self._drains[group] -= 1

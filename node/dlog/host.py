@@ -30,7 +30,7 @@ class Known(msgspec.Struct):
         return self.log.partitions[self.number]
 
     def node_sets(self) -> Iterator[NodeSet]:
-        """Yield the node set of each epoch that is open or has records."""
+        """Yield the node set of each epoch that is open or has records. `placed_sets` replaces it; a release had it."""
         return (node_set for node_set, _ in self.placed_sets())
 
     def placed_sets(self) -> Iterator[tuple[NodeSet, tuple[str, ...]]]:

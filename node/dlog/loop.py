@@ -103,6 +103,8 @@ class Loop:
         self.now = 0
         self.allowance_ns: Callable[[int], int] | None = None
         """On an emulated network: how much longer a reply may take, with so many bytes under way."""
+        self.slack_ns = 0
+        """On emulated hardware: how much longer a node waits for a commit or a copy."""
         self._bytes_asked = 0
         self._send = send
         self._is_crossing = is_crossing
@@ -202,7 +204,7 @@ class Loop:
     def ask(self, node: int, request: Request, timeout: int) -> Later[Reply]:
         """Send a request, once."""
         if self.allowance_ns is None:
-            number, later = self._expect(node, timeout)
+            number, later = self._expect(node, timeout + self.slack_ns)
         else:
             size = len(getattr(request, "payload", None) or b"")
             self._bytes_asked += size

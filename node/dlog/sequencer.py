@@ -21,7 +21,7 @@ import msgspec
 from msgspec.structs import replace
 
 from node.dlog import copies
-from node.dlog.copysets import crowding
+from node.dlog.copysets import region_counts
 from node.dlog.epochs import Checkpoint, Epoch
 from node.dlog.host import Host, Known, names
 from node.dlog.loop import Later, only, patience
@@ -61,7 +61,7 @@ TAIL_BATCHES_MAX: Final = 4 * CHECKPOINT_BATCHES
 _CONTACT_NS: Final = 100 * MS
 """A new leader has heard only a majority. It gives the other nodes so long before it counts them as dead."""
 _SPREAD_NS: Final = SECOND // 2
-"""An epoch that lacks a region checks so often whether that region has returned."""
+"""An epoch that lacks a region checks so often whether that region has returned. All share one wake-up."""
 _CONFIRM_NS: Final = SECOND // 2
 """Clients wait one second for an answer."""
 
@@ -110,6 +110,7 @@ class Sequencer:
         self.syncs = Syncs(host, self._id)
         self._unconfirmed_at: int | None = None
         self._repair_due = 0
+        self._is_spreading = False
         self._young: deque[tuple[int, int]] = deque()
         """Time and offset of the checkpoints that the nodes have had no time to check."""
         self._loop.spawn(self._run(), self)
@@ -162,7 +163,7 @@ class Sequencer:
             down = set(placement.nodes) - up
             if down and not placement.can_write(up) and not self._can_renew():
                 return f"{Problem.NO_QUORUM}: {names(down)} down"
-        if self.unconfirmed_ns > SECOND:
+        if self.unconfirmed_ns > SECOND + self._loop.slack_ns:
             return (
                 f"n{self._host.node} must first catch up with group 0, which has the log's settings"
             )
@@ -299,20 +300,22 @@ class Sequencer:
 
     def spread_copies(self) -> None:
         """Renew the epoch as soon as that spreads its copies better, as after the return of a region."""
-        if self.phase == "active":
+        if self.phase == "active" and not self._is_spreading:
+            self._is_spreading = True
             self._loop.spawn(self._spread_copies(), self)
 
     async def _spread_copies(self) -> None:
         host = self._host
         while self._could_spread(set(host.members)):
-            await self._loop.sleep(_SPREAD_NS)
+            await self._loop.sleep(_SPREAD_NS - self._loop.now % _SPREAD_NS)
             if self._could_spread(host.up()) and self._can_renew():
                 await host.drain(self._id)
                 host.end_term(self._id, self.term)
+        self._is_spreading = False
 
     def _could_spread(self, up: set[int]) -> bool:
         placement, regions = self._state.epochs[-1].placement, self._host.regions
-        now, best = (crowding(x.copysets[0], regions) for x in (placement, self._choose(up)))
+        now, best = (region_counts(x.copysets[0], regions) for x in (placement, self._choose(up)))
         return best < now or placement.has_moved(regions)
 
     def end_epoch(self, request: EndEpoch) -> None:
@@ -419,7 +422,7 @@ class Sequencer:
             self._known.changed.fire()
 
         self._loop.spawn(commit(), self)  # `depose` cancels it
-        timeout = max(wait_ns, _CONFIRM_NS)
+        timeout = max(wait_ns, _CONFIRM_NS + self._loop.slack_ns)
         if not await self._loop.until(lambda: confirmed.done, self._known.changed, timeout):
             raise RefusalError(Problem.NOT_READY, "the sequencer cannot confirm its term")
 

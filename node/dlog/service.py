@@ -169,10 +169,12 @@ class Dlog:
             self._begin_repair()
 
     def use_regions(self, hardware: Hardware) -> None:
-        """Spread new epochs over these regions, and add the copies that stored records lack for them."""
+        """Spread new epochs over these regions, add the copies that stored records lack, and lengthen the timeouts."""
         before, self._hardware = self.regions, hardware
         self.regions = hardware.regions_of(self.members)
         self.round_trip_ns = max(hardware.round_trips.values(), default=0)
+        sync_ns = max((disk.sync_ns for disk in hardware.disks.values()), default=0)
+        self.loop.slack_ns = 2 * (self.round_trip_ns + sync_ns)  # it may wait for the one before
         if self.regions != before:
             self._begin_repair()
             for sequencer in self.sequencers.values():
@@ -523,7 +525,7 @@ class Dlog:
             offset = min(offset, sequencer.stable)
             sequencer.trim(offset)
             if not await self.loop.until(
-                lambda: known.state.start >= offset, known.changed, SECOND
+                lambda: known.state.start >= offset, known.changed, SECOND + self.loop.slack_ns
             ):
                 raise RefusalError(Problem.DEPOSED)
             return m.Done(known.state.start)

@@ -72,7 +72,7 @@ class Syncs:
 
     async def require(self, offset: int, problem: Problem = Problem.NOT_READY) -> None:
         """As `reach`, for the request of a client. Raises `RefusalError`."""
-        if not await self.reach(offset, WAIT_NS):
+        if not await self.reach(offset, WAIT_NS + self._host.loop.slack_ns):
             raise RefusalError(problem, self.problem or "its newest records are not synced yet")
 
     def close(self) -> None:

@@ -49,8 +49,8 @@ class Metadata:
     def __init__(self, admin: Admin, topics: Topics) -> None:
         self._admin, self._topics, self._brokers = admin, topics, topics.brokers
         self._router = admin.session.router
-        self._replicas: dict[int, tuple[int, Nodes]] = {}
-        """By partition: a term, and the node set of its epoch. Only the session's thread changes it."""
+        self._replicas: dict[int, tuple[int, Nodes, tuple[str, ...]]] = {}
+        """By partition: a term, and the node set and regions of its epoch. Only the session's thread changes it."""
         self._terms: dict[int, int] = {}
         """By group: the highest term so far. A leader epoch never falls."""
         self._led: dict[int, PartitionSnapshot] = {}
@@ -167,16 +167,16 @@ class Metadata:
     def _of_sequencer(self, log: LogSpec, number: int, row: PartitionSnapshot | None) -> Roles:
         """Without sessions, the sequencer leads, and the node set of its epoch has the replicas."""
         partition, brokers = log.partitions[number].id, self._brokers
-        term, nodes = self._replicas.get(partition, (-1, ()))
+        term, nodes, regions = self._replicas.get(partition, (-1, (), ()))
         leader = row.sequencer if row and row.sequencer in brokers.ports else NO_LEADER
         up = {leader, *brokers.able}
         if not nodes:  # it is new, or its leader is busy; these are the nodes that it chooses
-            nodes = log.placement(
+            chosen = log.placement(
                 partition, tuple(sorted(brokers.members)), leader, up, brokers.regions
-            ).nodes
+            )
+            nodes, regions = chosen.nodes, chosen.regions
         in_sync = tuple(node for node in nodes if node in up)
         is_sealing = row is not None and term < row.term
-        regions = tuple(brokers.regions.get(x, "") for x in nodes) if brokers.regions else ()
         placement = Placement(log.replication, nodes, regions=regions)
         if not in_sync or (is_sealing and not placement.can_seal(up)):
             leader = NO_LEADER
@@ -240,4 +240,4 @@ class Metadata:
         if (
             isinstance(reply, PartitionReport) and reply.epochs
         ):  # until the new epoch is open, this is the one before
-            self._replicas[partition] = reply.epochs[-1].number, reply.now.nodes
+            self._replicas[partition] = reply.epochs[-1].number, reply.now.nodes, reply.now.regions

@@ -137,4 +137,4 @@ def _hardware_notes(sweep: Sweep) -> list[str]:
         notes.append(
             f"the host did not keep up at {knob.label} {', '.join(map(knob.show, limited))}"
         )
-    return notes
+    return [*notes, sweep.unsteady] if sweep.unsteady else notes

@@ -36,3 +36,13 @@ def test_records_from_before_the_regions_and_from_an_outage_survive_a_region(hom
             write(admin, numbered(2 * at + 1, 2 * at + 2), "usual")
             assert read(admin, "usual") == list(range(2 * at + 2))
             run(f"node start region:{region}")
+
+
+@pytest.mark.long(30)
+def test_a_log_is_written_read_and_trimmed_across_a_round_trip_of_over_a_second(home):
+    with launched(home) as (cluster, admin):
+        admin.create("log")
+        cluster.tune(regions="us,eu,asia", round_trips="1100ms")
+        write(admin, numbered(0, 3))
+        admin.trim("log", 0, 1)
+        assert read(admin) == [1, 2]

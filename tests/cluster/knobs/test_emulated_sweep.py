@@ -15,3 +15,18 @@ def test_the_cards_limit_a_sweep_again_after_it_has_added_nodes(home):
         assert all(0 < x.user_mb_per_s < 1.1 * x.allowed_mb_per_s for x in sweep.turns)
         knobs = cluster.frame().knobs
         assert (knobs.nodes, knobs.nic, knobs.load) == (3, "1MB/s", False)
+
+
+@pytest.mark.process
+@pytest.mark.long(30)
+def test_each_value_of_a_sweep_of_regions_begins_from_the_first_hardware(home):
+    with launched(home, regions="us,eu", round_trips="us:eu=10ms") as (cluster, _):
+        before, seen = cluster.tune(writers=1, rate=20), []
+        cluster.sweep(
+            "regions",
+            ["us", "us,asia", "us,eu,asia"],
+            rounds=1,
+            watch=lambda _: seen.append(cluster.frame().knobs),
+        )
+        assert min(x.election_ms_min for x in seen if x.regions == "us,eu,asia") > 2 * 223
+        assert cluster.frame().knobs == before

@@ -9,6 +9,7 @@ from cluster.view.frames import ClusterFrame
 from cluster.view.hardware import HOSTS_FIGURES, limit_phrases
 from cluster.view.regions import dangers, outlook
 from cluster.view.sweeps import Sweep, SweepTurn
+from cluster.view.tables import status_table
 from node.dlog.status import DlogSnapshot, NodeSet
 from tests.support.emulated import emulated
 
@@ -43,11 +44,14 @@ def test_one_odd_second_changes_no_judgement():
 def test_a_sweep_names_the_values_at_which_the_figures_are_the_hosts():
     first, *_, last = emulated([{"p50_ms": 140}] * 4)
     turns = tuple(
-        SweepTurn(value=n, writes_per_s=9, machine=x.machine) for n, x in ((3, first), (11, last))
+        SweepTurn(value=n, writes_per_s=9, is_steady=n == 3, machine=x.machine)
+        for n, x in ((3, first), (11, last))
     )
     sweep = Sweep(number=1, knob="nodes", values=(3, 11), rounds=1, knobs=first.knobs, turns=turns)
     assert sweep.encode()["host_limited"] == (11,)
-    assert all(words in sweep_svg(sweep) for words in ("emulated", "host too slow"))
+    assert all(
+        words in sweep_svg(sweep) for words in ("emulated", "host too slow", "not steady in 1 of 2")
+    )
 
 
 @pytest.mark.parametrize(
@@ -65,3 +69,12 @@ def test_a_region_may_fail_if_the_quorum_and_all_logs_can_spare_it(dead, stores,
     log = DlogSnapshot(node_sets=(NodeSet("orders", stores, (3, 2, 1), "partition", 1, True, 2),))
     first = replace(frame.node(1), snapshot=replace(frame.node(1).snapshot, dlog=log))
     assert outlook(dangers(replace(frame, nodes=(first, *frame.nodes[1:])))) == expected
+
+
+def test_a_saturated_host_keeps_its_warning_where_its_cpu_is_not_judged():
+    assert "machine saturated" in limit_phrases(emulated(slow=True)[-1])[0]
+
+
+def test_the_leaders_disk_is_a_limit_and_a_sync_time_is_none():
+    assert emulated(nic="", disk="10MB/s;n1=1MB/s")[-1].emulation.allowed_bytes_per_s == 10**6
+    assert "DISK%" not in status_table(emulated(disk="5ms")[-1])

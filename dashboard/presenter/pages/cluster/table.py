@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from cluster.view import columns
 from cluster.view.columns import Column
 from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.limits import has_disk_limits
 from cluster.view.returns import WayBack, progress_text
 from cluster.view.servers import has_packets, has_traffic, reports_wal
 from cluster.view.signs import PROCESSES, ending, has_roles
@@ -123,7 +124,7 @@ def _place(frame: ClusterFrame, part: str, region: str) -> str:
 def _with_devices(frame: ClusterFrame, shown: Mapping[Column, int], room: int) -> dict[Column, int]:
     """Add the bars of emulated devices. Other columns give way to them."""
     hardware, kept = frame.hardware, dict(shown)
-    devices = [*compress(_OF_DEVICES, (hardware.has_disks, any(hardware.cards.values())))]
+    devices = [*compress(_OF_DEVICES, (has_disk_limits(hardware), any(hardware.cards.values())))]
     for column in _DEVICE_SPARE:
         if sum(kept.values()) + len(devices) * _DEVICE_CELLS[0] > room:
             kept.pop(column, None)

@@ -116,6 +116,8 @@ def sweep_rows(sweep: Sweep, view: View, size: Size) -> tuple[Row, ...]:
             rows.append(((f" {x.value}: {rate} stale answers/s", "warn"),))
     if (note := caveat(differences, sweep.machine))[0]:
         rows.append(((" ", "text"), note))
+    if sweep.unsteady:
+        rows.append(((f" {sweep.unsteady}", "warn"),))
     if sweep.problem:
         lines = wrapped([(f"not complete: {sweep.problem}", "warn")], max(10, inner - 2))
         rows += [((" ", "text"), *line) for line in lines[:_PROBLEM_ROWS_MAX]]
