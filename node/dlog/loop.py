@@ -230,6 +230,9 @@ class Loop:
         `late` gets the replies that were needed, but come after the timeout.
         """
         asked, replies, result = sorted(set(nodes)), Replies(), Later[Replies]()
+        timeout += (
+            self.slack_ns if self.allowance_ns is None else self.allowance_ns(self._bytes_asked)
+        )
 
         def take(node: int, number: int, reply: Reply) -> None:
             if not result.done:

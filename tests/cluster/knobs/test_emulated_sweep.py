@@ -21,12 +21,8 @@ def test_the_cards_limit_a_sweep_again_after_it_has_added_nodes(home):
 @pytest.mark.long(30)
 def test_each_value_of_a_sweep_of_regions_begins_from_the_first_hardware(home):
     with launched(home, regions="us,eu", round_trips="us:eu=10ms") as (cluster, _):
-        before, seen = cluster.tune(writers=1, rate=20), []
-        cluster.sweep(
-            "regions",
-            ["us", "us,asia", "us,eu,asia"],
-            rounds=1,
-            watch=lambda _: seen.append(cluster.frame().knobs),
-        )
-        assert min(x.election_ms_min for x in seen if x.regions == "us,eu,asia") > 2 * 223
+        before = cluster.tune(writers=1, rate=20)
+        cluster.sweep("regions", ["us", "us,asia", "us,eu,asia"], rounds=1)
+        (farthest,) = (x.text for x in cluster.frame().events if "→ us,eu,asia" in x.text)
+        assert "timeout from: 150 ms → 700 ms" in farthest
         assert cluster.frame().knobs == before
