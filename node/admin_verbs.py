@@ -24,6 +24,7 @@ from node.raft.cause import Reason
 from node.raft.types import GroupId, NodeId, Role
 from node.runtime import GroupRuntime
 from node.sockets import Socket
+from node.status.emulated import with_disk_use
 from node.status.entries import NewestEntries
 from node.status.metrics import GroupSnapshot
 from node.status.status import StatusSource, group_row, row_key, snapshot
@@ -92,7 +93,8 @@ class AdminVerbs:
         if self._transport.card.is_used:
             own = dataclasses.replace(own, hardware=self._transport.card.added_to(own.hardware))
         self._status_rows.look(self._node.groups, believed)
-        return encode_status(self._disk.with_use(own), self._status_rows, args.get("since"), now)
+        own = with_disk_use(own, self._disk.emulated)
+        return encode_status(own, self._status_rows, args.get("since"), now)
 
     def _group_row(self, group: GroupRuntime, now: int) -> GroupSnapshot:
         contents = self._entries.words(group.core, now)

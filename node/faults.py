@@ -20,7 +20,7 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, get_args
 
@@ -36,8 +36,6 @@ from node.fault_fields import FOR_MS_MAX as FOR_MS_MAX  # noqa: PLC0414 - users 
 from node.fault_fields import NEEDS_POWER_LOSS as NEEDS_POWER_LOSS  # noqa: PLC0414 - users import it from here
 from node.fault_fields import NUMBERS as NUMBERS  # noqa: PLC0414 - users import it from here
 from node.fault_fields import WORDS as WORDS  # noqa: PLC0414 - users import it from here
-from node.hardware.use import HardwareUse
-from node.status.metrics import NodeSnapshot
 from wal import Log
 from wal.errors import position_text
 from wal.faults.draws import Stream
@@ -164,13 +162,6 @@ class DiskFaults:
             0 if self._cache is None else self._cache.unsynced_bytes,
             self._board.sync_delay_us,
         )
-
-    def with_use(self, snapshot: NodeSnapshot) -> NodeSnapshot:
-        """Add the counters of an emulated disk to a status."""
-        if not self.emulated.is_on:
-            return snapshot
-        hardware = replace(snapshot.hardware or HardwareUse(), disk=self.emulated.use())
-        return replace(snapshot, hardware=hardware)
 
     def write_back(self) -> None:
         """Store what a lying disk has only cached. A clean stop calls this, because it cuts no power."""

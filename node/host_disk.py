@@ -23,6 +23,7 @@ from node.faults import DiskFaults, FaultError
 from node.hardware.notation import SETTINGS
 from node.lanes.admin import AdminError
 from node.status.disk import DiskSnapshot
+from node.status.emulated import with_disk_use
 from node.status.metrics import NodeSnapshot
 from wal import Log, OsFilesystem
 from wal.common.quantiles import RecentTimes
@@ -138,7 +139,7 @@ class HostDisk:
 
     def report(self, snapshot: NodeSnapshot, now: int) -> NodeSnapshot:
         """Add the faults and the watcher's figures to a status. The log in `snapshot` counts if it has segments."""
-        state, snapshot = self.faults.state(), self.faults.with_use(snapshot)
+        state, snapshot = self.faults.state(), with_disk_use(snapshot, self.faults.emulated)
         wal = replace(
             snapshot.wal, faults=state.standing, fault_bites=state.bites,
             fault_bit_ns=-1 if state.bit_ns < 0 else state.bit_ns - self._started_ns,

@@ -148,7 +148,7 @@ def _plan_of(scenario: Scenario, seed: int) -> Plan:
     timers, machines = shape.timers, Machines(0, **texts_of(shape))
     if hardware := machines.hardware:
         plan = replace(plan, machines=(machines,), disk=DiskTimes())
-        timers = fitting_timers(hardware) if timers == timers_of(Knobs()) else timers
+        timers = timers if shape.has_own_timeouts else fitting_timers(hardware)
     return replace(
         plan, profile="", faults=(), links=LinkProfile(in_order=True), codec=True,
         nodes=shape.nodes, groups=shape.groups, **timers._asdict(),

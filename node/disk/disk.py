@@ -70,7 +70,7 @@ class Disk:
 
     def _set_armed(self, _armed: bool) -> None:
         faults = ASK_FAULTS if self.board.has_faults else 0
-        self._panel.words[Word.HAS_FAULTS] = faults | (ASK_TIME if self.board.emulated.is_on else 0)
+        self._panel.words[Word.ASKS] = faults | (ASK_TIME if self.board.emulated.is_on else 0)
 
     @property
     def hook(self) -> Hook | None:

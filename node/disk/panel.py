@@ -78,7 +78,7 @@ class Word(IntEnum):
     MAPPED_FILES = 9
     OLDEST_NS = 10
     IS_RUNNING = 11
-    HAS_FAULTS = 12
+    ASKS = 12
     """`ASK_FAULTS` and `ASK_TIME`."""
     HAS_HOOK = 13
     RECENT = 14

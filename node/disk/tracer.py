@@ -316,7 +316,7 @@ class Tracer:
         self._words[Word.OPERATIONS] += 1
         if len(self._held) == 1:
             self._words[Word.OLDEST_NS] = held.began_ns
-        if self._words[Word.HAS_FAULTS] & ASK_FAULTS:
+        if self._words[Word.ASKS] & ASK_FAULTS:
             self._ask(held, "faults", self._apply_faults)
         elif self._turn is None:
             self._take_turn(held)
@@ -391,7 +391,7 @@ class Tracer:
                 sync.number = self._number = self._number + 1
                 self._ask(held, "hook", self._finish)
                 return
-        if self._words[Word.HAS_FAULTS] & ASK_TIME and self._must_wait(held):
+        if self._words[Word.ASKS] & ASK_TIME and self._must_wait(held):
             self._end_turn(held)
             self._ask(held, "time", self._finish)
         else:

@@ -11,7 +11,7 @@ sync never waits for the whole of a large one, and a change of the disk applies 
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import groupby
 from typing import Final
 
@@ -35,6 +35,8 @@ class Work:
 
     size: int = 0
     operations: float = 0
+    served_ns: int = field(default=0, compare=False)
+    """The end of its latest turn."""
 
     @classmethod
     def of(cls, size: int) -> Work:
@@ -117,7 +119,8 @@ class CachedDisk:
         """Do one turn of `work`, which shrinks. Return the end of the turn, which is `now` for the next one."""
         self._use_idle_time(now)
         part = self._take(work, TURN_NS)
-        return self.device.occupy(now, part.size, self._time_of(part))
+        work.served_ns = self.device.occupy(now, part.size, self._time_of(part))
+        return work.served_ns
 
     def use(self, now: int) -> DeviceUse:
         """Return the counters."""

@@ -14,6 +14,9 @@ from wal.common.cached_disk import PAGE_BYTES, CachedDisk, Work
 from wal.common.devices import DeviceUse, Disk
 from wal.common.system.clock import monotonic_ns
 
+Store = Callable[[], None] | None
+"""The host's sync, if it has not run yet. It runs just in time, so that a power cut before that loses the data."""
+
 
 class EmulatedDisk:
     """The disk that all files of a node share. Any thread. Times are those of `clock`, in ns."""
@@ -28,6 +31,8 @@ class EmulatedDisk:
         self.worked_until_ns = 0
         """The end of the latest wait, perhaps in the future. A disk that works is slow, but not stalled."""
         self._model = CachedDisk(Disk())
+        self._store_ns = 0
+        """How long a `Store` usually takes."""
         self._lock = threading.Lock()
         self._syncing: dict[Hashable, Work] = {}
         """Syncs of one file share their work, because each must wait for the pages that another is writing."""
@@ -66,7 +71,7 @@ class EmulatedDisk:
         with self._lock:
             for file, offset, size in writes:
                 work.add(self._model.write(asked_ns, file, offset, size))
-        self._wait(asked_ns, work)
+        self._wait(asked_ns, [work])
 
     def write_through(self, asked_ns: int, file: Hashable) -> None:
         """Wait until the dirty pages of a file are written, without a sync."""
@@ -78,28 +83,29 @@ class EmulatedDisk:
             with self._lock:
                 self._model.write_back(self.clock(), file, unseen_bytes)
 
-    def unwritten(self, asked_ns: int, file: Hashable | None) -> Work:
+    def unwritten(self, asked_ns: int, file: Hashable | None) -> list[Work]:
         """Begin a sync: return what `sync` must wait for. None means all files."""
         with self._lock:
-            self._syncing = {each: work for each, work in self._syncing.items() if work}
-            work = self._syncing.setdefault(file, Work())
-            work.add(self._model.sync(asked_ns, file))
-            return work
+            self._syncing = {
+                key: x for key, x in self._syncing.items() if x or x.served_ns > asked_ns
+            }
+            self._syncing.setdefault(file, Work()).add(self._model.sync(asked_ns, file))
+            return [x for key, x in self._syncing.items() if file is None or key in (file, None)]
 
-    def sync(self, asked_ns: int, work: Work) -> None:
+    def sync(self, asked_ns: int, works: list[Work], store: Store = None) -> None:
         """Wait for the end of a sync."""
-        self._wait(asked_ns, work, self.disk.sync_ns)
+        self._wait(asked_ns, works, self.disk.sync_ns, store)
 
-    def sync_names(self, asked_ns: int) -> None:
+    def sync_names(self, asked_ns: int, store: Store = None) -> None:
         """Wait for the sync of a directory, which writes one page."""
-        self.sync(asked_ns, Work.of(PAGE_BYTES))
+        self.sync(asked_ns, [Work.of(PAGE_BYTES)], store)
 
     def read(self, asked_ns: int, file: Hashable, offset: int, size: int) -> None:
         """Wait for a read."""
         if self.is_on and self.is_cold:
             with self._lock:
                 work = self._model.read(file, offset, size)
-            self._wait(asked_ns, work)
+            self._wait(asked_ns, [work])
 
     def delay(self, delay_ns: int) -> None:
         """Wait for a time that adds to the host's, and leaves the disk free."""
@@ -108,18 +114,29 @@ class EmulatedDisk:
         with self._lock:
             self._model.device.delivered(asked_ns, asked_ns + delay_ns, self.clock())
 
-    def _wait(self, asked_ns: int, work: Work, latency_ns: int = 0) -> None:
-        if not self.is_on or not (work or latency_ns):
-            return
+    def _wait(
+        self, asked_ns: int, works: list[Work], latency_ns: int = 0, store: Store = None
+    ) -> None:
         due_ns, is_last = asked_ns, False
         while not is_last:
+            self._sleep_until(due_ns)
             with self._lock:
-                if work:
+                if work := next(filter(None, works), None):
                     due_ns = self._model.serve(due_ns, work)
-                if is_last := not work:
-                    due_ns += latency_ns
-                self.worked_until_ns = max(self.worked_until_ns, due_ns)
-            if (left_ns := due_ns - self.clock()) > 0:
-                self._sleep(left_ns / 1e9)
-        with self._lock:
-            self._model.device.delivered(asked_ns, due_ns, self.clock())
+                if is_last := not any(works):
+                    due_ns = max(due_ns, *(each.served_ns for each in works)) + latency_ns
+                if due_ns > asked_ns:
+                    self.worked_until_ns = max(self.worked_until_ns, due_ns)
+        if store is not None:
+            self._sleep_until(due_ns - 2 * self._store_ns)
+            began_ns = self.clock()
+            store()
+            self._store_ns += (self.clock() - began_ns - self._store_ns) // 4
+        if due_ns > asked_ns:
+            self._sleep_until(due_ns)
+            with self._lock:
+                self._model.device.delivered(asked_ns, due_ns, self.clock())
+
+    def _sleep_until(self, due_ns: int) -> None:
+        if (left_ns := due_ns - self.clock()) > 0:
+            self._sleep(left_ns / 1e9)

@@ -12,6 +12,7 @@ import errno
 import os
 from collections.abc import Callable, Sequence
 from contextlib import closing
+from functools import partial
 
 import msgspec
 
@@ -60,9 +61,7 @@ class FaultFile:
         size = sum(map(len, buffers))
         stored = self._room(offset, size)
         if stored == size:
-            asked_ns = board.emulated.clock()
-            self._inner.pwritev(buffers, offset)
-            self._await_write(asked_ns, offset, size)
+            self._write(partial(self._inner.pwritev, buffers, offset), offset, size)
             board.after("write", path)
             if self._dsync:
                 board.after("sync", path)
@@ -80,9 +79,7 @@ class FaultFile:
         self._board.before("write", self._path)
         stored = self._room(offset, length)
         if stored:
-            asked_ns = self._board.emulated.clock()
-            self._inner.zero_fill(offset, stored)
-            self._await_write(asked_ns, offset, stored)
+            self._write(partial(self._inner.zero_fill, offset, stored), offset, stored)
         if stored < length:
             raise _no_space(self._path)
         self._board.after("write", self._path)
@@ -150,11 +147,14 @@ class FaultFile:
         """Close the file."""
         self._inner.close()
 
-    def _await_write(self, asked_ns: int, offset: int, size: int) -> None:
+    def _write(self, write: Callable[[], None], offset: int, size: int) -> None:
         emulated = self._board.emulated
+        asked_ns = emulated.clock()
+        if not self._dsync:
+            write()
         emulated.write(asked_ns, self._path, offset, size)
         if self._dsync:
-            emulated.sync(asked_ns, emulated.unwritten(asked_ns, self._path))
+            self._store(asked_ns, write)
         elif self._direct:
             emulated.write_through(asked_ns, self._path)
 
@@ -162,12 +162,18 @@ class FaultFile:
         self._before_sync()
         if self._board.skips_sync(self._path):
             return
-        emulated = self._board.emulated
-        asked_ns = emulated.clock()
-        work = emulated.unwritten(asked_ns, self._path)
-        sync()
-        emulated.sync(asked_ns, work)
+        self._store(self._board.emulated.clock(), sync)
         self._board.after("sync", self._path)
+
+    def _store(self, asked_ns: int, store: Callable[[], None]) -> None:
+        """Only power-loss mode shows when the host syncs. Without it, the earliest moment hides the most."""
+        emulated = self._board.emulated
+        works = emulated.unwritten(asked_ns, self._path)
+        if isinstance(self._inner, WriteBackFile):
+            emulated.sync(asked_ns, works, store)
+        else:
+            store()
+            emulated.sync(asked_ns, works)
 
     def _before_sync(self) -> None:
         try:
@@ -281,10 +287,11 @@ class FaultFilesystem:
         """See `Filesystem.sync_dir`."""
         if self.board.armed:
             self.board.before("dir-sync", path)
-        asked_ns = self.board.emulated.clock()
-        self._inner.sync_dir(path)
+        if (emulated := self.board.emulated).is_on:
+            emulated.sync_names(emulated.clock(), partial(self._inner.sync_dir, path))
+        else:
+            self._inner.sync_dir(path)
         if self.board.armed:
-            self.board.emulated.sync_names(asked_ns)
             self.board.after("dir-sync", path)
 
     def space(self, path: str) -> Space:

@@ -15,6 +15,7 @@ from wal.common.wires import IDLE
 from wal.operations import Operation, Sync, SyncDir, Write, ZeroFill
 
 Then = Callable[[], None]
+_FLOOD = "a card is full, although simulated clients write only kilobytes: some node floods it"
 
 
 class HeapDisk:
@@ -93,15 +94,17 @@ class HeapCards:
             if target < 0:
                 then()
                 return
-            self.of(target).receive(
+            has_room = self.of(target).receive(
                 (source, lane), size, lambda _: then(), distance_ns=left_ns, took_ns=took_ns
             )
+            assert has_room, _FLOOD
             self._arm(target)
 
         if source < 0:
             receive(0, distance_ns)
         else:
-            self.of(source).send((target, lane), size, receive, distance_ns)
+            has_room = self.of(source).send((target, lane), size, receive, distance_ns)
+            assert has_room, _FLOOD
             self._arm(source)
 
     def carry_message(self, message: Message, size: int, then: Then) -> None:

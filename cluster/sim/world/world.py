@@ -9,7 +9,6 @@ run afterwards.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
 
 from cluster.client.connections import hardware_allowance_ns
 from cluster.sim.checks.coverage import Coverage, CoverageWatch, Mark
@@ -187,7 +186,10 @@ class World:
             network.cards.follow(hardware)
         for node in self.nodes.values():
             node.change_hardware(hardware)
-        allowance_ns = partial(hardware_allowance_ns, hardware, len(self.nodes))
+
+        def allowance_ns(size: int) -> int:
+            return hardware_allowance_ns(hardware, len(self.operator.wish), size)
+
         for caller in self.callers:
             caller.allow(allowance_ns)
         if self.log is not None:

@@ -110,3 +110,26 @@ def test_a_start_pays_once_for_data_and_nothing_for_reserved_blocks(tmp_path):
         rig.disk.warm()
         file.pread(60 * PAGE, 0)
     assert rig.now == 30 * MS
+
+
+@pytest.mark.parametrize("policy", [{}, {"sync": "o_dsync"}])
+def test_a_power_cut_during_a_sync_would_lose_its_data(policy, tmp_path):
+    class Peeking(Rig):
+        def sleep(self, seconds):
+            stored.append(path.read_bytes())
+            super().sleep(seconds)
+
+    stored, path = [], tmp_path / "f"
+    path.touch()
+    assert sum(Peeking().times_ms(tmp_path, [write(0, 1), Sync("f")], **policy))
+    assert (stored[0], path.read_bytes()) == (b"", b"x")
+
+
+@pytest.mark.parametrize(("first", "second"), [("f", "f"), ("f", None), (None, "f")])
+def test_a_sync_waits_for_the_pages_that_another_is_writing(first, second):
+    rig = Rig()
+    rig.disk.write(0, "f", 0, 30 * PAGE)
+    for file in (first, second):
+        rig.now = 0
+        rig.disk.sync(0, rig.disk.unwritten(0, file))
+        assert rig.now == 35 * MS
