@@ -568,7 +568,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         The client is in `region`, or else in $RAFTDECK_REGION, or else in the cluster's `client_region`.
         """
         from cluster.client.connections import Endpoints
-        from cluster.system.network import REGION_VARIABLE, check_region
+        from cluster.system.network import region_of_client
         from node.raft.types import NodeId
 
         outline = outline_of(self)
@@ -578,11 +578,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         members = nodes_of(self.run_dir) or self.spec.node_ids
         nodes = {NodeId(node): lane_endpoint(self.run_dir, node, "client") for node in members}
         slow = outline.slow or is_slowed(self.run_dir)
-        if not region and (region := os.environ.get(REGION_VARIABLE, "")):
-            try:
-                check_region(self.run_dir, region)
-            except ValueError as error:
-                raise UsageError(f"{REGION_VARIABLE}: {error}") from None
+        region = region_of_client(self.run_dir, region)
         return Endpoints(
             bytes.fromhex(outline.cluster_id),
             nodes,

@@ -168,6 +168,7 @@ class FaultRules:
         self.strikes: dict[int, int] = {}
         """By fault: messages that it affected, or readings of the clock that it changed."""
         self._node = node
+        self._cuts: list[Rule] = []
         self._gains: dict[int, int] = {}
         self.read_ns = 0
         """The last reading of a clock that has a fault."""
@@ -179,7 +180,9 @@ class FaultRules:
         """Take the rules of the whole cluster instead of the earlier ones."""
         self.read_ns = self.now_ns()
         self.links, self.clock_rules, self.holds, draws = {}, [], [], {}
+        self._cuts = []
         for rule in rules:
+            self._cuts += [rule] if rule.effect == "cut" else []
             draws[rule.fault] = self._draws.get(rule.fault) or Stream(rule.seed, "net", self._node)
             if rule.effect == "hold":
                 self.holds += [rule] if self._node in rule.clocks else []
@@ -266,6 +269,10 @@ class FaultRules:
         for rule in cuts:
             self._count(rule)
         return {rule.fault for rule in cuts}
+
+    def is_cut(self, link: Link, kind: str = "") -> bool:
+        """Tell whether any link, also one to this node, drops a type of message now. It counts no strike."""
+        return any(link in rule.links and rule.hits(kind, self.true_ns()) for rule in self._cuts)
 
     def narrows(self, peer: int, kind: str) -> bool:
         """Tell whether a rule limits the bandwidth for a type of message."""

@@ -17,9 +17,9 @@ from cluster.client.types import (
     DefiniteError,
 )
 from cluster.system.arguments import check_has, check_number, check_type
-from cluster.system.network import check_region, read_machines
+from cluster.system.network import read_machines
 from cluster.system.paths import nodes_of
-from node.lanes.client_wire import ON_NODE, REGION_MARK, TARGET
+from node.lanes.client_wire import REGION_MARK, TARGET
 from node.lanes.tcp import connect
 from node.limits import WRITE_DETAILS_BYTES_MAX
 from node.raft.types import Buffer, NodeId
@@ -54,7 +54,7 @@ class Endpoints:
     slow: bool = field(default=False, kw_only=True)
     """Whether a commit takes a second (`up --slow`). Then clients wait longer before they repeat a request."""
     region: str = field(default="", kw_only=True)
-    """Where the clients are, in a cluster with regions. Empty: in its `client_region`."""
+    """Where the clients are, in a cluster with regions. Empty: in its `client_region`. `LocalCluster.endpoints` checks it."""
 
     def __post_init__(self) -> None:
         """Raise TypeError or ValueError for a wrong field."""
@@ -63,8 +63,6 @@ class Endpoints:
         check_number("groups", self.groups)
         check_type("run_dir", self.run_dir, os.PathLike | str | bytes | int | None, "a path")
         check_type("region", self.region, str, "the name of a region")
-        if self.region not in ("", ON_NODE) and self.run_dir is not None:
-            check_region(self.run_dir, self.region)
         if self.via is not None and self.via not in self.nodes:
             nodes = ", ".join(map(str, self.nodes))
             raise ValueError(f"via: there is no node {self.via!r}; nodes are {nodes}")

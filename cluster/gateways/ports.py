@@ -101,7 +101,10 @@ class _Link:
         first = orders[0]
         assert first.view is not None
         with LocalCluster(run_dir := Path(sys.argv[1])) as cluster:
-            spec, endpoints = cluster.spec, cluster.endpoints(region=ON_NODE).through(NodeId(node))
+            spec, endpoints = (
+                cluster.spec,
+                replace(cluster.endpoints(), via=NodeId(node), region=ON_NODE),
+            )
         faults, view = PortFaults(run_dir, node, api), first.view
         self._port = Port(node, run_dir, spec, endpoints, faults, view.frame, view.numbers)
         self._port.down_since_ns = int(sys.argv[4])

@@ -19,17 +19,20 @@ from typing import Any, Final
 
 from cluster.client.types import ClientError, DefiniteError, IndefiniteError, KeyValue
 from cluster.load.audit import PREFIX
-from cluster.system.network import read_network
+from cluster.system.network import read_machines
+from node.hardware.machines import Hardware
 from node.kv.commands import OutcomeCode
 from node.kv.outcomes import Outcome
+from wal.common.system.clock import monotonic
 
 CONNECTIONS_MAX: Final = 256
 """Each put under way takes a thread and a connection. Further puts wait for one."""
 TIMEOUT_S: Final = 3.0
 """More than an election. Then the target looks for the leader again."""
 STATUS_TIMEOUT_S: Final = 0.5
-_PATIENCE: Final = 3
-"""On an emulated network, timeouts are so many times as long. etcd itself gives a put up after 7 s."""
+_HARDWARE_AGE_S_MAX: Final = 0.25
+_TIMEOUT_FACTOR: Final = 3
+"""On emulated hardware, timeouts are so many times as long. etcd itself gives a put up after 7 s."""
 HISTORY_BYTES: Final = 32 << 20
 """etcd keeps between one and two times this much of the load's history."""
 QUOTA_BYTES: Final = 2 << 30
@@ -46,7 +49,8 @@ class EtcdTarget:
     """Talks to the leader, and never repeats a put. Any thread may call it."""
 
     def __init__(self, addresses: Sequence[str], *, run_dir: Path | None = None) -> None:
-        self._run_dir = run_dir
+        self._run_dir, self._read_at_s = run_dir, 0.0
+        self._hardware: Hardware | None = None
         self._idle = {address: deque[http.client.HTTPConnection]() for address in addresses}
         self._leader = ""
         self._threads = ThreadPoolExecutor(CONNECTIONS_MAX)
@@ -126,8 +130,13 @@ class EtcdTarget:
 
     def _call(self, address: str, path: str, body: object, timeout_s: float = TIMEOUT_S) -> Any:
         """Every failure counts as indefinite, so that the load reads its keys, which finds the leader."""
-        if self._run_dir is not None and (hardware := read_network(self._run_dir)):
-            timeout_s = _PATIENCE * timeout_s + max(hardware.round_trips.values(), default=0) / 1e9
+        if self._run_dir is not None and (now_s := monotonic()) >= self._read_at_s:
+            self._hardware = read_machines(self._run_dir)
+            self._read_at_s = now_s + _HARDWARE_AGE_S_MAX
+        if hardware := self._hardware:
+            timeout_s = (
+                _TIMEOUT_FACTOR * timeout_s + max(hardware.round_trips.values(), default=0) / 1e9
+            )
         try:
             link = self._idle[address].pop()
         except IndexError:

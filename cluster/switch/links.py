@@ -65,8 +65,7 @@ class Links:
 
     def is_cut(self, link: Link) -> bool:
         """Tell whether a link drops everything now."""
-        rules = self._senders[link[0]].links.get(link[1], ())
-        return any(x.effect == "cut" and x.hits("", self._clock()) for x in rules)
+        return self._senders[link[0]].is_cut(link)
 
     def replace(self, rules: Sequence[Rule]) -> None:
         """Take new rules. What waits is no longer delayed by those that have ended."""

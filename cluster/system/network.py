@@ -1,4 +1,4 @@
-"""`RUN_DIR/network.json`: the hardware in force, for clients, doors and the switch. Without any, it is absent."""
+"""`RUN_DIR/hardware.json`: the hardware in force, for clients, doors and the switch. Without any, it is absent."""
 
 from __future__ import annotations
 
@@ -8,11 +8,13 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from cluster.system.exits import UsageError
+
 if TYPE_CHECKING:
     from node.hardware.machines import Hardware
 
 REGION_VARIABLE: Final = "RAFTDECK_REGION"
-_FILE: Final = "network.json"
+_FILE: Final = "hardware.json"
 
 
 def write_network(run_dir: Path, texts: Mapping[str, str] | None) -> None:
@@ -43,9 +45,18 @@ def read_machines(run_dir: Path) -> Hardware | None:
     return read_hardware(**texts)
 
 
-def check_region(run_dir: Path, region: str) -> None:
-    """Raise ValueError unless a running cluster has this region."""
+def region_of_client(run_dir: Path, given: str) -> str:
+    """Return the given region, or that of the variable, which a cluster without regions ignores.
+
+    An unknown one raises ValueError, or UsageError if it comes from the variable.
+    """
+    if not (region := given or os.environ.get(REGION_VARIABLE, "")):
+        return ""
     hardware = read_network(run_dir)
-    if region not in (known := hardware.regions if hardware else ()):
-        advice = f"choose from: {', '.join(known)}" if known else "start it with --regions"
-        raise ValueError(f"the cluster has no region {region!r:.40}; {advice}")
+    if region in (known := hardware.regions if hardware else ()):
+        return region
+    if not (given or known):
+        return ""
+    advice = f"choose from: {', '.join(known)}" if known else "start it with --regions"
+    text = f"the cluster has no region {region!r:.40}; {advice}"
+    raise ValueError(text) if given else UsageError(f"{REGION_VARIABLE}: {text}")

@@ -2,7 +2,7 @@
 
 A message uses the links of the node that really sends it, whatever its `src` says. So a request that is
 forwarded under a client's name does not cross a partition. As for any node, the sender applies the faults of a
-link (`node.lanes.faulty`). The receiver adds the latency, so a message on its way survives its sender.
+link (`node.lanes.faulty`). The receiver adds the latency, so without emulated hardware a message on its way survives its sender.
 Between hosts, each line begins with the time of its sending, so a busy receiver does not lengthen the latency.
 Waking costs a host more than a message does. So with a long constant latency, it reads its peers only at intervals.
 On emulated hardware, a message also passes the cards (`node.lanes.card`), and its time is followed by `+` and the ns
@@ -23,7 +23,7 @@ from itertools import count
 from typing import Final
 
 from node.config import GUESTS_MAX, SLOW_LATENCY_MS, NodeConfig, lane_path
-from node.fault_rules import FaultRules, Transit, Wait
+from node.fault_rules import FaultRules
 from node.guest.addresses import check_dest, check_src
 from node.guest.counts import CLIENTS, DROPPED, PEERS, SERVERS, counts_of, map_counts
 from node.guest.guess import HostGuess
@@ -219,10 +219,12 @@ class Network:
             return self._put(stream, line, "data", b"%d " % now)
 
         def leave(took_ns: int) -> None:
-            if not self.faulty.rules.late_cuts(peer, "", Transit(now, (Wait(0),))):
+            if not stream.is_open or self.faulty.rules.is_cut((card.node, peer)):
+                card.sent.close(stream, card.clock())
+            else:
                 self._put(stream, line, "data", b"%d+%d " % (time.monotonic_ns(), took_ns))
 
-        is_queued = card.send(peer, len(line), leave, card.hardware.one_way_ns(card.node, peer))
+        is_queued = card.send(stream, len(line), leave, card.hardware.one_way_ns(card.node, peer))
         self.counts[DROPPED] += not is_queued
         return is_queued
 
@@ -280,19 +282,28 @@ class Network:
         if self.card.is_used:
             deliver = partial(self._deliver, message.line(), "client")
             distance_ns = self.card.hardware.client_one_way_ns(self.card.node)
-            self._pass_card(message.src, len(line), deliver, distance_ns=distance_ns)
+            if not self.card.receive(
+                message.src, len(line), lambda _: deliver(), distance_ns=distance_ns
+            ):
+                self.counts[DROPPED] += 1
         else:
             self._deliver(message.line(), "client")
 
     def _pass_card(
-        self, sender: int | str, size: int, arrive: Callable[[], object], **times: int
+        self, stream: Stream, sender: int, size: int, took_ns: int, arrive: Callable[[], object]
     ) -> None:
+        def passed(_: int) -> None:
+            if not stream.is_open or self.faulty.rules.is_cut((sender, self.card.node)):
+                self.card.received.close(stream, self.card.clock())
+            else:
+                arrive()
+
         if not self.card.is_used:  # the sender was tuned first
             arrive()
-        elif not self.card.receive(sender, size, lambda _: arrive(), **times):
+        elif not self.card.receive(stream, size, passed, took_ns=took_ns):
             self.counts[DROPPED] += 1
 
-    def _from_peer(self, _: Stream, stamped: bytes) -> None:
+    def _from_peer(self, stream: Stream, stamped: bytes) -> None:
         sent_ns, line = stamped.split(b" ", 1)
         self._count_in(line, "data")
         sender = int(line[line.rindex(b":") + 1 : -1]) % _SENDERS  # `id` is the last field
@@ -300,7 +311,7 @@ class Network:
         arrive = partial(self._arrive, sender, line, noted)
         if b"+" in sent_ns:
             sent_ns, took_ns = sent_ns.split(b"+")
-            arrive = partial(self._pass_card, sender, len(line), arrive, took_ns=int(took_ns))
+            arrive = partial(self._pass_card, stream, sender, len(line), int(took_ns), arrive)
         self._later(len(line), arrive, int(sent_ns))
 
     def _arrive(

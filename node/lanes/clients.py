@@ -6,7 +6,7 @@ import time
 from collections import deque
 from collections.abc import Sequence
 from functools import partial
-from typing import Protocol
+from typing import Final, Protocol
 
 import zmq
 
@@ -14,17 +14,24 @@ from node.lanes.card import NetworkCard
 from node.lanes.client_wire import (
     ON_NODE,
     REGION_MARK,
+    ReadReply,
     ReplyOrigin,
     Request,
     RequestError,
     Status,
     WireError,
+    decode_reply,
     decode_request,
     encode_refusal,
 )
 from node.limits import REQUESTS_BYTES_PER_TURN_MAX
 from node.raft.types import Buffer, GroupId
 from node.sockets import Socket, drain, send_parts
+from wal.common.devices import transfer_ns
+from wal.common.quantities import MS
+
+_SLOW_REPLY_NS: Final = 50 * MS
+"""With a fifth of the card, such a reply takes as long as a client waits."""
 
 
 class RequestSink(Protocol):
@@ -89,7 +96,7 @@ class ClientLane:
         try:
             if not self.card.is_used:
                 send_parts(self._socket, [client, *parts])
-            else:
+            elif not self._repeats_slow_read(client, parts, size):
                 leave = partial(self._leave, [client, *map(bytes, parts)])
                 self.dropped += not self.card.send(client, size, leave, self._distance_ns(client))
         except zmq.ZMQError:
@@ -97,6 +104,20 @@ class ClientLane:
             return
         self.frames_out += 1
         self.bytes_out += size
+
+    def _repeats_slow_read(self, client: bytes, parts: Sequence[Buffer], size: int) -> bool:
+        """A client repeats a read whose large answer is still in the card. It accepts that first answer.
+
+        If this was another read with the same result, the client asks again.
+        """
+        rate = self.card.hardware.card(self.card.node).out_bytes_per_s
+        if transfer_ns(size, rate) < _SLOW_REPLY_NS:
+            return False
+        waiting = (x.args[0][-1] for x in self.card.sent.waiting(client) if isinstance(x, partial))
+        try:
+            return bytes(parts[-1]) in waiting and isinstance(decode_reply(parts), ReadReply)
+        except WireError:  # a reply of the distributed log, whose clients take no late answer
+            return False
 
     def _distance_ns(self, client: bytes) -> int:
         """A client whose region has been removed is where the other clients are."""
@@ -116,8 +137,11 @@ class ClientLane:
         self.sends += 1
         try:
             send_parts(self._socket, addressed)
-        except zmq.ZMQError:
+        except zmq.ZMQError as error:
             self.dropped += 1
+            if error.errno == zmq.EHOSTUNREACH:  # the client has gone
+                for wire in (self.card.sent, self.card.received):
+                    wire.close(addressed[0], self.card.clock())
 
     def _take(self, node: RequestSink, client: bytes, parts: Sequence[Buffer]) -> None:
         if request := self._decode(client, parts):

@@ -18,13 +18,14 @@ from struct import Struct
 from typing import Final, NamedTuple
 
 from node.config import PeerLane
-from node.fault_rules import FaultRules, Transit, Wait
-from node.lanes.card import NetworkCard
+from node.fault_rules import FaultRules
+from node.lanes.card import Delivery, NetworkCard
 from node.lanes.codec import WireError
 from node.lanes.pacer import QUEUE_NS, SILENCE_NS, Flow
 from node.raft.messages import MESSAGE_TYPES, Append, Bulk, Message
 from node.raft.types import Buffer, NodeId
 from wal.common.quantities import MS
+from wal.common.wires import SharedWire
 
 STAMP: Final = Struct("<IBQQ")
 _FLOW: Final = Struct("<BQ")
@@ -35,7 +36,8 @@ _FLOWS_MAX: Final = 65_536
 _NUMBERS: Final[dict[type[Message], int]] = {
     kind: n for n, kind in MESSAGE_TYPES.items() if issubclass(kind, Bulk)
 }
-assert 0 not in _NUMBERS.values()
+_NAMES: Final = {number: kind.__name__ for kind, number in _NUMBERS.items()}
+assert 0 not in _NAMES
 
 
 class _Key(NamedTuple):
@@ -49,7 +51,6 @@ class _Frame:
     key: _Key
     lane: PeerLane
     parts: Sequence[Buffer]
-    since_ns: int
     deliver: Callable[[_Frame, int], None]
 
     def __call__(self, took_ns: int) -> None:
@@ -82,6 +83,9 @@ class MeteredLinks:
             return self._card.next_ns
         if (now := self._card.clock()) >= self._notice_ns:
             self._notice_ns = now + _NOTICE_NS
+            if self._rules.has_faults:
+                self._discard(self._card.sent, self._is_cut_to)
+                self._discard(self._card.received, self._is_cut_from)
             self._send_notices(now)
         return min(self._card.next_ns, self._notice_ns)
 
@@ -97,8 +101,9 @@ class MeteredLinks:
         return {x.group for x, until in self._slow_until.items() if x[:2] == own and now < until}
 
     def forget(self, peer: NodeId) -> None:
-        """Drop what waits for a peer whose connection has ended."""
-        self._discard(lambda key: key.peer == peer)
+        """Drop what waits on the way to or from a peer whose connection has ended."""
+        for wire in (self._card.sent, self._card.received):
+            self._discard(wire, lambda key: key.peer == peer)
 
     def send(
         self, lane: PeerLane, peer: NodeId, parts: Sequence[Buffer], message: Message | None
@@ -109,10 +114,10 @@ class MeteredLinks:
             key = _Key(peer, _NUMBERS[type(message)], message.group)
             if type(message) is Append:
                 self._follow_term(message)
-        frame = _Frame(key, lane, parts, card.clock(), self._leave)
+        frame = _Frame(key, lane, parts, self._leave)
         distance_ns = card.hardware.one_way_ns(card.node, peer)
         if is_queued := card.send((peer, lane), sum(map(len, parts)), frame, distance_ns):
-            self._begin(key, frame.since_ns + distance_ns)
+            self._begin(key, card.clock() + distance_ns)
         return is_queued
 
     def receive(self, lane: PeerLane, stamped: Sequence[Buffer]) -> None:
@@ -127,7 +132,7 @@ class MeteredLinks:
         elif not self._card.is_used:  # the sender was tuned first
             self.arrived.append((parts, lane))
         else:
-            frame = _Frame(_Key(peer, kind, group), lane, parts, now, self._arrive)
+            frame = _Frame(_Key(peer, kind, group), lane, parts, self._arrive)
             self._begin(frame.key, now)
             if not self._card.receive((peer, lane), sum(map(len, parts)), frame, took_ns=took_ns):
                 self._end(frame.key)
@@ -136,10 +141,10 @@ class MeteredLinks:
         """Drop the Appends of an earlier term, which their receivers would refuse."""
         if self._terms.setdefault(append.group, append.term) < append.term:
             self._terms[append.group] = append.term
-            self._discard(lambda key: key[1:] == (_NUMBERS[Append], append.group))
+            self._discard(self._card.sent, lambda key: key[1:] == (_NUMBERS[Append], append.group))
 
-    def _discard(self, matches: Callable[[_Key], bool]) -> None:
-        wire, now = self._card.sent, self._card.clock()
+    def _discard(self, wire: SharedWire[Delivery], matches: Callable[[_Key], bool]) -> None:
+        now = self._card.clock()
         for one in wire.discard(lambda x: isinstance(x, _Frame) and matches(x.key), now):
             assert isinstance(one.content, _Frame)
             self._end(one.content.key)
@@ -147,16 +152,21 @@ class MeteredLinks:
     def _leave(self, frame: _Frame, took_ns: int) -> None:
         peer, kind, group = frame.key
         self._end(frame.key)
-        if peer in self._rules.links:
-            name = MESSAGE_TYPES[kind].__name__ if kind else ""
-            if self._rules.late_cuts(peer, name, Transit(frame.since_ns, (Wait(0),))):
-                return
+        if self._rules.has_faults and self._is_cut_to(frame.key):
+            return
         stamp = STAMP.pack(self._card.node, kind, group, took_ns)
         self._send(frame.lane, peer, [b"", stamp, *frame.parts])
 
     def _arrive(self, frame: _Frame, _took_ns: int) -> None:
         self._end(frame.key)
-        self.arrived.append((frame.parts, frame.lane))
+        if not (self._rules.has_faults and self._is_cut_from(frame.key)):
+            self.arrived.append((frame.parts, frame.lane))
+
+    def _is_cut_to(self, key: _Key) -> bool:
+        return self._rules.is_cut((self._card.node, key.peer), _NAMES.get(key.kind, ""))
+
+    def _is_cut_from(self, key: _Key) -> bool:
+        return self._rules.is_cut((key.peer, self._card.node), _NAMES.get(key.kind, ""))
 
     def _begin(self, key: _Key, expected_ns: int) -> None:
         if key.kind:
@@ -183,4 +193,5 @@ class MeteredLinks:
                 slow.setdefault(key.peer, []).append(_FLOW.pack(key.kind, key.group))
         stamp = STAMP.pack(self._card.node, _NOTICE, 0, 0)
         for peer, flows in slow.items():
-            self._send("control", peer, [b"", stamp, b"".join(flows)])
+            if not self._is_cut_to(_Key(peer)):
+                self._send("control", peer, [b"", stamp, b"".join(flows)])

@@ -12,7 +12,7 @@ while. So a message may use the time in which the receiving card was idle since 
 from __future__ import annotations
 
 import heapq
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from itertools import count
@@ -30,6 +30,8 @@ EARLY_NS: Final = MS // 2
 """epoll rounds a wait up to whole ms. A card finishes this much early, so that the mean error is 0."""
 WAITING_BYTES_MAX: Final = 256 << 20
 """The windows of Appends to 14 followers, at 16 MiB each, and some more."""
+CONNECTION_BYTES_MAX: Final = 64 << 20
+"""Four of the largest replies. One client cannot take the room of all others."""
 _SMALL_BYTES_MAX: Final = 16 << 20
 """Further room, only for connections with nothing waiting: a flood must not shut out heartbeats."""
 _MESSAGE_BYTES: Final = 512
@@ -65,6 +67,7 @@ class SharedWire(Generic[T]):
         self._device = Device()
         self._rate = self._share = self._bytes = 0
         self._queues: dict[Hashable, deque[Transfer[T]]] = {}
+        self._queued = Counter[Hashable]()
         self._marks: list[tuple[int, int, Hashable]] = []
         """A heap with the first message of each queue."""
         self._flying: list[tuple[int, int, Transfer[T]]] = []
@@ -89,7 +92,10 @@ class SharedWire(Generic[T]):
         queue = self._queues.get(transfer.connection)
         if self._bytes >= WAITING_BYTES_MAX + (0 if queue else _SMALL_BYTES_MAX):
             return False
+        if queue and self._queued[transfer.connection] >= CONNECTION_BYTES_MAX:
+            return False
         self._bytes += transfer.size + _MESSAGE_BYTES
+        self._queued[transfer.connection] += transfer.size + _MESSAGE_BYTES
         transfer.asked_ns = now
         if queue:
             queue.append(transfer)
@@ -136,8 +142,19 @@ class SharedWire(Generic[T]):
                     heapq.heappush(self._marks, mark)
                 else:
                     self._begin(kept[0])
-        self._bytes -= sum(one.size + _MESSAGE_BYTES for one in removed)
+        for one in removed:
+            self._bytes -= one.size + _MESSAGE_BYTES
+            self._dequeued(one)
         return removed
+
+    def waiting(self, connection: Hashable) -> list[T]:
+        """Return the messages of a connection that have not passed the card."""
+        return [one.content for one in self._queues.get(connection, ())]
+
+    def close(self, connection: Hashable, now: int) -> None:
+        """Discard those messages."""
+        if own := {id(content) for content in self.waiting(connection)}:
+            self.discard(lambda content: id(content) in own, now)
 
     def use(self, now: int) -> DeviceUse:
         """Return the counters. A large message counts while it passes."""
@@ -170,7 +187,13 @@ class SharedWire(Generic[T]):
         self._share += share
         self._device.carry(0, share * len(self._marks), self._rate)
 
+    def _dequeued(self, one: Transfer[T]) -> None:
+        self._queued[one.connection] -= one.size + _MESSAGE_BYTES
+        if not self._queued[one.connection]:
+            self._queued.pop(one.connection)
+
     def _take_off(self, one: Transfer[T]) -> None:
+        self._dequeued(one)
         one.last_ns = self._device.free_ns
         at_ns = one.last_ns + (one.distance_ns or -EARLY_NS)
         at_ns = max(at_ns, self._lands_ns.get(one.connection, at_ns))  # a distance may shrink

@@ -25,6 +25,7 @@ from typing import NamedTuple
 from cluster import ClusterSpec, LocalCluster
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.switch.entry import CLIENTS, command_inside
+from node.system.namespaces import try_network_setting
 from tests.support.packets import inside
 
 NAMESPACE = ["unshare", "--map-root-user", "--net", "--mount", "--propagation", "private"]
@@ -189,6 +190,9 @@ def etcd_rows(home):
 def compare(parts):
     """Print the table. Return whether all figures agree."""
     subprocess.run(["ip", "link", "set", "lo", "up", "mtu", "1500"], check=True)
+    try_network_setting(
+        "ipv4/tcp_congestion_control", "reno"
+    )  # BBR pauses to measure the round trip
     print(f"{'':60}   MB/s    tbf  ratio     ms    tbf  ratio")
     ratios = []
     with tempfile.TemporaryDirectory() as home, ExitStack() as stack:

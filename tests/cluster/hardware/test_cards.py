@@ -58,6 +58,18 @@ def test_a_large_put_crosses_each_card_once_and_causes_no_election(home, nic, se
         assert frame.node(leader).group(0).term == term
 
 
+@pytest.mark.long(10)
+def test_a_large_answer_passes_the_card_once(home, monkeypatch):
+    monkeypatch.setenv("RAFTDECK_REGION", "unused")
+    with own(home) as (cluster, leader), cluster.client() as client:
+        client.put(b"key", value := os.urandom(600_000), WAIT_S)
+        cluster.wait_for("caughtup=all", WAIT_S)
+        cluster.tune(nic="200kB/s")
+        assert client.get(b"key", WAIT_S).item.value == value
+        client.put(b"key", b"", WAIT_S)  # its answer comes behind any copy
+        assert round(cluster.frame().node(leader).snapshot.hardware.sent.bytes / len(value)) == 1
+
+
 @pytest.mark.long(3)
 def test_removing_a_card_releases_what_waits_for_it(home):
     with own(home) as (cluster, leader), cluster.client() as client:

@@ -61,3 +61,10 @@ def test_random_traffic_arrives_once_in_order_and_within_the_rate(wire, seed):
     for connection in range(4):
         own = [x.content for x in arrived if x.connection == connection]
         assert own == sorted(own)
+
+
+def test_a_flood_fills_only_its_own_connection_until_that_is_closed(wire):
+    assert sum(wire.put(Transfer("flood", object(), 16 << 20), 0) for _ in range(20)) == 4
+    assert all(wire.put(Transfer("peer", name, 1_000), 0) for name in "ab")
+    wire.close("flood", 0)
+    assert arrivals(wire) == {"a": 1, "b": 2}
