@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
+from itertools import product
 
 from cluster.sim.world.heap import EventHeap
 from node.hardware.machines import Hardware
@@ -127,11 +128,14 @@ class HeapCards:
         return any(map(self._under_way.get, ((node, peer, flow), (peer, node, flow))))
 
     def clear(self, node: int) -> None:
-        """Lose what waits in the card of a process that has ended."""
+        """Lose what waits in any card, from or for a process that has ended."""
         self._under_way = {key: x for key, x in self._under_way.items() if node not in key[:2]}
         for wire in (self.of(node).sent, self.of(node).received):
             wire.discard(lambda _: True, self._heap.now)
-        self._arm(node)
+        for number, card in self._cards.items():
+            for wire, lane in product((card.sent, card.received), ("control", "bulk")):
+                wire.close((node, lane), self._heap.now)
+            self._arm(number)
 
     def _arm(self, node: int) -> None:
         due_ns = max(self._heap.now, self._cards[node].next_ns)
