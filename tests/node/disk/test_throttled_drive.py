@@ -9,7 +9,7 @@ import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from statistics import mean, median
+from statistics import median
 from typing import NamedTuple
 
 import pytest
@@ -64,7 +64,7 @@ def program(tmp_path_factory):
 
 
 def times_in(output):
-    times = [int(ns) for ns in re.findall(r"took (\d+)", output)]
+    times = [(int(began), int(ended)) for began, ended in re.findall(r"round (\d+) (\d+)", output)]
     assert times, output
     return times
 
@@ -83,11 +83,11 @@ def in_a_node(files, board, load):
                         file.pwritev([b"x" * load.size], piece * load.stride)
                 if not load.reads:
                     file.datasync()
-                yield time.monotonic_ns() - began
+                yield began, time.monotonic_ns()
 
     with ThreadPoolExecutor(load.threads) as pool:
         by_thread = pool.map(list, map(work, range(load.threads)))
-        return [ns for times in zip(*by_thread, strict=True) for ns in times]
+        return [span for spans in by_thread for span in spans]
 
 
 def watched(files, board, load, program):
@@ -98,8 +98,9 @@ def watched(files, board, load, program):
 
 def figures(times, load):
     """Return kB/s, and the median of a round in ms."""
-    times = times[WARM_UP * load.threads :]
-    return load.threads * load.pieces * load.size / mean(times) * 1e6, median(times) / 1e6
+    (_, warm), *spans = sorted(times, key=max)[WARM_UP * load.threads - 1 :]
+    rate = len(spans) * load.pieces * load.size / (spans[-1][1] - warm)
+    return rate * 1e6, median(ended - began for began, ended in spans) / 1e6
 
 
 @pytest.mark.parametrize("name", SETTINGS)

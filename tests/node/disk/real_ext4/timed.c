@@ -15,7 +15,7 @@
 #include <time.h>
 #include <unistd.h>
 
-static long rounds, threads, pieces, size, stride, reads, took[8][256];
+static long rounds, threads, pieces, size, stride, reads, began[8][256], ended[8][256];
 static char block[1 << 20];
 
 static long now(void) {
@@ -29,11 +29,11 @@ static void *work(void *number) {
     int file = open(name, O_RDWR);
     posix_fadvise(file, 0, 0, POSIX_FADV_RANDOM);
     for (long round = 0, at = 0; round < rounds; round++) {
-        long began = now();
+        began[(long)number][round] = now();
         for (long piece = 0; piece < pieces; piece++, at += stride)
             if ((reads ? pread(file, block, size, at) : pwrite(file, block, size, at)) != size) exit(1);
         if (!reads && fdatasync(file)) exit(1);
-        took[(long)number][round] = now() - began;
+        ended[(long)number][round] = now();
     }
     return NULL;
 }
@@ -54,7 +54,7 @@ int main(int count, char **arguments) {
     for (long n = 0; n < threads; n++) pthread_create(all + n, NULL, work, (void *)n);
     for (long n = 0; n < threads; n++) pthread_join(all[n], NULL);
     for (long round = 0; round < rounds; round++)
-        for (long n = 0; n < threads; n++) printf("took %ld\n", took[n][round]);
+        for (long n = 0; n < threads; n++) printf("round %ld %ld\n", began[n][round], ended[n][round]);
     fflush(stdout);
     return getpid() == 1 ? sleep(1), reboot(RB_POWER_OFF) : 0;
 }
