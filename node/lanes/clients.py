@@ -141,7 +141,7 @@ class ClientLane:
             self.dropped += 1
             if error.errno == zmq.EHOSTUNREACH:  # the client has gone
                 for wire in (self.card.sent, self.card.received):
-                    wire.close(addressed[0], self.card.clock())
+                    wire.close(bytes(addressed[0]), self.card.clock())
 
     def _take(self, node: RequestSink, client: bytes, parts: Sequence[Buffer]) -> None:
         if request := self._decode(client, parts):
