@@ -40,6 +40,7 @@ from cluster.system.exits import InconclusiveError, UnsupportedFaultError, Usage
 from cluster.system.kinds.protocol import OF_HARDWARE
 from cluster.system.text import printable
 from node.disk.outcomes import Model
+from node.hardware.notation import texts_of
 from wal import SyncPolicy
 from wal.arguments import expand_home
 
@@ -100,8 +101,7 @@ class Deck:
     ) -> Iterator[LocalCluster]:
         """Yield a cluster that is ready. At the end of the block it is healed, judged and stopped.
 
-        A `workload` runs beside the test's own clients. `settings` are fields of `ClusterSpec`, and
-        `hardware`: a preset or a file (docs/how-to/hardware.md).
+        A `workload` runs beside the test's own clients. `settings` are `hardware` and the fields of `ClusterSpec`.
         With `bin`, the nodes are that program (docs/how-to/own-node.md).
         With `real`, they are the real etcd or Kafka. `server` names a recipe or an installation, perhaps followed
         by flags, and `properties` are further lines of its configuration (docs/how-to/real-servers.md).
@@ -114,10 +114,9 @@ class Deck:
         if shared and self.pool is None:
             raise UsageError("shared=True needs the pytest fixture `raftdeck`; leave it out here")
         server = self._server([api for api in APIS if settings.get(api)], real, server, bin)
-        hardware = {name: settings.pop(name) for name in sorted(OF_HARDWARE & settings.keys())}
         request = TestRequest(
             program=_real_nodes(server, properties, settings, client, workload), bin=bin_of(bin),
-            overrides=Overrides(nodes=nodes, kind=located(workload) if workload else None, **hardware),
+            overrides=_take_overrides(nodes, workload, settings),
             settings=settings, watches_disks=self.watches_disks, block=self.name,
         )  # fmt: skip
         plan = plan_test(request)
@@ -131,7 +130,7 @@ class Deck:
             cluster = running.enter_context(
                 _launched(spec, program, directory)
                 if pool is None
-                else pool.lend(spec, (nodes, settings | hardware), evidence)
+                else pool.lend(spec, (nodes, settings | texts_of(spec)), evidence)
             )
             cluster.seeds = random.Random(self.seed)
             prelude_ms = 0 if isinstance(cluster, Borrowed) else PRELUDE_MS
@@ -299,6 +298,12 @@ def _launched(
 ) -> Iterator[LocalCluster]:
     with in_mirror(program, spec, directory) as own, LocalCluster.launch(spec, own) as cluster:
         yield cluster
+
+
+def _take_overrides(nodes: int, workload: str | None, settings: dict[str, Any]) -> Overrides:
+    """The hardware moves from `settings` into the scenario, so that the judges and the report know it."""
+    hardware = {name: settings.pop(name) for name in sorted(OF_HARDWARE & settings.keys())}
+    return Overrides(nodes=nodes, kind=located(workload) if workload else None, **hardware)
 
 
 def _warned(spec: ClusterSpec) -> ClusterSpec:

@@ -111,6 +111,8 @@ from cluster.system.exits import UnsupportedFaultError
 from cluster.system.exits import UsageError
 from cluster.system.exits import WaitTimeoutError
 from cluster.system.parts import Part
+from cluster.view.emulation import DeviceLoad
+from cluster.view.emulation import Emulation
 from cluster.view.events import Event
 from cluster.view.faults import CutTruth
 from cluster.view.faults import FaultTruth
@@ -159,6 +161,8 @@ from node.engines.proofs import Proof
 from node.engines.proofs import SignedHead
 from node.guest.rules import Breach
 from node.guest.rules import Claim
+from node.hardware.machines import Hardware
+from node.hardware.use import HardwareUse
 from node.kv.commands import EncodeError
 from node.kv.commands import Operation
 from node.kv.commands import OutcomeCode
@@ -214,6 +218,9 @@ from node.status.server import KafkaSnapshot
 from node.status.server import PacketCounts
 from node.status.server import ServerSnapshot
 from wal.common.compat import IndexedValues
+from wal.common.devices import Card
+from wal.common.devices import DeviceUse
+from wal.common.devices import Disk
 from wal.errors import ClosedLogError
 from wal.errors import CorruptLogError
 from wal.errors import DiskFullError
@@ -274,6 +281,7 @@ __all__ = [
     "BehindEndError",
     "Breach",
     "BulkResult",
+    "Card",
     "Claim",
     "Client",
     "ClientConfig",
@@ -300,7 +308,10 @@ __all__ = [
     "DeclaredFault",
     "DefiniteError",
     "Delete",
+    "DeviceLoad",
+    "DeviceUse",
     "Difference",
+    "Disk",
     "DiskFault",
     "DiskFullError",
     "DiskRates",
@@ -308,6 +319,7 @@ __all__ = [
     "DiskVerbs",
     "DivergedError",
     "DlogSnapshot",
+    "Emulation",
     "EncodeError",
     "Endpoints",
     "Entry",
@@ -338,6 +350,8 @@ __all__ = [
     "GroupSnapshot",
     "GuestClient",
     "GuestReport",
+    "Hardware",
+    "HardwareUse",
     "Held",
     "HistoryRecorder",
     "IdentityMismatchError",

@@ -94,6 +94,7 @@ class LogSpec(_Topic, frozen=True):
         members: Nodes,
         sequencer: int,
         up: Set[int],
+        *,
         regions: Regions = NO_REGIONS,
     ) -> Placement:
         """Choose the node set of a new epoch. It has a node that is not `up` only if N copies need it.
@@ -118,7 +119,7 @@ class LogSpec(_Topic, frozen=True):
         )
 
     def replicas(
-        self, number: int, members: Nodes, first: int, regions: Regions = NO_REGIONS
+        self, number: int, members: Nodes, first: int, *, regions: Regions = NO_REGIONS
     ) -> Nodes:
         """Return a partition's replicas in Kafka's sense: they stay when they die. The preferred leader is first.
 

@@ -260,7 +260,9 @@ class Sequencer:
 
     def _choose(self, up: set[int]) -> Placement:
         host = self._host
-        return self._known.log.placement(self._id, host.members, host.node, up, host.regions)
+        return self._known.log.placement(
+            self._id, host.members, host.node, up, regions=host.regions
+        )
 
     def _why_not_open(self) -> tuple[_Blocker, int] | None:
         """Return the blocker, and the number for its text."""

@@ -636,7 +636,7 @@ class Dlog:
             copysets=how.copysets,
             scatter=how.scatter,
             replicas=known.log.replicas(
-                known.number, self.members, core.config.preferred, self.regions
+                known.number, self.members, core.config.preferred, regions=self.regions
             ),
             regions=state.epochs[-1].placement.regions if state.epochs else (),
         )

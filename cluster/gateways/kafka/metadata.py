@@ -172,7 +172,7 @@ class Metadata:
         up = {leader, *brokers.able}
         if not nodes:  # it is new, or its leader is busy; these are the nodes that it chooses
             chosen = log.placement(
-                partition, tuple(sorted(brokers.members)), leader, up, brokers.regions
+                partition, tuple(sorted(brokers.members)), leader, up, regions=brokers.regions
             )
             nodes, regions = chosen.nodes, chosen.regions
         in_sync = tuple(node for node in nodes if node in up)

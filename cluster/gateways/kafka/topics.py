@@ -168,7 +168,7 @@ class Topics:
         group = spec.groups + log.partitions[number].id % spec.dlog_groups
         first = preferred_node(group, range(1, spec.nodes + 1), spec.preferred_leader)
         return log.replicas(
-            number, tuple(sorted(self.brokers.members)), first, self.brokers.regions
+            number, tuple(sorted(self.brokers.members)), first, regions=self.brokers.regions
         )
 
     def _pinned(self, log: LogSpec, since: int = 0) -> LogSpec:

@@ -42,7 +42,7 @@ class Adaptation:
             self.changes[CATALOG_KEY] = replace(own.catalog, logs=self._logs).encode()
         self._placements = {
             partition.id: log.placement(
-                partition.id, members, 0, set(members), new.hardware.regions_of(members)
+                partition.id, members, 0, set(members), regions=new.hardware.regions_of(members)
             )
             for log in self._logs
             for partition in log.partitions

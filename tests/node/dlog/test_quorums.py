@@ -90,11 +90,11 @@ REGIONS = dict(zip(FIVE, ("us", "us", "eu", "eu", "asia"), strict=True))
 def test_both_quorums_survive_any_region_also_after_the_placement_was_stored(rule):
     log = LogSpec("log", (), Replication(3, 2, 2, rule))
     for partition, sequencer, dead in product(range(4), (1, 3, 5), (0, 2, 4)):
-        chosen = log.placement(partition, FIVE, sequencer, set(FIVE) - {dead}, REGIONS)
+        chosen = log.placement(partition, FIVE, sequencer, set(FIVE) - {dead}, regions=REGIONS)
         placement = msgspec.msgpack.decode(msgspec.msgpack.encode(chosen), type=Placement)
         assert {*sum(placement.copysets, ())} == {*placement.nodes}
         for lost in ("us", "eu", "asia"):
             up = {node for node in FIVE if REGIONS[node] != lost} - {dead}
             assert all(x(up) for x in (placement.can_seal, placement.can_read, placement.can_write))
-    assert log.replicas(0, FIVE, 1, REGIONS) == (1, 3, 5)
+    assert log.replicas(0, FIVE, 1, regions=REGIONS) == (1, 3, 5)
     assert b"regions" not in msgspec.msgpack.encode(log.placement(0, FIVE, 1, set(FIVE)))
