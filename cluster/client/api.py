@@ -27,7 +27,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 from cluster.client.bulk import BulkResult, KeyList, OperationList, PutList
-from cluster.client.connections import Endpoints, check_endpoints
+from cluster.client.connections import Endpoints, check_endpoints, hardware_margin_s
 from cluster.client.engine import Call, Engine, Subject
 from cluster.client.future import ClientFuture as ClientFuture  # noqa: PLC0414 - users import it from here
 from cluster.client.reserved import check_write
@@ -112,8 +112,8 @@ def _definite(build: Callable[..., Built], *arguments: object) -> Built:
 
 
 def timeout_for(endpoints: Endpoints) -> float:
-    """Return the usual timeout for a cluster of this pace, in seconds."""
-    return SLOW_TIMEOUT_S if endpoints.slow else TIMEOUT_S
+    """Return the usual timeout for a cluster of this pace and hardware, in seconds."""
+    return (SLOW_TIMEOUT_S if endpoints.slow else TIMEOUT_S) + hardware_margin_s(endpoints)
 
 
 class Client(Closing):

@@ -90,6 +90,16 @@ def hardware_allowance_ns(hardware: Hardware, nodes: int, size: int) -> int:
     return 2 * max(hardware.round_trips.values(), default=0) + copies_ns
 
 
+def hardware_margin_s(endpoints: Endpoints) -> int:
+    """Return what emulated hardware adds to a default timeout: finding the leader, a session, and the request."""
+    hardware = read_machines(endpoints.run_dir) if endpoints.run_dir else None
+    return (
+        4 * hardware_allowance_ns(hardware, len(endpoints.nodes), 1024) // 1_000_000_000
+        if hardware
+        else 0
+    )
+
+
 class Connections:
     """For the client's own thread. Other threads may only call `wake`."""
 

@@ -22,9 +22,9 @@ class EmulatedDisk:
     """The disk that all files of a node share. Any thread. Times are those of `clock`, in ns."""
 
     def __init__(
-        self, clock: Callable[[], int] = monotonic_ns, sleep: Callable[[float], None] = time.sleep
+        self, clock: Callable[[], int] = monotonic_ns, sleep: Callable[[float], None] | None = None
     ) -> None:
-        self.clock, self._sleep = clock, sleep
+        self.clock, self._sleep = clock, sleep or time.sleep
         self.is_on = False
         self.is_cold = True
         """Whether reads pay. After `warm`, all files count as cached."""

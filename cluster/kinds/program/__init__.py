@@ -22,7 +22,7 @@ _NO_TRANSFER: Final = (
     "raftdeck cannot ask a program to hand over its leadership; kill or isolate the leader"
 )
 _TITLE: Final = "a program of your own"
-_SETTINGS: Final = OF_HARDWARE | frozenset({
+_SETTINGS: Final = OF_HARDWARE - {"hardware"} | frozenset({
     "guests", "latency_ms", "latency_dist", "hold", "wal", "power_loss", "recovery",
     # These have no effect, but earlier releases accepted and stored them.
     "dlog_groups", "heartbeat_ms", "election_ms_min", "election_ms_max", "slow", "pre_vote", "append_batches",

@@ -28,7 +28,7 @@ _ONLY_STREAMS: Final = "the proxy sees streams of bytes, not single messages"
 OF_PACKETS: Final = verbs_of(net="loss duplicate replay reorder corrupt")
 """The verbs that only the kind `packets` has."""
 _TITLE: Final = "a real server"
-_SETTINGS: Final = OF_HARDWARE | frozenset({
+_SETTINGS: Final = OF_HARDWARE - {"hardware"} | frozenset({
     "server", "etcd", "etcd_port", "kafka", "kafka_port", "kafka_partitions", "strict", "realistic",
     "latency_dist", "power_loss",
 })  # fmt: skip

@@ -17,6 +17,8 @@ from cluster.local import LocalCluster
 from cluster.system.exits import UsageError
 from cluster.system.kinds.protocol import OF_HARDWARE
 from cluster.view.events import Event
+from cluster.view.frames import ClusterFrame
+from cluster.view.knobs import Knobs
 from cluster.view.sweeps import ROUNDS
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
@@ -126,15 +128,7 @@ def _turn(
     for knob in shown:
         if why := knob.lacks_effect(knobs):
             note(f"{knob.label}: {why}")
-    hardware = hardware_of(knobs)
-    if "regions" in names:
-        places = hardware.by_region(part.node for part in frame.nodes)
-        note(
-            "; ".join(f"{x}: {frame.names.join(own)}" for x, own in places.items()) or "no regions"
-        )
-    if frame.kind.runs_raft and (warning := timer_warning(timers_of(knobs), hardware)):
-        note(f"warning: {warning}")
-    _note_doubts(frame.events, began_ms)
+    _note_hardware(knobs, frame, [*changes])
     in_force = (
         knobs if changes else frame.knobs or knobs
     )  # the frame also knows of nodes that do not sync yet
@@ -151,3 +145,23 @@ def _note_doubts(events: Iterable[Event], since_ms: int) -> None:
     for event in events:
         if event.kind == "doubt" and event.unix_ms >= since_ms:
             note(f"warning: {event.text}")
+
+
+def _note_hardware(knobs: Knobs, frame: ClusterFrame, names: list[str]) -> None:
+    hardware = hardware_of(knobs)
+    if {"hardware", "regions"} & {*names}:
+        places = hardware.by_region(part.node for part in frame.nodes)
+        note(
+            "; ".join(f"{x}: {frame.names.join(own)}" for x, own in places.items()) or "no regions"
+        )
+    if frame.kind.runs_raft and (warning := timer_warning(timers_of(knobs), hardware)):
+        note(f"warning: {warning}")
+    _note_doubts(frame.events, began_ms)
+    if (
+        frame.kind.runs_raft
+        and {"hardware", "regions", "round_trips"} & {*names}
+        and hardware.regions
+    ):
+        note(
+            "read leases keep their length until the next `up`; if a round trip is longer, each lease read needs one"
+        )

@@ -9,6 +9,7 @@ from typing import Any, Final
 import click
 import msgspec
 
+from cluster.client.connections import hardware_margin_s
 from cluster.client.types import ClientError, IndefiniteError
 from cluster.dlog.admin import TIMEOUT_S, Admin
 from cluster.dlog.changes import NoSuchLogError
@@ -43,8 +44,11 @@ def open_admin(options: Options) -> Iterator[Admin]:
     cluster = attach(options["cluster"])
     if not cluster.spec.dlog_groups:
         raise CommandError(Exit.USAGE, "this cluster has no groups for logs; start a new one")
+    endpoints, timeout = cluster.endpoints(), options["timeout"]
+    if timeout == TIMEOUT_S:  # a new partition needs an election, a seal and several commits
+        timeout += 3 * hardware_margin_s(endpoints)
     try:
-        with Admin(cluster.endpoints(), options["timeout"]) as admin:
+        with Admin(endpoints, timeout) as admin:
             try:
                 yield admin
             except NoSuchLogError:

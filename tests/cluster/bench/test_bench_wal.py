@@ -93,7 +93,7 @@ def test_every_variant_is_a_policy_that_can_be_made(variant: Variant) -> None:
 
 def test_a_slow_disk_delays_each_measured_sync_but_not_the_warm_up(tmp_path, monkeypatch) -> None:
     delays: list[float] = []
-    monkeypatch.setattr("wal.faults.faults.time.sleep", delays.append)
+    monkeypatch.setattr("time.sleep", delays.append)
     variant, _ = workshop.PARTS["method"]["naive, slow syncs"]
     run(tmp_path / "log", variant, SMALL, SMALL.payloads())
     assert delays.count(0.004) == SMALL.records

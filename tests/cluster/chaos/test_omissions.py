@@ -17,6 +17,7 @@ from cluster.sim.real import scenario_of
 from cluster.sim.scenario import differences
 from cluster.sim.world.plan import draw_plan
 from cluster.spec import ClusterSpec
+from cluster.system.kinds.protocol import OF_HARDWARE
 from tests.support.commands import call_raftdeck
 
 MINE = """
@@ -65,7 +66,7 @@ def test_a_simulated_run_names_the_workload_the_settings_and_the_limits_that_it_
 )
 def test_the_simulator_follows_or_names_every_key(table, kind):
     followed = {"nodes", "nodes_min", "groups", "election_ms", "elections_max", "gap_s_max"}
-    followed |= {"election_ms_min", "election_ms_max"}
+    followed |= {"election_ms_min", "election_ms_max", *OF_HARDWARE}
     for key in kind.__struct_fields__:
         found = differences(Scenario("t", **{table: replace(kind(), **{key: 77})}))
         assert found == ([] if key in followed else [f"{table}.{key} = 77 is ignored"])

@@ -10,7 +10,15 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from cluster.gateways.metrics.exporter import page_of
-from cluster.gateways.metrics.families import STOPPED, Point, all_points, family_of, text_of
+from cluster.gateways.metrics.families import (
+    DEVICE_BUSY,
+    HOST_BEHIND,
+    STOPPED,
+    Point,
+    all_points,
+    family_of,
+    text_of,
+)
 from cluster.spec import ClusterSpec
 from cluster.system.exits import CommandError
 from node.status.metrics import CATALOGUE, LaneSnapshot, TrafficSnapshot, WalSnapshot
@@ -125,7 +133,7 @@ def test_rules_and_docs_name_only_metrics_that_exist(busy_frame):
     exported = {point.family.name + point.suffix for point in all_points(busy_frame)}
     exported |= {point.family.name for point in all_points(busy_frame)}
     exported |= {family_of(spec).name for spec in CATALOGUE}
-    exported.add(STOPPED.name)  # only a cluster with logs has it; test_health.py shows its export
+    exported |= {x.name for x in (STOPPED, DEVICE_BUSY, HOST_BEHIND)}  # need logs, or hardware
     files = ("how-to/metrics.md", "reference/metric-names.md")
     page = "".join((ROOT / "docs" / file).read_text(encoding="utf-8") for file in files)
     assert set(re.findall(r"raftdeck_\w+", RULES.read_text() + page)) <= exported

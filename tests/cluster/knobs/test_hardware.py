@@ -9,6 +9,8 @@ import pytest
 from cluster.chaos.planning import plan_test
 from cluster.chaos.request import Overrides, TestRequest
 from cluster.chaos.scenario import as_toml, load
+from cluster.client.api import timeout_for
+from cluster.client.connections import Endpoints
 from cluster.knobs.hardware import fitted_spec, hardware_of, unfitted_spec, with_hardware
 from cluster.knobs.nodes import changed, changes_to
 from cluster.knobs.placement import pinned, places_of_new, seated
@@ -19,6 +21,7 @@ from cluster.local import LocalCluster
 from cluster.operate.backup.restore import new_cluster
 from cluster.spec import ClusterSpec, load_spec
 from cluster.system.exits import UsageError
+from cluster.system.network import write_network
 from cluster.view.knobs import Knobs
 from dashboard.cli.everyday.up import chosen_spec
 from node.hardware.notation import SETTINGS, read_hardware
@@ -73,6 +76,13 @@ def test_default_timers_follow_the_hardware_and_chosen_ones_get_a_warning(tmp_pa
     assert timers_of(fitted_spec(replace(spec, heartbeat_ms=40), None)) == (40, 700, 1_400)
     given = {"data": tmp_path, "hardware": "global", "election_ms_min": 150}
     assert fitted_spec(chosen_spec(given), None).election_ms_min == 150
+
+
+def test_the_default_timeout_of_a_client_allows_for_distance(tmp_path):
+    endpoints = Endpoints(bytes(16), {1: ""}, run_dir=tmp_path)
+    assert timeout_for(endpoints) == 5
+    write_network(tmp_path, {"regions": "us,eu", "round_trips": "2s"})
+    assert timeout_for(endpoints) == 21
 
 
 def test_a_cluster_without_hardware_stores_nothing_about_it(tmp_path):

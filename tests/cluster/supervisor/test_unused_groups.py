@@ -40,7 +40,12 @@ class Growth:
         self.events = []
         events = SimpleNamespace(add=lambda _, text, **__: self.events.append(text))
         operations = SimpleNamespace(
-            further={}, checks={}, processes={}, observer=observer, events=events
+            further={},
+            checks={},
+            processes={},
+            observer=observer,
+            events=events,
+            supervision=SimpleNamespace(follow_network=lambda _: None),
         )
         spec = ClusterSpec("a", directory, members=GROWN, last_node=7)
         self.members = Members(spec, operations, None, None)

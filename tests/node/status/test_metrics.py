@@ -42,7 +42,7 @@ SECTIONS = {
 }
 NOT_METRICS = {
     ("node", "snapshot_problem"), ("node", "is_inferred"), ("node", "pre_vote"), ("node", "return_report"),
-    ("node", "node"), ("node", "pid"), ("group", "group"), ("group", "role"), ("peer", "node"),
+    ("node", "hardware"), ("node", "node"), ("node", "pid"), ("group", "group"), ("group", "role"), ("peer", "node"),
     ("group", "lost_reason"), ("peer", "state"), ("lane", "lane"), ("link", "node"),
     ("compression", "codec"), ("wal", "policy"), ("wal", "sync_delay_us"),
     ("wal", "first_entry"), ("wal", "last_entry"),

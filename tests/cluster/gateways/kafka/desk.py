@@ -18,6 +18,7 @@ from cluster.gateways.kafka.leaders import Leaders
 from cluster.gateways.kafka.records import Records
 from cluster.gateways.kafka.wire import built
 from node.dlog.catalog import LogSpec, Partition
+from node.dlog.copysets import NO_REGIONS
 from node.dlog.host import Known
 from node.dlog.loop import Loop, Signal
 from node.dlog.messages import (
@@ -46,6 +47,7 @@ class Desk:
     """One partition, with the host of its sequencer, and the session and topics of a gateway."""
 
     node, members, sessions = 1, (1, 2, 3), None
+    regions, round_trip_ns = NO_REGIONS, 0
 
     def __init__(self, acks=None):
         """With `EarlyAcks`, it is realistic."""
