@@ -128,7 +128,7 @@ def _turn(
     for knob in shown:
         if why := knob.lacks_effect(knobs):
             note(f"{knob.label}: {why}")
-    _note_hardware(knobs, frame, [*changes])
+    _note_hardware(knobs, frame, [*changes], began_ms)
     in_force = (
         knobs if changes else frame.knobs or knobs
     )  # the frame also knows of nodes that do not sync yet
@@ -147,7 +147,7 @@ def _note_doubts(events: Iterable[Event], since_ms: int) -> None:
             note(f"warning: {event.text}")
 
 
-def _note_hardware(knobs: Knobs, frame: ClusterFrame, names: list[str]) -> None:
+def _note_hardware(knobs: Knobs, frame: ClusterFrame, names: list[str], began_ms: float) -> None:
     hardware = hardware_of(knobs)
     if {"hardware", "regions"} & {*names}:
         places = hardware.by_region(part.node for part in frame.nodes)

@@ -45,7 +45,9 @@ def open_admin(options: Options) -> Iterator[Admin]:
     if not cluster.spec.dlog_groups:
         raise CommandError(Exit.USAGE, "this cluster has no groups for logs; start a new one")
     endpoints, timeout = cluster.endpoints(), options["timeout"]
-    if timeout == TIMEOUT_S:  # a new partition needs an election, a seal and several commits
+    context = click.get_current_context(silent=True)
+    if context and context.get_parameter_source("timeout") is click.core.ParameterSource.DEFAULT:
+        # A new partition needs an election, a seal and several commits.
         timeout += 3 * hardware_margin_s(endpoints)
     try:
         with Admin(endpoints, timeout) as admin:
