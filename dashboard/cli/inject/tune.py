@@ -147,7 +147,7 @@ def _note_doubts(events: Iterable[Event], since_ms: int) -> None:
             note(f"warning: {event.text}")
 
 
-def _note_hardware(knobs: Knobs, frame: ClusterFrame, names: list[str], began_ms: float) -> None:
+def _note_hardware(knobs: Knobs, frame: ClusterFrame, names: list[str], began_ms: int) -> None:
     hardware = hardware_of(knobs)
     if {"hardware", "regions"} & {*names}:
         places = hardware.by_region(part.node for part in frame.nodes)
