@@ -24,7 +24,7 @@ from node.lanes.read_meter import LOAD_PREFIX
 from node.limits import VALUE_BYTES_MAX
 
 PREFIX: Final = LOAD_PREFIX
-_SERIAL_BYTES: Final = 8
+SERIAL_BYTES: Final = 8
 
 
 def key_of(number: int) -> bytes:
@@ -77,7 +77,7 @@ class AuditedKeys:
         assert not self.has_unknown
         self._idle = idle = deque(self._keys[key_of(number)] for number in range(keys))
         self.error = None
-        filler, size = _filler(), value_bytes - _SERIAL_BYTES
+        filler, size = _filler(), value_bytes - SERIAL_BYTES
         places = len(filler) - size
 
         def read(_round: int) -> Iterator[Item]:
@@ -85,7 +85,7 @@ class AuditedKeys:
                 if self.error is not None:
                     raise self.error
                 key, start = idle.popleft(), serial * size % places
-                key.serial = head = serial.to_bytes(_SERIAL_BYTES)
+                key.serial = head = serial.to_bytes(SERIAL_BYTES)
                 yield Item(key.name, head + filler[start : start + size])
 
         return Workload("the cluster's own load", keys, keys * value_bytes, read, overwrites=True)
@@ -118,7 +118,7 @@ class AuditedKeys:
                 vanished += key.version
                 self._keys[name] = _Key(name)
                 continue
-            was_applied = key.is_unknown and item.value[:_SERIAL_BYTES] == key.serial
+            was_applied = key.is_unknown and item.value[:SERIAL_BYTES] == key.serial
             missing = max(0, key.version + was_applied - item.version)
             if item.create_revision == key.create_revision:
                 lost += missing

@@ -17,8 +17,8 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.client.types import ClientError, DefiniteError, IndefiniteError, KeyValue
-from cluster.load.audit import PREFIX
+from cluster.client.types import ClientError, DefiniteError, IndefiniteError, KeyValue, prefix_end
+from cluster.load.audit import PREFIX, SERIAL_BYTES
 from cluster.system.network import read_machines
 from node.hardware.machines import Hardware
 from node.kv.commands import OutcomeCode
@@ -54,6 +54,8 @@ class EtcdTarget:
         self._idle = {address: deque[http.client.HTTPConnection]() for address in addresses}
         self._leader = ""
         self._threads = ThreadPoolExecutor(CONNECTIONS_MAX)
+        self._unanswered: dict[bytes, bytes] = {}
+        """The serial of each key whose last put has no known outcome."""
         self._lock = threading.Lock()
         self._written = self._marked_revision = 0
         self._is_full = False
@@ -63,14 +65,21 @@ class EtcdTarget:
         return self._threads.submit(self._put, self._find_leader(), key, value)
 
     def read(self, keys: Sequence[bytes], /) -> list[KeyValue | None]:
-        """See `Target`."""
+        """See `Target`. All values would block an emulated card, so there it returns only the serials in doubt."""
         self._leader = ""  # a read follows every change in the cluster
         if self._is_full:
             self._make_room(self._find_leader(), self._marked_revision)
         if self._is_full:
             raise DefiniteError(_FULL)
         span = {"key": _text(min(keys)), "range_end": _text(max(keys) + b"\0")}
-        items = self._call(self._find_leader(), "kv/range", span).get("kvs", ())
+        leader = self._find_leader()
+        items = self._call(leader, "kv/range", {**span, "keys_only": bool(self._hardware)}).get(
+            "kvs", []
+        )
+        if self._hardware:
+            items += [
+                x for own in self._threads.map(self._if_applied, self._unanswered) for x in own
+            ]
         found = {item.key: item for item in map(_item, items)}
         return [found.get(key) for key in keys]
 
@@ -79,10 +88,24 @@ class EtcdTarget:
         self._threads.shutdown()
         self._disconnect()
 
+    def _if_applied(self, key: bytes) -> list[dict[str, str]]:
+        """Return the key's item if its value begins with the unanswered serial."""
+        serial, name = self._unanswered[key], {"key": _text(key)}
+        before = (int.from_bytes(serial) - 1).to_bytes(
+            SERIAL_BYTES
+        ) + b"\xff"  # the rest of a value is text
+        bounds = {"GREATER": before, "LESS": prefix_end(serial)}
+        tests = [name | {"target": "VALUE", "result": x, "value": _text(bounds[x])} for x in bounds]
+        txn = {"compare": tests, "success": [{"request_range": {**name, "keys_only": True}}]}
+        answers = self._call(self._leader, "kv/txn", txn).get("responses", ())
+        return [x["response_range"]["kvs"][0] | {"value": _text(serial)} for x in answers]
+
     def _put(self, address: str, key: bytes, value: bytes) -> Outcome:
         if self._is_full:
             raise IndefiniteError(_FULL)  # see `_call`
+        self._unanswered[key] = value[:SERIAL_BYTES]
         answer = self._call(address, "kv/put", {"key": _text(key), "value": _text(value)})
+        self._unanswered.pop(key, None)
         revision, old = int(answer["header"]["revision"]), 0
         with self._lock:
             self._written += len(value) + _REVISION_BYTES

@@ -64,8 +64,16 @@ class SizelessTarget(Protocol):
 class OwnTarget:
     """raftdeck's own nodes as a `Target`."""
 
-    def __init__(self, client: Client, open_reader: Callable[[], Client] | None = None) -> None:
-        """`open_reader` returns the client for reads from followers, when the first one is due."""
+    def __init__(
+        self,
+        client: Client,
+        open_reader: Callable[[], Client] | None = None,
+        *,
+        open_auditor: Callable[[], Client | None] = lambda: None,
+    ) -> None:
+        """Two more clients open when they are due: for reads from followers, and for `read` on emulated hardware."""
+        self._open_auditor = open_auditor
+        self._auditor: Client | None = None
         self._client, self._open_reader = client, open_reader
         self._reader: Client | None = None
         self.put_nowait = client.put_nowait
@@ -74,7 +82,8 @@ class OwnTarget:
 
     def read(self, keys: Sequence[bytes]) -> list[KeyValue | None]:
         """See `Target`."""
-        return [result.item for result in self._client.get_many(keys)]
+        self._auditor = self._auditor or self._open_auditor()
+        return [result.item for result in (self._auditor or self._client).get_many(keys)]
 
     def fit_requests(self, shape: Shape) -> None:
         """Divide the writers among all requests in flight. With one large request, slow devices would take turns."""
@@ -96,9 +105,8 @@ class OwnTarget:
 
     def close(self) -> None:
         """See `Target`."""
-        self._client.close()
-        if self._reader is not None:
-            self._reader.close()
+        for client in filter(None, (self._client, self._reader, self._auditor)):
+            client.close()
 
 
 class Shape(NamedTuple):

@@ -61,6 +61,8 @@ TARGET: Final = struct.Struct("<I")
 REGION_MARK: Final = b"@"
 ON_NODE: Final = "."
 """In place of a region: the client runs on the node's own machine, as a port of etcd's or Kafka's API does."""
+UNMETERED: Final = "!"
+"""In place of a region: the client only inspects the cluster, so it goes around the card, as a status request does."""
 _BLOCK_BYTES: Final = 8 << 10
 """ZeroMQ receives into shared blocks of this size. A write that waits for its commit must not keep a whole block."""
 _KIND_WRITE: Final = 1

@@ -14,6 +14,7 @@ from node.lanes.card import NetworkCard
 from node.lanes.client_wire import (
     ON_NODE,
     REGION_MARK,
+    UNMETERED,
     ReadReply,
     ReplyOrigin,
     Request,
@@ -30,6 +31,7 @@ from node.sockets import Socket, drain, send_parts
 from wal.common.devices import transfer_ns
 from wal.common.quantities import MS
 
+_UNMETERED: Final = REGION_MARK + UNMETERED.encode()
 _SLOW_REPLY_NS: Final = 50 * MS
 """With a fifth of the card, such a reply takes as long as a client waits."""
 
@@ -75,6 +77,9 @@ class ClientLane:
         self.bytes_in += inbox.size
         if self.card.is_used:
             for client, parts in inbox.messages:
+                if client.startswith(_UNMETERED):
+                    self.arrived.append((client, parts))
+                    continue
                 arrive, size = partial(self._arrive, client, parts), sum(map(len, parts))
                 distance_ns = self._distance_ns(client)
                 self.dropped += not self.card.receive(client, size, arrive, distance_ns=distance_ns)
@@ -94,7 +99,7 @@ class ClientLane:
         size = sum(map(len, parts))
         self.sends += 1
         try:
-            if not self.card.is_used:
+            if not self.card.is_used or client.startswith(_UNMETERED):
                 send_parts(self._socket, [client, *parts])
             elif not self._repeats_slow_read(client, parts, size):
                 leave = partial(self._leave, [client, *map(bytes, parts)])

@@ -2,12 +2,29 @@
 
 from __future__ import annotations
 
-from cluster.client.api import Client
+from dataclasses import replace
+
+from cluster.client.api import SLOW_TIMEOUT_S, Client
+from cluster.client.types import ClientConfig
 from cluster.load.live import OwnTarget, Target
 from cluster.load.reads import PATIENT
 from cluster.local import LocalCluster
+from cluster.system.network import read_machines
+from node.lanes.client_wire import UNMETERED
 
 
 def load_target(cluster: LocalCluster) -> Target:
     """Connect to the replicated map. Raises `CommandError`."""
-    return OwnTarget(cluster.client(), lambda: Client(cluster.endpoints(), config=PATIENT))
+
+    def open_auditor() -> Client | None:
+        if not read_machines(cluster.run_dir):
+            return None
+        # Each reply waits for a round trip to the quorum, so all keys are asked for at once.
+        config = ClientConfig(request_operations=1, request_queries=32, requests_in_flight=32)
+        return Client(replace(cluster.endpoints(), region=UNMETERED), SLOW_TIMEOUT_S, config=config)
+
+    return OwnTarget(
+        cluster.client(),
+        lambda: Client(cluster.endpoints(), config=PATIENT),
+        open_auditor=open_auditor,
+    )

@@ -101,3 +101,21 @@ def test_etcd_is_not_ready_while_it_has_an_alarm(home, pinned_etcd):
             gateway(cluster).put(b"large", bytes(200_000))
         frame = cluster.wait_for(lambda x: "NOSPACE" in x.node(1).server.problem, 60)
         assert (frame.leader(), frame.healthy()) == (1, ())
+
+
+@pytest.mark.long(3)
+def test_on_a_narrow_card_the_load_reads_no_values_but_settles_unknown_puts(home, pinned_etcd):
+    keys = [*map(key_of, range(4))]
+    with (
+        servers(home, "etcd", nodes=1) as cluster,
+        contextlib.closing(
+            EtcdTarget([cluster.etcd_endpoints()[1]], run_dir=cluster.run_dir)
+        ) as target,
+    ):
+        for key in keys[:3]:
+            target.put_nowait(key, b"serial-1" + bytes(100 * (key != keys[0])), 30).result()
+        cluster.tune(nic="100kB/s")
+        target._unanswered = {keys[0]: b"serial-1", keys[1]: b"serial-2", keys[3]: b"serial-1"}
+        target._read_at_s = 0
+        found = [x and (x.value, x.version) for x in target.read(keys)]
+        assert found == [(b"serial-1", 1), (b"", 1), (b"", 1), None]
