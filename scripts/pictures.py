@@ -111,8 +111,8 @@ SHOTS: Final = {
         size=(120, 24),
     ),
     "hardware": Shot(
-        {"nodes": 5, "disk": "2MB/s,500iops,5ms", "nic": "1MB/s", "regions": "us:2,eu:2,asia:1"},
-        (("lead n1", 2), ("tune --load on", 25), ("node kill region:asia", 25)),
+        {"nodes": 5, "disk": "10MB/s,500iops,2ms", "nic": "2MB/s", "regions": "us:2,eu:2,asia:1"},
+        (("tune --load on --value-bytes 16KiB", 50),),
         until=r"(?s).*is(&#160;|\s)full",
         size=(120, 28),
     ),

@@ -230,6 +230,8 @@ class _Recovery:
         found = self._found
         if self._on_progress is not None:
             self._all_bytes = sum(map(self._size_of, numbers))
+        if numbers:
+            self._tell_progress(0)  # the time of the first read belongs to the recovery
         for place, number in enumerate(numbers):
             checkpoint = self._checkpoint_of(number)
             if checkpoint is None:

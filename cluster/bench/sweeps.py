@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from cluster.bench.charts import Chart, side_by_side
+from cluster.knobs.sweeps import host_warning
 from cluster.knobs.table import KNOBS, READ_KNOBS
 from cluster.system.arguments import check_type
 from cluster.view.sweeps import FigureName, Sweep
@@ -37,7 +38,7 @@ def sweep_svg(sweep: Sweep) -> str:
     if len(sweep.turns) < sweep.turns_planned:
         legend = f"by {knob.label}: only {len(sweep.turns)} of {sweep.turns_planned} turns"
     notes: dict[str, dict[int, float]] = (
-        {machine.warning: {}} if machine and machine.warning else {}
+        {host_warning(sweep) or machine.warning: {}} if machine and machine.warning else {}
     )
     if sweep.unsteady:
         notes[sweep.unsteady] = {}

@@ -225,10 +225,12 @@ class Evidence:
                 and way not in reversed(self.returns)
             ):
                 self.returns.append(way)
-        if frame.emulation and frame.knobs:
-            regions = frame.knobs.regions.partition(";")[0]  # without the places of single nodes
-            if (machines := described(replace(frame.knobs, regions=regions))) not in self.hardware:
-                self.hardware.append(machines)
+        if (
+            frame.emulation
+            and frame.knobs
+            and (now := described(frame.knobs)) not in self.hardware[-1:]
+        ):
+            self.hardware.append(now)
         at_s, figures = self.at(frame.unix_ms), _charted(frame)
         self.samples.append(
             Sample(at_s, states, _leaders(frame), terms=terms, figures=figures, inferred=inferred)

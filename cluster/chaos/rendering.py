@@ -16,7 +16,7 @@ from cluster.check.judge import Judgement
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.system.text import printable
 from cluster.view.expected_returns import RETURN_OF
-from cluster.view.hardware import described
+from cluster.view.hardware import described, with_changes
 from cluster.view.returns import outcome_text
 
 TEST_SCHEMA: Final = "raftdeck.test/1"
@@ -91,7 +91,7 @@ def statement(result: _Run) -> list[str]:
         newest = {way.node: way for way in evidence.returns}
         lines += [f"{evidence.names(node)} {outcome_text(way)}" for node, way in newest.items()]
     if emulated := emulation(evidence):
-        lines.append(f"emulated hardware: {'; then '.join(emulated['hardware'])}")
+        lines.append(f"emulated hardware: {with_changes(emulated['hardware'])}")
         if share := emulated["host_behind"]:
             lines.append(
                 f"the host could not keep up for {share:.0%} of the run, so those figures are the host's"

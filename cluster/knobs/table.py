@@ -35,6 +35,7 @@ Changes = Mapping[str, Value]
 NOT_DURABLE: Final = "without syncs, a power cut loses acknowledged writes"
 READ_KNOBS: Final = ("read_percent", "read_mode")
 _SWITCH: Final = {"on": True, "true": True, "off": False, "false": False}
+_UNSET: Final = {"round_trips": "known", "client_region": "(first)"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +90,7 @@ class Knob:
         if self.kind == "POLICY":
             return "as for `up --wal`"
         if self.kind == "TEXT":
-            return " | ".join([*map(self.show, self.steps), "..."])
+            return " | ".join(str(x) or NONE for x in self.steps) + ", or your own"
         return " to ".join(map(self.show, self.limits)) + ", or unlimited" * self.may_be_unlimited
 
     def of(self, knobs: Knobs) -> Value:
@@ -100,7 +101,7 @@ class Knob:
     def read(self, given: object) -> Value:
         """Return the value for a person's text or a program's value. Raises `UsageError`."""
         if self.kind == "TEXT":
-            return read_setting(self.name, given)
+            return read_setting(self.name, NONE if given == self.show("") else given)
         try:
             if self.kind == "POLICY":
                 policy_of_text(str(given))
@@ -114,7 +115,7 @@ class Knob:
     def show(self, value: Value) -> str:
         """Return a value as people write it. `read` accepts the result."""
         if isinstance(value, str):
-            return value or NONE
+            return value or _UNSET.get(self.name, NONE)
         if self.kind == "SWITCH":
             return "on" if value else "off"
         if self.may_be_unlimited and not value:
@@ -287,7 +288,7 @@ def describe_change(before: Knobs, after: Knobs) -> str:
     """Return "sync policy: naive → group; writers: 64 → 1"; empty if nothing differs."""
     return "; ".join(
         f"{knob.label}: {knob.show(knob.of(before))} → {knob.show(knob.of(after))}"
-        for knob in _ROWS
+        for knob in sorted(_ROWS, key=lambda x: x.part != "hardware")  # timers only follow it
         if knob.of(before) != knob.of(after)
         and (knob.name != "hardware" or after.hardware in PRESETS)
     )

@@ -221,7 +221,7 @@ def _host_problem(
         is_judged = bool(figures.writes_per_s)  # a read may need far less than `_usual_ms`
     latency_ms = latency_ms or max(frame.hardware.round_trips.values(), default=0) / MS
     if late_ms > max(LATE_MS_MIN, LATE_SHARE * latency_ms):
-        return "it delivers late"
+        return "its timers run late"
     return "" if is_judged else None
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import asdict
-from itertools import combinations
+from itertools import combinations, pairwise
 from typing import Any, Final, cast
 
 from cluster.view.device_watch import reaches_rate
@@ -19,6 +19,8 @@ from wal.common.quantities import MS
 HOSTS_FIGURES: Final = "the host cannot keep up, so these figures are the host's"
 _BUSY: Final = 0.4
 """If three devices take turns, the busiest has at least a third of the time."""
+_COARSE_MS: Final = 250
+"""With such a latency, a second has so few batches that one more lifts its rate above the limit."""
 _LABELS: Final = {"nic": "card", "round_trips": "round trips", "client_region": "clients in"}
 
 
@@ -26,6 +28,17 @@ def described(settings: object) -> str:
     """Return "disk 2MB/s,5ms, card 1MB/s" for anything with the five texts; empty without hardware."""
     texts = texts_of(settings).items()
     return ", ".join(f"{_LABELS.get(name, name)} {text}" for name, text in texts if text)
+
+
+def with_changes(texts: list[str]) -> str:
+    """Join results of `described`. A later one has only what differs, unless a setting has gone."""
+    told = texts[:1]
+    for old, new in pairwise(text.split(", ") for text in texts):
+        has_less = {x.partition(" ")[0] for x in old} - {x.partition(" ")[0] for x in new}
+        told.append(
+            f"only {', '.join(new)}" if has_less else ", ".join(x for x in new if x not in old)
+        )
+    return "; then ".join(told)
 
 
 def distances(hardware: Hardware) -> dict[tuple[str, str], str]:
@@ -40,8 +53,10 @@ def limit_phrases(frame: ClusterFrame) -> list[str]:
     phrases = [_cause(frame, found)]
     if found.allowed_bytes_per_s:
         phrases.append(f"this hardware allows {megabytes(found.allowed_bytes_per_s)} MB/s")
+        if found.full and (figures_of(frame).p50_ms or 0) >= _COARSE_MS:
+            phrases.append("single seconds vary by a batch")
     if found.least_write_ms and not _is_busy(found) and frame.knobs and frame.knobs.is_durable:
-        phrases.insert(1, f"a write needs {found.least_write_ms:.4g} ms")
+        phrases.insert(1, f"a write needs at least {found.least_write_ms:.4g} ms")
     return phrases
 
 
@@ -66,7 +81,9 @@ def _cause(frame: ClusterFrame, found: Emulation) -> str:
             f"{_name(frame, found.busiest)} is the busiest device: {100 * found.busiest.busy:.0f} %"
         )
     if load and load.writes_per_s:
-        return f"latency limits {load.writers:,} writer{'' if load.writers == 1 else 's'}"
+        return (
+            f"latency is the limit, with {load.writers:,} writer{'' if load.writers == 1 else 's'}"
+        )
     return "no writes" if figures_of(frame).writes_per_s == 0 else "no full device holds up writes"
 
 
@@ -88,8 +105,12 @@ def _work(hardware: Hardware, use: DeviceLoad, copies: int) -> str:
 def hardware_lines(frame: ClusterFrame, group: int) -> list[str]:
     """Return the lines of `status`."""
     hardware, lines = frame.hardware, [f"emulated hardware: {described(frame.knobs)}"]
+    if hardware.placed:  # the counts of the setting no longer tell
+        places = hardware.by_region(x.node for x in frame.nodes).items()
+        lines.append(f"nodes now: {', '.join(f'{len(own)} in {x}' for x, own in places)}")
     if trips := [f"{a}:{b} {time}" for (a, b), time in distances(hardware).items()]:
-        lines.append(f"round trips: {', '.join(trips)}; clients are in {hardware.client_region}")
+        clients = "" if "clients in" in lines[0] else f"; clients in {hardware.client_region}"
+        lines.append(f"round trips: {', '.join(trips)}{clients}")
     if found := dangers(frame, group):
         lines.append(outlook(found))
     if phrases := limit_phrases(frame):

@@ -43,7 +43,7 @@ def outlook(found: Mapping[str, str]) -> str:
     for name, reason in found.items():
         by_reason.setdefault(reason, []).append(name)
     spare = by_reason.pop("")
-    first = f"one region may fail: {', '.join(spare)}" if spare else "NO REGION MAY FAIL"
+    first = f"any one region may fail: {', '.join(spare)}" if spare else "NO REGION MAY FAIL"
     return "; ".join([first, *(f"{why} {', '.join(names)}" for why, names in by_reason.items())])
 
 

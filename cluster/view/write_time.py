@@ -58,6 +58,8 @@ class WriteTime:
         own = self.parts.get(name, self.batch_wait_ms)
         if self.queue_ms - self.batch_wait_ms > own:
             return f"{name}; writes queue for it"
+        if name == "CPU" and own < max(self.network_ms, self.fsync_ms):  # on emulated hardware
+            return "CPU; it prolongs the other parts"
         return f"{name}, {100 * own / (sum(self.parts.values()) or 1):.0f} % of the time"
 
     def __str__(self) -> str:

@@ -48,6 +48,8 @@ def tune(lab: Lab, knobs: str) -> Iterator[str]:
     yield from (" · ".join(words[:3]), " · ".join(words[3:]))
     if reading_load(frame) and (load := _with_enough_reads(lab, frame.unix_ms).load):
         yield f"stale answers: {load.stale:,} of {load.reads:,}"
+    if frame.emulation and (least_ms := frame.emulation.least_write_ms):
+        yield f"on this hardware, a write needs at least {least_ms:.4g} ms"
     yield from disturbance(frame)
 
 

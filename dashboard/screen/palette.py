@@ -196,6 +196,10 @@ def _verbs(deck: Controller, typed: str, actions: Sequence[Action]) -> list[Entr
         if deck.frame and first
         else {}
     )
+    if regions and not rest and first.partition(":")[0] == REGION[:-1]:
+        verbs = "kill", "start", "partition"
+        offered = (x for verb in verbs for x in _verbs(deck, f"{verb} {REGION}", actions))
+        return [x for x in offered if first in x.name]
     begun = [REGION + x for x in regions if f"{REGION}{x}".startswith(" ".join(rest))]
     selectors = dict.fromkeys(begun if rest and begun else [selector, *begun])
     same_word = [action.name for action in actions if action.word == first]

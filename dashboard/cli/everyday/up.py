@@ -287,6 +287,10 @@ def _announce(cluster: LocalCluster, frame: ClusterFrame, ready_s: float, *, as_
         click.echo(
             f"host {host}: {', '.join(own)}{'; warning: the cluster stops if this host fails' if is_vital else ''}"
         )
+    if spec.hardware:
+        from cluster.view.hardware import described
+
+        click.echo(f"emulated hardware: {described(spec)}")
     click.echo(f"data: {spec.data_dir}")
     note(f"to watch it: raftdeck dash {spec.name}")
 

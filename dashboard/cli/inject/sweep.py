@@ -93,7 +93,9 @@ def turn_text(turn: SweepTurn) -> str:
 
 def _lines(sweep: Sweep) -> list[str]:
     """Return a row for each value. The figure that suits the knob comes first, with its spread and its factor."""
+    from cluster.knobs.sweeps import host_warning
     from cluster.knobs.table import KNOBS
+    from cluster.view.figures import megabytes
     from cluster.view.tables import aligned
     from dashboard.presenter.pages.lab.effects import OF_READS, OF_TIMERS, caveat
     from dashboard.presenter.pages.lab.sweep import (
@@ -116,25 +118,12 @@ def _lines(sweep: Sweep) -> list[str]:
     first, *rest = (_COLUMNS[FIGURE_NAMES[at]] for at in cells)
     differences = [x.difference for x in sweep.curve(FIGURE_NAMES[main]) if x.difference]
     titles = (knob.label.upper(), first, "SPREAD", "CHANGE", *rest)
-    return [
-        aligned(titles, rows),
-        *timer_notes(sweep),
-        *(_hardware_notes(sweep) if sweep.is_emulated else ()),
-        *filter(None, caveat(differences, sweep.machine)[:1]),
-    ]
-
-
-def _hardware_notes(sweep: Sweep) -> list[str]:
-    from cluster.knobs.table import KNOBS
-    from cluster.view.figures import megabytes
-
-    knob, allowed = KNOBS[sweep.knob], {x.value: x.allowed_mb_per_s for x in sweep.turns}
-    rates = ", ".join(megabytes(mb and mb * 1e6) for mb in allowed.values())
-    notes = [
-        "on emulated hardware" + (f", which allows {rates} MB/s" if any(allowed.values()) else "")
-    ]
-    if limited := sweep.host_limited:
-        notes.append(
-            f"the host did not keep up at {knob.label} {', '.join(map(knob.show, limited))}"
-        )
-    return [*notes, sweep.unsteady] if sweep.unsteady else notes
+    allowed = {x.value: x.allowed_mb_per_s * 1e6 for x in sweep.turns if x.allowed_mb_per_s}
+    if allowed:
+        titles = (*titles, "ALLOWED MB/S")
+        rows = [
+            [*row, megabytes(allowed.get(x))] for row, x in zip(rows, sweep.values, strict=True)
+        ]
+    warning = host_warning(sweep) or caveat(differences, sweep.machine)[0]
+    notes = "on emulated hardware" * sweep.is_emulated, sweep.unsteady, warning
+    return [aligned(titles, rows), *timer_notes(sweep), *filter(None, notes)]

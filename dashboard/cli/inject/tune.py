@@ -34,7 +34,10 @@ from wal.common.system.clock import time_ns
 _knob_options = all_of(
     *(
         click.option(
-            knob.flag, f"knob_{name}", metavar=knob.kind, help=f"{knob.help} Values: {knob.values}."
+            knob.flag,
+            f"knob_{name}",
+            metavar=name.upper().removeprefix("CLIENT_") if knob.kind == "TEXT" else knob.kind,
+            help=f"{knob.help} Values: {knob.values}.",
         )
         for name, knob in KNOBS.items()
     )
@@ -149,7 +152,7 @@ def _note_doubts(events: Iterable[Event], since_ms: int) -> None:
 
 def _note_hardware(knobs: Knobs, frame: ClusterFrame, names: list[str], began_ms: int) -> None:
     hardware = hardware_of(knobs)
-    if {"hardware", "regions"} & {*names}:
+    if {"hardware", "regions"} & {*names} or ("nodes" in names and knobs.regions):
         places = hardware.by_region(part.node for part in frame.nodes)
         note(
             "; ".join(f"{x}: {frame.names.join(own)}" for x, own in places.items()) or "no regions"

@@ -44,6 +44,10 @@ _HEADER: Final = (
     Term("READ-ONLY", "this dashboard cannot change the cluster"),
     Term("NO REC", "nothing is recorded, so only a few seconds are kept"),
     Term("NOT DURABLE", "not synced to disk, so a power cut can lose it", "not (yet )?durable"),
+    Term("EMULATED", "disks, cards or distances are modelled; K changes them"),
+    Term("HOST TOO SLOW", "the figures are your computer's, not the emulated ones"),
+    Term("… is full", "this emulated device is always busy, so it sets the rate", r"'s (disk|network) is full: \d"),
+    Term("… allows", "the highest average rate of the hardware, by formula", "this hardware allows"),
     Term("LOG STOPPED", "a distributed log takes no records; D says why"),
     Term("may fail", "how many more nodes can fail before writes stop", "(NONE )?MAY FAIL"),
     Term("NO QUORUM", "no majority works together: nothing can be committed", r"NO QUORUM \d+/\d+"),
@@ -292,7 +296,7 @@ _COMMON: Final = (
     *_DISK,
     *_SIGNS,
 )
-_TITLES: Final = re.compile(r"^(.*)\n(\W*node +(?:part +)?role .*)$", re.MULTILINE)
+_TITLES: Final = re.compile(r"^(.*)\n(\W*node +(?:part +)?(?:region +)?role .*)$", re.MULTILINE)
 
 
 def terms_on(page: Page, text: str, *, has_watched_disks: bool = False) -> list[Term]:

@@ -5,6 +5,9 @@ from dataclasses import replace
 import pytest
 
 from cluster.bench.sweeps import sweep_svg
+from cluster.chaos import rendering
+from cluster.chaos.evidence import Evidence
+from cluster.chaos.scenario import Scenario
 from cluster.view.frames import ClusterFrame
 from cluster.view.hardware import HOSTS_FIGURES, limit_phrases
 from cluster.view.regions import dangers, outlook
@@ -22,11 +25,11 @@ THREE = "us:2,eu:2,asia:1"
         ({"sent": 1, "p50_ms": 140, "late_ms": 30}, {}, "n1's network is full: 4 copies of 0.48 MB/s; this hardware allows 0.48 MB/s"),
         ({"p50_ms": 140}, {}, f"{HOSTS_FIGURES}: its CPU is the limit"),
         ({"p50_ms": 140}, {"rate": 450}, "the load's rate is the limit"),
-        ({"p50_ms": 140}, {"sync": "naive"}, "latency limits"),
-        ({"p50_ms": 140}, {"regions": THREE}, "latency limits 64 writers; a write needs 88 ms"),
-        ({"p50_ms": 140, "late_ms": 30}, {"regions": THREE}, f"{HOSTS_FIGURES}: it delivers late"),
+        ({"p50_ms": 140}, {"sync": "naive"}, "latency is the limit"),
+        ({"p50_ms": 140}, {"regions": THREE}, "latency is the limit, with 64 writers; a write needs at least 88 ms"),
+        ({"p50_ms": 140, "late_ms": 30}, {"regions": THREE}, f"{HOSTS_FIGURES}: its timers run late"),
         ({"sent": 0.78, "p50_ms": 140}, {}, "n1's network is the busiest device: 78 %"),
-        ({"disk": 1}, {}, "latency limits"),
+        ({"disk": 1}, {}, "latency is the limit"),
         ({"disk": 1}, {"dead": (4, 5)}, "n3's disk is full"),
     ],
 )  # fmt: skip
@@ -50,17 +53,22 @@ def test_a_sweep_names_the_values_at_which_the_figures_are_the_hosts():
     sweep = Sweep(number=1, knob="nodes", values=(3, 11), rounds=1, knobs=first.knobs, turns=turns)
     assert sweep.encode()["host_limited"] == (11,)
     assert all(
-        words in sweep_svg(sweep) for words in ("emulated", "host too slow", "not steady in 1 of 2")
+        words in sweep_svg(sweep)
+        for words in ("emulated", "host too slow at nodes 11", "not steady in 1 of 2")
     )
 
 
 @pytest.mark.parametrize(
     ("dead", "stores", "expected"),
     [
-        ((), (1, 3, 5), "one region may fail: us, eu, asia"),
-        ((), (1, 2, 3), "one region may fail: eu, asia; log orders needs us"),
-        ((4,), (1, 3, 5), "one region may fail: eu, asia; the quorum needs us"),
-        ((3,), (1, 3, 5), "one region may fail: eu; the quorum needs us; log orders needs asia"),
+        ((), (1, 3, 5), "any one region may fail: us, eu, asia"),
+        ((), (1, 2, 3), "any one region may fail: eu, asia; log orders needs us"),
+        ((4,), (1, 3, 5), "any one region may fail: eu, asia; the quorum needs us"),
+        (
+            (3,),
+            (1, 3, 5),
+            "any one region may fail: eu; the quorum needs us; log orders needs asia",
+        ),
         ((3, 4), (1, 3, 5), "NO REGION MAY FAIL; the quorum needs us, asia; already out: eu"),
     ],
 )
@@ -78,3 +86,15 @@ def test_a_saturated_host_keeps_its_warning_where_its_cpu_is_not_judged():
 def test_the_leaders_disk_is_a_limit_and_a_sync_time_is_none():
     assert emulated(nic="", disk="10MB/s;n1=1MB/s")[-1].emulation.allowed_bytes_per_s == 10**6
     assert "DISK%" not in status_table(emulated(disk="5ms")[-1])
+
+
+def test_a_verdict_names_moved_nodes_and_then_only_what_changes():
+    evidence = Evidence(Scenario(title=""), 1)
+    for nic in ("2MB/s", "1MB/s", "1MB/s", "2MB/s", ""):
+        evidence.sample(emulated(disk="", nic=nic, regions="us,eu;n1=eu")[-1])
+    assert "n1=eu" in evidence.hardware[0]
+    assert rendering.with_changes(evidence.hardware).split("; then ")[1:] == [
+        "card 1MB/s",
+        "card 2MB/s",
+        "only regions us,eu;n1=eu",
+    ]

@@ -3,6 +3,7 @@
 import pytest
 
 from cluster.knobs.table import KNOBS
+from dashboard.presenter.chrome.terms import terms_on
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import Size, View
 from tests.dashboard.scenes import picture_of
@@ -26,3 +27,23 @@ def test_bars_limit_and_distances_fit_the_screen(nodes, size):
 def test_an_arrow_turns_only_the_rate_of_a_disk():
     assert [KNOBS["disk"].turned("2MB/s,5ms", x) for x in (-1, 1)] == ["1MB/s,5ms", "10MB/s,5ms"]
     assert KNOBS["regions"].turned("us:2,eu:1", 1) == "us:2,eu:1"
+
+
+def test_the_help_explains_the_words_of_hardware():
+    picture = picture_of(emulated([{"sent": 1}] * 3, regions="us,eu"))
+    text = screen_text(compose(picture, View(), Size(120, 36), Beside()))
+    labels = {term.label for term in terms_on("main", text)}
+    assert labels >= {"EMULATED", "region", "disk %", "card %", "… is full", "… allows"}
+
+
+def test_a_default_that_is_in_force_is_not_called_none():
+    for knob in (KNOBS["round_trips"], KNOBS["client_region"]):
+        assert (knob.show("") != "none", knob.read(knob.show(""))) == (True, "")
+
+
+def test_slow_timers_displace_no_name_and_no_column(monkeypatch):
+    monkeypatch.setattr("dashboard.presenter.parts.cells.SLOW_TIMEOUT_NS", 0)
+    picture = picture_of(emulated(regions="us,eu", nodes=11))
+    monkeypatch.setattr("dashboard.presenter.pages.ring.ring._timer_share", lambda _: 1)
+    assert "n1…" not in screen_text(compose(picture, View(page="ring"), Size(80, 24), Beside()))
+    assert "timer" not in screen_text(compose(picture, View(), Size(80, 24), Beside()))

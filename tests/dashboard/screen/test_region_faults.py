@@ -33,4 +33,6 @@ def test_keys_reach_a_region_and_tell_the_disks_faults_from_its_knob(rig, keys, 
 
 def test_the_palette_completes_a_region_before_it_acts(rig):
     assert palette.enter(rig.controller, "kill region:e") == "kill region:eu"
+    assert palette.enter(rig.controller, "region:e") == "kill region:eu"
+    palette.enter(rig.controller, "region:eu")
     assert rig.runner.did == []

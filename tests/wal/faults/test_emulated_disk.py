@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 
-from wal import OsFilesystem, SegmentIO, SyncPolicy
+from wal import OsFilesystem, SegmentIO, SyncPolicy, recover
 from wal.common.cached_disk import BACKLOG_NS_MAX, DIRTY_NS_MAX, TURN_NS, CachedDisk, Work
 from wal.common.devices import Disk
 from wal.common.quantities import MS, SECOND
@@ -13,6 +13,7 @@ from wal.faults.faults import FaultBoard
 from wal.faults.filesystem import FaultFilesystem
 from wal.faults.power_loss import WriteBackFilesystem
 from wal.operations import Create, Sync, Write, ZeroFill
+from wal.segment import segment_name
 
 PAGE = 4096
 DISK = Disk(1000 * PAGE, 250, 5 * MS)
@@ -133,3 +134,10 @@ def test_a_sync_waits_for_the_pages_that_another_is_writing(first, second):
         rig.now = 0
         rig.disk.sync(0, rig.disk.unwritten(0, file))
         assert rig.now == 35 * MS
+
+
+def test_a_recovery_reports_its_beginning_before_it_pays_for_a_read(tmp_path):
+    (tmp_path / segment_name(1)).write_bytes(bytes(PAGE))
+    rig, times = Rig(), []
+    recover(rig.fs, str(tmp_path), on_progress=lambda *_: times.append(rig.now))
+    assert times[:1] == [0] != [rig.now]

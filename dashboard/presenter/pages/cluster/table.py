@@ -138,6 +138,8 @@ def _title(column: Column, width: int) -> str:
 
 
 def _has_timers(frame: ClusterFrame) -> bool:
+    if frame.emulation and not (frame.knobs and frame.knobs.slow):
+        return False  # distances make timers long, and the devices need the room
     return cells.is_slow(frame) and frame.kind.exposes_timers
 
 

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
+from cluster.knobs.sweeps import host_warning
 from cluster.knobs.table import KNOBS, READ_KNOBS
 from cluster.view.signs import UNKNOWN
 from cluster.view.spreads import Spread
@@ -115,7 +116,7 @@ def sweep_rows(sweep: Sweep, view: View, size: Size) -> tuple[Row, ...]:
             rate = number(stale.median) if stale.median else f"up to {number(stale.high)}"
             rows.append(((f" {x.value}: {rate} stale answers/s", "warn"),))
     if (note := caveat(differences, sweep.machine))[0]:
-        rows.append(((" ", "text"), note))
+        rows.append(((" ", "text"), (host_warning(sweep) or note[0], note[1])))
     if sweep.unsteady:
         rows.append(((f" {sweep.unsteady}", "warn"),))
     if sweep.problem:

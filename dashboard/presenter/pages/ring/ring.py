@@ -138,6 +138,8 @@ def _card(seen: cells.Seen, area: Area) -> list[Row]:
         text += standing.sign if area.height == 1 else ""
         text += f" t{term}" if term and len(text + term) + 3 <= area.width else ""
         first = spread([(text, style)], [(timer_level(seen), "bar selected")], area.width, style)
+        if seen.frame.emulation and len(text) + 2 > area.width:  # the name matters more
+            first = fit([(text, style)], area.width, style)
         return [first, fit([(standing.title, style)], area.width, style)][: area.height]
     leads = seen.state is not None and seen.state.role == "leader" and not seen.view.hides("leader")
     signs = "╭╮╰╯╌╎" if not seen.part.fresh else "╔╗╚╝═║" if leads else "╭╮╰╯─│"
