@@ -21,7 +21,8 @@ ON_ETCD = [
     "pause-storm-backlog", "rejoin-high-term", "restart-all-skewed",
 ]  # fmt: skip
 OF_DISKS = [
-    "crash-before-save", "disk-error-partition", "fsyncgate", "power-cut-all", "power-cut-partition", "torn-tail",
+    "crash-before-save", "disk-error-partition", "fsyncgate", "power-cut-all", "power-cut-partition", "region-loss",
+    "torn-tail",
 ]  # fmt: skip
 ONLY_BY_NAME = [
     "amnesia-rejoin",
