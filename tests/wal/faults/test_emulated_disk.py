@@ -137,7 +137,7 @@ def test_a_sync_waits_for_the_pages_that_another_is_writing(first, second):
 
 
 def test_a_recovery_reports_its_beginning_before_it_pays_for_a_read(tmp_path):
-    (tmp_path / segment_name(1)).write_bytes(bytes(PAGE))
+    (tmp_path / segment_name(1)).write_bytes(b"torn")
     rig, times = Rig(), []
     recover(rig.fs, str(tmp_path), on_progress=lambda *_: times.append(rig.now))
     assert times[:1] == [0] != [rig.now]
