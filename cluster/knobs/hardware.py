@@ -70,6 +70,12 @@ def with_selected(changes: Mapping[str, Any], select: Callable[[str], Iterable[i
     return found
 
 
+def with_zero_as(given: Mapping[str, Any], node: int) -> dict[str, Any]:
+    """Replace the selector n0, which only programs have, by the number of its node."""
+    named = filter(given.get, _BY_NODE)
+    return {**given, **{x: re.sub(r"(^|;) *n0 *=", rf"\1n{node}=", given[x]) for x in named}}
+
+
 def merged(before: Mapping[str, str], changes: Mapping[str, Any]) -> dict[str, str]:
     """Return the five texts after a change. Other keys of `changes` are ignored. Raises `UsageError`."""
     texts = texts_in(changes["hardware"]) if changes.get("hardware") else dict(before)

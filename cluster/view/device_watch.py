@@ -164,6 +164,8 @@ def _allowed(frame: ClusterFrame) -> _Allowed | None:
     rates = [part.rates for part in frame.nodes if part.rates]
     has_records = sum(x.dlog_bytes_per_s - x.wal_bytes_per_s for x in rates) > 0
     rows = [x for x in partitions(frame) if x.phase == "active"] if has_records else []
+    writing = {x.node for x in frame.nodes if x.rates and x.rates.user_bytes_per_s}
+    rows = [x for x in rows if x.lag or x.sequencer in writing] or rows
     paths = {(x.nodes, x.sequencer, min(x.quorums[1], len(x.nodes))) for x in rows} or {
         (nodes, part.node, frame.quorum())
         for part in map(frame.node, nodes if frame.groups > 1 else [leader])

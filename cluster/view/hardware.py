@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import asdict
 from itertools import combinations, pairwise
 from typing import Any, Final, cast
 
+from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.device_watch import reaches_rate
 from cluster.view.emulation import DeviceLoad, Emulation
 from cluster.view.figures import figures_of, megabytes
@@ -24,10 +26,11 @@ _COARSE_MS: Final = 250
 _LABELS: Final = {"nic": "card", "round_trips": "round trips", "client_region": "clients in"}
 
 
-def described(settings: object) -> str:
+def described(settings: object, names: NodeNames = NUMBERED) -> str:
     """Return "disk 2MB/s,5ms, card 1MB/s" for anything with the five texts; empty without hardware."""
     texts = texts_of(settings).items()
-    return ", ".join(f"{_LABELS.get(name, name)} {text}" for name, text in texts if text)
+    line = ", ".join(f"{_LABELS.get(name, name)} {text}" for name, text in texts if text)
+    return re.sub(rf"(?<=[ ;])n{names.zero}=", "n0=", line)
 
 
 def with_changes(texts: list[str]) -> str:
@@ -104,7 +107,7 @@ def _work(hardware: Hardware, use: DeviceLoad, copies: int) -> str:
 
 def hardware_lines(frame: ClusterFrame, group: int) -> list[str]:
     """Return the lines of `status`."""
-    hardware, lines = frame.hardware, [f"emulated hardware: {described(frame.knobs)}"]
+    hardware, lines = frame.hardware, [f"emulated hardware: {described(frame.knobs, frame.names)}"]
     if hardware.placed:  # the counts of the setting no longer tell
         places = hardware.by_region(x.node for x in frame.nodes).items()
         lines.append(f"nodes now: {', '.join(f'{len(own)} in {x}' for x, own in places)}")

@@ -26,7 +26,8 @@ def dangers(frame: ClusterFrame, group: int = 0) -> dict[str, str]:
     connected, found = set(frame.connected(group)), {}
     able = {x for x in connected if frame.obstacle(x, group) not in _LASTING}
     for name, nodes in frame.hardware.by_region(x.node for x in frame.nodes).items():
-        left = able.difference(nodes)
+        rest = tuple(sorted(connected.difference(nodes)))
+        left = able.intersection(frame._connected(group, rest, rest))
         voters = frame.deciding(group, left)
         if connected.isdisjoint(nodes):
             found[name] = OUT

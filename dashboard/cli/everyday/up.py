@@ -191,7 +191,7 @@ def _warn_of_timers(spec: ClusterSpec) -> None:
 
 def chosen_spec(given: dict[str, Any]) -> ClusterSpec:
     """Make the spec of what was given, over what the data directory holds, over defaults."""
-    from cluster.knobs.hardware import unfitted_spec, with_hardware
+    from cluster.knobs.hardware import unfitted_spec, with_hardware, with_zero_as
     from cluster.knobs.timers import names_timeouts, with_fitting_timers
     from cluster.spec import ClusterSpec, load_spec
     from cluster.supervisor.launch import require_extras
@@ -205,6 +205,9 @@ def chosen_spec(given: dict[str, Any]) -> ClusterSpec:
     undo_interrupted_recovery(data_dir)
     found = load_spec(data_dir)
     base = unfitted_spec(found) if found else ClusterSpec(given.get("name", DEFAULT_NAME), data_dir)
+    if given.get("guests"):  # n0 has the last number, and the regions may decide which that is
+        nodes = with_hardware(with_zero_as(given, 1), found).get("nodes", base.nodes)
+        given = with_zero_as(given, nodes)
     given = with_hardware(given, found)
     policy = {name: given.pop(name) for name in _POLICY if name in given}
     changes = given | {"wal": replaced_policy(base, given.pop("wal", ""), policy)}
@@ -290,7 +293,7 @@ def _announce(cluster: LocalCluster, frame: ClusterFrame, ready_s: float, *, as_
     if spec.hardware:
         from cluster.view.hardware import described
 
-        click.echo(f"emulated hardware: {described(spec)}")
+        click.echo(f"emulated hardware: {described(spec, spec.names)}")
     click.echo(f"data: {spec.data_dir}")
     note(f"to watch it: raftdeck dash {spec.name}")
 

@@ -8,12 +8,15 @@ from cluster.bench.sweeps import sweep_svg
 from cluster.chaos import rendering
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.scenario import Scenario
+from cluster.view.device_watch import DeviceWatch
+from cluster.view.faults import FaultTruth
 from cluster.view.frames import ClusterFrame
-from cluster.view.hardware import HOSTS_FIGURES, limit_phrases
+from cluster.view.hardware import HOSTS_FIGURES, described, limit_phrases
 from cluster.view.regions import dangers, outlook
 from cluster.view.sweeps import Sweep, SweepTurn
 from cluster.view.tables import status_table
-from node.dlog.status import DlogSnapshot, NodeSet
+from dashboard.cli.everyday.up import chosen_spec
+from node.dlog.status import DlogSnapshot, NodeSet, PartitionSnapshot
 from tests.support.emulated import emulated
 
 THREE = "us:2,eu:2,asia:1"
@@ -98,3 +101,26 @@ def test_a_verdict_names_moved_nodes_and_then_only_what_changes():
         "card 2MB/s",
         "only regions us,eu;n1=eu",
     ]
+
+
+def test_a_region_is_needed_if_the_others_cannot_reach_each_other():
+    cut = FaultTruth(1, "net-cut", (), "", 0, None, None, 1, "", links=((2, 3),), sign="CUT")
+    frame = replace(emulated(nodes=3, regions="us,eu,asia")[-1], faults=(cut,))
+    assert dangers(frame) == {"us": "the quorum needs", "eu": "", "asia": ""}
+
+
+def test_the_cards_of_idle_sequencers_add_nothing_to_the_allowed_rate():
+    frame, parts = emulated(nodes=3)[-1], []
+    for n, part in enumerate(frame.nodes, 1):
+        row = PartitionSnapshot(n, "orders", n, "active", 1, n, nodes=(1, 2, 3), quorums=(3, 2, 1))
+        snapshot = replace(part.snapshot, dlog=DlogSnapshot(partitions=(row,)))
+        rates = replace(part.rates, dlog_bytes_per_s=3e6, user_bytes_per_s=9e5 * (n == 1))
+        parts.append(replace(part, snapshot=snapshot, rates=rates))
+    found = DeviceWatch().marked(replace(frame, nodes=tuple(parts)), 0).emulation
+    assert found.allowed_bytes_per_s == frame.emulation.allowed_bytes_per_s
+
+
+def test_a_programs_node_has_its_own_name_in_the_settings(tmp_path):
+    spec = chosen_spec({"data": tmp_path, "nodes": 3, "guests": True, "nic": "n0=20kB/s"})
+    assert spec.hardware.card(3)
+    assert described(spec, spec.names) == "card none;n0=20kB/s"
