@@ -67,7 +67,7 @@ class Tuner:
             self._configure_cores()
         if self.config.kept_bytes:
             self._limit_log()
-        if self.config.regions or self.config.disk:
+        if self.config.regions or self.config.disk or self.config.nic:
             self._place_records()
 
     def _place_records(self) -> None:
@@ -129,7 +129,7 @@ class Tuner:
             self._configure_cores()
         if config.kept_bytes != before.kept_bytes:
             self._limit_log()
-        if config.regions or before.regions or config.disk != before.disk:
+        if config.regions or config.hardware != before.hardware:
             self._place_records()
         self.node.limit_batches(policy.writes_per_sync)
         self.node.compression.codec = CODECS[config.compression]

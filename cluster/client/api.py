@@ -339,7 +339,9 @@ class Client(Closing):
         _check_call(subject, node, mode)
         if not self.allows_reserved:
             check_write(subject)
-        deadline = _deadline(self._timeout if timeout is None else timeout)
+        deadline = _deadline(
+            (self._engine.timeout_s or self._timeout) if timeout is None else timeout
+        )
         future: ClientFuture[Any] = ClientFuture(subject, deadline, node, mode)
         self._engine.submit(future)
         return future
@@ -558,7 +560,9 @@ class AsyncClient:
         _check_call(subject, node, mode)
         if not self.allows_reserved:
             check_write(subject)
-        deadline = _deadline(self._timeout if timeout is None else timeout)
+        deadline = _deadline(
+            (self._engine.timeout_s or self._timeout) if timeout is None else timeout
+        )
         future: asyncio.Future[Any] = self._loop.create_future()
         self._engine.submit(_AsyncCall(subject, deadline, (node, mode), future))
         return future
@@ -577,6 +581,11 @@ def limit_requests(client: Client, operations: int) -> None:
     """Change `ClientConfig.request_operations` of a running client, for the cluster's own load."""
     shared = client._engine._core._shared
     shared.config = replace(shared.config, request_operations=operations)
+
+
+def set_timeout(client: Client | AsyncClient, timeout_s: float) -> None:
+    """Change the default timeout of a running client and of its copies, for the ports."""
+    client._engine.timeout_s = timeout_s
 
 
 def watch_sends(client: Client, on_send: Callable[[list[int]], None]) -> None:

@@ -6,10 +6,9 @@ import os
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
 from pathlib import Path
 from sys import is_finalizing
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import zmq
 
@@ -17,7 +16,7 @@ from cluster.client.types import (
     DefiniteError,
 )
 from cluster.system.arguments import check_has, check_number, check_type
-from cluster.system.network import read_machines
+from cluster.system.network import read_allowance
 from cluster.system.paths import nodes_of
 from node.lanes.client_wire import REGION_MARK, TARGET
 from node.lanes.tcp import connect
@@ -28,9 +27,6 @@ from node.system.lane_paths import lane_endpoint
 from node.system.waiting import Wake
 from node.waiter import Waiter
 from wal.common.system.clock import monotonic_ns
-
-if TYPE_CHECKING:
-    from node.hardware.machines import Hardware
 
 _RECONNECT_MS: Final = 10
 _MEMBERS_NS: Final = 250_000_000
@@ -82,22 +78,11 @@ def check_endpoints(endpoints: Endpoints) -> None:
         )
 
 
-def hardware_allowance_ns(hardware: Hardware, nodes: int, size: int) -> int:
-    """Return the time of a trip to the leader and one to its followers, with a durable copy of `size` bytes for each node."""
-    rates = [x for c in hardware.cards.values() for x in (c.out_bytes_per_s, c.in_bytes_per_s) if x]
-    copies_ns = nodes * size * 1_000_000_000 // min(rates) if rates else 0
-    copies_ns += max((x.busy_ns(size) + 2 * x.sync_ns for x in hardware.disks.values()), default=0)
-    return 2 * max(hardware.round_trips.values(), default=0) + copies_ns
-
-
-def hardware_margin_s(endpoints: Endpoints) -> int:
+def hardware_margin_s(endpoints: Endpoints, size: int = 1024) -> int:
     """Return what emulated hardware adds to a default timeout: finding the leader, a session, and the request."""
-    hardware = read_machines(endpoints.run_dir) if endpoints.run_dir else None
-    return (
-        4 * hardware_allowance_ns(hardware, len(endpoints.nodes), 1024) // 1_000_000_000
-        if hardware
-        else 0
-    )
+    run_dir = endpoints.run_dir
+    allowance_ns = read_allowance(run_dir, len(endpoints.nodes)) if run_dir else None
+    return 4 * allowance_ns(size) // 1_000_000_000 if allowance_ns else 0
 
 
 class Connections:
@@ -191,10 +176,7 @@ class Connections:
         self.members_at = now + _MEMBERS_NS
         if self._run_dir is None or not (members := [*map(NodeId, nodes_of(self._run_dir))]):
             return None  # the cluster may be down, and come back
-        hardware = read_machines(self._run_dir)
-        self.allowance_ns = (
-            partial(hardware_allowance_ns, hardware, len(members)) if hardware else None
-        )
+        self.allowance_ns = read_allowance(self._run_dir, len(members))
         gone = self.sockets.keys() - members
         for node in gone:
             self._disconnect(node)

@@ -95,6 +95,8 @@ def on_client_thread() -> bool:
 class Engine:
     """Owns the thread and the sockets. Any thread may call `submit`, `stop` and `join`."""
 
+    timeout_s = 0.0
+    """Replaces the default timeout of this engine's clients, unless it is 0."""
     _aims_writes = False
     """Whether `Call.node` also counts for a write."""
 

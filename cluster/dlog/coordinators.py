@@ -56,7 +56,12 @@ class SharedMark:
         self._value, self.reserved = b"%d" % value, value
 
 
-def serve(client: Client, stop: threading.Event, leased: Callable[[int], object]) -> None:
+def serve(
+    client: Client,
+    stop: threading.Event,
+    leased: Callable[[int], object],
+    margin_s: Callable[[], int] = lambda: 0,
+) -> None:
     """Be a coordinator until `stop`. `leased` gets each number that it leases. `client` is `Admin.map`."""
     store = Store(client, scope=Scope.INTERNAL)
     with (
@@ -70,7 +75,7 @@ def serve(client: Client, stop: threading.Event, leased: Callable[[int], object]
             lost = threading.Event()
             with (
                 contextlib.suppress(ClientError, IdError, ValueError),
-                store.lease(LEASE_S, lost.set) as lease,
+                store.lease(LEASE_S + margin_s(), lost.set) as lease,
             ):
                 number = _lease_number(store, lease, address)
                 ids = Snowflake(number, SharedMark(client, number), lambda: time_ns() // 1_000_000)

@@ -16,7 +16,7 @@ from concurrent.futures import FIRST_COMPLETED, Future, wait
 from functools import partial
 from typing import Final, Literal
 
-from cluster.client.connections import Endpoints
+from cluster.client.connections import Endpoints, hardware_margin_s
 from cluster.client.store import Store
 from cluster.dlog.admin import TIMEOUT_S, Admin
 from cluster.dlog.archived import finish_trims
@@ -74,6 +74,7 @@ class GroupConsumer(Closing):
         self.partitions: list[int] = []
         """The share of this member in that generation."""
         self._group, self._start, self._session_s = group, start, session_s
+        self._given_session_s = session_s
         self._follow, self._is_share_final = follow, False
         self._consumer: Consumer | None = None
         self._committed: Mapping[int, Offset] = {}
@@ -217,6 +218,7 @@ class GroupConsumer(Closing):
 
     def _join(self) -> None:
         self._lease.close()
+        self._session_s = self._given_session_s + 2 * hardware_margin_s(self._admin.endpoints)
         store, name = Store(self._admin.map, scope=Scope.INTERNAL), secrets.token_hex(6)
         try:
             lease = self._lease.enter_context(store.lease(self._session_s))

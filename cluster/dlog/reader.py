@@ -191,8 +191,6 @@ class Reader:
         count = max(1, sum(size <= window.size for size in sizes))
         slowest_ns = LATE_NS * sizes[count - 1] // PAYLOAD_BYTES_MAX
         timeout += min(2 * self._fetch_ns, slowest_ns, max(0, deadline - began - timeout))
-        if self._loop.allowance_ns is not None:
-            timeout += self._loop.allowance_ns(sizes[count - 1])
         batches = await copies.fetch(self._loop, wanted[:count], timeout)
         self._fetch_ns = self._loop.now - began
         if batches:

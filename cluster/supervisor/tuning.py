@@ -316,6 +316,9 @@ class Tuning:
             yield from self._until_durable()
         if any(KNOBS[name].part in ("pace", "timers", "hardware") for name in changes):
             yield from self._until_paced()
+        if not OF_HARDWARE.isdisjoint(changes):
+            self._operations.ports.see(self._operations.observer.newest_frame(os.getpid()))
+            yield from self._operations.ports.settle()
         if "nodes" in changes:
             yield from self._members.until_settled(f"the cluster changes to {after.nodes} nodes")
         if any(KNOBS[name].part == "records" for name in changes):

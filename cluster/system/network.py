@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -43,6 +44,15 @@ def read_machines(run_dir: Path) -> Hardware | None:
     from node.hardware.notation import read_hardware  # most clients never need it
 
     return read_hardware(**texts)
+
+
+def read_allowance(run_dir: Path, nodes: int) -> Callable[[int], int] | None:
+    """Return `hardware_allowance_ns` of a running cluster, as a function of the size; None without hardware."""
+    if not (hardware := read_machines(run_dir)):
+        return None
+    from node.hardware.machines import hardware_allowance_ns  # most clients never need it
+
+    return partial(hardware_allowance_ns, hardware, nodes)
 
 
 def region_of_client(run_dir: Path, given: str) -> str:

@@ -88,7 +88,9 @@ async def fetch(loop: Loop, wanted: Sequence[Found], timeout: int) -> list[Batch
             break
     reads = {node: Read(first.partition, first.epoch, its) for node, its in offsets.items()}
     got: dict[int, Batch] = {}
-    for asked in [loop.ask(node, read, timeout) for node, read in reads.items()]:
+    for asked in [
+        loop.ask(node, read, timeout, size // len(reads)) for node, read in reads.items()
+    ]:
         reply = await asked
         if isinstance(reply, Batches):
             rest = memoryview(reply.payload)

@@ -102,17 +102,15 @@ class Loop:
         """
         self.now = 0
         self.allowance_ns: Callable[[int], int] | None = None
-        """On an emulated network: how much longer a reply may take, with so many bytes under way."""
-        self.slack_ns = 0
-        """On emulated hardware: how much longer a node waits for a commit or a copy."""
+        """On emulated hardware: how much longer a reply may take, with so many bytes under way."""
         self._bytes_asked = 0
         self._send = send
         self._is_crossing = is_crossing
         self._numbers = count(first_number)
         self.tasks: dict[Task, object] = {}
         self._ready: deque[Task] = deque()
-        self._timers: list[tuple[int, int, int]] = []
-        """When to look at a number, the number, and when its timeout ends."""
+        self._timers: list[tuple[int, int, int, int]] = []
+        """When to look at a number, the number, when its timeout ends, and the bytes that were under way."""
         self._pending: dict[int, tuple[int | None, Later[Any]]] = {}
         """By number: the node that was asked (None for a timer), and who waits."""
 
@@ -137,11 +135,11 @@ class Loop:
         """Run all coroutines that can continue."""
         self.now = now
         while self._timers and self._timers[0][0] <= now:
-            _, number, end = heappop(self._timers)
+            _, number, end, ahead = heappop(self._timers)
             if (due := self._pending.get(number)) is None:
                 continue
-            if due[0] is not None and now < end + LATE_NS and self._is_crossing(due[0]):
-                heappush(self._timers, (now + _LOOK_AGAIN_NS, number, end))
+            if due[0] is not None and (more_ns := self._extension_ns(due[0], end, ahead)):
+                heappush(self._timers, (now + more_ns, number, end, ahead))
             else:
                 del self._pending[number]
                 due[1].set(None if due[0] is None else _SILENT)
@@ -152,6 +150,14 @@ class Loop:
                     task.send(None).then(partial(self._resume, task))
                 except StopIteration:
                     del self.tasks[task]
+
+    def _extension_ns(self, node: int, end: int, ahead: int) -> int:
+        """Return when to look again at a request whose timeout has ended; 0 to give up. The hardware may change."""
+        if self.allowance_ns is not None:
+            end += self.allowance_ns(max(ahead, self._bytes_asked))
+        if self.now < end:
+            return min(end - self.now, _LOOK_AGAIN_NS)
+        return _LOOK_AGAIN_NS if self.now < end + LATE_NS and self._is_crossing(node) else 0
 
     def _resume(self, task: Task, _: object) -> None:
         self._ready.append(task)
@@ -180,6 +186,11 @@ class Loop:
 
     # ---- for coroutines -------------------------------------------------------------------
 
+    @property
+    def slack_ns(self) -> int:
+        """How much longer a commit or a copy may take now, on emulated hardware."""
+        return self.allowance_ns(self._bytes_asked) if self.allowance_ns else 0
+
     def sleep(self, time: int) -> Later[None]:
         """Wait. With 0, the driver does its other work first."""
         return self._expect(None, time)[1]
@@ -201,14 +212,12 @@ class Loop:
                 self._pending.pop(number, None)
         return True
 
-    def ask(self, node: int, request: Request, timeout: int) -> Later[Reply]:
+    def ask(self, node: int, request: Request, timeout: int, reply_bytes: int = 0) -> Later[Reply]:
         """Send a request, once."""
-        if self.allowance_ns is None:
-            number, later = self._expect(node, timeout + self.slack_ns)
-        else:
-            size = len(getattr(request, "payload", None) or b"")
-            self._bytes_asked += size
-            number, later = self._expect(node, timeout + self.allowance_ns(self._bytes_asked))
+        size = reply_bytes or len(getattr(request, "payload", None) or b"")
+        self._bytes_asked += size
+        number, later = self._expect(node, timeout)
+        if size:
             later.then(partial(self._answered, size))
         self._send(node, number, request)
         return later
@@ -230,9 +239,9 @@ class Loop:
         `late` gets the replies that were needed, but come after the timeout.
         """
         asked, replies, result = sorted(set(nodes)), Replies(), Later[Replies]()
-        timeout += (
-            self.slack_ns if self.allowance_ns is None else self.allowance_ns(self._bytes_asked)
-        )
+        if size := len(getattr(request, "payload", None) or b""):
+            self._bytes_asked += size
+            result.then(partial(self._answered, size))
 
         def take(node: int, number: int, reply: Reply) -> None:
             if not result.done:
@@ -276,5 +285,6 @@ class Loop:
         later: Later[Any] = Later()
         self._pending[number] = node, later
         if timeout is not None:
-            heappush(self._timers, (self.now + timeout, number, self.now + timeout))
+            end = self.now + timeout
+            heappush(self._timers, (end, number, end, self._bytes_asked))
         return number, later

@@ -32,7 +32,7 @@ from node.dlog.sequencer import Sequencer
 from node.dlog.status import EPOCHS_MAX, ROWS_MAX, DlogSnapshot, NodeSet, PartitionSnapshot
 from node.dlog.storage import Storage
 from node.formats import NewerFormatError
-from node.hardware.machines import Hardware
+from node.hardware.machines import Hardware, hardware_allowance_ns
 from node.kv import commands
 from node.kv.machine import KeyValueMachine
 from node.kv.model import TO_THE_END, Item
@@ -173,12 +173,14 @@ class Dlog:
         before, self._hardware = self.regions, hardware
         self.regions = hardware.regions_of(self.members)
         self.round_trip_ns = max(hardware.round_trips.values(), default=0)
-        sync_ns = max((disk.sync_ns for disk in hardware.disks.values()), default=0)
-        self.loop.slack_ns = 2 * (self.round_trip_ns + sync_ns)  # it may wait for the one before
+        self.loop.allowance_ns = self._allowance_ns if hardware else None
         if self.regions != before:
             self._begin_repair()
             for sequencer in self.sequencers.values():
                 sequencer.spread_copies()
+
+    def _allowance_ns(self, size: int) -> int:
+        return hardware_allowance_ns(self._hardware, len(self.members), size)
 
     def _follow_root(self) -> None:
         """Take the members and the catalog from group 0. They may be old: see `node.dlog.barrier`."""

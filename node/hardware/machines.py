@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
-from wal.common.devices import Card, Disk
+from wal.common.devices import Card, Disk, transfer_ns
 
 ALL: Final = "all"
 REGION: Final = "region:"
@@ -87,3 +87,14 @@ class Hardware:
     def _of(self, node: int, devices: Mapping[str, _Device], unlimited: _Device) -> _Device:
         selectors = (f"n{node}", REGION + self.region(node), ALL)
         return next((devices[x] for x in selectors if x in devices), unlimited)
+
+
+def hardware_allowance_ns(hardware: Hardware, nodes: int, size: int) -> int:
+    """Return the time of a trip to the leader and one to its followers, with a durable copy of `size` bytes for each node.
+
+    A disk may get as much from each of the other nodes.
+    """
+    rates = [x for c in hardware.cards.values() for x in (c.out_bytes_per_s, c.in_bytes_per_s) if x]
+    card_ns = transfer_ns(nodes * size, min(rates, default=0))
+    disks_ns = (x.busy_ns(nodes * size) + 2 * x.sync_ns for x in hardware.disks.values())
+    return 2 * max(hardware.round_trips.values(), default=0) + card_ns + max(disks_ns, default=0)

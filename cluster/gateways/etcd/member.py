@@ -13,7 +13,7 @@ from typing import Final, TypeVar
 
 from grpc import StatusCode
 
-from cluster.client.api import TIMEOUT_S
+from cluster.client.api import TIMEOUT_S, set_timeout
 from cluster.client.in_loop import InLoopClient
 from cluster.client.paging import read_all
 from cluster.client.types import FOLLOWER, LOCAL, ClientError, ModelQuery, ReadMode
@@ -59,7 +59,9 @@ class Member:
         election_ms: int = 0,
     ) -> None:
         """A request waits `timeout_s` for a leader. With `election_ms`, failovers are as visible as in etcd."""
-        self._timeout_s = timeout_s
+        self._usual_s = self._timeout_s = timeout_s
+        self.margin_s: Callable[[], int] = lambda: 0
+        """What the present hardware adds to that. The `forwarder` keeps etcd's own timeout."""
         self.node = NodeId(node)
         self.forwarder = (
             Forwarder(self.node, client, election_ms / 1000, timeout_s) if election_ms else None
@@ -80,6 +82,9 @@ class Member:
     def see(self, frame: ClusterFrame) -> None:
         """Take the newest state of the cluster. Of leaders, only what the node itself has reported counts."""
         self.frame, state = frame, frame.node(self.node).group()
+        if (timeout_s := self._usual_s + self.margin_s()) != self._timeout_s:
+            self._timeout_s = timeout_s
+            set_timeout(self._client, timeout_s)
         self._term = state.term if state else self._term
         if self.forwarder:
             self.forwarder.see(frame)

@@ -15,6 +15,7 @@ from typing import Any, Final
 import msgspec
 from kafka import errors
 
+from cluster.client.connections import hardware_margin_s
 from cluster.client.store import Store, with_prefix
 from cluster.client.types import ClientError
 from cluster.dlog import groups as stored
@@ -51,7 +52,7 @@ class Seat:
         self.stored = stored.Groups(tenure.map)
         self._name, self._run = name, admin.session.run
         self._store = Store(admin.map, scope=Scope.INTERNAL)
-        self._lease = 0
+        self._lease, self._endpoints = 0, admin.endpoints
         self._is_occupied = bool(roster.members)
         """Whether the map may tell of members."""
         self.has_timer = False
@@ -111,7 +112,7 @@ class Seat:
         if not self._lease:
             self._is_occupied = True
             try:
-                lease = self._store.do(Grant(LEASE_S)).lease
+                lease = self._store.do(Grant(LEASE_S + hardware_margin_s(self._endpoints))).lease
             except RefusedError as error:
                 raise CodeError(errors.CoordinatorNotAvailableError, str(error)) from None
             put = Put(key_of(self._name, f"members/{KAFKA}"), lease=lease)

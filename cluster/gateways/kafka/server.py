@@ -20,6 +20,8 @@ from typing import Any, Final
 
 from kafka.protocol import producer as p
 
+from cluster.client.api import set_timeout
+from cluster.client.connections import hardware_margin_s
 from cluster.dlog.admin import Admin
 from cluster.faults.kafka_codes import KAFKA_ERRORS
 from cluster.gateways.kafka.audit import check_answer, codes_in
@@ -141,6 +143,9 @@ class KafkaServer:
 
     def see(self, frame: ClusterFrame) -> None:
         """Take the newest frame."""
+        admin = self._broker.admin
+        admin.timeout = TIMEOUT_S + hardware_margin_s(admin.endpoints, MIB)
+        set_timeout(admin.map, admin.timeout)
         self._broker.brokers.see(frame, self._port.numbers)
         since = frame.node(self._port.node).process.since_unix_ms
         # After a freeze, other brokers have coordinated our groups.

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from cluster.client.connections import hardware_allowance_ns
 from cluster.sim.checks.coverage import Coverage, CoverageWatch, Mark
 from cluster.sim.checks.exposure import Exposure, Period
 from cluster.sim.checks.fetches import FetchProgress, unfinished
@@ -42,6 +41,7 @@ from cluster.sim.world.timers import TimerChange
 from cluster.sim.world.trace import Trace
 from cluster.sim.world.transactions import TransactionUsers
 from node.assembly import assemble
+from node.hardware.machines import hardware_allowance_ns
 from node.kv.outcomes import Outcome
 from node.raft.follower import LostCommitError
 from node.raft.messages import Message, Parcel

@@ -10,6 +10,7 @@ from typing import Any, BinaryIO, Final
 import click
 import msgspec
 
+from cluster.client.connections import hardware_margin_s
 from cluster.dlog import coordinators, schemas
 from cluster.dlog.errors import LogError
 from cluster.system.text import read_stream
@@ -375,7 +376,10 @@ def coordinator(**options: Any) -> None:
         admin.logs()  # fails if there is no quorum
         note("it runs until Ctrl-C; ask it with: raftdeck dlog ids")
         coordinators.serve(
-            admin.map, threading.Event(), lambda n: show(options, f"coordinator {n}", number=n)
+            admin.map,
+            threading.Event(),
+            lambda n: show(options, f"coordinator {n}", number=n),
+            lambda: hardware_margin_s(admin.endpoints),
         )
 
 

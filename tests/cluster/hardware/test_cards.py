@@ -1,18 +1,24 @@
 """Cards and regions on real processes. Times are only lower bounds, except in the comparison with the kernel."""
 
+import base64
 import http.client
+import json
 import os
 import socket
 import subprocess
 import sys
 import time
 from contextlib import closing, contextmanager
+from unittest.mock import patch
 
 import pytest
+from confluent_kafka.admin import AdminClient, NewTopic
 
 from cluster import ClusterSpec, LocalCluster
+from cluster.client.store import Store
 from cluster.dlog.admin import Admin
 from cluster.dlog.consumer import Consumer
+from cluster.dlog.group_consumer import GroupConsumer
 from cluster.dlog.producer import Producer
 from cluster.system.exits import UsageError
 from tests.cluster.hardware import tbf
@@ -99,7 +105,8 @@ def test_a_client_pays_the_distance_from_its_own_region(home, monkeypatch):
 
 @pytest.mark.long(10)
 def test_a_client_of_a_port_pays_its_distance_and_the_relay(home):
-    with own(home, etcd=True, etcd_port=0, client_region="d", **FAR) as (cluster, leader):
+    with own(home, etcd=True, etcd_port=0) as (cluster, leader):
+        cluster.tune(client_region="d", **FAR)
         address = cluster.etcd_endpoints()[leader % 3 + 1]
         with closing(http.client.HTTPConnection(address, timeout=WAIT_S)) as link:
             tbf.put_to_etcd(link, b"")
@@ -176,3 +183,36 @@ def test_the_card_agrees_with_the_kernels_tbf():
         pytest.skip("no network namespaces: tbf cannot be added in one")
     with etcd_on_path():
         subprocess.run([sys.executable, "-m", tbf.__name__], check=True, timeout=600)
+
+
+@pytest.mark.long(10)
+def test_an_etcd_port_waits_for_a_value_that_is_seven_seconds_in_the_card(home):
+    with own(home, etcd=True, etcd_port=0) as (cluster, leader), cluster.client() as client:
+        client.put(b"key", value := os.urandom(700_000), WAIT_S)
+        cluster.wait_for("caughtup=all", WAIT_S)
+        cluster.tune(nic="100kB/s")
+        address = cluster.etcd_endpoints()[leader % 3 + 1]
+        with closing(http.client.HTTPConnection(address, timeout=WAIT_S)) as link:
+            link.request("POST", "/v3/kv/range", '{"key": "a2V5"}')
+            assert base64.b64decode(json.load(link.getresponse())["kvs"][0]["value"]) == value
+
+
+@pytest.mark.long(30)
+def test_a_kafka_port_waits_for_commits_that_take_seconds(home):
+    with own(home, kafka=True, kafka_port=0) as (cluster, _):
+        cluster.tune(regions="a,b,c", round_trips="2s")
+        admin = AdminClient({"bootstrap.servers": cluster.kafka_bootstrap()})
+        admin.create_topics([NewTopic("orders", 1)])["orders"].result(2 * WAIT_S)
+
+
+@pytest.mark.long(3)
+def test_the_session_of_a_groups_member_outlasts_the_slowest_renewal(home):
+    with own(home) as (cluster, _), Admin(cluster.endpoints(), WAIT_S) as admin:
+        admin.create("orders")
+        cluster.tune(regions="a:3,moon:0", round_trips="a:moon=2s")
+        with (
+            patch.object(Store, "lease", autospec=True, side_effect=Store.lease) as lease,
+            GroupConsumer(cluster.endpoints(), "orders", "all") as member,
+        ):
+            member.poll(0)
+        assert lease.call_args.args[1] * 2 / 3 > 2 * 2  # a renewal has two round trips
