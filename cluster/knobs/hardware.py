@@ -17,6 +17,7 @@ from cluster.knobs.timers import refitted, timers_of
 from cluster.spec import ClusterSpec
 from cluster.system.exits import UsageError
 from cluster.system.kinds.protocol import OF_HARDWARE
+from cluster.system.names import NUMBERED
 from node.config import NodeSettings
 from node.hardware import notation
 from node.hardware.machines import ALL, REGION, Hardware
@@ -65,7 +66,7 @@ def with_selected(changes: Mapping[str, Any], select: Callable[[str], Iterable[i
             if selector == ALL or is_region or re.fullmatch("n[1-9][0-9]*", selector):
                 clauses[selector] = value
             else:
-                clauses |= {f"n{node}": value for node in select(selector)}
+                clauses |= {NUMBERED(node): value for node in select(selector)}
         found[name] = ";".join(f"{selector}={value}" for selector, value in clauses.items())
     return found
 
@@ -96,7 +97,7 @@ def check_named_nodes(texts: Mapping[str, str], last_node: int) -> None:
         for selector in split_clauses(texts[name]):
             if (found := _NODE.fullmatch(selector)) and int(found[1]) > last_node:
                 raise UsageError(
-                    f"{name}: there is no node {selector}; the last one is n{last_node}"
+                    f"{name}: there is no node {selector}; the last one is {NUMBERED(last_node)}"
                 )
 
 
@@ -148,7 +149,7 @@ def unfitted_spec(spec: ClusterSpec) -> ClusterSpec:
 def renumbered(spec: ClusterSpec, nodes: int) -> dict[str, Any]:
     """Return the texts for a restored cluster. With as many nodes, n1, n2 and so on get the machines of the members."""
     same = spec.node_ids if nodes == len(spec.node_ids) else ()
-    names = {f"n{old}": f"n{new}" for new, old in enumerate(sorted(same), 1)}
+    names = {NUMBERED(old): NUMBERED(new) for new, old in enumerate(sorted(same), 1)}
     texts = texts_of(spec)
     for name in ("disk", "nic"):
         kept = (

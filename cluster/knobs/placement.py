@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from itertools import cycle
 
+from cluster.system.names import NUMBERED
 from node.hardware.machines import ALL, Hardware
 from node.hardware.notation import join_clauses, read_regions, seats_of, split_clauses
 
@@ -32,12 +33,14 @@ def pinned(regions: str, places: Mapping[int, str]) -> str:
     if not (seats := seats_of(read_regions(regions)[0])):
         return ""
     pins = {
-        f"n{node}": region
+        NUMBERED(node): region
         for position, (node, region) in enumerate(sorted(places.items()))
         if {seats[position % len(seats)], seats[(node - 1) % len(seats)]} != {region}
     }
     if not pins and size_of(regions) not in (0, len(places)):
-        pins = {f"n{max(places)}": places[max(places)]}  # without a name, the counts must be exact
+        pins = {
+            NUMBERED(max(places)): places[max(places)]
+        }  # without a name, the counts must be exact
     return join_clauses({ALL: split_clauses(regions)[ALL], **pins})
 
 

@@ -67,8 +67,8 @@ class Brake:
     """Draws a further delay for a piece."""
     rate: int = 0
     """Bytes per second; 0: no limit."""
-    link: Device | None = None
-    """Common to the connections that share the rate. None: each has the whole rate."""
+    busy_until_s: memoryview[float] | None = None
+    """One number, common to the connections that share the rate. None: each has the whole rate."""
     count: Callable[[], None] = lambda: None
     """Called when bytes meet the brake, for the proof. It may reset the connection."""
 
@@ -257,7 +257,10 @@ class _Queue:
                 way.book(begins_ns, with_headers(size)),
             )
             if brake.rate:
-                ends_ns = (brake.link or self._link).carry(begins_ns, size, brake.rate)
+                busy_until_s = brake.busy_until_s or [0.0]
+                begins_ns = max(begins_ns, int(1e9 * busy_until_s[0]))
+                ends_ns = self._link.carry(begins_ns, size, brake.rate)
+                busy_until_s[0] = ends_ns / 1e9
                 self._passed_ns = max(self._passed_ns, ends_ns)
         return (self._passed_ns if brake.rate else self._passed_ns - EARLY_NS) / 1e9
 

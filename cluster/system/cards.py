@@ -14,6 +14,7 @@ from dataclasses import astuple, dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from cluster.system.names import NUMBERED
 from cluster.system.network import read_network
 from node.hardware.use import HardwareUse
 from node.status.metrics import NodeSnapshot
@@ -85,11 +86,14 @@ class Cards:
             cards, distance_ns = [], hardware.client_one_way_ns(sender or receiver)
             if sender != CLIENT:
                 cards.append(
-                    (self._device(f"n{sender}.sent"), hardware.card(sender).out_bytes_per_s)
+                    (
+                        self._device(f"{NUMBERED(sender)}.sent"),
+                        hardware.card(sender).out_bytes_per_s,
+                    )
                 )
             if receiver != CLIENT:
                 rate = hardware.card(receiver).in_bytes_per_s
-                cards.append((self._device(f"n{receiver}.received"), rate))
+                cards.append((self._device(f"{NUMBERED(receiver)}.received"), rate))
             if CLIENT not in (sender, receiver):
                 distance_ns = hardware.one_way_ns(sender, receiver)
             self._ways[sender, receiver] = Way(distance_ns, tuple(cards))
@@ -99,7 +103,9 @@ class Cards:
         """Add the counters of a node's card to its status."""
         if self.hardware is None:
             return snapshot
-        sent, received = (self._use(f"n{snapshot.node}.{x}", now) for x in ("sent", "received"))
+        sent, received = (
+            self._use(f"{NUMBERED(snapshot.node)}.{x}", now) for x in ("sent", "received")
+        )
         use = replace(snapshot.hardware or HardwareUse(), sent=sent, received=received)
         return replace(snapshot, hardware=use)
 

@@ -30,7 +30,7 @@ def described(settings: object, names: NodeNames = NUMBERED) -> str:
     """Return "disk 2MB/s,5ms, card 1MB/s" for anything with the five texts; empty without hardware."""
     texts = texts_of(settings).items()
     line = ", ".join(f"{_LABELS.get(name, name)} {text}" for name, text in texts if text)
-    return re.sub(rf"(?<=[ ;])n{names.zero}=", "n0=", line)
+    return re.sub(rf"(?<=[ ;]){NUMBERED(names.zero)}=", "n0=", line)
 
 
 def with_changes(texts: list[str]) -> str:

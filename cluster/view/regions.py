@@ -33,6 +33,8 @@ def dangers(frame: ClusterFrame, group: int = 0) -> dict[str, str]:
             found[name] = OUT
         elif len(left.intersection(voters)) < quorum_size(len(voters)):
             found[name] = "the quorum needs"
+        elif frame.as_last_reported().leader(group) is None:
+            found[name] = "the election may need"
         else:
             found[name] = _danger_to_logs(frame, left)
     return found

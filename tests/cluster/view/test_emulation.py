@@ -61,6 +61,12 @@ def test_a_sweep_names_the_values_at_which_the_figures_are_the_hosts():
     )
 
 
+def test_without_a_leader_no_region_may_fail():
+    frame = emulated(regions=THREE, dead=(1,))[-1]
+    assert frame.leader() is None
+    assert all(dangers(frame).values())
+
+
 @pytest.mark.parametrize(
     ("dead", "stores", "expected"),
     [

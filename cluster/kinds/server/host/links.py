@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import mmap
 from collections import Counter
 from collections.abc import Iterable
 from pathlib import Path
 
 from cluster.proxy.door import Brake
-from cluster.system.cards import SharedDevice
 from node.fault_rules import COUNTED_MAX, Link, Rule
 from node.raft.types import FOREVER
 from wal.faults.draws import Stream
@@ -62,10 +62,15 @@ class Links:
             delay_s=sum(rule.by_ns for rule in rules if rule.effect == "delay") / 1e9,
             jitter_s=lambda: sum(draws.below(most) for draws, most in jitters) / 1e9,
             rate=rate,
-            link=self._device(link) if rate else None,
+            busy_until_s=self._shared_number(link) if rate else None,
             count=lambda: self.strikes.update({rule.fault for rule in rules}),
         )
 
-    def _device(self, link: Link) -> SharedDevice:
-        """A link has connections at the proxies of both nodes, and all of them share its bandwidth."""
-        return SharedDevice(self._run_dir / f"link-{link[0]}-{link[1]}.busy")
+    def _shared_number(self, link: Link) -> memoryview[float]:
+        """A link has connections at the proxies of both nodes, and all of them share its bandwidth.
+
+        There is no lock, because a node may be frozen. A lost update lets one slice pass early.
+        """
+        with (self._run_dir / f"link-{link[0]}-{link[1]}.busy").open("a+b") as file:
+            file.truncate(8)
+            return memoryview(mmap.mmap(file.fileno(), 8)).cast("d")
