@@ -134,4 +134,4 @@ def host_warning(sweep: Sweep) -> str:
     """Name the values whose figures are the host's, and not those of emulated hardware; empty if there are none."""
     if not (limited := sweep.host_limited) or not (knob := KNOBS.get(sweep.knob)):
         return ""
-    return f"host too slow at {knob.label} {', '.join(map(knob.show, limited))}"
+    return f"host too slow at {knob.label} {' and '.join(map(knob.show, limited))}"

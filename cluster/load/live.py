@@ -170,6 +170,8 @@ class LiveLoad:
         self._running: tuple[Load, Shape] | None = None
         self._sender: SendWindow | None = None
         self._window: deque[_Slice] = deque()
+        self._window_s = WINDOW_S
+        """Slow devices acknowledge a batch every few seconds. A shorter window would often have none."""
         self._sliced_s = time.monotonic()
         self._acked = 0
         self._checker: CheckedReads | None = None
@@ -242,7 +244,11 @@ class LiveLoad:
         self._acked += latencies.count
         if latencies.count or reads.latencies.count:
             self._problem = ""
-        while len(self._window) > 1 and self._window[1].began_s <= self._sliced_s - WINDOW_S:
+        if not shape.is_metered:
+            self._window_s = WINDOW_S
+        elif median_ms := latencies.quantile_ms(0.5):
+            self._window_s = max(WINDOW_S, 2 * median_ms / 1000)
+        while len(self._window) > 1 and self._window[1].began_s <= self._sliced_s - self._window_s:
             self._window.popleft()
 
     def _work(self) -> None:

@@ -12,7 +12,7 @@ AUDITED: Final = "audited"
 STRETCHED: Final = "stretched"
 """The kind of the event for an election timeout that a busy node has made longer."""
 LOAD_WINDOW_S: Final = 2.0
-"""The time that the rates and latencies of `LoadFigures` cover."""
+"""The time that the rates and latencies of `LoadFigures` cover. On emulated devices, it is at least two latencies."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -46,7 +46,8 @@ def outlook(found: Mapping[str, str]) -> str:
     for name, reason in found.items():
         by_reason.setdefault(reason, []).append(name)
     spare = by_reason.pop("")
-    first = f"any one region may fail: {', '.join(spare)}" if spare else "NO REGION MAY FAIL"
+    which = "one" if by_reason else "any one"
+    first = f"{which} region may fail: {', '.join(spare)}" if spare else "NO REGION MAY FAIL"
     return "; ".join([first, *(f"{why} {', '.join(names)}" for why, names in by_reason.items())])
 
 

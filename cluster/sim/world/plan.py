@@ -410,6 +410,8 @@ def _draw_timers(seed: int) -> Plan:
         if stream.chance(400):
             soon_ns = at_ns + stream.between(1, 20) * MS
             faults.append(ScheduledFault(len(faults), soon_ns, FaultKind.CRASH, "followers", MS))
+    if len(faults) == len(losses_ns):  # every seed restarts a node under changed timers
+        faults.append(ScheduledFault(len(faults), 3_950 * MS, FaultKind.CRASH, "followers", MS))
     return replace(
         _draw_lite(seed), nodes=3, clients=4, keys=2, faults=tuple(faults), reads=("lease",), pace_ns=20 * MS,
         operations=200, safety_ns=4 * SECOND, virtual_ns_min=0, profile="timers",

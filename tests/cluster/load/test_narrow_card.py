@@ -1,12 +1,37 @@
 """The cluster's own load counts its lost writes without sending all values through an emulated card."""
 
 from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 
 from cluster.kinds.built_in.load import load_target
 from cluster.load.audit import key_of
+from cluster.load.live import LiveLoad, Shape
+from cluster.load.run import LatencyHistogram
 from tests.support.dlog import launched
+
+
+def test_a_batch_every_three_seconds_is_a_steady_rate(monkeypatch):
+    now, rates = SimpleNamespace(tenths=0), []
+
+    def take_latencies():
+        found = LatencyHistogram()
+        if now.tenths % 30 == 0:
+            found.add(3 * 10**9, 60)
+        return found
+
+    monkeypatch.setattr(
+        "cluster.load.live.time", SimpleNamespace(monotonic=lambda: now.tenths / 10)
+    )
+    monkeypatch.setattr(LiveLoad, "_work", lambda _: None)
+    load = LiveLoad(object())
+    load._running = SimpleNamespace(take_latencies=take_latencies), Shape(is_metered=True)
+    for _ in range(200):
+        now.tenths += 1
+        rates.append(load.take()[0].writes_per_s)
+    assert min(rates[60:]) > 0
+    assert sorted(rates[60:])[70] == pytest.approx(20, rel=0.1)
 
 
 @pytest.mark.process

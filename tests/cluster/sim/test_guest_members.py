@@ -113,7 +113,7 @@ def test_the_stored_faults_of_a_run_with_changes_or_transfers_repeat_it(seed):
 @pytest.mark.parametrize("edits", [AT_COMMIT, JOINT], ids=["commit", "joint"])
 def test_other_right_ways_to_change_the_members_pass(edits, tmp_path):
     profile = GuestProfile(python(edited(edits, tmp_path, "full")), ("raft",))
-    campaign = run_seeds(profile, range(1, sized(21, 101)))
+    campaign = run_seeds(profile, range(1, sized(41, 101)))
     assert (campaign.failures, campaign.undecided) == ([], 0)
     assert campaign.exercised.effects["members"] > 10
 

@@ -32,6 +32,7 @@ THREE = "us:2,eu:2,asia:1"
         ({"p50_ms": 140}, {"regions": THREE}, "latency is the limit, with 64 writers; a write needs at least 88 ms"),
         ({"p50_ms": 140, "late_ms": 30}, {"regions": THREE}, f"{HOSTS_FIGURES}: its timers run late"),
         ({"sent": 0.78, "p50_ms": 140}, {}, "n1's network is the busiest device: 78 %"),
+        ({}, {"disk": "", "nic": "", "regions": "us"}, f"{HOSTS_FIGURES}: nothing emulated"),
         ({"disk": 1}, {}, "latency is the limit"),
         ({"disk": 1}, {"dead": (4, 5)}, "n3's disk is full"),
     ],
@@ -71,12 +72,12 @@ def test_without_a_leader_no_region_may_fail():
     ("dead", "stores", "expected"),
     [
         ((), (1, 3, 5), "any one region may fail: us, eu, asia"),
-        ((), (1, 2, 3), "any one region may fail: eu, asia; log orders needs us"),
-        ((4,), (1, 3, 5), "any one region may fail: eu, asia; the quorum needs us"),
+        ((), (1, 2, 3), "one region may fail: eu, asia; log orders needs us"),
+        ((4,), (1, 3, 5), "one region may fail: eu, asia; the quorum needs us"),
         (
             (3,),
             (1, 3, 5),
-            "any one region may fail: eu; the quorum needs us; log orders needs asia",
+            "one region may fail: eu; the quorum needs us; log orders needs asia",
         ),
         ((3, 4), (1, 3, 5), "NO REGION MAY FAIL; the quorum needs us, asia; already out: eu"),
     ],
