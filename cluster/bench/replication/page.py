@@ -41,7 +41,25 @@ def sections(report: BenchReport) -> list[Section]:
                     lines,
                 )
             )
+    found += _hardware(report.section("hardware"))
     return found
+
+
+def _hardware(rows: Rows) -> list[Section]:
+    columns: Columns = {
+        "CASE": "case", "NODES": "nodes", "MACHINES": "machines", "LOAD": "load", "FORMULA": "formula",
+        "UNIT": "unit", "LIMIT": "limit", "OURS": "ours.figure", "SHARE": "ours.share",
+        "ETCD": "etcd.figure", "ITS SHARE": "etcd.share",
+    }  # fmt: skip
+    text = (
+        "R is the round trip to the nearest quorum, S a sync, D the rate of a disk, and C that of a card"
+        " without packet headers. Times are medians."
+    )
+    versions = {f"etcd is {x['etcd_version']}." for x in rows if x["etcd"]}
+    notes = (f"{x['case']}: {x['note']}." for x in rows if x["note"])
+    return table(
+        "On emulated hardware, with default settings", rows, columns, text, *versions, *notes
+    )
 
 
 def notes_of(rows: Rows) -> list[str]:

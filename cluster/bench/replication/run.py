@@ -13,7 +13,7 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -22,9 +22,11 @@ from cluster.bench.clusters import READY_TIMEOUT_S, bench_spec
 from cluster.bench.harness import LEAST_S, Bench, Needs, Results, Row, Say, temporary
 from cluster.bench.peers.speed import EtcdSide, SyncObjSide, require_peers
 from cluster.bench.replication.contestants import STATE_BYTES, BareSide, Case, OurSide, take_turns
+from cluster.bench.replication.hardware import SETTINGS, hardware_ratios, measure_setting
 from cluster.bench.report import Ratio, judge, limit, median, quotient
 from cluster.local import LocalCluster
 from cluster.system.exits import UsageError
+from cluster.system.suggestions import choices
 from node.limits import KIB, MIB
 from node.storage.compaction import LOG_STATES, LOG_STATES_SMALL
 
@@ -73,6 +75,10 @@ class ReplicationBench(Bench):
     """Of one turn. In the matrix it is an eighth of this, and in `written` 30 times this."""
     state_bytes: int = 1_024 * MIB
     on: str = ""
+    rows: tuple[str, ...] = field(default=(), kw_only=True)
+    """The rows of the part `hardware`; default: all."""
+    duration: float = field(default=0, kw_only=True)
+    """The seconds for which each of them is measured; default: its own."""
 
     def cases(self, nodes: int) -> list[tuple[Case, str]]:
         """Return what is compared with the bare pipe, each case with its part. Small values come first."""
@@ -87,6 +93,9 @@ class ReplicationBench(Bench):
             require_peers()
         if self.on and not set(self.parts) <= set(PARTS_ON_RAY):
             raise UsageError("with --on, there are only the parts goals and matrix")
+        for name in self.rows:
+            if name not in HARDWARE_ROWS:
+                raise UsageError(f"--row: there is no row {name!r}{choices(name, HARDWARE_ROWS)}")
         states = {"written": WRITTEN.keys * MIB, "state": self.state_bytes}
         state = max(states.get(part, 0) for part in self.parts)
         nodes = max(filter(self.cases, self.nodes), default=0)
@@ -99,6 +108,9 @@ class ReplicationBench(Bench):
         for nodes in filter(self.cases, self.nodes):
             rows += _beside_bare_pipe(self, nodes, say)
         rows += [run(self, say) for part, run in _OTHER_PARTS.items() if part in self.parts]
+        if "hardware" in self.parts:
+            for name in dict.fromkeys(self.rows or HARDWARE_ROWS):
+                rows.append(HARDWARE_ROWS[name](self.directory, self.duration, say))
         return Results(rows, [ratio for row in rows for ratio in ratios_of(row)])
 
 
@@ -215,10 +227,20 @@ _OTHER_PARTS: Final[Mapping[str, Callable[[ReplicationBench, Say], Row]]] = {
     "state": _state,
     "start": _start,
 }
+HARDWARE_ROWS: Final[Mapping[str, Callable[[Path, float, Say], Row]]] = {
+    **{name: partial(measure_setting, name) for name in SETTINGS},
+}
+"""Each takes a directory, and its seconds or 0."""
+_OWN_RATIOS: Final[Mapping[str, Callable[[Mapping[str, Any]], Iterator[Ratio]]]] = {
+    "hardware": hardware_ratios,
+}
+"""By the section of a row."""
 
 
 def ratios_of(row: Mapping[str, Any]) -> Iterator[Ratio]:
     """Yield the ratios of a row, each compared with its limit."""
+    if row["section"] in _OWN_RATIOS:
+        yield from _OWN_RATIOS[row["section"]](row)
     for name, value in _figures(row).items():
         if name in AT_MOST:
             yield limit(name, value, AT_MOST[name], disturbed=bool(row["note"]))

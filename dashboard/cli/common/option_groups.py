@@ -118,6 +118,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
     "bench replication": {
         COMMON: "--quick --only --peers --html",
         "What is measured": "--nodes --value-bytes --outstanding --rounds --seconds",
+        "On emulated hardware": "--row --duration",
     },
 }
 """For each verb, the titles of its groups with their flags. A shared group may name flags that one verb lacks."""

@@ -53,15 +53,22 @@ def _bench(name: str, summary: str, *examples: str) -> Callable[[Callable[..., i
     "Compare the speed of a cluster with plain Python processes without Raft.",
     "--quick",
     "--only matrix --nodes 3,5 --value-bytes 4096",
+    "--only hardware",
+    "--row disk-large --duration 600",
     "--peers --html speed.html --json > speed.json",
 )
 @flag("--quick", "Only `goals`, 3 nodes, short rounds: a minute.")
 @click.option(
     "--only", "parts", multiple=True, metavar="PART",
-    type=click.Choice(("goals", "matrix", "written", "state", "start", "peers")),
+    type=click.Choice(("goals", "matrix", "written", "state", "start", "peers", "hardware")),
     help="Run only this part; may be given more than once.",
 )  # fmt: skip
 @flag("--peers", "Add the part `peers` (needs the extra `peers`).")
+@click.option(
+    "--row", "rows", multiple=True, metavar="NAME",
+    help="Run only this row of `hardware`; may be given more than once.",
+)  # fmt: skip
+@amount_option("--duration", 1, 3_600, "Seconds for each row of `hardware`. [the row's own]")
 @numbers_option("--nodes", NODES_MAX, "Cluster sizes in `goals` and `matrix`. [1,3,5,7,9,11]")
 @numbers_option("--value-bytes", MIB, "Value sizes in `matrix`. [100,1024,16384,1048576]")
 @numbers_option("--outstanding", 10_000, "Outstanding operations in `matrix`. [1,64,1000]")
@@ -84,12 +91,19 @@ def replication_command(*, peers: bool, **options: Any) -> int:
     state    a state of 1 GiB beside one of 64 MiB
     start    the time until 11 new nodes acknowledge a put
     peers    etcd and PySyncObj
+    hardware emulated machines beside their limits and etcd (only on request)
     """  # noqa: D301 - click needs the character
     from cluster.bench.replication.page import sections
     from cluster.bench.replication.run import PARTS, PARTS_ON_RAY, ReplicationBench
 
     usual = ("goals",) if options["quick"] else PARTS_ON_RAY if options["on"] else PARTS
-    options["parts"] = (options["parts"] or usual) + (("peers",) if peers else ())
+    chosen = options["parts"] + (("hardware",) if options["rows"] else ())
+    options["parts"] = (chosen or usual) + (("peers",) if peers else ())
+    if options["duration"] and "hardware" not in chosen:
+        raise UsageError("--duration needs --only hardware or --row")
+    of_others = ("nodes", "rounds", "seconds", "quick")
+    if set(options["parts"]) == {"hardware"} and (name := next(filter(options.get, of_others), "")):
+        raise UsageError(f"--{name} does not apply to `hardware`; use --row and --duration")
     if "matrix" not in options["parts"] and (options["value_bytes"] or options["outstanding"]):
         raise UsageError("--value-bytes and --outstanding need --only matrix")
     quick = {"nodes": (3,), "rounds": 3, "seconds": 1.0}
