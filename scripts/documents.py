@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import math
+import string
 import textwrap
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -14,6 +16,7 @@ from cluster.bench.charts import Bars, Chart, side_by_side
 from cluster.bench.claims import claims
 from cluster.bench.claims import page as claims_page
 from cluster.bench.claims.claims import Measurement
+from cluster.system.exits import CommandError, Exit
 
 
 class Panel(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -34,7 +37,8 @@ class Document(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     let: dict[str, str]
     panel: list[Panel]
     result: str
-    holds: str
+    range: dict[str, tuple[float, float]]
+    holds: str = "True"
     claims: tuple[str, ...] = ()
 
 
@@ -52,11 +56,31 @@ def overview() -> Overview:
 
 
 def values(document: Document, stored: Mapping[str, Measurement]) -> dict[str, Any]:
-    """Return the document's `let` and `holds`, and each panel's `values` and `top` under its title."""
+    """Return the document's `let` and `holds`, and each panel's `values` and `top` under its title.
+
+    Raises `CommandError` if the words of its result are not known to be true for these values.
+    """
     panels = {panel.title: f"({panel.values}), ({panel.top})" for panel in document.panel}
-    return claims.values_of(
+    names = claims.values_of(
         document.let | panels | {"holds": document.holds}, stored[document.run].rows
     )
+    if problems := "; ".join(_problems(document, names)):
+        text = f"{document.title}: {problems}. Find out why, and rewrite its result in scripts/documents.toml"
+        raise CommandError(Exit.FAILED, text)
+    return names
+
+
+def _problems(document: Document, names: Mapping[str, Any]) -> Iterator[str]:
+    printed = {name for _, name, _, _ in string.Formatter().parse(document.result) if name}
+    for name in sorted(printed | document.range.keys()):
+        low, high = document.range.get(name, (0, math.inf))
+        value = names[name]
+        if not math.isfinite(high - low):
+            yield f"{name} has no range with two ends"
+        elif not all(low <= x <= high for x in (value if isinstance(value, list) else [value])):
+            yield f"{name} is {value}, but its sentence is true only from {low:g} to {high:g}"
+    if not names["holds"]:
+        yield f"it is not true that {document.holds}"
 
 
 def files(stored: Mapping[str, Measurement], command: str) -> dict[str, str]:

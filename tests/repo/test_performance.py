@@ -128,5 +128,23 @@ def test_an_unknown_run_is_refused_before_any_work():
 
 @pytest.mark.parametrize("document", documents.overview().document, ids=lambda x: x.run)
 def test_the_words_on_a_document_fit_its_measurement(document):
-    holds = documents.values(document, read_results(SHIPPED))["holds"]
-    assert holds, "rewrite its result in scripts/documents.toml"
+    assert documents.values(document, read_results(SHIPPED))["holds"]
+
+
+@pytest.mark.parametrize(
+    ("value", "ends", "holds", "words"),
+    [
+        ("2098", (7, 11), "True", "x is 2098, but its sentence is true only from 7 to 11"),
+        ("[8, 1]", (7, 11), "True", "only from 7 to 11"),
+        ("8", None, "True", "x has no range"),
+        ("8", (7, float("inf")), "True", "x has no range"),
+        ("8", (7, 11), "x > 9", "it is not true that x > 9"),
+    ],
+)
+def test_no_page_is_made_from_a_figure_that_its_sentence_does_not_cover(value, ends, holds, words):
+    document = documents.Document(
+        title="T", claim="", run="cwal", let={"x": value}, panel=[], result="{x} is no gain.",
+        range={"x": ends} if ends else {}, holds=holds,
+    )  # fmt: skip
+    with pytest.raises(CommandError, match=words):
+        documents.values(document, read_results(SHIPPED))
