@@ -9,6 +9,7 @@ from typing import Any, Final
 from cluster.bench.charts import Chart
 from cluster.bench.page import Columns, Section, spread_of, table
 from cluster.bench.replication.run import BARE, OURS, READS
+from cluster.bench.replication.snapshot import snapshot_sections
 from cluster.bench.report import BenchReport, quotient, spread_percent
 
 _TITLES: Final = {
@@ -42,6 +43,7 @@ def sections(report: BenchReport) -> list[Section]:
                 )
             )
     found += _hardware(report.section("hardware"))
+    found += snapshot_sections(report.section("snapshot"))
     return found
 
 

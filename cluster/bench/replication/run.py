@@ -23,6 +23,7 @@ from cluster.bench.harness import LEAST_S, Bench, Needs, Results, Row, Say, temp
 from cluster.bench.peers.speed import EtcdSide, SyncObjSide, require_peers
 from cluster.bench.replication.contestants import STATE_BYTES, BareSide, Case, OurSide, take_turns
 from cluster.bench.replication.hardware import SETTINGS, hardware_ratios, measure_setting
+from cluster.bench.replication.snapshot import measure_snapshot, snapshot_ratios
 from cluster.bench.report import Ratio, judge, limit, median, quotient
 from cluster.local import LocalCluster
 from cluster.system.exits import UsageError
@@ -229,10 +230,12 @@ _OTHER_PARTS: Final[Mapping[str, Callable[[ReplicationBench, Say], Row]]] = {
 }
 HARDWARE_ROWS: Final[Mapping[str, Callable[[Path, float, Say], Row]]] = {
     **{name: partial(measure_setting, name) for name in SETTINGS},
+    "disk-snapshot": measure_snapshot,
 }
 """Each takes a directory, and its seconds or 0."""
 _OWN_RATIOS: Final[Mapping[str, Callable[[Mapping[str, Any]], Iterator[Ratio]]]] = {
     "hardware": hardware_ratios,
+    "snapshot": snapshot_ratios,
 }
 """By the section of a row."""
 
