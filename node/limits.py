@@ -37,6 +37,9 @@ to 4,096.
 REQUEST_BYTES_MAX: Final = 8 * MIB
 """Size of the entries in one request. Equal to `ENTRY_BYTES_MAX`, so that any entry can be sent."""
 
+REQUESTS_IN_FLIGHT_MAX: Final = 32
+"""Writes, and also reads, that a client sends ahead to a slow group. An operation then waits for 1/64 of its latency."""
+
 BATCH_BYTES_TARGET: Final = 1 * MIB
 """The leader closes a batch at this size. One request may be larger, so a batch has at most
 REQUEST_BYTES_MAX + 4 × ENTRIES_PER_REQUEST_MAX (32 KiB of lengths).

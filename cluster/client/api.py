@@ -21,7 +21,6 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import replace
 from sys import is_finalizing
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
@@ -575,12 +574,6 @@ class AsyncClient:
             if not self._loop.is_closed():
                 raise
             # The loop was closed before the client: nobody waits for the results.
-
-
-def limit_requests(client: Client, operations: int) -> None:
-    """Change `ClientConfig.request_operations` of a running client, for the cluster's own load."""
-    shared = client._engine._core._shared
-    shared.config = replace(shared.config, request_operations=operations)
 
 
 def set_timeout(client: Client | AsyncClient, timeout_s: float) -> None:

@@ -2,7 +2,7 @@
 
 Theory of operation. Operations wait in a queue until the window has room for a request. Then all
 that wait go into one request (natural batching, no timer). Until a leader has answered, only one
-request is in flight.
+request is in flight. Slow answers widen the window (see `pace`).
 
 *When is a failure definite?* Each attempt to send a request has its own request id. An attempt is
 answered or stays unanswered. All refusals except LEAD_LOST are definite: that attempt changed
@@ -30,6 +30,7 @@ from operator import attrgetter
 from typing import Final
 
 from cluster.client.bulk import BulkPart, GetResults
+from cluster.client.pace import NEVER, Pace
 from cluster.client.request import (
     Attempt,
     CloseFlight,
@@ -45,6 +46,7 @@ from cluster.client.shared import Shared
 from cluster.client.types import (
     LINEARIZABLE,
     PIPELINED_MIN,
+    REQUESTS_IN_FLIGHT,
     ClientError,
     Completion,
     DefiniteError,
@@ -60,9 +62,6 @@ from node.kv.outcomes import Outcomes
 from node.lanes.client_wire import ReadReply, Refusal, Reply, Status, WriteReply
 from node.limits import REPLIES_PER_SESSION_MAX
 from node.raft.types import NO_NODE, GroupId, NodeId
-
-NEVER: Final = 1 << 63
-"""A time that never comes."""
 
 _SERVICE_TIMES: Final = 4
 """The timeout is this many average answer times."""
@@ -83,12 +82,13 @@ class Lane:
 
     __slots__ = (
         "_flights",
+        "_further_at",
         "_mode",
         "_next_seq",
+        "_paces",
         "_pinned",
         "_polled_at",
         "_reads",
-        "_service_ns",
         "_session",
         "_shared",
         "_writes",
@@ -118,8 +118,10 @@ class Lane:
         self._session = 0
         self._next_seq = 1
         self._polled_at = 0
-        self._service_ns = {True: 0, False: 0}
-        """Average time until an OK answer, for reads (True) and writes (False); 0: unknown."""
+        self._paces = {True: Pace(), False: Pace()}
+        """For reads (True) and writes (False)."""
+        self._further_at = NEVER
+        """When a waiting operation may leave although the usual window is full."""
 
     def submit(self, waiting: Waiting) -> None:
         """Queue an operation, or a part of a bulk, for the next request."""
@@ -143,7 +145,7 @@ class Lane:
 
     def next_event(self) -> int:
         """Return when `poll` has something to do, even without a reply. Call this right after a poll."""
-        event = NEVER
+        event = self._further_at
         waiting = bool(self._writes or self._reads)
         for flight in self._flights:
             if flight.current:
@@ -158,7 +160,7 @@ class Lane:
 
     def poll(self, now: int) -> None:
         """Handle timeouts, send requests again, and then fill the window with new ones."""
-        self._polled_at = now
+        self._polled_at, self._further_at = now, NEVER
         for flight in self._flights:
             if flight.current and flight.timeout_at <= now:
                 node = flight.attempts[flight.current].node
@@ -186,16 +188,23 @@ class Lane:
         window = self._shared.config.requests_in_flight
         reads = sum(map(_is_read, self._flights))
         writes = len(self._flights) - reads
-        if self._writes and writes < window:
+        if self._writes and (writes < window or self._may_widen(is_read=False)):
             if self._session:
                 flight = self._build_write(window - writes)
                 if flight is not None:
                     return flight
             elif not any(isinstance(flight, OpenFlight) for flight in self._flights):
                 return OpenFlight(self._shared.session_nonce())
-        if self._reads and reads < window:
+        if self._reads and (reads < window or self._may_widen(is_read=True)):
             return self._build_read(window - reads)
         return None
+
+    def _may_widen(self, *, is_read: bool) -> bool:
+        flights = [x for x in self._flights if x.is_read is is_read]
+        at = self._paces[is_read].further_at(self._shared, flights)
+        if self._polled_at < at < self._further_at:
+            self._further_at = at
+        return at <= self._polled_at
 
     def _build_read(self, free: int) -> ReadFlight:
         """Build a read request from the queue. As for writes, a bulk gets its own if the window has room."""
@@ -233,11 +242,14 @@ class Lane:
         last = min(first_seq + config.request_operations, acked_below + REPLIES_PER_SESSION_MAX)
         room = config.request_bytes
         share = max(PIPELINED_MIN, -(-self._shared.pending // config.requests_in_flight))
+        spare = 0
+        if split := self._shared.split_bytes:
+            spare = room - max(split, self._shared.pending_bytes // REQUESTS_IN_FLIGHT)
         queue = self._writes
         operations: list[Waiting] = []
         lengths: list[int] = []
         pieces: list[bytes] = []
-        while queue and seq < last:
+        while queue and seq < last and room > spare:
             waiting = queue[0]
             if type(waiting) is BulkPart:
                 if operations and free > 1:
@@ -277,7 +289,7 @@ class Lane:
         shared = self._shared
         node = self.route.target
         request_id = shared.take_request_id()
-        flight.current = request_id
+        flight.current, flight.sent_at = request_id, now
         flight.attempts[request_id] = Attempt(node, now)
         flight.timeout_at = now + self._timeout(flight)
         shared.requests[request_id] = (self, flight)
@@ -286,7 +298,9 @@ class Lane:
 
     def _timeout(self, flight: Flight) -> int:
         config = self._shared.config
-        usual = max(config.request_timeout_ns, _SERVICE_TIMES * self._service_ns[flight.is_read])
+        usual = max(
+            config.request_timeout_ns, _SERVICE_TIMES * self._paces[flight.is_read].service_ns
+        )
         timeout = min(usual << min(flight.silences, 32), config.request_timeout_ns_max)
         if (allowance_ns := self._shared.allowance_ns) is not None:
             window = config.requests_in_flight * config.request_bytes
@@ -344,13 +358,19 @@ class Lane:
 
         Reads can overtake writes, so each kind has its own average.
         """
-        usual = self._service_ns[answered.is_read]
-        sample = now - since
-        self._service_ns[answered.is_read] = usual + (sample - usual) // 4 if usual else sample
+        is_read, service_ns, latency_ns = answered.is_read, now - since, now - answered.sent_at
+        flights, window = self._flights, self._shared.config.requests_in_flight
+        if len(flights) > window and [*map(_is_read, flights)].count(is_read) > window:
+            # A wider window brings answers closer together, which must not shorten the timeout.
+            service_ns = max(service_ns, latency_ns // window)
+        self._paces[is_read].learn(service_ns, latency_ns)
+        silences = timeout = -1
         for flight in self._flights:
-            if flight.current > request_id and flight.is_read is answered.is_read:
+            if flight.current > request_id and flight.is_read is is_read:
+                if flight.silences != silences:
+                    silences, timeout = flight.silences, self._timeout(flight)
                 flight.attempts[flight.current].since = now
-                flight.timeout_at = now + self._timeout(flight)
+                flight.timeout_at = now + timeout
 
     def _refused(
         self, flight: Flight, attempt: tuple[int, NodeId], reply: Refusal, now: int

@@ -73,7 +73,16 @@ class Attempt(msgspec.Struct, gc=False):
 class Flight(ABC):
     """A request in flight or waiting for a retry. Subclasses are the kinds of requests."""
 
-    __slots__ = ("attempts", "current", "lost", "operations", "silences", "spans", "timeout_at")
+    __slots__ = (
+        "attempts",
+        "current",
+        "lost",
+        "operations",
+        "sent_at",
+        "silences",
+        "spans",
+        "timeout_at",
+    )
 
     is_read: ClassVar[bool] = False
 
@@ -86,7 +95,7 @@ class Flight(ABC):
         """Unanswered attempts by request id."""
         self.current = 0
         """The attempt whose answer is awaited; 0: none, the request waits to be sent."""
-        self.timeout_at = 0
+        self.sent_at = self.timeout_at = 0
         self.silences = 0
         self.lost = False
         """Whether an attempt was answered with LEAD_LOST."""

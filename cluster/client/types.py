@@ -34,6 +34,7 @@ from wal.common.quantities import MS, read_quantity
 Ticket = NewType("Ticket", int)
 """Number of a submitted operation."""
 
+REQUESTS_IN_FLIGHT: Final = 4
 PIPELINED_MIN: Final = 128
 """So many operations take the client as long as a request takes the nodes. With more, both work at once."""
 
@@ -94,7 +95,7 @@ class NoQuorumIndefiniteError(NoQuorumError, IndefiniteError):
 class ClientConfig:
     """Settings of a client. The windows are per group."""
 
-    requests_in_flight: int = 4
+    requests_in_flight: int = REQUESTS_IN_FLIGHT
     """Number of write requests in flight, and also of read requests.
 
     While one is being written to disk, others can travel, wait at the leader, or be answered.
@@ -122,6 +123,11 @@ class ClientConfig:
     Each attempt asks one node, and some ask the dead one. With 1, a leader that is elected after 7 ms may be
     found only after 30 or 62 ms.
     """
+    slow_requests_in_flight: int = field(default=0, kw_only=True)
+    """Number of requests in flight while answers are slow, for example from a distant quorum.
+
+    0 means 32 with the default `requests_in_flight`. Any other value of that setting stays the limit.
+    """
 
     def __post_init__(self) -> None:
         """Raise ValueError unless the node's limits allow these windows."""
@@ -141,6 +147,10 @@ class ClientConfig:
         for name, most in limits.items():
             if not 0 < (value := getattr(self, name)) <= most:
                 raise ValueError(f"{name} must be above 0 and at most {most:.12g}, not {value}")
+        if not 0 <= (value := self.slow_requests_in_flight) <= REPLIES_PER_SESSION_MAX:
+            raise ValueError(
+                f"slow_requests_in_flight must be from 0 to {REPLIES_PER_SESSION_MAX}, not {value}"
+            )
 
 
 class ReadMode(msgspec.Struct, frozen=True, cache_hash=True):

@@ -14,8 +14,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Final, Literal, NamedTuple, Protocol, runtime_checkable
 
-from cluster.client.api import Client, limit_requests, watch_sends
-from cluster.client.types import ClientConfig, ClientError, KeyValue, ReadMode
+from cluster.client.api import Client, watch_sends
+from cluster.client.types import ClientError, KeyValue, ReadMode
 from cluster.knobs.records import Layout, layout_of
 from cluster.load.audit import AuditedKeys, key_of
 from cluster.load.reads import MODES, Answers, CheckedReads, ReadsAndWrites
@@ -84,16 +84,6 @@ class OwnTarget:
         """See `Target`."""
         self._auditor = self._auditor or self._open_auditor()
         return [result.item for result in (self._auditor or self._client).get_many(keys)]
-
-    def fit_requests(self, shape: Shape) -> None:
-        """Divide the writers among all requests in flight. With one large request, slow devices would take turns."""
-        usual = ClientConfig()
-        share = (
-            -(-shape.writers // usual.requests_in_flight)
-            if shape.is_metered
-            else usual.request_operations
-        )
-        limit_requests(self._client, min(share, usual.request_operations))
 
     def reader(self, mode: ReadMode) -> Client:
         """Return the client for the load's reads."""
@@ -311,8 +301,6 @@ class LiveLoad:
         )  # fmt: skip
         sender = SendWindow(target, shape.window) if shape.window else None
         client: Writable = sender or target
-        if isinstance(target, OwnTarget):
-            target.fit_requests(shape)
         checker = None
         if shape.read_percent and isinstance(target, OwnTarget):
             mode = MODES[shape.read_mode]

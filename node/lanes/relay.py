@@ -43,7 +43,7 @@ from node.lanes.client_wire import (
 from node.lanes.clients import ClientLane, RequestSink
 from node.lanes.codec import Sender
 from node.lanes.pacer import Flow, IsCrossing
-from node.limits import MIB, PEER_FRAME_BYTES_MAX
+from node.limits import MIB, PEER_FRAME_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX
 from node.raft.core import Core
 from node.raft.messages import Append, Message, Relay, RelayReply
 from node.raft.types import NO_INDEX, NO_TERM, Buffer, GroupId, Index, NodeId, Term
@@ -60,8 +60,8 @@ _FRAME_BYTES: Final = MIB
 """A frame leaves at this size. Otherwise a turn sends one frame to each peer, to spare the lane's queue."""
 _PIECE_BYTES: Final = PEER_FRAME_BYTES_MAX // 2
 """A frame is cut into such parts, because a reply may be larger than a part of a peer frame."""
-_UNANSWERED_MAX: Final = 8
-"""Requests of one client whose copies are recognized: four writes and four reads."""
+_UNANSWERED_MAX: Final = 2 * REQUESTS_IN_FLIGHT_MAX
+"""Requests of one client whose copies are recognized: its writes and its reads."""
 _NO_GROUP: Final = GroupId(0)
 
 

@@ -12,7 +12,7 @@ from cluster.client.types import ClientConfig
 from cluster.gateways.etcd.member import Member
 from cluster.gateways.etcd.server import EtcdServer
 from cluster.gateways.ports import Port, serve
-from node.limits import MIB
+from node.limits import MIB, REQUESTS_IN_FLIGHT_MAX
 
 COLLECT_EVERY: Final = 20_000
 """New objects between two runs of the garbage collector. Each of 1,000 open calls has dozens."""
@@ -23,7 +23,8 @@ def _server_for(port: Port) -> EtcdServer:
     usual_s = SLOW_TIMEOUT_S if port.endpoints.slow else TIMEOUT_S
     timeout_s = usual_s + 2 * election_ms / 1000  # as etcd: 7 s by default
     # gRPC hands calls over one by one. With one request in flight, they form larger batches.
-    client = InLoopClient(port.endpoints, timeout_s, ClientConfig(requests_in_flight=1))
+    config = ClientConfig(requests_in_flight=1, slow_requests_in_flight=REQUESTS_IN_FLIGHT_MAX)
+    client = InLoopClient(port.endpoints, timeout_s, config)
     member = Member(port.node, client, port.frame, timeout_s=timeout_s, election_ms=election_ms)
     member.margin_s = lambda: hardware_margin_s(port.endpoints, MIB)
     return EtcdServer(
