@@ -6,26 +6,21 @@ import contextlib
 import os
 import signal
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final
-
-import zmq
+from typing import Final
 
 from cluster.bench.children import ChildError, Resources, wait_until
 from cluster.bench.clusters import launched
+from cluster.bench.failover.asking import Nodes
 from cluster.bench.failover.outage import WARM_S, Outage
 from cluster.client.types import ClientError
 from cluster.load.probe import Probe
 from cluster.local import READY_TIMEOUT_S
-from cluster.supervisor.observe.status_view import StatusView
-from node.config import lane_endpoint
-from node.lanes.admin import AdminPool, Reply
 
 NODES: Final = 3
 STALL_MS: Final = 3_000
 """How long a disk hangs. The leader must give up its leadership long before that."""
-ANSWER_S: Final = 0.5
 UNDISTURBED_S: Final = 0.1
 """After an event, nobody asks the nodes for their status, because the answer would delay the election."""
 
@@ -37,12 +32,7 @@ class OurSide(Resources):
         """Start it. Its files are below `directory` until `close`."""
         with contextlib.ExitStack() as stack:
             self._cluster = stack.enter_context(launched(directory, NODES, recording_bytes=0))
-            context: zmq.Context[Any] = zmq.Context()
-            stack.callback(context.term)
-            run_dir, spec = self._cluster.run_dir, self._cluster.spec
-            endpoints = {node: lane_endpoint(run_dir, node, "admin") for node in spec.node_ids}
-            self._pool = AdminPool(context, endpoints)
-            stack.callback(self._pool.close)
+            self._nodes = stack.enter_context(Nodes(self._cluster))
             self._client = stack.enter_context(self._cluster.client())
             self._stack = stack.pop_all()
 
@@ -94,11 +84,11 @@ class OurSide(Resources):
                 lambda: os.kill(pid, signal.SIGCONT),
             ),
             "stall": (
-                lambda: self._ask(leader, "fault", stall),
-                lambda: self._ask(leader, "fault", {"kind": "heal"}),
+                lambda: self._nodes.ask(leader, "fault", stall),
+                lambda: self._nodes.ask(leader, "fault", {"kind": "heal"}),
             ),
             "transfer": (
-                lambda: self._ask(leader, "transfer", {"to": successor}),
+                lambda: self._nodes.ask(leader, "transfer", {"to": successor}),
                 lambda: None,
             ),
         }[case]
@@ -106,7 +96,10 @@ class OurSide(Resources):
     def _follow(self, probe: Probe, began_s: float, old: int, term: int) -> Outage:
         """Wait for a leader of a later term and its first acknowledged write. Return the parts."""
         time.sleep(UNDISTURBED_S)
-        noticed_s, led_s = wait_until(lambda: self._election(old, term), "no new leader is elected")
+        others = [node for node in range(1, NODES + 1) if node != old]
+        _, _, noticed_s, led_s = wait_until(
+            lambda: self._nodes.election(others, term), "no new leader is elected"
+        )
         acked_s = probe.first_after(led_s)
         gap = probe.longest_gap(began_s, acked_s)
         return Outage(
@@ -116,27 +109,3 @@ class OurSide(Resources):
             election_ms=(led_s - noticed_s) * 1e3,
             commit_ms=(acked_s - led_s) * 1e3,
         )
-
-    def _election(self, old: int, term: int) -> tuple[float, float] | None:
-        """Return when a later leader missed the old one, and when it was elected, as it reports them itself."""
-        for node in sorted(set(range(1, NODES + 1)) - {old}):
-            reply, view = self._ask(node, "status", {}), StatusView()
-            if reply is None or (snapshot := view.take(reply.payload)) is None:
-                continue
-            state, started_ns = snapshot.group(0), view.at_ns - snapshot.uptime_ns
-            if state is not None and state.role == "leader" and state.term > term:
-                return (started_ns + state.lost_at_ns) / 1e9, (started_ns + state.led_at_ns) / 1e9
-        return None
-
-    def _ask(self, node: int, verb: str, args: Mapping[str, Any]) -> Reply | None:
-        """Send a request to a node and wait for the answer."""
-        number = self._pool.request(node, verb, args)
-        deadline = time.monotonic() + ANSWER_S
-        while number is not None and time.monotonic() < deadline:
-            for answer in self._pool.receive():
-                if answer.reply.number == number:
-                    if not answer.reply.ok:
-                        raise ChildError(f"n{node} refuses {verb}: {answer.reply.payload}")
-                    return answer.reply
-            time.sleep(0.0005)
-        return None

@@ -540,8 +540,12 @@ def dashboard_command(*, lab: bool, **options: Any) -> int:
 )
 @count_option("--rounds", most=1000, text="How often to measure each case. [50]")
 @flag("--peers", "Also measure etcd (needs the extra `peers`).")
+@flag(
+    "--thesis",
+    "Instead, repeat the experiment on elections of Raft's thesis, on emulated hardware.",
+)
 @report_options
-def failover_command(**options: Any) -> int:
+def failover_command(*, thesis: bool = False, **options: Any) -> int:
     """Kill, freeze, stall and replace the leader of three nodes, again and again.
 
     Prints the time from each event to the next acknowledged write, split into detection, election and
@@ -550,6 +554,12 @@ def failover_command(**options: Any) -> int:
     """
     from cluster.bench.failover.run import FailoverBench, sections
 
+    if thesis:
+        from cluster.bench.failover import thesis as experiment
+
+        if options.pop("peers"):
+            raise UsageError("--thesis measures only raftdeck; leave out --peers")
+        return execute(experiment.ThesisBench, experiment.sections, options)
     return execute(FailoverBench, sections, options)
 
 
