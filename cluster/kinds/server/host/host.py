@@ -259,7 +259,8 @@ class Host:
         reading = self._health.status(now)
         assert reading.server is not None
         server = replace(reading.server, has_roles=bool(self._recipe.api or self._recipe.role))
-        if problem := self._steps.problem:
+        is_early = server.ready and not self._steps.is_start_noted
+        if problem := self._steps.problem or ("it is starting" if is_early else ""):
             server = replace(server, ready=False, ready_ns=0, is_failing=False, problem=problem)
         if self._is_stopping and not server.ready:  # nobody asks it any more
             server = replace(server, is_failing=False, problem="it is stopping")

@@ -55,6 +55,8 @@ class Steps:
         self._waiting = self._failure = ""
         self._output: IO[bytes] | None = None
         """Of the `[[start]]` or `[[init]]` that runs."""
+        self.is_start_noted = not self._recipe.start
+        """Nobody may see the node ready before: after a kill, it would make its first start again."""
 
     @property
     def problem(self) -> str:
@@ -143,6 +145,7 @@ class Steps:
     async def _tell_ready(self, is_ready: Callable[[], bool]) -> None:
         await _until(is_ready)
         self._starts.note_ready()
+        self.is_start_noted = True
         started = self._config.data_dir / STARTED_FILE
         if FIRST in self._recipe.after and not started.exists():
             write_atomically(started, "")

@@ -67,7 +67,7 @@ def test_after_all_nodes_have_died_the_most_advanced_one_bootstraps(home):
 def test_a_node_that_was_never_ready_is_joined_only_if_it_founds_the_cluster(home, new, old, said):
     more = STARTS + '[ready]\ncommand = "test ! -e slow"'
     with servers(home, toy_recipe(home, more=more), nodes=2) as cluster:
-        until(lambda: len(list(home.glob("data/started/n?"))) == 2)
+        assert len(list(home.glob("data/started/n?"))) == 2, "it was ready before that was stored"
         cluster.node.kill("all")
         (home / f"data/started/n{new}").unlink()
         (slow := home / f"data/n{new}/files/slow").touch()
