@@ -84,6 +84,8 @@ def fail(path):
         os.pwrite(file, b"never", 0)
     with contextlib.suppress(OSError):
         os.link("missing", "never")
+    with opened(path, os.O_RDONLY) as file, contextlib.suppress(OSError):
+        os.ftruncate(file, 0)
 
 
 VERBS = {
