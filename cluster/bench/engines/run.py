@@ -12,7 +12,9 @@ each size. Each sync writes whole pages, which `wchar` does not show. These stor
 from __future__ import annotations
 
 import contextlib
+import mmap
 import os
+import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -42,9 +44,11 @@ from node.system.counters import (
 SIZES_GB: Final = (16, 24, 32, 40, 48, 64)
 VERDICT_SCALE_MAX: Final = 512
 """The verdicts that come with raftdeck use this scale. A run with smaller stores gives none."""
-PEERS: Final = ("badger", "bbolt", "ledger-go")
+BADGER_DEFAULTS: Final = "badger-defaults"
+"""BadgerDB with the paper's options. It is the only store that never syncs a put."""
+PEERS: Final = ("badger", "bbolt", "ledger-go", BADGER_DEFAULTS)
 """They get their load in Go, so BadgerDB's figures lack the cost of a node's socket."""
-PAPER_STORES: Final = ("ledger", "ledger-go", "badger", "rocksdb-blob")
+PAPER_STORES: Final = ("ledger", "ledger-go", "badger", "rocksdb-blob", BADGER_DEFAULTS)
 """The paper's two stores and their stand-ins. Only these take single puts."""
 SINGLE_BYTES: Final = 500
 """A single put, with its key. The paper's tables name no size."""
@@ -58,6 +62,9 @@ WAKE_UP_BYTES: Final = 1_024
 """Less counts as nothing: the threads of an idle BadgerDB wake each other with writes of 8 bytes."""
 GROW_S_MAX: Final = 6 * 3_600
 _SECTOR_BYTES: Final = 512
+_UNSYNCED_FACTOR: Final = 10
+"""A store without syncs takes so many times the single puts, or the last folio of its file would decide."""
+_MAPPED_BYTES: Final = 32 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,25 +102,47 @@ class EnginesBench(Bench):
         """Measure a store that writes everything three times, and then the engines."""
         with _store(SELF_TEST, self.directory) as store:
             rows = [{"section": SELF_TEST, **store.grow(SELF_TEST_KEYS)}]
+        rows[0]["mapped_sync_bytes"] = mapped_sync_bytes(self.directory)
         taken = by_turns({x: partial(_grown, x, self, say) for x in self.names}, self.rounds, say)
         for sample, stores in enumerate(zip(*taken.values(), strict=True), 1):
             rows += ({"section": "store", "sample": sample, **row} for row in chain(*stores))
         return Results(rows, _ratios(rows), {"scale": self.scale})
 
 
+def mapped_sync_bytes(directory: Path) -> int:
+    """Return what the kernel writes to sync one byte that is appended in a mapped file, as BadgerDB's logs are.
+
+    It is a page, or a whole folio: read-ahead makes those larger while a file is filled in order.
+    """
+    with tempfile.TemporaryFile(dir=directory) as file:
+        file.truncate(2 * _MAPPED_BYTES)
+        with mmap.mmap(file.fileno(), 0) as mapped:
+            for _ in range(_MAPPED_BYTES // mmap.PAGESIZE):
+                mapped.write(bytes(mmap.PAGESIZE - 1))
+            counts = []
+            for _ in range(5):
+                mapped.flush()
+                before = dirtied_bytes(os.getpid())
+                mapped.write_byte(1)
+                counts.append(dirtied_bytes(os.getpid()) - before)
+    return min(counts)  # some also have the block with the file's time
+
+
 def _grown(name: str, bench: EnginesBench, say: Say) -> list[Row]:
     say(name)
-    rows = []
+    rows, singles = [], bench.single_puts * (_UNSYNCED_FACTOR if name == BADGER_DEFAULTS else 1)
     with _store(name, bench.directory) as store:
         for size_gb in SIZES_GB:
             row = store.grow(size_gb * 10**9 // bench.scale // PUT_BYTES)
             row |= store.child.ask(f"probe {bench.read_s}") | {"engine": name, "paper_gb": size_gb}
             rows.append(row | {"memory_mb": unshared_bytes(store.child.pid) / 1e6})
             if name in PAPER_STORES:
-                rows[-1] |= _single_puts(store, bench.single_puts, size_gb)
+                rows[-1] |= _single_puts(store, singles, size_gb)
+            if name == BADGER_DEFAULTS:
+                rows[-1]["life_pages"] = store.life_pages()
         if name not in PEERS:
             rows[-1] |= store.child.ask("verify", GROW_S_MAX)
-    if name == BADGER:  # `wchar` does not count writes to mapped files
+    if name in (BADGER, BADGER_DEFAULTS):  # `wchar` does not count writes to mapped files
         return [row | {"kernel": None, "single_kernel": None} for row in rows]
     return rows
 
@@ -159,6 +188,11 @@ class _Store:
             row[f"single_{layer}"] = round((after - before[layer]) / user_bytes, 3)
         self._inserted_bytes += user_bytes
         return row
+
+    def life_pages(self) -> float:
+        """Return the amplification of all puts so far. Unlike a short series, it has the flushes of an LSM tree."""
+        user_bytes = self._sums["puts"] * PUT_BYTES + self._inserted_bytes
+        return round(dirtied_bytes(self.child.pid) / user_bytes, 3)
 
     def _written(self) -> dict[str, int]:
         pid, total = self.child.pid, -WAKE_UP_BYTES

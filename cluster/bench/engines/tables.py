@@ -7,7 +7,13 @@ from pathlib import Path
 from typing import Final
 
 from cluster.bench.charts import Chart, figure
-from cluster.bench.engines.run import OTHER_SINGLE_BYTES, PAPER_STORES, SINGLE_BYTES, SIZES_GB
+from cluster.bench.engines.run import (
+    BADGER_DEFAULTS,
+    OTHER_SINGLE_BYTES,
+    PAPER_STORES,
+    SINGLE_BYTES,
+    SIZES_GB,
+)
 from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, median
 
@@ -76,7 +82,7 @@ class Tables:
         on_disk = [
             name
             for name in dict.fromkeys(["ledger", self._badger, *self._names])
-            if name not in ("memory", "ledger-go")
+            if name not in ("memory", "ledger-go", BADGER_DEFAULTS)
         ]
         titles = {
             "read_ms": "read ms", "write_ms": "write ms", "kernel": "write amplification of batches (kernel)",
@@ -109,6 +115,12 @@ class Tables:
             " writes for each byte of a synced put, at its largest size. A sync writes whole pages, so small"
             f" puts amplify most. DEVICE adds the file system's blocks. The tables below use {SINGLE_BYTES} bytes."
         )
+        if "badger" in self._names:
+            text += (
+                " BadgerDB maps its logs, and this kernel writes"
+                f" {figure(self._report.rows[0].get('mapped_sync_bytes'))} bytes to sync one byte of a mapped file."
+                f" {BADGER_DEFAULTS} has the paper's options, and syncs nothing, here and in the table above."
+            )
         return Section("Write amplification of single puts", [text], ("WHO", *columns), rows)
 
     def _graphs(self) -> Section:

@@ -1,4 +1,4 @@
-// The load of cluster/bench/engines/worker.py for the stores in Go: badger, bbolt and ledger-go.
+// The load of cluster/bench/engines/worker.py for the stores in Go: badger, badger-defaults, bbolt and ledger-go.
 package main
 
 import (
@@ -18,15 +18,23 @@ const valueBytes, batch, reads, writes = 1008, 100, 2000, 50
 
 type pair struct{ key, value []byte }
 
-// write is one synced transaction.
+// write is one transaction. All stores but badger-defaults sync it.
 type store struct {
 	write func([]pair) error
 	read  func([]byte) error
 }
 
 func openBadger(directory string) store {
-	// With its defaults, Badger is neither durable nor separates values.
-	db, err := badger.Open(badger.DefaultOptions(directory).WithSyncWrites(true).WithValueThreshold(separateBytesMin).WithLogger(nil))
+	return openBadgerWith(badger.DefaultOptions(directory).WithSyncWrites(true).WithValueThreshold(separateBytesMin))
+}
+
+// With its defaults, which the paper uses, Badger neither syncs a write nor separates values.
+func openBadgerDefaults(directory string) store {
+	return openBadgerWith(badger.DefaultOptions(directory))
+}
+
+func openBadgerWith(options badger.Options) store {
+	db, err := badger.Open(options.WithLogger(nil))
 	must(err)
 	write := func(pairs []pair) error {
 		return db.Update(func(tx *badger.Txn) error {
@@ -139,7 +147,7 @@ func (w *worker) probe(seconds float64) {
 
 func bench(name, directory string) {
 	rand.Read(noise)
-	open := map[string]func(string) store{"badger": openBadger, "bbolt": openBolt, "ledger-go": openLedger}
+	open := map[string]func(string) store{"badger": openBadger, "badger-defaults": openBadgerDefaults, "bbolt": openBolt, "ledger-go": openLedger}
 	w := &worker{store: open[name](directory)}
 	fmt.Println("{}")
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
