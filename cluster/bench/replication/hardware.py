@@ -96,9 +96,8 @@ SETTINGS: Final[Mapping[str, Setting]] = {
     "card-gets": Setting(_CLASSROOM, Load(16 * KIB, 16, reads=True, keys=16), seconds=4),
     "card-etcd": Setting(_CLASSROOM, Load(16 * KIB, 16), "etcd"),
     "disk-small": Setting({"disk": "500kB/s,2ms"}, Load(KIB, 256)),
-    "disk-large": Setting(
-        DISK, Load(16 * KIB, 128), seconds=10
-    ),  # with a snapshot and a new segment
+    "disk-large": Setting(DISK, Load(16 * KIB, 128), seconds=10),
+    "far-log": Setting(_FAR, Load(KIB, per_s=100), "log", seconds=4),
     "card-log": Setting(_CLASSROOM, Load(KIB, 256), "log"),
     "disk-log": Setting(DISK, Load(16 * KIB, 128), "log"),
     "card-kafka": Setting(
@@ -139,7 +138,7 @@ def _side(setting: Setting, directory: Path, etcd: Path | None, seconds: float) 
     api = "etcd" if etcd else setting.api
     for extra in _EXTRAS.get(api, ()):
         require(*extra)
-    ports = {f"{api}_port": 0} if api in _EXTRAS else {}
+    ports = {api: True, f"{api}_port": 0} if api in _EXTRAS and not etcd else {}
     with emulated(directory, setting.nodes, etcd, **setting.machines, **ports) as cluster:
         run = run_load(cluster, api, setting.load, seconds, setting.warm_s)
     p50, p99 = (quantile((x.ms for x in run.samples), share) for share in (0.5, 0.99))

@@ -127,6 +127,8 @@ def _kafka(cluster: LocalCluster, load: Load) -> Iterator[Send]:
 def _create_log(cluster: LocalCluster) -> None:
     with Admin(cluster.endpoints(), ANSWER_TIMEOUT_S) as admin:
         admin.create(LOG)
+        cluster.node.lead(f"n{LEADER}")
+        admin.offsets(LOG)  # this waits for the new sequencer
 
 
 SENDERS: Final[

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import threading
 import time
 from bisect import bisect_left
@@ -10,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final
 
+from cluster.bench.clusters import READY_TIMEOUT_S
 from cluster.bench.harness import Row, Say
 from cluster.bench.page import Columns, Section, table
 from cluster.bench.replication.emulated import emulated, run_load
@@ -20,8 +22,10 @@ from node.limits import KIB
 from node.storage.snapshots import SNAPSHOT_DIRECTORY
 from wal.common.quantiles import quantile
 
-SETTING: Final = Setting(DISK, Load(16 * KIB, per_s=300, keys=500), seconds=18)
-"""The state has 8 MB. Every 14 s, the log has grown by 64 MiB, so a snapshot and a segment begin."""
+SETTING: Final = Setting(DISK, Load(64 * KIB, per_s=76, keys=250), seconds=18)
+"""The state has 16 MB. A segment begins every 13 s, and a snapshot with every third."""
+_FILLS: Final = 9
+"""The state is first written so often, on a faster disk. Then the first snapshot is 11 s away."""
 TAIL_MAX: Final = 3.0
 _LOOK_S: Final = 0.05
 
@@ -30,9 +34,15 @@ def measure_snapshot(directory: Path, seconds: float, say: Say) -> Row:
     """Return the row. With 0 `seconds`, it sees one snapshot of each node."""
     seconds, ending = seconds or SETTING.seconds, threading.Event()
     with (
-        emulated(directory, SETTING.nodes, None, **SETTING.machines) as cluster,
+        emulated(directory, SETTING.nodes, disk="100MB/s") as cluster,
         ThreadPoolExecutor(1) as pool,
     ):
+        with cluster.client() as client:
+            load, value = SETTING.load, os.urandom(SETTING.load.value_bytes)
+            for _ in range(_FILLS):
+                client.put_many([(load.key(n), value) for n in range(load.keys)], READY_TIMEOUT_S)
+        cluster.wait_for("caughtup=all", READY_TIMEOUT_S)
+        cluster.tune(disk=DISK["disk"])
         folders = [cluster.spec.node_dir(x) / SNAPSHOT_DIRECTORY for x in cluster.spec.node_ids]
         watching = pool.submit(_moments_of_writing, folders, ending)
         try:
