@@ -16,7 +16,7 @@ from node.engines.directory import EngineDirectory
 from node.kv.commands import as_first_of_term, encode_noop
 from node.kv.machine import KeyValueMachine
 from node.lanes.codec import batch_builder
-from node.lanes.pacer import IsCrossing, never_crossing
+from node.lanes.pacer import IsCrossing, Unsent, never_crossing
 from node.lanes.write_meter import WriteMeter
 from node.multiraft import MultiRaft
 from node.ports import Clock, LogStore, ReplySink, SnapshotError, StoredGroup, Transport
@@ -165,6 +165,7 @@ class Ports(msgspec.Struct, frozen=True):
     say: Callable[[str], None] = lambda _: None
     """See `Shared.say`."""
     is_crossing: IsCrossing = never_crossing
+    unsent: Callable[[], Unsent] = Unsent
 
 
 def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports) -> MultiRaft:
@@ -198,7 +199,13 @@ def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports
     numbers = map(GroupId, range(member.groups))
     groups = {group: create(group, member.noop, stored.get(group)) for group in numbers}
     node = MultiRaft(
-        groups, ports.store, ports.transport, ports.clock, contacts, is_crossing=ports.is_crossing
+        groups,
+        ports.store,
+        ports.transport,
+        ports.clock,
+        contacts,
+        is_crossing=ports.is_crossing,
+        unsent=ports.unsent,
     )
     node.pulse.arrivals = arrivals
     if ports.snapshots is not None:

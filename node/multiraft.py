@@ -36,7 +36,7 @@ from msgspec.structs import replace
 
 from node.lanes.backlog import SYNCS_AHEAD
 from node.lanes.client_wire import DlogRequest, Request, RequestError, WriteRequest
-from node.lanes.pacer import IsCrossing, never_crossing
+from node.lanes.pacer import IsCrossing, Unsent, never_crossing
 from node.lanes.ring import MessageRing
 from node.limits import BATCH_ENTRIES_MAX, LATE_MESSAGES_MAX, LATE_TURN_NS
 from node.ports import Clock, GroupWrite, LogStore, Transport, WriteDone
@@ -60,6 +60,7 @@ from node.runtime import GroupRuntime
 from node.storage.compaction import Compactor
 from node.storage.transfer import SnapshotTransfer
 from node.sync_queue import SyncQueue
+from node.uplink import Uplink
 from wal.common.cached_disk import BACKLOG_NS_MAX, PAGE_BYTES
 from wal.common.devices import Disk
 from wal.policy import SyncPolicy
@@ -123,6 +124,7 @@ class MultiRaft:
         contacts: dict[NodeId, int],
         *,
         is_crossing: IsCrossing = never_crossing,
+        unsent: Callable[[], Unsent] = Unsent,
     ) -> None:
         """Start with all groups awake. They have the same `Shared`, and their cores share `contacts`."""
         self.groups = dict(sorted(groups.items()))
@@ -143,6 +145,7 @@ class MultiRaft:
         """Whether the disk was full when the last turn began."""
         self._transport = transport
         self.is_crossing = is_crossing
+        self._uplink = Uplink(dict(self.groups), unsent)
         self._clock = clock
         self._in_flight: deque[_Stored] = deque()
         self._last_turn_ns: int | None = None
@@ -335,6 +338,8 @@ class MultiRaft:
             self._take_completion(done, now)
         if pulse.quiescent:
             self._judge_quiescence(lateness, now)
+        if self._uplink.is_watched:
+            self._uplink.look(now)
         self._first.tick_waits(now)
         has_quiescent = False
         for _, group in self._awake_items:
@@ -351,6 +356,8 @@ class MultiRaft:
         if transfer is not None and transfer.damaged:
             self._replace_damaged(transfer)
         self._hand_out(now)
+        if self._uplink.has_lagging:
+            self._uplink.look(now)
         if self._ring.remarks.waiting:
             self._ring.take_remarks()
         busy = []
@@ -420,6 +427,7 @@ class MultiRaft:
                 and self.is_crossing(message.sender, (Append, message.group))
             ):
                 group.core.leadership.appends_are_crossing(message.sender, now)
+                self._uplink.is_watched = True
             group.core.step(message, now)
             self._awake[message.group] = group
 
@@ -433,6 +441,7 @@ class MultiRaft:
             group = self.groups.get(message.group)
             is_newest = group is not None and group.snapshot_index == message.index
             self._transport.send([self.snapshot_transfer.lend(message, now, is_newest=is_newest)])
+            self._uplink.is_watched = True
         else:
             assert isinstance(message, SnapshotPart)
             self.snapshot_transfer.take_part(message, now)

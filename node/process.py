@@ -171,6 +171,7 @@ class NodeProcess:
             dlog,
             say,
             is_crossing=self._transport.is_crossing,
+            unsent=self._transport.unsent,
         )
 
     def _group(self, number: GroupId) -> GroupRuntime | None:
@@ -450,11 +451,16 @@ class NodeProcess:
         config, filesystem = self._config, self._start.disk.filesystem
         directory = str(config.data_dir / SNAPSHOT_DIRECTORY)
         filesystem.mkdirs(directory)
-        thread = OperationThread(SegmentIO(filesystem, directory))
+        thread = OperationThread(SegmentIO(filesystem, directory), logged=self._logged_bytes)
         opening.callback(thread.close)
         identity = LogIdentity(config.cluster_id_bytes, config.node)
         return SnapshotStore(
             filesystem, directory, identity, thread, self._wake, reserve_bytes=config.wal.reserve
+        )
+
+    def _logged_bytes(self) -> int:
+        return sum(
+            log.bytes_written for log in (self._store.log, self._dlog.log) if log is not None
         )
 
     def _open_engines(self) -> list[EngineDirectory]:

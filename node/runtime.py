@@ -77,6 +77,8 @@ _WORDS = {
 }
 """Explanations for people. A client handles the other statuses itself."""
 _FULL_LEDGER = "the disk is full, and a ledger keeps deleted keys; remove logs, or free some space"
+_RENEWAL_MS = 1_000
+"""Several heartbeats, each of which causes a turn."""
 _part_of = attrgetter("part")
 
 
@@ -155,6 +157,8 @@ class GroupRuntime:
         """Only group 0 parks reads, because etcd's model needs a cluster with one group."""
         self.writes_max = self.writes_ahead = 0
         """The most writes in a batch, and in all that wait for disks (`node.lanes.backlog`); 0: no limit."""
+        self.gathers_bytes = 0
+        """While fewer bytes wait, a leader proposes none of them (`node.uplink`)."""
         self._backlog = Backlog()
         self._skipped = 0
         self._store = store
@@ -348,12 +352,20 @@ class GroupRuntime:
                 for queued in backlog.clear():
                     self._refuse_queued(queued)
             return
+        if backlog.bytes < self.gathers_bytes and not self._lease_ends_soon(now):
+            return
         end = min(core.commit, core.durable_index) + self.writes_ahead if limit else FOREVER
         while backlog.clients and core.log.last_index < end and not core.hands_over:
             self._note_leadership(now)
             if pieces := backlog.take(limit):
                 base = self._append([(part.count, part.body) for _, part in pieces], now)
                 self._waiting[base] = _Waiting(core.term, pieces, was_held=limit > 0)
+
+    def _lease_ends_soon(self, now: int) -> bool:
+        """Then no write may be held back, because it could be the renewal."""
+        self._note_leadership(now)
+        lease = self.machine.state.first_to_end() if self._has_leases else None
+        return lease is not None and lease.deadline_ms - self._leader_time_ms(now) < _RENEWAL_MS
 
     def _append(self, parts: Sequence[tuple[int, Buffer]], now: int) -> Index:
         core = self.core

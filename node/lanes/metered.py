@@ -21,7 +21,7 @@ from node.config import PeerLane
 from node.fault_rules import FaultRules
 from node.lanes.card import Delivery, NetworkCard
 from node.lanes.codec import WireError
-from node.lanes.pacer import QUEUE_NS, SILENCE_NS, Flow
+from node.lanes.pacer import QUEUE_NS, SILENCE_NS, Flow, Unsent
 from node.raft.messages import MESSAGE_TYPES, Append, Bulk, Message
 from node.raft.types import Buffer, NodeId
 from wal.common.quantities import MS
@@ -52,6 +52,7 @@ class _Frame:
     lane: PeerLane
     parts: Sequence[Buffer]
     deliver: Callable[[_Frame, int], None]
+    size: int = 0
 
     def __call__(self, took_ns: int) -> None:
         self.deliver(self, took_ns)
@@ -100,6 +101,12 @@ class MeteredLinks:
         now, own = self._card.clock(), (peer, _NUMBERS[Append])
         return {x.group for x, until in self._slow_until.items() if x[:2] == own and now < until}
 
+    def add_unsent(self, unsent: Unsent) -> None:
+        """Add the whole bulk frames that have not passed our card."""
+        for one in self._card.sent.queued():
+            if type(frame := one.content) is _Frame and (key := frame.key).kind:
+                unsent.sizes[key.peer, (MESSAGE_TYPES[key.kind], key.group)] += frame.size
+
     def forget(self, peer: NodeId) -> None:
         """Drop what waits on the way to or from a peer whose connection has ended."""
         for wire in (self._card.sent, self._card.received):
@@ -114,9 +121,9 @@ class MeteredLinks:
             key = _Key(peer, _NUMBERS[type(message)], message.group)
             if type(message) is Append:
                 self._follow_term(message)
-        frame = _Frame(key, lane, parts, self._leave)
+        frame = _Frame(key, lane, parts, self._leave, sum(map(len, parts)))
         distance_ns = card.hardware.one_way_ns(card.node, peer)
-        if is_queued := card.send((peer, lane), sum(map(len, parts)), frame, distance_ns):
+        if is_queued := card.send((peer, lane), frame.size, frame, distance_ns):
             self._begin(key, card.clock() + distance_ns)
         return is_queued
 

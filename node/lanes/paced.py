@@ -24,7 +24,7 @@ import msgspec
 from node.config import PeerLane
 from node.fault_rules import FaultRules, Transit
 from node.lanes.codec import Sender, WireError
-from node.lanes.pacer import SILENCE_NS, WAITING_BYTES_MAX, Flow, Pacer, Piece, flow_of
+from node.lanes.pacer import SILENCE_NS, WAITING_BYTES_MAX, Flow, Pacer, Piece, Unsent, flow_of
 from node.raft.messages import MESSAGE_TYPES, Append, Message
 from node.raft.types import FOREVER, NEVER, Buffer, NodeId
 from wal.checksum import crc32c
@@ -37,6 +37,8 @@ _TYPE_NUMBERS: Final = {kind: number for number, kind in MESSAGE_TYPES.items()}
 _PARTS: Final = msgspec.msgpack.Decoder(list[memoryview])
 _OWN_LAG_NS_MAX: Final = 20 * MS
 """Our own lag does not stretch the peer's election timeout, so it may widen the window only a little."""
+_EQUAL_SHARE: Final = 0.85
+"""Links that share a full card differ by less."""
 _FLOWS_MAX: Final = 8_192
 """Of one peer: Appends and snapshots of 2,048 groups, twice."""
 _JOINING_BYTES_MAX: Final = 4 * WAITING_BYTES_MAX
@@ -128,6 +130,16 @@ class PacedLinks:
         """Return the groups whose Appends to a peer are slow, but move."""
         flows = self._out[peer].pacer.crossing(self._rules.true_ns()) if peer in self._out else ()
         return tuple(sorted(group for kind, group in flows if kind is Append))
+
+    def add_unsent(self, unsent: Unsent) -> None:
+        """Add what waits for a window."""
+        now = self._rules.true_ns()
+        most = max((link.pacer.carried(now) for link in self._out.values()), default=0)
+        for peer, link in self._out.items():
+            for flow, size in link.pacer.unsent(now).items():
+                unsent.sizes[peer, flow] += size
+                if link.pacer.carried(now) < _EQUAL_SHARE * most:
+                    unsent.slow_peers.add(peer)
 
     def forget(self, peer: NodeId) -> None:
         """Drop what is under way to and from a peer whose connection has ended."""

@@ -15,16 +15,17 @@ repeat their own messages after a timeout, but not while `is_crossing` says that
 
 from __future__ import annotations
 
-from collections import deque
+import math
+from collections import Counter, deque
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import count
 from typing import Final, Generic, NamedTuple, TypeVar
 
 from node.limits import KIB, MIB, PEER_HIGH_WATER_MARK
 from node.raft.messages import Message
 from node.raft.types import FOREVER, NEVER
-from wal.common.quantities import MS
+from wal.common.quantities import MS, SECOND
 
 QUEUE_NS: Final = 40 * MS
 """By default, a heartbeat may be 75 ms late before a follower campaigns."""
@@ -48,6 +49,16 @@ Flow = tuple[type[Message], int]
 IsCrossing = Callable[[int, Flow], bool]
 """Tells whether a flow to or from a peer is slow, but moves."""
 T = TypeVar("T")
+
+
+@dataclass(slots=True)
+class Unsent:
+    """The bulk frames that wait in this node for its card or its links (`node.uplink`)."""
+
+    sizes: Counter[tuple[int, Flow]] = field(default_factory=Counter)
+    """Bytes by peer and flow."""
+    slow_peers: set[int] = field(default_factory=set)
+    """Their links carry less than another one, so a card that they share is not their limit."""
 
 
 def never_crossing(_peer: int, _flow: Flow) -> bool:
@@ -140,6 +151,7 @@ class Pacer(Generic[T]):
         self._waiting_bytes = self._under_way = self._passed_bytes = 0
         self._moved_at = self._halved_at = self._period_at = NEVER
         self._silence_ns = SILENCE_NS
+        self._carried, self._carried_at = 0.0, NEVER
 
     @property
     def next_ns(self) -> int:
@@ -161,6 +173,18 @@ class Pacer(Generic[T]):
     def crossing(self, now: int) -> list[Flow]:
         """Return the flows that have had to wait, and are crossing."""
         return [flow for flow in {*self._flows, *self._late_at} if self.is_crossing(flow, now)]
+
+    def unsent(self, now: int) -> dict[Flow, int]:
+        """Return the waiting bytes of each flow; none if the link has stopped."""
+        return {
+            flow: sum(frame.size - frame.sent for frame in frames)
+            for flow, frames in self._flows.items()
+            if self.is_crossing(flow, now)
+        }
+
+    def carried(self, now: int) -> float:
+        """Return the bytes that the link has carried lately. They count half after a second."""
+        return self._carried * math.exp2(min(0, self._carried_at - now) / SECOND)
 
     def lets_pass(self, size: int, now: int) -> bool:
         """Tell whether a frame may leave whole and without a receipt, because the link is at most half used."""
@@ -195,9 +219,11 @@ class Pacer(Generic[T]):
         if not self._sent or not self._sent[0].number <= number <= self._sent[-1].number:
             return
         sent = self._sent[0]
+        self._carried, self._carried_at = self.carried(now), now
         while self._sent and self._sent[0].number <= number:
             sent = self._sent.popleft()
             self._under_way -= sent.length
+            self._carried += sent.length
         if sent.length:
             self._window.queue_ns = min(max(QUEUE_NS, 3 * lag_ns), QUEUE_NS_MAX)
             self._window.measure(sent.length, sent.under_way, now - sent.at, now)

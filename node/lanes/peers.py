@@ -40,7 +40,7 @@ from node.lanes.faulty import FaultyLinks
 from node.lanes.lives import Freshness, PeerLives
 from node.lanes.metered import STAMP, MeteredLinks
 from node.lanes.paced import PacedLinks
-from node.lanes.pacer import Flow, IsCrossing
+from node.lanes.pacer import Flow, IsCrossing, Unsent
 from node.lanes.ring import NO_ROUTE
 from node.lanes.tcp import UnknownHostError
 from node.lanes.write_trace import WriteTracer
@@ -171,6 +171,13 @@ class PeerTransport:
         if not self.card.is_used:
             return paced
         return tuple(sorted(self.metered.crossing_appends(peer).union(paced)))
+
+    def unsent(self) -> Unsent:
+        """Return what waits for our card or for a narrow link."""
+        unsent = Unsent()
+        self.paced.add_unsent(unsent)
+        self.metered.add_unsent(unsent)
+        return unsent
 
     def _is_crossing(self, peer: int, flow: Flow) -> bool:
         if self.card.is_used and self.metered.is_crossing(peer, flow):

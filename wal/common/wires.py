@@ -151,8 +151,12 @@ class SharedWire(Generic[T]):
         """Return the messages of a connection that have not passed the card."""
         return [one.content for one in self._queues.get(connection, ())]
 
+    def queued(self) -> list[Transfer[T]]:
+        """Return those of all connections."""
+        return [one for queue in self._queues.values() for one in queue]
+
     def close(self, connection: Hashable, now: int) -> None:
-        """Discard those messages."""
+        """Discard the waiting messages of a connection."""
         if own := {id(content) for content in self.waiting(connection)}:
             self.discard(lambda content: id(content) in own, now)
 

@@ -7,8 +7,8 @@ from itertools import product
 
 from cluster.sim.world.heap import EventHeap
 from node.hardware.machines import Hardware
-from node.lanes.card import NetworkCard
-from node.lanes.pacer import Flow, flow_of
+from node.lanes.card import Delivery, NetworkCard
+from node.lanes.pacer import Flow, Unsent, flow_of
 from node.raft.messages import Bulk, Message
 from wal.common.cached_disk import PAGE_BYTES, CachedDisk, Work
 from wal.common.devices import Disk
@@ -67,7 +67,7 @@ class HeapCards:
     def __init__(self, heap: EventHeap) -> None:
         self._heap, self._hardware = heap, Hardware()
         self._cards: dict[int, NetworkCard] = {}
-        self._under_way: dict[tuple[int, int, Flow], set[Then]] = {}
+        self._under_way: dict[tuple[int, int, Flow], dict[Delivery, int]] = {}
         self._armed: dict[int, int] = {}
 
     def follow(self, hardware: Hardware) -> None:
@@ -84,8 +84,8 @@ class HeapCards:
             self._cards[node].follow(self._hardware)
         return self._cards[node]
 
-    def carry(self, source: int, target: int, lane: str, size: int, then: Then) -> None:
-        """Call `then` when `size` bytes have passed both cards and the distance."""
+    def carry(self, source: int, target: int, lane: str, size: int, then: Then) -> Delivery:
+        """Call `then` when `size` bytes have passed both cards and the distance. Return what waits in the sender's card."""
         if min(source, target) < 0:
             distance_ns = self._hardware.client_one_way_ns(max(source, target))
         else:
@@ -107,6 +107,7 @@ class HeapCards:
             has_room = self.of(source).send((target, lane), size, receive, distance_ns)
             assert has_room, _FLOOD
             self._arm(source)
+        return receive
 
     def carry_message(self, message: Message, size: int, then: Then) -> None:
         """As `carry`, for a whole frame between nodes."""
@@ -116,12 +117,20 @@ class HeapCards:
             return
 
         def arrive() -> None:
-            under_way.remove(arrive)
+            del under_way[waiting]
             then()
 
-        under_way = self._under_way.setdefault((source, target, flow_of(message)), set())
-        under_way.add(arrive)
-        self.carry(source, target, "bulk", size, arrive)
+        under_way = self._under_way.setdefault((source, target, flow_of(message)), {})
+        waiting = self.carry(source, target, "bulk", size, arrive)
+        under_way[waiting] = size
+
+    def unsent(self, node: int) -> Unsent:
+        """Return the whole bulk frames that wait in a node's card."""
+        unsent, queued = Unsent(), {one.content for one in self.of(node).sent.queued()}
+        for (_, target, flow), sizes in self._under_way.items():
+            for waiting in queued.intersection(sizes):
+                unsent.sizes[target, flow] += sizes[waiting]
+        return unsent
 
     def is_crossing(self, node: int, peer: int, flow: Flow) -> bool:
         """Tell whether a flow has a frame under way. Both ends know that, as with `node.lanes.metered`."""

@@ -19,7 +19,7 @@ from cluster.sim.world.devices import HeapCards
 from cluster.sim.world.heap import EventHeap
 from node.lanes.faulty import with_flipped_bit
 from node.lanes.paced import HEADER_BYTES
-from node.lanes.pacer import Flow, Pacer, Piece
+from node.lanes.pacer import Flow, Pacer, Piece, Unsent
 from node.raft.messages import Bulk, Message, SnapshotPart
 from wal.common.devices import Device
 from wal.common.quantities import SECOND
@@ -194,6 +194,10 @@ class Network:
         pacers = filter(None, map(self._pacers.get, wires))
         return any(pacer.is_crossing(flow, self._heap.now) for pacer in pacers)
 
+    def unsent(self, node: int) -> Unsent:
+        """Return what waits in a node's card. Narrow links do not count here."""
+        return self.cards.unsent(node) if self.cards else Unsent()
+
     def disconnect(self, node: int) -> None:
         """Lose the frames that wait for a narrow link to or from a process that has ended."""
         self._pacers = {wire: x for wire, x in self._pacers.items() if node not in wire[:2]}
@@ -211,9 +215,10 @@ class Network:
         return self._narrow[wire].carry(self._heap.now, size, self._rate(wire))
 
     def _pass(self, wire: _Wire, lane: str, size: int, then: Callable[[], None]) -> None:
-        if self.cards is not None:
-            then = partial(self.cards.carry, wire[0], wire[1], lane, size, then)
-        self._heap.at(self._occupy(wire, size), then)
+        if self.cards is None:
+            self._heap.at(self._occupy(wire, size), then)
+        else:
+            self._heap.at(self._occupy(wire, size), self.cards.carry, *wire[:2], lane, size, then)
 
     def _pacer(self, wire: _Wire) -> Pacer[Callable[[], None]]:
         """Pieces and receipts are never lost, as in a connection. Faults strike the joined frame."""

@@ -364,6 +364,7 @@ class SimNode:
             self._open_snapshots(),
             dlog=dlog,
             is_crossing=is_crossing,
+            unsent=partial(self._world.network.unsent, self.node),
         )
         multi = self._build(member, stored_groups(found), ports)
         for number in list(multi.unused):  # the invariants watch all groups from their beginning
