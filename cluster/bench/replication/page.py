@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from cluster.bench.charts import Chart
 from cluster.bench.page import Columns, Section, spread_of, table
+from cluster.bench.replication import full_card
 from cluster.bench.replication.run import BARE, OURS, READS
 from cluster.bench.replication.snapshot import snapshot_sections
 from cluster.bench.report import BenchReport, quotient, spread_percent
@@ -43,6 +44,7 @@ def sections(report: BenchReport) -> list[Section]:
                 )
             )
     found += _hardware(report.section("hardware"))
+    found += full_card.sections(report.section(full_card.SECTION))
     found += snapshot_sections(report.section("snapshot"))
     return found
 

@@ -21,6 +21,7 @@ from typing import Any, Final
 from cluster.bench.clusters import READY_TIMEOUT_S, bench_spec
 from cluster.bench.harness import LEAST_S, Bench, Needs, Results, Row, Say, temporary
 from cluster.bench.peers.speed import EtcdSide, SyncObjSide, require_peers
+from cluster.bench.replication import full_card
 from cluster.bench.replication.contestants import STATE_BYTES, BareSide, Case, OurSide, take_turns
 from cluster.bench.replication.hardware import SETTINGS, hardware_ratios, measure_setting
 from cluster.bench.replication.snapshot import measure_snapshot, snapshot_ratios
@@ -230,11 +231,13 @@ _OTHER_PARTS: Final[Mapping[str, Callable[[ReplicationBench, Say], Row]]] = {
 }
 HARDWARE_ROWS: Final[Mapping[str, Callable[[Path, float, Say], Row]]] = {
     **{name: partial(measure_setting, name) for name in SETTINGS},
+    **full_card.ROWS,
     "disk-snapshot": measure_snapshot,
 }
 """Each takes a directory, and its seconds or 0."""
 _OWN_RATIOS: Final[Mapping[str, Callable[[Mapping[str, Any]], Iterator[Ratio]]]] = {
     "hardware": hardware_ratios,
+    full_card.SECTION: full_card.ratios,
     "snapshot": snapshot_ratios,
 }
 """By the section of a row."""

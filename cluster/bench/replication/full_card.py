@@ -1,0 +1,201 @@
+"""The rows of `bench replication` in which a leader's card is full: elections, catching up, and a slow follower."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
+from itertools import count
+from pathlib import Path
+from typing import Any, Final, Literal, NamedTuple
+
+from cluster.bench.children import ChildError
+from cluster.bench.harness import Row, Say
+from cluster.bench.page import Columns, Section, table
+from cluster.bench.replication.emulated import emulated, run_load
+from cluster.bench.replication.hardware import SHARE_MIN
+from cluster.bench.replication.senders import LEADER, SENDERS
+from cluster.bench.replication.traffic import KEY_BYTES, Load, operations_per_s
+from cluster.bench.report import Ratio, judge, limit, quotient, rounded
+from cluster.local import LocalCluster
+from cluster.view.limits import capacity
+from node.hardware.notation import read_hardware
+from node.limits import KIB, MIB
+
+SECTION: Final = "full_card"
+CARD: Final = "2MB/s"
+PUTS: Final = Load(16 * KIB, 16)
+FREE_SHARE_MIN: Final = 0.8
+CATCH_UP_CLIENTS_MIN: Final = 0.5
+_FILLERS: Final = {
+    "puts of 16 KiB": (CARD, Load(16 * KIB, 32)),
+    "gets of 64 KiB": (CARD, Load(64 * KIB, 16, reads=True, keys=4)),
+    "incoming puts": (f"in:{CARD}", Load(64 * KIB, 16)),
+    "puts of 1 MiB": (CARD, Load(MIB, 2)),
+}
+_MISSED_PUTS: Final = 400
+_LOOK_S: Final = 0.05
+_CATCH_UP_S_MAX: Final = 120
+
+
+class _Moment(NamedTuple):
+    at_s: float
+    acked: int
+
+
+def _elections(directory: Path, seconds: float, say: Say) -> Row:
+    """Fill the card of seven nodes' leader in each way, for an equal part of the time."""
+    nodes, seconds, elections = 7, seconds or 12, 0
+    with emulated(directory, nodes, nic=CARD) as cluster:
+        for name, (card, load) in _FILLERS.items():
+            cluster.tune(nic=card)
+            run = run_load(cluster, "native", load, seconds / len(_FILLERS), warm_s=0)
+            mb_per_s = operations_per_s(run.samples) * load.value_bytes / 1e6
+            say(f"full-card, {name}: {mb_per_s:.3g} MB/s, {run.elections} elections")
+            elections += run.elections
+    return _row("full-card", nodes, seconds, elections)
+
+
+def _slow_follower(directory: Path, seconds: float, say: Say) -> Row:
+    """One of two followers has a tenth of the card."""
+    nodes, seconds = 3, seconds or 10
+    with emulated(directory, nodes, nic=f"{CARD};n3=200kB/s") as cluster:
+        run = run_load(cluster, "native", PUTS, seconds)
+    share = operations_per_s(run.samples) * (nodes - 1) / _copies_per_s()
+    say(f"slow-follower: the clients have {share:.2f} of the limit with equal followers")
+    row = _row("slow-follower", nodes, seconds, run.elections)
+    return row | {"clients": rounded(share), "note": run.host_problem or None}
+
+
+def _catch_up(
+    way: Literal["log", "snapshot", "new"], directory: Path, _seconds: float, say: Say
+) -> Row:
+    """The last node misses some puts, and then gets them while the load goes on."""
+    node = 4 if way == "new" else 3
+    with ThreadPoolExecutor(1) as pool, emulated(directory, 3, nic=CARD) as cluster:
+        if way == "snapshot":
+            cluster.tune(kept_bytes=64 * KIB)
+        if way != "new":
+            cluster.node.kill(f"n{node}")
+        term = _leader_state(cluster).term
+        with _writing(cluster) as acked:
+            cluster.wait_for(lambda _: acked() >= _MISSED_PUTS, _CATCH_UP_S_MAX)
+            if way == "snapshot" and _leader_state(cluster).start < PUTS.callers:
+                raise ChildError("the leader has kept its log, so no node needs a snapshot")
+            start: Callable[[], object] = partial(cluster.node.start, f"n{node}")
+            started = pool.submit(cluster.add_nodes if way == "new" else start)
+            first, last, left = _watch(cluster, node, acked, started)
+            started.result()
+        elections = _leader_state(cluster).term - term
+    seconds, copies = last.at_s - first.at_s, (last.acked - first.acked) * (node - 1)
+    possible = seconds * _copies_per_s()
+    of_free, clients = quotient(first.acked - left, possible - copies), copies / possible
+    say(f"catch-up-{way}: {seconds:.1f} s, while the clients had {clients:.2f} of their limit")
+    row = _row(f"catch-up-{way}", node, seconds, elections)
+    return row | {"of_free": rounded(of_free), "clients": rounded(clients)}
+
+
+@contextlib.contextmanager
+def _writing(cluster: LocalCluster) -> Iterator[Callable[[], int]]:
+    """Write new keys, so that a snapshot is as large as the log. Give a function that counts the answers."""
+    answers: list[object] = []
+    ending, numbers = threading.Event(), count()
+
+    def put() -> None:
+        send(b"%0*d" % (KEY_BYTES, next(numbers)), done)
+
+    def done(error: object) -> None:
+        answers.append(error)
+        if error is None and not ending.is_set():
+            put()
+
+    def acked() -> int:
+        for error in filter(None, answers):
+            raise ChildError(f"a put failed: {error}")
+        return len(answers)
+
+    with SENDERS["native"](cluster, PUTS) as send:
+        try:
+            for _ in range(PUTS.callers):
+                put()
+            yield acked
+        finally:
+            ending.set()
+
+
+def _watch(
+    cluster: LocalCluster, node: int, acked: Callable[[], int], started: Future[Any]
+) -> tuple[_Moment, _Moment, int]:
+    """Return the last look before a node knew its leader, the first after it had caught up, and its lag then."""
+    first = _Moment(began_s := time.monotonic(), acked())
+    has_begun = False
+    with LocalCluster(cluster.run_dir) as own:
+        while time.monotonic() < began_s + _CATCH_UP_S_MAX:
+            if started.done():
+                started.result()
+            now = _Moment(time.monotonic(), acked())
+            states = {x.node: x.group(0) for x in own.frame().nodes}
+            its, leader = states.get(node), states[LEADER]
+            has_begun = has_begun or bool(its and its.leader)
+            if not has_begun:
+                first = now
+            elif its and leader and (lag := leader.commit - its.durable) <= PUTS.callers:
+                return first, _Moment(time.monotonic(), acked()), max(0, lag)
+            time.sleep(_LOOK_S)
+    raise ChildError(f"n{node} has not caught up within {_CATCH_UP_S_MAX} s")
+
+
+def _leader_state(cluster: LocalCluster) -> Any:
+    return (
+        cluster.wait_for(lambda x: bool(x.node(LEADER).group(0)), _CATCH_UP_S_MAX)
+        .node(LEADER)
+        .group(0)
+    )
+
+
+def _copies_per_s() -> float:
+    return capacity(read_hardware(nic=CARD), LEADER, "sent") / (KEY_BYTES + PUTS.value_bytes)
+
+
+def _row(case: str, nodes: int, seconds: float, elections: int) -> Row:
+    return {
+        "section": SECTION, "case": case, "nodes": nodes, "seconds": rounded(seconds),
+        "elections": elections, "clients": None, "of_free": None, "note": None,
+    }  # fmt: skip
+
+
+ROWS: Final[Mapping[str, Callable[[Path, float, Say], Row]]] = {
+    "full-card": _elections,
+    "catch-up-log": partial(_catch_up, "log"),
+    "catch-up-snapshot": partial(_catch_up, "snapshot"),
+    "catch-up-new": partial(_catch_up, "new"),
+    "slow-follower": _slow_follower,
+}
+
+
+def ratios(row: Mapping[str, Any]) -> Iterator[Ratio]:
+    """Yield the goals of a row."""
+    name, is_late = row["case"].replace("-", "_"), bool(row["note"])
+    yield limit(f"{name}_elections", row["elections"], 0, disturbed=is_late)
+    if row["of_free"] is not None:
+        yield judge(f"{name}_of_free", row["of_free"], FREE_SHARE_MIN)
+        yield judge(f"{name}_clients", row["clients"], CATCH_UP_CLIENTS_MIN)
+    elif row["clients"] is not None:
+        yield judge(f"{name}_clients", row["clients"], SHARE_MIN, disturbed=is_late)
+
+
+def sections(rows: Sequence[Mapping[str, Any]]) -> list[Section]:
+    """Return their table."""
+    columns: Columns = {
+        "CASE": "case", "NODES": "nodes", "SECONDS": "seconds", "ELECTIONS": "elections",
+        "CLIENTS": "clients", "OF FREE": "of_free",
+    }  # fmt: skip
+    text = (
+        "CLIENTS is their share of C / (n - 1). OF FREE is the missed bytes that a node has made up, as a share of"
+        " the capacity that the copies of new writes left free."
+    )
+    notes = (f"{x['case']}: the host did not keep up: {x['note']}." for x in rows if x["note"])
+    return table(f"Behind a full emulated card of {CARD}", rows, columns, text, *notes)
