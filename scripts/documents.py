@@ -26,6 +26,8 @@ class Panel(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     values: str
     axis: str = ""
     top: str = "0"
+    dashed: tuple[str, ...] = ()
+    to_scale: bool = False
 
 
 class Document(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -40,6 +42,7 @@ class Document(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     range: dict[str, tuple[float, float]]
     holds: str = "True"
     claims: tuple[str, ...] = ()
+    continues: bool = False
 
 
 class Overview(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -91,18 +94,21 @@ def files(stored: Mapping[str, Measurement], command: str) -> dict[str, str]:
     parts.append(f"Measured on {'; '.join(machines)}.")
     pictures, found = {}, claims.findings(claims.table().claim, stored, {})
     by_name = {finding.claim.name: finding for finding in found}
-    for number, document in enumerate(documents, 1):
-        names, picture = values(document, stored), f"pictures/document-{number}.svg"
+    number = 0
+    for document in documents:
+        number += not document.continues
+        names = values(document, stored)
+        picture = f"pictures/document-{document.run if document.continues else number}.svg"
         pictures[f"docs/{picture}"] = side_by_side(
             [_chart(x, *names[x.title]) for x in document.panel]
         )
         run = stored[document.run]
         parts += [
-            f"## {number}. {document.title}",
+            f"### {document.title}" if document.continues else f"## {number}. {document.title}",
             document.claim,
             f"![{'. '.join(panel.title for panel in document.panel)}](../{picture})",
             f"    {run.command}    # not tested: it takes about {max(1, round(run.seconds / 60))} min",
-            textwrap.fill(claims.filled(document.result, names), 120, break_on_hyphens=False),
+            *map(_wrapped, claims.filled(document.result, names).split("\n\n")),
         ]
         parts += (_paragraph(by_name[name]) for name in document.claims)
     parts += [
@@ -115,13 +121,24 @@ def files(stored: Mapping[str, Measurement], command: str) -> dict[str, str]:
 
 
 def _paragraph(finding: claims.ClaimFinding) -> str:
-    text = f"*{finding.claim.sentence}* **{finding.outcome.capitalize()}.** {finding.figure}"
+    text = f"*{finding.claim.sentence}* **{finding.outcome_text.capitalize()}.** {finding.figure}"
+    return _wrapped(f"{text} {claims.BY_MODEL}" if finding.claim.by_model else text)
+
+
+def _wrapped(text: str) -> str:
     return textwrap.fill(text, 120, break_on_hyphens=False)
 
 
 def _chart(panel: Panel, shown: Any, top: float) -> Chart | Bars:
     return (
-        Chart(panel.title, shown, panel.axis, linear=True)
+        Chart(
+            panel.title,
+            shown,
+            panel.axis,
+            linear=True,
+            dashed=panel.dashed,
+            to_scale=panel.to_scale,
+        )
         if panel.axis
         else Bars(panel.title, shown, top)
     )

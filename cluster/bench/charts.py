@@ -14,6 +14,7 @@ _LEFT, _RIGHT, _HEIGHT = 58, 345, 150
 VIEW_BOX: Final = f"0 -10 {_RIGHT + 5} {_HEIGHT + 36}"
 _BAR_WIDTH, _BAR_STEP = 270, 36
 _COLOURS: Final = ("#2b7bd6", "#e07b1f", "#1f9e89", "#a050c8", "#8a9097", "#d0455a")
+_DASHED: Final = "stroke-dasharray: 5 4"
 
 Curve = Mapping[int, float]
 """Values by their place on the horizontal axis."""
@@ -31,10 +32,14 @@ class Chart:
     """Texts for the horizontal axis, in place of its numbers."""
     spreads: Mapping[int, tuple[float, float]] = field(default_factory=dict)
     """The lowest and highest measurement at each place, in a linear chart with one curve."""
+    dashed: Sequence[str] = field(default=(), kw_only=True)
+    """The curves that are calculated, and not measured. They have no dots."""
+    to_scale: bool = field(default=False, kw_only=True)
+    """Whether the places are drawn by their numbers, and not at equal distances."""
 
     @property
     def places(self) -> list[int]:
-        """The numbers on the horizontal axis. They are drawn at equal distances."""
+        """The numbers on the horizontal axis."""
         return sorted({place for curve in (*self.curves.values(), self.labels) for place in curve})
 
     @property
@@ -101,6 +106,8 @@ def draw_curves(chart: Chart) -> Iterator[Element]:
     """Yield the axes and the curves, without a legend. They fill `VIEW_BOX`."""
     step = (_RIGHT - _LEFT) / len(chart.places)
     x = {place: round(_LEFT + (n + 0.5) * step) for n, place in enumerate(chart.places)}
+    if chart.to_scale:
+        x = {place: round(_LEFT + 0.95 * (_RIGHT - _LEFT) * place / max(x)) for place in x}
 
     def y(value: float) -> float:
         return round(_HEIGHT * (1 - chart.share(value)), 1)
@@ -116,6 +123,9 @@ def draw_curves(chart: Chart) -> Iterator[Element]:
     for name, colour in chart.colours.items():
         curve = sorted(chart.curves[name].items())
         points = " ".join(f"{x[place]},{y(value)}" for place, value in curve)
+        if name in chart.dashed:
+            yield element("polyline", stroke=colour, points=points, style=_DASHED)
+            continue
         yield element("polyline", stroke=colour, points=points)
         for place, (low, high) in chart.spreads.items() if curve else ():
             whisker = f"M{x[place] - 5} {y(low)}h10m-5 0V{y(high)}m-5 0h10"

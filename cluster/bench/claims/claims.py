@@ -27,6 +27,7 @@ SHIPPED: Final = Path(__file__).with_suffix(".json")
 """The results that come with raftdeck."""
 EDITION: Final = 3
 """The edition of the benches' output. It rises when a rule needs a run or a field that the last release lacked."""
+BY_MODEL: Final = "This follows from the model of the hardware alone, so it is no finding."
 
 
 class ClaimVerdict(StrEnum):
@@ -55,6 +56,7 @@ class Run(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     optional: str = ""
     peers: str = ""
     since: int = 1
+    emulated: bool = False
 
 
 class Claim(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -72,6 +74,12 @@ class Claim(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     beyond: str = "The figure lies between the two rules, so this run decides nothing."
     why: str = ""
     undecided: Undecided = Undecided.INCONCLUSIVE
+    by_model: bool = False
+
+    @property
+    def is_emulated(self) -> bool:
+        """Whether its run has emulated machines."""
+        return bool(self.run) and table().run[self.run].emulated
 
 
 class Table(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -129,6 +137,14 @@ class ClaimFinding(msgspec.Struct, frozen=True):
     def outcome(self) -> str:
         """The verdict, or why there is none."""
         return self.undecided or self.verdict
+
+    @property
+    def outcome_text(self) -> str:
+        """The outcome for people. A verdict says if it rests on emulation."""
+        is_decided = self.verdict in (ClaimVerdict.REPRODUCED, ClaimVerdict.REFUTED)
+        if is_decided and self.claim.is_emulated:
+            return f"{self.outcome} on emulated hardware"
+        return self.outcome
 
 
 @functools.cache
@@ -189,11 +205,12 @@ def judge(claim: Claim, measurement: Measurement | None, failure: str = "") -> C
     elif claim.run and measurement and measurement.is_quick:
         undecided = Undecided.INCONCLUSIVE
         beyond = f"A quick run gives no verdict. In a full run, this figure would mean: {verdict}."
-    elif claim.run and measurement and measurement.lacks_disk:
+    elif claim.run and measurement and measurement.lacks_disk and not claim.is_emulated:
         undecided = Undecided.HARDWARE
         beyond = "The run's files were in memory, where a sync costs nothing. Give --data a directory on a disk."
     else:
-        return ClaimFinding(claim, verdict, text, claim.why, measurement)
+        why = f"{BY_MODEL} {claim.why}".strip() if claim.by_model else claim.why
+        return ClaimFinding(claim, verdict, text, why, measurement)
     reason = f"{beyond} {claim.why}".strip()
     return ClaimFinding(claim, ClaimVerdict.OUT_OF_REACH, text, reason, measurement, undecided)
 

@@ -37,13 +37,15 @@ judges each of their claims, tables and graphs. `raftdeck claims` writes it, so 
 |---|---|
 | reproduced | The figure meets the row's rule for "reproduced". |
 | refuted | The figure meets the row's rule for "refuted". |
+| … on emulated hardware | Each node had an [emulated disk and network card](hardware.md). Such a verdict is about proportions; absolute figures need the real machines. If it follows from the model alone, the row says that it is no finding: the run then shows only that real code comes close to the formula. |
 | needs other hardware | No verdict: the claim depends on hosts, disks or a network that this machine lacks. |
 | not built | No verdict: raftdeck has no system or bench that could test the claim. |
 | inconclusive | No verdict: the figure lies between the two rules, the comparison is not like with like, or the results are older than the rule. |
 | no testable claim | No verdict: it is a description, an opinion or a plan. |
-| not measured | A command failed, or a peer is not installed. The exit code is then 3. |
+| not measured | A command failed, a peer is not installed, or the host was too slow for the emulated machines. The exit code is then 3. |
 
 In JSON, the four kinds without a verdict have `"verdict": "out of reach here"`, and their kind in `undecided`.
+`emulated` and `by_model` mark the rows on emulated hardware.
 
 Nobody types a figure or a verdict. A rule in `cluster/bench/claims/documents/` computes both from the JSON output of a
 command. A row without a command calculates with the numbers of its document. The rules for speed leave a gap between
@@ -94,7 +96,8 @@ def as_section(run: str, report: BenchReport, needs: str) -> Section:
     ]
     judged = [one for one in found if one.verdict is not ClaimVerdict.NOT_MEASURED]
     texts = [
-        f"{x.outcome.upper()}: {x.claim.sentence} {x.figure} {x.reason}".strip() for x in judged
+        f"{x.outcome_text.upper()}: {x.claim.sentence} {x.figure} {x.reason}".strip()
+        for x in judged
     ]
     if len(judged) < len(found):
         texts.append(f"This run cannot judge {len(found) - len(judged)} further claims. {needs}")
@@ -117,6 +120,14 @@ def paper_sections(report: BenchReport) -> list[Section]:
     return [*sections(report), as_section("smr-vs-wal", judged, needs)]
 
 
+def emulated_paper_sections(report: BenchReport) -> list[Section]:
+    """Return the tables of `bench smr-vs-wal --emulated`, and its verdicts."""
+    from cluster.bench.paper.emulated import sections
+
+    needs = "They need figures for 3, 5, 7, 9 and 11 nodes."
+    return [*sections(report), as_section("smr-vs-wal-emulated", report, needs)]
+
+
 def as_text(found: Sequence[ClaimFinding], width: int) -> str:
     """Return the findings for a terminal."""
     if not found:
@@ -127,7 +138,8 @@ def as_text(found: Sequence[ClaimFinding], width: int) -> str:
         for finding in own:
             claim, measurement = finding.claim, finding.measurement
             texts = (f"{claim.place}: {claim.sentence}", _figure(finding), finding.reason)
-            heads = (f"  {finding.outcome:<22}", indent, indent)
+            where = finding.outcome_text.removeprefix(finding.outcome).strip()
+            heads = (f"  {finding.outcome:<22}", f"  {where:<22}", indent)
             for head, text in zip(heads, texts, strict=True):
                 lines += textwrap.wrap(text, width, initial_indent=head, subsequent_indent=indent)
             lines += [f"{indent}$ {measurement.command}", ""] if measurement else [""]
@@ -176,6 +188,7 @@ def as_document(found: Sequence[ClaimFinding]) -> dict[str, Any]:
         {name: getattr(x.claim, name) for name in ("name", "source", "place", "sentence")}
         | {"verdict": x.verdict.value, "figure": x.figure, "reason": x.reason}
         | {"undecided": x.undecided and x.undecided.value, "rule": _rules(x.claim)}
+        | {"emulated": x.claim.is_emulated, "by_model": x.claim.by_model}
         | {name: msgspec.to_builtins(getattr(x.measurement, name, None)) for name in facts}
         for x in found
     ]
@@ -189,7 +202,7 @@ def _row(finding: ClaimFinding) -> str:
         proof.append(f"`{run.command}` ([{run.date}, {commit_text(run)}](#the-runs))")
     return _line(
         f"**{claim.place}**<br>{claim.sentence}",
-        f"**{finding.outcome}**",
+        f"**{finding.outcome_text}**",
         "<br>".join(filter(None, (_figure(finding), finding.reason))),
         "<br>".join(proof),
     )

@@ -15,7 +15,7 @@ LOGS: Final = "logs"
 PER_ENTRY: Final = "per_entry"
 GROUPED: Final = "grouped"
 FEWEST: Final = "fewest_logs"
-"""The fewest logs, measured again by turns with the most. The growth is judged by these two."""
+"""The fewest logs, measured again by turns with the most. These two give the growth."""
 SYSTEMS: Final = {
     LOGS: "independent logs",
     PER_ENTRY: "SMR, sync per entry",
@@ -88,7 +88,7 @@ def sections(report: BenchReport) -> list[Section]:
         table for kind in zip(*(_tables(*each) for each in sets), strict=True) for table in kind
     ]
     if again := [row for row in rows if FEWEST in row]:
-        text = "The rows above were measured minutes apart. The verdicts on growth use this comparison."
+        text = "The rows above were measured minutes apart. With --emulated, each log has a disk of its own."
         cells = [(size_text(x["value_bytes"]), _speed(x, FEWEST), _speed(x, LOGS)) for x in again]
         columns = ("ENTRY", f"SUM OF {rows[0]['nodes']}", f"SUM OF {rows[-1]['nodes']}")
         found.append(

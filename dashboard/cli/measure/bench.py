@@ -165,28 +165,37 @@ def counts_command(**options: Any) -> int:
     "smr-vs-wal",
     "Measure the tables of the throughput paper.",
     "--quick --dash",
-    "--html paper.html",
+    "--emulated --html paper.html",
 )
-@flag("--quick", "3 and 5 nodes, 3 rounds: under 2 minutes.")
+@flag("--quick", "3 and 5 nodes, fewer rounds: under 2 minutes.")
+@flag("--emulated", "Give each node an emulated disk and network card: 4 minutes.")
 @flag("--dash", "Draw the curves while they are measured.")
 @flag("--programs", "Only run the paper's two programs: a second.")
 @numbers_option(
     "--nodes", NODES_MAX, "Cluster sizes; verdicts need 3 and 11, and a full run. [3,5,7,9,11]"
 )
-@rounds_option()
-@amount_option("--seconds", 0.1, 30, "Length of a turn. [1; --quick: 0.4]")
+@rounds_option("5; --quick or --emulated: 3; both: 1")
+@amount_option("--seconds", 0.1, 30, "Length of a turn. [1; --quick: 0.4; --emulated: 2]")
 @html_report_options
-def paper_command(*, dash: bool, programs: bool, **options: Any) -> int:
+def paper_command(*, dash: bool, programs: bool, emulated: bool, **options: Any) -> int:
     """Measure what the throughput paper claims (docs/reference/sources.md).
 
     It says that write-ahead logs (WAL) scale better than state machine replication (SMR). This measures
     independent logs, replication with a sync per entry, and replication with group commit. It prints the
-    paper's nine tables beside the results, and a verdict on each sentence of its conclusion. It takes
-    about 8 minutes, and needs 30 GB of free disk space.
+    paper's nine tables beside the results. It takes about 8 minutes, and needs 30 GB of free disk space.
+
+    All nodes share one disk, so the verdicts on growth need --emulated. That measures full disks, full
+    network cards, and the hardware that gives the paper's curves.
     """
-    from cluster.bench.claims.page import paper_sections
+    from cluster.bench.claims.page import emulated_paper_sections, paper_sections
+    from cluster.bench.paper.emulated import EmulatedPaperBench
     from cluster.bench.paper.run import PaperBench
 
+    if emulated:
+        if dash or programs:
+            raise UsageError("--emulated has no --dash or --programs; for charts, add --html FILE")
+        short = {"nodes": (3, 5), "rounds": 1}
+        return execute(EmulatedPaperBench, emulated_paper_sections, options, quick=short)
     if programs:
         return execute(partial(PaperBench, nodes=()), paper_sections, options | {"nodes": None})
     run = None
@@ -363,14 +372,15 @@ def client_command(**options: Any) -> int:
     return execute(ClientBench, sections, options, quick={"rounds": 1})
 
 
-@_bench("dlog", "Measure the distributed log.", "--quick", "--only failover")
+@_bench("dlog", "Measure the distributed log.", "--quick", "--only failover", "--emulated")
 @flag("--quick", "Two short rounds: one minute.")
 @parts_option("speed", "failover", "leader", "quorums", "split")
-@rounds_option()
-@seconds_option("2; --quick: 0.5")
+@flag("--emulated", "Instead, measure copysets and growth on emulated machines: 6 minutes.")
+@rounds_option("5; --quick: 2; --emulated: 3")
+@seconds_option("2; --quick: 0.5; --emulated: 8")
 @on_option("the nodes")
 @html_report_options
-def dlog_command(**options: Any) -> int:
+def dlog_command(*, emulated: bool, **options: Any) -> int:
     """Measure the distributed log. It takes about two minutes.
 
     \b
@@ -380,8 +390,14 @@ def dlog_command(**options: Any) -> int:
     quorums   what works with each (N, W, R) after a node has died
     split     a partition splits and merges while a producer writes
     """  # noqa: D301 - click needs the character
+    from cluster.bench.dlog import emulated as machines
     from cluster.bench.dlog.run import DlogBench, sections
 
+    if emulated:
+        if options["parts"] or options["on"]:
+            raise UsageError("--emulated has no parts, and runs here; leave out --only and --on")
+        short = {"nodes": (5,), "rounds": 2, "seconds": 4.0}
+        return execute(machines.EmulatedDlogBench, machines.sections, options, quick=short)
     if options["on"] and not options["parts"]:
         options["parts"] = ("speed", "leader", "quorums", "split")
     return execute(DlogBench, sections, options, quick={"rounds": 2, "seconds": 0.5, "least_s": 0})
