@@ -21,7 +21,7 @@ Prepare = Literal["recycle", "zero_fill", "fallocate", "append"]
 """How the blocks ahead of the head are prepared.
 
 recycle: released segments are renamed and overwritten, and new ones are filled with zeros ahead of the
-head (for large writes: reserved). zero_fill: always zeros, and no reuse. fallocate: blocks are reserved as unwritten extents, in the same
+head (for large writes or on a slow disk: reserved). zero_fill: always zeros, and no reuse. fallocate: blocks are reserved as unwritten extents, in the same
 steps. append: no preparation.
 """
 

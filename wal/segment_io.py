@@ -7,6 +7,7 @@ them; for all others `wal.policy.with_fallbacks` has replaced such policies.
 from __future__ import annotations
 
 import errno
+from collections.abc import Callable
 from contextlib import closing
 from typing import Final
 
@@ -27,6 +28,7 @@ from wal.operations import (
     ZeroFill,
 )
 from wal.policy import SyncPolicy
+from wal.zero_cost import ZeroCost
 
 _PLAIN: Final = FileMode()
 
@@ -38,6 +40,7 @@ class SegmentIO:
     """
 
     __slots__ = (
+        "_clock",
         "_directory",
         "_file",
         "_fs",
@@ -46,10 +49,22 @@ class SegmentIO:
         "_name",
         "_needs_zeros",
         "_tunable",
+        "_zeros",
     )
 
-    def __init__(self, fs: Filesystem, directory: str, policy: SyncPolicy | None = None) -> None:
-        """Work in `directory`, which exists, with the given `policy` (see `wal.policy.with_fallbacks`)."""
+    def __init__(
+        self,
+        fs: Filesystem,
+        directory: str,
+        policy: SyncPolicy | None = None,
+        *,
+        clock: Callable[[], int] = lambda: 0,
+    ) -> None:
+        """Work in `directory`, which exists, with the given `policy` (see `wal.policy.with_fallbacks`).
+
+        With a `clock` in ns, it stops writing zeros to a disk that is too slow for them (`wal.zero_cost`).
+        """
+        self._clock, self._zeros = clock, ZeroCost()
         self._fs = fs
         self._directory = directory
         self._file: File | None = None
@@ -74,6 +89,8 @@ class SegmentIO:
                 file = self._open(operation.name)
             if type(operation) is Write:
                 file.pwritev(operation.buffers, operation.offset)
+            elif self._zeros.timed_bytes:
+                self._timed_sync(file)
             elif self._full_sync:
                 file.sync()
             else:
@@ -91,10 +108,7 @@ class SegmentIO:
             case Rename(source, target):
                 self._rename(source, target)
             case Unlink(name):
-                if name == self._name:
-                    self.close()  # the disk keeps the space of a removed file while it is open
-                if self._fs.exists(self._path(name)):
-                    self._fs.unlink(self._path(name))
+                self._unlink(name)
             case SyncDir():
                 self._fs.sync_dir(self._directory)
             case DropCache() | StartWriteback():
@@ -134,9 +148,15 @@ class SegmentIO:
 
         return BlockFile(file, read)
 
+    def _timed_sync(self, file: File) -> None:
+        began = self._clock()
+        (file.sync if self._full_sync else file.datasync)()
+        self._zeros.synced(self._clock() - began)
+
     def _zero_fill(self, file: File, offset: int, length: int) -> None:
-        """See `wal.faults.filesystem.FaultFilesystem.has_slow_zeros`. Other file systems need not have that."""
-        if self._needs_zeros or not getattr(self._fs, "has_slow_zeros", False):
+        """An emulated disk says in advance that zeros are slow, so that a cluster on it starts at once."""
+        is_slow = getattr(self._fs, "has_slow_zeros", False)
+        if self._needs_zeros or (not is_slow and (self._mode.direct or self._zeros.admit(length))):
             file.zero_fill(offset, length)
         else:
             _reserve_zeros(file, offset, offset + length)
@@ -160,6 +180,12 @@ class SegmentIO:
             self._file, self._name = file, name
         else:
             file.close()
+
+    def _unlink(self, name: str) -> None:
+        if name == self._name:
+            self.close()  # the disk keeps the space of a removed file while it is open
+        if self._fs.exists(self._path(name)):
+            self._fs.unlink(self._path(name))
 
     def _rename(self, source: str, target: str) -> None:
         if self._fs.exists(self._path(source)):

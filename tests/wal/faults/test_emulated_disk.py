@@ -141,3 +141,23 @@ def test_a_recovery_reports_its_beginning_before_it_pays_for_a_read(tmp_path):
     rig, times = Rig(), []
     recover(rig.fs, str(tmp_path), on_progress=lambda *_: times.append(rig.now))
     assert times[:1] == [0] != [rig.now]
+
+
+@pytest.mark.parametrize(
+    ("disk", "steps_with_zeros"),
+    [(Disk(4_000_000), 2), (Disk(100_000_000, 0, 500 * MS), 4)],
+)
+def test_a_log_finds_out_that_zeros_are_slow_and_not_only_syncs(
+    disk, steps_with_zeros, tmp_path, monkeypatch
+):
+    monkeypatch.setattr(FaultFilesystem, "has_slow_zeros", False)  # as on a real disk
+    rig, step = Rig(), 256 * PAGE
+    rig.board.emulate(disk)
+    with closing(SegmentIO(rig.fs, str(tmp_path), SyncPolicy(), clock=lambda: rig.now)) as io:
+        io.perform(Create("f"))
+        for n in range(4):
+            for operation in ZeroFill("f", n * step, step), *[write(n * 256, 1), Sync("f")] * 2:
+                io.perform(operation)
+    assert rig.disk.use().bytes // step == steps_with_zeros
+    with closing(rig.fs.open_read(f"{tmp_path}/f")) as file:
+        assert file.pread(5 * step, 0) == b"x".ljust(step, b"\0") * 4

@@ -1,0 +1,45 @@
+"""Finds out whether a disk is too slow for the zeros that prepare a segment. Pure; in ns.
+
+Zeros make small syncs faster, but the first sync after them must write them all. On a disk of 10 MB/s, a step of 4 MiB
+stops the log for 400 ms, which is longer than an election timeout. Their cost is what that sync takes beyond the next one.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+SLOW_NS: Final = 200_000_000
+SLOW_NS_PER_BYTE: Final = 50
+"""A step is slow above both limits. The second is 20 MB/s."""
+SLOW_STEPS: Final = 2
+"""So many in a row, because any disk stalls now and then."""
+PAUSE_BYTES: Final = 256 << 20
+"""So much is only reserved. Then one step has zeros again, because the disk may only have been busy."""
+
+
+class ZeroCost:
+    """For one log."""
+
+    def __init__(self) -> None:
+        self.timed_bytes = 0
+        """The zeros whose cost is not known yet. While there are any, the caller reports each sync."""
+        self._with_zeros_ns: int | None = None
+        self._slow_steps = self._pause_bytes = 0
+
+    def admit(self, size: int) -> bool:
+        """Tell whether to write the next `size` zeros, instead of reserving their blocks."""
+        if self._pause_bytes > 0:
+            self._pause_bytes -= size
+            return False
+        self.timed_bytes, self._with_zeros_ns = size, None
+        return True
+
+    def synced(self, took_ns: int) -> None:
+        """Note a sync."""
+        if self._with_zeros_ns is None:
+            self._with_zeros_ns = took_ns
+            return
+        is_slow = self._with_zeros_ns - took_ns > max(SLOW_NS, SLOW_NS_PER_BYTE * self.timed_bytes)
+        self._slow_steps, self.timed_bytes = self._slow_steps + 1 if is_slow else 0, 0
+        if self._slow_steps >= SLOW_STEPS:
+            self._pause_bytes = PAUSE_BYTES
