@@ -18,7 +18,7 @@ Writing is a list of `wal.operations`. In a process, a thread performs them one 
 the event heap does.
 
 A snapshot must not delay the log, which lies on the same disk. Without care, a gigabyte gathers in the page
-cache, and then every fsync of the log waits behind it. So the file is synced after each `SYNC_BYTES`, and
+cache, and then every fsync of the log waits behind it. So the file is synced in pieces (`node.storage.pace`), and
 after each sync the thread rests for as long as that took. A snapshot therefore takes at most half of the
 disk's time, and less of a busy disk.
 """
@@ -43,6 +43,7 @@ from node.kv.commands import pack_membership, unpack_membership
 from node.limits import SNAPSHOT_CHUNK_BYTES_MAX
 from node.ports import Loaded, SnapshotDone, SnapshotError
 from node.raft.types import GroupId, Index, LogStart, Membership, Term
+from node.storage.pace import PIECE_BYTES_MAX, SnapshotPace
 from node.storage.reserve import SnapshotReserve
 from wal import Filesystem, LogIdentity, OtherFormatError, SegmentIO
 from wal.checksum import crc32c
@@ -61,8 +62,8 @@ _TRAILER: Final = Struct("<IIQ")
 _CRC: Final = Struct("<I")
 _END: Final = 0xFFFF_FFFF
 _NAME: Final = re.compile(r"(\d{6,})-(\d{16,})\.snap")
-SYNC_BYTES: Final = 4 << 20
-"""A snapshot is synced after so many bytes, so that the log never waits long behind it."""
+SYNC_BYTES: Final = PIECE_BYTES_MAX
+"""A snapshot is synced after so many bytes at the latest. `OperationThread` adds syncs between these."""
 
 Done = Callable[[Exception | None], None]
 
@@ -80,9 +81,10 @@ class OperationRunner(Protocol):
 class OperationThread:
     """An `OperationRunner` on its own thread, which rests after each sync. The module text explains it."""
 
-    def __init__(self, io: SegmentIO) -> None:
-        """Start the thread."""
-        self._io = io
+    def __init__(self, io: SegmentIO, *, logged: Callable[[], int] = lambda: 0) -> None:
+        """Start the thread. `logged` counts the bytes that the logs on the same disk have written."""
+        self._io, self._logged = io, logged
+        self._pace, self._unsynced = SnapshotPace(0), 0
         self._queue: queue.SimpleQueue[tuple[Sequence[Operation], Done | None] | None] = (
             queue.SimpleQueue()
         )
@@ -110,14 +112,41 @@ class OperationThread:
             failure: Exception | None = None
             try:
                 for operation in operations:
-                    began = time.monotonic()
-                    self._io.perform(operation)
-                    if type(operation) is Sync:
-                        self._closing.wait(time.monotonic() - began)
+                    if type(operation) is Write:
+                        self._write(operation)
+                    elif type(operation) is Sync:
+                        self._sync(operation)
+                    else:
+                        self._io.perform(operation)
             except Exception as error:  # also for a bug: the caller that waits must get the error
                 failure = error
             if done is not None:
                 done(failure)
+
+    def _write(self, write: Write) -> None:
+        """Write, and sync whenever a piece is full."""
+        if not write.offset:
+            self._pace, self._unsynced = SnapshotPace(self._logged()), 0
+        while write.size > (room := self._pace.piece_bytes - self._unsynced):
+            if self._closing.is_set():
+                break
+            buffers = write.buffers
+            whole = memoryview(buffers[0] if len(buffers) == 1 else b"".join(buffers))
+            if room:
+                self._io.perform(Write(write.name, write.offset, (whole[:room],), room))
+            write = Write(write.name, write.offset + room, (whole[room:],), write.size - room)
+            seconds = self._sync(Sync(write.name))
+            self._pace.synced(self._pace.piece_bytes, seconds, self._logged())
+        self._io.perform(write)
+        self._unsynced += write.size
+
+    def _sync(self, sync: Sync) -> float:
+        """Sync and rest. Return the seconds of the sync."""
+        began = time.monotonic()
+        self._io.perform(sync)
+        seconds, self._unsynced = time.monotonic() - began, 0
+        self._closing.wait(seconds)
+        return seconds
 
 
 class SnapshotWriter:
