@@ -55,6 +55,15 @@ class Append(Request, frozen=True):
     """The only offset that the batch may get."""
 
 
+class LinkedAppend(Append, frozen=True):
+    """Keeps the order of batches in flight that have no producer id. A node of an earlier release answers BAD_REQUEST."""
+
+    link: Natural = 0
+    """The sender counts its batches, from a random number."""
+    follows: bool = False
+    """The batch is refused unless this sequencer has taken the one with the `link` before."""
+
+
 class Locate(Request, frozen=True, omit_defaults=True):
     """Ask for the `Place` of a record, and wait for it. Below the checkpoint, any node answers.
 
@@ -289,6 +298,7 @@ class PartitionReport(Reply, frozen=True, tag="Report"):
 
 ClientRequest = (
     Append
+    | LinkedAppend
     | Locate
     | Follow
     | FindTime

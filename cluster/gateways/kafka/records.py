@@ -11,13 +11,15 @@ batch, so the next one may arrive without its predecessor. Such a batch gets the
 
 While the batches of a partition succeed, the next one is sent *ahead*, before the last one has its quorum. After
 a failure they go one at a time, until one succeeds. Batches without a producer id have no sequence that keeps
-their order, so they always go one at a time.
+their order, so the broker numbers them (`LinkedAppend`).
 
-With `--realistic`, such a batch with `acks=1` or `acks=0` does not wait for its quorum: see `backlog`.
+With `--realistic`, such batches go one at a time, as in Kafka. With `acks=1` or `acks=0` they do not wait for their
+quorum: see `backlog`.
 """
 
 from __future__ import annotations
 
+import secrets
 import time
 from collections.abc import Sequence
 from concurrent.futures import Future
@@ -41,7 +43,7 @@ from cluster.gateways.kafka.topics import Topics
 from cluster.gateways.kafka.wire import CodeError, Fields, code_of
 from node.dlog.catalog import LogSpec
 from node.dlog.loop import Later
-from node.dlog.messages import Append, Done, Failed, Locate, Place, Reply
+from node.dlog.messages import Append, Done, Failed, LinkedAppend, Locate, Place, Reply
 from node.dlog.records import PAYLOAD_BYTES_MAX, SEQUENCES, Origin, Record, pack
 from node.dlog.refusals import Problem
 from wal.checksum import crc32c
@@ -109,6 +111,7 @@ class _Lane:
         """Of the newest batch."""
         self.sent.set(None)
         self.ended.set(None)
+        self.link = secrets.randbits(52)
         self.is_smooth = False
         """Whether a batch may go ahead."""
         self.ahead: list[_Attempt] = []
@@ -131,6 +134,7 @@ class Records:
     def __init__(self, admin: Admin, topics: Topics, backlogs: Backlogs | None = None) -> None:
         """Only a realistic cluster has `backlogs`."""
         self._admin, self._topics, self._backlogs = admin, topics, backlogs
+        self._may_link = backlogs is None
         self._leaders = Leaders(admin.session, topics)
         self._lanes: dict[tuple[str, int], _Lane] = {}
         """By topic and partition. They belong to the thread of the session."""
@@ -217,8 +221,15 @@ class Records:
                     work = await self._in_transaction(work)
                 await self._admit(batch, work, timeout, acks)
                 # With acks=0 nobody else would repeat a batch, so the broker must stay free to do that.
-                if acks and work.origin.producer and lane.is_smooth:
-                    lane.ahead.append(ahead := self._attempt(work, batch.records, timeout))
+                if acks and (work.origin.producer or self._may_link) and lane.is_smooth:
+                    first, lane.link = work, lane.link + 1
+                    if not work.origin.producer:
+                        first = LinkedAppend(
+                            work.partition, work.origin, work.crc, work.payload,
+                            link=lane.link, follows=not last_ended.done,
+                        )  # fmt: skip
+                    wait = timeout * (1 + len(lane.ahead))
+                    lane.ahead.append(ahead := self._attempt(first, batch.records, wait))
                     sent.set(None)
                 await last_ended
                 partition = work.partition
@@ -302,6 +313,8 @@ class Records:
             is_final = reply.problem in _REFUSALS or loop.now >= deadline
             if is_gap and attempt is ahead:  # its predecessor may have been stored since
                 is_final = False
+            if reply.problem is Problem.BAD_REQUEST and attempt is ahead and not has_id:
+                self._may_link = is_final = False
             if is_final or (in_doubt and not has_id):
                 kind = _REFUSALS.get(reply.problem, _NOT_LEADER)
                 if is_gap and missing:

@@ -104,10 +104,11 @@ def test_an_injected_failure_opens_no_gap(desk, first):
     assert desk.stored == [b"0", b"1", b"2"]
 
 
-def test_batches_do_not_wait_for_the_quorum_of_earlier_ones(desk):
+@pytest.mark.parametrize("make", [numbered, lambda n: plain(b"%d" % n)])
+def test_batches_do_not_wait_for_the_quorum_of_earlier_ones(desk, make):
     assert desk.produce(0) == OK
     began = desk.loop.now
-    assert desk.in_flight(map(numbered, (1, 2, 3))) == [OK] * 3
+    assert desk.in_flight(map(make, (1, 2, 3))) == [OK] * 3
     assert desk.loop.now - began < 20 * MS
 
 
@@ -130,6 +131,12 @@ def test_batches_that_went_ahead_share_the_fate_of_their_predecessor(desk, probl
         (1, [None, Problem.NOT_SEQUENCER], [OK, NOT_LEADER, OK], b"02"),
         (1, [None, Problem.NOT_READY, Problem.NOT_READY], [OK, OK, OK], b"012"),
         (1, [None, None, Problem.BUSY], [OK, OK, OK], b"012"),
+        (
+            1,
+            [None, *[Problem.BAD_REQUEST] * 2],
+            [OK, OK, OK],
+            b"012",
+        ),  # a node without `LinkedAppend`
         (0, [None, Problem.BUSY], [OK, OK, OK], b"012"),
     ],
 )
