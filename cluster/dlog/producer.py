@@ -42,7 +42,7 @@ class _Delivery:
 
     def __init__(self, deadline: int, partition: int | None) -> None:
         self.done: Later[Chunk] = Later()
-        self.chunk = Chunk([], [], deadline, self.done.set, partition)
+        self.chunk = Chunk([], [], deadline, self.done.set, partition, is_divisible=True)
         self.size = 0
 
     @cached_property
@@ -170,6 +170,7 @@ class Producer(Closing):
                 )
                 chunk, size = delivery.chunk, ends[stop] - ends[start]
                 parts.append((delivery, slice(len(chunk.sizes), len(chunk.sizes) + stop - start)))
+                chunk.is_divisible &= stop - start == 1
                 chunk.records += records[start:stop]
                 chunk.sizes += sizes[start:stop]
                 delivery.size += size

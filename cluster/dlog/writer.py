@@ -7,10 +7,10 @@ When a lane gives up, everything in it fails. So the log never has a record with
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Callable, Sequence
-from itertools import count
+from itertools import accumulate, count
 from typing import Final, NamedTuple
 
 import msgspec
@@ -32,6 +32,12 @@ from wal.common.quantities import MS, SECOND
 BATCH_BYTES: Final = MIB
 RECORD_OVERHEAD_BYTES: Final = BATCH_BYTES // RECORDS_MAX
 """It counts for each record and header. So `BATCH_BYTES` also limits the number of records."""
+SLOW_NS: Final = 50 * MS
+SHARE_BYTES_MIN: Final = 8 << 10
+"""While answers are slow, a lane divides its records among its five batches, down to this size. One large batch
+would pass the sequencer's downlink, its uplink and the disks in turn, and leave two of them idle."""
+_SPACED_BYTES_MAX: Final = 64 << 10
+"""With a distant quorum, smaller batches leave at even intervals. After five in a row, records would wait for a whole round trip."""
 
 
 class Position(NamedTuple):
@@ -41,7 +47,12 @@ class Position(NamedTuple):
     offset: int
 
 
-class Chunk(msgspec.Struct):
+class _Divisible(msgspec.Struct, kw_only=True):
+    is_divisible: bool = False
+    """Whether the records came from separate calls, so that those of one partition may go in several batches."""
+
+
+class Chunk(_Divisible):
     """Records that were handed over together: one, or at most `BATCH_BYTES`."""
 
     records: list[Record]
@@ -83,6 +94,7 @@ class _Batch(msgspec.Struct):
     request: Append
     reached: int
     """An offset that the partition had reached before the first try."""
+    made_ns: int
     answer: Later[Reply] | None = None
     doubts: int = 0
     """Attempts that were not definitely refused."""
@@ -163,6 +175,9 @@ class _Lane:
         self._waiting: deque[_Piece] = deque()
         self._batches: deque[_Batch] = deque()
         self._changed = Signal()
+        self._is_slow = False
+        self._fastest_ns = self._next_at = 0
+        """The shortest time of an answer, and when another batch may join those in flight."""
 
     def add(self, piece: _Piece) -> None:
         self._waiting.append(piece)
@@ -198,7 +213,8 @@ class _Lane:
         batches = self._batches
 
         def may_send() -> bool:
-            return bool(self._waiting) and len(batches) < BATCHES_KEPT
+            is_due = self._loop.now >= self._next_at or not batches
+            return is_due and bool(self._waiting) and len(batches) < BATCHES_KEPT
 
         def oldest_answer() -> Reply | None:
             answer = batches[0].answer
@@ -210,6 +226,12 @@ class _Lane:
             while may_send():
                 batches.append(self._gather())
                 self._send(node, batches[-1], timeout)
+                if (
+                    self._fastest_ns > SLOW_NS
+                    and not self._waiting
+                    and len(batches[-1].request.payload) < _SPACED_BYTES_MAX
+                ):
+                    self._hold_next(self._fastest_ns // BATCHES_KEPT)
             await self._loop.until(lambda: may_send() or oldest_answer(), self._changed)
             reply = oldest_answer()
             if isinstance(reply, Failed):
@@ -217,15 +239,45 @@ class _Lane:
             if isinstance(reply, Done):
                 offset = self._router.reached[self._id] = reply.offset
                 self._writer.written[self._id] = offset
+                took = self._loop.now - batches[0].made_ns + 1
+                self._is_slow, self._fastest_ns = (
+                    took > SLOW_NS,
+                    min(took, self._fastest_ns or took),
+                )
+                if not self._is_slow:
+                    self._next_at = 0
                 for piece in batches.popleft().pieces:
                     piece.end(Position(self._number, offset))
                     offset += len(piece.places)
         return None
 
+    def _hold_next(self, time: int) -> None:
+        self._next_at = self._loop.now + time
+        self._loop.sleep(time).then(lambda _: self._changed.fire())
+
+    def _share_bytes(self) -> int:
+        """Return one batch's share of all records in the lane."""
+        size = sum(len(batch.request.payload) for batch in self._batches)
+        for chunk, places in self._waiting:
+            if size >= BATCHES_KEPT * BATCH_BYTES:
+                break
+            size += sum(map(chunk.sizes.__getitem__, places))
+        return max(SHARE_BYTES_MIN, size // BATCHES_KEPT)
+
+    def _cut_first(self, size: int) -> Sequence[int]:
+        """End the first waiting piece with the record that reaches `size`. Return its places."""
+        chunk, places = self._waiting.popleft()
+        cut = 1 + bisect_left([*accumulate(map(chunk.sizes.__getitem__, places))], size)
+        self._waiting.extendleft(_Piece(chunk, x) for x in (places[cut:], places[:cut]) if x)
+        return places[:cut]
+
     def _gather(self) -> _Batch:
         pieces, records, size = list[_Piece](), list[Record](), 0
-        while self._waiting:
+        enough = self._share_bytes() if self._is_slow else BATCH_BYTES
+        while self._waiting and size < enough:
             chunk, places = self._waiting[0]
+            if chunk.is_divisible and enough < BATCH_BYTES:
+                places = self._cut_first(enough - size)
             is_whole = len(places) == len(chunk.records)
             size += sum(chunk.sizes if is_whole else map(chunk.sizes.__getitem__, places))
             if pieces and size > BATCH_BYTES:
@@ -240,6 +292,7 @@ class _Lane:
             pieces,
             Append(self._id, origin, crc32c(payload), payload),
             self._router.reached.get(self._id, 0),
+            self._loop.now,
         )
 
     def _send(self, node: int, batch: _Batch, timeout: int) -> None:
