@@ -191,6 +191,8 @@ class GroupConsumer(Closing):
 
     def _await_news(self) -> None:
         """Let the node tell us of the next change of the generation, the members or the logs."""
+        if self._news and not any(map(Future.done, self._news.values())):
+            return
         session, group = self._admin.session, self._group
         shared = session.map_of(self._admin.map)
         revision = session.run(shared.revision)
@@ -202,8 +204,9 @@ class GroupConsumer(Closing):
         """Begin a generation if members or partitions have changed. Return it, our log, and who shares that."""
         run, groups, group = self._admin.session.run, self._admin.groups, self._group
         while True:
-            number, generation = run(groups.generation, group)
-            logs, members = Catalog(self._admin.logs()), run(groups.members, group)
+            standing = self._admin.session.submit(partial(groups.standing, group))
+            logs = Catalog(self._admin.logs())  # in the same round trip
+            number, generation, members = standing.result()
             log = find(logs, self._log.name)
             sizes = {x.name: len(x.partitions) for x in logs.logs if x.name in members.values()}
             if KAFKA in members:

@@ -162,6 +162,18 @@ class Groups:
             for key, item in found.items()
         }
 
+    async def standing(self, group: str) -> tuple[int, Generation, dict[str, str]]:
+        """Return the results of `generation` and `members`, from one read."""
+        key, prefix = key_of(group, "generation"), key_of(group, "members/")
+        number, generation, members = 0, Generation(), {}
+        for item in await self._map.between(key, prefix_end(prefix)):
+            if item.key == key:
+                number, generation = item.version, decoded(item, Generation)
+            elif item.key.startswith(prefix):
+                name = item.key[len(prefix) :].decode(errors="replace")
+                members[name] = item.value.decode(errors="replace")
+        return number, generation, members
+
     async def commit(self, progress: Progress) -> None:
         """Commit offsets, outside of a transaction. Raises `RebalancedError`."""
         if not await self._map.change(progress.guards, progress.puts):

@@ -85,13 +85,16 @@ class Map:
 
         All pages are read at one revision. It needs a client of one group.
         """
+        return {x.key[len(prefix) :]: x for x in await self.between(*with_prefix(prefix))}
+
+    async def between(self, key: bytes, end: bytes) -> Sequence[KeyValue]:
+        """As `below`, for a range of keys."""
         try:
-            found = await read_all(Select(*with_prefix(prefix)), self._ask)
-            return {item.key[len(prefix) :]: item for item in found.items}
+            return (await read_all(Select(key, end), self._ask)).items
         except RefusedError as error:
             if error.why is not Why.COMPACTED:
                 raise DefiniteError(f"the replicated map refuses the read: {error}") from None
-        return await self.below(prefix)  # its revision was compacted between two pages
+        return await self.between(key, end)  # its revision was compacted between two pages
 
     async def revision(self) -> int:
         """Return the revision of the map. It needs a client of one group."""
