@@ -68,12 +68,17 @@ def run_load(
 
 
 def _host_problem(run_dir: Path, after_s: float, ending: threading.Event) -> str:
+    """This is stricter than the screen, because a share of 0.9 leaves no time to wait for a core."""
+    starved = []
     with LocalCluster(run_dir) as cluster:
         ending.wait(after_s)
         while not ending.wait(LOOK_S):
-            if (found := cluster.last_frame().emulation) and found.host_problem:
+            frame = cluster.last_frame()
+            if (found := frame.emulation) and found.host_problem:
                 return found.host_problem
-    return ""
+            is_saturated = frame.machine is not None and frame.machine.is_saturated
+            starved.append(is_saturated and not (found and found.full))
+    return "its cores were busy, and no device was full" if 2 * sum(starved) > len(starved) else ""
 
 
 def _term(frame: ClusterFrame) -> int:

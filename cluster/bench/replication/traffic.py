@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import queue
 import time
-from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -101,8 +100,6 @@ class Traffic:
 
 
 def operations_per_s(samples: Sequence[Sample]) -> float:
-    """Add the rates of the callers. Each counts whole operations and their own time, so a batch at an edge adds nothing."""
-    by_caller = defaultdict(list)
-    for sample in samples:
-        by_caller[sample.caller].append(sample)
-    return sum(len(own) / (own[-1].ended_s - own[0].began_s) for own in by_caller.values())
+    """Divide the callers by the mean time of an operation (Little's law), so that a batch at an edge adds nothing."""
+    callers = len({x.caller for x in samples})
+    return callers * len(samples) / sum(x.ended_s - x.began_s for x in samples)
