@@ -17,6 +17,7 @@ import hypothesis
 import pytest
 
 from tests.support.installing import require_badger, require_rocksdb
+from tests.support.kafka_sockets import close_wakeups_of_dropped_clients
 from tests.support.paths import ROOT
 from tests.support.waiting import wait_until
 
@@ -119,6 +120,7 @@ def pytest_collection(session: pytest.Session):
         with _first_worker_compiles(session.config):
             return (yield)
     finally:
+        close_wakeups_of_dropped_clients()
         gc.freeze()
         gc.set_threshold(50_000)  # with the default, it takes a fifth of the time of many tests
         gc.enable()
