@@ -1,6 +1,7 @@
 """The pieces in which the thread syncs a snapshot, on a disk in virtual time."""
 
 import random
+import threading
 from types import SimpleNamespace
 
 import pytest
@@ -8,7 +9,6 @@ import pytest
 from node.storage.compaction import LOG_STATES
 from node.storage.pace import SnapshotPace
 from node.storage.snapshots import OperationThread
-from tests.node.storage.test_snapshots import finish
 from wal.common.cached_disk import PAGE_BYTES, CachedDisk, Work
 from wal.common.devices import Disk
 from wal.common.quantiles import quantile
@@ -48,7 +48,9 @@ class TimedIO:
         pytest.param(100e6, 0.01, 90e6, 1e6, 2e6, id="a snapshot keeps up with the log"),
     ],
 )
-def test_the_pieces_follow_the_disk_and_the_log(monkeypatch, rate, sync_s, log_rate, least, most):
+def test_the_pieces_follow_the_disk_and_the_log(
+    monkeypatch, rate, sync_s, log_rate, *, least, most
+):
     io, content = TimedIO(rate, sync_s), random.Random(0).randbytes(24 * CHUNK)
     thread = OperationThread(io, logged=lambda: int(io.now * log_rate))
     monkeypatch.setattr("node.storage.snapshots.time", SimpleNamespace(monotonic=lambda: io.now))
@@ -57,7 +59,10 @@ def test_the_pieces_follow_the_disk_and_the_log(monkeypatch, rate, sync_s, log_r
         thread.run(
             [Write("a", at, (content[at : at + 8], content[at + 8 : at + CHUNK]), CHUNK)], None
         )
-    finish(thread)
+    ended = threading.Event()
+    thread.run([], lambda _: ended.set())
+    assert ended.wait(30)
+    thread.close()
     assert io.content == content
     assert least < max(io.pieces) < most
 
