@@ -160,7 +160,9 @@ class PacedLinks:
         peer, now = message.to, self._rules.true_ns()
         if peer not in self._out:
             # A piece takes longer than a nanosecond, so an earlier pacer has not reached this number.
-            self._out[peer] = _Outgoing(Pacer(partial(self._send_piece, peer), now))
+            self._out[peer] = _Outgoing(
+                Pacer(partial(self._send_piece, peer), now, siblings=self._pacers)
+            )
             self.is_used = True
         pacer = self._out[peer].pacer
         if pacer.lets_pass(sum(map(len, parts)), now):
@@ -182,6 +184,9 @@ class PacedLinks:
             if is_idle and not self._paces_all and self._is_wide(peer):
                 del self._out[peer]
         self.is_used = self._paces_all or bool(self._out)
+
+    def _pacers(self) -> list[Pacer[bytes]]:
+        return [link.pacer for link in self._out.values()]
 
     def _is_wide(self, peer: int) -> bool:
         return all(rule.effect != "bandwidth" for rule in self._rules.links.get(peer, ()))

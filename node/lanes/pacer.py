@@ -9,6 +9,9 @@ heartbeat by `QUEUE_NS`. Each *flow*, a type of message in one group, keeps its 
 On a busy machine, receipts are late although the link is idle. So each receipt tells the loop lag of its node,
 and the window allows for it. That is safe, because the same lag stretches the node's election timeout tenfold.
 
+The links of a node may share one card. A link must not take the queue of the others for its own latency, or each would
+add `QUEUE_NS` to it. And a link that carries more than the others aims at a shorter queue, so that their shares even out.
+
 The pacer sends nothing twice, because a connection loses bytes only when it breaks. Raft, snapshots and logs
 repeat their own messages after a timeout, but not while `is_crossing` says that the flow is only slow.
 """
@@ -17,7 +20,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter, deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from itertools import count
 from typing import Final, Generic, NamedTuple, TypeVar
@@ -79,6 +82,8 @@ class Window:
         self.queue_ns = queue_ns
         self.latency_ns = 0
         """A round trip that a smaller window would not shorten."""
+        self.foreign_ns = 0
+        """The part of a round trip that the windows of other links may cause."""
         self._shrunk_at = NEVER
 
     def restart(self) -> None:
@@ -87,11 +92,15 @@ class Window:
 
     def measure(self, confirmed: int, under_way: int, took_ns: int, now: int) -> None:
         """Note the round trip of `confirmed` bytes, which were the last of `under_way` bytes."""
-        if under_way <= self.size_min or took_ns < self.latency_ns:
+        if took_ns < self.latency_ns or (under_way <= self.size_min and not self.latency_ns):
             self.latency_ns = took_ns
+        elif under_way <= self.size_min:
+            self.latency_ns = max(self.latency_ns, took_ns - self.foreign_ns)
         elif self.size == self.size_min and confirmed == under_way:  # one indivisible batch
             self.latency_ns = min(took_ns, 2 * self.queue_ns)
         waited_ns = took_ns - self.latency_ns
+        if self.foreign_ns and 0 < self.size - under_way < PIECE_BYTES_MIN:
+            under_way = self.size  # else a small window could never grow by a whole piece
         fitting = under_way * (self.latency_ns + self.queue_ns) // max(1, took_ns)
         if waited_ns > self.queue_ns:
             # One stall of a process delays many receipts. They arrive together, and count once.
@@ -139,9 +148,19 @@ class _Sent(NamedTuple):
 class Pacer(Generic[T]):
     """The sending end of one link."""
 
-    def __init__(self, send: Callable[[Piece[T]], bool], first_number: int = 1) -> None:
-        """`send` returns False if a piece cannot leave. Then the waiting frames of its flow are lost."""
-        self._send = send
+    def __init__(
+        self,
+        send: Callable[[Piece[T]], bool],
+        first_number: int = 1,
+        *,
+        siblings: Callable[[], Iterable[Pacer[T]]] = tuple,
+    ) -> None:
+        """`send` returns False if a piece cannot leave. Then the waiting frames of its flow are lost.
+
+        `siblings` returns the pacers of all links of the node.
+        """
+        self._send, self._siblings = send, siblings
+        self._waited_ns = 0
         self._numbers = count(first_number)
         self._window = Window(KIB, QUEUE_NS)
         self._flows: dict[Flow, deque[_Waiting[T]]] = {}
@@ -226,12 +245,26 @@ class Pacer(Generic[T]):
             self._carried += sent.length
         if sent.length:
             self._window.queue_ns = min(max(QUEUE_NS, 3 * lag_ns), QUEUE_NS_MAX)
+            self._heed_siblings(now)
             self._window.measure(sent.length, sent.under_way, now - sent.at, now)
+            self._waited_ns = now - sent.at - self._window.latency_ns
             self._silence_ns = SILENCE_NS + 2 * min(now - sent.at + lag_ns, 4 * SILENCE_NS)
             if now - sent.at > SILENCE_NS:  # the link has narrowed under a large window
                 self._late_at[sent.flow] = now
         self._moved_at = self._halved_at = now
         self.pump(now)
+
+    def _heed_siblings(self, now: int) -> None:
+        window = self._window
+        busy = [
+            x
+            for x in self._siblings()
+            if x._flows and now - x._moved_at < x._silence_ns and x is not self
+        ]
+        waits_ns = [x._waited_ns for x in busy if x._under_way > window.size_min]
+        window.foreign_ns = max(waits_ns, default=0)
+        if self._carried * len(busy) > sum(x.carried(now) for x in busy):
+            window.queue_ns -= QUEUE_NS // 8
 
     def pump(self, now: int) -> None:
         """Send the pieces for which the window has room."""

@@ -21,9 +21,10 @@ from cluster.bench.replication.senders import LEADER, SENDERS
 from cluster.bench.replication.traffic import KEY_BYTES, Load, operations_per_s
 from cluster.bench.report import Ratio, judge, limit, quotient, rounded
 from cluster.local import LocalCluster
+from cluster.supervisor.control import Control
 from cluster.view.limits import capacity
 from node.hardware.notation import read_hardware
-from node.limits import KIB, MIB
+from node.limits import KIB
 
 SECTION: Final = "full_card"
 CARD: Final = "2MB/s"
@@ -34,7 +35,7 @@ _FILLERS: Final = {
     "puts of 16 KiB": (CARD, Load(16 * KIB, 32)),
     "gets of 64 KiB": (CARD, Load(64 * KIB, 16, reads=True, keys=4)),
     "incoming puts": (f"in:{CARD}", Load(64 * KIB, 16)),
-    "puts of 1 MiB": (CARD, Load(MIB, 2)),
+    "puts of 512 KiB": (CARD, Load(512 * KIB, 2)),
 }
 _MISSED_PUTS: Final = 400
 _LOOK_S: Final = 0.05
@@ -52,7 +53,7 @@ def _elections(directory: Path, seconds: float, say: Say) -> Row:
     with emulated(directory, nodes, nic=CARD) as cluster:
         for name, (card, load) in _FILLERS.items():
             cluster.tune(nic=card)
-            run = run_load(cluster, "native", load, seconds / len(_FILLERS), warm_s=0)
+            run = run_load(cluster, "native", load, seconds / len(_FILLERS))
             mb_per_s = operations_per_s(run.samples) * load.value_bytes / 1e6
             say(f"full-card, {name}: {mb_per_s:.3g} MB/s, {run.elections} elections")
             elections += run.elections
@@ -80,16 +81,16 @@ def _catch_up(
             cluster.tune(kept_bytes=64 * KIB)
         if way != "new":
             cluster.node.kill(f"n{node}")
-        term = _leader_state(cluster).term
+        term = _term(cluster)
         with _writing(cluster) as acked:
             cluster.wait_for(lambda _: acked() >= _MISSED_PUTS, _CATCH_UP_S_MAX)
-            if way == "snapshot" and _leader_state(cluster).start < PUTS.callers:
-                raise ChildError("the leader has kept its log, so no node needs a snapshot")
+            if way == "snapshot":
+                _drop_log(cluster)
             start: Callable[[], object] = partial(cluster.node.start, f"n{node}")
             started = pool.submit(cluster.add_nodes if way == "new" else start)
             first, last, left = _watch(cluster, node, acked, started)
             started.result()
-        elections = _leader_state(cluster).term - term
+        elections = _term(cluster) - term
     seconds, copies = last.at_s - first.at_s, (last.acked - first.acked) * (node - 1)
     possible = seconds * _copies_per_s()
     of_free, clients = quotient(first.acked - left, possible - copies), copies / possible
@@ -126,6 +127,17 @@ def _writing(cluster: LocalCluster) -> Iterator[Callable[[], int]]:
             ending.set()
 
 
+def _drop_log(cluster: LocalCluster) -> None:
+    """Let the leader replace its log by a snapshot."""
+    with contextlib.closing(Control(cluster.run_dir, LEADER)) as control:
+        control.request("snapshot", {"group": 0, "again": True}, _CATCH_UP_S_MAX)
+    cluster.wait_for(
+        lambda x: bool((state := x.node(LEADER).group(0)) and state.start > _MISSED_PUTS // 2),
+        _CATCH_UP_S_MAX,
+        "the leader keeps its log",
+    )
+
+
 def _watch(
     cluster: LocalCluster, node: int, acked: Callable[[], int], started: Future[Any]
 ) -> tuple[_Moment, _Moment, int]:
@@ -148,12 +160,8 @@ def _watch(
     raise ChildError(f"n{node} has not caught up within {_CATCH_UP_S_MAX} s")
 
 
-def _leader_state(cluster: LocalCluster) -> Any:
-    return (
-        cluster.wait_for(lambda x: bool(x.node(LEADER).group(0)), _CATCH_UP_S_MAX)
-        .node(LEADER)
-        .group(0)
-    )
+def _term(cluster: LocalCluster) -> int:
+    return max((x.term for part in cluster.frame().nodes if (x := part.group(0))), default=0)
 
 
 def _copies_per_s() -> float:
