@@ -25,7 +25,7 @@ from cluster.system.text import TextError, read_json
 
 SHIPPED: Final = Path(__file__).with_suffix(".json")
 """The results that come with raftdeck."""
-EDITION: Final = 3
+EDITION: Final = 4
 """The edition of the benches' output. It rises when a rule needs a run or a field that the last release lacked."""
 BY_MODEL: Final = "This follows from the model of the hardware alone, so it is no finding."
 

@@ -49,6 +49,10 @@ PARTITIONS: Final = 10
 IN_FLIGHT: Final = 7
 """Partitions, and batches in flight, for each sequencer."""
 BATCH_BYTES: Final = 64 * KIB
+FEWEST_NODES: Final = 5
+"""Batches and turns grow in proportion from here, because each batch costs CPU time on every node."""
+COMPARED_NODES: Final = 10
+"""The cluster of table 8.2. Table 8.6 has only copysets for each record."""
 TURN_S: Final = 8.0
 PREDICTED_NODES: Final = (20, 50)
 """The rows of table 8.6 that are larger than a cluster can be."""
@@ -80,11 +84,11 @@ COORDINATOR: Final = Placing("pure coordinator", "record", sequencer_stores=Fals
 
 @dataclass(frozen=True, slots=True)
 class EmulatedDlogBench(Bench):
-    """A turn has the work that the formula allows in about `seconds`."""
+    """On five nodes, a turn has the work that the formula allows in about `seconds`."""
 
     name = "dlog"
     directory: Path
-    nodes: tuple[int, ...] = (5, 10, 15)
+    nodes: tuple[int, ...] = (FEWEST_NODES, COMPARED_NODES, 15)
     rounds: int = LEAST_ROUNDS
     seconds: float = TURN_S
 
@@ -100,26 +104,26 @@ class EmulatedDlogBench(Bench):
     def measure(self, say: Say) -> Results:
         """Measure one sequencer, and then clusters in which every node is one."""
         short = replace(self, seconds=self.seconds / 3)
-        rows = [*_points(short, self.nodes[0], 1, say)]
+        rows = [*_points(short, FEWEST_NODES, 1, say)]
         for nodes in self.nodes:
             rows += _points(self, nodes, nodes, say)
         predicted = [
-            {"section": "predicted", "who": how.name, "nodes": nodes}
-            | {"formula_mb_per_s": rounded(how.bytes_per_s(nodes, nodes) / 1e6)}
+            {"section": "predicted", "who": PER_RECORD.name, "nodes": nodes}
+            | {"formula_mb_per_s": rounded(PER_RECORD.bytes_per_s(nodes, nodes) / 1e6)}
             for nodes in PREDICTED_NODES
-            for how in (PER_PARTITION, PER_RECORD)
         ]
         return Results([*rows, *predicted], completeness(rows), {"emulated": True})
 
 
 def _points(bench: EmulatedDlogBench, nodes: int, sequencers: int, say: Say) -> Iterator[Row]:
     section, other = ("one leader", COORDINATOR) if sequencers == 1 else ("growth", PER_RECORD)
+    is_compared = sequencers in (1, COMPARED_NODES)
     # Each group has all nodes. With the default heartbeats, 15 groups would keep a small host busy.
     with staged(
         bench.directory, nodes, disk=DISK, nic=NIC, dlog_groups=sequencers,
         heartbeat_ms=1_000, election_ms_min=4_000, election_ms_max=8_000,
     ) as (cluster, admin):  # fmt: skip
-        for how in (PER_PARTITION, other):
+        for how in (PER_PARTITION, other) if is_compared else (other,):
             allowed = how.bytes_per_s(nodes, sequencers)
             batches = round(allowed * bench.seconds / (sequencers * PARTITIONS * BATCH_BYTES))
             turn = partial(_turn, cluster, admin, how, max(1, batches))
@@ -135,14 +139,15 @@ def _turn(cluster: LocalCluster, admin: Admin, how: Placing, batches: int) -> Tu
         return list(led.values()) == sequencers * [PARTITIONS]
 
     sequencers = cluster.spec.dlog_groups
+    value = os.urandom(BATCH_BYTES * cluster.spec.nodes // FEWEST_NODES)
     partitions, replication = sequencers * PARTITIONS, Replication(COPIES, copysets=how.rule)
     admin.create(
         "bench", partitions, replication=replication, sequencer_stores=how.sequencer_stores
     )
     cluster.wait_for(is_balanced, TIMEOUT_S, "the sequencers are not spread evenly")
-    with Producer(admin.endpoints, "bench", timeout=TIMEOUT_S) as producer:
+    with Producer(admin.endpoints, "bench", timeout=TIMEOUT_S, buffer_bytes=64 * MIB) as producer:
         _write(producer, partitions, 1, b"")  # finds the sequencers
-        work = partial(_write, producer, partitions, batches, os.urandom(BATCH_BYTES))
+        work = partial(_write, producer, partitions, batches, value)
         turn = take_turn([cluster], work, view.is_repaired, IN_FLIGHT)
     admin.remove("bench")
     return turn
