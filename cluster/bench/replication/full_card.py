@@ -25,6 +25,7 @@ from cluster.supervisor.control import Control
 from cluster.view.limits import capacity
 from node.hardware.notation import read_hardware
 from node.limits import KIB
+from node.storage.snapshots import SNAPSHOT_DIRECTORY
 
 SECTION: Final = "full_card"
 CARD: Final = "2MB/s"
@@ -84,8 +85,7 @@ def _catch_up(
         term = _term(cluster)
         with _writing(cluster) as acked:
             cluster.wait_for(lambda _: acked() >= _MISSED_PUTS, _CATCH_UP_S_MAX)
-            if way == "snapshot":
-                _drop_log(cluster)
+            history = _drop_log(cluster) if way == "snapshot" else 0
             start: Callable[[], object] = partial(cluster.node.start, f"n{node}")
             started = pool.submit(cluster.add_nodes if way == "new" else start)
             first, last, left = _watch(cluster, node, acked, started)
@@ -93,7 +93,7 @@ def _catch_up(
         elections = _term(cluster) - term
     seconds, copies = last.at_s - first.at_s, (last.acked - first.acked) * (node - 1)
     possible = seconds * _copies_per_s()
-    of_free, clients = quotient(first.acked - left, possible - copies), copies / possible
+    of_free, clients = quotient(first.acked + history - left, possible - copies), copies / possible
     say(f"catch-up-{way}: {seconds:.1f} s, while the clients had {clients:.2f} of their limit")
     row = _row(f"catch-up-{way}", node, seconds, elections)
     return row | {"of_free": rounded(of_free), "clients": rounded(clients)}
@@ -101,7 +101,7 @@ def _catch_up(
 
 @contextlib.contextmanager
 def _writing(cluster: LocalCluster) -> Iterator[Callable[[], int]]:
-    """Write new keys, so that a snapshot is as large as the log. Give a function that counts the answers."""
+    """Write new keys, so that a snapshot has all values of the log. Give a function that counts the answers."""
     answers: list[object] = []
     ending, numbers = threading.Event(), count()
 
@@ -127,8 +127,8 @@ def _writing(cluster: LocalCluster) -> Iterator[Callable[[], int]]:
             ending.set()
 
 
-def _drop_log(cluster: LocalCluster) -> None:
-    """Let the leader replace its log by a snapshot."""
+def _drop_log(cluster: LocalCluster) -> float:
+    """Let the leader replace its log by a snapshot. Return by how many puts its history of events makes it larger."""
     with contextlib.closing(Control(cluster.run_dir, LEADER)) as control:
         control.request("snapshot", {"group": 0, "again": True}, _CATCH_UP_S_MAX)
     cluster.wait_for(
@@ -136,6 +136,9 @@ def _drop_log(cluster: LocalCluster) -> None:
         _CATCH_UP_S_MAX,
         "the leader keeps its log",
     )
+    path = max((cluster.spec.node_dir(LEADER) / SNAPSHOT_DIRECTORY).glob("*.snap"))
+    index = int(path.stem.rpartition("-")[2])
+    return path.stat().st_size / (KEY_BYTES + PUTS.value_bytes) - index
 
 
 def _watch(
@@ -202,7 +205,7 @@ def sections(rows: Sequence[Mapping[str, Any]]) -> list[Section]:
         "CLIENTS": "clients", "OF FREE": "of_free",
     }  # fmt: skip
     text = (
-        "CLIENTS is their share of C / (n - 1). OF FREE is the missed bytes that a node has made up, as a share of"
+        "CLIENTS is their share of C / (n - 1). OF FREE is the bytes of log and snapshot that a node has made up, as a share of"
         " the capacity that the copies of new writes left free."
     )
     notes = (f"{x['case']}: the host did not keep up: {x['note']}." for x in rows if x["note"])
