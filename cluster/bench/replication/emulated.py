@@ -34,7 +34,7 @@ class Run(NamedTuple):
 
 @contextlib.contextmanager
 def emulated(
-    directory: Path, nodes: int, etcd: Path | None = None, **settings: Any
+    directory: Path, nodes: int, etcd: Path | None = None, /, **settings: Any
 ) -> Iterator[LocalCluster]:
     """Give a cluster that `LEADER` leads. With `etcd`, that program runs behind the proxy, which meters as our nodes do."""
     with temporary(directory / "emulated") as home:
