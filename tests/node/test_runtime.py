@@ -548,6 +548,18 @@ def test_a_machine_on_disk_gets_only_what_our_own_log_has_synced(three):
     assert leader.runtime.applied == leader.core.commit
 
 
+def test_a_leader_holds_writes_back_only_until_a_lease_is_about_to_end(alone):
+    session = session_of(alone)
+    alone.runtime.write(write_of(commands.encode(commands.request(Grant(3)), session, 1, 1)))
+    alone.run_until_idle()
+    alone.runtime.gathers_bytes, acked = 1 << 20, alone.runtime.entries_acked
+    alone.runtime.write(write_of(commands.encode(commands.put(b"key", b""), session, 2, 2)))
+    for ms, answers in ((1_900, 0), (200, 1)):
+        alone.clock.now += ms * MS
+        alone.run_until_idle()
+        assert alone.runtime.entries_acked == acked + answers
+
+
 @pytest.mark.parametrize("is_full", [False, True])
 def test_an_idle_leader_ends_a_lease_but_not_while_its_disk_is_full(alone, is_full):
     grant = commands.encode(commands.request(Grant(2)), session_of(alone), 1, 1)
