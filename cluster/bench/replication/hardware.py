@@ -101,7 +101,7 @@ SETTINGS: Final[Mapping[str, Setting]] = {
     "card-log": Setting(_CLASSROOM, Load(KIB, 256), "log"),
     "disk-log": Setting(DISK, Load(16 * KIB, 128), "log"),
     "card-kafka": Setting(
-        _CLASSROOM, Load(KIB, 3_000), "kafka", seconds=12, warm_s=10
+        _CLASSROOM, Load(KIB, 3_000), "kafka", seconds=24, warm_s=10
     ),  # three of its requests
 }
 
