@@ -74,7 +74,7 @@ class Setting(NamedTuple):
 SETTINGS: Final = {
     "disks": Setting("Full disks", "200kB/s,2ms", "40MB/s"),
     "cards": Setting("Full network cards", "40MB/s,2ms", "500kB/s"),
-    "fitted": Setting("One batch of 200 kB at a time", "400kB/s,480ms", "4.4MB/s", 200_000),
+    "fitted": Setting("One batch of 400 kB at a time", "400kB/s,960ms", "4.4MB/s", 400_000),
 }
 
 
@@ -147,7 +147,7 @@ def _started(directory: Path, nodes: int) -> Iterator[_Target]:
         launched(directory, nodes, disk="40MB/s", nic="40MB/s") as cluster,
         Client(cluster.endpoints(), config=config, timeout=2 * ANSWER_TIMEOUT_S) as client,
     ):
-        cluster.tune(heartbeat_ms=500, election_ms_min=4_000, election_ms_max=8_000)
+        cluster.tune(heartbeat_ms=500, election_ms_min=8_000, election_ms_max=16_000)
         client.put(b"k", b"")
         yield _Target(cluster, client)
 
