@@ -50,15 +50,28 @@ class _Moment(NamedTuple):
 
 def _elections(directory: Path, seconds: float, say: Say) -> Row:
     """Fill the card of seven nodes' leader in each way, for an equal part of the time."""
-    nodes, seconds, elections = 7, seconds or 12, 0
+    nodes, seconds, notes = 7, seconds or 12, []
     with emulated(directory, nodes, nic=CARD) as cluster:
+        first = term = _term(cluster)
         for name, (card, load) in _FILLERS.items():
             cluster.tune(nic=card)
-            run = run_load(cluster, "native", load, seconds / len(_FILLERS))
-            mb_per_s = operations_per_s(run.samples) * load.value_bytes / 1e6
-            say(f"full-card, {name}: {mb_per_s:.3g} MB/s, {run.elections} elections")
-            elections += run.elections
-    return _row("full-card", nodes, seconds, elections)
+            try:
+                run = run_load(cluster, "native", load, seconds / len(_FILLERS))
+            except ChildError as error:
+                if _term(cluster) == term:
+                    raise
+                notes.append(f"{name}: {error}")
+            else:
+                say(
+                    f"full-card, {name}: {operations_per_s(run.samples) * load.value_bytes / 1e6:.3g} MB/s"
+                )
+            before, term = term, _term(cluster)
+            if term > before:
+                causes = {x.lost_reason for part in cluster.frame().nodes if (x := part.group(0))}
+                notes.append(
+                    f"{name}: a leader was lost ({', '.join(sorted(filter(None, causes)))})"
+                )
+    return _row("full-card", nodes, seconds, term - first) | {"note": "; ".join(notes) or None}
 
 
 def _slow_follower(directory: Path, seconds: float, say: Say) -> Row:
@@ -69,7 +82,8 @@ def _slow_follower(directory: Path, seconds: float, say: Say) -> Row:
     share = operations_per_s(run.samples) * (nodes - 1) / _copies_per_s()
     say(f"slow-follower: the clients have {share:.2f} of the limit with equal followers")
     row = _row("slow-follower", nodes, seconds, run.elections)
-    return row | {"clients": rounded(share), "note": run.host_problem or None}
+    note = f"the host did not keep up: {run.host_problem}" if run.host_problem else None
+    return row | {"clients": rounded(share), "note": note}
 
 
 def _catch_up(
@@ -190,7 +204,7 @@ ROWS: Final[Mapping[str, Callable[[Path, float, Say], Row]]] = {
 def ratios(row: Mapping[str, Any]) -> Iterator[Ratio]:
     """Yield the goals of a row."""
     name, is_late = row["case"].replace("-", "_"), bool(row["note"])
-    yield limit(f"{name}_elections", row["elections"], 0, disturbed=is_late)
+    yield limit(f"{name}_elections", row["elections"], 0)
     if row["of_free"] is not None:
         yield judge(f"{name}_of_free", row["of_free"], FREE_SHARE_MIN)
         yield judge(f"{name}_clients", row["clients"], CATCH_UP_CLIENTS_MIN)
@@ -208,5 +222,5 @@ def sections(rows: Sequence[Mapping[str, Any]]) -> list[Section]:
         "CLIENTS is their share of C / (n - 1). OF FREE is the bytes of log and snapshot that a node has made up, as a share of"
         " the capacity that the copies of new writes left free."
     )
-    notes = (f"{x['case']}: the host did not keep up: {x['note']}." for x in rows if x["note"])
+    notes = (f"{x['case']}: {x['note']}." for x in rows if x["note"])
     return table(f"Behind a full emulated card of {CARD}", rows, columns, text, *notes)
