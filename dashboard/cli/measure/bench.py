@@ -168,7 +168,7 @@ def counts_command(**options: Any) -> int:
     "--emulated --html paper.html",
 )
 @flag("--quick", "3 and 5 nodes, fewer rounds: under 2 minutes.")
-@flag("--emulated", "Give each node an emulated disk and network card: 4 minutes.")
+@flag("--emulated", "Give each node an emulated disk and network card: 5 minutes.")
 @flag("--dash", "Draw the curves while they are measured.")
 @flag("--programs", "Only run the paper's two programs: a second.")
 @numbers_option(
@@ -375,7 +375,7 @@ def client_command(**options: Any) -> int:
 @_bench("dlog", "Measure the distributed log.", "--quick", "--only failover", "--emulated")
 @flag("--quick", "Two short rounds: one minute.")
 @parts_option("speed", "failover", "leader", "quorums", "split")
-@flag("--emulated", "Instead, measure copysets and growth on emulated machines: 6 minutes.")
+@flag("--emulated", "Instead, measure copysets and growth on emulated machines: 8 minutes.")
 @rounds_option("5; --quick: 2; --emulated: 3")
 @seconds_option("2; --quick: 0.5; --emulated: 8")
 @on_option("the nodes")

@@ -35,15 +35,21 @@ def rows_with(sums):
 @pytest.mark.parametrize(
     ("sums", "held"),
     [
-        ((300, 500, 700, 900, 1100), [True, True, True, True]),
-        (tables.WAL_CLAIMED[0], [True, True, True, True]),
-        ((800, 1200, 900, 950, 1000), [True, True, True, False]),
+        ((300, 500, 700, 900, 1100), [True, True, False, True]),
+        (tables.WAL_CLAIMED[0], [True, True, False, True]),
+        ((300, 600, 900, 1200, 1500), [True, True, True, True]),
+        ((800, 1200, 900, 950, 1000), [True, True, False, False]),
         ((800, 801, 802, 803, 804), [False, True, False, False]),
         ((800, 700, 600, 500, 400), [False, False, False, False]),
     ],
 )
 def test_the_verdicts_follow_the_measurement(sums, held):
-    texts = as_section("smr-vs-wal", BenchReport("smr-vs-wal", rows_with(sums), ()), "").paragraphs
+    rows = [
+        {"section": name, "system": "WAL", "nodes": nodes, "mb_per_s": speed}
+        for name in ("disks", "cards", "fitted")
+        for nodes, speed in zip(tables.NODES, sums, strict=True)
+    ]
+    texts = as_section("smr-vs-wal-emulated", BenchReport("smr-vs-wal", rows, ()), "").paragraphs
     sentences = (
         "consistent scalability",
         "significant performance",
@@ -52,7 +58,8 @@ def test_the_verdicts_follow_the_measurement(sums, held):
     )
     found = [next(text for text in texts if sentence in text) for sentence in sentences]
     assert [text.startswith("REPRODUCED") for text in found] == held
-    assert not any(text.startswith("REFUTED") for text in found), "one disk cannot refute scaling"
+    shared = as_section("smr-vs-wal", BenchReport("smr-vs-wal", rows_with(sums), ()), "")
+    assert not any(x in str(shared) for x in sentences), "one disk cannot judge scaling"
 
 
 def test_a_report_judges_what_follows_from_the_numbers_of_its_own_paper_only():

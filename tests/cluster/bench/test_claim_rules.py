@@ -50,7 +50,7 @@ def test_a_missing_row_never_reverses_a_verdict(name):
 
 @pytest.mark.parametrize("unknown", [None, math.nan, math.inf])
 def test_an_unknown_value_is_not_replaced_by_that_of_another_row(unknown):
-    finding = changed("smr-falls", lambda _: unknown, nodes=11, value_bytes=128)
+    finding = changed("smr-falls", lambda _: unknown, nodes=11, section="cards")
     assert finding.verdict is ClaimVerdict.NOT_MEASURED
     finding = changed("tuning-latency", lambda _: unknown, case="balanced, 1 outstanding")
     assert finding.verdict is ClaimVerdict.NOT_MEASURED
@@ -66,18 +66,6 @@ def test_an_unknown_value_is_not_replaced_by_that_of_another_row(unknown):
 )  # fmt: skip
 def test_a_run_that_counted_nothing_gives_no_verdict(name):
     assert changed(name, lambda _: 0).verdict is ClaimVerdict.NOT_MEASURED
-
-
-@pytest.mark.parametrize(
-    ("eleven", "outcome"), [(10, "reproduced"), (27, "needs other hardware"), (110, "refuted")]
-)
-def test_a_fall_that_the_shared_machine_explains_does_not_reproduce_the_paper(eleven, outcome):
-    rows = [
-        {"nodes": nodes, "value_bytes": size, "grouped": {"mb_per_s": speed}}
-        for nodes, speed in ((3, 100), (11, eleven))
-        for size in (128, 2**14, 2**20)
-    ]
-    assert judge(CLAIMS["smr-falls"], replace(STORED["smr-vs-wal"], rows=rows)).outcome == outcome
 
 
 def test_many_more_extents_refute_the_gain_of_preallocation():
