@@ -17,7 +17,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
-from itertools import pairwise
+from itertools import pairwise, product
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal, get_type_hints
 
@@ -28,6 +28,7 @@ from cluster.client.types import LEASE, LINEARIZABLE, ClientError
 from cluster.system.exits import CommandError, Exit
 from cluster.view.conditions import parse_conditions
 from cluster.view.frames import ClusterFrame
+from cluster.view.hardware import HOSTS_FIGURES
 from dashboard.course import (
     dlog_experiments,
     knob_experiments,
@@ -133,23 +134,22 @@ def disk_failures(
 
 
 def logs_and_cluster(lab: Lab) -> Iterator[str]:
-    """Run the bench of the throughput paper, and show a short table."""
-    line = "bench smr-vs-wal --nodes 3,5 --rounds 3 --seconds 0.2"
+    """Run the throughput paper's experiment on emulated machines, and show a short table."""
+    line = "bench smr-vs-wal --emulated --quick"
     yield f"$ raftdeck {line}"
-    rows = [
-        row
-        for row in json.loads(lab.must(f"{line} --json"))["rows"]
-        if row["section"] == "measured"
-    ]
-    yield "MB/s of the user    entry  logs, added up  Raft, one by one  Raft, groups"
-    for row in sorted(rows, key=lambda row: row["value_bytes"]):
-        logs, single, grouped = (row[name]["mb_per_s"] for name in ("logs", "per_entry", "grouped"))
-        size = f"{row['value_bytes']:,} B"
-        yield f"{row['nodes']} nodes   {size:>15}  {logs:>14,.1f}  {single:>16,.3f}  {grouped:>12,.1f}"
-    large = max(rows, key=lambda row: (row["value_bytes"], row["nodes"]))
-    logs, grouped = large["logs"]["mb_per_s"], large["grouped"]["mb_per_s"]
-    yield f"last row: the logs are {logs / grouped:.1f} times as fast as Raft with groups"
-    yield f"the disk gets {logs:,.0f} MB/s from the logs, and {grouped * large['nodes']:,.0f} MB/s from Raft"
+    rows = json.loads(lab.must(f"{line} --json", also=Exit.UNKNOWN))["rows"]
+    rows = [row for row in rows if row["section"] != "fitted"]
+    kb_per_s = {
+        (x["section"], x["nodes"], x["system"]): 1e3 * (x["mb_per_s"] or max(x["late_rounds"]))
+        for x in rows
+    }
+    yield "kB/s, emulated        logs, added up    Raft"
+    for limit, nodes in product(("cards", "disks"), (3, 5)):
+        logs, raft = kb_per_s[limit, nodes, "WAL"], kb_per_s[limit, nodes, "SMR"]
+        yield f"full {limit}, {nodes} nodes   {logs:>14,.0f}  {raft:>6,.0f}"
+    yield f"last row: the logs are {logs / raft:.1f} times as fast as Raft"
+    if not all(row["mb_per_s"] for row in rows):
+        yield HOSTS_FIGURES
 
 
 def ids(

@@ -294,11 +294,11 @@ class Lab(Closing):
                 yield text.rstrip().replace(f"{self.directory}/", "")
             return child.wait()
 
-    def must(self, line: str) -> str:
-        """Run a command that must succeed, and return its output. Raises `CommandError`."""
+    def must(self, line: str, *, also: int = 0) -> str:
+        """Run a command that must succeed or exit with `also`, and return its output. Raises `CommandError`."""
         with self._started(line, subprocess.PIPE, errors=subprocess.PIPE) as child:
             output, errors = child.communicate()
-        if child.returncode:
+        if child.returncode not in (0, also):
             raise failure(line, child.returncode, errors.strip().rpartition("\n")[2])
         return output
 
