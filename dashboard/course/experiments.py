@@ -147,7 +147,8 @@ def logs_and_cluster(lab: Lab) -> Iterator[str]:
     for limit, nodes in product(("cards", "disks"), (3, 5)):
         logs, raft = kb_per_s[limit, nodes, "WAL"], kb_per_s[limit, nodes, "SMR"]
         yield f"full {limit}, {nodes} nodes   {logs:>14,.0f}  {raft:>6,.0f}"
-    yield f"last row: the logs are {logs / raft:.1f} times as fast as Raft"
+    factor = kb_per_s["disks", 5, "WAL"] / kb_per_s["disks", 5, "SMR"]
+    yield f"last row: the logs are {factor:.1f} times as fast as Raft"
     if not all(row["mb_per_s"] for row in rows):
         yield HOSTS_FIGURES
 

@@ -27,7 +27,7 @@ SHIPPED: Final = Path(__file__).with_suffix(".json")
 """The results that come with raftdeck."""
 EDITION: Final = 4
 """The edition of the benches' output. It rises when a rule needs a run or a field that the last release lacked."""
-BY_MODEL: Final = "This follows from the model of the hardware alone, so it is no finding."
+BY_MODEL: Final = "This follows from the model of the hardware alone, so it is not a finding."
 
 
 class ClaimVerdict(StrEnum):

@@ -37,7 +37,7 @@ judges each of their claims, tables and graphs. `raftdeck claims` writes it, so 
 |---|---|
 | reproduced | The figure meets the row's rule for "reproduced". |
 | refuted | The figure meets the row's rule for "refuted". |
-| … on emulated hardware | Each node had an [emulated disk and network card](hardware.md). Such a verdict is about proportions; absolute figures need the real machines. If it follows from the model alone, the row says that it is no finding: the run then shows only that real code comes close to the formula. |
+| … on emulated hardware | Each node had an [emulated disk and network card](hardware.md). Such a verdict is about proportions; absolute figures need the real machines. If it follows from the model alone, the row says that it is not a finding: the run then shows only that real code comes close to the formula. |
 | needs other hardware | No verdict: the claim depends on hosts, disks or a network that this machine lacks. |
 | not built | No verdict: raftdeck has no system or bench that could test the claim. |
 | inconclusive | No verdict: the figure lies between the two rules, the comparison is not like with like, or the results are older than the rule. |

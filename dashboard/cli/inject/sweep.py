@@ -120,7 +120,7 @@ def _lines(sweep: Sweep) -> list[str]:
     titles = (knob.label.upper(), first, "SPREAD", "CHANGE", *rest)
     allowed = {x.value: x.allowed_mb_per_s * 1e6 for x in sweep.turns if x.allowed_mb_per_s}
     if allowed:
-        titles = (*titles, "ALLOWED MB/S")
+        titles = (*titles, "ALLOWED")
         rows = [
             [*row, megabytes(allowed.get(x))] for row, x in zip(rows, sweep.values, strict=True)
         ]
