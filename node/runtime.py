@@ -77,8 +77,8 @@ _WORDS = {
 }
 """Explanations for people. A client handles the other statuses itself."""
 _FULL_LEDGER = "the disk is full, and a ledger keeps deleted keys; remove logs, or free some space"
-_RENEWAL_MS = 1_000
-"""Several heartbeats, each of which causes a turn."""
+_RENEWAL_BEATS = 3
+"""Held writes leave so many heartbeats before a lease ends. Each heartbeat causes a turn."""
 _part_of = attrgetter("part")
 
 
@@ -365,7 +365,8 @@ class GroupRuntime:
         """Then no write may be held back, because it could be the renewal."""
         self._note_leadership(now)
         lease = self.machine.state.first_to_end() if self._has_leases else None
-        return lease is not None and lease.deadline_ms - self._leader_time_ms(now) < _RENEWAL_MS
+        margin_ms = _RENEWAL_BEATS * self.core.config.heartbeat_ns // MS
+        return lease is not None and lease.deadline_ms - self._leader_time_ms(now) < margin_ms
 
     def _append(self, parts: Sequence[tuple[int, Buffer]], now: int) -> Index:
         core = self.core

@@ -37,7 +37,8 @@ _STORED_NS_MAX: Final = SECOND
 _BUSY_PER_PAUSE: Final = 2
 _PAUSE_NS_MIN: Final = 50 * MS
 _PAUSE_NS_MAX: Final = SECOND
-"""Well below the default timeout of a call."""
+_HOLD_NS_MAX: Final = 4 * SECOND
+"""A pause, with the time in which the queue drains before it. Less than the default timeout of a call."""
 _CREDIT_NS_MAX: Final = 250 * MS
 """A pause may end only with the next heartbeat. The following one is that much shorter."""
 
@@ -57,7 +58,7 @@ class Uplink:
         self._departed: dict[tuple[GroupId, NodeId], tuple[Index, int]] = {}
         """For a lagging follower, an index that has left this node, and since when."""
         self._is_busy = self._is_pausing = False
-        self._looked_at = self._owed_ns = 0
+        self._looked_at = self._owed_ns = self._held_since = 0
 
     def look(self, now: int) -> None:
         """Decide anew which writes wait."""
@@ -71,7 +72,9 @@ class Uplink:
         queues = [_quorum_queue(group.core, unsent, lagging) for group in led]
         self._count_time(now)
         self.has_lagging, self._is_busy = bool(lagging - slow), any(queues)
-        if not self.has_lagging:
+        if not self._is_pausing:
+            self._held_since = now
+        if not self.has_lagging or now - self._held_since > _HOLD_NS_MAX:
             self._owed_ns = 0
         self._is_pausing = self._owed_ns > (0 if self._is_pausing else _PAUSE_NS_MIN)
         for group in self._holding:

@@ -16,7 +16,7 @@ from cluster.client.types import (
     DefiniteError,
 )
 from cluster.system.arguments import check_has, check_number, check_type
-from cluster.system.network import read_allowance, read_split_bytes
+from cluster.system.network import read_allowance
 from cluster.system.paths import nodes_of
 from node.lanes.client_wire import REGION_MARK, TARGET
 from node.lanes.tcp import connect
@@ -99,8 +99,6 @@ class Connections:
         """When `follow_members` is due."""
         self.allowance_ns: Callable[[int], int] | None = None
         """On emulated hardware: how much longer an answer may take, with so many bytes under way."""
-        self.split_bytes = 0
-        """On emulated hardware: pending writes are divided into requests of at least this size."""
         self._region = endpoints.region.encode()
         self._run_dir, self._messages_max = endpoints.run_dir, messages_max
         self._via = None if endpoints.via is None else endpoints.nodes[NodeId(endpoints.via)]
@@ -179,7 +177,6 @@ class Connections:
         if self._run_dir is None or not (members := [*map(NodeId, nodes_of(self._run_dir))]):
             return None  # the cluster may be down, and come back
         self.allowance_ns = read_allowance(self._run_dir, len(members))
-        self.split_bytes = read_split_bytes(self._run_dir, len(members)) if self.allowance_ns else 0
         gone = self.sockets.keys() - members
         for node in gone:
             self._disconnect(node)

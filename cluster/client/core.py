@@ -105,9 +105,9 @@ class ClientCore:
         """Number of operations that were submitted and are not completed."""
         return self._shared.pending
 
-    def allow(self, allowance_ns: Callable[[int], int] | None, *, split_bytes: int = 0) -> None:
-        """Allow for emulated hardware: see `Connections.allowance_ns` and `Connections.split_bytes`."""
-        self._shared.allowance_ns, self._shared.split_bytes = allowance_ns, split_bytes
+    def allow(self, allowance_ns: Callable[[int], int] | None) -> None:
+        """Wait longer before a retry: see `Connections.allowance_ns`."""
+        self._shared.allowance_ns = allowance_ns
 
     def set_nodes(self, nodes: Sequence[NodeId]) -> None:
         """Say which nodes the cluster has now; at least one. The client also learns of nodes from hints."""

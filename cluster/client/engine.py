@@ -47,7 +47,7 @@ from node.sockets import receive_parts
 from wal.common.system.clock import monotonic_ns
 
 _HIGH_WATER_MARK: Final = 64
-"""Messages per node and direction. A group has at most 32 writes and 32 reads in flight, and usually 4."""
+"""Messages per node, direction and group. A group has at most 32 writes and 32 reads in flight, and usually 4."""
 _REPLIES_PER_TURN: Final = 64
 """Replies read from one socket before the core runs again."""
 _GOODBYE_NS: Final = 100_000_000
@@ -125,7 +125,7 @@ class Engine:
         self._ending = "the client was closed"
         """Why the engine accepts no more calls, once `_stopping` is set."""
         self._finished = False
-        self._connections = Connections(endpoints, _HIGH_WATER_MARK)
+        self._connections = Connections(endpoints, _HIGH_WATER_MARK * int(endpoints.groups))
         self._start()
         _engines.add(self)
 
@@ -293,9 +293,7 @@ class Engine:
         gone = self._connections.follow_members(now)
         if gone is not None:
             self._core.set_nodes(list(self._connections.sockets))
-            self._core.allow(
-                self._connections.allowance_ns, split_bytes=self._connections.split_bytes
-            )
+            self._core.allow(self._connections.allowance_ns)
             for node in gone:
                 self._core.peer_lost(node, now)
 

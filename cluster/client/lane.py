@@ -46,7 +46,6 @@ from cluster.client.shared import Shared
 from cluster.client.types import (
     LINEARIZABLE,
     PIPELINED_MIN,
-    REQUESTS_IN_FLIGHT,
     ClientError,
     Completion,
     DefiniteError,
@@ -190,7 +189,7 @@ class Lane:
         writes = len(self._flights) - reads
         if self._writes and (writes < window or self._may_widen(is_read=False)):
             if self._session:
-                flight = self._build_write(window - writes)
+                flight = self._next_write(window - writes, writes)
                 if flight is not None:
                     return flight
             elif not any(isinstance(flight, OpenFlight) for flight in self._flights):
@@ -225,7 +224,19 @@ class Lane:
             room -= waiting.count
         return ReadFlight(operations, self._mode)
 
-    def _build_write(self, free: int) -> WriteFlight | None:
+    def _next_write(self, free: int, under_way: int) -> WriteFlight | None:
+        """Build a request with all waiting writes, with a part of them, or with a probe (see `pace`)."""
+        pace, queue = self._paces[False], self._writes
+        if pace.probe in self._flights:
+            return None
+        are_singles = len(queue) > 1 and type(queue[0]) is not BulkPart
+        part_bytes = pace.part_bytes(self._shared) if are_singles else 0
+        if not part_bytes or under_way or pace.is_probed:
+            return self._build_write(free, part_bytes)
+        pace.probe = probe = self._build_write(free, 1)
+        return probe
+
+    def _build_write(self, free: int, part_bytes: int) -> WriteFlight | None:
         """Build a write request from the queue, as large as one request and the sequence numbers allow.
 
         If the window has room for more requests (`free`), a bulk gets its own request. Its caller
@@ -242,9 +253,7 @@ class Lane:
         last = min(first_seq + config.request_operations, acked_below + REPLIES_PER_SESSION_MAX)
         room = config.request_bytes
         share = max(PIPELINED_MIN, -(-self._shared.pending // config.requests_in_flight))
-        spare = 0
-        if split := self._shared.split_bytes:
-            spare = room - max(split, self._shared.pending_bytes // REQUESTS_IN_FLIGHT)
+        spare = room - part_bytes if part_bytes else 0
         queue = self._writes
         operations: list[Waiting] = []
         lengths: list[int] = []
@@ -363,7 +372,7 @@ class Lane:
         if len(flights) > window and [*map(_is_read, flights)].count(is_read) > window:
             # A wider window brings answers closer together, which must not shorten the timeout.
             service_ns = max(service_ns, latency_ns // window)
-        self._paces[is_read].learn(service_ns, latency_ns)
+        self._paces[is_read].learn(answered, service_ns, latency_ns)
         silences = timeout = -1
         for flight in self._flights:
             if flight.current > request_id and flight.is_read is is_read:

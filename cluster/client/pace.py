@@ -3,6 +3,9 @@
 Where the processor is the limit, a few large requests are fastest. But with a distant or slow quorum, an operation that
 finds the window full would wait for a large part of a round trip. So while answers take longer than the processor
 explains, further requests leave at even intervals. The limits of bytes and sequence numbers in flight stay.
+
+One large request makes slow cards and disks take turns, so the lane divides its writes if their size explains the time.
+On a disk with slow syncs, that would only add syncs. A *probe* tells the two apart: one write that travels alone.
 """
 
 from __future__ import annotations
@@ -12,7 +15,7 @@ from typing import Any, Final
 
 from cluster.client.request import Flight, WriteFlight
 from cluster.client.shared import Shared
-from cluster.client.types import REQUESTS_IN_FLIGHT
+from cluster.client.types import REQUESTS_IN_FLIGHT, UsualWindow
 from node.limits import REQUESTS_IN_FLIGHT_MAX
 from wal.common.quantities import MS
 
@@ -23,36 +26,56 @@ _OPERATION_NS: Final = 50_000
 _BYTE_NS: Final = 10
 """What a request, an operation and a byte may cost on a slow, busy machine."""
 _INTERVAL_NS_MIN: Final = 2 * MS
+_PART_BYTES_MIN: Final = 4 << 10
+"""A request's Append has about 200 bytes of headers, which is 5 % of this."""
+_SIZE_FACTOR: Final = 3
+"""Size explains an answer that is so much slower than the fastest. Waiting for another sync only doubles the time."""
 
 
 class Pace:
     """The answer times of one lane's reads, or of its writes. 0 is unknown."""
 
-    __slots__ = ("latency_ns", "service_ns")
+    __slots__ = ("_fastest_ns", "is_probed", "latency_ns", "probe", "service_ns")
 
     def __init__(self) -> None:
+        self.probe: Flight | None = None
+        self.is_probed = False
+        self._fastest_ns = NEVER
         self.service_ns = 0
         """The average time for which an answer is the next one due, with the usual window."""
         self.latency_ns = 0
         """From a request to its answer. It falls at once and rises slowly, so that one stall counts little."""
 
-    def learn(self, service_ns: int, latency_ns: int) -> None:
+    def learn(self, flight: Flight, service_ns: int, latency_ns: int) -> None:
         """Take the times of one answer."""
+        if flight is self.probe:
+            self.probe, self.is_probed, self._fastest_ns = None, True, latency_ns
+            return
+        self._fastest_ns = min(self._fastest_ns, latency_ns)
         usual, known = self.service_ns, self.latency_ns
         self.service_ns = usual + (service_ns - usual) // 4 if usual else service_ns
         self.latency_ns = (
             known + (latency_ns - known) // 4 if 0 < known < latency_ns else latency_ns
         )
 
+    def part_bytes(self, shared: Shared[Any]) -> int:
+        """Return the size of the requests into which writes are divided now; 0 if they are not."""
+        usual_ns = max(self._fastest_ns, _work_ns(shared))
+        if self.latency_ns < _SIZE_FACTOR * usual_ns or shared.pending_bytes < 2 * _PART_BYTES_MIN:
+            self.is_probed = False
+            return 0
+        return max(_PART_BYTES_MIN, shared.pending_bytes // REQUESTS_IN_FLIGHT)
+
     def further_at(self, shared: Shared[Any], flights: Sequence[Flight]) -> int:
         """Return when another request may join these, which fill the usual window."""
-        work_ns = _REQUEST_NS + _OPERATION_NS * shared.pending + _BYTE_NS * shared.pending_bytes
-        if self.latency_ns < work_ns:
+        config, most = shared.config, REQUESTS_IN_FLIGHT_MAX
+        if self.latency_ns < _work_ns(shared) or type(config.requests_in_flight) is not UsualWindow:
             return NEVER
-        config = shared.config
-        is_default = config.requests_in_flight == REQUESTS_IN_FLIGHT
-        most = config.slow_requests_in_flight or (REQUESTS_IN_FLIGHT_MAX if is_default else 0)
         size = sum(len(x.body) for x in flights if type(x) is WriteFlight)
         if len(flights) >= most or size >= config.requests_in_flight * config.request_bytes:
             return NEVER
         return flights[-1].sent_at + max(_INTERVAL_NS_MIN, self.latency_ns // most)
+
+
+def _work_ns(shared: Shared[Any]) -> int:
+    return _REQUEST_NS + _OPERATION_NS * shared.pending + _BYTE_NS * shared.pending_bytes

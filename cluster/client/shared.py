@@ -29,7 +29,6 @@ class Shared(Generic[LaneT]):
         "pending",
         "pending_bytes",
         "requests",
-        "split_bytes",
     )
 
     def __init__(
@@ -51,8 +50,6 @@ class Shared(Generic[LaneT]):
         self.config = config
         self.allowance_ns: Callable[[int], int] | None = None
         """See `Connections.allowance_ns`."""
-        self.split_bytes = 0
-        """See `Connections.split_bytes`."""
         self.requests: dict[int, tuple[LaneT, Flight]] = {}
         """Every unanswered attempt, by request id."""
         self.outgoing: list[Outgoing] = []

@@ -34,7 +34,12 @@ from wal.common.quantities import MS, read_quantity
 Ticket = NewType("Ticket", int)
 """Number of a submitted operation."""
 
-REQUESTS_IN_FLIGHT: Final = 4
+
+class UsualWindow(int):
+    """A `requests_in_flight` that slow answers may widen (`cluster.client.pace`). A plain number is a hard limit."""
+
+
+REQUESTS_IN_FLIGHT: Final = UsualWindow(4)
 PIPELINED_MIN: Final = 128
 """So many operations take the client as long as a request takes the nodes. With more, both work at once."""
 
@@ -99,6 +104,7 @@ class ClientConfig:
     """Number of write requests in flight, and also of read requests.
 
     While one is being written to disk, others can travel, wait at the leader, or be answered.
+    The default grows to 32 while answers are slow. A number that you give is a hard limit.
     """
     request_bytes: int = 1 << 20
     """Maximum size of a request. A single larger operation is sent alone."""
@@ -123,17 +129,13 @@ class ClientConfig:
     Each attempt asks one node, and some ask the dead one. With 1, a leader that is elected after 7 ms may be
     found only after 30 or 62 ms.
     """
-    slow_requests_in_flight: int = field(default=0, kw_only=True)
-    """Number of requests in flight while answers are slow, for example from a distant quorum.
-
-    0 means 32 with the default `requests_in_flight`. Any other value of that setting stays the limit.
-    """
 
     def __post_init__(self) -> None:
         """Raise ValueError unless the node's limits allow these windows."""
         for setting in fields(ClientConfig):
             check_number(setting.name, value := getattr(self, setting.name))
-            if math.isfinite(value):  # a float such as 1e9 would end the client's thread
+            # A float such as 1e9 would end the client's thread.
+            if math.isfinite(value) and type(value) is not UsualWindow:
                 object.__setattr__(self, setting.name, math.ceil(value))
         limits = {
             "request_operations": ENTRIES_PER_REQUEST_MAX,
@@ -147,10 +149,6 @@ class ClientConfig:
         for name, most in limits.items():
             if not 0 < (value := getattr(self, name)) <= most:
                 raise ValueError(f"{name} must be above 0 and at most {most:.12g}, not {value}")
-        if not 0 <= (value := self.slow_requests_in_flight) <= REPLIES_PER_SESSION_MAX:
-            raise ValueError(
-                f"slow_requests_in_flight must be from 0 to {REPLIES_PER_SESSION_MAX}, not {value}"
-            )
 
 
 class ReadMode(msgspec.Struct, frozen=True, cache_hash=True):

@@ -55,15 +55,6 @@ def read_allowance(run_dir: Path, nodes: int) -> Callable[[int], int] | None:
     return partial(hardware_allowance_ns, hardware, nodes)
 
 
-def read_split_bytes(run_dir: Path, nodes: int) -> int:
-    """Return `hardware_split_bytes` of a running cluster; 0 without hardware."""
-    if not (hardware := read_machines(run_dir)):
-        return 0
-    from node.hardware.machines import hardware_split_bytes  # most clients never need it
-
-    return hardware_split_bytes(hardware, nodes)
-
-
 def region_of_client(run_dir: Path, given: str) -> str:
     """Return the given region, or that of the variable, which a cluster without regions ignores.
 

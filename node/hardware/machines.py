@@ -7,14 +7,10 @@ from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
 from wal.common.devices import Card, Disk, transfer_ns
-from wal.common.quantities import MS, SECOND
 
 ALL: Final = "all"
 REGION: Final = "region:"
 """Begins the selector of a region."""
-_REQUEST_NS: Final = 2 * MS
-_SPLIT_BYTES_MIN: Final = 4 << 10
-"""A request's Append has about 200 bytes of headers, which is 5 % of this."""
 
 _Device = TypeVar("_Device", Disk, Card)
 
@@ -91,19 +87,6 @@ class Hardware:
     def _of(self, node: int, devices: Mapping[str, _Device], unlimited: _Device) -> _Device:
         selectors = (f"n{node}", REGION + self.region(node), ALL)
         return next((devices[x] for x in selectors if x in devices), unlimited)
-
-
-def hardware_split_bytes(hardware: Hardware, nodes: int) -> int:
-    """Return the size from which writes are worth a request of their own; 0 if no rate limits them.
-
-    One large request makes the cards and disks take turns, and several keep all of them busy. But each may need a
-    sync, which overlaps with the time of a card and adds to that of a disk.
-    """
-    disks, cards = hardware.disks.values(), hardware.cards.values()
-    request_ns = _REQUEST_NS + max((x.sync_ns + x.busy_ns(1) for x in disks), default=0)
-    rates = [4 * x.bytes_per_s for x in disks]
-    rates += (x for c in cards for x in (c.out_bytes_per_s // max(1, nodes - 1), c.in_bytes_per_s))
-    return min((max(_SPLIT_BYTES_MIN, x * request_ns // SECOND) for x in rates if x), default=0)
 
 
 def hardware_allowance_ns(hardware: Hardware, nodes: int, size: int) -> int:

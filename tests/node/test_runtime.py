@@ -554,7 +554,7 @@ def test_a_leader_holds_writes_back_only_until_a_lease_is_about_to_end(alone):
     alone.run_until_idle()
     alone.runtime.gathers_bytes, acked = 1 << 20, alone.runtime.entries_acked
     alone.runtime.write(write_of(commands.encode(commands.put(b"key", b""), session, 2, 2)))
-    for ms, answers in ((1_900, 0), (200, 1)):
+    for ms, answers in ((2_700, 0), (200, 1)):
         alone.clock.now += ms * MS
         alone.run_until_idle()
         assert alone.runtime.entries_acked == acked + answers

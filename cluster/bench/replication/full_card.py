@@ -12,7 +12,7 @@ from itertools import count
 from pathlib import Path
 from typing import Any, Final, Literal, NamedTuple
 
-from cluster.bench.children import ChildError
+from cluster.bench.children import ChildError, free_ports
 from cluster.bench.harness import Row, Say
 from cluster.bench.page import Columns, Section, table
 from cluster.bench.replication.emulated import emulated, run_load
@@ -48,10 +48,10 @@ class _Moment(NamedTuple):
     acked: int
 
 
-def _elections(directory: Path, seconds: float, say: Say) -> Row:
+def _elections(directory: Path, seconds: float, say: Say, **settings: Any) -> Row:
     """Fill the card of seven nodes' leader in each way, for an equal part of the time."""
     nodes, seconds, notes = 7, seconds or 12, []
-    with emulated(directory, nodes, nic=CARD) as cluster:
+    with emulated(directory, nodes, nic=CARD, **settings) as cluster:
         first = term = _term(cluster)
         for name, (card, load) in _FILLERS.items():
             cluster.tune(nic=card)
@@ -74,10 +74,10 @@ def _elections(directory: Path, seconds: float, say: Say) -> Row:
     return _row("full-card", nodes, seconds, term - first) | {"note": "; ".join(notes) or None}
 
 
-def _slow_follower(directory: Path, seconds: float, say: Say) -> Row:
+def _slow_follower(directory: Path, seconds: float, say: Say, **settings: Any) -> Row:
     """One of two followers has a tenth of the card."""
     nodes, seconds = 3, seconds or 10
-    with emulated(directory, nodes, nic=f"{CARD};n3=200kB/s") as cluster:
+    with emulated(directory, nodes, nic=f"{CARD};n3=200kB/s", **settings) as cluster:
         run = run_load(cluster, "native", PUTS, seconds)
     share = operations_per_s(run.samples) * (nodes - 1) / _copies_per_s()
     say(f"slow-follower: the clients have {share:.2f} of the limit with equal followers")
@@ -87,11 +87,15 @@ def _slow_follower(directory: Path, seconds: float, say: Say) -> Row:
 
 
 def _catch_up(
-    way: Literal["log", "snapshot", "new"], directory: Path, _seconds: float, say: Say
+    way: Literal["log", "snapshot", "new"],
+    directory: Path,
+    _seconds: float,
+    say: Say,
+    **settings: Any,
 ) -> Row:
     """The last node misses some puts, and then gets them while the load goes on."""
     node = 4 if way == "new" else 3
-    with ThreadPoolExecutor(1) as pool, emulated(directory, 3, nic=CARD) as cluster:
+    with ThreadPoolExecutor(1) as pool, emulated(directory, 3, nic=CARD, **settings) as cluster:
         if way == "snapshot":
             cluster.tune(kept_bytes=64 * KIB)
         if way != "new":
@@ -192,13 +196,21 @@ def _row(case: str, nodes: int, seconds: float, elections: int) -> Row:
     }  # fmt: skip
 
 
-ROWS: Final[Mapping[str, Callable[[Path, float, Say], Row]]] = {
+def _over_tcp(name: str, directory: Path, seconds: float, say: Say) -> Row:
+    """There a leader knows only what its pacers measure, as on a real network."""
+    return _LOCAL[name](directory, seconds, say, tcp_port=free_ports(1)[0]) | {
+        "case": f"{name}-tcp"
+    }
+
+
+_LOCAL: Final[Mapping[str, Callable[..., Row]]] = {
     "full-card": _elections,
     "catch-up-log": partial(_catch_up, "log"),
     "catch-up-snapshot": partial(_catch_up, "snapshot"),
     "catch-up-new": partial(_catch_up, "new"),
     "slow-follower": _slow_follower,
 }
+ROWS: Final = {**_LOCAL, **{f"{name}-tcp": partial(_over_tcp, name) for name in _LOCAL}}
 
 
 def ratios(row: Mapping[str, Any]) -> Iterator[Ratio]:

@@ -69,9 +69,9 @@ class Caller(ABC):
         self._open: dict[Ticket, Op] = {}
         self._timer_at: int | None = None
 
-    def allow(self, allowance_ns: Callable[[int], int], *, split_bytes: int = 0) -> None:
-        """Wait longer before a retry and divide writes, as a real client does on emulated hardware."""
-        self._core.allow(allowance_ns, split_bytes=split_bytes)
+    def allow(self, allowance_ns: Callable[[int], int]) -> None:
+        """Wait longer before a retry, as a real client does on emulated hardware."""
+        self._core.allow(allowance_ns)
 
     @property
     def done(self) -> bool:

@@ -41,7 +41,7 @@ from cluster.sim.world.timers import TimerChange
 from cluster.sim.world.trace import Trace
 from cluster.sim.world.transactions import TransactionUsers
 from node.assembly import assemble
-from node.hardware.machines import hardware_allowance_ns, hardware_split_bytes
+from node.hardware.machines import hardware_allowance_ns
 from node.kv.outcomes import Outcome
 from node.raft.follower import LostCommitError
 from node.raft.messages import Message, Parcel
@@ -191,7 +191,7 @@ class World:
             return hardware_allowance_ns(hardware, len(self.operator.wish), size)
 
         for caller in self.callers:
-            caller.allow(allowance_ns, split_bytes=hardware_split_bytes(hardware, self.plan.nodes))
+            caller.allow(allowance_ns)
         if self.log is not None:
             self.log.follow(hardware, allowance_ns)
 

@@ -60,6 +60,32 @@ def test_what_waits_while_the_window_is_full_goes_out_as_one_request():
     assert [x.request.count for x in s.poll()] == [16]
 
 
+@pytest.mark.parametrize(("config", "most"), [({}, 32), ({"requests_in_flight": 4}, 4)])
+def test_slow_answers_widen_only_the_default_window(config, most):
+    s, sent = opened(**config), []
+    s.put()
+    first = s.poll_one()
+    s.now += 100 * MS
+    s.ok(first)
+    for _ in range(40):
+        s.now += 5 * MS
+        s.put()
+        sent += s.poll()
+    assert len(sent) == most
+
+
+@pytest.mark.parametrize(("probe_ms", "requests"), [(5, 4), (200, 1)])
+def test_slow_writes_are_divided_only_if_a_single_one_is_fast(probe_ms, requests):
+    s = opened()
+    for count, ms in ((64, 200), (1, probe_ms)):
+        for _ in range(64):
+            s.put(value=bytes(1024))
+        sent = s.poll_one()
+        s.now += ms * MS
+        assert len(s.ok(sent)) == count
+    assert len(s.poll()) == requests
+
+
 def test_many_single_puts_are_shared_among_the_requests_of_the_window():
     s = opened()
     for _ in range(1_000):

@@ -130,6 +130,16 @@ def test_late_receipts_that_arrive_together_halve_the_window_once(gap_ms, kib):
     assert window.size >> 10 == kib
 
 
+def test_unsent_bytes_are_reported_and_a_link_that_carries_less_is_slow():
+    pair, unsent = Pair(), pacer.Unsent()
+    for peer in (2, 3):  # node 3 confirms nothing
+        pair.ends[1].send("data", Append(0, 1, peer, 1, 0, 0, 0, ()), [bytes(100_000)])
+    pair.run(3)
+    pair.ends[1].add_unsent(unsent)
+    assert 0 < unsent.sizes[2, (Append, 0)] < unsent.sizes[3, (Append, 0)] < 100_000
+    assert unsent.slow_peers == {3}
+
+
 def test_a_small_frame_on_an_idle_link_leaves_unchanged():
     pair = Pair()
     pair.send(b"small")
