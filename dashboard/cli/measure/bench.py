@@ -396,7 +396,7 @@ def dlog_command(*, emulated: bool, **options: Any) -> int:
     if emulated:
         if options["parts"] or options["on"]:
             raise UsageError("--emulated has no parts, and runs here; leave out --only and --on")
-        short = {"nodes": (5,), "rounds": 2, "seconds": 4.0}
+        short = {"nodes": (5,), "rounds": 2}
         return execute(machines.EmulatedDlogBench, machines.sections, options, quick=short)
     if options["on"] and not options["parts"]:
         options["parts"] = ("speed", "leader", "quorums", "split")
