@@ -100,3 +100,12 @@ def test_at_half_load_a_snapshot_keeps_p99_of_the_log_below_three_medians():
         threads[first] = at
     assert quantile(times[76:], 0.99) < 3 * quantile(times[:76], 0.5)
     assert len(times[76:]) * size < LOG_STATES * 16_000_000
+
+
+def test_pieces_grow_if_syncs_stay_slower_than_the_first():
+    pace = SnapshotPace(0)
+    pace.synced(pace.piece_bytes, 0.004, 1)
+    first = pace.piece_bytes
+    for logged in range(2, 200):
+        pace.synced(pace.piece_bytes, 0.05 + pace.piece_bytes / 10e6, logged)
+    assert 4 * first < pace.piece_bytes <= 0.05 * 10e6
