@@ -210,7 +210,10 @@ _LOCAL: Final[Mapping[str, Callable[..., Row]]] = {
     "catch-up-new": partial(_catch_up, "new"),
     "slow-follower": _slow_follower,
 }
-ROWS: Final = {**_LOCAL, **{f"{name}-tcp": partial(_over_tcp, name) for name in _LOCAL}}
+ROWS: Final[Mapping[str, Callable[..., Row]]] = {
+    **_LOCAL,
+    **{f"{name}-tcp": partial(_over_tcp, name) for name in _LOCAL},
+}
 
 
 def ratios(row: Mapping[str, Any]) -> Iterator[Ratio]:
