@@ -197,7 +197,9 @@ def paper_command(*, dash: bool, programs: bool, emulated: bool, **options: Any)
         short = {"nodes": (3, 5), "rounds": 1}
         return execute(EmulatedPaperBench, emulated_paper_sections, options, quick=short)
     if programs:
-        return execute(partial(PaperBench, nodes=()), paper_sections, options | {"nodes": None})
+        if dash or any(options[name] for name in ("nodes", "rounds", "seconds")):
+            raise UsageError("--programs has no --dash, --nodes, --rounds or --seconds")
+        return execute(partial(PaperBench, nodes=()), paper_sections, options)
     run = None
     if dash:
         from dashboard.cli.common.screens import look_of, require_terminal
