@@ -47,6 +47,7 @@ def own(home, **settings):
         ClusterSpec("net", home / "data", 3, **PATIENT, **settings)
     ) as cluster:
         yield cluster, cluster.wait_for("healthy=all,caughtup=all", WAIT_S).leader()
+    assert not cluster.run_dir.exists()
 
 
 @pytest.mark.long(10)
