@@ -66,7 +66,7 @@ def _bench(name: str, summary: str, *examples: str) -> Callable[[Callable[..., i
 @flag("--peers", "Add the part `peers` (needs the extra `peers`).")
 @click.option(
     "--row", "rows", multiple=True, metavar="NAME",
-    help="Run only this row of `hardware`; may be given more than once.",
+    help="Run only this row of `hardware`, such as far-puts; may be given more than once.",
 )  # fmt: skip
 @amount_option("--duration", 1, 3_600, "Seconds for each row of `hardware`. [the row's own]")
 @numbers_option("--nodes", NODES_MAX, "Cluster sizes in `goals` and `matrix`. [1,3,5,7,9,11]")
@@ -184,7 +184,7 @@ def paper_command(*, dash: bool, programs: bool, emulated: bool, **options: Any)
     independent logs, replication with a sync per entry, and replication with group commit. It prints the
     paper's nine tables beside the results. It takes about 8 minutes, and needs 30 GB of free disk space.
 
-    All nodes share one disk, so the verdicts on growth need --emulated. That measures full disks, full
+    All nodes share one disk, so the verdicts on growth need --emulated. That measures busy disks, full
     network cards, and the hardware that gives the paper's curves.
     """
     from cluster.bench.claims.page import emulated_paper_sections, paper_sections
@@ -560,7 +560,7 @@ def dashboard_command(*, lab: bool, **options: Any) -> int:
 @flag("--peers", "Also measure etcd (needs the extra `peers`).")
 @flag(
     "--thesis",
-    "Instead, repeat the experiment on elections of Raft's thesis, on emulated hardware.",
+    "Instead, repeat the experiment on elections of Raft's thesis, on emulated hardware (7 minutes).",
 )
 @report_options
 def failover_command(*, thesis: bool = False, **options: Any) -> int:
