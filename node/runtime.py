@@ -159,6 +159,8 @@ class GroupRuntime:
         """The most writes in a batch, and in all that wait for disks (`node.lanes.backlog`); 0: no limit."""
         self.gathers_bytes = 0
         """While fewer bytes wait, a leader proposes none of them (`node.uplink`)."""
+        self.is_rationed = False
+        """Whether a turn proposes only one batch (`node.uplink`)."""
         self._backlog = Backlog()
         self._skipped = 0
         self._store = store
@@ -360,6 +362,8 @@ class GroupRuntime:
             if pieces := backlog.take(limit):
                 base = self._append([(part.count, part.body) for _, part in pieces], now)
                 self._waiting[base] = _Waiting(core.term, pieces, was_held=limit > 0)
+                if self.is_rationed and not self._lease_ends_soon(now):
+                    return
 
     def _lease_ends_soon(self, now: int) -> bool:
         """Then no write may be held back, because it could be the renewal."""

@@ -8,7 +8,8 @@ stay in the backlog and share their headers, until they are an eighth of that qu
 **A lagging follower gets time.** Connections have equal shares of a full card, so such a follower receives old entries
 exactly as fast as new ones are written, and never catches up. Therefore new entries may keep the links busy for only two
 thirds of the time. A lighter load never pauses. A pause lasts only while old entries or a snapshot wait *here*, so the
-card stays full, and a follower that is slow by itself costs the others nothing.
+card stays full, and a follower that is slow by itself costs the others nothing. Meanwhile the leader proposes one batch
+at a time, so that the pauses stay short and the clients take turns.
 
 Held writes are in no log yet, as if they had arrived later, so safety does not depend on any of this.
 """
@@ -78,14 +79,14 @@ class Uplink:
             self._owed_ns = 0
         self._is_pausing = self._owed_ns > (0 if self._is_pausing else _PAUSE_NS_MIN)
         for group in self._holding:
-            group.gathers_bytes = 0
-        if self._is_pausing:
-            self._holding = list(self._groups.values())
-            for group in self._holding:
+            group.gathers_bytes, group.is_rationed = 0, False
+        self._holding = list(self._groups.values()) if self.has_lagging else led
+        sizes = dict(zip(led, queues, strict=True))
+        for group in self._holding:
+            size, group.is_rationed = sizes.get(group, 0), self.has_lagging
+            if self._is_pausing or (self.has_lagging and size):
                 group.gathers_bytes = FOREVER
-        else:
-            self._holding = led
-            for group, size in zip(led, queues, strict=True):
+            else:
                 group.gathers_bytes = min(size // _BATCHES_QUEUED, _GATHERED_BYTES_MAX)
 
     def _is_slow(self, core: Core, peer: NodeId, unsent: Unsent, now: int) -> bool:
