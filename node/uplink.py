@@ -24,7 +24,7 @@ from node.limits import KIB
 from node.raft.core import Core
 from node.raft.messages import Append, SnapshotPart
 from node.raft.quorum import quorum_size
-from node.raft.types import FOREVER, NO_INDEX, GroupId, Index, NodeId
+from node.raft.types import FOREVER, NEVER, NO_INDEX, GroupId, Index, NodeId
 from node.runtime import GroupRuntime
 from wal.common.quantities import MS, SECOND
 
@@ -60,11 +60,11 @@ class Uplink:
         """For a lagging follower, an index that has left this node, and since when."""
         self._is_busy = self._is_pausing = False
         self._looked_at = self._owed_ns = self._held_since = 0
+        self._lagged_at = NEVER
 
     def look(self, now: int) -> None:
         """Decide anew which writes wait."""
         unsent = self._unsent()
-        self.is_watched = bool(unsent.sizes)
         numbers = sorted({GroupId(flow[1]) for _, flow in unsent.sizes} & self._groups.keys())
         led = [x for number in numbers if (x := self._groups[number]).core.leadership]
         behind = [(x.core, peer) for x in led for peer in _lagging(x.core, unsent)]
@@ -78,13 +78,17 @@ class Uplink:
         if not self.has_lagging or now - self._held_since > _HOLD_NS_MAX:
             self._owed_ns = 0
         self._is_pausing = self._owed_ns > (0 if self._is_pausing else _PAUSE_NS_MIN)
+        if self.has_lagging:
+            self._lagged_at = now
+        is_rationed = 0 <= now - self._lagged_at < _STORED_NS_MAX  # it may only await an answer
+        self.is_watched = is_rationed or bool(unsent.sizes)
         for group in self._holding:
             group.gathers_bytes, group.is_rationed = 0, False
-        self._holding = list(self._groups.values()) if self.has_lagging else led
+        self._holding = list(self._groups.values()) if is_rationed else led
         sizes = dict(zip(led, queues, strict=True))
         for group in self._holding:
-            size, group.is_rationed = sizes.get(group, 0), self.has_lagging
-            if self._is_pausing or (self.has_lagging and size):
+            size, group.is_rationed = sizes.get(group, 0), is_rationed
+            if self._is_pausing or (is_rationed and size):
                 group.gathers_bytes = FOREVER
             else:
                 group.gathers_bytes = min(size // _BATCHES_QUEUED, _GATHERED_BYTES_MAX)

@@ -150,6 +150,19 @@ def test_a_follower_catches_up_behind_a_full_card(nodes, by_snapshot):
 
 
 @pytest.mark.long(3)
+def test_a_put_takes_less_than_twice_as_long_while_a_follower_catches_up():
+    world = started(Machines(nic="2MB/s"))
+    absent, writer = world.nodes[world.leader() % 3 + 1], Writer(world, 16384, 128)
+    absent.kill()
+    world.connection_lost(absent.node)
+    run(world, 7)
+    absent.boot()
+    run(world, 12)
+    longest_s = max(x.completed - x.invoked for x in writer.history if x.status == "ok") / SECOND
+    assert longest_s < 2 * 128 * 16384 / (4 * RATE / 2)
+
+
+@pytest.mark.long(3)
 @pytest.mark.parametrize("slow", [{"nic": CARD + ";n{}=50kB/s"}, {"disk": "n{}=50kB/s"}])
 def test_a_slow_follower_costs_the_clients_nothing(slow):
     world = started(Machines(nic=CARD))
