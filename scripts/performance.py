@@ -168,8 +168,12 @@ def headline(stored: Mapping[str, Measurement]) -> str:
         if one.run in stored:
             value = _columns(Table(one.where, {"": one.value}), one.run, stored)[""][0]
             mark = " (provisional)" if is_provisional(one.run, stored[one.run]) else ""
-            rows.append((one.what, f"{value} {one.unit}{mark}"))
-    return markdown_table(["what", "measured"], rows)
+            facts = stored[one.run].machine
+            cpu = re.sub(r"\(\w+\)| Processor| @.*", "", str(facts.get("cpu")))
+            rows.append(
+                (one.what, f"{value} {one.unit}{mark}", f"{facts.get('cores')} cores, {cpu}")
+            )
+    return markdown_table(["what", "measured", "machine"], rows)
 
 
 def _section(section: Section, stored: Mapping[str, Measurement]) -> Iterator[str]:
