@@ -92,7 +92,7 @@ SETTINGS: Final[Mapping[str, Setting]] = {
     "far-gets": Setting(_FAR, Load(KIB, per_s=100, reads=True, keys=1), seconds=4),
     "far-etcd": Setting(_FAR, Load(KIB, per_s=100), "etcd", seconds=4),
     "card-small": Setting(_CLASSROOM, Load(KIB, 128)),
-    "card-large": Setting({"nic": "2MB/s"}, Load(64 * KIB, 8), nodes=5),
+    "card-large": Setting({"nic": "2MB/s"}, Load(64 * KIB, 8), nodes=5, seconds=12),
     "card-gets": Setting(_CLASSROOM, Load(16 * KIB, 16, reads=True, keys=16), seconds=4),
     "card-etcd": Setting(_CLASSROOM, Load(16 * KIB, 16), "etcd"),
     "disk-small": Setting({"disk": "500kB/s,2ms"}, Load(KIB, 256)),
@@ -139,7 +139,9 @@ def _side(setting: Setting, directory: Path, etcd: Path | None, seconds: float) 
     for extra in _EXTRAS.get(api, ()):
         require(*extra)
     ports = {api: True, f"{api}_port": 0} if api in _EXTRAS and not etcd else {}
-    with emulated(directory, setting.nodes, etcd, **setting.machines, **ports) as cluster:
+    # Otherwise a partition's group prefers another node, which may be far from the client.
+    leader = {"preferred_leader": LEADER} if setting.has_records else {}
+    with emulated(directory, setting.nodes, etcd, **setting.machines, **ports, **leader) as cluster:
         run = run_load(cluster, api, setting.load, seconds, setting.warm_s)
     p50, p99 = (quantile((x.ms for x in run.samples), share) for share in (0.5, 0.99))
     best, _ = setting.limit()
