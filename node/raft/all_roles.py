@@ -81,6 +81,7 @@ def change_role(state: State, event: Event, now: int, leader: NodeId = NO_NODE) 
     """Take the role that `TRANSITIONS` gives for `event`. No other code changes the role."""
     before, role = TRANSITIONS[event]
     assert state.role in before, f"a {state.role.value} has no transition for this: {event}"
+    had_timer = state.leadership is None and not state.quiescent
     if state.leadership is not None:
         state.leadership.grant_reads(state.leadership.reads.abort())
         state.leadership = None
@@ -100,7 +101,9 @@ def change_role(state: State, event: Event, now: int, leader: NodeId = NO_NODE) 
         assert leader == NO_NODE, "a candidate has no leader"
         state.tally = Tally(state.membership)
     state.heard_at = now
-    state.reset_election_timer(now)
+    # Without PreVote, a refusal must leave the timer alone (figure 2), or each split vote starts all timers together.
+    if state.config.pre_vote or role is not _FOLLOWER or leader != NO_NODE or not had_timer:
+        state.reset_election_timer(now)
 
 
 def lose_leader(state: State, reason: Reason, now: int, after_ns: int | None = None) -> None:

@@ -72,3 +72,16 @@ def test_with_timers_only_a_follower_neither_rests_nor_reacts_to_a_broken_connec
     due = node.core.next_deadline
     node.core.forget_leader(node.now, 0)
     assert (node.core.quiescent, node.core.leader, node.core.next_deadline) == (False, 2, due)
+
+
+def test_without_pre_vote_no_refusal_restarts_the_timer():
+    """Otherwise each split vote would start all timers together again, and narrow timeouts would never drift apart."""
+    node = follower(pre_vote=False)
+    node.core.time_out(node.now)
+    node.sync()
+    due = node.core.timer_at
+    for peer in (2, 3):
+        node.core.step(VoteReply(GROUP, peer, 1, 2, False), node.now + MS)
+    assert (node.core.role, node.core.timer_at) == (Role.FOLLOWER, due)
+    node.core.step(VoteReply(GROUP, 2, 1, 3, False), node.now + 2 * MS)
+    assert (node.core.term, node.core.timer_at) == (3, due)
