@@ -560,7 +560,7 @@ def dashboard_command(*, lab: bool, **options: Any) -> int:
 @flag("--peers", "Also measure etcd (needs the extra `peers`).")
 @flag(
     "--thesis",
-    "Instead, repeat the experiment on elections of Raft's thesis, on emulated hardware (7 minutes).",
+    "Instead, repeat the experiment on elections of Raft's thesis, on emulated hardware (10 minutes).",
 )
 @report_options
 def failover_command(*, thesis: bool = False, **options: Any) -> int:
