@@ -198,8 +198,8 @@ def paper_command(*, dash: bool, programs: bool, emulated: bool, **options: Any)
         return execute(EmulatedPaperBench, emulated_paper_sections, options, quick=short)
     if programs:
         if dash or any(options[name] for name in ("nodes", "rounds", "seconds")):
-            raise UsageError("--programs has no --dash, --nodes, --rounds or --seconds")
-        return execute(partial(PaperBench, nodes=()), paper_sections, options)
+            note("--programs ignores --dash, --nodes, --rounds and --seconds")
+        return execute(partial(PaperBench, nodes=()), paper_sections, options | {"nodes": None})
     run = None
     if dash:
         from dashboard.cli.common.screens import look_of, require_terminal

@@ -85,11 +85,6 @@ def test_an_option_that_an_emulated_run_would_ignore_is_refused(words):
     assert main(["bench", *words.split(), "--emulated"]) == 2
 
 
-@pytest.mark.parametrize("words", ["--dash", "--nodes 3", "--rounds 2", "--seconds 1"])
-def test_an_option_that_the_two_programs_would_ignore_is_refused(words):
-    assert main(["bench", "smr-vs-wal", "--programs", *words.split()]) == 2
-
-
 @pytest.mark.process
 @pytest.mark.long(30)
 @pytest.mark.timeout(600)

@@ -61,7 +61,7 @@ def test_only_a_full_run_repeats_short_work(name, bench_of):
     [
         ("bench kafka --quick --rounds 7", {"rounds": 7, "records": 100_000, "partitions": 1_000}),
         ("bench replication --quick --peers", {"parts": ("goals", "peers"), "nodes": (3,)}),
-        ("bench smr-vs-wal --programs --quick", {"nodes": ()}),
+        ("bench smr-vs-wal --programs --quick --nodes 3", {"nodes": ()}),
         ("dlog lab --seed 0", {"seed": 0}),
     ],
 )
@@ -103,7 +103,7 @@ def test_a_bench_that_needs_linux_is_refused_by_name(name, tmp_path, monkeypatch
         ("bench engines --scale 513", True),
         ("bench engines --rounds 2", True),
         ("bench smr-vs-wal", False),
-        ("bench smr-vs-wal --programs", False),
+        ("bench smr-vs-wal --programs --rounds 1", False),
         ("bench smr-vs-wal --rounds 2", True),
         ("bench smr-vs-wal --seconds 0.9", True),
     ],
