@@ -70,7 +70,9 @@ class JobRunner:
         started = self.clock()
         failure = self.perform_each(job.operations)
         if failure is None:
-            self.count((job,), job.syncs, self.clock() - started)
+            self.count((job,), job.syncs, elapsed_ns := self.clock() - started)
+            if job.syncs and self.io.zeros.timed_bytes:
+                self.io.zeros.synced(elapsed_ns)
         return failure
 
     def perform_each(self, operations: Sequence[Operation]) -> tuple[OSError, bool] | None:

@@ -241,8 +241,7 @@ class Log:
                 options.policy, _present(fs, directory, options.policy)
             )
             committer = _committer_at(fs, found, identity, replace(options, policy=policy))
-            io = SegmentIO(fs, directory, policy, clock=options.clock)
-            runner = JobRunner(committer, io, options.clock)
+            runner = JobRunner(committer, SegmentIO(fs, directory, policy), options.clock)
             log = cls(fs, directory, lock, runner, options=options, missing=missing)
             undo.callback(log._driver.close)
             if options.saves_reserve and found.number and log.is_reserve_low:

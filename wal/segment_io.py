@@ -7,7 +7,6 @@ them; for all others `wal.policy.with_fallbacks` has replaced such policies.
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable
 from contextlib import closing
 from typing import Final
 
@@ -40,7 +39,6 @@ class SegmentIO:
     """
 
     __slots__ = (
-        "_clock",
         "_directory",
         "_file",
         "_fs",
@@ -49,22 +47,13 @@ class SegmentIO:
         "_name",
         "_needs_zeros",
         "_tunable",
-        "_zeros",
+        "zeros",
     )
 
-    def __init__(
-        self,
-        fs: Filesystem,
-        directory: str,
-        policy: SyncPolicy | None = None,
-        *,
-        clock: Callable[[], int] = lambda: 0,
-    ) -> None:
-        """Work in `directory`, which exists, with the given `policy` (see `wal.policy.with_fallbacks`).
-
-        With a `clock` in ns, it stops writing zeros to a disk that is too slow for them (`wal.zero_cost`).
-        """
-        self._clock, self._zeros = clock, ZeroCost()
+    def __init__(self, fs: Filesystem, directory: str, policy: SyncPolicy | None = None) -> None:
+        """Work in `directory`, which exists, with the given `policy` (see `wal.policy.with_fallbacks`)."""
+        self.zeros = ZeroCost()
+        """If the caller reports its syncs here, no more zeros go to a disk that is too slow for them."""
         self._fs = fs
         self._directory = directory
         self._file: File | None = None
@@ -89,8 +78,6 @@ class SegmentIO:
                 file = self._open(operation.name)
             if type(operation) is Write:
                 file.pwritev(operation.buffers, operation.offset)
-            elif self._zeros.timed_bytes:
-                self._timed_sync(file)
             elif self._full_sync:
                 file.sync()
             else:
@@ -148,15 +135,10 @@ class SegmentIO:
 
         return BlockFile(file, read)
 
-    def _timed_sync(self, file: File) -> None:
-        began = self._clock()
-        (file.sync if self._full_sync else file.datasync)()
-        self._zeros.synced(self._clock() - began)
-
     def _zero_fill(self, file: File, offset: int, length: int) -> None:
         """An emulated disk says in advance that zeros are slow, so that a cluster on it starts at once."""
         is_slow = getattr(self._fs, "has_slow_zeros", False)
-        if self._needs_zeros or (not is_slow and (self._mode.direct or self._zeros.admit(length))):
+        if self._needs_zeros or (not is_slow and (self._mode.direct or self.zeros.admit(length))):
             file.zero_fill(offset, length)
         else:
             _reserve_zeros(file, offset, offset + length)

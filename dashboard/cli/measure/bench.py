@@ -68,7 +68,9 @@ def _bench(name: str, summary: str, *examples: str) -> Callable[[Callable[..., i
     "--row", "rows", multiple=True, metavar="NAME",
     help="Run only this row of `hardware`, such as far-puts; may be given more than once.",
 )  # fmt: skip
-@amount_option("--duration", 1, 3_600, "Seconds for each row of `hardware`. [the row's own]")
+@amount_option(
+    "--duration", 1, 3_600, "Seconds for each row of `hardware`. [the row's own]", metavar="S"
+)
 @numbers_option("--nodes", NODES_MAX, "Cluster sizes in `goals` and `matrix`. [1,3,5,7,9,11]")
 @numbers_option("--value-bytes", MIB, "Value sizes in `matrix`. [100,1024,16384,1048576]")
 @numbers_option("--outstanding", 10_000, "Outstanding operations in `matrix`. [1,64,1000]")

@@ -54,7 +54,9 @@ def numbers_option(name: str, most: int, text: str) -> Decorator:
     return click.option(name, callback=parse, metavar="N,…", help=text)
 
 
-def amount_option(name: str, least: float, most: float, text: str) -> Decorator:
+def amount_option(
+    name: str, least: float, most: float, text: str, *, metavar: str = "X"
+) -> Decorator:
     """Return an option for a number that may have a fraction."""
 
     def check(_ctx: click.Context, _param: click.Parameter, value: float | None) -> float | None:
@@ -62,7 +64,7 @@ def amount_option(name: str, least: float, most: float, text: str) -> Decorator:
             raise click.BadParameter(f"{value:g} is not a number from {least:g} to {most:g}")
         return value
 
-    return click.option(name, type=float, callback=check, metavar="X", help=text)
+    return click.option(name, type=float, callback=check, metavar=metavar, help=text)
 
 
 def seconds_option(default: str) -> Decorator:

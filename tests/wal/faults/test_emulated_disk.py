@@ -1,6 +1,7 @@
 """What files cost on an emulated disk. The clock is virtual, so the times are exact."""
 
 from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 
@@ -8,6 +9,7 @@ from wal import OsFilesystem, SegmentIO, SyncPolicy, recover
 from wal.common.cached_disk import BACKLOG_NS_MAX, DIRTY_NS_MAX, TURN_NS, CachedDisk, Work
 from wal.common.devices import Disk
 from wal.common.quantities import MS, SECOND
+from wal.driver import JobRunner
 from wal.faults.emulated_disk import EmulatedDisk
 from wal.faults.faults import FaultBoard
 from wal.faults.filesystem import FaultFilesystem
@@ -153,11 +155,17 @@ def test_a_log_finds_out_that_zeros_are_slow_and_not_only_syncs(
     monkeypatch.setattr(FaultFilesystem, "has_slow_zeros", False)  # as on a real disk
     rig, step = Rig(), 256 * PAGE
     rig.board.emulate(disk)
-    with closing(SegmentIO(rig.fs, str(tmp_path), SyncPolicy(), clock=lambda: rig.now)) as io:
+    with closing(SegmentIO(rig.fs, str(tmp_path), SyncPolicy())) as io:
+        runner = JobRunner(None, io, lambda: rig.now)
         io.perform(Create("f"))
         for n in range(4):
-            for operation in ZeroFill("f", n * step, step), *[write(n * 256, 1), Sync("f")] * 2:
-                io.perform(operation)
+            for zeros in [ZeroFill("f", n * step, step)], []:
+                operations = [*zeros, write(n * 256, 1), Sync("f")]
+                runner.perform(
+                    SimpleNamespace(
+                        operations=operations, syncs=1, entries=0, frames=0, bytes_written=0
+                    )
+                )
     assert rig.disk.use().bytes // step == steps_with_zeros
     with closing(rig.fs.open_read(f"{tmp_path}/f")) as file:
         assert file.pread(5 * step, 0) == b"x".ljust(step, b"\0") * 4
