@@ -81,7 +81,9 @@ def test_a_renewal_replaces_the_good_run_and_keeps_the_failed_one(
     assert (after["check"].rows, after["cwal"]) == ([row], before["cwal"])
     page = (tmp_path / "docs/reference/performance.md").read_text("utf-8")
     assert "| a made-up method | 12.5 |" in page
-    assert (tmp_path / "README.md").read_text("utf-8").splitlines()[2] == "| what | measured |"
+    assert (tmp_path / "README.md").read_text("utf-8").splitlines()[
+        2
+    ] == "| what | measured | machine |"
 
 
 def test_a_headline_has_its_spread_and_is_provisional_after_a_short_or_unchecked_run():
