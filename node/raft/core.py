@@ -127,6 +127,8 @@ class Core(State):
         elif now >= self.election_timer.at:
             if now < self.promised_until:  # the timers have become shorter than a promise
                 self.reset_election_timer(self.promised_until - self.timeouts.low)
+            elif follower.may_rest_again(self, now):
+                self.quiescent = True
             else:
                 candidate.on_election_timeout(self, now)
 
@@ -353,6 +355,7 @@ class Core(State):
         if self.role is not Role.LEADER:
             if now - heard_of(self, self.leader) >= self.timeouts.low:
                 self.wake(now)
+                self.rested_until = self.heard_at
         elif not is_quorum(self.membership, {self.config.node, *heard_peers(self, now)}):
             leader.step_down(self, Reason.NO_QUORUM, now, self.timeouts.high)
         elif handover.is_offer_due(self, now):

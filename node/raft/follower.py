@@ -15,6 +15,7 @@ from node.raft.all_roles import (
     enter_term,
     explained,
     head,
+    heard_of,
     is_idle,
     lose_leader,
     take_membership,
@@ -208,6 +209,15 @@ def ask_leader(state: State, now: int) -> None:
 
 
 # ---- the election timer (§5.2) ---------------------------------------------------------------
+
+
+def may_rest_again(state: State, now: int) -> bool:
+    """Tell whether only a late beat has woken us. The leader still rests then, and sends no heartbeat."""
+    return (
+        state.rested_until == state.heard_at
+        and now - heard_of(state, state.leader) < state.timeouts.low
+        and is_idle(state)
+    )
 
 
 def forget_leader(state: State, now: int, spread_ns: int) -> None:

@@ -15,7 +15,7 @@ of elections. It only replaces "I heard my leader" by "I heard my leader's node"
 * A leader wakes up for a proposal, a read, any message except a heartbeat reply, and when a peer
   returns. Its messages wake the followers.
 * A follower wakes up for any Append or heartbeat, and when its leader's node is no longer heard.
-  Its election timer then counts from the last contact.
+  Its election timer then counts from the last contact. If the node is heard again in time, it goes on resting.
 * A follower that is awake and hears no heartbeats (a lost offer, a restart) soon sends PreVotes.
   They wake the leader. A node that was leader before also sends PreVotes, and tells its quiescent
   followers so that it no longer leads.

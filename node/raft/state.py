@@ -90,6 +90,8 @@ class State:
         """Up to here, our log is known to match that of this term's leader."""
         self.heard_at = NEVER
         """When `leader` was last heard. Not valid without a leader."""
+        self.rested_until: int | None = None
+        """`heard_at` when silence ended a quiescence. While the two are equal, the group has had no other news."""
         self.promised_until = NEVER
         """Until then we neither campaign nor vote for another node: see `promise`."""
         self.asks = PendingReads(life=config.life)

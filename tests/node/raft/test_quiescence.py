@@ -522,3 +522,20 @@ def test_forgetting_a_dead_leader_wakes_a_quiescent_follower():
     leader = make_quiescent_leader()
     leader.core.forget_leader(leader.now, 30 * MS)
     assert leader.core.quiescent, "a leader forgets nobody"
+
+
+@pytest.mark.parametrize("heartbeat_between", [False, True])
+def test_a_late_beat_keeps_a_follower_from_campaigning_only_while_its_group_rests(
+    heartbeat_between,
+):
+    lone = make_quiescent_follower()
+    lone.now += lone.core.timeouts.low
+    lone.core.judge_quiescence(lone.now)
+    assert not lone.core.quiescent
+    if heartbeat_between:
+        lone.step(heartbeat((2, 1), 1, 1))
+    lone.now = lone.core.next_deadline
+    hear(lone, 2)
+    lone.core.tick(lone.now)
+    expected = (Role.PRE_CANDIDATE, False) if heartbeat_between else (Role.FOLLOWER, True)
+    assert (lone.core.role, lone.core.quiescent) == expected
