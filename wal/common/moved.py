@@ -54,6 +54,7 @@ MOVED: Final[dict[str, str]] = {
     "cluster.bench.etcd.run:Settings": "cluster.bench.etcd.run:EtcdBench",
     "cluster.bench.etcd.run:etcd": "cluster.bench.harness:run_bench",
     "cluster.bench.failover": "cluster.bench.failover.run",
+    "cluster.bench.failover.ours:ANSWER_S": "cluster.bench.failover.asking",
     "cluster.bench.failover.outage:FIRST_ACK_S": "cluster.load.probe:TIMEOUT_S",
     "cluster.bench.failover.outage:PAUSE_S": "cluster.load.probe",
     "cluster.bench.failover.peers:Command": "cluster.bench.peers.compat",
