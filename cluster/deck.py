@@ -15,16 +15,16 @@ from typing import Any, Final
 
 from cluster.chaos.crash.plan import TIME_LIMIT_S, Check, Fault, Setup, faults_of, plan_of
 from cluster.chaos.crash.run import run_crash_test
-from cluster.chaos.evidence import REPORT, Evidence, new_directory
-from cluster.chaos.inspector import PRELUDE_MS
-from cluster.chaos.planning import plan_test
-from cluster.chaos.programs import Program, bin_of, in_mirror
-from cluster.chaos.report import conclude
-from cluster.chaos.request import Overrides, TestRequest
-from cluster.chaos.result import RunResult
-from cluster.chaos.run import Run
+from cluster.chaos.evidence.record import REPORT, Evidence, new_directory
+from cluster.chaos.judge.result import RunResult
+from cluster.chaos.plan.planning import plan_test
+from cluster.chaos.plan.programs import Program, bin_of, in_mirror
+from cluster.chaos.plan.request import Overrides, TestRequest
+from cluster.chaos.play.inspector import PRELUDE_MS
+from cluster.chaos.play.run import Run
+from cluster.chaos.report.files import conclude
 from cluster.chaos.runner import run_plan
-from cluster.chaos.scenario import load
+from cluster.chaos.scenario.script import load
 from cluster.chaos.workloads.catalog import located
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.kinds.built_in.pool import Borrowed, ClusterPool, can_share

@@ -28,7 +28,7 @@ from cluster.bench.page import Columns, Section, spread_of, table
 from cluster.bench.peers.etcd import newest_etcd
 from cluster.bench.peers.side import Product, started_s
 from cluster.bench.report import BenchReport, Ratio, median, quotient
-from cluster.chaos.etcd_client import Gateway
+from cluster.chaos.play.etcd_client import Gateway
 from cluster.client.api import Client
 from cluster.client.types import ClientError
 from cluster.kinds.server.layout import read_layout

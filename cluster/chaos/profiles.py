@@ -7,12 +7,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from cluster.chaos import findings
-from cluster.chaos.episodes import Episode
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.inspector import Inspector
-from cluster.chaos.planner import Planner
-from cluster.chaos.scenario import Scenario
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.judge import findings
+from cluster.chaos.plan.by_kind import Planner
+from cluster.chaos.play.inspector import Inspector
+from cluster.chaos.report.episodes import Episode
+from cluster.chaos.scenario.script import Scenario
 from cluster.check.budget import Budget
 from cluster.check.history import History
 from cluster.check.judge import Judgement

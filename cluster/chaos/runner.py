@@ -6,17 +6,17 @@ import contextlib
 from collections.abc import Callable, Collection
 from pathlib import Path
 
-from cluster.chaos.findings import ADVICE, KEPT_UP
-from cluster.chaos.plan import Plan
-from cluster.chaos.planning import plan_test
+from cluster.chaos.judge.findings import ADVICE, KEPT_UP
+from cluster.chaos.judge.result import RunResult
+from cluster.chaos.plan.planned import Plan
+from cluster.chaos.plan.planning import plan_test
+from cluster.chaos.plan.programs import Program, bin_of, in_mirror
+from cluster.chaos.plan.request import TestRequest
+from cluster.chaos.play.run import Run, play
+from cluster.chaos.play.tuned import tuned
 from cluster.chaos.profiles import profile_of
-from cluster.chaos.programs import Program, bin_of, in_mirror
-from cluster.chaos.report import conclude
-from cluster.chaos.request import TestRequest
-from cluster.chaos.result import RunResult
-from cluster.chaos.run import Run, play
-from cluster.chaos.scenario import Scenario
-from cluster.chaos.tuned import tuned
+from cluster.chaos.report.files import conclude
+from cluster.chaos.scenario.script import Scenario
 from cluster.check.verdict import Finding, Verdict
 from cluster.local import LocalCluster
 from cluster.supervisor.children.processes import NodeProgram

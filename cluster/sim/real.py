@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from cluster.chaos.scenario import Scenario, ScenarioCluster, Step
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step
 from cluster.faults.actions import ACTIONS
 from cluster.knobs.placement import pinned
 from cluster.sim.world.machines import Machines

@@ -16,14 +16,14 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from cluster.chaos.attempts import Attempt, attempts_of
-from cluster.chaos.evidence import HISTORY, SAMPLE_S, SIMULATED, Evidence, Scope
-from cluster.chaos.overtime import Overtime
-from cluster.chaos.player import STEP_TIMEOUT_S, Player
-from cluster.chaos.report import conclude
-from cluster.chaos.result import RunResult
-from cluster.chaos.scenario import Scenario, Traffic, parse_command
-from cluster.chaos.stepped import SteppedSystem
+from cluster.chaos.evidence.attempts import Attempt, attempts_of
+from cluster.chaos.evidence.record import HISTORY, SAMPLE_S, SIMULATED, Evidence, Scope
+from cluster.chaos.judge.result import RunResult
+from cluster.chaos.play.overtime import Overtime
+from cluster.chaos.play.player import STEP_TIMEOUT_S, Player
+from cluster.chaos.play.stepped import SteppedSystem
+from cluster.chaos.report.files import conclude
+from cluster.chaos.scenario.script import Scenario, Traffic, parse_command
 from cluster.check.formats.exports import export_history
 from cluster.check.verdict import Finding, Verdict
 from cluster.faults.fault import ActiveFault

@@ -17,7 +17,7 @@ from cluster.supervisor.operations import Operations
 from cluster.system.exits import UsageError
 from cluster.view.knobs import AUDITED, Audit, Knobs, LoadFigures
 
-MODULE: Final = "cluster.chaos.live_load"
+MODULE: Final = "cluster.chaos.play.live_load"
 SILENT_S: Final = 2.0
 """Rates that are older than this are not shown."""
 

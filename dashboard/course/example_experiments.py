@@ -93,7 +93,7 @@ def spread(
     peers: Annotated[int, Meta(ge=1, lt=NODES)],
 ) -> Iterator[str]:
     """Show how long updates take to reach 25 nodes, whose messages take 1 to 3 ms."""
-    from cluster.chaos.scenario import Traffic
+    from cluster.chaos.scenario.script import Traffic
     from cluster.sim.guests.plan import GuestPlan
     from cluster.sim.guests.processes import Processes, command_for
     from cluster.sim.guests.world import run_guest

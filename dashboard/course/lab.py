@@ -20,7 +20,13 @@ from typing import Annotated, Final, TypeVar
 from msgspec import Meta, Struct
 from msgspec.structs import asdict, force_setattr
 
-from cluster.chaos.scenario import ElectionMs, HistoryKib, ScenarioCluster, SegmentKib, TimeoutMs
+from cluster.chaos.scenario.script import (
+    ElectionMs,
+    HistoryKib,
+    ScenarioCluster,
+    SegmentKib,
+    TimeoutMs,
+)
 from cluster.client.api import Client, timeout_for
 from cluster.client.future import ClientFuture
 from cluster.knobs.timers import fitting_timers, timers_of

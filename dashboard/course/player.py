@@ -12,7 +12,7 @@ from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field
 from typing import Final, Literal, Protocol
 
-from cluster.chaos.player import heal_all
+from cluster.chaos.play.player import heal_all
 from cluster.client.types import ClientError
 from cluster.system.exits import CommandError, Exit, WaitTimeoutError, is_of_output
 from cluster.view.conditions import parse_conditions

@@ -11,8 +11,8 @@ from typing import Annotated, Final
 from msgspec import Meta
 from msgspec.structs import replace
 
-from cluster.chaos import scenario as scenarios
-from cluster.chaos.stage import Stage
+from cluster.chaos.play.story import Stage
+from cluster.chaos.scenario import script as scenarios
 from cluster.client.types import ClientError
 from cluster.system.exits import UsageError
 from cluster.view.frames import ClusterFrame

@@ -7,8 +7,8 @@ Generated from `_exports` by `python -m scripts.reference`. Do not edit.
 # fmt: off
 from cluster.analytics.warehouse import Warehouse
 from cluster.bench.sweeps import sweep_svg
-from cluster.chaos.result import RunResult
-from cluster.chaos.stage import Stage
+from cluster.chaos.judge.result import RunResult
+from cluster.chaos.play.story import Stage
 from cluster.chaos.workloads.own.interface import WorkloadClient
 from cluster.chaos.workloads.own.interface import WorkloadOperation
 from cluster.chaos.workloads.own.interface import WorkloadReply

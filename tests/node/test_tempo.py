@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.chaos.scenario import Invariants, Scenario, ScenarioCluster, Step
+from cluster.chaos.scenario.script import Invariants, Scenario, ScenarioCluster, Step
 from cluster.check.history import Status
 from cluster.check.verdict import Verdict
 from cluster.sim.scenario import simulate_scenario

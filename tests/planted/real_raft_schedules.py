@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cluster.chaos.scenario import Traffic
+from cluster.chaos.scenario.script import Traffic
 from cluster.sim.guests.plan import GuestPlan
 from cluster.sim.guests.schedule import HEALING, GuestFault
 from cluster.sim.world.schedule import FaultKind

@@ -19,9 +19,9 @@ from cluster.bench.client import client, server
 from cluster.bench.harness import Bench, Results, Row, Say, by_turns
 from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, judge, median
-from cluster.chaos.evidence import new_directory
+from cluster.chaos.evidence.record import new_directory
 from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario import Scenario, ScenarioCluster, Traffic
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
 from cluster.check.verdict import Verdict
 from cluster.kinds.server.clients.program import with_client
 from cluster.supervisor.children.processes import NodeProgram

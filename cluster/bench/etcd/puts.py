@@ -14,7 +14,7 @@ from typing import Final
 from cluster.bench.harness import Row, Say, by_turns, with_rounds
 from cluster.bench.peers.side import PeerSide
 from cluster.bench.report import median, quotient
-from cluster.chaos.etcd_client import TIMEOUT_S, post
+from cluster.chaos.play.etcd_client import TIMEOUT_S, post
 from cluster.system.endpoints import HOST
 
 CLIENTS: Final = 16

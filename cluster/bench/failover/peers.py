@@ -13,7 +13,7 @@ from typing import Final
 from cluster.bench.children import wait_until
 from cluster.bench.failover.outage import WARM_S, Outage
 from cluster.bench.peers.side import STATUS, PeerSide, Product
-from cluster.chaos.etcd_client import post
+from cluster.chaos.play.etcd_client import post
 from cluster.load.probe import Probe
 from cluster.system.endpoints import HOST
 

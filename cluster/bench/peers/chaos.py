@@ -22,15 +22,15 @@ from cluster.bench.page import Section
 from cluster.bench.peers.side import PYSYNCOBJ, Product
 from cluster.bench.peers.speed import require_peers
 from cluster.bench.report import BenchReport, limit, required
-from cluster.chaos.etcd_client import Gateway
-from cluster.chaos.evidence import REAL, Evidence, new_directory
-from cluster.chaos.inspector import TICK_S
-from cluster.chaos.plan import Plan
-from cluster.chaos.report import conclude
-from cluster.chaos.result import RunResult
-from cluster.chaos.run import Run
+from cluster.chaos.evidence.record import REAL, Evidence, new_directory
+from cluster.chaos.judge.result import RunResult
+from cluster.chaos.plan.planned import Plan
+from cluster.chaos.play.etcd_client import Gateway
+from cluster.chaos.play.inspector import TICK_S
+from cluster.chaos.play.run import Run
+from cluster.chaos.report.files import conclude
 from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario import Scenario, ScenarioCluster, Traffic, load
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Traffic, load
 from cluster.check.verdict import Verdict
 from cluster.kinds.server.inspector import ServerInspector
 from cluster.local import LocalCluster

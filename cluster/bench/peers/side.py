@@ -16,7 +16,7 @@ import psutil
 from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError, Resources, wait_until
 from cluster.bench.clusters import launched
 from cluster.bench.harness import temporary
-from cluster.chaos.etcd_client import TIMEOUT_S, post
+from cluster.chaos.play.etcd_client import TIMEOUT_S, post
 from cluster.kinds.server.find import RECIPES
 from cluster.kinds.server.layout import read_layout
 from cluster.supervisor.children.processes import NodeProgram

@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from cluster.chaos.plan import Plan
-from cluster.chaos.planning import prepared
-from cluster.chaos.request import Overrides
+from cluster.chaos.plan.planned import Plan
+from cluster.chaos.plan.planning import prepared
+from cluster.chaos.plan.request import Overrides
 
 
 def completed(plan: Plan, nodes: int | None, nemesis: Mapping[str, Any]) -> Plan:

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from cluster.chaos.command.orders import Ending
-from cluster.chaos.evidence import CommandRecord, Evidence
-from cluster.chaos.exposure import label_of
-from cluster.chaos.scenario import Step
+from cluster.chaos.evidence.exposure import label_of
+from cluster.chaos.evidence.record import CommandRecord, Evidence
+from cluster.chaos.scenario.script import Step
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.view.faults import FaultTruth, without_duration
 

@@ -11,10 +11,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.chaos.plan import Plan
-from cluster.chaos.planner import STRETCH, Planner
-from cluster.chaos.programs import server_of
-from cluster.chaos.scenario import (
+from cluster.chaos.plan.by_kind import STRETCH, Planner
+from cluster.chaos.plan.planned import Plan
+from cluster.chaos.plan.programs import server_of
+from cluster.chaos.scenario.script import (
     SECONDS_MAX,
     Scenario,
     ScenarioCluster,

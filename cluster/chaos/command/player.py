@@ -9,10 +9,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.chaos.evidence import SAMPLE_S
-from cluster.chaos.nemesis import draw_turns
-from cluster.chaos.player import Player
-from cluster.chaos.scenario import AimedStep, Nemesis, Step, parse_command
+from cluster.chaos.evidence.record import SAMPLE_S
+from cluster.chaos.play.player import Player
+from cluster.chaos.scenario.nemesis import draw_turns
+from cluster.chaos.scenario.script import AimedStep, Nemesis, Step, parse_command
 from cluster.system.exits import CommandError
 from cluster.view import dlog, kafka
 from cluster.view.selectors import select

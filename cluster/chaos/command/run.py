@@ -15,14 +15,14 @@ from cluster.chaos.command.player import CommandPlayer
 from cluster.chaos.command.process import CommandProcess
 from cluster.chaos.command.streams import STDOUT, Streams
 from cluster.chaos.command.transcript import OUTPUT, Transcript
-from cluster.chaos.evidence import EVIDENCE, REPORT, CommandRecord
-from cluster.chaos.inspector import TICK_S
-from cluster.chaos.plan import Plan
-from cluster.chaos.player import heal_all
-from cluster.chaos.programs import in_mirror
-from cluster.chaos.report import conclude
-from cluster.chaos.result import RunResult
-from cluster.chaos.run import Run
+from cluster.chaos.evidence.record import EVIDENCE, REPORT, CommandRecord
+from cluster.chaos.judge.result import RunResult
+from cluster.chaos.plan.planned import Plan
+from cluster.chaos.plan.programs import in_mirror
+from cluster.chaos.play.inspector import TICK_S
+from cluster.chaos.play.player import heal_all
+from cluster.chaos.play.run import Run
+from cluster.chaos.report.files import conclude
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.local import LocalCluster
 from cluster.switch.entry import CLIENTS, address_of, command_inside

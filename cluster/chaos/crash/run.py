@@ -23,10 +23,10 @@ from cluster.chaos.crash.replay import Replay
 from cluster.chaos.crash.rule import RULE, Rule
 from cluster.chaos.crash.scratch import Scratch
 from cluster.chaos.crash.trials import Trials
-from cluster.chaos.evidence import Evidence, new_directory
-from cluster.chaos.report import conclude
-from cluster.chaos.result import RunResult
-from cluster.chaos.scenario import Scenario
+from cluster.chaos.evidence.record import Evidence, new_directory
+from cluster.chaos.judge.result import RunResult
+from cluster.chaos.report.files import conclude
+from cluster.chaos.scenario.script import Scenario
 from cluster.check.verdict import Finding, Verdict
 from cluster.system.exits import UnfitEnvironmentError, UnsupportedFaultError, UsageError
 from cluster.system.text import printable

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.chaos.crash.record import Kept
-from cluster.chaos.evidence import Evidence
+from cluster.chaos.evidence.record import Evidence
 from cluster.check.verdict import Finding, Verdict
 from cluster.system import widths
 from cluster.system.text import printable

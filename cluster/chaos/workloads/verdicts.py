@@ -7,7 +7,7 @@ from collections.abc import Callable, Hashable
 from dataclasses import replace
 from typing import Any, Final
 
-from cluster.chaos.attempts import is_reader
+from cluster.chaos.evidence.attempts import is_reader
 from cluster.chaos.workloads.catalog import is_file
 from cluster.chaos.workloads.messages import MALFORMED, TIMEOUT, error_name, without_code
 from cluster.chaos.workloads.options import Options

@@ -6,10 +6,10 @@ import contextlib
 from collections.abc import Hashable
 from typing import ClassVar, Final
 
-from cluster.chaos.clients import Transport
-from cluster.chaos.etcd_client import TIMEOUT_S, Gateway
-from cluster.chaos.inspector import RECOVERY_S, Inspector
-from cluster.chaos.player import heal_all
+from cluster.chaos.play.clients import Transport
+from cluster.chaos.play.etcd_client import TIMEOUT_S, Gateway
+from cluster.chaos.play.inspector import RECOVERY_S, Inspector
+from cluster.chaos.play.player import heal_all
 from cluster.check.fsck import check_directory
 from cluster.check.replicas import Replica, check_replicas
 from cluster.check.verdict import Finding, Verdict, worst
@@ -61,7 +61,7 @@ class BuiltInInspector(Inspector):
         """See `Inspector`."""
         api = self.evidence.scenario.workload.api
         if api == "kafka":  # its library is an extra
-            from cluster.chaos.kafka_client import KafkaTransport
+            from cluster.chaos.play.kafka_client import KafkaTransport
 
             return KafkaTransport(self.cluster)
         factor, gateway = SLOW_FACTOR if self.cluster.spec.slow else 1, None

@@ -13,8 +13,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.inspector import RECOVERY_S
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.play.inspector import RECOVERY_S
 from cluster.client.api import Client
 from cluster.client.store import Store, with_prefix
 from cluster.client.types import ClientError, Range

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.chaos.episodes import around_elections, around_failure
 from cluster.chaos.profiles import Profile
+from cluster.chaos.report.episodes import around_elections, around_failure
 from cluster.kinds.built_in.inspector import BuiltInInspector
 
 PROFILE: Final = Profile(

@@ -5,10 +5,10 @@ from __future__ import annotations
 import contextlib
 from typing import Any, Final
 
-from cluster.chaos.clients import Transport
-from cluster.chaos.etcd_client import Gateway
-from cluster.chaos.etcd_transport import call_store
-from cluster.chaos.log_rows import read_log, rows_of
+from cluster.chaos.play.clients import Transport
+from cluster.chaos.play.etcd_client import Gateway
+from cluster.chaos.play.etcd_transport import call_store
+from cluster.chaos.play.log_rows import read_log, rows_of
 from cluster.chaos.workloads.base import Client, Workload
 from cluster.chaos.workloads.requests import (
     Acquire,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Generator
 from typing import Final
 
-from cluster.chaos.player import STEP_TIMEOUT_S
+from cluster.chaos.play.player import STEP_TIMEOUT_S
 from cluster.system.names import NodeNames
 from cluster.view.guests import GuestReport
 from node.guest.rules import Breach, lagging

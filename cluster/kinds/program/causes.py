@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from cluster.chaos.evidence import Evidence
+from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.profiles import Cause
 from cluster.check.audit.causes import Causes, Culprits
 from cluster.check.audit.findings import conclusion, first_cause

@@ -16,10 +16,10 @@ from dataclasses import dataclass
 from itertools import cycle
 from typing import Any, Final
 
-from cluster.chaos import last_writes
-from cluster.chaos.last_reads import LAST_READS
-from cluster.chaos.player import STEP_TIMEOUT_S, Advised, Player, Problem
-from cluster.chaos.scenario import CHANGED, DIRECTED, LEADER_NOT, Step, parse_send
+from cluster.chaos.evidence.last_reads import LAST_READS
+from cluster.chaos.play import last_writes
+from cluster.chaos.play.player import STEP_TIMEOUT_S, Advised, Player, Problem
+from cluster.chaos.scenario.script import CHANGED, DIRECTED, LEADER_NOT, Step, parse_send
 from cluster.chaos.workloads.sessions import described
 from cluster.check.verdict import Finding, Verdict
 from cluster.kinds.program.catching_up import REPORT_S, catch_up

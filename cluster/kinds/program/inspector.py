@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from itertools import chain
 from typing import Final
 
-from cluster.chaos.clients import Transport
-from cluster.chaos.inspector import TICK_S, Inspector
-from cluster.chaos.player import Player
+from cluster.chaos.play.clients import Transport
+from cluster.chaos.play.inspector import TICK_S, Inspector
+from cluster.chaos.play.player import Player
 from cluster.check.verdict import Finding, Verdict
 from cluster.kinds.program.catching_up import catch_up
 from cluster.kinds.program.client import GuestClient

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.findings import KEPT_UP, one_leader
-from cluster.chaos.traffic import options_of
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.judge.findings import KEPT_UP, one_leader
+from cluster.chaos.scenario.traffic import options_of
 from cluster.chaos.workloads.verdicts import judge_workload
 from cluster.check.anomalies import Anomaly, failure
 from cluster.check.budget import Budget

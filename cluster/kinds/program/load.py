@@ -13,9 +13,9 @@ from typing import Final
 
 import msgspec
 
-from cluster.chaos.clients import Clients
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.scenario import Scenario
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.play.clients import Clients
+from cluster.chaos.scenario.script import Scenario
 from cluster.kinds.program.transport import GuestTransport
 from cluster.local import LocalCluster
 from cluster.supervisor.control import report_start

@@ -13,8 +13,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.findings import ADVICE
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.judge.findings import ADVICE
 from cluster.check.verdict import Finding, Topic, Verdict
 from node.guest.counts import CLIENTS, SERVERS, map_counts, total, used_links
 from node.system.counters import busy_seconds

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
-from cluster.chaos.episodes import around_operations, around_statuses
-from cluster.chaos.evidence import Evidence
+from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.profiles import Profile
+from cluster.chaos.report.episodes import around_operations, around_statuses
 from cluster.check.verdict import Finding, Verdict
 from cluster.kinds.program import judges
 from cluster.kinds.program.causes import explain

@@ -6,10 +6,16 @@ from typing import get_args
 
 from msgspec.structs import replace
 
-from cluster.chaos.kinds import GuestKind
-from cluster.chaos.planner import Planner, without_steps
-from cluster.chaos.request import TestRequest
-from cluster.chaos.scenario import Scenario, ScenarioCluster, Traffic, check_commands, parse_send
+from cluster.chaos.plan.by_kind import Planner, without_steps
+from cluster.chaos.plan.request import TestRequest
+from cluster.chaos.scenario.kinds import GuestKind
+from cluster.chaos.scenario.script import (
+    Scenario,
+    ScenarioCluster,
+    Traffic,
+    check_commands,
+    parse_send,
+)
 from cluster.chaos.workloads import GUEST_WORKLOADS, WORKLOADS
 from cluster.system.exits import UsageError
 from cluster.system.suggestions import choices

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from cluster.chaos.clients import Transport
+from cluster.chaos.play.clients import Transport
 from cluster.chaos.workloads.base import Client, Delivery, Workload
 from cluster.chaos.workloads.messages import MessageWorkload
 from cluster.kinds.program.client import GuestClient

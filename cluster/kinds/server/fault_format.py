@@ -8,7 +8,7 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from cluster.chaos.kinds import NEMESES
+from cluster.chaos.scenario.kinds import NEMESES
 
 FOUND: Final = "found."
 """Begins the placeholder for a named group of an `expect`."""

@@ -13,9 +13,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.chaos.nemesis import sample_command
-from cluster.chaos.planner import STRETCH as STRETCH  # noqa: PLC0414
-from cluster.chaos.scenario import (
+from cluster.chaos.plan.by_kind import STRETCH as STRETCH  # noqa: PLC0414
+from cluster.chaos.scenario.nemesis import sample_command
+from cluster.chaos.scenario.script import (
     Scenario,
     ScenarioCluster,
     Step,

@@ -5,10 +5,10 @@ from __future__ import annotations
 import time
 from functools import cached_property
 
-from cluster.chaos.clients import Transport
-from cluster.chaos.etcd_transport import GatewayTransport
-from cluster.chaos.inspector import RECOVERY_S, Inspector
-from cluster.chaos.player import Player, heal_all
+from cluster.chaos.play.clients import Transport
+from cluster.chaos.play.etcd_transport import GatewayTransport
+from cluster.chaos.play.inspector import RECOVERY_S, Inspector
+from cluster.chaos.play.player import Player, heal_all
 from cluster.check.verdict import Verdict
 from cluster.kinds.server.split_brain import Overlaps
 from cluster.local import LocalCluster, node_error
@@ -48,7 +48,7 @@ class ServerInspector(Inspector):
     def connect(self) -> Transport:
         """See `Inspector`."""
         if self.cluster.spec.kafka:  # its library is an extra
-            from cluster.chaos.kafka_client import KafkaTransport
+            from cluster.chaos.play.kafka_client import KafkaTransport
 
             return KafkaTransport(self.cluster)
         addresses = self.cluster.server_endpoints().values()

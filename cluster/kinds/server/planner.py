@@ -5,10 +5,10 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from cluster.chaos.command.plan import stand_in
-from cluster.chaos.planner import Planner, without_steps
-from cluster.chaos.programs import server_of
-from cluster.chaos.request import TestRequest
-from cluster.chaos.scenario import Scenario, ScenarioCluster, Traffic
+from cluster.chaos.plan.by_kind import Planner, without_steps
+from cluster.chaos.plan.programs import server_of
+from cluster.chaos.plan.request import TestRequest
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
 from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.kinds.server import WITH_CLIENT
 from cluster.kinds.server.clients.program import client_of

@@ -16,8 +16,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.findings import finding_of, one_leader
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.judge.findings import finding_of, one_leader
 from cluster.check.verdict import Verdict
 from cluster.system.parts import Part
 from cluster.view.frames import ClusterFrame

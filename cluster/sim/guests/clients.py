@@ -9,12 +9,12 @@ from typing import Final
 
 import msgspec
 
-from cluster.chaos.attempts import AttemptRecorder
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.last_writes import LastWrites
-from cluster.chaos.scenario import Scenario, ScenarioCluster
-from cluster.chaos.scheduler import Phase, Scheduler, recorder_for
-from cluster.chaos.traffic import options_of
+from cluster.chaos.evidence.attempts import AttemptRecorder
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.play.last_writes import LastWrites
+from cluster.chaos.play.scheduler import Phase, Scheduler, recorder_for
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster
+from cluster.chaos.scenario.traffic import options_of
 from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.chaos.workloads.base import Client, Exchange, Pause
 from cluster.chaos.workloads.guest.lin_kv import LinKv

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Final
 
-from cluster.chaos.kinds import OF_LINKS
+from cluster.chaos.scenario.kinds import OF_LINKS
 from cluster.system.mirror import listed_files
 
 _NAMES_MAX: Final = 40

@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, Literal
 
-from cluster.chaos.scenario import Traffic
+from cluster.chaos.scenario.script import Traffic
 from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.sim.guests.aimed import draw_changes, draw_transfers
 from cluster.sim.guests.schedule import (

@@ -41,7 +41,7 @@ class Code:
     """How faults reach these nodes: a subclass of the default."""
     load_target: str = ""
     """Gets a `LocalCluster`, and returns the `Target` of the knob `load`."""
-    check_scenario: str = "cluster.chaos.scenario:check_commands"
+    check_scenario: str = "cluster.chaos.scenario.script:check_commands"
     """Gets a `Scenario` when it is loaded, and raises `UsageError` if these nodes cannot play it."""
     profile: str = ""
     """The `cluster.chaos.profiles.Profile` with the transport and the judges. Empty: there are no tests."""
@@ -91,7 +91,7 @@ class NodeKind:
     settings: frozenset[str] = frozenset()
     """The fields of `NodeSettings` that may differ from their defaults, besides `FREE_SETTINGS`."""
     scenario_keys: frozenset[str] = frozenset()
-    """The keys of a scenario that work, among those that depend on the kind (`cluster.chaos.scenario`)."""
+    """The keys of a scenario that work, among those that depend on the kind (`cluster.chaos.scenario.script`)."""
     features: frozenset[Feature] = frozenset()
     needs_power_loss: frozenset[str] = frozenset({"disk-powercut", "disk-torn", "disk-lie"})
     """Those of its verbs that work only in power-loss mode."""

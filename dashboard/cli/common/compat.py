@@ -6,11 +6,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from cluster.chaos.overrides import overridden, resized
-from cluster.chaos.planning import plan_test
-from cluster.chaos.programs import program_for
-from cluster.chaos.request import TestRequest
-from cluster.chaos.scenario import Scenario
+from cluster.chaos.plan.overrides import overridden, resized
+from cluster.chaos.plan.planning import plan_test
+from cluster.chaos.plan.programs import program_for
+from cluster.chaos.plan.request import TestRequest
+from cluster.chaos.scenario.script import Scenario
 from dashboard.cli.common.guests import overrides_of
 from dashboard.cli.common.output import note
 

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, Final, get_args
 
 import click
 
-from cluster.chaos.kinds import NEMESES, SECONDS_MAX, GuestKind, LatencyDist
-from cluster.chaos.request import Overrides
+from cluster.chaos.plan.request import Overrides
+from cluster.chaos.scenario.kinds import NEMESES, SECONDS_MAX, GuestKind, LatencyDist
 from cluster.system.exits import UsageError
 from cluster.system.kinds.protocol import OF_HARDWARE
 from dashboard.cli.common.options import all_of

@@ -80,7 +80,7 @@ class DemoData:
         note(f"the data stays until you remove it with: raftdeck rm {where}")
 
     def _name_report(self) -> None:
-        from cluster.chaos.evidence import REPORT
+        from cluster.chaos.evidence.record import REPORT
         from cluster.system.paths import DEMO_RUN_DIR
 
         if (report := self._directory / DEMO_RUN_DIR / REPORT).exists():

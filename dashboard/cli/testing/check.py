@@ -263,8 +263,8 @@ def _counts(history: History) -> dict[str, int]:
 
 def _check_run(directory: Path, budget: Budget, html: Path | None, *, as_json: bool) -> int:
     """Judge a run of `raftdeck test` again. Its own files do not change."""
-    from cluster.chaos.judges import judge_directory
-    from cluster.chaos.report import page
+    from cluster.chaos.judge.judges import judge_directory
+    from cluster.chaos.report.files import page
     from cluster.check.budget import OutOfBudgetError
 
     try:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster.chaos.crash.plan import TIME_LIMIT_S, Plan, faults_of
-from cluster.chaos.kinds import SECONDS_MAX
+from cluster.chaos.scenario.kinds import SECONDS_MAX
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option
 from dashboard.cli.common.output import note
@@ -21,7 +21,7 @@ from dashboard.cli.testing import results
 
 if TYPE_CHECKING:
     from cluster.chaos.crash.context import Progress
-    from cluster.chaos.result import RunResult
+    from cluster.chaos.judge.result import RunResult
 
 _BAR_CELLS: Final = 20
 _SILENT_S: Final = 1.0

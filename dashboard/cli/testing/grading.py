@@ -22,8 +22,8 @@ def simulate(
     command: Sequence[str], first: int, out: Path, show: Callable[[str], None]
 ) -> dict[str, Any]:
     """Run the seeds, and return their document. Raises OSError."""
-    from cluster.chaos.evidence import new_directory
-    from cluster.chaos.rendering import TEST_SCHEMA
+    from cluster.chaos.evidence.record import new_directory
+    from cluster.chaos.report.rendering import TEST_SCHEMA
     from cluster.sim.campaigns.grading import grade
 
     directory, seeds = new_directory(out, NAME, first), range(first, first + SEEDS)

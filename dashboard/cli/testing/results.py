@@ -13,7 +13,7 @@ from cluster.check.verdict import Verdict
 from dashboard.cli.common.output import file_errors, fitted, print_json
 
 if TYPE_CHECKING:
-    from cluster.chaos.result import RunResult
+    from cluster.chaos.judge.result import RunResult
 
 seed_option: Final = click.option("--seed", "first", type=click.IntRange(0, 1 << 62), metavar="N", help="Seed for every random choice. [random]")  # fmt: skip
 out_option: Final = click.option("--out", type=click.Path(path_type=Path), default="raftdeck-runs", metavar="DIR", help="Where each run gets its directory. [raftdeck-runs]")  # fmt: skip
@@ -24,7 +24,7 @@ def run_seeds(
     run: Callable[[int], RunResult], given: dict[str, Any], tell: Callable[[str], None]
 ) -> list[dict[str, Any]]:
     """Run with every seed, and return the documents of the runs. Raises `CommandError`."""
-    from cluster.chaos.report import junit
+    from cluster.chaos.report.files import junit
 
     runs: list[dict[str, Any]] = []
     count = given.get("repeat", 1)

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.chaos.kinds import SECONDS_MAX
-from cluster.chaos.request import TestRequest
+from cluster.chaos.plan.request import TestRequest
+from cluster.chaos.scenario.kinds import SECONDS_MAX
 from cluster.system.exits import UsageError
 from dashboard.cli.common import completers, guests, servers
 from dashboard.cli.common.commands import verb
@@ -20,8 +20,8 @@ from dashboard.cli.testing import results
 from node.config import NODES_MAX
 
 if TYPE_CHECKING:
-    from cluster.chaos.plan import Plan
-    from cluster.chaos.result import RunResult
+    from cluster.chaos.judge.result import RunResult
+    from cluster.chaos.plan.planned import Plan
 
 _SETTINGS: Final = (
     "realistic", "failover_ms", "strict", "engine", "kafka_partitions", "kafka_dead_brokers",
@@ -87,7 +87,7 @@ run.allow_interspersed_args = False  # the options after the command's name are 
 def _plan(command: tuple[str, ...], given: Mapping[str, Any]) -> Plan:
     """Check the options, and warn of those without an effect. Raises `CommandError`."""
     from cluster.chaos.command.plan import check_command
-    from cluster.chaos.planning import plan_test
+    from cluster.chaos.plan.planning import plan_test
     from cluster.kinds.server.settings import take_server
 
     check_command(command)
@@ -120,7 +120,7 @@ def _plan(command: tuple[str, ...], given: Mapping[str, Any]) -> Plan:
 def _run_all(plan: Plan, given: dict[str, Any], stdout: int) -> list[dict[str, Any]]:
     """Run the command with every seed, and return the documents of the runs. Raises `CommandError`."""
     from cluster.chaos.command.run import run_command
-    from cluster.chaos.evidence import new_directory
+    from cluster.chaos.evidence.record import new_directory
 
     def run_one(seed: int) -> RunResult:
         directory = new_directory(given["out"], plan.scenario.name, seed)

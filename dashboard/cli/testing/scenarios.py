@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any, get_args
 
 import click
 
-from cluster.chaos.kinds import ClientKind
-from cluster.chaos.request import TestRequest
-from cluster.chaos.scenario import (
+from cluster.chaos.plan.request import TestRequest
+from cluster.chaos.scenario.kinds import ClientKind
+from cluster.chaos.scenario.script import (
     SECONDS_MAX,
     GuestKind,
     WorkloadKind,
@@ -43,7 +43,7 @@ from dashboard.cli.testing import grading
 from node.config import ENGINES, GUESTS_MAX
 
 if TYPE_CHECKING:
-    from cluster.chaos.plan import Plan
+    from cluster.chaos.plan.planned import Plan
 
 
 @dataclass(frozen=True, slots=True)
@@ -277,7 +277,7 @@ def _name_next_stage(passed: str, command: Sequence[str]) -> None:
 
 
 def _list(*, as_json: bool) -> int:
-    from cluster.chaos.scenario import OPTIONAL_STAGES, SCENARIOS, STAGES
+    from cluster.chaos.scenario.script import OPTIONAL_STAGES, SCENARIOS, STAGES
 
     titles = {name: load(name).title for name in names()}
     if as_json:
@@ -294,7 +294,7 @@ def _list(*, as_json: bool) -> int:
 
 def _plans(wanted: Sequence[str], request: TestRequest) -> tuple[list[Plan], dict[str, str]]:
     """Plan every test. Also return why scenarios of `all` are left out, by name. Raises `CommandError`."""
-    from cluster.chaos.planning import LeftOutError, plan_test
+    from cluster.chaos.plan.planning import LeftOutError, plan_test
 
     plans, left_out = [] if wanted else [plan_test(request, note)], {}
     for word in wanted:
@@ -329,8 +329,8 @@ def _run_all(
     show: Callable[[str], None],
 ) -> list[dict[str, Any]]:
     """Run every plan with every seed. Return the documents of the runs. Raises OSError."""
-    from cluster.chaos.evidence import new_directory
-    from cluster.chaos.report import conclude, junit
+    from cluster.chaos.evidence.record import new_directory
+    from cluster.chaos.report.files import conclude, junit
     from cluster.chaos.runner import run_plan
     from cluster.sim.scenario import simulate_scenario
 

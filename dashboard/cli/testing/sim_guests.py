@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, Final, get_args
 import click
 from click.core import ParameterSource
 
-from cluster.chaos.kinds import GuestKind
-from cluster.chaos.request import CLIENTS_MAX, Overrides, TestRequest
+from cluster.chaos.plan.request import CLIENTS_MAX, Overrides, TestRequest
+from cluster.chaos.scenario.kinds import GuestKind
 from cluster.check.verdict import Verdict
 from cluster.system.exits import UsageError
 from dashboard.cli.common.options import all_of
@@ -143,7 +143,7 @@ def _nemesis(text: str) -> tuple[str, ...]:
 
 def _traffic(options: Mapping[str, Any], command: Sequence[str]) -> dict[str, Any]:
     """Return the keys of `[workload]` that the options give. Each seed draws the others, and its faults."""
-    from cluster.chaos.planning import plan_test
+    from cluster.chaos.plan.planning import plan_test
 
     given = {name: options[name] for name in _TRAFFIC if options[name] is not None}
     if "consistency_models" in given:

@@ -4,11 +4,11 @@ import html
 
 import pytest
 
-from cluster.chaos.blame import blame
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.report import page
-from cluster.chaos.result import RunResult
-from cluster.chaos.scenario import Scenario
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.judge.blame import blame
+from cluster.chaos.judge.result import RunResult
+from cluster.chaos.report.files import page
+from cluster.chaos.scenario.script import Scenario
 from cluster.check.budget import Budget
 from cluster.check.judge import Judgement, Rules, judge
 from cluster.view.events import Event

@@ -6,15 +6,15 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.chaos.attempts import Attempt, AttemptRecorder, attempts_of
-from cluster.chaos.coverage import coverage_of, with_coverage
-from cluster.chaos.evidence import CommandRecord, Evidence, Sample, Scope
-from cluster.chaos.exposure import nemesis_of
-from cluster.chaos.kinds import NemesisKind
-from cluster.chaos.last_writes import refusal
-from cluster.chaos.nemesis import draw_faults
-from cluster.chaos.report import conclude
-from cluster.chaos.scenario import Nemesis, Scenario, ScenarioCluster, load, parse_command
+from cluster.chaos.evidence.attempts import Attempt, AttemptRecorder, attempts_of
+from cluster.chaos.evidence.coverage import coverage_of, with_coverage
+from cluster.chaos.evidence.exposure import nemesis_of
+from cluster.chaos.evidence.record import CommandRecord, Evidence, Sample, Scope
+from cluster.chaos.play.last_writes import refusal
+from cluster.chaos.report.files import conclude
+from cluster.chaos.scenario.kinds import NemesisKind
+from cluster.chaos.scenario.nemesis import draw_faults
+from cluster.chaos.scenario.script import Nemesis, Scenario, ScenarioCluster, load, parse_command
 from cluster.chaos.workloads.messages import error_name
 from cluster.check.formats.detect import read_history
 from cluster.check.verdict import Finding, Topic, Verdict

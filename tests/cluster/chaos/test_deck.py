@@ -4,8 +4,8 @@ import os
 
 import pytest
 
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.scenario import load
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.scenario.script import load
 from cluster.check.verdict import Verdict
 from cluster.deck import _noting_failure
 

@@ -17,9 +17,9 @@ from typing import Any, cast
 
 import pytest
 
-from cluster.chaos.judges import judge_directory
-from cluster.chaos.player import heal_all
-from cluster.chaos.scenario import Scenario, Step
+from cluster.chaos.judge.judges import judge_directory
+from cluster.chaos.play.player import heal_all
+from cluster.chaos.scenario.script import Scenario, Step
 from cluster.check.budget import Budget
 from cluster.client.api import Client
 from cluster.client.types import KeyValue, RangeResult

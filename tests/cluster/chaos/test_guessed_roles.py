@@ -6,9 +6,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.player import Player
-from cluster.chaos.scenario import AimedStep, Scenario, Step
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.play.player import Player
+from cluster.chaos.scenario.script import AimedStep, Scenario, Step
 from tests.support.frames import frame_of, node_frame
 
 

@@ -9,8 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.chaos import runner
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.scenario import (
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.scenario.script import (
     GuestKind,
     LatencyDist,
     Nemesis,

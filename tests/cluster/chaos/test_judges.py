@@ -9,10 +9,10 @@ from random import Random
 
 import pytest
 
-from cluster.chaos.evidence import HISTORY, Evidence, Sample
-from cluster.chaos.report import conclude
-from cluster.chaos.scenario import Invariants, Scenario, Traffic
-from cluster.chaos.traffic import options_of
+from cluster.chaos.evidence.record import HISTORY, Evidence, Sample
+from cluster.chaos.report.files import conclude
+from cluster.chaos.scenario.script import Invariants, Scenario, Traffic
+from cluster.chaos.scenario.traffic import options_of
 from cluster.chaos.workloads import BUILT_IN_WORKLOADS, WORKLOADS
 from cluster.chaos.workloads.base import drive
 from cluster.check.recorder import HistoryRecorder

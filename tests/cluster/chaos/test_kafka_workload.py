@@ -16,7 +16,7 @@ kafka = pytest.importorskip("kafka", reason="not installed: kafka-python")
 def test_a_producer_with_unsent_records_is_abandoned():
     from kafka.structs import TopicPartition
 
-    from cluster.chaos.kafka_client import AbruptProducer
+    from cluster.chaos.play.kafka_client import AbruptProducer
 
     producer = AbruptProducer(bootstrap_servers=[], api_version=(3, 2))
     producer._accumulator.append(TopicPartition("t", 0), 1, b"key", b"value", [])
@@ -27,7 +27,7 @@ def test_a_producer_with_unsent_records_is_abandoned():
 
 @pytest.mark.parametrize("fetched", [[b"7", b"8"], [b"7"], [b"8", b"7"], []])
 def test_the_last_read_needs_every_record_through_kafka_too(monkeypatch, fetched):
-    from cluster.chaos import kafka_client as module
+    from cluster.chaos.play import kafka_client as module
 
     consumer = MagicMock()
     consumer.__next__.side_effect = [

@@ -6,14 +6,14 @@ import json
 
 import pytest
 
-from cluster.chaos.attempts import AttemptRecorder
-from cluster.chaos.coverage import TRIES_MIN
-from cluster.chaos.evidence import Evidence, Scope
-from cluster.chaos.last_writes import LastWrites
-from cluster.chaos.readers import Readers
-from cluster.chaos.scenario import Nemesis, Scenario, ScenarioCluster, Traffic
-from cluster.chaos.scheduler import Scheduler, recorder_for
-from cluster.chaos.traffic import options_of
+from cluster.chaos.evidence.attempts import AttemptRecorder
+from cluster.chaos.evidence.coverage import TRIES_MIN
+from cluster.chaos.evidence.record import Evidence, Scope
+from cluster.chaos.play.last_writes import LastWrites
+from cluster.chaos.play.readers import Readers
+from cluster.chaos.play.scheduler import Scheduler, recorder_for
+from cluster.chaos.scenario.script import Nemesis, Scenario, ScenarioCluster, Traffic
+from cluster.chaos.scenario.traffic import options_of
 from cluster.chaos.workloads import WORKLOADS
 from cluster.chaos.workloads.base import Pause
 from cluster.chaos.workloads.own import sending

@@ -5,12 +5,12 @@ from typing import get_args
 
 import pytest
 
-from cluster.chaos.client_apis import check_apis
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.kinds import NemesisKind
-from cluster.chaos.nemesis import draw_turns
-from cluster.chaos.player import Player
-from cluster.chaos.scenario import (
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.plan.client_apis import check_apis
+from cluster.chaos.play.player import Player
+from cluster.chaos.scenario.kinds import NemesisKind
+from cluster.chaos.scenario.nemesis import draw_turns
+from cluster.chaos.scenario.script import (
     AimedStep,
     Nemesis,
     Scenario,

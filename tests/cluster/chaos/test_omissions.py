@@ -8,10 +8,10 @@ from xml.etree import ElementTree
 import pytest
 from msgspec.structs import replace
 
-from cluster.chaos.planning import plan_test
-from cluster.chaos.request import TestRequest
-from cluster.chaos.scenario import Invariants, Scenario, ScenarioCluster, Traffic
-from cluster.chaos.traffic import unused_keys
+from cluster.chaos.plan.planning import plan_test
+from cluster.chaos.plan.request import TestRequest
+from cluster.chaos.scenario.script import Invariants, Scenario, ScenarioCluster, Traffic
+from cluster.chaos.scenario.traffic import unused_keys
 from cluster.local import LocalCluster
 from cluster.sim.real import scenario_of
 from cluster.sim.scenario import differences

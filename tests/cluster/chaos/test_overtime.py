@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.chaos.scenario import Nemesis, Scenario, ScenarioCluster
+from cluster.chaos.scenario.script import Nemesis, Scenario, ScenarioCluster
 from cluster.sim.scenario import simulate_scenario
 
 pytestmark = pytest.mark.long(3)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.chaos.own_files import may_end_program
+from cluster.chaos.evidence.own_files import may_end_program
 from cluster.view.events import Event
 from cluster.view.faults import FaultTruth
 

@@ -9,8 +9,8 @@ from random import Random
 
 import pytest
 
-from cluster.chaos.scenario import load
-from cluster.chaos.scheduler import recorder_for
+from cluster.chaos.play.scheduler import recorder_for
+from cluster.chaos.scenario.script import load
 from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.chaos.workloads.base import drive
 from cluster.chaos.workloads.options import Options

@@ -9,7 +9,7 @@ from unittest import mock
 
 import pytest
 
-from cluster.chaos.run import Run
+from cluster.chaos.play.run import Run
 from cluster.deck import Deck
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec

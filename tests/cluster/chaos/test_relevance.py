@@ -2,10 +2,10 @@
 
 import json
 
-from cluster.chaos.episodes import around_operations
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.relevance import DETAILS_MAX, Interval, relevant, without_heartbeats
-from cluster.chaos.scenario import Scenario
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.report.episodes import around_operations
+from cluster.chaos.report.relevance import DETAILS_MAX, Interval, relevant, without_heartbeats
+from cluster.chaos.scenario.script import Scenario
 from cluster.check.verdict import Finding, Verdict
 from cluster.recording.schema import RunHeader
 from cluster.recording.writer import Recorder

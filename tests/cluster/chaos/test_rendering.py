@@ -10,11 +10,11 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
-from cluster.chaos import scenario
-from cluster.chaos.evidence import EVIDENCE, HISTORY, Evidence, Scope
-from cluster.chaos.judges import judge_directory
-from cluster.chaos.report import junit, page
-from cluster.chaos.scenario import Scenario
+from cluster.chaos.evidence.record import EVIDENCE, HISTORY, Evidence, Scope
+from cluster.chaos.judge.judges import judge_directory
+from cluster.chaos.report.files import junit, page
+from cluster.chaos.scenario import script as scenario
+from cluster.chaos.scenario.script import Scenario
 from cluster.check.budget import Budget
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.kinds.server.profile import PROFILE

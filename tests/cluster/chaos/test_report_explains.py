@@ -3,10 +3,10 @@
 import html
 import re
 
-from cluster.chaos.evidence import Evidence, Sample
-from cluster.chaos.report import page
-from cluster.chaos.result import RunResult
-from cluster.chaos.scenario import Scenario
+from cluster.chaos.evidence.record import Evidence, Sample
+from cluster.chaos.judge.result import RunResult
+from cluster.chaos.report.files import page
+from cluster.chaos.scenario.script import Scenario
 from cluster.check.budget import Budget
 from cluster.check.history import History
 from cluster.check.judge import Judgement, Rules, judge

@@ -2,9 +2,9 @@
 
 import re
 
-from cluster.chaos.evidence import HISTORY, REPORT, Evidence
-from cluster.chaos.report import conclude
-from cluster.chaos.scenario import Scenario
+from cluster.chaos.evidence.record import HISTORY, REPORT, Evidence
+from cluster.chaos.report.files import conclude
+from cluster.chaos.scenario.script import Scenario
 from cluster.view.events import Event
 from cluster.view.knobs import TUNED
 from tests.dashboard.scenes import START_MS, frames_of

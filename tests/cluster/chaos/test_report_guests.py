@@ -4,12 +4,12 @@ import html
 import json
 import re
 
-from cluster.chaos.episodes import ELECTIONS_MAX
-from cluster.chaos.evidence import HISTORY, REPORT, Evidence
-from cluster.chaos.report import conclude
-from cluster.chaos.scenario import Scenario, Traffic
-from cluster.chaos.scheduler import recorder_for
-from cluster.chaos.traffic import options_of
+from cluster.chaos.evidence.record import HISTORY, REPORT, Evidence
+from cluster.chaos.play.scheduler import recorder_for
+from cluster.chaos.report.episodes import ELECTIONS_MAX
+from cluster.chaos.report.files import conclude
+from cluster.chaos.scenario.script import Scenario, Traffic
+from cluster.chaos.scenario.traffic import options_of
 from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.chaos.workloads.base import drive
 from cluster.check.linearizable.picture import window

@@ -7,12 +7,12 @@ import re
 
 import pytest
 
-from cluster.chaos import evidence as evidence_module
-from cluster.chaos.episodes import ELECTIONS_MAX, around_elections, around_failure
-from cluster.chaos.evidence import REPORT, Evidence, Sample
-from cluster.chaos.report import conclude
-from cluster.chaos.scenario import Scenario, load
-from cluster.chaos.sequence import COLUMNS_MAX, ROWS_MAX, diagram
+from cluster.chaos.evidence import record as evidence_module
+from cluster.chaos.evidence.record import REPORT, Evidence, Sample
+from cluster.chaos.report.episodes import ELECTIONS_MAX, around_elections, around_failure
+from cluster.chaos.report.files import conclude
+from cluster.chaos.report.sequence import COLUMNS_MAX, ROWS_MAX, diagram
+from cluster.chaos.scenario.script import Scenario, load
 from cluster.sim.scenario import simulate_scenario
 from cluster.view.events import Event
 from cluster.view.faults import FaultTruth

@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.chaos.evidence import HISTORY, REPORT, Evidence, Sample
-from cluster.chaos.report import conclude
-from cluster.chaos.scenario import Scenario, ScenarioCluster
+from cluster.chaos.evidence.record import HISTORY, REPORT, Evidence, Sample
+from cluster.chaos.report.files import conclude
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster
 from cluster.check.report.setting import FaultSpan, Setting
 from cluster.view.axis import Axis
 from cluster.view.spreads import MachineLoad

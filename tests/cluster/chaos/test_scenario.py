@@ -8,7 +8,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from cluster.chaos.scenario import as_toml, load, names, parse_command, warnings
+from cluster.chaos.scenario.script import as_toml, load, names, parse_command, warnings
 from cluster.faults.actions import ACTIONS
 from cluster.sim.scenario import simulate_scenario
 from cluster.system.exits import CommandError

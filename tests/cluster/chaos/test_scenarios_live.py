@@ -13,7 +13,7 @@ import pytest
 
 from cluster import ClusterSpec, LocalCluster
 from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario import Scenario, ScenarioCluster, Step, Traffic, load, names
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step, Traffic, load, names
 from cluster.chaos.workloads import BUILT_IN_WORKLOADS
 from dashboard.cli.main import main
 from tests.planted.chaos_table import ROOT, run_with_bug

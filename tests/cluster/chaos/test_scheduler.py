@@ -8,10 +8,10 @@ from functools import partial
 
 import pytest
 
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.scenario import Scenario, Traffic
-from cluster.chaos.scheduler import Scheduler, recorder_for
-from cluster.chaos.traffic import options_of
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.play.scheduler import Scheduler, recorder_for
+from cluster.chaos.scenario.script import Scenario, Traffic
+from cluster.chaos.scenario.traffic import options_of
 from cluster.chaos.workloads import WORKLOADS
 from cluster.chaos.workloads.base import Pause
 from cluster.chaos.workloads.requests import Get, Put
@@ -136,6 +136,6 @@ def test_every_workload_has_a_judge():
 
 @pytest.mark.long(1, core=True)
 def test_the_names_of_the_workloads_are_known_without_importing_one():
-    program = "import sys, cluster.chaos.scenario; print(*sys.modules)"
+    program = "import sys, cluster.chaos.scenario.script; print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()
     assert [name for name in modules if "workloads." in name] == ["cluster.chaos.workloads.catalog"]

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from cluster.chaos.scenario import Step
-from cluster.chaos.stage import FAULT_S, Stage
+from cluster.chaos.play.story import FAULT_S, Stage
+from cluster.chaos.scenario.script import Step
 from cluster.faults.actions import ActionResult
 from cluster.system.exits import CommandError, Exit, OperationFailedError
 from dashboard.course import raft_experiments

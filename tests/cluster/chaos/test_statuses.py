@@ -5,9 +5,9 @@ from typing import get_args
 
 import pytest
 
-from cluster.chaos.kinds import NemesisKind
-from cluster.chaos.nemesis import aimed
-from cluster.chaos.scenario import AimedStep, Nemesis, Scenario, check_step
+from cluster.chaos.scenario.kinds import NemesisKind
+from cluster.chaos.scenario.nemesis import aimed
+from cluster.chaos.scenario.script import AimedStep, Nemesis, Scenario, check_step
 from cluster.kinds.program.catching_up import catch_up
 from cluster.kinds.program.directed import new_leader
 from cluster.system.names import NUMBERED

@@ -8,9 +8,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from cluster.chaos.evidence import HISTORY
+from cluster.chaos.evidence.record import HISTORY
 from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario import Scenario, ScenarioCluster, Traffic
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
 from cluster.check.verdict import Verdict
 from cluster.client.types import LEASE, ClientError
 from cluster.local import LocalCluster

@@ -8,10 +8,10 @@ import time
 import pytest
 
 from cluster import LocalCluster
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.plan import Plan
-from cluster.chaos.player import Player
-from cluster.chaos.scenario import load
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.plan.planned import Plan
+from cluster.chaos.play.player import Player
+from cluster.chaos.scenario.script import load
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.view.logs import log_text
 from cluster.view.messages import merged

@@ -7,11 +7,11 @@ from typing import get_args
 import pytest
 from msgspec.structs import replace as changed
 
-from cluster.chaos.planner import Planner
-from cluster.chaos.planning import plan_test
-from cluster.chaos.request import TestRequest
+from cluster.chaos.plan.by_kind import Planner
+from cluster.chaos.plan.planning import plan_test
+from cluster.chaos.plan.request import TestRequest
 from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario import Scenario, ScenarioCluster, Step, Traffic, check
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step, Traffic, check
 from cluster.check.verdict import Verdict
 from cluster.faults.actions import ACTIONS, ACTIONS_BY_NAME
 from cluster.faults.guests import check_fits

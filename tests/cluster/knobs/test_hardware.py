@@ -6,9 +6,9 @@ from random import Random
 
 import pytest
 
-from cluster.chaos.planning import plan_test
-from cluster.chaos.request import Overrides, TestRequest
-from cluster.chaos.scenario import as_toml, load
+from cluster.chaos.plan.planning import plan_test
+from cluster.chaos.plan.request import Overrides, TestRequest
+from cluster.chaos.scenario.script import as_toml, load
 from cluster.client.api import timeout_for
 from cluster.client.connections import Endpoints
 from cluster.knobs.hardware import fitted_spec, hardware_of, unfitted_spec, with_hardware

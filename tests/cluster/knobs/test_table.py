@@ -4,7 +4,7 @@ from dataclasses import fields
 
 import pytest
 
-from cluster.chaos.scenario import Scenario, ScenarioCluster, Step, check
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step, check
 from cluster.kinds.program import KIND as GUEST
 from cluster.knobs.nodes import changed, leavers, policy_of, with_policy
 from cluster.knobs.steps import parse_tune

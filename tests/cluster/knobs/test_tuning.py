@@ -5,10 +5,10 @@ import json
 import psutil
 import pytest
 
-from cluster.chaos.evidence import Evidence
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.play.tuned import tuned
 from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario import Scenario, ScenarioCluster, Step, Traffic
-from cluster.chaos.tuned import tuned
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step, Traffic
 from cluster.check.verdict import Verdict
 from cluster.client.types import Range
 from cluster.load.audit import key_of

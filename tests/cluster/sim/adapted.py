@@ -7,7 +7,7 @@ from pathlib import Path
 
 from msgspec.structs import asdict
 
-from cluster.chaos.scenario import Traffic
+from cluster.chaos.scenario.script import Traffic
 from cluster.sim.guests.adapters.runtimes import AdaptedCommand
 from cluster.sim.guests.plan import GuestPlan
 from cluster.sim.guests.processes import Processes, command_for

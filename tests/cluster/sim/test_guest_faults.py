@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.chaos.scenario import Traffic
+from cluster.chaos.scenario.script import Traffic
 from cluster.sim.campaigns.programs import GuestProfile
 from cluster.sim.campaigns.shrink_guests import shrink_guest
 from cluster.sim.guests.clock import NodeClock

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.chaos.scenario import Traffic
+from cluster.chaos.scenario.script import Traffic
 from cluster.recording.reader import Recording
 from cluster.sim.guests.plan import GuestPlan, draw_guest_plan
 from cluster.sim.guests.processes import Processes, command_for

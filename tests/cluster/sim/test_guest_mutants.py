@@ -10,8 +10,8 @@ import time
 
 import pytest
 
-from cluster.chaos import scenario
 from cluster.chaos.runner import run_scenario
+from cluster.chaos.scenario import script as scenario
 from cluster.check.verdict import Verdict
 from cluster.sim.guests.plan import draw_guest_plan
 from cluster.sim.guests.processes import Processes, command_for

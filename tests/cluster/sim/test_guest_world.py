@@ -9,7 +9,7 @@ from dataclasses import replace
 import psutil
 import pytest
 
-from cluster.chaos.scenario import Traffic
+from cluster.chaos.scenario.script import Traffic
 from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.sim.campaigns.programs import GuestProfile, checked
 from cluster.sim.guests.plan import GuestPlan, draw_guest_plan

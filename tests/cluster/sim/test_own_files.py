@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.chaos.scenario import Traffic
+from cluster.chaos.scenario.script import Traffic
 from cluster.sim.guests import own_files
 from cluster.sim.guests.outcome import Note
 from cluster.sim.guests.plan import GuestPlan, draw_guest_plan

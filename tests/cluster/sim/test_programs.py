@@ -17,7 +17,7 @@ import msgspec
 import psutil
 import pytest
 
-from cluster.chaos.report import junit
+from cluster.chaos.report.files import junit
 from cluster.check.verdict import Finding, Verdict
 from cluster.recording.reader import Recording
 from cluster.sim.campaigns.grading import grade

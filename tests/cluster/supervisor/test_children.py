@@ -109,7 +109,7 @@ def test_an_archiver_that_cannot_make_its_directory_gives_its_cause(tmp_path):
 
 @pytest.mark.long(1)
 def test_a_workload_that_cannot_start_gives_its_cause(tmp_path, monkeypatch):
-    code = "import sys; sys.modules['cluster.chaos.clients'] = None"
+    code = "import sys; sys.modules['cluster.chaos.play.clients'] = None"
     plant(monkeypatch, tmp_path, "sitecustomize", code)
     with (
         pytest.raises(UnfitEnvironmentError, match="the workload ended with exit 1: Module"),

@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from cluster.bench.sweeps import sweep_svg
-from cluster.chaos import rendering
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.scenario import Scenario
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.report import rendering
+from cluster.chaos.scenario.script import Scenario
 from cluster.view.device_watch import DeviceWatch
 from cluster.view.faults import FaultTruth
 from cluster.view.frames import ClusterFrame

@@ -9,7 +9,7 @@ from unittest.mock import MagicMock, Mock
 
 import pytest
 
-from cluster.chaos import scenario
+from cluster.chaos.scenario import script as scenario
 from cluster.kinds.built_in.demo.tour import load_tour
 from cluster.system.exits import CommandError, Exit, WaitTimeoutError
 from dashboard.cli.main import main

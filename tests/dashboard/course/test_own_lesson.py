@@ -2,8 +2,8 @@
 
 import pytest
 
-from cluster.chaos import scenario
-from cluster.chaos.plan import spec_of
+from cluster.chaos.plan.planned import spec_of
+from cluster.chaos.scenario import script as scenario
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.learn.lesson_commands import check_commands
 from dashboard.cli.main import main, raftdeck

@@ -10,10 +10,11 @@ from xml.etree import ElementTree
 
 import pytest
 
-from cluster.chaos import runner, scenario
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.result import RunResult
+from cluster.chaos import runner
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.judge.result import RunResult
 from cluster.chaos.runner import run_scenario
+from cluster.chaos.scenario import script as scenario
 from cluster.check.verdict import Finding, Verdict
 from cluster.kinds.program.directed import Keys
 from cluster.sim.campaigns import grading

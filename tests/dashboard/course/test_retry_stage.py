@@ -6,9 +6,9 @@ import re
 
 import pytest
 
-from cluster.chaos import scenario
+from cluster.chaos.play.scheduler import recorder_for
 from cluster.chaos.runner import run_scenario
-from cluster.chaos.scheduler import recorder_for
+from cluster.chaos.scenario import script as scenario
 from cluster.chaos.workloads.base import Pause, drive
 from cluster.chaos.workloads.guest.lin_kv import LinKv
 from cluster.chaos.workloads.options import Options

@@ -5,12 +5,12 @@ from xml.etree import ElementTree
 
 import pytest
 
-from cluster.chaos import scenario
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.judges import judge_evidence
-from cluster.chaos.player import Player
-from cluster.chaos.report import junit, page
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.judge.judges import judge_evidence
+from cluster.chaos.play.player import Player
+from cluster.chaos.report.files import junit, page
 from cluster.chaos.runner import run_scenario
+from cluster.chaos.scenario import script as scenario
 from cluster.check.audit.findings import NO_RULE, Offence, first_cause
 from cluster.check.budget import Budget
 from cluster.check.verdict import Finding, Topic, Verdict
@@ -95,7 +95,7 @@ def test_the_hint_of_a_finding_stays_and_that_of_a_step_goes_whole(tmp_path):
 
 
 def test_the_first_failure_keeps_the_operations_that_it_cannot_explain(tmp_path, monkeypatch):
-    monkeypatch.setattr("cluster.chaos.rendering.explanation", lambda _: ["read 3 at 1.0 s"])
+    monkeypatch.setattr("cluster.chaos.report.rendering.explanation", lambda _: ["read 3 at 1.0 s"])
     result = failed(tmp_path, Finding("linearizable", Verdict.FAIL, "stale read"), breach=None)
     assert "read 3 at 1.0 s" in str(result)
 

@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.chaos.attempts import AttemptRecorder
-from cluster.chaos.client_figures import ClientMeter
+from cluster.chaos.evidence.attempts import AttemptRecorder
+from cluster.chaos.play.client_figures import ClientMeter
 from cluster.chaos.workloads.messages import error_name
 from cluster.view.frames import ClusterFrame
 from cluster.view.rates import Seen, packet_rates

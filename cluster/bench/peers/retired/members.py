@@ -19,8 +19,8 @@ from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError, Resources, free
 from cluster.bench.harness import temporary
 from cluster.bench.peers.compat import Command
 from cluster.bench.peers.retired.proxy import Proxy
-from cluster.chaos.etcd_client import TIMEOUT_S, post
-from cluster.chaos.stepped import SteppedSystem
+from cluster.chaos.play.etcd_client import TIMEOUT_S, post
+from cluster.chaos.play.stepped import SteppedSystem
 from cluster.faults.fault import ActiveFault
 from cluster.supervisor.children.processes import module_environment
 from cluster.system.endpoints import HOST

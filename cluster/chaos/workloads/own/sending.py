@@ -15,7 +15,7 @@ from pathlib import Path
 from random import Random
 from typing import Any, ClassVar, Final
 
-from cluster.chaos.last_reads import LAST_READS, READS
+from cluster.chaos.evidence.last_reads import LAST_READS, READS
 from cluster.chaos.workloads.base import Client, EndlessError, Exchange, Routine
 from cluster.chaos.workloads.messages import FINAL_TRIES, MessageWorkload, Outcome, Request
 from cluster.chaos.workloads.options import Options

@@ -12,12 +12,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.chaos import run
-from cluster.chaos.evidence import REPORT, Evidence
-from cluster.chaos.judges import judge_evidence
-from cluster.chaos.report import conclude
-from cluster.chaos.result import RunResult
-from cluster.chaos.scenario import SECONDS_MAX, ScenarioCluster
+from cluster.chaos.evidence.record import REPORT, Evidence
+from cluster.chaos.judge.judges import judge_evidence
+from cluster.chaos.judge.result import RunResult
+from cluster.chaos.play import run
+from cluster.chaos.report.files import conclude
+from cluster.chaos.scenario.script import SECONDS_MAX, ScenarioCluster
 from cluster.check.budget import Budget
 from cluster.client.api import Client
 from cluster.kinds.built_in.demo.inspector import DemoInspector

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
-from cluster.chaos.evidence import SAMPLE_S
+from cluster.chaos.evidence.record import SAMPLE_S
 from cluster.check.verdict import Verdict
 from cluster.client.api import Client
 from cluster.kinds.built_in.audit import StoreAudit, check_audit, verify

@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.chaos.rendering import TEST_SCHEMA
+from cluster.chaos.report.rendering import TEST_SCHEMA
 from cluster.check.verdict import Finding, Verdict, worst
 from cluster.kinds.built_in.audit import StoreAudit
 from cluster.kinds.built_in.demo.inspector import NodeTotals
@@ -35,7 +35,7 @@ class DemoSummary:
     data_dir: Path
     checks: Sequence[Finding]
     notes: Sequence[str] = ()
-    """Both come from `cluster.chaos.judges`."""
+    """Both come from `cluster.chaos.judge.judges`."""
     returns: Sequence[WayBack] = ()
     began_unix_ms: int = 0
     """The times of the faults count from here."""

@@ -13,9 +13,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.player import STEP_TIMEOUT_S, Player, Problem
-from cluster.chaos.scenario import Command, Scenario, Step, load, parse_command
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.play.player import STEP_TIMEOUT_S, Player, Problem
+from cluster.chaos.scenario.script import Command, Scenario, Step, load, parse_command
 from cluster.check.verdict import Finding, Verdict
 from cluster.faults.actions import ActionResult
 from cluster.faults.options import Options

@@ -12,8 +12,8 @@ from collections.abc import Callable, Mapping, Sequence
 from itertools import pairwise
 from typing import Final
 
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.exposure import ONSET_S, Exposure, nemesis_of
+from cluster.chaos.evidence.exposure import ONSET_S, Exposure, nemesis_of
+from cluster.chaos.evidence.record import Evidence
 from cluster.check.anomalies import final_reads
 from cluster.check.data_types.mutex import SESSION, Hold, holds_by_lock
 from cluster.check.history import History, Operation, Status

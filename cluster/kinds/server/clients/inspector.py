@@ -6,8 +6,8 @@ from functools import cached_property
 
 import msgspec
 
-from cluster.chaos.clients import Transport
-from cluster.chaos.player import Player
+from cluster.chaos.play.clients import Transport
+from cluster.chaos.play.player import Player
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.kinds.server.clients.judges import THE_CLIENT
 from cluster.kinds.server.clients.program import client_of

@@ -8,11 +8,11 @@ import pytest
 from cluster.chaos.command import transcript
 from cluster.chaos.command.judges import judge_faults
 from cluster.chaos.command.transcript import Transcript
-from cluster.chaos.evidence import CommandRecord, Evidence
-from cluster.chaos.nemesis import draw_turns
-from cluster.chaos.planning import plan_test
-from cluster.chaos.request import TestRequest
-from cluster.chaos.scenario import Nemesis, Scenario, Step, parse_command
+from cluster.chaos.evidence.record import CommandRecord, Evidence
+from cluster.chaos.plan.planning import plan_test
+from cluster.chaos.plan.request import TestRequest
+from cluster.chaos.scenario.nemesis import draw_turns
+from cluster.chaos.scenario.script import Nemesis, Scenario, Step, parse_command
 from cluster.view.faults import FaultTruth
 from tests.support.commands import call_raftdeck
 

@@ -19,7 +19,7 @@ import psutil
 import pytest
 
 from cluster import LocalCluster
-from cluster.chaos.kafka_client import offset_finder
+from cluster.chaos.play.kafka_client import offset_finder
 from tests.cluster.gateways.kafka.consumers import needs_kcat
 from tests.cluster.gateways.kafka.kafka_copier import NO_NEW_BOOTSTRAP
 from tests.support.dlog import WAIT_S, launched, read, settled_leaders

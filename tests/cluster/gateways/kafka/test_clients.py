@@ -17,7 +17,7 @@ from kafka.protocol.consumer import FetchRequest
 from kafka.protocol.producer import EndTxnRequest
 
 from cluster import GroupConsumer, Record, TransactionalProducer
-from cluster.chaos.kafka_client import offset_finder
+from cluster.chaos.play.kafka_client import offset_finder
 from cluster.dlog.errors import LogError
 from cluster.dlog.transactions import Holder, producer_of
 from cluster.gateways.kafka.wire import built, fields_of, holder_of

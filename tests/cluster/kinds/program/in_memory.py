@@ -3,7 +3,7 @@
 import io
 import itertools
 
-from cluster.chaos.scheduler import recorder_for
+from cluster.chaos.play.scheduler import recorder_for
 from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.chaos.workloads.base import drive
 from cluster.chaos.workloads.options import Options

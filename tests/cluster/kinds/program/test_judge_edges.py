@@ -2,8 +2,8 @@
 
 import pytest
 
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.scenario import Scenario, Traffic
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.scenario.script import Scenario, Traffic
 from cluster.kinds.program.judges import check_leaders, check_protocol
 from cluster.view.guests import GuestReport, Mistake, StatusChange
 from node.guest.services import Services

@@ -5,9 +5,9 @@ from xml.etree import ElementTree
 
 import pytest
 
-from cluster.chaos import scenario
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.report import junit
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.report.files import junit
+from cluster.chaos.scenario import script as scenario
 from cluster.kinds.program.causes import inquire
 from cluster.view.messages import MessageRecord, gap_at
 from node.guest.journal import Sent

@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario import load
+from cluster.chaos.scenario.script import load
 from cluster.deck import Deck, VerdictError
 from cluster.kinds.program.client import GuestClient
 from cluster.local import LocalCluster
@@ -234,9 +234,9 @@ def test_a_store_is_read_after_a_kill_that_lasts_to_the_end(
     tmp_path, monkeypatch, *, rate, write, store, verdict
 ):
     if is_silent := verdict == "unknown":
-        monkeypatch.setattr("cluster.chaos.last_writes.RESUME_S", 2)
+        monkeypatch.setattr("cluster.chaos.play.last_writes.RESUME_S", 2)
         monkeypatch.setattr("cluster.kinds.program.directed.STEP_TIMEOUT_S", 2)
-        monkeypatch.setattr("cluster.chaos.scheduler.STEP_TIMEOUT_S", 1)
+        monkeypatch.setattr("cluster.chaos.play.scheduler.STEP_TIMEOUT_S", 1)
     steps = f'{{ {write} }}, {{ at = 2, do = "node kill n0 --for 60s" }}'
     result = play_store(tmp_path, rate, steps, store)
     assert result.verdict == ("fail" if is_silent and rate else verdict), str(result)
@@ -247,7 +247,7 @@ def test_a_store_is_read_after_a_kill_that_lasts_to_the_end(
 def test_a_store_that_is_read_only_after_a_kill_fails_also_without_a_workload(
     tmp_path, monkeypatch
 ):
-    monkeypatch.setattr("cluster.chaos.last_writes.RESUME_S", 1)
+    monkeypatch.setattr("cluster.chaos.play.last_writes.RESUME_S", 1)
     monkeypatch.setattr("cluster.kinds.program.directed.STEP_TIMEOUT_S", 5)
     steps = '{ send = "write to n0" }, { at = 2, do = "node kill n0" }'
     (problem,) = play_store(tmp_path, 0, steps, "disk 0 read-only").problems
@@ -269,7 +269,7 @@ def test_a_late_supervisor_makes_the_verdict_unknown(tmp_path, monkeypatch):
         finally:
             os.kill(pid, signal.SIGCONT)
 
-    monkeypatch.setattr("cluster.chaos.inspector.heal_all", heal_late)
+    monkeypatch.setattr("cluster.chaos.play.inspector.heal_all", heal_late)
     result = play_store(tmp_path, 50, "")
     assert result.verdict == "unknown"
     assert "raftdeck could not keep up" in str(result)

@@ -9,7 +9,7 @@ import runpy
 import pytest
 from click.testing import CliRunner
 
-from cluster.chaos.scheduler import recorder_for
+from cluster.chaos.play.scheduler import recorder_for
 from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.chaos.workloads.base import SetUpError, drive
 from cluster.chaos.workloads.options import TOPOLOGIES, Options, neighbours

@@ -12,8 +12,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from cluster.chaos.planning import plan_test
-from cluster.chaos.request import Overrides, TestRequest
+from cluster.chaos.plan.planning import plan_test
+from cluster.chaos.plan.request import Overrides, TestRequest
 from cluster.deck import Deck, VerdictError
 from cluster.kinds.server.find import find_server
 from cluster.local import LocalCluster

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.chaos.command.player import CommandPlayer
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.scenario import AimedStep, Scenario
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.scenario.script import AimedStep, Scenario
 from cluster.kinds.server.find import MissingServerError, find_server
 from cluster.system.exits import CommandError
 from cluster.view import kafka

@@ -4,7 +4,7 @@ import contextlib
 
 import pytest
 
-from cluster.chaos.etcd_client import Gateway
+from cluster.chaos.play.etcd_client import Gateway
 from cluster.client.types import ClientError
 from cluster.load.audit import key_of
 from cluster.load.etcd import EtcdTarget

@@ -7,9 +7,9 @@ import sys
 import pytest
 from msgspec.structs import replace
 
-from cluster.chaos.plan import Plan
-from cluster.chaos.planning import for_nodes
-from cluster.chaos.scenario import Nemesis, Scenario, as_toml, load, names
+from cluster.chaos.plan.planned import Plan
+from cluster.chaos.plan.planning import for_nodes
+from cluster.chaos.scenario.script import Nemesis, Scenario, as_toml, load, names
 from cluster.deck import Deck, VerdictError
 from cluster.kinds.server.fitting import adapted, fitted, unsuited
 from cluster.system.exits import UnsupportedFaultError, UsageError

@@ -196,7 +196,7 @@ def test_a_program_passes_a_cut_only_if_it_syncs_its_own_file(home, arguments, v
 def test_a_cut_that_misses_the_own_files_of_a_program_is_no_pass(home, monkeypatch):
     unwatched = NodeProgram.of_guest([sys.executable, JOURNAL_NODE]).watching(files=False)
     monkeypatch.setattr(
-        "cluster.chaos.planning.program_for", lambda *_: unwatched
+        "cluster.chaos.plan.planning.program_for", lambda *_: unwatched
     )  # as without ptrace
     cluster_of = Deck(home).cluster(1, bin=[sys.executable, JOURNAL_NODE])
     with (

@@ -12,9 +12,9 @@ from types import SimpleNamespace
 import psutil
 import pytest
 
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.player import Player
-from cluster.chaos.scenario import Scenario, Step
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.play.player import Player
+from cluster.chaos.scenario.script import Scenario, Step
 from cluster.deck import Deck, VerdictError
 from cluster.gateways.metrics.families import HEALTHY, own_points
 from cluster.kinds.server.host.probes import Reader

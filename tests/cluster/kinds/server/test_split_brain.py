@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.scenario import Scenario
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.scenario.script import Scenario
 from cluster.check.verdict import Verdict
 from cluster.kinds.server.host.health import Health
 from cluster.kinds.server.split_brain import Overlaps

@@ -9,8 +9,8 @@ from typing import Any
 
 import zmq
 
-from cluster.chaos.clients import Transport
-from cluster.chaos.inspector import Inspector
+from cluster.chaos.play.clients import Transport
+from cluster.chaos.play.inspector import Inspector
 from cluster.chaos.profiles import Profile
 from cluster.chaos.workloads.requests import Put
 from cluster.client.types import GetResult, IndefiniteError

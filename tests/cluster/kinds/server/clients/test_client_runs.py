@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from cluster.bench.client.run import ClientBench
-from cluster.chaos import clients
+from cluster.chaos.play import clients
 from cluster.check.verdict import Verdict
 from cluster.deck import Deck, VerdictError
 from cluster.kinds.server.clients.program import ClientProgram

@@ -4,10 +4,10 @@ import io
 
 import pytest
 
-from cluster.chaos.evidence import Evidence
-from cluster.chaos.scenario import Scenario, ScenarioCluster, Traffic
-from cluster.chaos.scheduler import Scheduler, recorder_for
-from cluster.chaos.traffic import options_of
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.play.scheduler import Scheduler, recorder_for
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
+from cluster.chaos.scenario.traffic import options_of
 from cluster.chaos.workloads import WORKLOADS
 from cluster.chaos.workloads.base import Pause, drive
 from cluster.check.budget import Budget

@@ -1,0 +1,315 @@
+"""What a run has exercised, and what it has not. It comes from the history and the proofs of the faults. Pure.
+
+A pass needs all of this, and more of one part does not make up for another:
+
+    each kind of fault of the nemesis, or of a small mix, struck while requests could see it (`exposure`)
+    each fault of a step that separates nodes met requests on both sides
+    each kind of operation succeeded
+    writes succeeded again after the last fault
+    no node that lost its power keeps data outside its directory
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any, Final, NamedTuple
+
+from cluster.chaos.evidence.attempts import Attempt
+from cluster.chaos.evidence.exposure import ENDING, Exposure, has_sides, label_of, nemesis_of
+from cluster.chaos.evidence.own_files import unreached
+from cluster.chaos.evidence.record import SIMULATED, Evidence, Scope
+from cluster.chaos.scenario.kinds import OF_LINKS
+from cluster.chaos.scenario.script import parse_command
+from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.faults.actions import Action
+from cluster.knobs.steps import is_tune
+from cluster.view.faults import FaultTruth, without_duration
+from node.system.features import lacking
+
+COVERAGE: Final = "coverage"
+BRIEF_S: Final = 1.0
+"""A shorter fault may fall between two requests of a node's clients."""
+TRIES_MIN: Final = 10
+"""So many failures in a row show that a kind of operation has stopped working."""
+MIX_VERBS_MAX: Final = 8
+"""A run draws about one fault per second, so it can only take a sample of a larger mix."""
+_KINDS_SHOWN: Final = 5
+_EARLIER: Final = "not recorded, because an earlier release made this run"
+
+
+class Omission(NamedTuple):
+    """Something that a pass needs, and that did not happen."""
+
+    subject: str
+    reason: str
+    advice: str
+
+
+@dataclass(frozen=True, slots=True)
+class Coverage:
+    """The statement that comes with a verdict."""
+
+    is_recorded: bool = True
+    """A run of an earlier release lacks the evidence, and is judged without it."""
+    faults: dict[str, int] = field(default_factory=dict)
+    """By command, the faults that struck."""
+    splits: int = 0
+    splits_asked: int = 0
+    """The faults that came between nodes with clients, and those of them with requests on each side."""
+    operations: dict[str, int] | None = None
+    """By kind, the operations that succeeded. None if raftdeck has sent none."""
+    resumed_s: float | None = None
+    """From the end of the last fault to the first write that began after the recovery and succeeded."""
+    missing: Sequence[Omission] = ()
+
+    @property
+    def text(self) -> str:
+        """What was exercised, in one line."""
+        if not self.is_recorded:
+            return _EARLIER
+        parts = [_counted(self.faults) or "no fault"]
+        if self.splits:
+            parts[0] += (
+                f", with requests on each side in {self.splits_asked} of {self.splits} splits"
+            )
+        if self.operations is None:
+            parts.append("requests were not recorded")
+        else:
+            parts.append(_counted(self.operations) or "no operation succeeded")
+        if self.resumed_s is not None:
+            parts.append(f"writes resumed {self.resumed_s:.1f} s after the last fault")
+        return "; ".join(parts)
+
+    def lines(self) -> list[str]:
+        """Return one line, and a second if anything is missing."""
+        subjects = ", ".join(dict.fromkeys(one.subject for one in self.missing))
+        return [f"tested: {self.text}", *([f"not tested: {subjects}"] if subjects else [])]
+
+    def document(self) -> dict[str, Any]:
+        """Return the statement as a part of results.json."""
+        return {
+            "recorded": self.is_recorded,
+            "text": self.text,
+            "faults": self.faults,
+            "splits": self.splits,
+            "splits_asked": self.splits_asked,
+            "operations": self.operations,
+            "write_after_faults_s": self.resumed_s,
+            "missing": [one._asdict() for one in self.missing],
+        }
+
+
+def coverage_of(evidence: Evidence, attempts: Sequence[Attempt]) -> Coverage:
+    """Return what a run has exercised."""
+    if (scope := evidence.scope) is None:
+        return Coverage(is_recorded=False)
+    exposure = Exposure(evidence, attempts)
+    struck = [one for one in evidence.faults.values() if exposure.has_struck(one)]
+    splits = [one for one in struck if has_sides(one) and exposure.served]
+    missing = [_unseen_kind(evidence, exposure, kind) for kind in unseen_kinds(evidence, exposure)]
+    missing += [_unseen_in_mix(evidence, line) for line in unseen_mix(evidence, exposure)]
+    missing += [
+        Omission("a power cut of the data", x.reason, x.advice) for x in unreached(evidence)
+    ]
+    resumed_s = _resumed_s(evidence, scope, exposure)
+    if evidence.model:
+        missing += [*_unseen_steps(evidence, exposure), *_idle_operations(scope, attempts)]
+        if evidence.faults and scope.healed_s is not None and not scope.are_writes_over:
+            refused = [_NO_WRITE] if resumed_s is None else list(_not_resumed(scope, attempts))
+            missing += [] if _has_failed_to_recover(evidence) else refused
+            resumed_s = None if refused else resumed_s
+    succeeded = Counter(one.kind for one in attempts if one.is_ok)
+    return Coverage(
+        faults=dict(Counter(label_of(one) for one in struck).most_common()),
+        splits=len(splits),
+        splits_asked=sum(exposure.is_seen(one) and exposure.is_reached(one) for one in splits),
+        operations=dict(succeeded.most_common()) if evidence.model else None,
+        resumed_s=resumed_s,
+        missing=() if evidence.is_attended else missing,
+    )
+
+
+def with_coverage(evidence: Evidence, coverage: Coverage, findings: list[Finding]) -> list[Finding]:
+    """Return the findings of a run with the one on its coverage. Another problem explains a gap better."""
+    if evidence.scope is not None and evidence.scope.is_read_in_part:
+        findings = [_doubted(one) for one in findings]
+    if not coverage.missing or any(one.verdict is not Verdict.PASS for one in findings):
+        return findings
+    first, *rest = coverage.missing
+    lines = [f"{one.reason}; {one.advice}" for one in rest]
+    return [*findings, Finding(COVERAGE, Verdict.UNKNOWN, first.reason, lines, advice=first.advice)]
+
+
+def _doubted(finding: Finding) -> Finding:
+    """A user's judge expects all of `final`, so it takes what was not read for lost."""
+    if finding.topic is not Topic.OWN_JUDGE or finding.verdict is not Verdict.FAIL:
+        return finding
+    reason = f"not certain, because the final requests were cut short: {finding.reason}"
+    return replace(finding, verdict=Verdict.UNKNOWN, reason=reason)
+
+
+# ---- faults ----------------------------------------------------------------------------------
+
+
+def drawn(evidence: Evidence, kind: str) -> list[FaultTruth]:
+    """Return the faults of one kind of the nemesis."""
+    faults = (evidence.faults[number] for number in evidence.optional if number in evidence.faults)
+    return [one for one in faults if nemesis_of(one) == kind]
+
+
+def unseen_kinds(evidence: Evidence, exposure: Exposure) -> list[str]:
+    """Return the kinds of the nemesis that have tested nothing. Nodes that never talk need no fault of links."""
+    return [
+        kind
+        for kind in dict.fromkeys(evidence.scenario.nemesis.faults)
+        if not any(map(exposure.is_seen, drawn(evidence, kind)))
+        and not (kind in OF_LINKS and _are_silent(evidence))
+    ]
+
+
+def _unseen_kind(evidence: Evidence, exposure: Exposure, kind: str) -> Omission:
+    faults, nemesis = drawn(evidence, kind), evidence.scenario.nemesis
+    advice = "raise --rate, --concurrency or --nemesis-interval, so that requests meet it"
+    if evidence.client is not None:
+        reason = "struck while the command ran"
+        advice = "let the command work longer, or lower --nemesis-interval"
+    elif not faults:
+        reason, advice = "could be started", "raise --seconds, or name fewer kinds in --nemesis"
+    elif not any(map(exposure.has_struck, faults)):
+        reason = f"had an effect, of {len(faults)} that were started"
+        if kind in OF_LINKS:
+            advice = "raise --rate or --nemesis-interval, so that the nodes send messages meanwhile"
+    elif kind in ENDING:
+        reason, advice = "came after an acknowledged write", "raise --seconds or --rate"
+    else:
+        reason = "met requests on each of its sides"
+    if nemesis.on or nemesis.peer:
+        advice += "; check the nodes that --nemesis-on and --nemesis-peer select"
+    return Omission(f"--nemesis {kind}", f"no fault of the kind {kind} {reason}", advice)
+
+
+def unseen_mix(evidence: Evidence, exposure: Exposure) -> list[str]:
+    """Return one command for each verb of a small mix that has tested nothing, and that can be played here."""
+    commands = {x: parse_command(x) for x in evidence.scenario.mix if not is_tune(x)}
+    verbs = {
+        f"{x.verb.command} {x.options.get('name', '')}".strip(): line
+        for line, x in commands.items()
+    }
+    if len(verbs) > MIX_VERBS_MAX:
+        return []
+    faults = (evidence.faults[number] for number in evidence.optional if number in evidence.faults)
+    seen = {label_of(one) for one in faults if exposure.is_seen(one)}
+    return [
+        line
+        for name, line in verbs.items()
+        if name not in seen and _is_playable(evidence, commands[line].verb)
+    ]
+
+
+def _is_playable(evidence: Evidence, verb: Action) -> bool:
+    """The notes of the verdict name the faults that this system, or the simulator, does not have."""
+    is_lacking = (
+        verb.simulation.impossible if evidence.system == SIMULATED else verb.command in lacking()
+    )
+    is_needless = verb.group == "net" and _are_silent(evidence)
+    return bool(verb.counts) and not (is_lacking or is_needless)
+
+
+def _are_silent(evidence: Evidence) -> bool:
+    return evidence.reported.used_links is not None and not evidence.reported.used_links
+
+
+def _unseen_in_mix(evidence: Evidence, line: str) -> Omission:
+    when = "requests could see it" if evidence.client is None else "the command ran"
+    advice = "raise --seconds or its weight, or give it other nodes or a longer --for"
+    return Omission(line, f"`{line}` of the mix never struck while {when}", advice)
+
+
+def unseen_steps(evidence: Evidence, exposure: Exposure) -> list[FaultTruth]:
+    """Return the faults of steps, or of a test's own code, that separated nodes which nobody asked.
+
+    Steps that send their own requests, or that decide every entry, are checked by what they expect.
+    """
+    scenario = evidence.scenario
+    if scenario.cluster.hold or scenario.stage or any(step.send for step in scenario.step):
+        return []
+    faults = [one for one in evidence.faults.values() if has_sides(one) and one.strikes]
+    met = {one.action for one in faults if exposure.is_met(one)}
+
+    def is_unseen(fault: FaultTruth) -> bool:
+        begin_s, end_s = exposure.span(fault)
+        if end_s - begin_s < BRIEF_S:
+            return fault.action not in met
+        return not exposure.is_asked(fault)  # the steps may have ended a side on purpose
+
+    return [one for one in faults if one.number not in evidence.optional and is_unseen(one)]
+
+
+def _unseen_steps(evidence: Evidence, exposure: Exposure) -> Iterator[Omission]:
+    for fault in unseen_steps(evidence, exposure):
+        line = without_duration(fault.text)
+        nodes = exposure.names.join(set().union(*exposure.unasked(fault))) or "any node"
+        reason = f"no request reached {nodes} during `{line}`"
+        yield Omission(line, reason, "give the fault a longer --for, or raise --concurrency")
+
+
+# ---- operations ------------------------------------------------------------------------------
+
+_NO_WRITE: Final = Omission(
+    "a write after the last fault",
+    "no write was acknowledged after the last fault",
+    "the workload must keep writing, through every node (--concurrency); if they are only slow, raise --settle",
+)
+
+
+def idle_kinds(scope: Scope, attempts: Iterable[Attempt]) -> list[str]:
+    """Return the kinds of operation that have never succeeded."""
+    succeeded = dict.fromkeys(scope.kinds, False)
+    for one in attempts:
+        succeeded[one.kind] = one.is_ok or succeeded.get(one.kind, False)
+    return [kind for kind, is_ok in succeeded.items() if not is_ok]
+
+
+def _idle_operations(scope: Scope, attempts: Sequence[Attempt]) -> Iterator[Omission]:
+    for kind in idle_kinds(scope, attempts):
+        if tries := sum(one.kind == kind for one in attempts):
+            advice = "history.jsonl has the errors; if the nodes are only slow, raise --seconds"
+            yield Omission(kind, f"no `{kind}` succeeded in {tries:,} tries", advice)
+        else:
+            yield Omission(kind, f"no `{kind}` was sent", "raise --seconds or --rate")
+
+
+def _resumed_s(evidence: Evidence, scope: Scope, exposure: Exposure) -> float | None:
+    if not evidence.faults or scope.healed_s is None:
+        return None
+    acked = [one.ended_s for one in exposure.writes if one.began_s >= scope.healed_s]
+    ended_s = min(scope.healed_s, max(exposure.span(x)[1] for x in evidence.faults.values()))
+    return round(min(acked) - ended_s, 3) if acked else None
+
+
+def _has_failed_to_recover(evidence: Evidence) -> bool:
+    """Then the last writes were tested, and their finding keeps the run from passing."""
+    return any(x.topic is Topic.RECOVERY and x.verdict is Verdict.FAIL for x in evidence.found)
+
+
+def _not_resumed(scope: Scope, attempts: Sequence[Attempt]) -> Iterator[Omission]:
+    """One kind of write does not stand for the others. It may even be a read under another name."""
+    last = [x for x in attempts if x.began_s >= (scope.healed_s or 0) and scope.is_write(x)]
+    resumed = {one.kind for one in last if one.is_ok}
+    idle = idle_kinds(scope, attempts)  # these are named already
+    for kind, tries in Counter(one.kind for one in last).items():
+        if kind not in resumed and kind not in idle and tries >= TRIES_MIN:
+            yield Omission(
+                f"{kind} after the last fault",
+                f"after the last fault, no `{kind}` succeeded in {tries:,} tries",
+                "history.jsonl has the errors; if the nodes are only slow, raise --settle",
+            )
+
+
+def _counted(counts: dict[str, int]) -> str:
+    shown = [f"{name} ({count:,})" for name, count in counts.items()]
+    if rest := len(shown[_KINDS_SHOWN + 1 :]):
+        shown[_KINDS_SHOWN:] = [f"{rest + 1} other kinds"]
+    return ", ".join(shown)

@@ -1,0 +1,1 @@
+"""Turns evidence into findings, and finds their causes. It needs no cluster."""

@@ -1,0 +1,200 @@
+"""Finds the fault behind a failed check of the history. Pure.
+
+An anomaly dates its damage: it came after the data was last known to be right, and before the answer that shows
+it. The fault to blame lies in the most of these intervals. So a kill is cleared by writes that were lost after it,
+and a power cut by writes that were still read after it, however near either is to the failure.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Final, NamedTuple
+
+from cluster.chaos.evidence.record import Evidence
+from cluster.check.anomalies import Anomaly, Failure
+from cluster.check.history import History, Operation, Status
+from cluster.check.report.setting import node_of
+from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.view.faults import CutTruth, FaultTruth, without_duration
+
+_ENDING: Final = ("kill", "stop", "restart", "replace", "crashloop", "disk-powercut", "file-")
+"""After these faults, a node has only what its files hold."""
+_SPLITTING: Final = ("net-", "pause")
+"""These lose data only through a failover, so they are blamed only for a proven loss."""
+_OF_STATE: Final = (Topic.DATA, Topic.CONVERGENCE, Topic.OWN_JUDGE)
+_NO_LOSS: Final = ("failed-add", "failed-send", "G1a", "G1b", "internal", "invented", "unexpected", "unwritten")  # fmt: skip
+"""No loss of data explains these anomalies."""
+_LOSSES: Final = ("lost", "lost-write")
+_UNORDERED: Final = ("stale", "not-linearizable")
+_INTERVALS_MAX: Final = 1_000
+"""Of more anomalies, an even sample is compared with the faults."""
+_NAMED_MAX: Final = 3
+_ENDS: Final = ("killed", "stopped", "power cut")
+_REPORT_MS: Final = 1_000
+"""The event for the end of a process may follow the end of its fault by so much."""
+
+
+class _Interval(NamedTuple):
+    """When the damage happened. A single operation tells only the end."""
+
+    begin_s: float
+    end_s: float
+    is_loss: bool
+    """The data is gone, and was not merely read from a node that lags."""
+    written_s: float
+    witness: str
+    """The node that still had the data at `begin_s`; empty if that is when the write began."""
+
+
+def blame(evidence: Evidence, history: History, finding: Finding) -> None:
+    """Set the cause of a failure, if a fault can explain it. After a power cut, also begin its advice."""
+    is_failure = finding.verdict is Verdict.FAIL and finding.topic in _OF_STATE
+    if not (is_failure and isinstance(finding, Failure)):
+        return
+    anomalies = [one for one in finding.anomalies if one.name not in _NO_LOSS]
+    if len(anomalies) == 1:
+        anomalies = [_dated(anomalies[0], history)]
+    sample = anomalies[:: 1 + len(anomalies) // _INTERVALS_MAX]
+    reads = {(x.between[0].number, x.between[1].number): x.between for x in sample if x.between}
+    narrowed = {numbers: _narrowed(*pair, history) for numbers, pair in reads.items()}
+    intervals = [
+        _interval(
+            replace(x, between=narrowed[x.between[0].number, x.between[1].number])
+            if x.between
+            else x
+        )
+        for x in sample
+    ]
+    suspects, count = _suspects(evidence, intervals)
+    if cut := next(_losses(suspects), None):
+        fault, loss = cut
+        size = loss.lost_bytes
+        lost = (
+            f"{size:,} unsynced byte{'' if size == 1 else 's'}"
+            if size
+            else "an unsynced change of a file name"
+        )
+        at_s = evidence.at(fault.began_unix_ms)
+        finding.cause = f"The cut at {at_s:.1f} s took {lost} from {evidence.names(loss.node)}."
+        if others := [one for one in suspects if one is not fault and _ends_node(one)]:
+            finding.cause += f" The times also fit {_listed(evidence, others)}."
+        other = f" If it does, look further. {finding.advice}" if finding.advice else ""
+        synced = "" if size else " the directory"
+        finding.advice = f"Does the node sync{synced} before it answers?{other}"
+    elif suspects:
+        suspects = list(filter(_ends_node, suspects)) or suspects
+        finding.cause = f"The time of the damage points to {_listed(evidence, suspects)}."
+    if suspects and count < len(intervals):
+        finding.cause += f" That explains {count:,} of {len(intervals):,} anomalies."
+
+
+def _dated(anomaly: Anomaly, history: History) -> Anomaly:
+    """Date a key's wrong answer by the last other answer on that key."""
+    if anomaly.name not in _UNORDERED or anomaly.between or not anomaly.operations:
+        return anomaly
+    wrong = anomaly.operations[0]
+    earlier = (op for op in history.operations if op.key == wrong.key and op.ret < wrong.call)
+    others = (
+        op
+        for op in earlier
+        if op.status is Status.OK and (op.f, op.result) != (wrong.f, wrong.result)
+    )
+    right = max(others, key=lambda op: op.call, default=None)
+    return anomaly if right is None else replace(anomaly, between=(right, wrong))
+
+
+def _narrowed(right: Operation, wrong: Operation, history: History) -> tuple[Operation, Operation]:
+    """One client saw elements vanish between two reads. Another client of its node may have seen that earlier."""
+    if not (isinstance(right.result, tuple) and isinstance(wrong.result, tuple)):
+        return right, wrong
+    gone, place = set(right.result).difference(wrong.result), (wrong.f, wrong.key, node_of(wrong))
+    for op in history.operations if gone else ():
+        is_alike = (
+            right.ret < op.call and op.ret < wrong.ret and (op.f, op.key, node_of(op)) == place
+        )
+        if is_alike and isinstance(op.result, tuple) and gone.isdisjoint(op.result):
+            return right, op
+    return right, wrong
+
+
+def _interval(anomaly: Anomaly) -> _Interval:
+    operations = anomaly.between or anomaly.operations
+    ends = [ns / 1e9 for op in operations if (ns := op.ret_ns or op.call_ns) is not None]
+    begin_s = _first_call_s(operations)
+    return _Interval(
+        begin_s,
+        max(ends, default=math.inf),
+        is_loss=anomaly.name in _LOSSES
+        or (anomaly.between is not None and anomaly.name not in _UNORDERED),
+        written_s=min(begin_s, _first_call_s(anomaly.operations)),
+        witness=node_of(anomaly.between[0]) if anomaly.between else "",
+    )
+
+
+def _first_call_s(operations: Sequence[Operation]) -> float:
+    calls = [op.call_ns / 1e9 for op in operations if op.call_ns is not None]
+    return min(calls) if calls[1:] else -math.inf
+
+
+def _suspects(evidence: Evidence, intervals: Sequence[_Interval]) -> tuple[list[FaultTruth], int]:
+    """Return the faults that fit the most intervals, the likeliest first, and the number of those intervals."""
+    counts = [
+        (sum(map(partial(_fits, evidence, fault, _struck_s(evidence, fault)), intervals)), fault)
+        for fault in evidence.faults.values()
+        if fault.strikes
+    ]
+    most = max((count for count, _ in counts), default=0)
+    # A write is most at risk just after it was made. Without its time, the latest cut is the best guess.
+    is_dated = any(one.begin_s > -math.inf for one in intervals)
+    suspects = (fault for count, fault in counts if count == most > 0)
+    return sorted(suspects, key=lambda fault: fault.began_unix_ms, reverse=not is_dated), most
+
+
+def _struck_s(evidence: Evidence, fault: FaultTruth) -> float:
+    """Return when a fault had ended its nodes. Until then, they may acknowledge writes."""
+    ends: dict[int | None, int] = {}
+    for event in evidence.events:
+        is_during = (
+            fault.began_unix_ms <= event.unix_ms <= (fault.ended_unix_ms or math.inf) + _REPORT_MS
+        )
+        if is_during and event.kind in _ENDS and event.node in fault.nodes:
+            ends.setdefault(event.node, event.unix_ms)
+    return evidence.at(max(ends.values(), default=fault.began_unix_ms))
+
+
+def _fits(evidence: Evidence, fault: FaultTruth, struck_s: float, interval: _Interval) -> bool:
+    began_s, begin_s = evidence.at(fault.began_unix_ms), interval.begin_s
+    if began_s > interval.end_s:
+        return False
+    if any(_losses([fault])):
+        if interval.witness and interval.witness not in map(evidence.names, fault.nodes):
+            begin_s = interval.written_s  # another replica can hide the loss for some time
+    elif begin_s == -math.inf:
+        return False  # every earlier fault would fit
+    if _ends_node(fault):
+        return begin_s <= struck_s
+    ended_s = evidence.at(fault.ended_unix_ms) if fault.ended_unix_ms else math.inf
+    return interval.is_loss and fault.action.startswith(_SPLITTING) and begin_s <= ended_s
+
+
+def _ends_node(fault: FaultTruth) -> bool:
+    return bool(fault.own_files) or fault.action.startswith(_ENDING)
+
+
+def _losses(faults: Sequence[FaultTruth]) -> Iterator[tuple[FaultTruth, CutTruth]]:
+    """Yield the power cuts that took something, each with the node that lost the most."""
+    for fault in faults:
+        if cuts := [cut for cut in fault.own_files if cut.lost_bytes or cut.lost_names]:
+            yield fault, max(cuts, key=lambda cut: cut.lost_bytes)
+
+
+def _listed(evidence: Evidence, faults: Sequence[FaultTruth]) -> str:
+    named = [
+        f"`{without_duration(one.text)}` at {evidence.at(one.began_unix_ms):.1f} s"
+        for one in faults[:_NAMED_MAX]
+    ]
+    rest = len(faults) - len(named)
+    return " or ".join([*named, f"{rest} more"] if rest else named)

@@ -1,0 +1,64 @@
+"""The checks that several kinds of node share: a history by its model, and one leader per term."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import pairwise
+from typing import Final
+
+from cluster.chaos.evidence.last_reads import CHANGES_MIN, check_kept, is_change
+from cluster.chaos.evidence.record import Evidence
+from cluster.check.budget import Budget
+from cluster.check.history import History, Status
+from cluster.check.judge import Judgement, Rules, judge
+from cluster.check.verdict import Finding, Topic, Verdict
+
+KEPT_UP: Final = "raftdeck kept up"
+"""The check that is unknown if the machine was too slow for a verdict."""
+ADVICE: Final = "lower --rate or the number of nodes, or stop other programs"
+_SHOWN_MAX: Final = 10
+
+
+def judge_history(evidence: Evidence, history: History, budget: Budget) -> Judgement:
+    """Judge a history by its model, and demand enough writes."""
+    judgement = judge(history, evidence.model, Rules(budget))
+    judgement.findings += check_kept(history, evidence.model)
+    acked = sum(op.status is Status.OK and is_change(op) for op in history.operations)
+    if acked < CHANGES_MIN:
+        reason = f"only {acked} writes were acknowledged; {CHANGES_MIN} are needed for a verdict"
+        judgement.findings.append(Finding("enough writes", Verdict.UNKNOWN, reason))
+    return judgement
+
+
+def judge_nodes(evidence: Evidence, _: History, findings: list[Finding]) -> list[Finding]:
+    """Return `findings` with those on the nodes."""
+    return [*findings, one_leader(evidence)]
+
+
+def one_leader(evidence: Evidence) -> Finding:
+    """Fail if the samples show two leaders of one term."""
+    leaders = evidence.leaders
+    pairs = [(one, two) for one, two in pairwise(leaders) if one[0] == two[0]]
+    wrong = [
+        f"{evidence.names(one)} and {evidence.names(two)} both led in term {term}"
+        for (term, one), (_, two) in pairs
+    ]
+    first_s = {one: sample.at_s for sample in evidence.samples[::-1] for one in sample.leaders}
+    at_s = max(first_s[leader] for leader in pairs[0]) if pairs else None
+    otherwise = f"terms in which a leader was seen: {len(leaders)}"
+    return finding_of("one leader per term", wrong, otherwise, at_s)
+
+
+def finding_of(
+    name: str,
+    wrong: Sequence[str],
+    otherwise: str,
+    at_s: float | None = None,
+    *,
+    topic: Topic = Topic.DATA,
+) -> Finding:
+    """Return a failure if anything is wrong. `at_s` is the time of the first thing that is wrong."""
+    if wrong:
+        facts = {} if at_s is None else {"at_s": at_s}
+        return Finding(name, Verdict.FAIL, wrong[0], list(wrong[1:_SHOWN_MAX]), facts, topic=topic)
+    return Finding(name, Verdict.PASS, otherwise, topic=topic)

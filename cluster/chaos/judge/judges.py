@@ -1,0 +1,262 @@
+"""Judges a run by the files in its directory. `raftdeck test`, `run`, `demo` and `check RUN` use this."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Container, Iterator, Mapping, Sequence
+from itertools import pairwise
+from pathlib import Path
+from typing import Final
+
+from cluster.chaos.compat import keep_hint_facts
+from cluster.chaos.evidence.attempts import attempts_of
+from cluster.chaos.evidence.coverage import coverage_of, with_coverage
+from cluster.chaos.evidence.last_reads import is_change
+from cluster.chaos.evidence.own_files import may_end_program, without_accusations
+from cluster.chaos.evidence.record import HISTORY, Evidence, read_evidence
+from cluster.chaos.judge.blame import blame
+from cluster.chaos.judge.findings import finding_of
+from cluster.chaos.judge.result import RunResult
+from cluster.chaos.profiles import profile_of
+from cluster.chaos.workloads.own.file import WorkloadFileError
+from cluster.check.budget import Budget
+from cluster.check.formats.detect import read_history
+from cluster.check.history import HistoryError, Status
+from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.faults.fault import BYPASSED
+from cluster.system.declared import DECLARED
+from cluster.view.events import Event
+from cluster.view.faults import FaultTruth, without_duration
+
+GAP_S: Final = 0.2
+"""The cluster counts as unavailable if no write succeeds for so long."""
+_SHOWN_MAX: Final = 10
+_LIMITS: Final = {"elections_max": Topic.ELECTIONS, "gap_s_max": Topic.SERVICE}
+_ANY_EXIT: Final = range(-128, 256)
+_EXITS: Final[Mapping[str, tuple[Container[int | None], float]]] = {
+    "file-": ((65, 73, 76, 78), 0),
+    "disk-fail": ((74,), 3_000),
+    "disk-at": ((74, -9), 3_000),
+    "disk-flip": ((65,), math.inf),
+    "disk-lie": ((65,), math.inf),
+    "descriptors": (_ANY_EXIT, 0),
+    "memory": (_ANY_EXIT, 0),
+}
+"""The faults that may end a node: with which exit code (-9: SIGKILL), and how many ms after their end."""
+
+
+def judge_directory(directory: Path, budget: Budget) -> RunResult:
+    """Judge a run. Raises `CommandError` if the directory holds none."""
+    return judge_evidence(read_evidence(directory), directory, budget)
+
+
+def judge_evidence(evidence: Evidence, directory: Path, budget: Budget) -> RunResult:
+    """Judge a run whose evidence is in memory. Only a history is read from the directory."""
+    result = RunResult(directory, evidence)
+    if evidence.crash:
+        result.judgement.findings += evidence.found
+        return result
+    if evidence.model:
+        _judge_history(result, budget)
+    findings = result.judgement.findings
+    for one in findings:
+        blame(evidence, result.history, one)
+    if evidence.faults or evidence.left_out:
+        findings += _unless_attended(evidence, [_faults_struck(evidence)])
+    findings[:] = result.profile.judge_nodes(evidence, result.history, findings)
+    findings += _unless_attended(evidence, [_no_crash(evidence), *_damage_refused(evidence)])
+    findings += [*evidence.found, *_limits(result)]
+    findings[:] = [result.profile.excuse(evidence, one) for one in findings]
+    findings[:] = list(without_accusations(evidence, findings, _unexplained(evidence)))
+    keep_hint_facts(findings)
+    result.coverage = coverage_of(evidence, attempts_of(result.history))
+    findings[:] = with_coverage(evidence, result.coverage, findings)
+    if result.verdict is not Verdict.PASS:
+        result.cause = result.profile.explain(evidence, findings, directory / "data")
+    return result
+
+
+def _unless_attended(evidence: Evidence, findings: list[Finding]) -> list[Finding]:
+    """Return the findings that count. A problem that a person may have caused becomes a note."""
+    problems = [x for x in findings if evidence.is_attended and x.verdict is not Verdict.PASS]
+    evidence.notes += [f"not judged, because you may have caused it: {x.reason}" for x in problems]
+    return [one for one in findings if one not in problems]
+
+
+def _judge_history(result: RunResult, budget: Budget) -> None:
+    evidence = result.evidence
+    try:
+        with (result.directory / HISTORY).open("rb") as stream:
+            result.history = read_history(stream, budget=budget)
+        result.judgement = result.profile.judge_history(evidence, result.history, budget)
+    except (OSError, HistoryError) as error:
+        result.judgement.findings.append(
+            Finding("history", Verdict.UNKNOWN, f"{HISTORY}: {error}", topic=Topic.HISTORY)
+        )
+        return
+    except WorkloadFileError as error:
+        result.judgement.findings.append(Finding("workload", Verdict.UNKNOWN, str(error)))
+    changes = [op for op in result.history.operations if is_change(op)]
+    acked = sorted((op.ret_ns or 0) / 1e9 for op in changes if op.status is Status.OK)
+    result.gaps = _gaps(acked, result.evidence)
+
+
+def _gaps(acked: Sequence[float], evidence: Evidence) -> list[tuple[float, float]]:
+    """Return the long times between two acknowledged writes, from the first write or fault on."""
+    faults = [max(0.0, evidence.at(fault.began_unix_ms)) for fault in evidence.faults.values()]
+    first = min([*acked[:1], *faults], default=0.0)
+    times = [first, *(at for at in acked if at < evidence.seconds), evidence.seconds]
+    least_s = _least_gap_s(evidence)
+    return [(begin, end) for begin, end in pairwise(times) if end - begin > least_s]
+
+
+def _least_gap_s(evidence: Evidence) -> float:
+    """At a low rate, or far from the nodes, a short time without a write is normal."""
+    rate = evidence.scenario.workload.rate
+    return max(GAP_S, 10 / rate if rate else 0, 2 * evidence.scenario.answer_s)
+
+
+def _faults_struck(evidence: Evidence) -> Finding:
+    """Every fault must have struck. Optional ones may hide each other, so half of them are enough.
+
+    A fault on links that a user's nodes never use cannot strike, and need not. The faults of a nemesis are
+    judged by their kinds (`coverage`).
+    """
+    bypasses = [event.text for event in evidence.events if event.kind == "bypass"]
+    links = [one for one in evidence.faults.values() if one.action.startswith("net-")]
+    bypasses += [
+        one.proof.removeprefix(BYPASSED) for one in links if one.proof.startswith(BYPASSED)
+    ]
+    if bypasses and links:
+        reason = f"the link faults prove nothing, because {bypasses[0]}"
+        return Finding("faults struck", Verdict.UNKNOWN, reason)
+    spared, why_spared = profile_of(evidence.scenario).spared_faults(evidence)
+    idle = [one for one in evidence.faults.values() if not one.strikes and one not in spared]
+    needed = [fault for fault in idle if fault.number not in evidence.optional]
+    total = len(evidence.faults) + len(evidence.left_out) - _counted_twice(evidence, needed)
+    reason = f"{len(evidence.faults) - len(idle) - len(spared)} of {total} faults took effect"
+    reason += f"; {why_spared}" if spared else ""
+    lines = [
+        f"no effect: {without_duration(fault.text)}{_why_idle(fault)}"
+        for fault in (needed or idle)[:_SHOWN_MAX]
+    ]
+    lines += [f"left out: {line}" for line in evidence.left_out[:_SHOWN_MAX]]
+    optional = set(evidence.optional) - {fault.number for fault in spared}
+    scenario = evidence.scenario
+    has_own = scenario.mix or any(step.optional for step in scenario.step)
+    is_by_kind = evidence.scope is not None and scenario.nemesis.faults and not has_own
+    is_by_kind = is_by_kind and any(one.strikes for one in evidence.faults.values())
+    are_few = len(idle) + len(evidence.left_out) > len(optional) - len(idle)
+    if needed or (are_few and not is_by_kind):
+        if any(one.action.startswith("net-") for one in idle):
+            lines[0] += profile_of(evidence.scenario).idle_links_note
+        longer = "--nemesis-interval" if scenario.nemesis.faults else "its duration"
+        advice = f"A fault strikes only what the nodes use meanwhile. Raise {longer} or --rate, or choose other nodes."
+        if (needed or idle) and (needed or idle)[0].action == DECLARED:
+            advice = _advice_for_declared(evidence, (needed or idle)[0])
+        reason = f"{reason}; {lines[0]}"
+        return Finding("faults struck", Verdict.UNKNOWN, reason, lines[1:], advice=advice)
+    return Finding("faults struck", Verdict.PASS, reason, lines)
+
+
+def _counted_twice(evidence: Evidence, idle: Sequence[FaultTruth]) -> int:
+    """A declared fault that fails is among the faults, and its step is left out as well."""
+    steps = sum(line.split()[:2] == ["node", DECLARED] for line in evidence.left_out)
+    return min(steps, sum(one.action == DECLARED for one in idle))
+
+
+def _advice_for_declared(evidence: Evidence, failed: FaultTruth) -> str:
+    """A step that fails because of another fault succeeds when the user tries it alone."""
+    for other in evidence.faults.values():
+        began_before = other.began_unix_ms <= (failed.ended_unix_ms or math.inf)
+        ended_after = (other.ended_unix_ms or math.inf) >= failed.began_unix_ms
+        if other.strikes and began_before and ended_after:
+            return (
+                f"`{without_duration(other.text)}` stood at the same time. If that made the step"
+                " fail, give the step retry = true and a longer timeout_s, or order the faults in a"
+                " scenario."
+            )
+    return (
+        "Try the fault by hand, with raftdeck up and raftdeck node fault, and correct the recipe."
+    )
+
+
+def _why_idle(fault: FaultTruth) -> str:
+    """Only a declared fault knows why it has not struck."""
+    return f" ({fault.proof.removeprefix('no effect; ')})" if fault.action == DECLARED else ""
+
+
+def _unexplained(evidence: Evidence) -> list[Event]:
+    return [
+        event
+        for event in evidence.events
+        if event.kind == "crashed"
+        and not any(_explains(f, event) for f in evidence.faults.values())
+    ]
+
+
+def _no_crash(evidence: Evidence) -> Finding:
+    crashes = [(evidence.at(x.unix_ms), _crash_text(evidence, x)) for x in _unexplained(evidence)]
+    wrong = [f"at {at_s:.1f} s: {text}" for at_s, text in crashes]
+    otherwise = "no node ended unexpectedly"
+    at_s = crashes[0][0] if crashes else None
+    return finding_of("no crash", wrong, otherwise, at_s, topic=Topic.CRASH)
+
+
+def _crash_text(evidence: Evidence, crash: Event) -> str:
+    """For a user's program, return the message that has its last lines of stderr."""
+    mistakes = evidence.reported.mistakes
+    own = [one for one in mistakes if (one.kind, one.node) == ("crash", crash.node)]
+    return str(min(own, key=lambda one: abs(one.unix_ms - crash.unix_ms), default=crash.text))
+
+
+def _explains(fault: FaultTruth, crash: Event) -> bool:
+    if crash.node not in fault.nodes or not fault.strikes or crash.unix_ms < fault.began_unix_ms:
+        return False
+    after_ms = crash.unix_ms - (fault.ended_unix_ms or crash.unix_ms)
+    return may_end_program(fault, crash) or any(
+        after_ms <= grace_ms and crash.exit_number in codes
+        for action, (codes, grace_ms) in _EXITS.items()
+        if fault.action.startswith(action)
+    )
+
+
+def _damage_refused(evidence: Evidence) -> Iterator[Finding]:
+    faults = [fault for fault in evidence.faults.values() if fault.action.startswith("file-")]
+    if faults := [fault for fault in faults if not fault.is_repairable]:
+        wrong = [f"{without_duration(f.text)}: {f.proof}" for f in faults if f.unnoticed]
+        yield finding_of("damage is refused", wrong, "no node started from damaged files")
+
+
+def _limits(result: RunResult) -> Iterator[Finding]:
+    """Judge the `[invariants]` of the scenario. A simulated node has no memory or descriptors to measure."""
+    samples, limits = result.evidence.samples, result.evidence.scenario.invariants
+    terms = [term for term, _ in result.evidence.leaders]
+    measured: dict[str, Sequence[float]] = {
+        "elections_max": [terms[-1] - terms[0]] if terms else [],
+        "gap_s_max": [round(result.longest_gap_s, 2)],
+        "memory_mb_max": [mb for sample in samples for mb in sample.memory_mb.values()],
+        "descriptors_max": [count for sample in samples for count in sample.descriptors.values()],
+    }
+    least = _least_gap_s(result.evidence)
+    if limits.gap_s_max is not None and limits.gap_s_max < least and not result.gaps:
+        del measured["gap_s_max"]
+        yield Finding(
+            "gap_s_max",
+            Verdict.UNKNOWN,
+            f"at this rate, only gaps above {least:g} s can be detected",
+        )
+    if (
+        limits.elections_max is not None
+        and not terms
+        and not result.evidence.scenario.kind.runs_raft
+    ):
+        yield Finding("elections_max", Verdict.UNKNOWN, "no node sent a status as the leader")
+    for name, values in measured.items():
+        if values and (limit := getattr(limits, name)) is not None:
+            verdict = Verdict.PASS if max(values) <= limit else Verdict.FAIL
+            finding = Finding(name, verdict, f"measured: {max(values):g}; the limit is {limit:g}")
+            finding.topic = _LIMITS.get(name, Topic.DATA)
+            if name == "gap_s_max" and verdict is Verdict.FAIL and result.gaps:
+                finding.facts["at_s"] = round(max(result.gaps, key=lambda g: g[1] - g[0])[1], 3)
+            yield finding

@@ -1,0 +1,1 @@
+"""Turns a `TestRequest` into a `Plan`. It starts nothing."""

@@ -1,0 +1,48 @@
+"""What a kind of node decides in the plan of a test. Its `Profile` has a `Planner`, which `plan_test` asks."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.chaos.plan.request import TestRequest
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
+from cluster.chaos.workloads import CLIENT_WORKLOADS, GUEST_WORKLOADS, WORKLOADS
+from cluster.chaos.workloads.catalog import short_name
+from cluster.system.exits import UsageError
+
+STRETCH: Final = {"etcd": 2, "kafka": 5}
+"""For the scenarios that come with raftdeck: etcd elects a leader after 1 to 2 s, and Kafka fences a broker after 9 s."""
+
+
+class Planner:
+    """Needs a scenario, and takes it as it is written. Each method may raise `UsageError`."""
+
+    def traffic(self, request: TestRequest, _nodes: int, /) -> Traffic:
+        """Return the `[workload]` of a test that names no scenario."""
+        return Traffic(kind=request.overrides.kind or "register")
+
+    def blank(self, request: TestRequest, /) -> Scenario:
+        """Return the scenario of `raftdeck test` if it names none."""
+        if (workload := request.overrides.kind) in GUEST_WORKLOADS:
+            raise UsageError(f"the workload {workload} needs your own node; name it with --bin")
+        if workload in CLIENT_WORKLOADS and workload not in WORKLOADS:
+            raise UsageError(f"the workload {workload} needs --server and --client")
+        raise UsageError("name a scenario, a file, or all; see: raftdeck test --list")
+
+    def adapt(self, scenario: Scenario, _request: TestRequest, /) -> Scenario:
+        """Return a loaded scenario for these nodes, before the options replace its keys."""
+        return scenario
+
+    def fit_cluster(self, scenario: Scenario, _request: TestRequest, /) -> Scenario:
+        """Replaces `Profile.fit` if no workload runs."""
+        return scenario
+
+    def unsuited(self, _scenario: Scenario, _request: TestRequest, /) -> str:
+        """Say why right nodes may not pass a scenario that comes with raftdeck; "" if they must."""
+        return ""
+
+
+def without_steps(system: str, shape: ScenarioCluster, traffic: Traffic, end: str = "") -> Scenario:
+    """Return a scenario for `Planner.blank`. It lasts as long as a test of Maelstrom."""
+    title = f"{system} on {shape.nodes} node{'s' * (shape.nodes > 1)}{end}"
+    return Scenario(title, short_name(traffic.kind), seconds=60, cluster=shape, workload=traffic)

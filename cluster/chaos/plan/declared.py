@@ -1,0 +1,31 @@
+"""Checks that the nodes of a test have the declared faults that its scenario names."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from cluster.chaos.plan.request import TestRequest
+from cluster.chaos.scenario.kinds import NEMESES
+from cluster.chaos.scenario.script import Scenario, parse_command
+from cluster.system.declared import DECLARED, DeclaredFault, declared_named
+from cluster.system.exits import UsageError
+from cluster.system.suggestions import choices
+
+
+def check_declared(scenario: Scenario, request: TestRequest) -> None:
+    """Raise `UsageError` for a name that is neither raftdeck's nor the recipe's."""
+    declared = _declared_in(request)
+    valid = dict.fromkeys((*NEMESES, *(one.name for one in declared)))
+    for kind in scenario.nemesis.faults:
+        if kind not in valid:
+            raise UsageError(f"nemesis: there is no {kind!r}{choices(kind, valid)}")
+    for verb, _, options in map(parse_command, scenario.faults):
+        if verb.name == DECLARED:
+            declared_named(declared, str(options["name"]))
+
+
+def _declared_in(request: TestRequest) -> Sequence[DeclaredFault]:
+    if request.cluster is not None:
+        return request.cluster.spec.declared
+    server = request.program.server if request.program else None
+    return server.declared if server else ()

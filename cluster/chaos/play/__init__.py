@@ -1,0 +1,1 @@
+"""Plays a test on a cluster, and gathers its evidence."""

@@ -1,0 +1,46 @@
+"""Carries the requests of `workloads.requests` to etcd's gateway of any product."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Any
+
+from cluster.chaos.play.clients import Transport
+from cluster.chaos.play.etcd_client import TIMEOUT_S, Gateway
+from cluster.chaos.workloads.base import Client, Workload
+from cluster.chaos.workloads.requests import Batch, Get, Put
+from cluster.client import api
+from cluster.client.types import Range
+from cluster.system.names import NUMBERED
+
+
+def call_store(store: api.Client | Gateway, request: object) -> object:
+    """Send one of the requests that every key-value store has."""
+    match request:
+        case Get(key):
+            return store.get(key)
+        case Range():
+            return store.range(request)
+        case Put(key, value):
+            return store.put(key, value)
+        case Batch(operations):
+            return store.batch(operations)
+    raise TypeError(f"a key-value store does not support the request {request!r}")
+
+
+class GatewayTransport(Transport):
+    """For another product, whose members n1, n2, … have etcd's gateway at `ports`."""
+
+    def __init__(self, ports: Sequence[int], *, answer_s: float = 0) -> None:
+        """`answer_s` is what emulated hardware adds to a request."""
+        gateway = partial(Gateway, timeout_s=TIMEOUT_S + 3 * answer_s)
+        self._gateways = {NUMBERED(node): gateway([port]) for node, port in enumerate(ports, 1)}
+        self._gateways[""] = gateway(ports)
+
+    def call(self, workload: Workload, client: Client, request: Any) -> Any:
+        """See `Transport`."""
+        return call_store(self._gateways[client.node], request)
+
+    def close(self) -> None:
+        """Do nothing: each request has its own connection."""

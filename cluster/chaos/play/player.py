@@ -1,0 +1,372 @@
+"""What the steps of a scenario do.
+
+The keys of a step take effect in this order:
+
+    at       wait until the step is due; a late step delays the following ones by as much
+    say      announce the step
+    do       run the command, and retry it while the cluster refuses it (during an election)
+    send     send requests to a user's nodes (`directed`)
+    expect   wait for a write, for a fault to strike, for logs, for a return, or for a condition on the cluster
+
+`raftdeck test` uses `Player` on real nodes, in the simulator and on other products. The demo (`demo.tour`)
+and the stories (`stage`) subclass it to write and report in their own way. The player yields while it waits,
+so that both real and simulated time can drive it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterator
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Final, Protocol, Self, Unpack
+
+from cluster.chaos.evidence.record import SIMULATED, Evidence
+from cluster.chaos.scenario.nemesis import aimed
+from cluster.chaos.scenario.script import LEADER_NOT, AimedStep, Command, Step, parse_command
+from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.faults.actions import Action, ActionResult
+from cluster.faults.options import SELECTING, Options
+from cluster.knobs.steps import is_tune, parse_tune
+from cluster.knobs.typed import KnobValues
+from cluster.system.declared import DECLARED, is_declared_for
+from cluster.system.exits import (
+    CommandError,
+    InconclusiveError,
+    NoClusterError,
+    OperationFailedError,
+    UsageError,
+)
+from cluster.system.text import printable
+from cluster.view.columns import commit_index
+from cluster.view.conditions import parse_conditions
+from cluster.view.expected_returns import RETURN_OF, ExpectedReturn, parse_return
+from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.logs import parse_logs
+from cluster.view.selectors import select
+from cluster.view.signs import without_guesses
+from node.faults import FOR_MS_MAX
+from wal.faults.draws import Stream
+
+if TYPE_CHECKING:
+    from cluster.local import LocalCluster
+
+STEP_TIMEOUT_S: Final = 20.0
+"""Timeout for the command of a step, and for what the step expects."""
+SILENCE_S: Final = 1.0
+"""How long "no writes" watches."""
+SLOW_SILENCE_S: Final = 4.0
+"""The same in a slow cluster, where a write takes a second or two."""
+_OPTIONAL_S: Final = 2.0
+"""How long an optional step is tried."""
+_LATE_S: Final = 0.2
+"""A step that is later than this delays the following ones."""
+
+Problem = tuple[Verdict, str]
+"""Why a step did not succeed."""
+
+
+class Advised(str):
+    """The text of a problem, with advice that is more exact than the hint of its step."""
+
+    __slots__ = ("advice", "rule_advice")
+    advice: str
+    rule_advice: str
+
+    def __new__(cls, text: str, advice: str = "", rule_advice: str = "") -> Self:
+        """Return the text."""
+        advised = super().__new__(cls, text)
+        advised.advice, advised.rule_advice = advice, rule_advice
+        return advised
+
+
+class System(Protocol):
+    """What a scenario needs from a cluster. `LocalCluster` explains the methods."""
+
+    def frame(self) -> ClusterFrame:
+        """Return the state of all nodes."""
+
+    def act(
+        self, verb: str, selector: str, *, seed: int | None = None, **options: int | str
+    ) -> ActionResult:
+        """Run a verb. Raises `CommandError`."""
+
+    def tune(
+        self, *, unsafe: bool = False, restart: bool = False, **changes: Unpack[KnobValues]
+    ) -> object:
+        """Turn knobs. Raises `CommandError`."""
+
+
+@dataclass(slots=True)
+class Player:
+    """Plays a scenario once, and adds the results to `evidence`. Times are seconds since the run began."""
+
+    system: System
+    evidence: Evidence
+    now: Callable[[], float]
+    newest_write: Callable[[], float] = lambda: 0.0
+    """When the newest acknowledged write began. Unused if a subclass overrides `_wait_for_write`."""
+    tell: Callable[[str], None] = lambda _: None
+    _names: dict[str, str] = field(default_factory=dict)
+    _fault: int = 0
+    _delay: float = 0.0
+
+    @property
+    def _timeout_s(self) -> float:
+        return self.evidence.scenario.kind.step_timeout_s or STEP_TIMEOUT_S
+
+    def count_from_now(self) -> None:
+        """Let the times of the steps count from this moment, and not from the beginning of the run."""
+        self._delay = self.now()
+
+    def play(self) -> Iterator[None]:
+        """Play all steps, and wait for the end of the scenario. Stops at the first step that fails."""
+        scenario = self.evidence.scenario
+        steps = self._planned_steps()
+        for number, step in enumerate(steps, 1):
+            yield from self._wait_until_due(step.at, number)
+            if not step.optional:
+                self._delay = max(self._delay, self.now() - step.at - _LATE_S)
+            elif self.now() > scenario.seconds + self._delay + self._timeout_s:
+                self.evidence.left_out.append(step.do)
+                continue
+            problem = yield from self.play_step(step, number)
+            if problem is not None:
+                (verdict, text), facts = problem, self._facts()
+                facts |= {"step": number} if scenario.stage else {}
+                finding = Finding(
+                    "steps", verdict, f"step {number}: {text}", [], facts, topic=Topic.STEP
+                )
+                said = text if isinstance(text, Advised) else Advised(text)
+                finding.advice, finding.rule_advice = said.advice or step.hint, said.rule_advice
+                self.evidence.found.append(finding)
+                return
+        yield from self._wait_until_due(scenario.seconds, len(steps) + 1)
+        self._end(steps)
+
+    def play_step(self, step: Step, number: int) -> Generator[None, None, Problem | None]:
+        """Play one step now. Return what went wrong, if anything did."""
+        for text in filter(None, (step.title, step.say)):
+            self._announce(text)
+        if step.do and (error := (yield from self._do_with_retries(step, number))):
+            return self._give_up(step, error)
+        if step.send and (problem := (yield from self._send(step.send))):
+            return Verdict.UNKNOWN, problem
+        if step.expect.startswith(RETURN_OF):
+            return (yield from self._expect_return(parse_return(step.expect)))
+        if step.expect and (problem := (yield from self._expect(step.expect))):
+            return Verdict.UNKNOWN if step.expect == "strike" else Verdict.FAIL, problem
+        return None
+
+    def _do_with_retries(
+        self, step: Step, number: int
+    ) -> Generator[None, None, CommandError | None]:
+        """Run the command until it succeeds. Return the last error if it never does."""
+        deadline = self.now() + (_OPTIONAL_S if step.optional else self._timeout_s)
+        while True:
+            try:
+                self._do(step, number)
+            except NoClusterError:
+                raise
+            except CommandError as error:
+                # A declared fault that has failed halfway is inconclusive, and must not run again.
+                if isinstance(error, UsageError | InconclusiveError) or self.now() > deadline:
+                    return error
+            else:
+                return None
+            yield from self._until(lambda: False, 0.1)
+
+    def _do(self, step: Step, number: int) -> None:
+        if is_tune(step.do):
+            tune = parse_tune(step.do)
+            changes: dict[str, Any] = dict(tune.changes)
+            self.system.tune(unsafe=tune.unsafe, restart=tune.restart, **changes)
+            self._announce(f"  {step.do}")
+            return
+        verb, selector, options = parse_command(step.do)
+        options = {
+            name: self._named(str(value)) if name in SELECTING else value
+            for name, value in options.items()
+        }
+        lasts = "for_ms" in verb.options and verb.duration != "delay"
+        duration = self._default_duration(step) if lasts else {}
+        seed = Stream(self.evidence.seed, "step", number).below(1 << 32)
+        given = {**duration, **verb.implied(options), **options}
+        if isinstance(step, AimedStep) and (node := self._target(seed) or self._door(verb, seed)):
+            declared = self.system.frame().declared if verb.name == DECLARED else ()
+            if not declared or is_declared_for(declared, options["name"], node):
+                selector = aimed(selector, self.evidence.names(node))
+        result = self.system.act(verb.name, self._named(selector), seed=seed, **given)
+        self._names[step.name] = self.evidence.names.join(result.nodes)
+        self._fault = result.fault or self._fault
+        if step.optional and result.fault:
+            self.evidence.optional.append(result.fault)
+        self._report(Command(verb, selector, options), result)
+
+    def _named(self, selector: str) -> str:
+        """Replace the names of steps, and leave out the nodes of terms such as `-old`. Raises `CommandError`."""
+        terms = selector.split(",")
+        wanted = ",".join(self._names.get(x, x) for x in terms if not x.startswith("-"))
+        if not (unwanted := ",".join(x[1:] for x in terms if x.startswith("-"))):
+            return wanted
+        frame, seed = self.system.frame(), self.evidence.seed
+        without = set(select(self._named(unwanted), frame, seed=seed).nodes)
+        pool = {one.node for one in frame.nodes if one.process.state is ProcessState.RUNNING}
+        chosen = select(wanted, frame, candidates=tuple(pool - without), seed=seed).nodes
+        if without.issuperset(chosen):
+            raise OperationFailedError(f"selector {selector!r}: there is no such node now")
+        return self.evidence.names.join(set(chosen) - without)
+
+    def _expect(self, what: str) -> Generator[None, None, str]:
+        """Wait for something. Return what is wrong, or an empty string."""
+        if what == "no writes":
+            scenario = self.evidence.scenario
+            silence_s = SLOW_SILENCE_S if scenario.cluster.slow else SILENCE_S
+            wrote = yield from self._wait_for_write(max(silence_s, 2 * scenario.answer_s))
+            return "a write was acknowledged, but none was expected" if wrote else ""
+        if what == "writes":
+            wrote = yield from self._wait_for_write(self._timeout_s)
+            return "" if wrote else f"no write was acknowledged within {self._timeout_s:.0f} s"
+        if what == "strike":
+            struck = yield from self._until(self._has_struck)
+            return "" if struck else f"the fault did not strike within {self._timeout_s:.0f} s"
+        if what.startswith(LEADER_NOT):
+            return (yield from self._expect_successor(what.removeprefix(LEADER_NOT)))
+        if what.startswith("logs "):
+            differences = parse_logs(what)
+            same = yield from self._until(lambda: not differences(self._reported()))
+            found = [] if same else differences(self._reported())
+            return f"not within {self._timeout_s:.0f} s: {'; '.join(found)}" if found else ""
+        conditions = parse_conditions(what)
+        held = yield from self._until(lambda: conditions(self._reported()))
+        if held:
+            return ""
+        return f"not within {self._timeout_s:.0f} s: {conditions.missing(self._reported())}"
+
+    def _expect_return(self, wanted: ExpectedReturn) -> Generator[None, None, Problem | None]:
+        first = self.system.frame()
+        if self.evidence.system == SIMULATED or not first.kind.runs_raft:
+            return (
+                Verdict.UNKNOWN,
+                "only raftdeck's own node processes time their return; expect caughtup=all",
+            )
+        try:
+            nodes = select(self._named(wanted.selector), first, seed=self.evidence.seed).nodes
+        except OperationFailedError as error:
+            return Verdict.FAIL, str(error)
+        commit = commit_index(first, 0) or 0
+
+        def problems() -> str:
+            frame = self.system.frame()
+            return "; ".join(filter(None, (wanted.problem(frame, node, commit) for node in nodes)))
+
+        if (yield from self._until(lambda: not problems())) or not (found := problems()):
+            return None
+        return Verdict.FAIL, f"not within {self._timeout_s:.0f} s: {found}"
+
+    def _expect_successor(self, selector: str) -> Generator[None, None, str]:
+        try:
+            old = select(self._named(selector), self.system.frame(), seed=self.evidence.seed).nodes
+        except OperationFailedError as error:
+            return str(error)
+        if (yield from self._until(lambda: self._reported().leader() not in (None, *old))):
+            return ""
+        return f"within {self._timeout_s:.0f} s, no node other than {self.evidence.names.join(old)} led"
+
+    def _reported(self) -> ClusterFrame:
+        """Return the frame that expectations are judged by. An inferred role may only aim a fault."""
+        return without_guesses(self.system.frame())
+
+    def _has_struck(self) -> bool:
+        """Tell whether the last fault has struck, or is over. A later check finds one that never did."""
+        return all(one.strikes for one in self.system.frame().faults if one.number == self._fault)
+
+    def _until(
+        self, condition: Callable[[], bool], seconds: float | None = None
+    ) -> Generator[None, None, bool]:
+        deadline = self.now() + (self._timeout_s if seconds is None else seconds)
+        while not condition():
+            if self.now() > deadline:
+                return False
+            yield
+        return True
+
+    # ---- what subclasses override ------------------------------------------------------------
+
+    def _planned_steps(self) -> list[Step]:
+        """Return all steps, with those that the seed draws."""
+        return self.evidence.scenario.steps_of(self.evidence.seed, names=self.evidence.names)
+
+    def _end(self, steps: list[Step]) -> None:
+        """Record that no step has failed."""
+        reason = f"{len(steps) - len(self.evidence.left_out)} of {len(steps)} steps were played as expected"
+        self.evidence.found.append(Finding("steps", Verdict.PASS, reason, topic=Topic.STEP))
+
+    def _target(self, seed: int) -> int | None:
+        """Return the node that an `AimedStep` strikes, if one is known."""
+        return self.system.frame().leader()
+
+    def _door(self, verb: Action, seed: int) -> int | None:
+        """For a fault of clients, draw a node of the part that serves them. At another part it would have no effect."""
+        frame = self.system.frame()
+        if verb.group != "client" or not frame.parts[1:]:
+            return None
+        return Stream(seed, "door").pick([one.node for one in frame.serving().nodes])
+
+    def _facts(self) -> dict[str, object]:
+        """Return the facts of a failed step, by which the report finds its messages."""
+        return {}
+
+    def _send(self, line: str) -> Generator[None, None, str]:
+        """Send the requests of a step. Return why that is not possible, or an empty string."""
+        yield
+        return f"`{line}` needs your own nodes"
+
+    def _wait_until_due(self, at: float, number: int) -> Iterator[None]:
+        """Wait for the time of a step. The end of the scenario has the number after the last step."""
+        while self.now() < at + self._delay:
+            yield
+
+    def _default_duration(self, step: Step) -> Options:
+        """Return the `--for` of a fault that has none, so that it ends even if this program dies."""
+        scenario = self.evidence.scenario
+        left_s = max(1, scenario.seconds - step.at)
+        if parse_command(step.do).verb.duration == "limit":
+            left_s += self._timeout_s * (1 + sum(bool(one.expect) for one in scenario.step))
+        return {"for_ms": min(FOR_MS_MAX, round(1000 * left_s))}
+
+    def _wait_for_write(self, seconds: float) -> Generator[None, None, bool]:
+        """Tell whether a write that begins from now on is acknowledged in time."""
+        began = self.now()
+        return (yield from self._until(lambda: self.newest_write() > began, seconds))
+
+    def _give_up(self, step: Step, error: CommandError) -> Problem | None:
+        """Handle a command that could not be run."""
+        if not step.optional:
+            return Verdict.UNKNOWN, f"`{step.do}` could not be done: {error}"
+        self.evidence.left_out.append(step.do)
+        self._announce(f"  left out: {step.do}: {error}")
+        return None
+
+    def _report(self, command: Command, result: ActionResult) -> None:
+        """Show a command that has taken effect."""
+        verb, selector, options = command
+        selector = ",".join(map(self.evidence.names.renamed, selector.split(",")))
+        names = self.evidence.names.join(result.nodes)
+        nodes = "" if selector in (names, "all") else f"  ({names})"
+        self._announce(f"  {verb.line(selector, options)}{nodes}")
+
+    def _announce(self, text: str) -> None:
+        if text := printable(text, keep="\n\t"):
+            self.evidence.story.append((round(self.now(), 3), text))
+            # Commands are indented. Those of a stage say little to a student, and the report has them.
+            if not (text.startswith(" ") and self.evidence.scenario.stage):
+                self.tell(f"{self.now():6.1f} s  {text}")
+
+
+def heal_all(cluster: LocalCluster) -> None:
+    """End all faults, and resume or start the nodes that do not run. Raises `CommandError`."""
+    cluster.node.heal("all")
+    states = [part.process.state for part in cluster.frame().nodes]
+    if ProcessState.FROZEN in states:
+        cluster.node.resume("frozen")
+    if not all(state.alive for state in states):
+        cluster.node.start("down")

@@ -1,0 +1,1 @@
+"""The script format, the built-in scenarios and stages, and the nemesis."""
