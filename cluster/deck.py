@@ -24,7 +24,7 @@ from cluster.chaos.play.inspector import PRELUDE_MS
 from cluster.chaos.play.run import Run
 from cluster.chaos.report.files import conclude
 from cluster.chaos.runner import run_plan
-from cluster.chaos.scenario.script import load
+from cluster.chaos.scenario.files import load
 from cluster.chaos.workloads.catalog import located
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.kinds.built_in.pool import Borrowed, ClusterPool, can_share

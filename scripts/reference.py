@@ -13,7 +13,7 @@ from pathlib import Path
 
 import click
 
-from cluster.chaos.scenario.script import load, names
+from cluster.chaos.scenario.files import load, names
 from cluster.chaos.workloads import BUILT_IN_WORKLOADS, CLIENT_WORKLOADS, GUEST_WORKLOADS
 from cluster.faults.actions import ACTIONS, ACTIONS_BY_COMMAND, Action
 from cluster.faults.options import OPTIONS

@@ -23,7 +23,8 @@ from cluster.chaos.play.overtime import Overtime
 from cluster.chaos.play.player import STEP_TIMEOUT_S, Player
 from cluster.chaos.play.stepped import SteppedSystem
 from cluster.chaos.report.files import conclude
-from cluster.chaos.scenario.script import Scenario, Traffic, parse_command
+from cluster.chaos.scenario.commands import parse_command
+from cluster.chaos.scenario.script import Scenario, Traffic
 from cluster.check.formats.exports import export_history
 from cluster.check.verdict import Finding, Verdict
 from cluster.faults.fault import ActiveFault

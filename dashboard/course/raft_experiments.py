@@ -12,7 +12,8 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from cluster.chaos.play.story import Stage
-from cluster.chaos.scenario import script as scenarios
+from cluster.chaos.scenario import files as scenarios
+from cluster.chaos.scenario.script import Step
 from cluster.client.types import ClientError
 from cluster.system.exits import UsageError
 from cluster.view.frames import ClusterFrame
@@ -102,9 +103,9 @@ def scenario(lab: Lab, name: str, part: str) -> Iterator[str]:
     yield from ()  # the logs and messages of the step show the result
 
 
-def part_of(name: str, part: str) -> list[scenarios.Step]:
+def part_of(name: str, part: str) -> list[Step]:
     """Return the steps of a scenario that belong to a title. Raises `CommandError` (usage)."""
-    parts: dict[str, list[scenarios.Step]] = {}
+    parts: dict[str, list[Step]] = {}
     title = ""
     for step in scenarios.load(name).step:
         title = step.title or title

@@ -16,7 +16,7 @@ import re
 from collections import deque
 from typing import Final
 
-from cluster.chaos.scenario.script import parse_command
+from cluster.chaos.scenario.commands import parse_command
 from cluster.client.types import ClientError
 from cluster.system.exits import CommandError, WaitTimeoutError
 from cluster.view.conditions import parse_conditions

@@ -16,7 +16,7 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import Any, Final, TypeVar
 
-from cluster.chaos.scenario.script import parse_command
+from cluster.chaos.scenario.commands import parse_command
 from cluster.faults.actions import Action, ActionResult
 from cluster.knobs.table import KNOBS, Changes
 from cluster.local import LocalCluster

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from cluster.chaos.scenario.script import parse_command
+from cluster.chaos.scenario.commands import parse_command
 from cluster.faults.fault import ActiveFault
 from cluster.view.messages import MessageRecord
 from cluster.view.raft_messages import describe

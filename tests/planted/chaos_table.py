@@ -17,7 +17,8 @@ from msgspec.structs import replace
 from cluster.chaos.evidence.record import new_directory
 from cluster.chaos.judge.result import RunResult
 from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario.script import Scenario, load
+from cluster.chaos.scenario.files import load
+from cluster.chaos.scenario.script import Scenario
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import CommandError
 from tests.planted.chaos_bugs import BUGS

@@ -9,8 +9,8 @@ from pathlib import Path
 import click
 import pytest
 
-from cluster.chaos.scenario import script as scenarios
-from cluster.chaos.scenario.script import load
+from cluster.chaos.scenario import files as scenarios
+from cluster.chaos.scenario.files import load
 from cluster.kinds.server.placeholders import fill
 from cluster.kinds.server.recipe import names_in
 from cluster.kinds.server.system_format import tables_of

@@ -30,7 +30,8 @@ from cluster.chaos.play.inspector import TICK_S
 from cluster.chaos.play.run import Run
 from cluster.chaos.report.files import conclude
 from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Traffic, load
+from cluster.chaos.scenario.files import load
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
 from cluster.check.verdict import Verdict
 from cluster.kinds.server.inspector import ServerInspector
 from cluster.local import LocalCluster

@@ -14,14 +14,8 @@ from msgspec.structs import replace
 from cluster.chaos.plan.by_kind import STRETCH, Planner
 from cluster.chaos.plan.planned import Plan
 from cluster.chaos.plan.programs import server_of
-from cluster.chaos.scenario.script import (
-    SECONDS_MAX,
-    Scenario,
-    ScenarioCluster,
-    Traffic,
-    is_shipped,
-    load,
-)
+from cluster.chaos.scenario.files import is_shipped, load
+from cluster.chaos.scenario.script import SECONDS_MAX, Scenario, ScenarioCluster, Traffic
 from cluster.system.endpoints import APIS, Api
 from cluster.system.exits import UsageError
 from cluster.system.scripts import check_scripts

@@ -11,8 +11,9 @@ from msgspec.structs import replace
 
 from cluster.chaos.evidence.record import SAMPLE_S
 from cluster.chaos.play.player import Player
+from cluster.chaos.scenario.commands import parse_command
 from cluster.chaos.scenario.nemesis import draw_turns
-from cluster.chaos.scenario.script import AimedStep, Nemesis, Step, parse_command
+from cluster.chaos.scenario.script import AimedStep, Nemesis, Step
 from cluster.system.exits import CommandError
 from cluster.view import dlog, kafka
 from cluster.view.selectors import select

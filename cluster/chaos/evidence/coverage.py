@@ -20,8 +20,8 @@ from cluster.chaos.evidence.attempts import Attempt
 from cluster.chaos.evidence.exposure import ENDING, Exposure, has_sides, label_of, nemesis_of
 from cluster.chaos.evidence.own_files import unreached
 from cluster.chaos.evidence.record import SIMULATED, Evidence, Scope
+from cluster.chaos.scenario.commands import parse_command
 from cluster.chaos.scenario.kinds import OF_LINKS
-from cluster.chaos.scenario.script import parse_command
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.faults.actions import Action
 from cluster.knobs.steps import is_tune

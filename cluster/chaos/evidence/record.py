@@ -27,7 +27,8 @@ import msgspec
 from cluster.chaos.compat import upgrade_findings
 from cluster.chaos.crash.record import CrashRecord
 from cluster.chaos.evidence.attempts import Attempt
-from cluster.chaos.scenario.script import Scenario, as_toml
+from cluster.chaos.scenario.files import as_toml
+from cluster.chaos.scenario.script import Scenario
 from cluster.check.verdict import Finding
 from cluster.system.exits import UnfitEnvironmentError, UsageError
 from cluster.system.names import NodeNames

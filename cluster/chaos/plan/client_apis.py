@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from cluster.chaos.scenario.commands import parse_command
 from cluster.chaos.scenario.nemesis import sample_command
-from cluster.chaos.scenario.script import Scenario, parse_command
+from cluster.chaos.scenario.script import Scenario
 from cluster.faults.apis import apis_for
 from cluster.knobs.steps import is_tune
 from cluster.system.endpoints import APIS

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from cluster.chaos.plan.request import TestRequest
+from cluster.chaos.scenario.commands import parse_command
 from cluster.chaos.scenario.kinds import NEMESES
-from cluster.chaos.scenario.script import Scenario, parse_command
+from cluster.chaos.scenario.script import Scenario
 from cluster.system.declared import DECLARED, DeclaredFault, declared_named
 from cluster.system.exits import UsageError
 from cluster.system.suggestions import choices

@@ -8,8 +8,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from cluster.chaos.plan.request import CLIENTS_MAX, Overrides
+from cluster.chaos.scenario.checks import check
+from cluster.chaos.scenario.commands import parse_command
 from cluster.chaos.scenario.kinds import OF_LINKS
-from cluster.chaos.scenario.script import Scenario, ScenarioCluster, check, parse_command
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster
 from cluster.faults.guests import refusal
 from cluster.knobs.hardware import hardware_of, renumbered
 from cluster.knobs.placement import pinned, size_of

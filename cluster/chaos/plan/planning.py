@@ -28,14 +28,10 @@ from cluster.chaos.plan.planned import Plan
 from cluster.chaos.plan.programs import program_for, server_of
 from cluster.chaos.plan.request import TestRequest
 from cluster.chaos.profiles import profile_for
-from cluster.chaos.scenario.script import (
-    Scenario,
-    ScenarioCluster,
-    check,
-    load,
-    parse_command,
-    warnings,
-)
+from cluster.chaos.scenario.checks import check, warnings
+from cluster.chaos.scenario.commands import parse_command
+from cluster.chaos.scenario.files import load
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster
 from cluster.chaos.scenario.traffic import unused_keys
 from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.knobs.steps import is_tune

@@ -19,9 +19,10 @@ from cluster.chaos.evidence.coverage import drawn, unseen_kinds, unseen_mix
 from cluster.chaos.evidence.exposure import ENDING, Exposure
 from cluster.chaos.evidence.record import SAMPLE_S, Evidence
 from cluster.chaos.play.player import STEP_TIMEOUT_S, Player
+from cluster.chaos.scenario.commands import parse_command
 from cluster.chaos.scenario.kinds import NEMESES
 from cluster.chaos.scenario.nemesis import draw_faults
-from cluster.chaos.scenario.script import Step, parse_command
+from cluster.chaos.scenario.script import Step
 from cluster.check.verdict import Verdict
 from cluster.faults.fault import BYPASSED
 from cluster.view.faults import FaultTruth

@@ -20,8 +20,9 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, Protocol, Self, Unpack
 
 from cluster.chaos.evidence.record import SIMULATED, Evidence
+from cluster.chaos.scenario.commands import Command, parse_command
 from cluster.chaos.scenario.nemesis import aimed
-from cluster.chaos.scenario.script import LEADER_NOT, AimedStep, Command, Step, parse_command
+from cluster.chaos.scenario.script import LEADER_NOT, AimedStep, Step
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.faults.actions import Action, ActionResult
 from cluster.faults.options import SELECTING, Options

@@ -23,7 +23,9 @@ from typing import Final, Self
 
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.play.player import Player
-from cluster.chaos.scenario.script import Command, Scenario, Step, check_step
+from cluster.chaos.scenario.checks import check_step
+from cluster.chaos.scenario.commands import Command
+from cluster.chaos.scenario.script import Scenario, Step
 from cluster.client.api import Client
 from cluster.client.types import ClientError
 from cluster.faults.actions import ActionResult

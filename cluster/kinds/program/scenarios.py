@@ -8,14 +8,10 @@ from msgspec.structs import replace
 
 from cluster.chaos.plan.by_kind import Planner, without_steps
 from cluster.chaos.plan.request import TestRequest
+from cluster.chaos.scenario.checks import check_commands
+from cluster.chaos.scenario.commands import parse_send
 from cluster.chaos.scenario.kinds import GuestKind
-from cluster.chaos.scenario.script import (
-    Scenario,
-    ScenarioCluster,
-    Traffic,
-    check_commands,
-    parse_send,
-)
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
 from cluster.chaos.workloads import GUEST_WORKLOADS, WORKLOADS
 from cluster.system.exits import UsageError
 from cluster.system.suggestions import choices

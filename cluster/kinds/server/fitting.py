@@ -14,16 +14,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.chaos.plan.by_kind import STRETCH as STRETCH  # noqa: PLC0414
+from cluster.chaos.scenario.checks import check
+from cluster.chaos.scenario.commands import parse_command
+from cluster.chaos.scenario.files import is_shipped
 from cluster.chaos.scenario.nemesis import sample_command
-from cluster.chaos.scenario.script import (
-    Scenario,
-    ScenarioCluster,
-    Step,
-    Traffic,
-    check,
-    is_shipped,
-    parse_command,
-)
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step, Traffic
 from cluster.chaos.workloads import WORKLOADS
 from cluster.faults.guests import check_fits, check_watchable
 from cluster.kinds.server import KIND

@@ -8,7 +8,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from cluster.chaos.plan.programs import Program, command_of
-from cluster.chaos.scenario.script import Scenario, ScenarioCluster, parse_command
+from cluster.chaos.scenario.commands import parse_command
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster
 from cluster.faults.options import SELECTING
 from cluster.kinds.server import KIND
 from cluster.kinds.server.find import DEFAULT_NODES

@@ -41,7 +41,7 @@ class Code:
     """How faults reach these nodes: a subclass of the default."""
     load_target: str = ""
     """Gets a `LocalCluster`, and returns the `Target` of the knob `load`."""
-    check_scenario: str = "cluster.chaos.scenario.script:check_commands"
+    check_scenario: str = "cluster.chaos.scenario.checks:check_commands"
     """Gets a `Scenario` when it is loaded, and raises `UsageError` if these nodes cannot play it."""
     profile: str = ""
     """The `cluster.chaos.profiles.Profile` with the transport and the judges. Empty: there are no tests."""

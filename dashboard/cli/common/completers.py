@@ -26,7 +26,7 @@ def clusters(_: click.Context, __: click.Parameter, begun: str) -> list[Completi
 
 def scenarios(_: click.Context, __: click.Parameter, begun: str) -> list[CompletionItem]:
     """Offer the scenarios that come with raftdeck, or else paths."""
-    from cluster.chaos.scenario.script import OPTIONAL_STAGES, names, stages
+    from cluster.chaos.scenario.files import OPTIONAL_STAGES, names, stages
 
     return _names_or_paths([*names(), *stages(), *OPTIONAL_STAGES, "all"], begun)
 

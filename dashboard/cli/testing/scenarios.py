@@ -15,15 +15,9 @@ from typing import TYPE_CHECKING, Any, get_args
 import click
 
 from cluster.chaos.plan.request import TestRequest
+from cluster.chaos.scenario.files import load, names, stages
 from cluster.chaos.scenario.kinds import ClientKind
-from cluster.chaos.scenario.script import (
-    SECONDS_MAX,
-    GuestKind,
-    WorkloadKind,
-    load,
-    names,
-    stages,
-)
+from cluster.chaos.scenario.script import SECONDS_MAX, GuestKind, WorkloadKind
 from cluster.check.verdict import Verdict
 from cluster.system.exits import (
     CommandError,
@@ -277,7 +271,7 @@ def _name_next_stage(passed: str, command: Sequence[str]) -> None:
 
 
 def _list(*, as_json: bool) -> int:
-    from cluster.chaos.scenario.script import OPTIONAL_STAGES, SCENARIOS, STAGES
+    from cluster.chaos.scenario.files import OPTIONAL_STAGES, SCENARIOS, STAGES
 
     titles = {name: load(name).title for name in names()}
     if as_json:

@@ -12,9 +12,11 @@ from cluster.chaos.evidence.exposure import nemesis_of
 from cluster.chaos.evidence.record import CommandRecord, Evidence, Sample, Scope
 from cluster.chaos.play.last_writes import refusal
 from cluster.chaos.report.files import conclude
+from cluster.chaos.scenario.commands import parse_command
+from cluster.chaos.scenario.files import load
 from cluster.chaos.scenario.kinds import NemesisKind
 from cluster.chaos.scenario.nemesis import draw_faults
-from cluster.chaos.scenario.script import Nemesis, Scenario, ScenarioCluster, load, parse_command
+from cluster.chaos.scenario.script import Nemesis, Scenario, ScenarioCluster
 from cluster.chaos.workloads.messages import error_name
 from cluster.check.formats.detect import read_history
 from cluster.check.verdict import Finding, Topic, Verdict

@@ -5,7 +5,7 @@ import os
 import pytest
 
 from cluster.chaos.evidence.record import Evidence
-from cluster.chaos.scenario.script import load
+from cluster.chaos.scenario.files import load
 from cluster.check.verdict import Verdict
 from cluster.deck import _noting_failure
 

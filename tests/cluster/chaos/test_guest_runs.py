@@ -10,6 +10,9 @@ from msgspec.structs import replace
 
 from cluster.chaos import runner
 from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.scenario.checks import check_step
+from cluster.chaos.scenario.commands import parse_command
+from cluster.chaos.scenario.files import as_toml, load
 from cluster.chaos.scenario.script import (
     GuestKind,
     LatencyDist,
@@ -17,10 +20,6 @@ from cluster.chaos.scenario.script import (
     Scenario,
     ScenarioCluster,
     Traffic,
-    as_toml,
-    check_step,
-    load,
-    parse_command,
 )
 from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.check.verdict import Finding, Verdict

@@ -8,16 +8,11 @@ import pytest
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.plan.client_apis import check_apis
 from cluster.chaos.play.player import Player
+from cluster.chaos.scenario.checks import check_commands
+from cluster.chaos.scenario.commands import parse_command
 from cluster.chaos.scenario.kinds import NemesisKind
 from cluster.chaos.scenario.nemesis import draw_turns
-from cluster.chaos.scenario.script import (
-    AimedStep,
-    Nemesis,
-    Scenario,
-    Traffic,
-    check_commands,
-    parse_command,
-)
+from cluster.chaos.scenario.script import AimedStep, Nemesis, Scenario, Traffic
 from cluster.kinds.server import KIND
 from cluster.kinds.server.fitting import fitted
 from cluster.system.exits import UsageError

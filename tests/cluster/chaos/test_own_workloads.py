@@ -10,7 +10,7 @@ from random import Random
 import pytest
 
 from cluster.chaos.play.scheduler import recorder_for
-from cluster.chaos.scenario.script import load
+from cluster.chaos.scenario.files import load
 from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.chaos.workloads.base import drive
 from cluster.chaos.workloads.options import Options

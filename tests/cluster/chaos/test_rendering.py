@@ -13,7 +13,7 @@ from click.testing import CliRunner
 from cluster.chaos.evidence.record import EVIDENCE, HISTORY, Evidence, Scope
 from cluster.chaos.judge.judges import judge_directory
 from cluster.chaos.report.files import junit, page
-from cluster.chaos.scenario import script as scenario
+from cluster.chaos.scenario import files as scenario
 from cluster.chaos.scenario.script import Scenario
 from cluster.check.budget import Budget
 from cluster.check.verdict import Finding, Topic, Verdict

@@ -12,7 +12,8 @@ from cluster.chaos.evidence.record import REPORT, Evidence, Sample
 from cluster.chaos.report.episodes import ELECTIONS_MAX, around_elections, around_failure
 from cluster.chaos.report.files import conclude
 from cluster.chaos.report.sequence import COLUMNS_MAX, ROWS_MAX, diagram
-from cluster.chaos.scenario.script import Scenario, load
+from cluster.chaos.scenario.files import load
+from cluster.chaos.scenario.script import Scenario
 from cluster.sim.scenario import simulate_scenario
 from cluster.view.events import Event
 from cluster.view.faults import FaultTruth

@@ -8,7 +8,9 @@ from xml.etree import ElementTree
 
 import pytest
 
-from cluster.chaos.scenario.script import as_toml, load, names, parse_command, warnings
+from cluster.chaos.scenario.checks import warnings
+from cluster.chaos.scenario.commands import parse_command
+from cluster.chaos.scenario.files import as_toml, load, names
 from cluster.faults.actions import ACTIONS
 from cluster.sim.scenario import simulate_scenario
 from cluster.system.exits import CommandError

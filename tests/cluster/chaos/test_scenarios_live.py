@@ -13,7 +13,8 @@ import pytest
 
 from cluster import ClusterSpec, LocalCluster
 from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step, Traffic, load, names
+from cluster.chaos.scenario.files import load, names
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step, Traffic
 from cluster.chaos.workloads import BUILT_IN_WORKLOADS
 from dashboard.cli.main import main
 from tests.planted.chaos_table import ROOT, run_with_bug

@@ -5,9 +5,10 @@ from typing import get_args
 
 import pytest
 
+from cluster.chaos.scenario.checks import check_step
 from cluster.chaos.scenario.kinds import NemesisKind
 from cluster.chaos.scenario.nemesis import aimed
-from cluster.chaos.scenario.script import AimedStep, Nemesis, Scenario, check_step
+from cluster.chaos.scenario.script import AimedStep, Nemesis, Scenario
 from cluster.kinds.program.catching_up import catch_up
 from cluster.kinds.program.directed import new_leader
 from cluster.system.names import NUMBERED

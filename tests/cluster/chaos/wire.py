@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cluster.chaos.scenario.script import parse_command
+from cluster.chaos.scenario.commands import parse_command
 from cluster.faults.fault import ActiveFault, nodes_in
 from node.fault_rules import FaultRules, Rule
 from node.lanes.faulty import FaultyLinks

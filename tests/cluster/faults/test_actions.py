@@ -2,7 +2,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from cluster.chaos.scenario.script import parse_command
+from cluster.chaos.scenario.commands import parse_command
 from cluster.faults.actions import ACTIONS, ACTIONS_BY_NAME, ActionResult
 from dashboard.cli.inject.faults import client, clock, disk, file, net
 from dashboard.cli.inject.nodes import node

@@ -8,7 +8,7 @@ from grpc import StatusCode
 from kafka import errors
 from kafka.protocol.consumer import OffsetFetchRequest
 
-from cluster.chaos.scenario.script import parse_command
+from cluster.chaos.scenario.commands import parse_command
 from cluster.faults.apis import ETCD_ERRORS, KAFKA_ERRORS, REQUESTS, WITH_SUBJECT
 from cluster.gateways.kafka.faults import failed, kind_of
 from cluster.gateways.kafka.requests import Connection

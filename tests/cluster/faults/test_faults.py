@@ -12,7 +12,7 @@ import psutil
 import pytest
 
 from cluster import ClusterSpec, LocalCluster
-from cluster.chaos.scenario.script import parse_command
+from cluster.chaos.scenario.commands import parse_command
 from cluster.client.types import ClientError
 from cluster.faults.actions import ACTIONS
 from cluster.system.declared import DECLARED

@@ -11,7 +11,7 @@ from cluster import LocalCluster
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.plan.planned import Plan
 from cluster.chaos.play.player import Player
-from cluster.chaos.scenario.script import load
+from cluster.chaos.scenario.files import load
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.view.logs import log_text
 from cluster.view.messages import merged

@@ -11,7 +11,8 @@ from cluster.chaos.plan.by_kind import Planner
 from cluster.chaos.plan.planning import plan_test
 from cluster.chaos.plan.request import TestRequest
 from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step, Traffic, check
+from cluster.chaos.scenario.checks import check
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step, Traffic
 from cluster.check.verdict import Verdict
 from cluster.faults.actions import ACTIONS, ACTIONS_BY_NAME
 from cluster.faults.guests import check_fits

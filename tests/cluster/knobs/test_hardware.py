@@ -8,7 +8,7 @@ import pytest
 
 from cluster.chaos.plan.planning import plan_test
 from cluster.chaos.plan.request import Overrides, TestRequest
-from cluster.chaos.scenario.script import as_toml, load
+from cluster.chaos.scenario.files import as_toml, load
 from cluster.client.api import timeout_for
 from cluster.client.connections import Endpoints
 from cluster.knobs.hardware import fitted_spec, hardware_of, unfitted_spec, with_hardware

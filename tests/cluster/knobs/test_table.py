@@ -4,7 +4,8 @@ from dataclasses import fields
 
 import pytest
 
-from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step, check
+from cluster.chaos.scenario.checks import check
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step
 from cluster.kinds.program import KIND as GUEST
 from cluster.knobs.nodes import changed, leavers, policy_of, with_policy
 from cluster.knobs.steps import parse_tune

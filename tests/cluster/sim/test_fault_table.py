@@ -6,7 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step, parse_command
+from cluster.chaos.scenario.commands import parse_command
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step
 from cluster.faults.actions import ACTIONS
 from cluster.sim.real import scenario_of
 from cluster.sim.scenario import differences, simulate_scenario

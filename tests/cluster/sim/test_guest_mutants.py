@@ -11,7 +11,7 @@ import time
 import pytest
 
 from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario import script as scenario
+from cluster.chaos.scenario import files as scenario
 from cluster.check.verdict import Verdict
 from cluster.sim.guests.plan import draw_guest_plan
 from cluster.sim.guests.processes import Processes, command_for

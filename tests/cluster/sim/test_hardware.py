@@ -5,7 +5,7 @@ from statistics import median
 
 import pytest
 
-from cluster.chaos.scenario.script import load
+from cluster.chaos.scenario.files import load
 from cluster.sim.campaigns.campaign import SeedFailure, run_seed
 from cluster.sim.real import scenario_of
 from cluster.sim.scenario import simulate_scenario

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario.script import check
+from cluster.chaos.scenario.checks import check
 from cluster.sim.real import scenario_of
 from cluster.sim.world.plan import draw_plan
 from cluster.sim.world.schedule import GUESTS_ONLY, FaultKind, ScheduledFault

@@ -6,7 +6,7 @@ from itertools import permutations
 
 import pytest
 
-from cluster.chaos.scenario.script import parse_command
+from cluster.chaos.scenario.commands import parse_command
 from cluster.faults.fault import ActiveFault, with_peers
 from cluster.sim.guests.plan import GuestPlan, draw_guest_plan
 from cluster.sim.real import scenario_of

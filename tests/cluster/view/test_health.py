@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.chaos.scenario.script import parse_command
+from cluster.chaos.scenario.commands import parse_command
 from cluster.faults.fault import ActiveFault
 from cluster.gateways.metrics.families import OBSTACLE, STOPPED, own_points
 from cluster.view.conditions import parse_conditions

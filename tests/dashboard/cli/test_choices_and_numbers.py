@@ -3,7 +3,8 @@
 import click
 import pytest
 
-from cluster.chaos.scenario.script import load, parse_command
+from cluster.chaos.scenario.commands import parse_command
+from cluster.chaos.scenario.files import load
 from cluster.client.types import LEASE, read_mode, stale
 from cluster.faults.options import OPTIONS
 from dashboard.cli.main import main, raftdeck

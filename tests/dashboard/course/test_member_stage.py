@@ -5,7 +5,9 @@ import re
 import pytest
 
 from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario import script as scenario
+from cluster.chaos.scenario import files as scenario
+from cluster.chaos.scenario.checks import check_step
+from cluster.chaos.scenario.script import Step
 from cluster.check.verdict import Verdict
 from cluster.system.exits import CommandError
 from dashboard.course import catalogue, lesson, own_raft
@@ -30,7 +32,7 @@ def test_the_lesson_and_the_mistakes_fit_the_full_node(tmp_path_factory):
 @pytest.mark.parametrize("keys", [{"expect": "removed nobody"}, {"send": "add nobody to leader"}])
 def test_a_change_of_an_unknown_node_is_refused(keys):
     with pytest.raises(CommandError, match="nobody"):
-        scenario.check_step(scenario.Step(**keys), ())
+        check_step(Step(**keys), ())
 
 
 @pytest.mark.process

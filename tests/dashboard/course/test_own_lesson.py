@@ -3,7 +3,8 @@
 import pytest
 
 from cluster.chaos.plan.planned import spec_of
-from cluster.chaos.scenario import script as scenario
+from cluster.chaos.scenario import files as scenario
+from cluster.chaos.scenario.script import ScenarioCluster, Step
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.learn.lesson_commands import check_commands
 from dashboard.cli.main import main, raftdeck
@@ -29,7 +30,7 @@ def check(**step):
 
 
 def test_a_lesson_has_every_key_of_a_scenario_except_those_for_other_kinds_of_node():
-    differing = {*LessonCluster.__struct_fields__} ^ {*scenario.ScenarioCluster.__struct_fields__}
+    differing = {*LessonCluster.__struct_fields__} ^ {*ScenarioCluster.__struct_fields__}
     assert differing == {"writer", "server", "kind", "latency_ms", "latency_dist"}
 
 

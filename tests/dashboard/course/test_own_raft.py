@@ -14,7 +14,7 @@ from cluster.chaos import runner
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.judge.result import RunResult
 from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario import script as scenario
+from cluster.chaos.scenario import files as scenario
 from cluster.check.verdict import Finding, Verdict
 from cluster.kinds.program.directed import Keys
 from cluster.sim.campaigns import grading

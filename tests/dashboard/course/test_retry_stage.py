@@ -8,7 +8,7 @@ import pytest
 
 from cluster.chaos.play.scheduler import recorder_for
 from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario import script as scenario
+from cluster.chaos.scenario import files as scenario
 from cluster.chaos.workloads.base import Pause, drive
 from cluster.chaos.workloads.guest.lin_kv import LinKv
 from cluster.chaos.workloads.options import Options

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario import script as scenario
+from cluster.chaos.scenario import files as scenario
 from cluster.check.verdict import Verdict
 from dashboard.course import catalogue, lesson, own_raft
 from tests.planted.own_raft_bugs import edited

@@ -10,7 +10,7 @@ from cluster.chaos.judge.judges import judge_evidence
 from cluster.chaos.play.player import Player
 from cluster.chaos.report.files import junit, page
 from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario import script as scenario
+from cluster.chaos.scenario import files as scenario
 from cluster.check.audit.findings import NO_RULE, Offence, first_cause
 from cluster.check.budget import Budget
 from cluster.check.verdict import Finding, Topic, Verdict

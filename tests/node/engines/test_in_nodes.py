@@ -12,7 +12,7 @@ import psutil
 import pytest
 
 from cluster import ClusterSpec, LocalCluster
-from cluster.chaos.scenario.script import names
+from cluster.chaos.scenario.files import names
 from cluster.client.types import Range
 from cluster.operate.backup.save import newest_file, save
 from cluster.system.exits import CommandError

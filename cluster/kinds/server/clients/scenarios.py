@@ -7,7 +7,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.chaos.scenario.script import Scenario, Traffic, parse_command
+from cluster.chaos.scenario.commands import parse_command
+from cluster.chaos.scenario.script import Scenario, Traffic
 from cluster.chaos.scenario.traffic import options_of
 from cluster.chaos.workloads import CLIENT_WORKLOADS, GUEST_WORKLOADS
 from cluster.chaos.workloads.catalog import CLIENT_API

@@ -11,8 +11,9 @@ from cluster.chaos.command.transcript import Transcript
 from cluster.chaos.evidence.record import CommandRecord, Evidence
 from cluster.chaos.plan.planning import plan_test
 from cluster.chaos.plan.request import TestRequest
+from cluster.chaos.scenario.commands import parse_command
 from cluster.chaos.scenario.nemesis import draw_turns
-from cluster.chaos.scenario.script import Nemesis, Scenario, Step, parse_command
+from cluster.chaos.scenario.script import Nemesis, Scenario, Step
 from cluster.view.faults import FaultTruth
 from tests.support.commands import call_raftdeck
 

@@ -2,8 +2,9 @@
 
 import pytest
 
+from cluster.chaos.scenario.files import as_toml, load
 from cluster.chaos.scenario.nemesis import draw_faults
-from cluster.chaos.scenario.script import Nemesis, Scenario, as_toml, load
+from cluster.chaos.scenario.script import Nemesis, Scenario
 from cluster.kinds.packets import KIND
 from cluster.kinds.server.find import find_server
 from cluster.kinds.server.fitting import adapted, fitted

@@ -7,7 +7,7 @@ import pytest
 
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.report.files import junit
-from cluster.chaos.scenario import script as scenario
+from cluster.chaos.scenario import files as scenario
 from cluster.kinds.program.causes import inquire
 from cluster.view.messages import MessageRecord, gap_at
 from node.guest.journal import Sent

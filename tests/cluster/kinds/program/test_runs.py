@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario.script import load
+from cluster.chaos.scenario.files import load
 from cluster.deck import Deck, VerdictError
 from cluster.kinds.program.client import GuestClient
 from cluster.local import LocalCluster

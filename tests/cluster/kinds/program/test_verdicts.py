@@ -12,7 +12,8 @@ from click.testing import CliRunner
 from cluster.chaos.evidence.record import HISTORY, Evidence
 from cluster.chaos.judge.judges import judge_directory
 from cluster.chaos.play.scheduler import recorder_for
-from cluster.chaos.scenario.script import Scenario, check
+from cluster.chaos.scenario.checks import check
+from cluster.chaos.scenario.script import Scenario
 from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.chaos.workloads.base import drive
 from cluster.chaos.workloads.options import Options

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from cluster.chaos.scenario.script import load
+from cluster.chaos.scenario.files import load
 from tests.repo.pages import section_of
 from tests.support.packets import needs_packets
 from tests.support.paths import ROOT

@@ -5,7 +5,8 @@ import time
 
 import pytest
 
-from cluster.chaos.scenario.script import AimedStep, Nemesis, Scenario, ScenarioCluster, Step, check
+from cluster.chaos.scenario.checks import check
+from cluster.chaos.scenario.script import AimedStep, Nemesis, Scenario, ScenarioCluster, Step
 from cluster.deck import Deck, VerdictError
 from cluster.kinds.server.find import find_server, spec_for
 from cluster.kinds.server.layout import PortPair

@@ -9,7 +9,8 @@ from msgspec.structs import replace
 
 from cluster.chaos.plan.planned import Plan
 from cluster.chaos.plan.planning import for_nodes
-from cluster.chaos.scenario.script import Nemesis, Scenario, as_toml, load, names
+from cluster.chaos.scenario.files import as_toml, load, names
+from cluster.chaos.scenario.script import Nemesis, Scenario
 from cluster.deck import Deck, VerdictError
 from cluster.kinds.server.fitting import adapted, fitted, unsuited
 from cluster.system.exits import UnsupportedFaultError, UsageError

@@ -12,7 +12,8 @@ import pytest
 
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.play.scheduler import Scheduler, recorder_for
-from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Traffic, load
+from cluster.chaos.scenario.files import load
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
 from cluster.chaos.scenario.traffic import options_of
 from cluster.chaos.workloads import CLIENT_WORKLOADS
 from cluster.chaos.workloads.base import Pause

@@ -1,0 +1,122 @@
+"""Finds, reads and writes the files of scenarios."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from cluster.chaos.scenario.checks import KEYS_OF_KINDS, check
+from cluster.chaos.scenario.kinds import NEMESES
+from cluster.chaos.scenario.script import (
+    Scenario,
+)
+from cluster.chaos.workloads import CLIENT_WORKLOADS, WORKLOADS
+from cluster.chaos.workloads.catalog import CLIENT_API, located
+from cluster.knobs.placement import size_of
+from cluster.system.documents import prepared
+from cluster.system.exits import CommandError, UsageError
+from cluster.system.free_names import own_document
+from cluster.system.suggestions import as_choice, did_you_mean
+from cluster.system.text import TextError, read_toml
+from node.config import (
+    ENGINES,
+)
+from wal.arguments import expand_home
+
+SCENARIOS: Final = Path(__file__).parent / "scenarios"
+STAGES: Final = Path(__file__).parent / "stages"
+"""The scenarios of the track "Write your own Raft". They need a user's program."""
+OPTIONAL_STAGES: Final = ("raft-snapshots", "raft-retries", "raft-members")
+"""`raftdeck test own-raft` does not run these."""
+FILE_BYTES_MAX: Final = 1 << 20
+_OF_OWN_STORE: Final = frozenset(("keys", "skew", "value_bytes", "input", "api"))
+"""With one of these keys, `lock` and `bank` are the workloads for raftdeck's own clients."""
+
+
+def names() -> list[str]:
+    """Return the names of the scenarios that come with raftdeck."""
+    return sorted(path.stem for path in SCENARIOS.glob("*.toml"))
+
+
+def stages() -> list[str]:
+    """Return the names of the required stages for a user's own Raft."""
+    return sorted(path.stem for path in STAGES.glob("*.toml") if path.stem not in OPTIONAL_STAGES)
+
+
+def load(where: str | Path, *, server: str = "") -> Scenario:
+    """Read and check a scenario, by its name or its path. Raises `CommandError` (usage).
+
+    With the name of a `server`, a workload for a user's nodes is read as one for a user's client.
+    """
+    path = SCENARIOS / f"{where}.toml" if where in names() else Path(expand_home(where))
+    path = STAGES / f"{where}.toml" if where in (*stages(), *OPTIONAL_STAGES) else path
+    path = own_document(where) or path
+    if not path.is_file():
+        hint = did_you_mean(str(where), [*names(), *stages(), *OPTIONAL_STAGES])
+        raise UsageError(f"{where}: no such scenario or file{hint}; see: raftdeck test --list")
+    try:
+        document = {"name": path.stem} | read_toml(path, limit=FILE_BYTES_MAX)
+        ignored = _remove_writer(document.get("cluster"))
+        scenario = msgspec.convert(prepared(document, Scenario), Scenario).noting(*ignored)
+        kind = located(as_choice(scenario.workload.kind, WORKLOADS), path.parent)
+        shape = replace(scenario.cluster, engine=as_choice(scenario.cluster.engine, ENGINES))
+        shape = shape.on_hardware({}, path.parent)
+        if "nodes" not in document.get("cluster", ()):
+            shape = replace(shape, nodes=size_of(shape.regions) or shape.nodes)
+        scenario = replace(scenario, cluster=shape, workload=replace(scenario.workload, kind=kind))
+        kinds = tuple(as_choice(kind, NEMESES) for kind in scenario.nemesis.faults)
+        scenario = replace(scenario, nemesis=replace(scenario.nemesis, faults=kinds))
+        is_for_client = server and kind in CLIENT_WORKLOADS and path.parent != SCENARIOS
+        if is_for_client and _OF_OWN_STORE.isdisjoint(scenario.chosen("workload")):
+            scenario = replace(scenario, workload=replace(scenario.workload, api=CLIENT_API))
+        if server and (scenario.has_guests or scenario.workload.api == CLIENT_API):
+            scenario = replace(scenario, cluster=replace(scenario.cluster, server=server))
+        if scenario.has_guests and "concurrency" not in document["workload"]:
+            traffic = replace(scenario.workload, concurrency=scenario.cluster.nodes)
+            scenario = replace(scenario, workload=traffic)
+        check(scenario)
+    except TextError:
+        raise  # it names the file itself
+    except (OSError, ValueError, RecursionError, msgspec.ValidationError, CommandError) as error:
+        why = re.sub(r"step\[(\d+)\]\.?", lambda found: f"step {int(found[1]) + 1} ", str(error))
+        raise UsageError(
+            f"{path}: {why.replace('`$.', '`').replace(' `', ' ').replace('`', '')}"
+        ) from None
+    return scenario
+
+
+def _remove_writer(table: object) -> list[str]:
+    """Take a lesson's key `writer` out of a `[cluster]`, and return the note about it."""
+    writer = table.pop("writer", True) if isinstance(table, dict) else True
+    if not isinstance(writer, bool):
+        raise UsageError(f"cluster.writer: expected true or false, got {writer!r}")
+    return [] if writer else ["cluster.writer = false is ignored: [workload] sets the clients"]
+
+
+def is_shipped(scenario: Scenario) -> bool:
+    """Tell whether a scenario comes with raftdeck, and is unchanged."""
+    return scenario.name in names() and scenario == load(scenario.name)
+
+
+def as_toml(scenario: Scenario) -> str:
+    """Return a file for a scenario, with every setting. A value in JSON is also one in TOML."""
+    lines = []
+    tables: list[tuple[str, Any]] = [("", scenario)]
+    tables += [
+        (f"[{name}]", getattr(scenario, name))
+        for name in ("cluster", "workload", "invariants", "mix")
+    ]
+    tables += [("[nemesis]", scenario.nemesis)] if scenario.nemesis.faults else []
+    foreign = {"step"}.union(*KEYS_OF_KINDS.values()) - scenario.kind.scenario_keys
+    foreign |= set() if scenario.stage else {"stage"}
+    for head, table in (*tables, *(("[[step]]", step) for step in scenario.step)):
+        lines += ["", head]
+        for key, value in msgspec.to_builtins(table).items():
+            if value not in (None, "") and not isinstance(value, dict) and key not in foreign:
+                name = key if key.isidentifier() else msgspec.json.encode(key).decode()
+                lines.append(f"{name} = {msgspec.json.encode(value).decode()}")
+    return "\n".join(lines).strip() + "\n"
