@@ -10,7 +10,6 @@ from unittest.mock import MagicMock, Mock
 import pytest
 
 from cluster.chaos.scenario import files as scenario
-from cluster.chaos.scenario.script import Step
 from cluster.kinds.built_in.demo.tour import load_tour
 from cluster.system.exits import CommandError, Exit, WaitTimeoutError
 from dashboard.cli.main import main

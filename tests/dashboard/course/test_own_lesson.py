@@ -4,7 +4,7 @@ import pytest
 
 from cluster.chaos.plan.planned import spec_of
 from cluster.chaos.scenario import files as scenario
-from cluster.chaos.scenario.script import ScenarioCluster, Step
+from cluster.chaos.scenario.script import ScenarioCluster
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.learn.lesson_commands import check_commands
 from dashboard.cli.main import main, raftdeck
