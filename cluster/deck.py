@@ -13,8 +13,6 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.chaos.crash.plan import TIME_LIMIT_S, Check, Fault, Setup, faults_of, plan_of
-from cluster.chaos.crash.run import run_crash_test
 from cluster.chaos.evidence.record import REPORT, Evidence, new_directory
 from cluster.chaos.judge.result import RunResult
 from cluster.chaos.plan.planning import plan_test
@@ -27,6 +25,8 @@ from cluster.chaos.runner import run_plan
 from cluster.chaos.scenario.files import load
 from cluster.chaos.workloads.catalog import located
 from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.crash.plan import TIME_LIMIT_S, Check, Fault, Setup, faults_of, plan_of
+from cluster.crash.run import run_crash_test
 from cluster.kinds.built_in.pool import Borrowed, ClusterPool, can_share
 from cluster.kinds.server.clients.program import ClientArgument, with_client
 from cluster.kinds.server.settings import take_server

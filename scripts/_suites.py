@@ -20,7 +20,7 @@ CHEAP_SHARES = 24
 
 VERSION_DEPENDENT = tuple(f"tests/{path}" for path in (
     "cluster/bench/test_harness.py", "cluster/client", "cluster/proxy", "cluster/supervisor", "cluster/switch",
-    "cluster/system", "cluster/test_errors.py", "cluster/chaos/test_demo_command.py", "cluster/gateways/test_ports.py",
+    "cluster/system", "cluster/test_errors.py", "cluster/kinds/built_in/test_demo_command.py", "cluster/gateways/test_ports.py",
     "cluster/operate/test_doctor.py", "cluster/sim/test_adapter_errors.py", "cluster/sim/test_adapters.py",
     "cluster/sim/test_parallel.py", "cluster/sim/test_random_programs.py", "cluster/sim/test_replay.py",
     "dashboard/cli/test_main.py", "dashboard/screen/test_app.py", "dashboard/test_first_use.py", "node/engines", "node/system",
@@ -36,12 +36,12 @@ SUITES = {
         cluster/operate/set_aside cluster/supervisor/rolling_restart node/compressed node/engines/damage
         node/engines/in_nodes node/lives node/storage/ wal/faults/ wal/plain_full_disk wal/tools/inspect
         wal/tools/repair""",
-    "faults": """cluster/chaos/shared_cluster cluster/client/via cluster/faults/ cluster/gateways/client_faults
+    "faults": """cluster/kinds/built_in/shared_cluster cluster/client/via cluster/faults/ cluster/gateways/client_faults
         cluster/load/load_history cluster/pairs/ cluster/sim/schedule cluster/supervisor/members_live
         cluster/view/health_live dashboard/cli/bad_input node/lanes/hostile_frames node/lives""",
-    "etcd": """cluster/bench/bench_counts cluster/bench/bench_start cluster/chaos/shared_cluster
+    "etcd": """cluster/bench/bench_counts cluster/bench/bench_start cluster/kinds/built_in/shared_cluster
         cluster/gateways/comparison/etcd/etcd_comparison cluster/gateways/etcd/ cluster/gateways/ports""",
-    "kafka": """cluster/chaos/shared_cluster cluster/gateways/kafka/ cluster/gateways/ports
+    "kafka": """cluster/kinds/built_in/shared_cluster cluster/gateways/kafka/ cluster/gateways/ports
         cluster/gateways/registry""",
     "dlog": """cluster/analytics/gaps_and_changes cluster/analytics/live cluster/dlog/ cluster/gateways/flight
         cluster/operate/backup_logs cluster/operate/backup_unsynced cluster/operate/lost_catalog""",
@@ -55,7 +55,7 @@ SUITES = {
     "guests": """cluster/kinds/program/ cluster/sim/adapter_errors cluster/sim/adapters cluster/sim/current_directory
         cluster/sim/wasi dashboard/course/own_raft dashboard/course/snapshot_stage
         dashboard/screen/guest_dashboard node/guest/host""",
-    "programs": """cluster/analytics/s3 cluster/chaos/crash/ cluster/chaos/shared_cluster cluster/gateways/etcd/auth/
+    "programs": """cluster/analytics/s3 cluster/crash/ cluster/kinds/built_in/shared_cluster cluster/gateways/etcd/auth/
         cluster/gateways/etcd/kubernetes cluster/gateways/etcd/patroni cluster/gateways/kafka/programs
         cluster/gateways/kafka/realistic_records node/disk/accident node/disk/real_programs repo/mistakes""",
     "clients": "cluster/gateways/clients/same_verdicts cluster/sim/library_stories cluster/sim/wasi repo/run_page",
@@ -65,17 +65,17 @@ SUITES = {
         cluster/kinds/server/real_kafka_login cluster/kinds/server/scenarios_on_servers
         cluster/kinds/server/starts cluster/kinds/server/systems_over_etcd cluster/switch/obstacles
         repo/mistakes""",
-    "findings": "cluster/chaos/crash/well_known repo/findings",
+    "findings": "cluster/crash/well_known repo/findings",
     "verdicts": "cluster/kinds/server/clients/real_verdicts repo/findings",
-    "simulator": """cluster/chaos/crash/own_files cluster/chaos/own_workload_runs cluster/sim/ node/disk/mappings
+    "simulator": """cluster/crash/own_files cluster/chaos/workloads/own_workload_runs cluster/sim/ node/disk/mappings
         node/disk/model node/raft/explorer node/raft/soup wal/faults/crash_matrix wal/faults/crash_model
         wal/wal_coverage""",
     "scenarios": """cluster/analytics/live cluster/analytics/sql_views cluster/analytics/view_oracle
-        cluster/chaos/scenario cluster/chaos/scenarios_live cluster/dlog/transaction_steps
+        cluster/chaos/scenario/scenario cluster/chaos/scenarios_live cluster/dlog/transaction_steps
         cluster/faults/figure_8 cluster/gateways/comparison/etcd/etcd_comparison
         cluster/gateways/etcd/conformance cluster/kinds/program/small_nodes cluster/sim/fault_table
         dashboard/course/ node/engines/in_nodes""",
-    "dashboard": """cluster/chaos/demo_command cluster/gateways/exporter cluster/gateways/services
+    "dashboard": """cluster/kinds/built_in/demo_command cluster/gateways/exporter cluster/gateways/services
         cluster/operate/on_call cluster/recording/ cluster/supervisor/supervisor cluster/supervisor/watched
         dashboard/cli/ dashboard/presenter/goldens dashboard/screen/dialogs dashboard/screen/message_page
         dashboard/screen/painting dashboard/screen/replay_screen dashboard/screen/screen

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from cluster.chaos.judge.findings import ADVICE, KEPT_UP
 from cluster.chaos.judge.result import RunResult
-from cluster.chaos.plan.planned import Plan
+from cluster.chaos.plan.plan import Plan
 from cluster.chaos.plan.planning import plan_test
 from cluster.chaos.plan.programs import Program, bin_of, in_mirror
 from cluster.chaos.plan.request import TestRequest

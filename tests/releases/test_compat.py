@@ -122,8 +122,9 @@ def test_an_old_module_runs(module, word, pytestconfig):
 @pytest.mark.process
 @pytest.mark.long(3, core=True)
 def test_a_program_makes_a_run_of_a_cluster_its_evidence_and_a_directory(tmp_path):
-    from cluster.chaos.evidence import Evidence
     from cluster.chaos.run import Run, spec_of
+
+    from cluster.chaos.evidence import Evidence
     from cluster.chaos.scenario import SCENARIOS, load
 
     evidence = Evidence(load(SCENARIOS / "lossy-links.toml"), 1)

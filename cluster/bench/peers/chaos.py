@@ -24,7 +24,7 @@ from cluster.bench.peers.speed import require_peers
 from cluster.bench.report import BenchReport, limit, required
 from cluster.chaos.evidence.record import REAL, Evidence, new_directory
 from cluster.chaos.judge.result import RunResult
-from cluster.chaos.plan.planned import Plan
+from cluster.chaos.plan.plan import Plan
 from cluster.chaos.play.etcd_client import Gateway
 from cluster.chaos.play.inspector import TICK_S
 from cluster.chaos.play.run import Run

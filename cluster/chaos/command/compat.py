@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from cluster.chaos.plan.planned import Plan
+from cluster.chaos.plan.plan import Plan
 from cluster.chaos.plan.planning import prepared
 from cluster.chaos.plan.request import Overrides
 

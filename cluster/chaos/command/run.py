@@ -17,7 +17,7 @@ from cluster.chaos.command.streams import STDOUT, Streams
 from cluster.chaos.command.transcript import OUTPUT, Transcript
 from cluster.chaos.evidence.record import EVIDENCE, REPORT, CommandRecord
 from cluster.chaos.judge.result import RunResult
-from cluster.chaos.plan.planned import Plan
+from cluster.chaos.plan.plan import Plan
 from cluster.chaos.plan.programs import in_mirror
 from cluster.chaos.play.inspector import TICK_S
 from cluster.chaos.play.player import heal_all

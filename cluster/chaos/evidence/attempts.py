@@ -10,7 +10,7 @@ from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from typing import Final, TextIO
 
-from cluster.chaos.evidence.last_reads import is_change
+from cluster.chaos.workloads.last_reads import is_change
 from cluster.chaos.workloads.messages import error_name
 from cluster.check.history import History, Operation, Status
 from cluster.check.recorder import HistoryRecorder

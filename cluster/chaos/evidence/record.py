@@ -25,8 +25,8 @@ from typing import Final
 import msgspec
 
 from cluster.chaos.compat import upgrade_findings
-from cluster.chaos.crash.record import CrashRecord
 from cluster.chaos.evidence.attempts import Attempt
+from cluster.chaos.evidence.crash import CrashRecord
 from cluster.chaos.scenario.files import as_toml
 from cluster.chaos.scenario.script import Scenario
 from cluster.check.verdict import Finding

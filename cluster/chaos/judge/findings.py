@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final
 
-from cluster.chaos.evidence.last_reads import CHANGES_MIN, check_kept, is_change
 from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.workloads.last_reads import CHANGES_MIN, check_kept, is_change
 from cluster.check.budget import Budget
 from cluster.check.history import History, Status
 from cluster.check.judge import Judgement, Rules, judge

@@ -11,13 +11,13 @@ from typing import Final
 from cluster.chaos.compat import keep_hint_facts
 from cluster.chaos.evidence.attempts import attempts_of
 from cluster.chaos.evidence.coverage import coverage_of, with_coverage
-from cluster.chaos.evidence.last_reads import is_change
 from cluster.chaos.evidence.own_files import may_end_program, without_accusations
 from cluster.chaos.evidence.record import HISTORY, Evidence, read_evidence
 from cluster.chaos.judge.blame import blame
 from cluster.chaos.judge.findings import finding_of
 from cluster.chaos.judge.result import RunResult
 from cluster.chaos.profiles import profile_of
+from cluster.chaos.workloads.last_reads import is_change
 from cluster.chaos.workloads.own.file import WorkloadFileError
 from cluster.check.budget import Budget
 from cluster.check.formats.detect import read_history

@@ -19,12 +19,12 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from cluster.chaos.command import plan as commands
+from cluster.chaos.plan import command as commands
 from cluster.chaos.plan.by_kind import Planner
 from cluster.chaos.plan.client_apis import check_apis
 from cluster.chaos.plan.declared import check_declared
 from cluster.chaos.plan.overrides import missing_regions, overridden, resized
-from cluster.chaos.plan.planned import Plan
+from cluster.chaos.plan.plan import Plan
 from cluster.chaos.plan.programs import program_for, server_of
 from cluster.chaos.plan.request import TestRequest
 from cluster.chaos.profiles import profile_for

@@ -15,7 +15,6 @@ from typing import Any, Final, TextIO
 
 from cluster.chaos.evidence.attempts import Attempt, AttemptRecorder
 from cluster.chaos.evidence.exposure import Exposure
-from cluster.chaos.evidence.last_reads import CHANGES_MIN
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.play.client_figures import ClientMeter
 from cluster.chaos.play.last_writes import LastWrites
@@ -26,6 +25,7 @@ from cluster.chaos.scenario.traffic import options_of
 from cluster.chaos.workloads import workloads_for
 from cluster.chaos.workloads.base import POLL_S, Client, Delivery, Pause, Workload, drive
 from cluster.chaos.workloads.catalog import short_name
+from cluster.chaos.workloads.last_reads import CHANGES_MIN
 from cluster.chaos.workloads.messages import MessageWorkload
 from cluster.check.recorder import HistoryRecorder
 from cluster.load.workload import WorkloadError

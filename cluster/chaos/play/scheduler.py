@@ -11,7 +11,6 @@ from collections.abc import Callable, Hashable, Iterator
 from random import Random
 from typing import Final, TextIO
 
-from cluster.chaos.evidence.last_reads import LAST_READS
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.play.player import STEP_TIMEOUT_S
 from cluster.chaos.workloads import workloads_for
@@ -24,6 +23,7 @@ from cluster.chaos.workloads.base import (
     SetUpError,
     Workload,
 )
+from cluster.chaos.workloads.last_reads import LAST_READS
 from cluster.chaos.workloads.options import Options
 from cluster.chaos.workloads.simple import Converging
 from cluster.check.recorder import HistoryRecorder

@@ -6,10 +6,10 @@ import shlex
 from pathlib import Path
 from typing import Any, Final, Protocol
 
-from cluster.chaos.crash import text as crash_text
 from cluster.chaos.evidence.coverage import Coverage
 from cluster.chaos.evidence.record import REPORT, Evidence
 from cluster.chaos.profiles import Cause, Profile
+from cluster.chaos.report import crash as crash_text
 from cluster.check.anomalies import explanation
 from cluster.check.history import History, Status
 from cluster.check.judge import Judgement

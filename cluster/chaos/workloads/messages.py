@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from itertools import count
 from typing import Any, ClassVar, Final
 
-from cluster.chaos.evidence.last_reads import LAST_READS, READS
 from cluster.chaos.workloads.base import POLL_S, Client, Exchange, Pace, Pause, Routine, Workload
 from cluster.chaos.workloads.catalog import CLIENT_API
+from cluster.chaos.workloads.last_reads import LAST_READS, READS
 from cluster.chaos.workloads.options import Options
 from cluster.check.formats.values import DEPTH_MAX, freeze
 from cluster.check.recorder import HistoryRecorder

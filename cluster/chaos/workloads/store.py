@@ -15,8 +15,8 @@ from itertools import accumulate, count
 from random import Random
 from typing import ClassVar, Final
 
-from cluster.chaos.evidence.last_reads import CHANGES_MIN, LAST_READS
 from cluster.chaos.workloads.base import Client, Exchange, Pace, Pause, Routine, Workload
+from cluster.chaos.workloads.last_reads import CHANGES_MIN, LAST_READS
 from cluster.chaos.workloads.options import Options
 from cluster.chaos.workloads.requests import Batch, Put
 from cluster.check.recorder import HistoryRecorder

@@ -16,11 +16,11 @@ from dataclasses import dataclass
 from itertools import cycle
 from typing import Any, Final
 
-from cluster.chaos.evidence.last_reads import LAST_READS
 from cluster.chaos.play import last_writes
 from cluster.chaos.play.player import STEP_TIMEOUT_S, Advised, Player, Problem
 from cluster.chaos.scenario.commands import parse_send
 from cluster.chaos.scenario.script import CHANGED, DIRECTED, LEADER_NOT, Step
+from cluster.chaos.workloads.last_reads import LAST_READS
 from cluster.chaos.workloads.sessions import described
 from cluster.check.verdict import Finding, Verdict
 from cluster.kinds.program.catching_up import REPORT_S, catch_up

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from cluster.chaos.command.plan import stand_in
 from cluster.chaos.plan.by_kind import Planner, without_steps
+from cluster.chaos.plan.command import stand_in
 from cluster.chaos.plan.programs import server_of
 from cluster.chaos.plan.request import TestRequest
 from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Traffic

@@ -21,7 +21,7 @@ from node.config import NODES_MAX
 
 if TYPE_CHECKING:
     from cluster.chaos.judge.result import RunResult
-    from cluster.chaos.plan.planned import Plan
+    from cluster.chaos.plan.plan import Plan
 
 _SETTINGS: Final = (
     "realistic", "failover_ms", "strict", "engine", "kafka_partitions", "kafka_dead_brokers",
@@ -86,7 +86,7 @@ run.allow_interspersed_args = False  # the options after the command's name are 
 
 def _plan(command: tuple[str, ...], given: Mapping[str, Any]) -> Plan:
     """Check the options, and warn of those without an effect. Raises `CommandError`."""
-    from cluster.chaos.command.plan import check_command
+    from cluster.chaos.plan.command import check_command
     from cluster.chaos.plan.planning import plan_test
     from cluster.kinds.server.settings import take_server
 

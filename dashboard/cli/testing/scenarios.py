@@ -37,7 +37,7 @@ from dashboard.cli.testing import grading
 from node.config import ENGINES, GUESTS_MAX
 
 if TYPE_CHECKING:
-    from cluster.chaos.plan.planned import Plan
+    from cluster.chaos.plan.plan import Plan
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ import pytest
 
 from cluster import LocalCluster
 from cluster.chaos.evidence.record import Evidence
-from cluster.chaos.plan.planned import Plan
+from cluster.chaos.plan.plan import Plan
 from cluster.chaos.play.player import Player
 from cluster.chaos.scenario.files import load
 from cluster.supervisor.children.processes import NodeProgram

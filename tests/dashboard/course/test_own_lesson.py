@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.chaos.plan.planned import spec_of
+from cluster.chaos.plan.plan import spec_of
 from cluster.chaos.scenario import files as scenario
 from cluster.chaos.scenario.script import ScenarioCluster
 from cluster.system.exits import CommandError, Exit

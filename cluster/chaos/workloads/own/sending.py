@@ -15,8 +15,8 @@ from pathlib import Path
 from random import Random
 from typing import Any, ClassVar, Final
 
-from cluster.chaos.evidence.last_reads import LAST_READS, READS
 from cluster.chaos.workloads.base import Client, EndlessError, Exchange, Routine
+from cluster.chaos.workloads.last_reads import LAST_READS, READS
 from cluster.chaos.workloads.messages import FINAL_TRIES, MessageWorkload, Outcome, Request
 from cluster.chaos.workloads.options import Options
 from cluster.chaos.workloads.own.file import Parts, WorkloadFile, read_workload

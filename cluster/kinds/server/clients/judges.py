@@ -7,10 +7,10 @@ from collections.abc import Hashable, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
-from cluster.chaos.evidence.last_reads import CHANGES_MIN, is_change
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.scenario.traffic import options_of
 from cluster.chaos.workloads.catalog import CLIENT_API
+from cluster.chaos.workloads.last_reads import CHANGES_MIN, is_change
 from cluster.chaos.workloads.verdicts import judge_workload
 from cluster.check.anomalies import final_reads
 from cluster.check.budget import Budget

@@ -7,11 +7,11 @@ import time
 from collections import Counter
 from typing import Any, Final
 
-from cluster.chaos.evidence.last_reads import CHANGES_MIN
 from cluster.chaos.play.clients import Transport
 from cluster.chaos.play.player import STEP_TIMEOUT_S
 from cluster.chaos.scenario.script import Traffic
 from cluster.chaos.workloads.base import POLL_S, Client, Delivery, Workload
+from cluster.chaos.workloads.last_reads import CHANGES_MIN
 from cluster.chaos.workloads.messages import Raised, Sent
 from cluster.kinds.server.clients.calls import CALLS
 from cluster.kinds.server.clients.connection import (

@@ -7,7 +7,7 @@ import sys
 import pytest
 from msgspec.structs import replace
 
-from cluster.chaos.plan.planned import Plan
+from cluster.chaos.plan.plan import Plan
 from cluster.chaos.plan.planning import for_nodes
 from cluster.chaos.scenario.files import as_toml, load, names
 from cluster.chaos.scenario.script import Nemesis, Scenario

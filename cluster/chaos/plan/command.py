@@ -1,0 +1,95 @@
+"""What differs in the plan of a user's command: its APIs, and a scenario without its workload."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from cluster.chaos.plan.by_kind import STRETCH, Planner
+from cluster.chaos.plan.plan import Plan
+from cluster.chaos.plan.programs import server_of
+from cluster.chaos.scenario.files import is_shipped, load
+from cluster.chaos.scenario.script import SECONDS_MAX, Scenario, ScenarioCluster, Traffic
+from cluster.system.endpoints import APIS, Api
+from cluster.system.exits import UsageError
+from cluster.system.scripts import check_scripts
+
+_INTERVAL_S_MIN: Final = 2
+_TITLE: Final = "The verdict covers the command and the cluster."
+
+
+def stand_in(apis: Sequence[Api | None]) -> Traffic:
+    """Return a workload that never runs. It only tells the checks of a scenario which API the clients use."""
+    return Traffic("log", api="kafka") if "kafka" in apis else Traffic("register", api="etcd")
+
+
+def scenario_for(command: Sequence[str], where: str | Path | None) -> Scenario:
+    """Load a scenario. Without one, return an empty scenario that outlasts the command. Raises `UsageError`."""
+    if where is None:
+        return Scenario(
+            _TITLE,
+            name=Path(command[0]).name,
+            seconds=SECONDS_MAX,
+            cluster=ScenarioCluster(nodes=3),
+        )
+    scenario = load(where)
+    if scenario.cluster.hold or scenario.has_guests:
+        raise UsageError(f"{scenario.name} controls the nodes itself; run it with: raftdeck test")
+    return scenario
+
+
+def check_command(command: Sequence[str]) -> None:
+    """Raise `UsageError` if the command cannot be started, before a cluster is."""
+    if not command:
+        raise UsageError("name a command after --, as in: raftdeck run --etcd -- npm test")
+    if shutil.which(word := command[0]):
+        check_scripts(command)
+        return
+    if os.path.isfile(word):
+        remedy = f"write ./{word}" if os.access(word, os.X_OK) else "make it executable"
+        raise UsageError(f"{word}: this file is not a command; {remedy}, or name its interpreter")
+    if " " in word or "=" in word:
+        line = shlex.quote(" ".join(command))
+        raise UsageError(f"{word}: command not found; for a shell's syntax, write: -- sh -c {line}")
+    raise UsageError(f"{word}: command not found; install it, or give its path")
+
+
+def adapted(draft: Plan, planner: Planner) -> Scenario:
+    """Return a scenario in which the command replaces the workload. Raises `UsageError`."""
+    _check_cluster(draft)
+    written = draft.scenario
+    traffic, scenario = stand_in(draft.apis), planner.adapt(written, draft)
+    if not draft.program and draft.is_slow and is_shipped(scenario):
+        scenario = scenario.lasting(STRETCH[traffic.api] * scenario.seconds)
+    if unused := written.chosen("workload", without=("api",)):
+        scenario = scenario.noting(f"the command replaces {', '.join(unused.values())}")
+    nemesis = scenario.nemesis
+    if not nemesis.faults:  # a shorter fault would rarely cause a failover
+        nemesis = replace(nemesis, interval_s=max(_INTERVAL_S_MIN, draft.failover_s))
+    return replace(_without_checks_of_writes(scenario), workload=traffic, nemesis=nemesis)
+
+
+def _check_cluster(draft: Plan) -> None:
+    if server := server_of(draft.program):
+        for api in APIS:
+            if draft.settings.get(api) and api != server[1]:
+                raise UsageError(f"the server {server[0]} lacks {api}'s API; leave out --{api}")
+    elif draft.scenario.cluster.server:
+        raise UsageError(f"{draft.scenario.name} is for a real server; name it with --server")
+    elif not draft.apis:
+        raise UsageError("choose what the command connects to: --etcd, --kafka or --server")
+
+
+def _without_checks_of_writes(scenario: Scenario) -> Scenario:
+    unchecked = sorted({f'expect = "{x.expect}"' for x in scenario.step if "writes" in x.expect})
+    unchecked += ["invariants.gap_s_max"] * (scenario.invariants.gap_s_max is not None)
+    if not unchecked:
+        return scenario
+    change = f"not checked, because raftdeck writes nothing: {', '.join(unchecked)}"
+    return replace(scenario, invariants=replace(scenario.invariants, gap_s_max=None)).noting(change)

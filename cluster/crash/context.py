@@ -1,0 +1,86 @@
+"""What the parts of one crash test share."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from cluster.chaos.evidence.crash import CrashRecord
+from cluster.check.verdict import Finding
+from cluster.crash.plan import Plan
+from cluster.crash.scratch import Scratch
+from cluster.system.text import printable
+
+PROGRAM: Final = "the program"
+CHECK: Final = "the check"
+ERRORS: Final = "errors.log"
+CAUSES_MAX: Final = 3
+"""For each fault."""
+CHECK_S_MIN: Final = 30.0
+"""A check hangs if it takes this long, and `CHECK_FACTOR` times as long as without a fault."""
+CHECK_FACTOR: Final = 10
+ACCEPT_START: Final = "It must accept the state after the setup, when nothing has been printed."
+ACCEPT_END: Final = "It must accept the final state, with all output on stdin."
+LEFT_CHILDREN: Final = "raftdeck killed what the program left running."
+
+
+class Progress(NamedTuple):
+    """How far a test is: a share from 0 to 1, and what it is doing."""
+
+    share: float
+    text: str
+
+
+@dataclass(slots=True)
+class Context:
+    """The test of one fault. It has `plan.limit_s` from `began` on, and collects its findings and notes."""
+
+    plan: Plan
+    seed: int
+    scratch: Scratch
+    directory: Path
+    """The run's own, with the report."""
+    record: CrashRecord
+    show: Callable[[Progress], None]
+    began: float = field(default_factory=time.monotonic)
+    found: list[Finding] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+
+    @property
+    def share(self) -> float:
+        """How much of the time limit is used."""
+        return (time.monotonic() - self.began) / self.plan.limit_s
+
+    def new_failure(self) -> tuple[int, Path]:
+        """Return the next number for a failure, and a new directory for its state."""
+        number = 1 + len(list(self.directory.glob("failure-*")))
+        (place := self.directory / f"failure-{number}").mkdir()
+        return number, place
+
+
+def quoted(output: list[str]) -> list[str]:
+    """Return the lines of a command's output for a finding."""
+    return [f"| {line}" for line in output]
+
+
+def hang_advice(limit_s: float) -> str:
+    """Return how a check that took all of its time can fail instead."""
+    return f"If a hang is a failure, use: timeout {round(limit_s / 3, 1):g} sh -c 'YOUR CHECK'"
+
+
+def after_refusal(call: str) -> str:
+    """Return the end of a sentence on how the program has ended."""
+    return f"after raftdeck refused {call}; let it use ordinary writes and syncs"
+
+
+def outside_notes(paths: list[str]) -> Iterator[str]:
+    """Yield a note if the program has left files outside its directory."""
+    if paths:
+        others = f" and {len(paths) - 1:,} more" if paths[1:] else ""
+        yield (
+            f"The program wrote {printable(paths[0])}{others} outside its working directory, where"
+            " no fault reaches. To test such a file, give the program a relative path for it."
+        )

@@ -1,0 +1,263 @@
+"""Judges a program under power cuts.
+
+Whatever puts a failure in doubt makes the verdict `unknown`: a check that hangs or contradicts itself, or a check
+that has never passed on anything that the program wrote.
+"""
+
+from __future__ import annotations
+
+import shlex
+import time
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from cluster.chaos.command import judges
+from cluster.chaos.command.orders import Ending
+from cluster.chaos.command.transcript import OUTPUT
+from cluster.chaos.evidence.crash import Kept
+from cluster.check.verdict import Finding, Verdict
+from cluster.crash.cause import Cause, overview
+from cluster.crash.checker import ELSEWHERE, Answer, Checked, Checker, explained
+from cluster.crash.context import (
+    ACCEPT_END,
+    ACCEPT_START,
+    CAUSES_MAX,
+    CHECK,
+    CHECK_FACTOR,
+    CHECK_S_MIN,
+    ERRORS,
+    LEFT_CHILDREN,
+    PROGRAM,
+    Context,
+    Progress,
+    after_refusal,
+    hang_advice,
+    outside_notes,
+    quoted,
+)
+from cluster.crash.recording import PRINTED_BYTES_MAX, Cut, Recorder, Recording
+from cluster.crash.scratch import last_lines, last_lines_of
+from cluster.crash.search import Failure, Search
+from cluster.crash.states import State
+from cluster.system.exits import UsageError
+from cluster.system.text import printable
+from node.disk.disk import Disk
+from node.disk.outcomes import Outcome
+from node.disk.records import DATA_KINDS
+from node.disk.tree import remove
+
+CUTS: Final = "power cuts"
+_SHRINKING_SHARE: Final = 0.25
+"""Of the time limit; it comes on top, and only after a failure."""
+
+
+class PowerCuts:
+    """Runs the program once in the directory that the setup has filled, and checks what each cut can leave."""
+
+    def __init__(self, context: Context) -> None:
+        self._context, self._record = context, context.record
+        self._plan, self._seed, self._scratch = context.plan, context.seed, context.scratch
+        self._directory, self._show = context.directory, context.show
+        self._found, self._notes = context.found, context.notes
+
+    def run(self, checker: Checker) -> None:
+        """Add the findings to the context. Raises `UsageError`, `DoubtError` and `CopyError`."""
+        plan, scratch = self._plan, self._scratch
+        with closing(Disk(scratch.directory, scratch.base / "side", mode="mapped")) as disk:
+            start = State(Cut(0, None, 0, disk.pending().freeze(scratch.base / "start")), Outcome())
+            self._check_start(checker, start)  # its error names the flaws of scripts
+            scratch.scripts.check(plan.command)
+            recorder = Recorder(plan, scratch, disk, self._seed)
+            recording = recorder.run(self._directory / ERRORS, self._show_program)
+        self._judge(recording, checker)
+
+    def _check_start(self, checker: Checker, start: State) -> None:
+        """Check a copy, because a check may change the directory."""
+        directory, aside = self._scratch.directory, self._scratch.base / "aside"
+        directory.rename(aside)
+        start.cut.pending.copy(start.outcome, directory)
+        checked = checker.run(b"", self._plan.limit_s)
+        remove(directory)
+        aside.rename(directory)
+        if checked.answer is not Answer.PASSED:
+            problem = f"the check {checked.ending} without any cut, before the program ran"
+            advice = checked.advice or ACCEPT_START
+            raise UsageError(explained(problem, checked.lines, f"{advice}\n{ELSEWHERE}"))
+
+    def _show_program(self, operations: int) -> None:
+        self._show(
+            Progress(self._context.share, f"the program runs: {operations:,} disk operations")
+        )
+
+    def _judge(self, recording: Recording, checker: Checker) -> None:
+        record, printed = self._record, bytes(recording.printed)
+        (self._directory / OUTPUT).write_bytes(printed)
+        record.exit_code, record.operations = recording.exit_code, recording.operations
+        record.cuts_possible = recording.operations + 1
+        ending = self._judge_program(recording)
+        self._found.append(ending)
+        self._notes += outside_notes(recording.outside)
+        if not recording.has_changes or _may_need_refused_call(recording):
+            return
+        search = Search(self._scratch, checker, printed, self._plan.limit_s)
+        end = State(recording.cuts[-1], Outcome())
+        checked = search.check(end).checked
+        if checked.answer is not Answer.PASSED:
+            problem = f"the check {checked.ending} without any cut, after the program ran"
+            if recording.exit_code == 0:
+                advice = checked.advice or ACCEPT_END
+                raise UsageError(explained(problem, checked.lines, f"{advice}\n{ELSEWHERE}"))
+            problem = f"it {checked.ending} on what the program left; let the program end well"
+            self._found.append(Finding(CHECK, Verdict.UNKNOWN, problem, quoted(checked.lines)))
+            return
+        search.limit_s = min(self._plan.limit_s, max(CHECK_S_MIN, CHECK_FACTOR * checked.seconds))
+        is_done = search.explore(
+            recording.cuts, self._plan.model, self._seed, partial(self._goes_on, search)
+        )
+        record.cuts, record.states = len(search.answers), len(search.checked)
+        record.failed_states = sum(
+            x.answer in (Answer.LOST, Answer.NO_START) for x in search.checked
+        )
+        outcomes = sum(search.answers.values(), Counter[Answer]())
+        record.outcomes = outcomes.total()
+        record.failed_outcomes = record.outcomes - outcomes[Answer.PASSED]
+        record.is_complete = is_done and record.cuts == record.cuts_possible
+        self._found += self._judge_failures(search, recording, end) or [
+            self._passed(recording, search, is_done)
+        ]
+        title = "Outcomes of the cut before each operation (several can leave the same state)"
+        record.timelines[title] = overview(recording, search.answers)
+        self._notes += self._coverage(recording, search, is_done)
+
+    def _judge_program(self, recording: Recording) -> Finding:
+        output = last_lines(bytes(recording.printed)) + last_lines_of(self._directory / ERRORS)
+        code, idle_s = recording.exit_code, recording.seconds - recording.last_operation_s
+        if code:
+            reason = f"it {judges.describe(Ending(0, code))}"
+            if call := _may_need_refused_call(recording):
+                reason += f" {after_refusal(call)}"
+                return Finding(PROGRAM, Verdict.UNKNOWN, reason, quoted(output[-4:]))
+            return Finding(PROGRAM, Verdict.UNKNOWN, reason, [*quoted(output[-4:]), ELSEWHERE])
+        if len(recording.printed) > PRINTED_BYTES_MAX:
+            reason = (
+                f"it was stopped after {PRINTED_BYTES_MAX >> 20} MiB of output; let it print less"
+            )
+        elif code is None and idle_s > recording.seconds / 2:
+            reason = (
+                f"it was stopped after {recording.seconds:.1f} s, and had not touched the directory"
+                f" for {idle_s:.1f} s; if it does not hang, raise --time-limit"
+            )
+        elif not recording.has_changes and recording.figures and recording.figures.untested:
+            reason = f"there was nothing to cut: {recording.figures.untested[0]}"
+        elif not recording.has_changes:
+            reason = "it changed nothing in its working directory, so there was nothing to cut"
+        else:
+            how = "ran until it was stopped" if code is None else "exited with 0"
+            return Finding(PROGRAM, Verdict.PASS, f"it {how}")
+        return Finding(PROGRAM, Verdict.UNKNOWN, reason, quoted(output[-4:]))
+
+    def _goes_on(self, search: Search, done: float) -> bool:
+        share = self._context.share
+        cuts = f"{len(search.answers):,} of {self._record.cuts_possible:,} cuts"
+        failed = ", with a failure" if search.failures else ""
+        text = f"checking: {cuts}, {len(search.checked):,} states{failed}"
+        self._show(Progress(max(share, done), text))
+        return share < 1
+
+    def _judge_failures(self, search: Search, recording: Recording, end: State) -> list[Finding]:
+        findings, causes = list[Finding](), dict[object, Checked]()
+        self._show(Progress(1, "looking for the smallest failure"))
+        for failure in search.smallest(time.monotonic() + _SHRINKING_SHARE * self._plan.limit_s):
+            cause, answer = Cause(failure, recording), failure.checked.answer
+            if cause.key in causes or any(failure.checked is one for one in causes.values()):
+                continue  # the same remedy, or an equal state
+            causes[cause.key] = failure.checked
+            if answer is not Answer.HANGS and (doubt := search.doubt(failure, end)):
+                self._record.timelines.clear()
+                return [Finding(CHECK, Verdict.UNKNOWN, f"it is not reliable: {doubt}")]
+            number, place = self._context.new_failure()
+            kept = self._keep(search, failure, place)
+            if answer is Answer.HANGS:
+                advice = hang_advice(search.limit_s)
+                reason = f"it {failure.checked.ending}, after a {cause.reason()}"
+                finding = Finding(CHECK, Verdict.UNKNOWN, reason, [advice, str(kept)], kept.facts())
+            else:
+                lines = [*cause.lines(), str(kept)]
+                finding = Finding(
+                    answer.value, Verdict.FAIL, cause.reason(), lines, cause.facts() | kept.facts()
+                )
+            findings.append(finding)
+            self._record.timelines[f"Failure {number}: {answer}"] = cause.timeline()
+            if len(causes) == CAUSES_MAX:
+                break
+        return findings
+
+    def _passed(self, recording: Recording, search: Search, is_done: bool) -> Finding:
+        changes = (change for cut in recording.cuts for change in cut.pending.changes)
+        has_untested = recording.figures and recording.figures.untested
+        if has_untested and not any(change.kind in DATA_KINDS for change in changes):
+            reason = "no cut could lose any data, because the writes that matter were not tested"
+            return Finding(CUTS, Verdict.UNKNOWN, reason)
+        if not is_done and not search.has_lost_something:
+            reason = "the time was over before any cut lost something; raise --time-limit"
+            return Finding(CUTS, Verdict.UNKNOWN, reason)
+        return Finding(CUTS, Verdict.PASS, f"the check passed on {self._record.states:,} states")
+
+    def _keep(self, search: Search, failure: Failure, place: Path) -> Kept:
+        """Keep the state as it was before the check."""
+        (place / "printed").write_bytes(search.build(failure.state))
+        failure.state.cut.pending.copy(failure.state.outcome, place / "directory")
+        directory = printable(str(place / "directory"))
+        if not search.checker.save(script := place / "check.sh"):
+            return Kept(directory)
+        return Kept(directory, printable(shlex.quote(str(script))))
+
+    def _coverage(self, recording: Recording, search: Search, is_done: bool) -> Iterator[str]:
+        record = self._record
+        if recording.exit_code is None:
+            yield (
+                f"The program was stopped after {recording.seconds:.0f} s, half of --time-limit."
+                " What it does later was not tested."
+            )
+        if record.is_complete:
+            yield "covered: a cut before each disk operation, and one at the end"
+        elif is_done:
+            yield f"covered: a seeded sample of the cuts, with {_kinds(recording, search)}"
+        elif search.failures:
+            yield "covered: only a part, because the search ends early after failures"
+        else:
+            yield f"covered: a seeded sample until --time-limit, with {_kinds(recording, search)}"
+        if search.why_alone:
+            yield f"Checks ran one at a time, because {search.why_alone}."
+        elif search.lanes_used > 1:
+            yield f"Up to {search.lanes_used} checks ran at a time."
+        if recording.has_left_children:
+            yield LEFT_CHILDREN
+        if (
+            recording.printed.count(b"\n") > 1
+            and recording.trace
+            and not recording.trace[-1].printed
+            and not any(change.is_store for change in recording.cuts[-1].pending.changes)
+        ):
+            yield (
+                "All output came after the last disk operation. If a line acknowledges a write,"
+                " flush it at once."
+            )
+        if recording.figures:
+            yield from (f"{printable(sentence)}." for sentence in recording.figures.untested)
+
+
+def _may_need_refused_call(recording: Recording) -> str:
+    """Return the call that the watcher refused to a program which then ended with an error, or nothing."""
+    return recording.figures.refused_call if recording.exit_code and recording.figures else ""
+
+
+def _kinds(recording: Recording, search: Search) -> str:
+    tried = {cut.kind for cut in recording.cuts[:-1] if cut.position in search.answers}
+    if len(tried) == recording.kinds:
+        return "every kind of step"
+    return f"{len(tried):,} of {recording.kinds:,} kinds of step"

@@ -1,0 +1,152 @@
+"""The check for a test that names none: each file of the setup is wholly old or wholly new.
+
+Files that the program creates are not judged, because they may be caches or logs. They only excuse a missing file.
+A file that the program keeps needs a backup among them for that, because a log does not replace it.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from cluster.crash.scratch import content_digest
+from cluster.system.exits import UsageError
+from cluster.system.text import printable
+from node.disk import tree
+
+RULE: Final = (
+    "Each file of the setup must be wholly as before, or wholly as after an undisturbed run."
+    " After an error and exit code 0, it must be the latter. It may be missing only if its"
+    " backup or all new files of that run are whole. Logs and databases need --check."
+)
+DIFFERENT: Final = "Undisturbed runs differ, so name a check, as in: --check ./verify.sh"
+_NAMED_MAX: Final = 3
+_PACKED: Final = (
+    ".gz", ".bz2", ".xz", ".zst", ".lz4", ".lz", ".lzma", ".br", ".Z",
+    ".zip", ".7z", ".tar", ".tgz", ".gpg", ".age", ".enc",
+)  # fmt: skip
+
+
+class Content(NamedTuple):
+    """What a file or a symbolic link holds."""
+
+    size: int
+    digest: bytes
+
+
+def contents(top: Path) -> dict[str, Content]:
+    """Return all files and symbolic links below a directory, by their relative names."""
+    found = {}
+    for path, status in tree.walk(top):
+        if stat.S_ISLNK(status.st_mode):
+            digest = b"link to " + os.fsencode(path.readlink())
+        elif stat.S_ISREG(status.st_mode):
+            digest = content_digest(path, status)
+        else:
+            continue
+        found[str(path.relative_to(top))] = Content(status.st_size, digest)
+    return found
+
+
+class Rule:
+    """Knows the files before and after an undisturbed run. Any thread."""
+
+    def __init__(self, before: Mapping[str, Content], after: Mapping[str, Content]) -> None:
+        self._before, self._after = before, after
+        self._new = {name: one for name, one in after.items() if name not in before}
+
+    def __call__(self, directory: Path, _printed: str) -> bool:
+        """Tell whether a directory keeps the rule after a power cut."""
+        return not self.damage(contents(directory))
+
+    def compare(self, again: Mapping[str, Content]) -> None:
+        """Raise `UsageError` if another undisturbed run differs in a file that the rule depends on."""
+        has_removed = any(name not in self._after for name in self._before)
+        names = sorted({*self._after, *again} if has_removed else self._before)
+        if differing := [name for name in names if self._after.get(name) != again.get(name)]:
+            raise UsageError(
+                f"two undisturbed runs leave different contents in {printable(differing[0])}, so"
+                " raftdeck cannot tell what is right; name a check, as in: --check ./verify.sh"
+            )
+
+    def damage(self, found: Mapping[str, Content]) -> dict[str, str]:
+        """Return a sentence for each file that is neither old nor new."""
+        broken = [name for name, one in self._new.items() if found.get(name) != one]
+        sentences = {}
+        for name, old in self._before.items():
+            one, new = found.get(name), self._after.get(name)
+            if one is None and new is not None and old.size and self._has_copy(old, found):
+                continue
+            if one is None and broken:
+                other = _state(broken[0], found.get(broken[0]), self._new[broken[0]])
+                sentences[name] = f"{printable(name)} is missing, and {other}"
+            elif one is None and new is not None and not self._has_namesake(name):
+                sentences[name] = f"{printable(name)} is missing"
+            elif one is not None and one not in (old, new):
+                sentences[name] = _neither(name, one, old, new)
+        return sentences
+
+    def _has_copy(self, old: Content, found: Mapping[str, Content]) -> bool:
+        """Tell whether the program leaves a backup, and has made it. Its name may hold the time."""
+        return all(
+            any(one == old != self._before.get(name) for name, one in files.items())
+            for files in (self._after, found)
+        )
+
+    def _has_namesake(self, name: str) -> bool:
+        """Tell whether a new file may be a backup in another format, as `f.1.gz` is for `f`."""
+        names = (Path(other).name for other, one in self._new.items() if one.size)
+        return any(x.startswith(f"{Path(name).name}.") and x.endswith(_PACKED) for x in names)
+
+    def gaps(self) -> Iterator[str]:
+        """Yield a note if the data of a removed file may have gone into another file of the setup."""
+        before, after = self._before, self._after
+        copies = set(self._new.values())
+        removed = [
+            x for x, old in before.items() if x not in after and old.size and old not in copies
+        ]
+        changed = [x for x, old in before.items() if after.get(x, old) != old]
+        if removed and changed:
+            gone, other = printable(removed[0]), printable(changed[0])
+            yield (
+                f"The program removes {gone} and changes {other}. The rule judges each file alone, so it"
+                f" accepts a missing {gone} beside the old {other}. If that loses data, use --check."
+            )
+
+    def undone(self, found: Mapping[str, Content]) -> dict[str, str]:
+        """Return a sentence for each file that is not as a program which reports success must leave it."""
+        return {
+            name: f"{printable(name)} is {'still as before' if name in found else 'missing'}"
+            for name in self._before
+            if found.get(name) != self._after.get(name)
+        }
+
+
+def shown(sentences: Mapping[str, str]) -> Iterator[str]:
+    """Yield the first sentences about files, and the number of the others."""
+    yield from list(sentences.values())[:_NAMED_MAX]
+    if (more := len(sentences) - _NAMED_MAX) > 0:
+        yield f"and {more:,} more"
+
+
+def _bytes(count: int) -> str:
+    return "1 byte" if count == 1 else f"{count:,} bytes"
+
+
+def _state(name: str, one: Content | None, wanted: Content) -> str:
+    if one is None:
+        return f"so is {printable(name)}"
+    if one.size == wanted.size:
+        return f"{printable(name)} has the wrong content"
+    return f"{printable(name)} has {one.size:,} of its {_bytes(wanted.size)}"
+
+
+def _neither(name: str, one: Content, old: Content, new: Content | None) -> str:
+    state = f"has {_bytes(one.size)}" if one.size else "is empty"
+    if one.size in (old.size, new and new.size):
+        state += " with the wrong content" if one.size else ""
+    after = "" if new is None or new == old else f", and should have {new.size:,} afterwards"
+    return f"{printable(name)} {state}; it had {_bytes(old.size)} before{after}"
