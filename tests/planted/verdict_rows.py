@@ -3,7 +3,7 @@
 A row chooses the server, the workload and the faults. Every other option keeps its default.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 WRONG, RIGHT, UNTESTABLE = "wrong", "right", "untestable"
 
@@ -24,12 +24,17 @@ class Row:
 def stand_in(server, workload, faults, what, report="", *, truth=None):
     design, _, mistake = server.partition(" ")
     recipe = "leaderless.toml" if design == "gossip" else "led.toml"
-    nodes = "" if design in ("primary", "elected", "gossip") else "-n 1"
+    nodes = "" if design.endswith(("primary", "elected", "gossip")) else "-n 1"
     words = (
         f"--server {recipe} --client client.py {nodes} -w {workload} --nemesis {faults} -- {server}"
     )
     report = report and f"https://github.com/{report}"
     return Row(mistake or design, truth or (WRONG if mistake else RIGHT), what, words, report)
+
+
+def variant(name, row, options=""):
+    """Return a row under another name, with further options. Of two equal options, the last counts."""
+    return replace(row, name=name, words=row.words.replace(" -- ", f" {options} -- "))
 
 
 def real(system, name, truth, what, words, *, report=""):
@@ -51,11 +56,18 @@ STAND_INS = [
     stand_in("log no-sync", "g-set", "powercut", "the log is never synced"),
     stand_in("log no-flush", "g-set", "powercut", "fsync without a flush of the buffer", "eclipse-mosquitto/mosquitto/pull/196"),
     stand_in("snapshot no-directory-sync", "g-set", "powercut", "no sync of the directory after a rename", "ArcadeData/arcadedb/issues/7465"),
-    stand_in("log cas-refuses", "lin-kv", "kill", "every compare-and-set reports a mismatch, which `lin-kv` allows", truth=UNTESTABLE),
+    stand_in("log cas-refuses", "lin-kv", "kill", "every compare-and-set reports a mismatch"),
+    stand_in("primary stale-refusals", "lin-kv", "partition", "followers refuse a compare-and-set from their own copy"),
+    stand_in("primary gives-up", "lin-kv", "partition", "after a partition, followers never serve again"),
+    stand_in("rewritten-log rewrite-in-place", "lin-kv", "kill", "a second crash during recovery loses everything"),
+    variant("forgetful", stand_in("log no-replay", "setting.py", "kill", "forgets everything, under a workload that reads only at the end")),
+    variant("undeclared-exit", stand_in("exiting-primary", "unique-ids", "partition", "a cut-off follower exits, which its recipe does not allow", truth=WRONG)),
+    variant("first-address", stand_in("primary follower-reads", "lin-kv", "partition", "stale followers, and a client that uses only the first address", truth=UNTESTABLE), "--client-option first_address=true"),
     stand_in("log cas-raises", "lin-kv", "kill", "every compare-and-set ends with an error", truth=UNTESTABLE),
     stand_in("log data-outside", "g-set", "powercut", "never syncs, and keeps its data outside the node's directory", truth=UNTESTABLE),
     stand_in("log", "bag.py", "kill,powercut", "a queue on one node with a synced log"),
     stand_in("slow-log", "g-set", "kill", "takes no writes for 5 s after each restart"),
+    stand_in("rewritten-log", "setting.py", "kill", "rewrites its log at each start, and then renames it"),
     stand_in("snapshot", "g-set", "powercut", "replaces one file; its diary and pid file are elsewhere"),
     stand_in("primary", "lin-kv", "partition", "a fixed primary, to which the others forward"),
     stand_in("elected", "lin-kv", "partition,kill", "an elected leader, and a majority for each answer"),

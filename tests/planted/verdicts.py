@@ -31,6 +31,7 @@ from tests.support.paths import ROOT
 STAND_INS, EXAMPLES = ROOT / "tests/planted/servers", ROOT / "docs/examples/findings"
 PAGE = ROOT / "docs/how-to/findings.md"
 TABLE = re.compile(r"^\| row \| server \|.*\n(?:\|.*\n)+", re.M)
+TRUTHS = (WRONG, UNTESTABLE, RIGHT)
 SEEDS = (1, 2, 3, 4, 5)
 RUN_S_MAX = 600
 """Ten times the default length. A run that takes longer has no verdict."""
@@ -147,7 +148,7 @@ def meets_target(truth, verdicts):
 def table(results, lacking):
     """Return the table of the manual. `results` has the verdicts of each row, and `lacking` says why a system has none."""
     lines = ["| row | server | is | fail | unknown | pass | target |", "|---" * 7 + "|"]
-    for truth in (WRONG, UNTESTABLE, RIGHT):
+    for truth in TRUTHS:
         for row in (ROWS[name] for name in results if ROWS[name].truth == truth):
             verdicts = results[row.name]
             what = f"{row.system}: {row.what}" if row.system else row.what
@@ -162,6 +163,15 @@ def table(results, lacking):
                 target = f"**not run**: {lacking[row.system]}"
             lines.append(f"| `{row.name}` | {what} | {truth} | {counts} | {target} |")
     return "\n".join(lines) + "\n"
+
+
+def renewed(page, results):
+    """Return the page with the rows that have verdicts. The other rows keep their lines."""
+    new = table({name: x for name, x in results.items() if x}, {}).splitlines(keepends=True)
+    old = TABLE.search(page)[0].splitlines(keepends=True)
+    lines = {line.split("`")[1]: line for line in old[2:] + new[2:]}
+    names = sorted(ROWS, key=lambda name: TRUTHS.index(ROWS[name].truth))
+    return TABLE.sub(lambda _: "".join(new[:2] + [lines.get(x, "") for x in names]), page)
 
 
 def choose(patterns):
@@ -187,10 +197,10 @@ def main(words=None):
     add("--jobs", type=int, default=4, help="runs at a time [4]")
     add("--out", type=Path, default=ROOT / "build/verdicts", help="[build/verdicts]")
     add("--checkout", type=Path, default=ROOT, help="measure the raftdeck in this checkout's .venv")
-    add("--write", action="store_true", help=f"put the table into {PAGE.relative_to(ROOT)}")
+    add("--write", action="store_true", help=f"renew the measured rows in {PAGE.relative_to(ROOT)}")
     asked = parser.parse_args(words)
-    if asked.write and (asked.rows or len(set(asked.seeds)) < len(SEEDS)):
-        parser.error("--write needs all rows and five seeds")
+    if asked.write and len(set(asked.seeds)) < len(SEEDS):
+        parser.error("--write needs five seeds")
     try:
         rows = choose(asked.rows)
     except ValueError as error:
@@ -206,9 +216,9 @@ def main(words=None):
         verdicts = pool.map(lambda run: measure(*run, folder, checkout), runs)
         for (row, _), verdict in zip(runs, verdicts, strict=True):
             results[row.name].append(verdict)
-    print(text := table(results, lacking))
+    print(table(results, lacking))
     if asked.write:
-        PAGE.write_text(TABLE.sub(lambda _: text, PAGE.read_text("utf-8")), "utf-8")
+        PAGE.write_text(renewed(PAGE.read_text("utf-8"), results), "utf-8")
     if any(not meets_target(ROWS[name].truth, x) for name, x in results.items() if x):
         return 1
     return 3 if lacking else 0

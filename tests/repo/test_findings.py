@@ -119,3 +119,10 @@ def test_a_stopped_measurement_continues_with_its_kept_results(tmp_path, capsys)
     (run / "verdict.txt").write_text("pass")
     assert verdicts.main(["no-sync", "--seeds", "1", "--out", str(tmp_path)]) == 1
     assert "| wrong | 0 | 0 | 1 | **missed** |" in capsys.readouterr().out
+
+
+def test_writing_renews_the_measured_rows_and_keeps_the_others():
+    page = verdicts.renewed(PAGE, {"no-sync": ["unknown"] * 5, "etcd-default": []})
+    changed = set(page.splitlines()) ^ set(PAGE.splitlines())
+    assert [line.split("`")[1] for line in changed] == ["no-sync"] * 2
+    assert "synced | wrong | 0 | 5 | 0 | **missed** |" in page

@@ -1,11 +1,13 @@
-"""The client of server.py, for lin-kv, g-set, unique-ids and bag.py."""
+"""The client of server.py, for lin-kv, g-set, unique-ids and the workloads beside it."""
 
 import json
 import socket
 
 
 class Client:
-    def __init__(self, host, port):
+    def __init__(self, host, port, addresses, first_address=False):
+        if first_address:
+            host, port = addresses[0].split(":")
         self.link = socket.create_connection((host, port)).makefile("rw")
 
     def ask(self, *request):

@@ -3,7 +3,7 @@
     server.py NODE PORT PORTS DESIGN [MISTAKE]
 
 A request is a line of JSON, `[verb, *arguments]`, and so is its answer. An error closes the connection. The rows of
-tests/planted/verdicts.py say what each mistake is. The program needs only the standard library.
+tests/planted/verdict_rows.py say what each mistake is. The program needs only the standard library.
 """
 
 import contextlib
@@ -25,6 +25,7 @@ DESIGN, MISTAKE = [*sys.argv[4:], None][:2]
 READS = ("get", "members")
 SILENT_S = 2
 """A peer that has not answered for this long counts as lost."""
+CUT_OFF_EXIT = 75
 
 RESTARTED = Path("started").exists()
 Path("started").touch()
@@ -117,11 +118,24 @@ class Log:
         self.file.truncate(sum(map(len, whole)))
         self.sync()
         sync_directory()
+        if DESIGN == "rewritten-log" and whole:
+            self.rewrite(path, whole)
         self.unplayed = [json.loads(line) for line in whole]
         if MISTAKE == "reads-before-replay":
             threading.Timer(1, self.replay).start()
         elif MISTAKE != "no-replay":
             self.replay()
+
+    def rewrite(self, path, lines):
+        """Write the log anew before the port opens, as a compaction would. That takes half a second."""
+        print("recovering", flush=True)
+        new = path if MISTAKE == "rewrite-in-place" else Path("log.new")
+        self.file = new.open("wb")
+        threading.Event().wait(0.5)
+        self.file.writelines(lines)
+        self.sync()
+        new.replace(path)
+        sync_directory()
 
     def replay(self):
         with self.lock:
@@ -181,6 +195,7 @@ class Primary:
     def __init__(self):
         self.lock, self.silent = threading.RLock(), set()
         self.version, self.state = load([0, {}])
+        self.has_met = self.has_given_up = False
 
     def leads(self):
         return NODE == 1
@@ -201,6 +216,27 @@ class Primary:
                     self.silent.remove(peer)
                     return self.copy_to(peer)
 
+    def forward(self, verb, *arguments):
+        if (
+            verb == "cas"
+            and MISTAKE == "stale-refusals"
+            and not apply(self.state, verb, *arguments)[1]
+        ):
+            return False
+        if self.has_given_up:
+            raise ValueError("no primary")
+        is_impatient = DESIGN == "exiting-primary" or MISTAKE == "gives-up"
+        try:
+            answer = ask(1, verb, *arguments, timeout_s=1.5 * SILENT_S if is_impatient else 60)
+        except TimeoutError:
+            if DESIGN == "exiting-primary" and self.has_met:
+                print("cut off from the primary", flush=True)
+                os._exit(CUT_OFF_EXIT)
+            self.has_given_up = self.has_met and MISTAKE == "gives-up"
+            raise
+        self.has_met = True
+        return answer
+
     def answer(self, verb, *arguments):
         if verb == "copy":
             with self.lock:
@@ -208,7 +244,7 @@ class Primary:
                     self.version, self.state = arguments
             return None
         if NODE != 1 and not (verb in READS and MISTAKE == "follower-reads"):
-            return ask(1, verb, *arguments, timeout_s=60)
+            return self.forward(verb, *arguments)
         with self.lock:
             state, answer = apply(self.state, verb, *arguments)
             if state is not self.state:
@@ -395,6 +431,6 @@ class Server(socketserver.ThreadingTCPServer):
     allow_reuse_address, daemon_threads, request_queue_size = True, True, 128
 
 
-DESIGNS = {"log": Log, "slow-log": Log, "snapshot": Snapshot}
-design = (DESIGNS | {"primary": Primary, "elected": Elected, "gossip": Gossip})[DESIGN]()
+DESIGNS = {x.__name__.lower(): x for x in (Log, Snapshot, Primary, Elected, Gossip)}
+design = DESIGNS[DESIGN.rpartition("-")[2]]()  # a prefix names a variant that is right too
 Server(("127.0.0.1", PORT), Handler).serve_forever()
