@@ -55,9 +55,9 @@ def run_plan(
     log: Collection[str] = (),
 ) -> RunResult:
     """As `run_scenario`, for a test that is planned already."""
-    scenario, program, cluster = plan.scenario, plan.program, plan.cluster
-    evidence = plan.evidence(seed)
-    evidence.save_recipe(directory, ending=profile_of(scenario).options(program) if program else ())
+    program, cluster = plan.program, plan.cluster
+    evidence, profile = plan.evidence(seed), profile_of(plan.scenario)
+    evidence.save_recipe(directory, ending=profile.setup.options(program) if program else ())
     run: Run | None = None
     try:
         with contextlib.ExitStack() as stack:
@@ -65,7 +65,7 @@ def run_plan(
                 spec = plan.spec(seed, directory)
                 program = stack.enter_context(in_mirror(program, spec, directory))
                 cluster = stack.enter_context(LocalCluster.launch(spec, program))
-            inspector = profile_of(scenario).inspector(cluster, evidence, tell, log)
+            inspector = profile.inspector(cluster, evidence, tell, log)
             run = stack.enter_context(Run(cluster, evidence, directory, inspector=inspector))
             with tuned(cluster, evidence):
                 play(run, inspector)

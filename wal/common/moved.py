@@ -205,6 +205,7 @@ MOVED: Final[dict[str, str]] = {
     "cluster.chaos.own_files": "cluster.chaos.evidence.own_files",
     "cluster.chaos.plan": "cluster.chaos.plan.plan",
     "cluster.chaos.plan.plan:Plan(server)": "cluster.chaos.plan.plan:Plan(program)",
+    "cluster.chaos.plan.plan:Plan.server": "cluster.chaos.plan.plan:Plan.program",
     "cluster.chaos.planner": "cluster.chaos.plan.by_kind",
     "cluster.chaos.planning": "cluster.chaos.plan.planning",
     "cluster.chaos.player": "cluster.chaos.play.player",
@@ -1086,6 +1087,8 @@ MOVED: Final[dict[str, str]] = {
 }
 
 ADAPTED: Final[dict[str, str]] = {
+    "cluster.chaos.plan.plan:Plan": "cluster.compat:with_service_fields",
+    "cluster.chaos.profiles:Profile": "cluster.compat:with_flat_hooks",
     "cluster.kinds.built_in.demo.conduct:Demo": "cluster.kinds.built_in.demo.compat:with_inspector_members",
     "cluster.spec:ClusterSpec": "cluster.compat:takes_old_spec_order",
     "dashboard.screen.writer:LiveWriter": "dashboard.screen.compat:with_load_verbs",

@@ -55,7 +55,7 @@ def run_command(
             ):
                 tell(f"seed {seed}; to watch the cluster: raftdeck dash {spec.name}")
                 player = CommandPlayer(
-                    cluster, evidence, run.now, tell=tell, failover_s=plan.failover_s
+                    cluster, evidence, run.now, tell=tell, failover_s=plan.service.failover_s
                 )
                 try:
                     _Execution(plan, cluster, player).run(process, streams, directory)

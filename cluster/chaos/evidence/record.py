@@ -184,7 +184,7 @@ class Evidence:
     scope: Scope | None = field(default=None, kw_only=True)
     """None in the run of an earlier release."""
     arguments: list[str] = field(default_factory=list, kw_only=True)
-    """The options that change a real server or its client, as a report shows them (`Profile.arguments`)."""
+    """The options that change a real server or its client, as a report shows them (`Setup.arguments`)."""
     hardware: list[str] = field(default_factory=list, kw_only=True)
     """Each emulated hardware that the samples have seen, in words."""
 

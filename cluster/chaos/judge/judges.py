@@ -14,9 +14,9 @@ from cluster.chaos.evidence.coverage import coverage_of, with_coverage
 from cluster.chaos.evidence.own_files import may_end_program, without_accusations
 from cluster.chaos.evidence.record import HISTORY, Evidence, read_evidence
 from cluster.chaos.judge.blame import blame
+from cluster.chaos.judge.by_kind import judge_of
 from cluster.chaos.judge.findings import finding_of
 from cluster.chaos.judge.result import RunResult
-from cluster.chaos.profiles import profile_of
 from cluster.chaos.workloads.last_reads import is_change
 from cluster.chaos.workloads.own.file import WorkloadFileError
 from cluster.check.budget import Budget
@@ -63,16 +63,16 @@ def judge_evidence(evidence: Evidence, directory: Path, budget: Budget) -> RunRe
         blame(evidence, result.history, one)
     if evidence.faults or evidence.left_out:
         findings += _unless_attended(evidence, [_faults_struck(evidence)])
-    findings[:] = result.profile.judge_nodes(evidence, result.history, findings)
+    findings[:] = judge_of(evidence).judge_nodes(evidence, result.history, findings)
     findings += _unless_attended(evidence, [_no_crash(evidence), *_damage_refused(evidence)])
     findings += [*evidence.found, *_limits(result)]
-    findings[:] = [result.profile.excuse(evidence, one) for one in findings]
+    findings[:] = [judge_of(evidence).excuse(evidence, one) for one in findings]
     findings[:] = list(without_accusations(evidence, findings, _unexplained(evidence)))
     keep_hint_facts(findings)
     result.coverage = coverage_of(evidence, attempts_of(result.history))
     findings[:] = with_coverage(evidence, result.coverage, findings)
     if result.verdict is not Verdict.PASS:
-        result.cause = result.profile.explain(evidence, findings, directory / "data")
+        result.cause = judge_of(evidence).explain(evidence, findings, directory / "data")
     return result
 
 
@@ -88,7 +88,7 @@ def _judge_history(result: RunResult, budget: Budget) -> None:
     try:
         with (result.directory / HISTORY).open("rb") as stream:
             result.history = read_history(stream, budget=budget)
-        result.judgement = result.profile.judge_history(evidence, result.history, budget)
+        result.judgement = judge_of(evidence).judge_history(evidence, result.history, budget)
     except (OSError, HistoryError) as error:
         result.judgement.findings.append(
             Finding("history", Verdict.UNKNOWN, f"{HISTORY}: {error}", topic=Topic.HISTORY)
@@ -130,7 +130,7 @@ def _faults_struck(evidence: Evidence) -> Finding:
     if bypasses and links:
         reason = f"the link faults prove nothing, because {bypasses[0]}"
         return Finding("faults struck", Verdict.UNKNOWN, reason)
-    spared, why_spared = profile_of(evidence.scenario).spared_faults(evidence)
+    spared, why_spared = judge_of(evidence).spared_faults(evidence)
     idle = [one for one in evidence.faults.values() if not one.strikes and one not in spared]
     needed = [fault for fault in idle if fault.number not in evidence.optional]
     total = len(evidence.faults) + len(evidence.left_out) - _counted_twice(evidence, needed)
@@ -149,7 +149,7 @@ def _faults_struck(evidence: Evidence) -> Finding:
     are_few = len(idle) + len(evidence.left_out) > len(optional) - len(idle)
     if needed or (are_few and not is_by_kind):
         if any(one.action.startswith("net-") for one in idle):
-            lines[0] += profile_of(evidence.scenario).idle_links_note
+            lines[0] += judge_of(evidence).idle_links_note
         longer = "--nemesis-interval" if scenario.nemesis.faults else "its duration"
         advice = f"A fault strikes only what the nodes use meanwhile. Raise {longer} or --rate, or choose other nodes."
         if (needed or idle) and (needed or idle)[0].action == DECLARED:

@@ -9,12 +9,14 @@ from typing import Any, Final
 from cluster.chaos.evidence.coverage import Coverage
 from cluster.chaos.evidence.own_files import cut_warnings
 from cluster.chaos.evidence.record import Evidence
-from cluster.chaos.profiles import Cause, Profile, profile_of
+from cluster.chaos.judge.by_kind import Cause
 from cluster.chaos.report import rendering
+from cluster.chaos.report.by_kind import reporter_of
 from cluster.chaos.workloads.verdicts import other_outcomes
 from cluster.check.history import History
 from cluster.check.judge import Judgement
 from cluster.check.verdict import Finding, Verdict, worst
+from cluster.system.kinds.names import load_profile
 
 RATE_SHARE_MIN: Final = 0.95
 """If the clients reach less of the rate, the result says so."""
@@ -32,14 +34,14 @@ class RunResult:
     gaps: list[tuple[float, float]] = field(default_factory=list)
     """Beginning and end of each time without availability, in seconds."""
     cause: Cause | None = field(default=None, init=False, repr=False)
-    """Unless the run has passed, the result of `Profile.explain`."""
+    """Unless the run has passed, the result of `Judge.explain`."""
     coverage: Coverage | None = field(default=None, init=False, repr=False)
     """What the run has exercised. None for a crash test."""
 
     @property
-    def profile(self) -> Profile:
-        """How this kind of node is judged and reported."""
-        return profile_of(self.evidence.scenario)
+    def profile(self) -> Any:
+        """The `Profile` of its kind of node."""
+        return load_profile(self.evidence.scenario.kind)
 
     @property
     def verdict(self) -> Verdict:
@@ -67,7 +69,7 @@ class RunResult:
     @property
     def measures(self) -> dict[str, Any]:
         """Messages per operation and latencies; empty unless the nodes are a user's program."""
-        return self.profile.measures(self.evidence, self.judgement.findings)
+        return reporter_of(self.evidence).measures(self.evidence, self.judgement.findings)
 
     @property
     def rate_reached(self) -> float | None:
@@ -84,8 +86,9 @@ class RunResult:
         if steps := list(dict.fromkeys(evidence.left_out)):
             more = [f"and {len(steps) - _SHOWN_MAX} more"] if steps[_SHOWN_MAX:] else []
             notes.append(f"optional steps left out: {'; '.join(steps[:_SHOWN_MAX] + more)}")
-        if self.profile.counts_requests and (
-            others := other_outcomes(self.history, has_codes=self.profile.names_error_codes)
+        reporter = reporter_of(evidence)
+        if reporter.counts_requests and (
+            others := other_outcomes(self.history, has_codes=reporter.names_error_codes)
         ):
             is_free = evidence.scenario.invariants.availability_min is None and not self.problems
             notes.append(
@@ -99,7 +102,7 @@ class RunResult:
             )
         findings = self.judgement.findings
         notes += (note for one in findings for note in one.notes)
-        return [*notes, *cut_warnings(evidence), *self.profile.notes(evidence, findings)]
+        return [*notes, *cut_warnings(evidence), *reporter.notes(evidence, findings)]
 
     @property
     def summary(self) -> list[str]:

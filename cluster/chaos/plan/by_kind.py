@@ -1,14 +1,19 @@
-"""What a kind of node decides in the plan of a test. Its `Profile` has a `Planner`, which `plan_test` asks."""
+"""What a kind of node decides in the plan of a test. Its `Planner` writes the scenario, and its `Setup` knows the nodes."""
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Mapping, Sequence
+from typing import Any, ClassVar, Final
 
 from cluster.chaos.plan.request import TestRequest
 from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
 from cluster.chaos.workloads import CLIENT_WORKLOADS, GUEST_WORKLOADS, WORKLOADS
 from cluster.chaos.workloads.catalog import short_name
+from cluster.local import LocalCluster
+from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import UsageError
+from cluster.system.kinds.names import load_profile
+from cluster.system.kinds.protocol import NodeKind
 
 STRETCH: Final = {"etcd": 2, "kafka": 5}
 """For the scenarios that come with raftdeck: etcd elects a leader after 1 to 2 s, and Kafka fences a broker after 9 s."""
@@ -34,12 +39,45 @@ class Planner:
         return scenario
 
     def fit_cluster(self, scenario: Scenario, _request: TestRequest, /) -> Scenario:
-        """Replaces `Profile.fit` if no workload runs."""
+        """Replaces `Setup.fit` if no workload runs."""
         return scenario
 
     def unsuited(self, _scenario: Scenario, _request: TestRequest, /) -> str:
         """Say why right nodes may not pass a scenario that comes with raftdeck; "" if they must."""
         return ""
+
+
+class Setup:
+    """How a test gets its nodes. They need no settings and no options, and may be running already."""
+
+    settings: ClassVar[Mapping[str, Any]] = {}
+    """Fields of `ClusterSpec` for every cluster that a test starts."""
+    needs_new_nodes = False
+    """A test cannot use a running cluster, because its nodes have state."""
+    measures_processes = True
+    """The memory and the descriptors of a node's process say something about the node."""
+
+    def fit(
+        self, scenario: Scenario, _program: NodeProgram | None, _cluster: LocalCluster | None, /
+    ) -> Scenario:
+        """Return the scenario for a program or a running cluster of this kind. Raises `UsageError`."""
+        if scenario.cluster.server:
+            raise UsageError(f"{scenario.name} is for a real server; name it with --server")
+        return scenario
+
+    def options(self, _program: NodeProgram, /) -> Sequence[str]:
+        """Return the end of the command line that repeats a run of this program."""
+        return ()
+
+    def arguments(self, _program: NodeProgram, /) -> list[str]:
+        """Return the options that change this program, without secrets."""
+        return []
+
+
+def setup_for(kind: NodeKind) -> Setup:
+    """Return the setup of a kind of node. Raises `UnsupportedFaultError`."""
+    setup: Setup = load_profile(kind).setup
+    return setup
 
 
 def without_steps(system: str, shape: ScenarioCluster, traffic: Traffic, end: str = "") -> Scenario:

@@ -5,23 +5,51 @@ from __future__ import annotations
 import os
 import shlex
 import shutil
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
 from cluster.chaos.plan.by_kind import STRETCH, Planner
-from cluster.chaos.plan.plan import Plan
 from cluster.chaos.plan.programs import server_of
+from cluster.chaos.plan.request import TestRequest
 from cluster.chaos.scenario.files import is_shipped, load
 from cluster.chaos.scenario.script import SECONDS_MAX, Scenario, ScenarioCluster, Traffic
+from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.endpoints import APIS, Api
 from cluster.system.exits import UsageError
 from cluster.system.scripts import check_scripts
 
 _INTERVAL_S_MIN: Final = 2
 _TITLE: Final = "The verdict covers the command and the cluster."
+_FAILOVER_S: Final = {"etcd": 3, "kafka": 12}
+"""With the real timeouts: etcd elects a leader after 1 to 2 s, and Kafka fences a broker after 9 s."""
+
+
+class Service(NamedTuple):
+    """What a cluster offers to a command."""
+
+    apis: list[Api]
+    """The recipe of a server may have none."""
+    is_slow: bool
+    """Whether a failover takes as long as in the real system."""
+    failover_s: float
+    """About how long the cluster needs to serve again after it has lost a leader."""
+
+
+def service_of(
+    scenario: Scenario, program: NodeProgram | None, given: Mapping[str, Any]
+) -> Service:
+    """Return the service of a scenario's cluster. `given` has fields of `ClusterSpec`."""
+    if server := server_of(program):
+        apis = [server[1]] if server[1] else []
+    else:
+        apis = [x for x in APIS if given.get(x)] or [x for x in APIS if x == scenario.workload.api]
+    failover_ms = given.get("failover_ms", scenario.cluster.failover_ms)
+    if program or (given.get("realistic", scenario.cluster.realistic) and not failover_ms):
+        return Service(apis, True, _FAILOVER_S[stand_in(apis).api])
+    return Service(apis, False, 1 + 2 * failover_ms / 1000)
 
 
 def stand_in(apis: Sequence[Api | None]) -> Traffic:
@@ -60,29 +88,29 @@ def check_command(command: Sequence[str]) -> None:
     raise UsageError(f"{word}: command not found; install it, or give its path")
 
 
-def adapted(draft: Plan, planner: Planner) -> Scenario:
+def adapted(written: Scenario, request: TestRequest, planner: Planner) -> Scenario:
     """Return a scenario in which the command replaces the workload. Raises `UsageError`."""
-    _check_cluster(draft)
-    written = draft.scenario
-    traffic, scenario = stand_in(draft.apis), planner.adapt(written, draft)
-    if not draft.program and draft.is_slow and is_shipped(scenario):
+    service = service_of(written, request.program, request.settings)
+    _check_cluster(written, request, service)
+    traffic, scenario = stand_in(service.apis), planner.adapt(written, request)
+    if not request.program and service.is_slow and is_shipped(scenario):
         scenario = scenario.lasting(STRETCH[traffic.api] * scenario.seconds)
     if unused := written.chosen("workload", without=("api",)):
         scenario = scenario.noting(f"the command replaces {', '.join(unused.values())}")
     nemesis = scenario.nemesis
     if not nemesis.faults:  # a shorter fault would rarely cause a failover
-        nemesis = replace(nemesis, interval_s=max(_INTERVAL_S_MIN, draft.failover_s))
+        nemesis = replace(nemesis, interval_s=max(_INTERVAL_S_MIN, service.failover_s))
     return replace(_without_checks_of_writes(scenario), workload=traffic, nemesis=nemesis)
 
 
-def _check_cluster(draft: Plan) -> None:
-    if server := server_of(draft.program):
+def _check_cluster(written: Scenario, request: TestRequest, service: Service) -> None:
+    if server := server_of(request.program):
         for api in APIS:
-            if draft.settings.get(api) and api != server[1]:
+            if request.settings.get(api) and api != server[1]:
                 raise UsageError(f"the server {server[0]} lacks {api}'s API; leave out --{api}")
-    elif draft.scenario.cluster.server:
-        raise UsageError(f"{draft.scenario.name} is for a real server; name it with --server")
-    elif not draft.apis:
+    elif written.cluster.server:
+        raise UsageError(f"{written.name} is for a real server; name it with --server")
+    elif not service.apis:
         raise UsageError("choose what the command connects to: --etcd, --kafka or --server")
 
 

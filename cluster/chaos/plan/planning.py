@@ -5,14 +5,13 @@ The steps always have this order:
 1. Load the scenario, or make one without steps.
 2. The kind of node adapts a scenario that was written for other nodes (`Planner.adapt`).
 3. The options replace its keys, and it loses what cannot be played in its place.
-4. The kind fits it to the nodes, or refuses it (`Profile.fit`).
+4. The kind fits it to the nodes, or refuses it (`Setup.fit`).
 5. It is stretched and checked, and whatever the run leaves out becomes a note of the verdict.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import fields
 from pathlib import Path
 from typing import Any, Final
 
@@ -20,14 +19,13 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.chaos.plan import command as commands
-from cluster.chaos.plan.by_kind import Planner
+from cluster.chaos.plan.by_kind import Planner, setup_for
 from cluster.chaos.plan.client_apis import check_apis
 from cluster.chaos.plan.declared import check_declared
 from cluster.chaos.plan.overrides import missing_regions, overridden, resized
-from cluster.chaos.plan.plan import Plan
+from cluster.chaos.plan.plan import Plan, for_outside_clients
 from cluster.chaos.plan.programs import program_for, server_of
 from cluster.chaos.plan.request import TestRequest
-from cluster.chaos.profiles import profile_for
 from cluster.chaos.scenario.checks import check, warnings
 from cluster.chaos.scenario.commands import parse_command
 from cluster.chaos.scenario.files import load
@@ -39,9 +37,10 @@ from cluster.local import LocalCluster
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import CommandError, UnsupportedFaultError, UsageError
 from cluster.system.features import require
-from cluster.system.kinds.names import DEFAULT_KIND, load_kind
+from cluster.system.kinds.names import DEFAULT_KIND, load_kind, load_profile
 from cluster.system.kinds.protocol import OF_HARDWARE
 from cluster.system.own_client import CLIENT
+from node.disk.support import refusal as watcher_refusal
 from node.system.features import lacking, refusal
 
 _OF_ANY_CLUSTER: Final = ("nodes", "nodes_min", "groups", "server", "kind", *OF_HARDWARE)
@@ -68,14 +67,14 @@ def plan_test(request: TestRequest, tell: Callable[[str], None] = lambda _: None
     Raises `CommandError`, and `LeftOutError` only for an optional scenario.
     """
     cluster, scenario = request.cluster, request.scenario
-    if cluster is not None and (request.bin or profile_for(cluster.spec.kind).needs_new_nodes):
+    if cluster is not None and (request.bin or setup_for(cluster.spec.kind).needs_new_nodes):
         raise UsageError(
             "a test of your own node needs new nodes without state: use --bin, not --cluster"
         )
     if isinstance(scenario, Scenario):
         scenario = for_nodes(scenario, request.program, cluster)
     else:
-        scenario = prepared(_draft(request, scenario=_written(request, scenario)), tell)
+        scenario = prepared(_written(request, scenario), request, tell)
     check_declared(scenario, request)
     program, notes = request.program, []
     if not request.is_simulated:
@@ -90,11 +89,20 @@ def plan_test(request: TestRequest, tell: Callable[[str], None] = lambda _: None
         program = program.watching(files=True)
     if cluster is not None and scenario.cluster.hold:
         raise UsageError(f"{scenario.name} begins with empty logs, so it needs its own cluster")
-    return _draft(request, scenario=scenario, program=program, notes=notes)
+    return Plan(
+        scenario=scenario, program=program, bin=request.bin, cluster=cluster, settings=_settings(scenario, request),
+        command=request.command, limit_s=request.limit_s, notes=notes,
+    )  # fmt: skip
 
 
-def _draft(request: TestRequest, **changes: Any) -> Plan:
-    return Plan(**{one.name: getattr(request, one.name) for one in fields(TestRequest)} | changes)
+def _settings(scenario: Scenario, request: TestRequest) -> dict[str, Any]:
+    """Return the fields of `ClusterSpec` that a request names or implies."""
+    implied = {"on": request.on, "is_scratch": bool(request.on)}
+    if request.block is not None:
+        implied |= for_outside_clients(scenario, request.settings)
+        if request.watches_disks and not watcher_refusal():
+            implied["power_loss"] = True
+    return {**implied, **request.settings}
 
 
 def _written(request: TestRequest, where: str | Path | None) -> Scenario:
@@ -108,10 +116,12 @@ def _written(request: TestRequest, where: str | Path | None) -> Scenario:
     return planner.blank(request) if request.block is None else _of_block(request, planner)
 
 
-def prepared(request: Plan, tell: Callable[[str], None] = lambda _: None) -> Scenario:
-    """Return the written scenario of a draft as its nodes and options need it. Raises as `plan_test` does."""
-    planner, given = _planner_of(request, request.scenario.cluster.kind), request.overrides
-    scenario = commands.adapted(request, planner) if request.command else request.scenario
+def prepared(
+    written: Scenario, request: TestRequest, tell: Callable[[str], None] = lambda _: None
+) -> Scenario:
+    """Return a scenario as the nodes and options of a request need it. Raises as `plan_test` does."""
+    planner, given = _planner_of(request, written.cluster.kind), request.overrides
+    scenario = commands.adapted(written, request, planner) if request.command else written
     scenario = _placed(scenario, request)
     try:
         scenario = overridden(scenario, given, tell)
@@ -129,9 +139,10 @@ def prepared(request: Plan, tell: Callable[[str], None] = lambda _: None) -> Sce
         raise LeftOutError(scenario, f"{scenario.name}: {why}; name the scenario to run it")
     scenario = scenario.lasting(given.seconds or scenario.seconds)
     check(scenario)
-    if not (
-        request.cluster or request.is_simulated or (request.command and len(request.apis) != 1)
-    ):
+    knows_api = not (request.cluster or request.is_simulated)
+    if request.command:
+        knows_api &= len(commands.service_of(written, request.program, request.settings).apis) == 1
+    if knows_api:
         check_apis(scenario)
     for text in warnings(scenario):
         tell(f"warning: {text}")
@@ -147,7 +158,8 @@ def _planner_of(request: TestRequest, named: str = "") -> Planner:
         kind = kind.with_client if kind.with_client and _client_in(request.program) else kind
     else:
         kind = load_kind("program" if request.bin else named or DEFAULT_KIND.name)
-    return profile_for(kind).planner
+    planner: Planner = load_profile(kind).planner
+    return planner
 
 
 def _client_in(program: NodeProgram | None) -> bool:
@@ -221,7 +233,7 @@ def for_nodes(
     else:
         kind = cluster.spec.kind
         scenario = scenario.for_kind(cluster.spec.kind_name)
-    return profile_for(kind).fit(scenario, program, cluster)
+    return setup_for(kind).fit(scenario, program, cluster)
 
 
 def check_features(scenario: Scenario) -> list[str]:

@@ -20,16 +20,17 @@ import psutil
 
 from cluster.chaos.evidence.exposure import Exposure, has_sides
 from cluster.chaos.evidence.record import HISTORY, Evidence, Scope
+from cluster.chaos.plan.by_kind import setup_for
 from cluster.chaos.play.clients import Clients
 from cluster.chaos.play.inspector import PRELUDE_MS, RECOVERY_S, TICK_S, Inspector
 from cluster.chaos.play.overtime import Overtime
 from cluster.chaos.play.player import heal_all
-from cluster.chaos.profiles import profile_for, profile_of
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.local import LocalCluster
 from cluster.supervisor.control import LateSupervisorError, MessageFeed
 from cluster.system.closing import Closing, close_before_exit
 from cluster.system.exits import CommandError
+from cluster.system.kinds.names import load_profile
 from cluster.system.names import NUMBERED
 from cluster.system.own_client import CLIENT_LOGS
 from cluster.view.frames import ClusterFrame
@@ -91,8 +92,8 @@ class Run(Closing):
     ) -> None:
         """Wait until the cluster is ready, and begin. Without a directory it writes no file. Raises `CommandError`."""
         if inspector is None:
-            profile = profile_of(evidence.scenario)
-            inspector = profile.inspector(cluster, evidence, prelude_ms=prelude_ms)
+            of_kind: type[Inspector] = load_profile(evidence.scenario.kind).inspector
+            inspector = of_kind(cluster, evidence, prelude_ms=prelude_ms)
         self._inspector = inspector
         self._cluster = cluster
         self._evidence = evidence
@@ -190,7 +191,7 @@ class Run(Closing):
         sample = evidence.sample(frame)
         processes = {NUMBERED(part.node): part.process for part in frame.nodes if part.fresh}
         pids = {name: process.pid for name, process in processes.items() if not process.host}
-        if not profile_for(frame.kind).measures_processes:
+        if not setup_for(frame.kind).measures_processes:
             pids = {}
         for name, truth in processes.items():
             if name not in pids and truth.rss_bytes:  # the supervisor adds up a server's processes

@@ -13,6 +13,7 @@ from typing import Final
 from cluster.chaos.evidence.exposure import nemesis_of
 from cluster.chaos.evidence.record import CommandRecord
 from cluster.chaos.judge.result import RunResult
+from cluster.chaos.report.by_kind import reporter_of
 from cluster.chaos.workloads.last_reads import is_change
 from cluster.chaos.workloads.messages import without_code
 from cluster.check.history import Status
@@ -306,5 +307,5 @@ def setting_of_run(result: RunResult) -> Setting:
         Axis(seconds),
         faults,
         leaders_at=leaders_at,
-        error_text=str if result.profile.names_error_codes else without_code,
+        error_text=str if reporter_of(result.evidence).names_error_codes else without_code,
     )

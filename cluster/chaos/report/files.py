@@ -15,6 +15,7 @@ from xml.etree import ElementTree
 from cluster.chaos.evidence.record import EVIDENCE, REPORT, RESULTS, SIMULATED, Evidence
 from cluster.chaos.judge.judges import judge_directory
 from cluster.chaos.judge.result import RunResult
+from cluster.chaos.report.by_kind import diagrams_of, reporter_of
 from cluster.chaos.report.charts import Charts
 from cluster.chaos.report.episodes import (
     Episode,
@@ -80,7 +81,7 @@ def page(result: RunResult) -> str:
     timeline = None if crash else charts.timeline(explanations)
     failed_s, failure = _failure(result, failing)
     data_dir = result.directory / "data"
-    elections, count = result.profile.draw_elections(evidence, data_dir, failed_s or 0)
+    elections, count = diagrams_of(evidence).draw_elections(evidence, data_dir, failed_s or 0)
     return render(
         "run.html",
         title=f"{result.verdict}: {scenario.name}",
@@ -163,9 +164,9 @@ def _figures(result: RunResult) -> dict[str, str]:
     }
     if result.availability is not None:
         gap = f"{result.longest_gap_s:.2f} s" if result.gaps else "none"
-        if (
-            result.profile.counts_requests
-        ):  # a cas that finds another value is served, but writes nothing
+        if reporter_of(
+            result.evidence
+        ).counts_requests:  # a cas that finds another value is served, but writes nothing
             for one in result.judgement.findings:
                 if (share := one.facts.get("availability")) is not None:
                     figures["requests served"] = f"{share:.1%}"
@@ -178,7 +179,9 @@ def _figures(result: RunResult) -> dict[str, str]:
             "outcome unknown": f"{count(Status.INFO):,}",
             "unsent: clients were waiting": f"{evidence.unsent:,}",
         }
-    return figures | (result.profile.figures(result.measures) if result.measures else {})
+    return figures | (
+        reporter_of(result.evidence).figures(result.measures) if result.measures else {}
+    )
 
 
 def _checks(result: RunResult) -> Iterator[dict[str, str]]:
@@ -202,7 +205,9 @@ def _failure(result: RunResult, failing: Window | None) -> tuple[float | None, l
         times.append((failing.at_s, failing.reason))
     at_s, reason = min(times, default=(None, ""))
     data_dir = result.directory / "data"
-    return at_s, result.profile.draw_failure(result.evidence, data_dir, failed, at_s, reason)
+    return at_s, diagrams_of(result.evidence).draw_failure(
+        result.evidence, data_dir, failed, at_s, reason
+    )
 
 
 def _left_out(result: RunResult, drawn: int, elections: int) -> Iterator[str]:
@@ -211,7 +216,7 @@ def _left_out(result: RunResult, drawn: int, elections: int) -> Iterator[str]:
     if drawn < elections:
         yield f"{drawn} of {elections:,} elections are drawn; {EVIDENCE} has the others."
     if drawn:
-        yield from result.profile.diagram_notes
+        yield from diagrams_of(result.evidence).diagram_notes
     if count := evidence.messages_left_out:
         yield f"{count:,} records from the middle of the run were not kept."
     if evidence.messages and not any(record.family for record in evidence.messages):

@@ -8,8 +8,9 @@ from typing import Any, Final, Protocol
 
 from cluster.chaos.evidence.coverage import Coverage
 from cluster.chaos.evidence.record import REPORT, Evidence
-from cluster.chaos.profiles import Cause, Profile
+from cluster.chaos.judge.by_kind import Cause, judge_of
 from cluster.chaos.report import crash as crash_text
+from cluster.chaos.report.by_kind import reporter_of
 from cluster.check.anomalies import explanation
 from cluster.check.history import History, Status
 from cluster.check.judge import Judgement
@@ -36,8 +37,6 @@ class _Run(Protocol):
     coverage: Coverage | None
 
     @property
-    def profile(self) -> Profile: ...
-    @property
     def verdict(self) -> Verdict: ...
     @property
     def problems(self) -> list[Finding]: ...
@@ -60,23 +59,24 @@ def as_text(result: _Run) -> str:
         return crash_text.as_text(
             result.verdict, evidence, result.problems, result.directory / REPORT
         )
+    reporter = reporter_of(evidence)
     struck = sum(bool(fault.strikes) for fault in evidence.faults.values())
     line = f"{result.verdict:<7} {evidence.scenario.name}, seed {evidence.seed}:"
-    if result.profile.names_system:
+    if reporter.names_system:
         line += f" {evidence.system},"
-    has_faults = evidence.faults or not (result.profile.counts_requests or evidence.client)
+    has_faults = evidence.faults or not (reporter.counts_requests or evidence.client)
     line += f" {struck} of {len(evidence.faults)} faults struck" if has_faults else " no faults"
-    if result.profile.counts_requests and result.history.operations:
+    if reporter.counts_requests and result.history.operations:
         line += f", {result.history.count(Status.OK):,} of {len(result.history.operations):,} operations ok"
     elif result.availability is not None:
         line += (
             f", {result.history.count(Status.OK):,} operations, {result.availability:.0%} available"
         )
-    _, spared = result.profile.spared_faults(evidence)
+    _, spared = judge_of(evidence).spared_faults(evidence)
     lines = [line, *summary(result), *statement(result), *result.notes, *filter(None, [spared])]
-    lines += result.profile.warnings(evidence)
+    lines += reporter.warnings(evidence)
     if measured := result.measures:
-        lines += [f"{label}: {text}" for label, text in result.profile.figures(measured).items()]
+        lines += [f"{label}: {text}" for label, text in reporter.figures(measured).items()]
     lines += [*_details(result), *story(result)]
     if result.problems:
         lines.append(f"report: {result.directory / REPORT}")

@@ -2,16 +2,24 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Final
 
+from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.profiles import Profile
-from cluster.chaos.report.episodes import around_elections, around_failure
+from cluster.chaos.report.by_kind import Diagrams
+from cluster.chaos.report.episodes import Episode, around_elections, around_failure
 from cluster.kinds.built_in.inspector import BuiltInInspector
 
-PROFILE: Final = Profile(
-    inspector=BuiltInInspector,
-    draw_elections=lambda evidence, _data, near_s: around_elections(evidence, near_s),
-    draw_failure=lambda evidence, _data, _failed, at_s, reason: list(
-        filter(None, [around_failure(evidence, at_s, reason)])
-    ),
-)
+
+class _Diagrams(Diagrams):
+    def draw_elections(self, run: Evidence, _: Path, at_s: float, /) -> tuple[list[Episode], int]:
+        return around_elections(run, at_s)
+
+    def draw_failure(
+        self, run: Evidence, _: Path, _failed: object, at_s: float | None, why: str, /
+    ) -> list[Episode]:
+        return list(filter(None, [around_failure(run, at_s, why)]))
+
+
+PROFILE: Final = Profile(inspector=BuiltInInspector, diagrams=_Diagrams())

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.chaos.evidence.record import Evidence
-from cluster.chaos.profiles import Cause
+from cluster.chaos.judge.by_kind import Cause
 from cluster.check.audit.causes import Causes, Culprits
 from cluster.check.audit.findings import conclusion, first_cause
 from cluster.check.audit.inquiry import Inquiry

@@ -86,7 +86,7 @@ class ClientPlanner(ServerPlanner):
 
 
 def fit(scenario: Scenario, program: NodeProgram | None, cluster: LocalCluster | None) -> Scenario:
-    """See `Profile.fit`."""
+    """See `Setup.fit`."""
     name, api = server_of(program, cluster) or ("", None)
     kind_name = cluster.spec.kind_name if cluster else program.kind_name if program else ""
     if scenario.kind.code.profile == WITH_CLIENT.code.profile:

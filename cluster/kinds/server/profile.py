@@ -5,9 +5,15 @@ from __future__ import annotations
 import re
 from dataclasses import replace
 from itertools import pairwise
-from typing import Final
+from typing import ClassVar, Final
 
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.judge.by_kind import Judge
+from cluster.chaos.plan.by_kind import Setup
 from cluster.chaos.profiles import Profile
+from cluster.chaos.report.by_kind import Reporter
+from cluster.check.history import History
+from cluster.check.verdict import Finding
 from cluster.kinds.server.clients import judges
 from cluster.kinds.server.clients.inspector import ClientInspector
 from cluster.kinds.server.clients.program import client_of
@@ -20,18 +26,20 @@ _SECRET: Final = re.compile(r"(?i)(passw|pass$|secret|token$|credential|jaas)")
 """In the name of an option. Reports travel further than command lines, as into the logs of CI."""
 
 
-def _options(program: NodeProgram) -> list[str]:
-    client, server = client_of(program), program.server
-    return [*(client.flags if client else ()), *(options_for(server) if server else ())]
+class _Setup(Setup):
+    settings: ClassVar = {"etcd_port": 0, "kafka_port": 0}
+    measures_processes = False  # they are the hosts
+    fit = staticmethod(fit)
 
+    def options(self, program: NodeProgram, /) -> list[str]:
+        client, server = client_of(program), program.server
+        return [*(client.flags if client else ()), *(options_for(server) if server else ())]
 
-def _arguments(program: NodeProgram) -> list[str]:
-    words = _options(program)
-    end = words.index("--") if "--" in words else len(words)
-    words = [x for x in words[:end] if x.startswith(("--client-option=", "--property="))] + words[
-        end:
-    ]
-    return [_masked(before, word) for before, word in pairwise(["", *words])]
+    def arguments(self, program: NodeProgram, /) -> list[str]:
+        words = self.options(program)
+        end = words.index("--") if "--" in words else len(words)
+        words[:end] = [x for x in words[:end] if x.startswith(("--client-option=", "--property="))]
+        return [_masked(before, word) for before, word in pairwise(["", *words])]
 
 
 def _masked(before: str, word: str) -> str:
@@ -44,25 +52,36 @@ def _masked(before: str, word: str) -> str:
     return re.sub(r"(://[^/:@]*:)[^/]+@", r"\1***@", word)
 
 
+class _Judge(Judge):
+    def judge_nodes(self, _run: Evidence, _: History, findings: list[Finding], /) -> list[Finding]:
+        return findings  # the inspector knows whose terms count
+
+
+class _ClientJudge(Judge):
+    judge_history = staticmethod(judges.judge_history)
+    judge_nodes = staticmethod(judges.judge_nodes)
+    excuse = staticmethod(judges.excused)
+
+
+class _Reporter(Reporter):
+    names_system = True
+
+
+class _ClientReporter(_Reporter):
+    counts_requests = True
+
+
 PROFILE: Final = Profile(
-    inspector=ServerInspector,
     planner=ServerPlanner(),
-    fit=fit,
-    settings={"etcd_port": 0, "kafka_port": 0},
-    options=_options,
-    arguments=_arguments,
-    measures_processes=False,  # they are the hosts
-    judge_nodes=lambda _evidence, _history, findings: (
-        findings
-    ),  # the inspector knows whose terms count
-    names_system=True,
+    setup=_Setup(),
+    inspector=ServerInspector,
+    judge=_Judge(),
+    reporter=_Reporter(),
 )
 OF_CLIENT: Final = replace(
     PROFILE,
     planner=ClientPlanner(),
     inspector=ClientInspector,
-    judge_history=judges.judge_history,
-    judge_nodes=judges.judge_nodes,
-    excuse=judges.excused,
-    counts_requests=True,
+    judge=_ClientJudge(),
+    reporter=_ClientReporter(),
 )

@@ -10,7 +10,7 @@ from functools import cache
 from importlib import import_module
 from typing import Any, Final, Protocol
 
-from cluster.system.exits import UsageError
+from cluster.system.exits import UnsupportedFaultError, UsageError
 from cluster.system.kinds.protocol import NodeKind
 
 SHIPPED: Final = ("built_in", "program", "server", "packets")
@@ -74,6 +74,13 @@ def load_code(name: str) -> Any:
     """Import what a field of `cluster.system.kinds.protocol.Code` names."""
     module, _, attribute = name.partition(":")
     return getattr(import_module(module), attribute)
+
+
+def load_profile(kind: NodeKind) -> Any:
+    """Import the `cluster.chaos.profiles.Profile` of a kind. Raises `UnsupportedFaultError` if it has none."""
+    if not kind.code.profile:
+        raise UnsupportedFaultError(f"tests: {kind.not_offered}")
+    return load_code(kind.code.profile)
 
 
 DEFAULT_KIND: Final = load_kind("built_in")

@@ -65,7 +65,7 @@ def test_every_form_has_the_advice_once_in_its_check(tmp_path):
 )
 def test_the_arguments_of_a_server_are_shown_without_secrets(given, shown):
     recipe = ROOT / "tests/cluster/kinds/server/clients/store.toml"
-    assert PROFILE.arguments(NodeProgram.of_server(recipe, given)) == shown
+    assert PROFILE.setup.arguments(NodeProgram.of_server(recipe, given)) == shown
 
 
 @pytest.mark.parametrize("has_program", [True, False])
