@@ -25,9 +25,11 @@ from cluster.chaos.scenario.traffic import options_of
 from cluster.chaos.workloads import workloads_for
 from cluster.chaos.workloads.base import POLL_S, Client, Delivery, Pause, Workload, drive
 from cluster.chaos.workloads.catalog import short_name
-from cluster.chaos.workloads.last_reads import CHANGES_MIN
+from cluster.chaos.workloads.last_reads import CHANGES_MIN, LAST_READS
 from cluster.chaos.workloads.messages import MessageWorkload
+from cluster.chaos.workloads.own.sending import OwnWorkload
 from cluster.check.recorder import HistoryRecorder
+from cluster.check.verdict import Finding, Verdict
 from cluster.load.workload import WorkloadError
 from cluster.system.closing import Closing
 from cluster.system.exits import UsageError
@@ -37,6 +39,10 @@ from wal.common.system.clock import monotonic_ns
 
 FINAL_S: Final = 30.0
 """The final requests get this long, plus twice the time of the run, plus three times the time to settle."""
+_NOT_REREAD: Final = (
+    "no read could be repeated across a crash of all nodes; if the workload overwrites its data, a loss may"
+    " be hidden, so let `final` read it, and name that request in read_only_types"
+)
 
 
 class Transport(Closing):
@@ -168,6 +174,25 @@ class Clients(Closing):
         for phase in self.scheduler.ending(tell, limit_s):
             self._begin(phase)
             self._join()
+
+    def read_across(self, crash: Callable[[], bool]) -> None:
+        """After `finish`, repeat the reads of a user's workload across a crash. That tells whether the nodes run again."""
+        if not isinstance(self._workload, OwnWorkload) or self.scheduler.has_given_up:
+            return
+        rereads = self._workload.rereads()
+        self._begin(rereads.before_crash)
+        self._join()
+        if not rereads.expected:
+            self._evidence.notes.append(_NOT_REREAD)
+        elif crash():
+            self._begin(rereads.after_crash)
+            self._join()
+            if rereads.unanswered:
+                reason = f"after the last crash, no node answered {rereads.unanswered} of the reads"
+                advice = "If the nodes are only slow, raise --settle."
+                self._evidence.found.append(
+                    Finding(LAST_READS, Verdict.UNKNOWN, reason, advice=advice)
+                )
 
     def close(self) -> None:
         """End the threads."""

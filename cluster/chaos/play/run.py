@@ -18,13 +18,14 @@ from typing import Final
 
 import psutil
 
-from cluster.chaos.evidence.exposure import Exposure, has_sides
+from cluster.chaos.evidence.exposure import ENDING, Exposure, has_sides, nemesis_of
 from cluster.chaos.evidence.record import HISTORY, Evidence, Scope
 from cluster.chaos.plan.by_kind import setup_for
 from cluster.chaos.play.clients import Clients
 from cluster.chaos.play.inspector import PRELUDE_MS, RECOVERY_S, TICK_S, Inspector
 from cluster.chaos.play.overtime import Overtime
 from cluster.chaos.play.player import heal_all
+from cluster.chaos.workloads.catalog import is_file
 from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.local import LocalCluster
 from cluster.supervisor.control import LateSupervisorError, MessageFeed
@@ -162,6 +163,8 @@ class Run(Closing):
         if (clients := self._inspector.clients) is not None:
             clients.scheduler.see(self._cluster.frame())
             clients.finish(self._inspector.say)
+            if kinds := self._total_crashes(clients):
+                clients.read_across(partial(self._crash_again, kinds))
         self._inspector.check(recovery.verdict)
         self._stopping.set()
         self._watching.result()
@@ -247,6 +250,32 @@ class Run(Closing):
 
         with contextlib.suppress(CommandError):  # the judges name a fault without effect
             self._cluster.wait_for(have_struck, STRIKE_S)
+
+    def _total_crashes(self, clients: Clients) -> set[str]:
+        """Return the kinds of fault that ended all nodes at once, if a user's workload may need another one."""
+        evidence, scenario = self._evidence, self._evidence.scenario
+        is_open = all(one.verdict is Verdict.PASS for one in evidence.found)
+        if (
+            not (is_open and is_file(scenario.workload.kind))
+            or scenario.invariants.elections_max is not None
+        ):
+            return set()
+        exposure, nodes = Exposure(evidence, clients.attempts()), len(self._cluster.frame().nodes)
+        total = [one for one in [*evidence.faults.values()] if len(one.nodes) >= nodes]
+        return {nemesis_of(one) for one in total if exposure.is_seen(one)}.intersection(ENDING)
+
+    def _crash_again(self, kinds: set[str]) -> bool:
+        """End all nodes, and start them. Tell whether they have recovered."""
+        cluster, evidence = self._cluster, self._evidence
+        self._inspector.say("All nodes crash once more, and then the last reads are repeated.")
+        (cluster.disk.powercut if "powercut" in kinds else cluster.node.kill)("all")
+        seconds, recovery = evidence.seconds, self._recover()
+        evidence.seconds, evidence.notes[:] = seconds, dict.fromkeys(evidence.notes)
+        if recovery.verdict is not Verdict.PASS:
+            evidence.found[:] = [
+                recovery if x.judge == recovery.judge else x for x in evidence.found
+            ]
+        return recovery.verdict is Verdict.PASS
 
     def _recover(self) -> Finding:
         try:

@@ -275,7 +275,8 @@ class Scheduler:
         self._due = (
             due + (missed + (0 if self._turns % pace.together else gap * pace.together)) / rate
         )
-        return self._due
+        every = self._workload.delivery.pair_every
+        return due if every and pace.together == 1 and not self._turns % every else self._due
 
     def _read_finally(self, client: Client) -> Exchange:
         """Repeat the final requests while they make progress. The nodes may need an election first."""

@@ -48,6 +48,8 @@ class Request:
     """Returns the value of that field for the history. Raises MalformedError."""
     is_read: bool = False
     """A read has no effect, so it fails on any error."""
+    ends_client: bool = False
+    """The process of a user's client is replaced after the reply, as if it had crashed."""
 
 
 class Sent(Body):
@@ -92,7 +94,7 @@ def error_name(code: int) -> str:
 
 def without_code(error: str) -> str:
     """Return the error of an operation for users of a client, who need not know Maelstrom's codes."""
-    coded = re.fullmatch(r"error -?\d+ \(([a-z-]+)\)(?:: (.*))?", error, re.DOTALL)
+    coded = re.fullmatch(r"error -?\d+ \(([a-z-]+)\)[^:]*(?:: (.*))?", error, re.DOTALL)
     return error if coded is None else coded[2] or coded[1].replace("-", " ")
 
 

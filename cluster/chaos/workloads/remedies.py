@@ -9,6 +9,7 @@ from typing import Final
 from cluster.chaos.workloads.options import Options
 from cluster.chaos.workloads.sessions import HINT
 from cluster.check.history import History, Operation, Status
+from cluster.check.linearizable.refusals import is_mismatch
 from cluster.check.verdict import Finding, Verdict
 
 WHOLE_TRANSACTION: Final = (
@@ -36,6 +37,11 @@ def remedy(
         return ""
     if options.workload == "txn-list-append":
         return ""
+    if culprit and is_mismatch(culprit):
+        return (
+            "Either the server compared with an old copy, or the client reports another failure as a mismatch."
+            " Return False (error 20 or 22) only if the key did not hold the old value, and raise otherwise."
+        )
     for value in _read_values(history):
         if value in _DEFAULTS:
             fix = f"answer {'null' if is_txn else 'with error 20'}. Maelstrom can overlook this"

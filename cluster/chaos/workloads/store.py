@@ -19,6 +19,7 @@ from cluster.chaos.workloads.base import Client, Exchange, Pace, Pause, Routine,
 from cluster.chaos.workloads.last_reads import CHANGES_MIN, LAST_READS
 from cluster.chaos.workloads.options import Options
 from cluster.chaos.workloads.requests import Batch, Put
+from cluster.check.linearizable.refusals import compared
 from cluster.check.recorder import HistoryRecorder
 from cluster.check.verdict import Finding, Verdict
 from cluster.client.types import ClientError, Range, RangeResult, prefix_end
@@ -176,7 +177,10 @@ class StoreWorkload(Workload):
         except ClientError as error:
             self._recorder.answered(process, error)
             return False
-        self._recorder.answered(process, outcome)
+        if f == "cas" and outcome.code == OutcomeCode.BATCH_ABORTED:
+            self._recorder.fail(process, compared("batch_aborted"))
+        else:
+            self._recorder.answered(process, outcome)
         return outcome.code == OutcomeCode.OK
 
     def _skewed(self, rng: Random) -> int:

@@ -26,6 +26,7 @@ from cluster.check.formats.values import thaw
 from cluster.check.history import READS, History, Operation
 from cluster.check.linearizable.models import Model, RegisterModel
 from cluster.check.linearizable.proofs import find_proof
+from cluster.check.linearizable.refusals import wrong_refusal
 from cluster.check.linearizable.wgl import Explainer, Search, Stuck
 from cluster.check.linearizable.witness import check_witness, has_positions
 from cluster.check.linearizable.zones import applies, check_zones
@@ -102,11 +103,22 @@ def check_linearizable(
         finding = Finding(NAME, Verdict.UNKNOWN, reason, judging.notes)
         counterexample = None
     else:
-        counterexample = None if found is None else _with_proof(found, model)
+        counterexample = _refused(keys, model) if found is None else _with_proof(found, model)
         finding = _finding(keys, counterexample)
         finding.lines += judging.notes
     finding.facts |= _facts(judging, len(keys), counterexample)
     return finding, counterexample
+
+
+def _refused(keys: dict[Hashable, list[Operation]], model: type[Model]) -> Counterexample | None:
+    """The methods leave out every operation that has failed."""
+    if issubclass(model, RegisterModel):
+        for key, operations in keys.items():
+            if (proof := wrong_refusal(operations)) is not None:
+                return Counterexample(
+                    key, operations, proof.reason, proof.operations, name=proof.name
+                )
+    return None
 
 
 def _decide(judging: _Judging, keys: dict[Hashable, list[Operation]]) -> Counterexample | None:

@@ -15,6 +15,7 @@ MEANINGS: Final = {
     "failed-add": _REFUSED,
     "failed-send": _REFUSED,
     "duplicate": "Something that must occur once occurred twice.",
+    "wrong-refusal": "A compare-and-set reported another value, although the key held the expected one.",
     "stale": "An answer shows an old state, although a newer one was confirmed before the request began.",
     "not-linearizable": "No order of the operations explains every answer and respects real time.",
     "inconsistent-reads": "Reads disagree about the order in which elements were added.",

@@ -16,6 +16,7 @@ class CompareAndSet(Register):
 
     model = "cas"
     requests = "compare-and-set and reads of single keys"
+    promise = f"{Register.promise} A compare-and-set is refused only if the key has another value."
 
     def change(self, rng: Random) -> Routine[bool]:
         """Read a register, and replace that value."""

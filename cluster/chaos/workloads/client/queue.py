@@ -1,6 +1,7 @@
 """The workload queue, for a user's client.
 
 A value may be delivered more than once. The clients keep a backlog, so that each fault finds values to lose.
+A fault rarely falls between a delivery and its `ack`, so after the first error, one consumer crashes there.
 """
 
 from __future__ import annotations
@@ -13,12 +14,13 @@ from cluster.chaos.workloads.messages import ClientWorkload, Outcome, Request, w
 from cluster.chaos.workloads.options import Options
 from cluster.check.anomalies import FINAL
 from cluster.check.recorder import HistoryRecorder
-from node.guest.services import ErrorCode
+from node.guest.services import Body, ErrorCode
 
 REDELIVERY_S: Final = 30.0
 """JetStream and SQS wait this long by default before they deliver a message again."""
 _BACKLOG_MIN: Final = 10
 _DEQUEUE_SHARE: Final = 0.4
+_ABANDONED: Final = "raftdeck ended the client before its ack"
 _IDLE_S: Final = 0.25
 
 
@@ -41,6 +43,11 @@ class Queue(ClientWorkload):
         self._progress_s = 0.0
         self._has_ack: bool | None = None
         """None until the client has shown it."""
+        self._has_error = False
+        """Whether a request has had an unknown outcome since the first `ack`."""
+        self._has_abandoned = False
+        self._consumers: set[str] = set()
+        """The clients whose last dequeue got a value. To end any other one would be in vain."""
 
     @property
     def kinds(self) -> Sequence[str]:
@@ -55,7 +62,10 @@ class Queue(ClientWorkload):
     def operate(self, client: Client) -> Exchange:
         """See `Workload.operate`."""
         if len(self._missing) >= _BACKLOG_MIN and client.rng.random() < _DEQUEUE_SHARE:
-            yield from self._dequeue(client, None)
+            if self._has_error and not self._has_abandoned and client.name in self._consumers:
+                yield from self._abandon(client)
+            else:
+                yield from self._dequeue(client, None)
         else:
             yield from self.look(client)
 
@@ -79,6 +89,25 @@ class Queue(ClientWorkload):
                 return
             if outcome.value is None:
                 yield Pause(_IDLE_S)
+
+    def _abandon(self, client: Client) -> Exchange:
+        """Take a value and never acknowledge it. It counts as not delivered."""
+        self._has_abandoned = True
+        request = Request(
+            {"type": "dequeue"}, result="value", check=_value, is_read=True, ends_client=True
+        )
+        self._has_abandoned = (yield from self._ask(client, request)).error == _ABANDONED
+
+    def _answer(self, client: Client, request: Request, reply: Body | None) -> Outcome:
+        outcome = super()._answer(client, request, reply)
+        if request.body["type"] == "dequeue":
+            (self._consumers.discard if outcome.value is None else self._consumers.add)(client.name)
+        self._has_error |= bool(self._has_ack and outcome.error and not outcome.is_definite)
+        return (
+            Outcome(error=_ABANDONED)
+            if request.ends_client and outcome.value is not None
+            else outcome
+        )
 
     def _dequeue(self, client: Client, argument: str | None) -> Routine[Outcome]:
         # Where only `ack` removes a value, a dequeue without an answer has no lasting effect.

@@ -12,9 +12,7 @@ class Echo(Answering):
 
     model = "echo"
     requests = "`echo {echo}` → `{echo}`"
-    promise = (
-        "Each request gets its own payload back. An answer may be missing only during a fault."
-    )
+    promise = "Each request gets its own payload back. With `--bin`, an answer may be missing only in a run with a fault."
 
     def _request(self, client: Client) -> Request:
         text = f"ping {next(self._numbers)} from {client.name}"

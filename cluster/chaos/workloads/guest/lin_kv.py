@@ -15,10 +15,12 @@ from cluster.chaos.workloads.keys import Keys, ReadBack
 from cluster.chaos.workloads.messages import MessageWorkload, Outcome, Request, outcome_of
 from cluster.chaos.workloads.options import Options
 from cluster.chaos.workloads.sessions import Sessions
+from cluster.check.linearizable.refusals import compared
 from cluster.check.recorder import HistoryRecorder
 from cluster.check.verdict import Finding
 from node.guest.services import Body, ErrorCode
 
+_MISMATCHES: Final = (ErrorCode.KEY_DOES_NOT_EXIST, ErrorCode.PRECONDITION_FAILED)
 _KEYS: Final = 3
 _WRITES_MAX: Final = 100
 _UNKNOWN_MAX: Final = 10
@@ -38,7 +40,8 @@ class LinKv(MessageWorkload):
     requests = "`read {key}` → `{value}`, `write {key, value}`, `cas {key, from, to}`"
     promise = (
         "Each key is linearizable. Error 20: no such key; 22: another value. A refused `cas` must have no "
-        "effect; its reason is not checked."
+        "effect. With `--client`, the key must not have held `from`; with `--bin`, as in Maelstrom, the reason "
+        "is not checked."
     )
 
     def __init__(self, options: Options, recorder: HistoryRecorder) -> None:
@@ -145,4 +148,6 @@ class LinKv(MessageWorkload):
     def _outcome(self, request: Request, reply: Body | None) -> Outcome:
         outcome = outcome_of(request, reply)
         code = reply["code"] if reply and outcome.is_definite else None
+        if self.delivery.judges_refusals and request.body["type"] == "cas" and code in _MISMATCHES:
+            return Outcome(error=compared(outcome.error or ""), is_definite=True)
         return Outcome() if request.is_read and code == ErrorCode.KEY_DOES_NOT_EXIST else outcome

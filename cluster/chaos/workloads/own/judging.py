@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Generator, Iterator, Mapping
+from collections.abc import Callable, Generator, Hashable, Iterator, Mapping
 from dataclasses import replace
 from itertools import islice, pairwise
 from typing import Any, Final
 
 from cluster.chaos.workloads.own.file import WorkloadFile, read_workload
 from cluster.chaos.workloads.own.interface import WorkloadOperation
-from cluster.chaos.workloads.own.model import fields_of, model_of
+from cluster.chaos.workloads.own.model import AFTER_CRASH, fields_of, mark_of, model_of
 from cluster.check.anomalies import Anomaly, Failure, failure
 from cluster.check.budget import Budget
 from cluster.check.formats.values import thaw
-from cluster.check.history import History, Operation, Status, shown
+from cluster.check.history import FINAL, History, Operation, Status, shown
 from cluster.check.judge import Judgement
 from cluster.check.linearizable.methods import Counterexample, Method, check_linearizable
 from cluster.check.verdict import Finding, Topic, Verdict
@@ -63,14 +63,35 @@ def _reworded(finding: Finding, example: Counterexample) -> Counterexample:
 
 
 def _judged(file: WorkloadFile, judge: Callable[[Any], Any], history: History) -> Finding:
-    originals = {_for_user(file, op): op for op in history.operations}
-    anomalies = [
-        _anomaly(file, line, problem, originals)
-        for line, problem in islice(_problems(file, judge, list(originals)), PROBLEMS_MAX)
-    ]
-    if anomalies:
-        return failure(NAME, anomalies, {}, topic=Topic.OWN_JUDGE)
+    for number, operations in enumerate(_endings(history)):
+        if number:
+            judge = file.parts().judge or judge  # its global variables begin afresh
+        originals = {_for_user(file, op): op for op in operations}
+        anomalies = [
+            _anomaly(file, line, problem, originals)
+            for line, problem in islice(_problems(file, judge, list(originals)), PROBLEMS_MAX)
+        ]
+        if anomalies:
+            return failure(NAME, anomalies, {}, topic=Topic.OWN_JUDGE)
     return Finding(NAME, Verdict.PASS, f"it found no problem in {len(originals):,} operations")
+
+
+def _endings(history: History) -> Iterator[list[Operation]]:
+    """Yield what the file has sent. If the last crash has changed a final answer, yield it again with the new one."""
+    sent = [op for op in history.operations if mark_of(op) in ("", FINAL)]
+    yield sent
+    later: dict[Hashable, list[Operation]] = {}
+    for op in history.operations:
+        if op.status is Status.OK and mark_of(op) == AFTER_CRASH:
+            later.setdefault((op.f, fields_of(op)), []).append(op)
+    changed = {}
+    for op in (x for x in sent if x.status is Status.OK and mark_of(x)):
+        again = later.get((op.f, fields_of(op)), [op])
+        if all(one.result != op.result for one in again):
+            own = [one for one in again if one.process == op.process]
+            changed[op.number] = replace((own or again)[-1], process=op.process)
+    if changed:
+        yield sorted((changed.get(op.number, op) for op in sent), key=lambda op: op.call)
 
 
 def _for_user(file: WorkloadFile, op: Operation) -> WorkloadOperation:

@@ -20,6 +20,9 @@ from cluster.check.formats.values import exact, freeze, thaw
 from cluster.check.history import Operation, Status, shown
 from cluster.check.linearizable.models import ILLEGAL, Action, Model, State
 
+BEFORE_CRASH: Final = "before the last crash"
+AFTER_CRASH: Final = "after the last crash"
+"""Like `FINAL`, these mark a request in the history. See `rereading`."""
 _STEPS_KEPT: Final = 4_096
 """The search comes back only to recent states, and each kept step holds a whole object."""
 _STEPS_REPEATED: Final = 200
@@ -28,14 +31,19 @@ _UNANSWERED: Final = object()
 _PLAIN: Final = frozenset((int, str, type(None), bytes))
 
 
+def mark_of(op: Operation) -> str:
+    """Return the mark of an operation; empty if `requests` has yielded it."""
+    match op.argument:
+        case str(mark) | (str(mark), _) if mark in (FINAL, BEFORE_CRASH, AFTER_CRASH):
+            return mark
+    return ""
+
+
 def fields_of(op: Operation) -> Hashable:
     """Return the fields of the request that an operation records; None if it has none."""
-    match op.argument:
-        case str() if op.argument == FINAL:
-            return None
-        case (str(mark), fields) if mark == FINAL:
-            return fields
-    return op.argument
+    if not mark_of(op):
+        return op.argument
+    return op.argument[1] if isinstance(op.argument, tuple) else None
 
 
 def check_model(

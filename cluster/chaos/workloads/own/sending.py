@@ -1,7 +1,7 @@
 """Sends what the generators of a workload's file yield, and records it.
 
 In the history, the value of an invocation is the request without its type; null if nothing is left. A request
-of `final` has "final" instead, or ["final", fields].
+of `final` has "final" instead, or ["final", fields]. The reads of `rereading` have marks of their own.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections import deque
 from collections.abc import Callable, Collection, Generator, Hashable, Iterator
+from dataclasses import replace
 from functools import lru_cache
 from itertools import count
 from pathlib import Path
@@ -22,6 +23,7 @@ from cluster.chaos.workloads.options import Options
 from cluster.chaos.workloads.own.file import Parts, WorkloadFile, read_workload
 from cluster.chaos.workloads.own.interface import WorkloadClient, WorkloadReply
 from cluster.chaos.workloads.own.model import check_model, unchanging_types
+from cluster.chaos.workloads.own.rereading import Rereads
 from cluster.check.anomalies import FINAL
 from cluster.check.formats.values import freeze
 from cluster.check.recorder import HistoryRecorder
@@ -121,6 +123,9 @@ class OwnWorkload(MessageWorkload):
         """The latest reads, and those of them that equal an earlier one."""
         self._answered: set[str] = set()
         """The nodes that have answered the final requests."""
+        self._finals: dict[Hashable, tuple[Body, Hashable]] = {}
+        """Each request of `final`, with its answer; None if it got different ones."""
+        self._has_unique_finals = False
 
     def operate(self, client: Client) -> Exchange:
         """See `Workload.operate`."""
@@ -161,7 +166,8 @@ class OwnWorkload(MessageWorkload):
                 if (yield from self._take_turn(client)):
                     self._answered.add(client.node)
             return
-        script = Script(self.file, self._parts, self._parts.final, self._user(client))
+        user = replace(self._user(client), unique=self._unique_in_final)
+        script = Script(self.file, self._parts, self._parts.final, user)
         for sent in count():
             if sent >= FINAL_REQUESTS_MAX:
                 raise EndlessError(f"after {FINAL_REQUESTS_MAX:,} requests")
@@ -174,6 +180,31 @@ class OwnWorkload(MessageWorkload):
                     break
             else:
                 return
+            key, answer = freeze(body), freeze(reply.value)
+            if self._finals.setdefault(key, (body, answer))[1] != answer:
+                self._finals[key] = body, None
+
+    def rereads(self) -> Rereads:
+        """After `final`, return the reads that may be sent again. One with a unique number may not."""
+        parts, types = self._parts, self.read_types
+        reads = [
+            x for x in self._finals.values() if x[1] is not None and not self._has_unique_finals
+        ]
+        if parts.final is None and parts.model is not None:
+            reads = [(body, None) for body in {freeze(x): x for x in self._repeated}.values()]
+        elif parts.model is not None and parts.read_only_types is None:
+            bodies = [body for _, body in _trial(self.file) if body]
+            types = frozenset(
+                unchanging_types(parts.model, bodies + [x for x, _ in reads[-_READS_KEPT:]])
+            )
+        reads = [one for one in reads if one[0]["type"] in types][-_READS_KEPT:]
+        return Rereads(
+            reads, self._send, self.now, self.settle_s, is_linearizable=parts.model is not None
+        )
+
+    def _unique_in_final(self) -> int:
+        self._has_unique_finals = True
+        return self._unique()
 
     def unconfirmed(self) -> str:
         """See `Workload.unconfirmed`. One node is enough, since it may be the leader of the others."""

@@ -36,7 +36,13 @@ _SHOWN_MAX: Final = 3
 class ClientTransport(Transport):
     """Each client of the workload gets a process. See `workloads.messages` for the replies."""
 
-    delivery = Delivery(has_closed_loop=True, may_lag=True, writes_min=CHANGES_MIN)
+    delivery = Delivery(
+        has_closed_loop=True,
+        may_lag=True,
+        writes_min=CHANGES_MIN,
+        judges_refusals=True,
+        pair_every=4,
+    )
 
     def __init__(self, cluster: LocalCluster, client: FoundClient, traffic: Traffic) -> None:
         self._client, self._workload = placed(client, cluster), traffic.kind
@@ -85,6 +91,8 @@ class ClientTransport(Transport):
         except ConnectionError as error:
             self._count(workload, str(error))
             raise
+        if request.request.ends_client:
+            self._connections[client.name].close()
         if reply is None:
             self._count(workload, f"`{request['type']}` took more than {self._timeout_s:g} s")
         elif reply["type"] == "error":
