@@ -9,12 +9,10 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shutil
 import signal
 import subprocess
 import tempfile
 from collections.abc import Callable, Mapping
-from pathlib import Path
 from typing import Final
 
 from cluster.kinds.server.changes import (
@@ -27,17 +25,16 @@ from cluster.kinds.server.changes import (
 from cluster.kinds.server.fault_format import STARTING, Fault, FaultStep, Proof, judge_output
 from cluster.kinds.server.host.programs import environment_for
 from cluster.kinds.server.host.starts import SHOWN_BYTES
-from cluster.kinds.server.host.steps import RETRY_S, SET_UP_FILE, tail
+from cluster.kinds.server.host.steps import RETRY_S, tail
 from cluster.kinds.server.layout import read_layout
 from cluster.kinds.server.placeholders import FILES, Filler, Server
-from cluster.supervisor.inject.damage import in_thread
+from cluster.supervisor.inject.damage import wipe
 from cluster.supervisor.inject.faults import Faults, Running
 from cluster.supervisor.operations import Operation, Operations, sleep
 from cluster.switch.entry import CLIENTS, command_inside
 from cluster.system.declared import DECLARED
 from cluster.system.exits import CommandError, InconclusiveError, OperationFailedError
 from cluster.view.states import ProcessState
-from node.host_disk import forget_unsynced
 from node.raft.types import FOREVER
 from node.system.orphans import GroupGuard, new_group
 from wal.common.system.clock import monotonic
@@ -203,11 +200,7 @@ class _Target:
         if operations.processes[node].alive:  # somebody may have started it meanwhile
             yield from operations.kill(node) if step.node == "kill" else operations.stop(node)
         if step.node == "wipe":
-            operations.damaged.add(node)
-            try:
-                yield from in_thread(_wipe, self._spec.node_dir(node))
-            finally:
-                operations.damaged.discard(node)
+            yield from wipe(operations, node)
         elif step.node in STARTING:
             is_changed = step.program or step.args or step.env
             before = self._record(stands=bool(self.table.end), step=place if is_changed else "")
@@ -301,11 +294,3 @@ class _Target:
                 child.wait()
             code = int(code_file.read() or 128 + signal.SIGKILL) if has_ended else None
             return code, tail(output, _OUTPUT_BYTES)
-
-
-def _wipe(node_dir: Path) -> None:
-    """Remove the server's files, so that its `[[setup]]` runs again."""
-    (node_dir / SET_UP_FILE).unlink(missing_ok=True)
-    forget_unsynced(node_dir)
-    if (node_dir / FILES).exists():
-        shutil.rmtree(node_dir / FILES)

@@ -25,7 +25,7 @@ from cluster.supervisor.inject.faults import Faults, Running
 from cluster.supervisor.inject.own_files import aims_at_own_files, check_unshared, chosen, matching
 from cluster.supervisor.operations import Operation, Operations, together
 from cluster.system.exits import CommandError, OperationFailedError, UsageError
-from node.fault_fields import FILES, JOURNAL
+from node.fault_fields import FILES, INIT_FILE, JOURNAL, STARTED_FILE
 from node.storage.guard import read_end
 from node.storage.snapshots import SNAPSHOT_DIRECTORY
 from wal import OsFilesystem
@@ -81,11 +81,10 @@ def _strike(operations: Operations, fault: Running) -> Operation:
     yield from operations.on_each("stop", fault.nodes)
     sources = directories[::-1] if kind == "swap" else directories
     for directory, source in zip(directories, sources, strict=True):
-        copy = _beside(directory, ".copy")
         if is_emptied:
-            copy.mkdir(mode=0o700, parents=True)
+            _make_empty_copy(directory)
         else:
-            yield from in_thread(_copy, source, copy)
+            yield from in_thread(_copy, source, _beside(directory, ".copy"))
     if kind == "rollback":
         yield from operations.on_each("start", fault.nodes)
         yield from fault.pause(ROLLBACK_S)
@@ -96,13 +95,43 @@ def _strike(operations: Operations, fault: Running) -> Operation:
             what = yield from in_thread(_damage_own_files, fault, node, copy / FILES, draws)
         else:
             what = _damage(kind, copy, read_end(directory), draws)
-        _move_output(directory, copy)
-        _rename(directory, _beside(directory))
-        _rename(copy, directory)
+        _install_copy(directory)
         fault.struck()
         fault.notes.append(f"{fault.names(node)}: {what}")
     yield from together([_try_start(operations, fault, node) for node in fault.nodes])
     fault.is_repairable = len(own) == len(fault.nodes)
+
+
+def wipe(operations: Operations, node: int) -> Operation:
+    """Do to a stopped node what `file wipe` does, and let it keep the empty directory. Raises OSError."""
+    directory = operations.spec.node_dir(node)
+    operations.damaged.add(node)
+    try:
+        _make_empty_copy(directory)
+        _install_copy(directory)
+        yield from in_thread(_retire_intact, directory)
+    finally:
+        put_back(directory)  # after an error
+        operations.damaged.discard(node)
+
+
+def _make_empty_copy(directory: Path) -> None:
+    """A server repeats its `[[setup]]`, but not its `[[init]]`, which could found a second cluster."""
+    (copy := _beside(directory, ".copy")).mkdir(mode=0o700, parents=True)
+    for name in (INIT_FILE, STARTED_FILE):
+        if (directory / name).exists():
+            shutil.copy(directory / name, copy)
+
+
+def _install_copy(directory: Path) -> None:
+    _move_output(directory, copy := _beside(directory, ".copy"))
+    _rename(directory, _beside(directory))
+    _rename(copy, directory)
+
+
+def _retire_intact(directory: Path) -> None:
+    shutil.rmtree(_beside(directory, ".old"), ignore_errors=True)
+    _rename(_beside(directory), _beside(directory, ".old"))
 
 
 def flip_own_files(fault: Running, node: int, root: Path) -> str:
@@ -133,9 +162,7 @@ def _try_start(operations: Operations, fault: Running, node: int) -> Operation:
         fault.notes.append(f"refused: {reason}{advice}")
         yield from operations.on_each("kill", [node])  # it may hang instead of ending
         return
-    directory = operations.spec.node_dir(node)
-    shutil.rmtree(_beside(directory, ".old"), ignore_errors=True)
-    _rename(_beside(directory), _beside(directory, ".old"))
+    _retire_intact(operations.spec.node_dir(node))
     fault.unnoticed = True
     fault.notes.append(f"{fault.names(node)} STARTED from these files, and keeps them")
 
