@@ -1,5 +1,5 @@
-"""Faults, scenarios, workloads and reports of `raftdeck test`.
+"""The rooms that a test passes through: `scenario`, `plan`, `play`, `evidence`, `judge` and `report`.
 
-Begin with docs/how-to/chaos.md. `scenario` reads a file, `player` plays its steps, and `run` runs a whole test.
-`scheduler` paces the clients of one of the `workloads`. `profiles` chooses between `built_in` and `guests`.
+Begin with docs/how-to/chaos.md. `runner` takes a test through all rooms, and `command` does so for a user's command.
+The clients send one of the `workloads`. What differs between kinds of node is in their `profiles`.
 """

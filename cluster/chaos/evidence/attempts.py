@@ -16,8 +16,6 @@ from cluster.check.history import History, Operation, Status
 from cluster.check.recorder import HistoryRecorder
 from node.guest.services import ErrorCode
 
-FIRST_READER: Final = 1_001
-"""The clients that only read are called c1001, c1002, and so on. All others have lower numbers."""
 _UNSENT: Final = error_name(ErrorCode.NODE_NOT_FOUND.value)
 
 
@@ -39,12 +37,6 @@ class Attempt:
     def is_sent(self) -> bool:
         """Whether its client had a way to the node."""
         return not self.refusal.startswith(_UNSENT)
-
-
-def is_reader(process: Hashable) -> bool:
-    """Tell whether a process of a history is a client that only reads."""
-    number = str(process).partition("@")[0].removeprefix("c")
-    return "@" in str(process) and number.isdigit() and int(number) >= FIRST_READER
 
 
 def attempts_of(history: History) -> list[Attempt]:

@@ -29,7 +29,7 @@ TICK_S: Final = 0.03
 class Inspector(ABC):
     """Connects the clients, gathers evidence, and makes the checks that need the cluster.
 
-    The run's own thread calls `see` and `listen`. `tell` also gets what `log` names (see `guests.output`).
+    The run's own thread calls `see` and `listen`. `tell` also gets what `log` names (see `program.output`).
     """
 
     needs_every_sample: ClassVar[bool] = True

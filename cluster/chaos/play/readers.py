@@ -11,11 +11,12 @@ from itertools import takewhile
 from random import Random
 from typing import Final
 
-from cluster.chaos.evidence.attempts import FIRST_READER, Attempt
+from cluster.chaos.evidence.attempts import Attempt
 from cluster.chaos.evidence.exposure import has_sides
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.play.scheduler import Scheduler
 from cluster.chaos.workloads.base import Client, Exchange, Pause
+from cluster.chaos.workloads.last_reads import FIRST_READER
 from cluster.chaos.workloads.messages import MessageWorkload
 
 READ_S: Final = 0.1

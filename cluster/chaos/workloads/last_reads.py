@@ -5,7 +5,7 @@ The other models demand that themselves. But a bank that has lost every transfer
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Hashable, Iterator
 from typing import Final
 
 from cluster.check.anomalies import failure
@@ -18,6 +18,14 @@ CHANGES_MIN: Final = 10
 """With fewer acknowledged changes, a history proves nothing."""
 READS: Final = ("read", "poll", "list_committed_offsets")
 """The operations that change nothing."""
+FIRST_READER: Final = 1_001
+"""The clients that only read are called c1001, c1002, and so on. All others have lower numbers."""
+
+
+def is_reader(process: Hashable) -> bool:
+    """Tell whether a process of a history is a client that only reads."""
+    number = str(process).partition("@")[0].removeprefix("c")
+    return "@" in str(process) and number.isdigit() and int(number) >= FIRST_READER
 
 
 def is_change(operation: Operation) -> bool:

@@ -7,8 +7,8 @@ from collections.abc import Callable, Hashable
 from dataclasses import replace
 from typing import Any, Final
 
-from cluster.chaos.evidence.attempts import is_reader
 from cluster.chaos.workloads.catalog import is_file
+from cluster.chaos.workloads.last_reads import is_reader
 from cluster.chaos.workloads.messages import MALFORMED, TIMEOUT, error_name, without_code
 from cluster.chaos.workloads.options import Options
 from cluster.chaos.workloads.own.judging import judge_by_file

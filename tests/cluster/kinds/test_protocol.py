@@ -149,3 +149,17 @@ def test_a_kind_whose_verbs_need_power_loss_mode_must_have_that_setting(tmp_path
     with pytest.raises(UsageError, match='disk-powercut; add "power_loss" to the settings'):
         load_kind("cut")
     del sys.modules["raftdeck_kind_cut"]
+
+
+def test_a_profile_with_the_flat_hooks_of_a_release_changes_only_those():
+    server = load_code(load_kind("server").code.profile)
+    own = replace(server, warnings=lambda _: ["mine"], counts_requests=True, lists_culprits=True)
+    own = replace(own, planner=Planner(), needs_new_nodes=True)
+    assert own.reporter.warnings(None) == own.warnings(None) == ["mine"]
+    assert (own.reporter.counts_requests, own.names_system, own.setup.needs_new_nodes) == (
+        True,
+    ) * 3
+    assert own.settings == server.setup.settings != {}
+    assert (server.counts_requests, server.warnings(None)) == (False, [])
+    with pytest.raises(TypeError, match="count_requests"):
+        replace(server, count_requests=True)

@@ -163,6 +163,13 @@ def files_of(release, folder):
         return {x.name: archive.extractfile(x).read().decode() for x in archive if x.isfile()}
 
 
+def scenario_folder(release):
+    """Its place within the chaos engine differs between releases."""
+    folders = git("ls-tree", "-rd", "--name-only", release, "cluster/chaos").decode().split()
+    (folder,) = (x for x in folders if x.endswith("/scenarios"))
+    return folder
+
+
 @cache
 def cases_of(release):
     etcd = files_of(release, "cluster/kinds/server/recipes")["etcd.toml"]
@@ -171,7 +178,7 @@ def cases_of(release):
             *habits(),
             *scripts(),
             *programs(files_of(release, "dashboard/course")),
-            *scenarios(files_of(release, "cluster/chaos/scenarios")),
+            *scenarios(files_of(release, scenario_folder(release))),
             *examples(files_of(release, "docs/examples") | {"etcd.toml": etcd}),
         ]
     )
