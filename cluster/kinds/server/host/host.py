@@ -28,12 +28,13 @@ import zmq
 
 from cluster.kinds.server.changes import steps_in_force, with_program
 from cluster.kinds.server.host import probes
-from cluster.kinds.server.host.doors import Doors
+from cluster.kinds.server.host.doors import port_taken
 from cluster.kinds.server.host.health import Health
 from cluster.kinds.server.host.programs import Programs, ServerError, describe_end
 from cluster.kinds.server.host.proxy import Proxy
 from cluster.kinds.server.host.starts import Starts
 from cluster.kinds.server.host.steps import Steps
+from cluster.kinds.server.host.uplink import Uplink
 from cluster.kinds.server.layout import check_free, read_layout
 from cluster.kinds.server.placeholders import Filler, Server, own_config
 from cluster.kinds.server.starting import STARTED
@@ -47,6 +48,7 @@ from node.lanes.admin import MESSAGE_BYTES_MAX, AdminLane
 from node.sockets import bind_router, has_message
 from node.status.metrics import NodeSnapshot, plain
 from node.status.wire import PEER_FIELDS
+from node.system.connections import listening_ports
 from node.system.machine import raise_descriptor_limit
 from node.system.orphans import die_with_parent
 from wal.common.quantities import SECOND
@@ -84,7 +86,7 @@ class Host:
         self._starts = Starts(config, self._filler, changes)
         self._steps = Steps(config, self._filler, self._programs, self._starts)
         self._disk = HostDisk(config)
-        front = Doors if self._filler.has_switch else Proxy
+        front = Uplink if self._filler.has_switch else Proxy
         self._proxy = front(config, self._layout, server.recipe.api or "")
         self._started_ns = time.monotonic_ns()
         self._blank = NodeSnapshot(config.node, int(config.entry_options["start"]), os.getpid(), 0)
@@ -113,9 +115,7 @@ class Host:
         pid_file = config.run_dir / f"{NUMBERED(config.node)}.host.new"
         pid_file.write_text(f"{os.getpid()}\n")
         pid_file.replace(pid_file.with_suffix(""))
-        if not self._filler.has_switch:
-            await self._await_predecessor()
-        await self._proxy.open()
+        await self._open_ports()
         if wants_watching(config):
             self._disk.watch()
         self._open_admin()
@@ -140,19 +140,22 @@ class Host:
             await self._await_news()
         self._disk.close()
 
-    async def _await_predecessor(self) -> None:
+    async def _open_ports(self) -> None:
         """Wait for free ports: a large server that was killed keeps them, and its locks, longer than its host."""
         deadline = time.monotonic() + PREDECESSOR_S
         ports = [port for pair in self._filler.ports.values() for port in pair]
-        while ports:
+        while ports and not self._filler.has_switch:
             try:
                 check_free(ports[-1])
                 ports.pop()
             except OSError as error:
                 if time.monotonic() > deadline:
-                    text = f"port {ports[-1]}: {error.strerror}; end the program that uses it"
-                    raise ServerError(text) from None
+                    raise port_taken(ports[-1], error) from None
                 await asyncio.sleep(0.02)
+        self._proxy.open()
+        while self._filler.has_switch and listening_ports() and time.monotonic() < deadline:
+            await asyncio.sleep(0.02)
+        self._proxy.doors.watch()
 
     async def _follow_steps(self) -> None:
         def is_ready() -> bool:
@@ -170,7 +173,7 @@ class Host:
         """Return the first of these that ends; None if a stop comes first."""
         while not self._is_stopping:
             self._programs.look()
-            if failure := self._failure or self._proxy.failure:
+            if failure := self._failure or self._proxy.doors.failure:
                 raise failure
             for child in children:
                 if child.returncode is not None:

@@ -7,7 +7,7 @@ it. Under a fault or on emulated hardware, a connection waits until its caller i
 `raftdeck run` expects its first client, which must not be mistaken for a node.
 
 A stream cannot lose bytes. So a cut holds them back and delivers them when it heals, as TCP's retransmission
-would. A `connect` hangs during a cut (`entrances`).
+would. A `connect` hangs during a cut (`doors`).
 
 It succeeds all the same on a system without gates, and at a node that was frozen before the cut. The server then
 sees the connection only after the cut. A caller that waits for an answer times out, as it would have in `connect`.
@@ -22,26 +22,20 @@ import signal
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from functools import partial
 from typing import Any, Final
 
-from cluster.faults.client_rules import ClientRule, read_client_rules
+from cluster.faults.client_rules import ClientRule
 from cluster.kinds.server.host.callers import CLIENT, Callers, Survey
-from cluster.kinds.server.host.entrances import Entrances, Ports
+from cluster.kinds.server.host.doors import Doors, Ports
 from cluster.kinds.server.host.gate import can_shut, leave_gate
-from cluster.kinds.server.host.links import Links
-from cluster.kinds.server.host.relay import Relay
 from cluster.kinds.server.layout import Layout
-from cluster.proxy.door import QUEUED_BYTES_MAX, Brake, Door, Passage, has_hung_up, reset
-from cluster.proxy.faults import PortFaults
-from cluster.system.cards import Cards
+from cluster.proxy.door import QUEUED_BYTES_MAX, Brake, Passage, has_hung_up, reset
 from node.config import NodeConfig
 from node.console import say
 from node.fault_rules import read_rules
 from node.lanes.admin import Verb
 from node.raft.types import FOREVER
 from node.status.metrics import NodeSnapshot
-from node.status.server import ServerSnapshot
 from node.system.sockets import open_before_accept_s
 
 SURVEY_S: Final = 2.0
@@ -70,55 +64,35 @@ class _Call:
 
 
 class Proxy:
-    """All doors of one node. For the event loop of the main thread."""
+    """Steers the connections at the doors of one node. For the event loop of the main thread."""
 
     def __init__(self, config: NodeConfig, layout: Layout, api: str) -> None:
         """`api` is what the server speaks; empty if raftdeck does not know it."""
         self.verbs: dict[str, Verb] = {"rules": self._on_rules, "settled": self._on_settled}
         self._node, self._run_dir = node, run_dir = int(config.node), config.run_dir
-        self._ports = layout[node]
-        inner = {pair.inner: name for name, pair in self._ports.items()}
+        inner = {pair.inner: name for name, pair in layout[node].items()}
         self._callers = Callers(run_dir, node, layout, inner)
-        self._links = Links(run_dir, node)
-        self._cards = Cards(run_dir)
-        self._faults = PortFaults(run_dir, node, api)
+        self.doors = doors = Doors(run_dir, node, layout, api, self._steer)
+        self._links, self._cards, self._faults = doors.links, doors.cards, doors.faults
         self._faults.verbs["reset"] = self._note_reset
-        self._doors = {
-            port: Door(self._faults, partial(Relay, port), steer=self._steer) for port in inner
-        }
         self._calls: dict[Passage, _Call] = {}
         self._bypasses: list[str] = []
-        self._wants_survey = asyncio.Event()
-        self._entrances = Entrances(self._links, self._wants_survey.set, awaits_first_call=not api)
+        self._wants_survey = doors.wants_survey
         self._orders = self._orders_surveyed = 0
         self._timer: asyncio.TimerHandle | None = None
-        self._tasks: list[asyncio.Task[None]] = []
 
-    @property
-    def failure(self) -> OSError | None:
-        """See `Entrances.failure`."""
-        return self._entrances.failure
-
-    async def open(self) -> None:
+    def open(self) -> None:
         """Take the ports. Each refuses connections until the server listens behind it. Raises OSError."""
         self._loop = asyncio.get_running_loop()
-        self._entrances.open(self._ports.values(), self._doors)
+        self.doors.bind()
         signal.signal(signal.SIGCONT, self._on_thaw)
         self._read_rules()
-        self._entrances.open_doors()
-        self._tasks += map(asyncio.create_task, (self._entrances.keep(), self._keep_surveying()))
+        self.doors.start(self._keep_surveying())
 
     def report(self, snapshot: NodeSnapshot, now_ns: int) -> NodeSnapshot:
         """Add the proofs and the bypasses to a status."""
-        self._entrances.open_doors()  # a server that is reported as ready must be reachable
-        for task in self._tasks:
-            if task.done():
-                task.result()  # the loop would hide a crash
-        server = replace(snapshot.server or ServerSnapshot(), bypasses=tuple(self._bypasses))
-        if self.failure is not None:
-            server = replace(server, ready=False, problem=str(self.failure))
-        snapshot = self._cards.report(snapshot, now_ns)
-        return replace(snapshot, strikes=tuple(self._links.strikes.items()), server=server)
+        snapshot = replace(snapshot, strikes=tuple(self._links.strikes.items()))
+        return self.doors.report(snapshot, now_ns, bypasses=tuple(self._bypasses))
 
     # --- the rules ---------------------------------------------------------------------------
 
@@ -149,10 +123,7 @@ class Proxy:
             self._timer.cancel()
         if next_ns != FOREVER:
             self._timer = self._loop.call_later((next_ns - now) / 1e9, self._read_rules)
-        self._cards.follow()
-        self._faults.ways = self._cards.way(CLIENT, self._node), self._cards.way(self._node, CLIENT)
-        self._faults.replace(read_client_rules(self._run_dir))  # the doors steer all connections
-        self._entrances.follow_links()
+        self.doors.read_rules()
 
     def _note_reset(self, rule: ClientRule) -> None:
         for call in self._calls.values():
@@ -179,7 +150,7 @@ class Proxy:
 
     def _note_call(self, passage: Passage) -> _Call:
         caller, door, link = map(passage.get_extra_info, ("peername", "sockname", "socket"))
-        ports, joining = (caller[1] if caller else 0, door[1]), self._entrances.joining
+        ports, joining = (caller[1] if caller else 0, door[1]), self.doors.joining
         call = self._calls[passage] = _Call(ports, joining.get(ports))
         if can_shut():
             leave_gate(link)
@@ -235,7 +206,7 @@ class Proxy:
             self._wants_survey.clear()
             routine_s = now + min(now - began, SURVEY_S_MAX)
             unknown = [one for one, call in self._calls.items() if call.caller in (None, _GONE)]
-            strangers = self._entrances.strangers()
+            strangers = self.doors.strangers()
             if beyond_tcp := orders != self._orders_surveyed or now >= thorough_s:
                 thorough_s = now + SURVEY_S
             try:
@@ -248,22 +219,19 @@ class Proxy:
             self._take(survey, unknown)
             for ports, one in strangers.items():
                 one.caller = survey.callers.get(ports, _GONE)
-            self._entrances.let_in()
+            self.doors.let_in()
             self._orders_surveyed = orders
 
     def _take(self, survey: Survey, unknown: list[Passage]) -> None:
         self._add_bypasses(survey.bypasses)
-        for passage in filter(self._is_open, unknown):
+        for passage in filter(self.doors.is_open, unknown):
             call = self._calls[passage]
             is_gone = survey.lists_clients or has_hung_up(passage)
             call.caller = survey.callers.get(call.ports, _GONE if is_gone else CLIENT)
             self._steer(passage)
 
-    def _is_open(self, passage: Passage) -> bool:
-        return any(passage in door.passages for door in self._doors.values())
-
     def _drop_stranded(self) -> None:
-        self._calls = {one: call for one, call in self._calls.items() if self._is_open(one)}
+        self._calls = {one: call for one, call in self._calls.items() if self.doors.is_open(one)}
         known = (one for one, call in self._calls.items() if call.caller is not None)
         for passage in list(filter(_is_stranded, known))[:-STRANDED_MAX]:
             reset(passage)
