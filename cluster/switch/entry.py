@@ -20,6 +20,7 @@ SUBNET = "10.77.0."
 CLIENTS_NUMBER = 100
 """The end of the clients' address."""
 SOCKET_FILE = "switch"
+HOSTS_FILE, MACHINE_HOSTS = "switch.hosts", "/etc/hosts"
 ENTER, BOOT = "enter", "boot"
 """The requests. Only a node's host sends the second, which ends the silence after a power cut."""
 ORDER_BYTES = 32
@@ -27,6 +28,7 @@ ORDER_BYTES = 32
 CANNOT_ENTER = 125
 """The exit code of `command_inside` for its own failure, as with `env`."""
 NEW_USER, NEW_NET = 0x1000_0000, 0x4000_0000
+_NEW_MOUNTS, _NEW_HOST_NAME, _BIND, _ALL_ONE_WAY = 0x2_0000, 0x400_0000, 0x1000, 0x8_4000
 _ANSWER_S = 30.0
 _AMBIENT, _RAISE, _CLEAR_ALL, _SYS_ADMIN, _CAPABILITIES_V3 = 47, 2, 4, 21, 0x2008_0522
 
@@ -47,6 +49,20 @@ def enter(run_dir: StrPath, node: int) -> None:
     """Move this process, which must have only one thread, into a namespace. Raises OSError."""
     with contextlib.closing(Ticket(run_dir, node, ENTER)) as ticket:
         set_namespace(ticket.own, NEW_NET)
+    with contextlib.suppress(OSError):  # the hosts meet the same refusal, and log it
+        take_names(run_dir, node)
+
+
+def take_names(run_dir: StrPath, node: int) -> None:
+    """Let this process resolve the nodes' names, and give it that of its node. It needs a `Ticket`. Raises OSError."""
+    _call("unshare", _NEW_MOUNTS | _NEW_HOST_NAME)
+    # Without this, the next mount would spread to the machine. The machine's mounts still arrive here.
+    _call("mount", None, b"/", None, ctypes.c_ulong(_ALL_ONE_WAY), None)
+    own = os.fsencode(os.path.join(run_dir, HOSTS_FILE))
+    _call("mount", own, MACHINE_HOSTS.encode(), None, ctypes.c_ulong(_BIND), None)
+    if node != CLIENTS:
+        socket.sethostname(name := f"n{node}")
+        os.environ["HOSTNAME"] = name
 
 
 class Ticket:
@@ -83,8 +99,12 @@ class Ticket:
 
 def set_namespace(descriptor: int, kind: int) -> None:
     """Call `setns`, which Python 3.11 lacks. Raises OSError."""
-    if ctypes.CDLL(None, use_errno=True).setns(descriptor, kind):  # noqa: TID251 - only the standard library
-        raise OSError(ctypes.get_errno(), f"setns: {os.strerror(ctypes.get_errno())}")
+    _call("setns", descriptor, kind)
+
+
+def _call(name: str, *arguments: object) -> None:
+    if ctypes.CDLL(None, use_errno=True)[name](*arguments):  # noqa: TID251 - only the standard library
+        raise OSError(ctypes.get_errno(), f"{name}: {os.strerror(ctypes.get_errno())}")
 
 
 def _join_user(descriptor: int) -> None:

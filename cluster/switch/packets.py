@@ -1,7 +1,7 @@
-"""Reads and builds IPv4 packets as a TUN device has them. No I/O.
+"""Reads and builds IPv4 packets as a TAP device has them. No I/O.
 
-    0           10                            30 (without options)
-    | virtio_net_hdr | IPv4: … protocol 19, source 22, target 26 | TCP, UDP or ICMP …
+    0                10         24                                          44 (without options)
+    | virtio_net_hdr | Ethernet | IPv4: … protocol 33, source 36, target 40 | TCP, UDP or ICMP …
 
 The first ten bytes tell the receiving kernel of offloaded work. They are zero if there is none.
 """
@@ -12,9 +12,11 @@ import struct
 from socket import inet_aton
 from typing import Final, NamedTuple
 
-from cluster.switch.wires import MTU, ROUTER
+from cluster.switch.wires import MTU, ROUTER, mac_of
 
-IP: Final = 10
+_ETHERNET: Final = 10
+_IPV4: Final = b"\x08\x00"
+IP: Final = _ETHERNET + 14
 PROTOCOL: Final = IP + 9
 SOURCE: Final = slice(IP + 12, IP + 16)
 TARGET: Final = slice(IP + 16, IP + 20)
@@ -119,7 +121,8 @@ def _ip_packet(source: bytes, target: bytes, protocol: int, payload: bytes) -> b
         struct.pack("!BxH4xBB", 0x45, 20 + len(payload), 64, protocol),
         source + target,
     )
-    return bytes(IP) + first + _checksum(first + addresses) + addresses + payload
+    frame = bytes(_ETHERNET) + mac_of(target) + mac_of(source) + _IPV4
+    return frame + first + _checksum(first + addresses) + addresses + payload
 
 
 def _checksum(covered: bytes) -> bytes:

@@ -29,7 +29,7 @@ from cluster.switch.links import Links, rules_of_clients
 from cluster.switch.metered import MeteredPackets
 from cluster.switch.packets import BYTES_MAX, IP, PROTOCOL, TARGET, WHOLE_BYTES_MAX, End
 from cluster.switch.resets import Resets
-from cluster.switch.wires import QUEUE_PACKETS, Wire
+from cluster.switch.wires import BROADCASTS, QUEUE_PACKETS, Wire
 from cluster.system.cards import Cards
 from cluster.system.endpoints import FirstClient
 from node.fault_rules import Link, read_rules
@@ -37,7 +37,6 @@ from node.system.connections import tcp_connections
 
 Power = Literal["on", "failing", "off"]
 _PREFIX: Final = inet_aton(f"{SUBNET}0")[:3]
-_BROADCASTS: Final = _PREFIX + b"\xff", b"\xff" * 4
 _MULTICAST: Final = range(224, 240)
 _OFFLOAD_RATE_MIN: Final = 16_000_000
 """On a slower card, a packet of 64 KiB would hold up the other flows for more than 4 ms."""
@@ -166,7 +165,7 @@ class Switch:
             if sender == CLIENTS:
                 self._note_client(packet)
             self._send((sender, self._nodes[target]), packet)
-        elif target in _BROADCASTS or target[0] in _MULTICAST:
+        elif target in BROADCASTS or target[0] in _MULTICAST:
             for receiver in self.wires:
                 if receiver != sender:
                     self._send((sender, receiver), packet)
@@ -200,7 +199,7 @@ class Switch:
 
     def _deliver(self, receiver: int, packet: bytes) -> bool:
         if self._power[receiver] != "off":
-            with contextlib.suppress(OSError):  # a flip has hit the version of IP
+            with contextlib.suppress(OSError):  # no memory, or the interface is down
                 os.write(self.wires[receiver].tun, packet)
                 self._counts.numbers[ROW * receiver + RECEIVED] += packets.count_of(packet)
                 self._counts.numbers[ROW * receiver + RECEIVED_BYTES] += len(packet) - IP

@@ -23,6 +23,7 @@ from cluster.supervisor.children.processes import NodeProcess
 from cluster.supervisor.events import EventLog
 from cluster.switch.counts import Counts, create_counts
 from cluster.switch.entry import ORDER_BYTES, SOCKET_FILE
+from cluster.switch.names import write_hosts
 from cluster.system.exits import UnfitEnvironmentError
 
 _BACKLOG: Final = 128
@@ -40,6 +41,7 @@ class SwitchSupervision(ServerSupervision):
     ) -> None:
         super().__init__(spec, run_dir, processes, events)
         create_counts(run_dir)
+        write_hosts(run_dir, processes)
         self.counts = Counts(run_dir)
         self._listener = socket.socket(socket.AF_UNIX)
         self._orders: socket.socket | None = None

@@ -2,11 +2,12 @@
 
 from cluster.switch import links
 from cluster.switch.counts import Counts, create_counts
+from cluster.switch.packets import IP
 from node.fault_rules import COUNTED_MAX, Rule
 from node.raft.types import FOREVER
 
 MS = 1_000_000
-PACKET = bytes(1_510)
+PACKET = bytes(IP + 1_500)
 
 
 class Bench:

@@ -11,8 +11,9 @@ import asyncio
 from cluster.kinds.server.host.doors import Doors
 from cluster.kinds.server.layout import Layout
 from cluster.switch.counts import Counts
-from cluster.switch.entry import BOOT, NEW_NET, Ticket, set_namespace
+from cluster.switch.entry import BOOT, NEW_NET, Ticket, set_namespace, take_names
 from node.config import NodeConfig
+from node.console import say
 from node.lanes.admin import Verb
 from node.status.metrics import NodeSnapshot
 
@@ -34,6 +35,10 @@ class Uplink:
         self.doors.bind()
         set_namespace(ticket.own, NEW_NET)
         ticket.release()
+        try:
+            take_names(self._run_dir, self._node)
+        except OSError as error:  # most servers need no names
+            say(f"warning: raftdeck cannot name the nodes here ({error.strerror}); use {{host}}")
         asyncio.get_running_loop().add_reader(ticket.lifeline, self._on_switch_ended)
         self.doors.read_rules()
 
