@@ -18,6 +18,8 @@ class NodeExit(IntEnum):
     """The user's program has ended or cannot go on (`node.guest.host`)."""
     CALL_REFUSED = 71
     """A watched server or program has ended after a system call that the watcher refuses, or an error of its adapter."""
+    DECLARED_EXIT = 72
+    """A server has ended with an exit code of its recipe's `[cut_off]`."""
     DATA_DIR_UNUSABLE = 73
     POISONED_LOG = 74
     IN_USE = 75
@@ -25,7 +27,7 @@ class NodeExit(IntEnum):
     FOREIGN_IDENTITY = 78
 
 
-PROGRAM_ENDS: Final = (NodeExit.GUEST_FAILED, NodeExit.CALL_REFUSED)
+PROGRAM_ENDS: Final = (NodeExit.GUEST_FAILED, NodeExit.CALL_REFUSED, NodeExit.DECLARED_EXIT)
 """The exit codes of a host whose server or program has ended."""
 
 

@@ -95,6 +95,7 @@ from cluster.view.frames import ProcessState
 from node.assertions import NO_ASSERTIONS
 from node.config import lane_endpoint
 from node.console import say
+from node.exits import NodeExit
 from node.host_disk import forget_unsynced
 from node.lanes.admin import (
     MESSAGE_BYTES_MAX,
@@ -362,10 +363,19 @@ class Supervisor:
             companion.step()
 
     def _reap(self, process: NodeProcess) -> None:
-        if process.reap() is not None:
-            if not self._spec.kind.lacks("messages"):
-                self._messages.ended(process, self._spec.names)
+        if (exited := process.reap()) is None:
+            return
+        if not self._spec.kind.lacks("messages"):
+            self._messages.ended(process, self._spec.names)
+        is_declared = exited.code == NodeExit.DECLARED_EXIT and process.cause == "system"
+        if not is_declared or self._leaving is not None or process.node in self._operations.damaged:
             self._operations.report_end(process)
+        elif why := self._supervision.prepare_restart(
+            process.node, self._program, self._faults.begun
+        ):
+            self._operations.report_end(process, remark=why)
+        else:
+            self._operations.revive(process)
 
     def _ask(self) -> None:
         """Check all nodes. A frame follows when they have sent their status for the newest instant.

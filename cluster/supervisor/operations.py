@@ -42,7 +42,7 @@ from cluster.system.kinds.names import load_code
 from cluster.system.names import NUMBERED
 from cluster.system.paths import DATA_LOCK_FILE, FileLock
 from cluster.system.sizes import load_allowance_s, reading_allowance_s, writing_allowance_ms
-from cluster.view.events import Cause
+from cluster.view.events import EXITED, Cause
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.selectors import NoPartitionLeaderError, Selection, refuse_coordinators, select
 from node.exits import NodeExit
@@ -365,14 +365,14 @@ class Operations:
         self.events.add("started", text, cause=cause, node=node)
 
     def begin(self, node: int, cause: Cause = "user") -> None:
-        """Start a node for the first time. If that fails, the node counts as crashed, with the reason."""
+        """Start a node without waiting. If that fails, the node counts as crashed, with the reason."""
         try:
             self.spawn(node, cause)
         except CommandError as error:
             self.processes[node].fail_to_start(str(error))
             self.events.add("crashed", str(error), cause="system", node=node)
 
-    def report_end(self, process: NodeProcess) -> None:
+    def report_end(self, process: NodeProcess, *, remark: str = "") -> None:
         """Record how the process of a node has just ended, and forget its status."""
         exited = process.exited
         assert exited is not None
@@ -385,9 +385,19 @@ class Operations:
         if state is ProcessState.CRASHED:
             last = process.truth().last_log[-1:]
             text += f": {last[0]}" if last else ""
+        text += f"; {remark}" if remark else ""
         process.log.note(f"raftdeck: {text}")
         effect = f"exit {exited.number}" + (f" · {lost}" if lost else "")
         self.events.add(state.value, text, cause=cause, node=process.node, effect=effect)
+
+    def revive(self, process: NodeProcess) -> None:
+        """Record that a server has just exited on purpose, and start its node again."""
+        text = f"{self.spec.names(process.node)} exited on purpose, and is restarted"
+        process.log.note(f"raftdeck: {text}")
+        effect = self.observer.lost(process.node)
+        self.observer.forget(process.node)
+        self.events.add(EXITED, text, cause="system", node=process.node, effect=effect)
+        self.begin(process.node, "system")
 
     def restart(self, node: int) -> Operation:
         """Stop the node if it runs, then start it."""

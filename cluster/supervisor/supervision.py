@@ -16,6 +16,7 @@ from cluster.supervisor.observe.observer import Observer
 from cluster.system.exits import CommandError, UsageError, exit_of_node
 from cluster.system.network import write_network
 from cluster.view import raft_messages
+from cluster.view.faults import FaultTruth
 from cluster.view.frames import ClusterFrame
 from node.hardware.notation import texts_of
 
@@ -91,6 +92,12 @@ class Supervision:
             text = f"{self._spec.names(node)} ended with {exited}: {words}"
             raise CommandError(exit_of_node(exited.code), text)
         return None
+
+    def prepare_restart(
+        self, node: int, program: NodeProgram, faults: Callable[[int], list[FaultTruth]]
+    ) -> str:
+        """After `NodeExit.DECLARED_EXIT`, return why that is a crash; "" if not. `faults` is `Faults.begun`."""
+        return "only a real server may exit on purpose"
 
     def stops_last(self, nodes: Sequence[int], look: Callable[[], ClusterFrame]) -> list[int]:
         """Return those of the nodes that may only be stopped when the others have ended."""

@@ -133,6 +133,7 @@ _OF_NODE: Final[Mapping[int, Exit]] = {
     NodeExit.CORRUPT_LOG: Exit.FAILED,
     NodeExit.HOST_LOST: Exit.UNFIT,
     NodeExit.GUEST_FAILED: Exit.FAILED,
+    NodeExit.DECLARED_EXIT: Exit.FAILED,
     NodeExit.CALL_REFUSED: Exit.UNKNOWN,
     NodeExit.DATA_DIR_UNUSABLE: Exit.UNFIT,
     NodeExit.POISONED_LOG: Exit.FAILED,

@@ -326,7 +326,7 @@ _OURS: Final = (
     r"|supervisor\.lock|(rules|etcd|kafka|metrics|addresses|hardware)\.json(\.new)?|fault-[0-9]+\.tally"
     r"|n[0-9]+\.(acks|host(\.new)?|listens|ready|done|starting|sent|received)|accounts\.marks|awaits-client|slow"
     r"|client-rules\.json(\.new)?|link-[0-9]+-[0-9]+\.busy"
-    r"|switch(\.counts|\.hosts)?|n[0-9]+\.start|step-\w{8}\.code"
+    r"|switch(\.counts|\.hosts)?|n[0-9]+\.(re)?start|step-\w{8}\.code"
 )
 
 

@@ -8,6 +8,8 @@ from typing import Final, Literal
 
 EVENTS_MAX: Final = 64
 """Events in a frame. Older ones can be requested by number."""
+EXITED: Final = "exited"
+"""The kind of event for a server that has ended on purpose, and is restarted."""
 Cause = Literal["user", "system"]
 """The cause of an event: a person (or script) through the supervisor, or anything else."""
 

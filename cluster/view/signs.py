@@ -131,7 +131,7 @@ EVENTS: Final[Mapping[str, tuple[str, str]]] = {
     "frozen": ("‖", "frozen"), "thawed": ("▸", "text"), "forced": ("!", "bad"), "fault": ("!", "bad"),
     "fault bites": ("!", "bad"), "power cut": ("!", "bad"), "healed": ("✓", "text"), "hindered": ("!", "warn"),
     "removed": ("✖", "text"), "voter": ("•", "text"), "refused": ("•", "candidate"), "repaired": ("•", "warn"),
-    "bypass": ("!", "bad"), "data outside": ("!", "warn"),
+    "bypass": ("!", "bad"), "data outside": ("!", "warn"), "exited": ("✖", "warn"),
     CAUGHT_UP: ("✓", "good"), MARK: ("◆", "mark"), TUNED: ("◆", "mark"), AUDITED: ("•", "warn"), STRETCHED: ("•", "warn"),
 }  # fmt: skip
 """Sign and colour by `Event.kind`. An event that changes a node's state has the sign of the new state."""

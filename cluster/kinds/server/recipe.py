@@ -10,6 +10,7 @@ from typing import Annotated, Any, Final, Literal, TypeVar
 
 import msgspec
 
+from cluster.kinds.server.cut_off import CutOff, check_cut_off
 from cluster.kinds.server.fault_format import (
     Call,
     Fault,
@@ -102,6 +103,7 @@ class Recipe(msgspec.Struct, frozen=True):
     start: tuple[Start, ...] = ()
     faults: dict[str, Fault] = {}
     network: Network | None = None
+    cut_off: CutOff | None = None
 
     def calls(self) -> Iterator[tuple[str, Call]]:
         """Yield each step and proof of the faults, and each `[[start]]`, with its place."""
@@ -184,6 +186,8 @@ def recipe_of(document: dict[str, Any]) -> Recipe:
         raise ValueError(_NAME_PORTS)
     recipe = converted(document, Recipe, "")
     _check(recipe)
+    if recipe.cut_off:
+        check_cut_off(recipe.cut_off)
     return recipe
 
 

@@ -64,6 +64,11 @@ def last_lines(spec: ClusterSpec, node: int) -> str:
     return "\n  ".join([f"Its last lines, from {spec.node_dir(node) / 'node.log'}:", *lines])
 
 
+def last_output(spec: ClusterSpec, node: int) -> str:
+    """Return the end of what a server has written since its last start, unabridged."""
+    return "\n".join(line for line in _lines(spec, node) if not _is_of_host(line))
+
+
 def _is_of_host(line: str) -> bool:
     return line.startswith(_HOST_MARK, len("12:00:00"))
 

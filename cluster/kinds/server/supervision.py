@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from cluster.kinds.server.cut_off import may_cut_off, restart_mark
 from cluster.kinds.server.layout import reserved_layout
-from cluster.kinds.server.starting import last_lines, start_error
+from cluster.kinds.server.starting import last_lines, last_output, start_error
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProcess, NodeProgram
 from cluster.supervisor.events import EventLog
@@ -17,9 +19,10 @@ from cluster.supervisor.observe.observer import REPEAT_S, Observer
 from cluster.supervisor.supervision import Supervision
 from cluster.system.endpoints import Published
 from cluster.system.exits import UnfitEnvironmentError
+from cluster.view.faults import FaultTruth
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.servers import is_ready
-from wal.common.system.clock import monotonic
+from wal.common.system.clock import monotonic, time_ns
 
 HINDERED_START_S: Final = 1.0
 """Most servers that cannot start say so within this time."""
@@ -90,6 +93,21 @@ class ServerSupervision(Supervision):
             while monotonic() < began + waited_s + REPEAT_S:
                 yield
         raise start_error(self._spec, node)
+
+    def prepare_restart(
+        self, node: int, program: NodeProgram, faults: Callable[[int], list[FaultTruth]]
+    ) -> str:
+        """See `Supervision`."""
+        table = program.server.of_node(node).recipe.cut_off
+        recent = faults(time_ns() // 1_000_000 - round(1000 * table.within_s))
+        is_peer_down = any(not x.alive and x.cause == "user" for x in self._processes.values())
+        if not (is_peer_down or any(may_cut_off(fault, node) for fault in recent)):
+            return f"no fault has cut it off in the last {table.within_s:g} s (cut_off.within_s)"
+        if not re.search(table.expect, last_output(self._spec, node), re.MULTILINE):
+            return "its output does not match cut_off.expect"
+        with contextlib.suppress(OSError):  # the start fails too, and says why
+            restart_mark(self._run_dir, node).touch()
+        return ""
 
     def stops_last(self, nodes: Sequence[int], look: Callable[[], ClusterFrame]) -> list[int]:
         """See `Supervision`. etcd's leader would wait 7 s to hand over to a member that is stopping too."""

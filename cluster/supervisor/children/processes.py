@@ -4,7 +4,7 @@ The name of an end follows from the command that was given before it:
 
     command       ended by               name
     kill          SIGKILL                killed (user)
-    stop          exit 0 or SIGTERM      stopped (user)
+    stop          exit 0, 72 or SIGTERM  stopped (user)
     stop, late    SIGKILL                killed (user): the clean stop took too long
     nothing       exit 0                 stopped (system): it stopped by itself
     anything      anything else          crashed (system)
@@ -339,7 +339,8 @@ def _classify(intent: Intent, exited: Exited) -> tuple[ProcessState, Cause]:
     """Return the name of an end; the table at the top of this file has the rules."""
     if intent == "kill" and exited.signal == signal.SIGKILL:
         return ProcessState.KILLED, "user"
-    if intent in ("stop", "kill") and (exited.code == 0 or exited.signal == signal.SIGTERM):
+    is_willing = exited.code in (NodeExit.CLEAN, NodeExit.DECLARED_EXIT)
+    if intent in ("stop", "kill") and (is_willing or exited.signal == signal.SIGTERM):
         return ProcessState.STOPPED, "user"
     if exited.code == 0:
         return ProcessState.STOPPED, "system"

@@ -1,7 +1,7 @@
 """The host: the process that the supervisor starts in place of a node, with a real server as its children.
 
 Towards the supervisor the host is a node like any other. One event loop serves the admin lane and the proxy, and a
-thread asks the server for its status, so a slow server delays neither. The host ends with exit code 70 as soon as
+thread asks the server for its status, so a slow server delays neither. The host ends as soon as
 one command of the recipe ends.
 """
 
@@ -57,10 +57,6 @@ LOOK_S: Final = 0.5
 PREDECESSOR_S: Final = 5.0
 LOOPBACK_CHECK_S_MAX: Final = 30.0
 """The pause between two checks doubles up to this, because a server opens its ports early."""
-
-
-class _CallRefusedError(ServerError):
-    """The server has ended after a system call that the watcher refuses."""
 
 
 class Reader(Protocol):
@@ -129,16 +125,24 @@ class Host:
             following = asyncio.create_task(self._follow_steps())
             gc.freeze()
             if ended := await self._first_to_end(running):
-                advice = "" if ended.returncode else "; a server must stay in the foreground"
-                if excuse := self._disk.excuse():
-                    raise _CallRefusedError(f"{describe_end(ended)}{advice}; {excuse}")
-                raise ServerError(describe_end(ended) + advice)
+                raise self._error_of(ended)
             following.cancel()
         self._starts.leave()
         programs.terminate()
         while programs.look():  # the proxy goes on, because a leader hands over before it ends
             await self._await_news()
         self._disk.close()
+
+    def _error_of(self, ended: subprocess.Popen[bytes]) -> ServerError:
+        text, cut_off = describe_end(ended), self._recipe.cut_off
+        is_declared = cut_off is not None and ended.returncode in cut_off.exit_codes
+        if not (ended.returncode or is_declared):
+            text += "; a server must stay in the foreground"
+        if excuse := self._disk.excuse():
+            return ServerError(f"{text}; {excuse}", exit_code=NodeExit.CALL_REFUSED)
+        if is_declared:
+            return ServerError(text, exit_code=NodeExit.DECLARED_EXIT)
+        return ServerError(text)
 
     async def _open_ports(self) -> None:
         """Wait for free ports: a large server that was killed keeps them, and its locks, longer than its host."""
@@ -310,7 +314,5 @@ def main() -> int:
     except (ServerError, StartError, CommandError, OSError) as error:
         _write("\n")  # the server may have left a line unfinished
         say(f"raftdeck: {error}")
-        return (
-            NodeExit.CALL_REFUSED if isinstance(error, _CallRefusedError) else NodeExit.GUEST_FAILED
-        )
+        return error.exit_code if isinstance(error, ServerError) else NodeExit.GUEST_FAILED
     return NodeExit.CLEAN

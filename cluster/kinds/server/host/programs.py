@@ -15,6 +15,7 @@ import psutil
 
 from cluster.kinds.server.placeholders import Filler
 from cluster.kinds.server.recipe import Command, Words
+from node.exits import NodeExit
 from node.guest.program import Start
 from node.identity import write_atomically
 from node.system.connections import OpenSocket, socket_owners
@@ -29,6 +30,10 @@ _OWNER_LOOKS: Final = 3
 
 class ServerError(Exception):
     """The server cannot go on. The text is the last line of its node's log."""
+
+    def __init__(self, text: str, *, exit_code: NodeExit = NodeExit.GUEST_FAILED) -> None:
+        super().__init__(text)
+        self.exit_code = exit_code
 
 
 class Programs:

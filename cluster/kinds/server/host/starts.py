@@ -13,10 +13,12 @@ import asyncio
 import os
 import re
 import subprocess
+import time
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Final
 
+from cluster.kinds.server.cut_off import restart_mark
 from cluster.kinds.server.fault_format import FaultStep, Start, judge_output
 from cluster.kinds.server.host.programs import ServerError, describe_end
 from cluster.kinds.server.placeholders import Filler
@@ -63,6 +65,8 @@ class Starts:
         self, capture: Capture, is_stopping: Callable[[], bool], log: Callable[[str], None]
     ) -> bool:
         """Apply the tables of this start. Return False if a stop came first. Raises `ServerError` or OSError."""
+        if not await self._await_restart(is_stopping):
+            return False
         is_first = not self._started(self._config.node).exists()
         if not await self._apply("first" if is_first else "later", capture):
             return False
@@ -89,6 +93,17 @@ class Starts:
         if self._lock is not None:
             os.close(self._lock)
             self._lock = None
+
+    async def _await_restart(self, is_stopping: Callable[[], bool]) -> bool:
+        mark = restart_mark(self._config.run_dir, self._config.node)
+        if (table := self._filler.server.recipe.cut_off) and mark.exists():
+            mark.unlink()
+            self.waiting = "it has exited on purpose, and waits for its restart"
+            deadline = time.monotonic() + table.restart_s
+            while time.monotonic() < deadline and not is_stopping():
+                await asyncio.sleep(_LOOK_S)
+            self.waiting = ""
+        return not is_stopping()
 
     def _founds(self) -> bool:
         """Tell whether this is the first node, and its first start differs from that of the others."""
