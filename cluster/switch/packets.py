@@ -68,6 +68,14 @@ def segment_of(packet: bytes) -> Segment | None:
     return Segment((packet[SOURCE], source), (packet[TARGET], target), seq, ack, flags, size)
 
 
+def has_payload(packet: bytes) -> bool:
+    """Tell whether a packet has bytes of a program, unlike a handshake, an acknowledgement or ICMP."""
+    if packet[PROTOCOL] != TCP:
+        return packet[PROTOCOL] != ICMP
+    at = _payload_at(packet)
+    return len(packet) > at + 20 and len(packet) > at + 4 * (packet[at + 12] >> 4)
+
+
 def tells_of_an_end(packet: bytes) -> bool:
     """Tell whether a kernel could send this packet because a process has ended."""
     segment = segment_of(packet)

@@ -30,6 +30,7 @@ from cluster.switch.metered import MeteredPackets
 from cluster.switch.packets import BYTES_MAX, IP, PROTOCOL, TARGET, WHOLE_BYTES_MAX, End
 from cluster.switch.resets import Resets
 from cluster.switch.wires import BROADCASTS, QUEUE_PACKETS, Wire
+from cluster.system.arrivals import open_arrivals
 from cluster.system.cards import Cards
 from cluster.system.endpoints import FirstClient
 from node.fault_rules import Link, read_rules
@@ -56,6 +57,7 @@ class Switch:
         self._nodes = {inet_aton(address_of(node)): node for node in self.wires}
         self._power: dict[int, Power] = dict.fromkeys(self.wires, "on")
         self._counts, self._first_client = Counts(run_dir), FirstClient(run_dir)
+        self._arrivals = open_arrivals(run_dir)
         self.links = Links(
             self.wires, time.monotonic_ns, strike=self._counts.strike, drop=self._count_drop
         )
@@ -131,6 +133,7 @@ class Switch:
             numbers[sent_bytes] += size - IP
             if node == CLIENTS:
                 self._note_client(packet)
+                self._note_arrival(way[1] // ROW, packet)
             try:
                 write(way[0], packet)
             except OSError:  # the kernel has no memory for it, or the interface is down
@@ -144,6 +147,10 @@ class Switch:
     def _note_client(self, packet: bytes) -> None:
         if packet[PROTOCOL] != packets.TCP or packet[_FLAGS : _FLAGS + 1] == bytes([packets.SYN]):
             self._first_client.announce()
+
+    def _note_arrival(self, node: int, packet: bytes) -> None:
+        if packets.has_payload(packet):
+            self._arrivals[node] = time.monotonic_ns()
 
     def _inspect_burst(self, sender: int, tun: int, first: bytes) -> None:
         """Also take the packets behind the first. In the kernel's queue, they would be late without a sign."""
@@ -193,6 +200,8 @@ class Switch:
                 self._count_drop(sender)
 
     def _transmit(self, link: Link, packet: bytes) -> bool:
+        if link[0] == CLIENTS and self._power[link[1]] != "off":
+            self._note_arrival(link[1], packet)
         if self.cards.hardware is None:
             return self._deliver(link[1], packet)
         return self.metered.send(link, packet, time.monotonic_ns())

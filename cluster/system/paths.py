@@ -324,7 +324,7 @@ def how_to_end(holder: Holder | None) -> str:
 _OURS: Final = (
     r"(n[0-9]{1,10}\.(control|data|snapshot|client|admin|grpc|json)|supervisor\.(control|frames|guests))(\.shut)?"
     r"|supervisor\.lock|(rules|etcd|kafka|metrics|addresses|hardware)\.json(\.new)?|fault-[0-9]+\.tally"
-    r"|n[0-9]+\.(acks|host(\.new)?|listens|ready|done|starting|sent|received)|accounts\.marks|awaits-client|slow"
+    r"|n[0-9]+\.(acks|host(\.new)?|listens|ready|done|starting|sent|received)|accounts\.marks|arrivals|paused|awaits-client|slow"
     r"|client-rules\.json(\.new)?|link-[0-9]+-[0-9]+\.busy"
     r"|switch(\.counts|\.hosts)?|n[0-9]+\.(re)?start|step-\w{8}\.code"
 )

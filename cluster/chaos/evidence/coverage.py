@@ -4,6 +4,7 @@ A pass needs all of this, and more of one part does not make up for another:
 
     each kind of fault of the nemesis, or of a small mix, struck while requests could see it (`exposure`)
     each fault of a step that separates nodes met requests on both sides
+    the clients of a real server asked more than one node, unless that one led throughout
     each kind of operation succeeded
     writes succeeded again after the last fault
     no node that lost its power keeps data outside its directory
@@ -63,6 +64,8 @@ class Coverage:
     resumed_s: float | None = None
     """From the end of the last fault to the first write that began after the recovery and succeeded."""
     missing: Sequence[Omission] = ()
+    unheard: str = field(default="", kw_only=True)
+    """The names of the real servers at which no request was seen."""
 
     @property
     def text(self) -> str:
@@ -74,6 +77,8 @@ class Coverage:
             parts[0] += (
                 f", with requests on each side in {self.splits_asked} of {self.splits} splits"
             )
+        if self.unheard and self.splits_asked < self.splits:
+            parts[0] += f" (none was seen at {self.unheard})"
         if self.operations is None:
             parts.append("requests were not recorded")
         else:
@@ -116,6 +121,7 @@ def coverage_of(evidence: Evidence, attempts: Sequence[Attempt]) -> Coverage:
     resumed_s = _resumed_s(evidence, scope, exposure)
     if evidence.model:
         missing += [*_unseen_steps(evidence, exposure), *_idle_operations(scope, attempts)]
+        missing += _one_address(evidence, exposure, splits)
         if evidence.faults and scope.healed_s is not None and not scope.are_writes_over:
             refused = [_NO_WRITE] if resumed_s is None else list(_not_resumed(scope, attempts))
             missing += [] if _has_failed_to_recover(evidence) else refused
@@ -128,6 +134,7 @@ def coverage_of(evidence: Evidence, attempts: Sequence[Attempt]) -> Coverage:
         operations=dict(succeeded.most_common()) if evidence.model else None,
         resumed_s=resumed_s,
         missing=() if evidence.is_attended else missing,
+        unheard=exposure.names.join(exposure.unheard),
     )
 
 
@@ -253,6 +260,21 @@ def _unseen_steps(evidence: Evidence, exposure: Exposure) -> Iterator[Omission]:
         nodes = exposure.names.join(set().union(*exposure.unasked(fault))) or "any node"
         reason = f"no request reached {nodes} during `{line}`"
         yield Omission(line, reason, "give the fault a longer --for, or raise --concurrency")
+
+
+def _one_address(
+    evidence: Evidence, exposure: Exposure, splits: Sequence[FaultTruth]
+) -> Iterator[Omission]:
+    """A client that follows the leader spares the other side too, but it has a reason for its choice."""
+    heard = exposure.served - exposure.unheard
+    leaders = exposure.served.intersection(node for _, node in evidence.leaders)
+    if len(heard) == 1 and heard != leaders and any(map(exposure.is_avoided, splits)):
+        used, others = map(exposure.names.join, (heard, exposure.unheard))
+        advice = "let the client connect to its own `address`, not to a fixed one of `addresses`"
+        if not leaders:
+            advice += f"; if it asks {used} because that node leads, give the recipe a [role]"
+        reason = f"all requests went to {used}, so the splits have not tested {others}"
+        yield Omission(f"requests at {others}", reason, advice)
 
 
 # ---- operations ------------------------------------------------------------------------------

@@ -2,6 +2,9 @@
 
 A fault that has struck has not yet tested anything. If it separates nodes, each side must be asked while it stands.
 If it ends nodes, they must have had something to lose.
+
+The history names the node that a client was given. The client of a real server may ask another one, as a driver does
+that follows the leader. So there, only the arrivals that the switch or the proxy saw show which side got requests.
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ from typing import Final
 from cluster.chaos.evidence.attempts import Attempt
 from cluster.chaos.evidence.record import SAMPLE_S, Evidence, Scope
 from cluster.faults.actions import ACTIONS_BY_NAME
+from cluster.system.arrivals import THAW_S
 from cluster.system.declared import DECLARED
 from cluster.system.names import NodeNames
 from cluster.view.faults import FaultTruth
@@ -91,6 +95,7 @@ class Exposure:
         for one in attempts:
             by_node[one.node].append(one)
         self._at = {node: _Timeline(by_node[self.names(node)]) for node in self.served}
+        self._attempts = attempts
         self._anywhere = _Timeline(attempts)
         self._reached = {x for x in self.served if any(y.is_sent for y in by_node[self.names(x)])}
 
@@ -122,8 +127,28 @@ class Exposure:
         return self.is_met(fault) and not any(self.running(fault, x) for x in self.unasked(fault))
 
     def is_reached(self, fault: FaultTruth) -> bool:
-        """Tell whether each side of a fault has a node that took a request at some time. A standby may take none."""
-        return all(side & self._reached for side in self._sides(fault))
+        """Tell whether requests arrived on each side. Without arrivals, a connection at any time must do."""
+        if not self._scope.arrivals:
+            return all(side & self._reached for side in self._sides(fault))
+        return all(any(self._has_arrival(fault, x) for x in side) for side in self._sides(fault))
+
+    @property
+    def unheard(self) -> set[int]:
+        """The served nodes at which no request was ever seen to arrive."""
+        return {node for node in self.served if self._scope.arrivals.get(node) == []}
+
+    def is_avoided(self, fault: FaultTruth) -> bool:
+        """Tell whether the clients of an `unheard` side got answers during a fault, which other nodes must have given."""
+        begin_s, end_s = self.span(fault)
+        nodes = {self.names(x) for side in self._sides(fault) if side <= self.unheard for x in side}
+        during = (x for x in self._attempts if begin_s + ONSET_S < x.began_s and x.ended_s < end_s)
+        return any(one.is_ok and one.node in nodes for one in during)
+
+    def _has_arrival(self, fault: FaultTruth, node: int) -> bool:
+        (begin_s, end_s), times = self.span(fault), self._scope.arrivals.get(node, [])
+        if fault.action == "pause" and node in fault.nodes:
+            end_s += THAW_S
+        return bisect_left(times, begin_s) < bisect_left(times, end_s)
 
     def unasked(self, fault: FaultTruth) -> list[set[int]]:
         """Return the sides of a fault on which no running node had a request."""

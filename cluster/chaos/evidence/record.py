@@ -129,6 +129,8 @@ class Scope:
     """The run or the time of its final requests ended before they could have covered the data."""
     are_writes_over: bool = False
     """The writes of a user's workload have ended for a reason that is no fault. A note names it."""
+    arrivals: dict[int, list[float]] = field(default_factory=dict, kw_only=True)
+    """By real server, when it got bytes from a client: the last time before each sample. Empty if nobody looked."""
 
     def is_write(self, attempt: Attempt) -> bool:
         """Tell whether an operation may change something."""

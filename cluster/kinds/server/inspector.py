@@ -10,8 +10,10 @@ from cluster.chaos.play.etcd_transport import GatewayTransport
 from cluster.chaos.play.inspector import RECOVERY_S, Inspector
 from cluster.chaos.play.player import Player, heal_all
 from cluster.check.verdict import Verdict
+from cluster.kinds.server.cut_off import restart_notes
 from cluster.kinds.server.split_brain import Overlaps
 from cluster.local import LocalCluster, node_error
+from cluster.system.arrivals import open_arrivals
 from cluster.system.exits import CommandError, WaitTimeoutError
 from cluster.view import kafka
 from cluster.view.frames import ClusterFrame, ProcessState
@@ -34,9 +36,24 @@ class ServerInspector(Inspector):
     def _overlaps(self) -> Overlaps:
         return Overlaps("".join(self.cluster.spec.apis))
 
+    @cached_property
+    def _arrivals(self) -> memoryview:
+        return self.resources.enter_context(open_arrivals(self.cluster.run_dir))
+
+    def begin(self) -> None:
+        """See `Inspector`."""
+        evidence = self.evidence
+        self.resources.callback(lambda: evidence.notes.extend(restart_notes(evidence.events)))
+
     def see(self, cluster: LocalCluster, frame: ClusterFrame) -> None:
         """See `Inspector`."""
         self._overlaps.see(frame, clock.monotonic_ns())
+        if (scope := self.evidence.scope) is not None:
+            for part in frame.nodes:
+                times = scope.arrivals.setdefault(part.node, [])
+                at_s = round((self._arrivals[part.node] - self.began_ns) / 1e9, 3)
+                if at_s > (times[-1] if times else 0):
+                    times.append(at_s)
 
     def first_frame(self) -> ClusterFrame:
         """See `Inspector`."""

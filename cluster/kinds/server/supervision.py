@@ -17,12 +17,13 @@ from cluster.supervisor.children.processes import NodeProcess, NodeProgram
 from cluster.supervisor.events import EventLog
 from cluster.supervisor.observe.observer import REPEAT_S, Observer
 from cluster.supervisor.supervision import Supervision
+from cluster.system.arrivals import PAUSED_FILE, THAW_S
 from cluster.system.endpoints import Published
 from cluster.system.exits import UnfitEnvironmentError
 from cluster.view.faults import FaultTruth
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.servers import is_ready
-from wal.common.system.clock import monotonic, time_ns
+from wal.common.system.clock import monotonic, monotonic_ns, time_ns
 
 HINDERED_START_S: Final = 1.0
 """Most servers that cannot start say so within this time."""
@@ -56,6 +57,7 @@ class ServerSupervision(Supervision):
         events: EventLog,
     ) -> None:
         super().__init__(spec, run_dir, processes, events)
+        self._is_paused = False
         if spec.kafka:
             self.select_s = KAFKA_SELECT_S
 
@@ -72,6 +74,18 @@ class ServerSupervision(Supervision):
             "behind the proxy, the emulated network leaves out UDP, and TCP's handshake, slow start and"
             " acknowledgements; --network packets has them"
         )
+
+    def step(self) -> None:
+        """Tell the proxies whether a node is frozen, or has just been."""
+        since_ns = monotonic_ns() - THAW_S * 1e9
+        is_paused = any(
+            x.state is ProcessState.FROZEN or x.thawed_ns > since_ns
+            for x in self._processes.values()
+        )
+        if is_paused != self._is_paused:
+            self._is_paused, mark = is_paused, self._run_dir / PAUSED_FILE
+            with contextlib.suppress(OSError):  # a verdict then claims fewer requests
+                (mark.touch if is_paused else mark.unlink)()
 
     def await_start(self, node: int, observer: Observer) -> Generator[None, None, str | None]:
         """See `Supervision`. A server may need a majority to become ready, so without one, return a note."""

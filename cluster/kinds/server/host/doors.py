@@ -29,6 +29,7 @@ from cluster.kinds.server.host.relay import Relay
 from cluster.kinds.server.layout import Layout
 from cluster.proxy.door import Door, Passage
 from cluster.proxy.faults import PortFaults
+from cluster.system.arrivals import open_arrivals
 from cluster.system.cards import CLIENT, Cards
 from node.console import say
 from node.status.metrics import NodeSnapshot
@@ -58,6 +59,9 @@ class Doors:
         self.links, self.cards = Links(run_dir, node), Cards(run_dir)
         self.faults = PortFaults(run_dir, node, api)
         self.faults.verbs["reset"] = self._reset
+        self.hear: Callable[[Passage], None] = lambda _: self.note_arrival(time.monotonic_ns())
+        """See `Relay`. The proxy replaces it, because not all of its callers are clients."""
+        self._arrivals = open_arrivals(run_dir)
         self.wants_survey = asyncio.Event()
         """The proxy then finds the callers of `strangers`, and calls `let_in`."""
         self.failure: OSError | None = None
@@ -93,6 +97,10 @@ class Doors:
         if self.failure is not None:
             server = replace(server, ready=False, problem=str(self.failure))
         return self.cards.report(replace(snapshot, server=server), now_ns)
+
+    def note_arrival(self, at_ns: int) -> None:
+        """Record that the server got bytes from a client."""
+        self._arrivals[self._node] = max(self._arrivals[self._node], at_ns)
 
     def is_open(self, passage: Passage) -> bool:
         """Tell whether a connection still exists."""
@@ -183,7 +191,7 @@ class Doors:
 
     def _open_door(self, gate: Gate) -> None:
         port = self._closed[gate]
-        relay = partial(Relay, port, host_for(port, has_switch=self._steer is None))
+        relay = partial(Relay, port, host_for(port, has_switch=self._steer is None), self.hear)
         self._doors[gate] = Door(self.faults, relay, steer=self._steer)
         del self._closed[gate]
         self._adjust(gate)

@@ -30,6 +30,7 @@ from cluster.kinds.server.host.doors import Doors, Ports
 from cluster.kinds.server.host.gate import can_shut, leave_gate
 from cluster.kinds.server.layout import Layout
 from cluster.proxy.door import QUEUED_BYTES_MAX, Brake, Passage, has_hung_up, reset
+from cluster.system.arrivals import PAUSED_FILE
 from node.config import NodeConfig
 from node.console import say
 from node.fault_rules import read_rules
@@ -61,6 +62,8 @@ class _Call:
     caller: int | None = None
     resets: list[ClientRule] = field(default_factory=list)
     """They strike if the caller turns out to be a client."""
+    heard_ns: int = 0
+    """When the server last got bytes from it."""
 
 
 class Proxy:
@@ -75,6 +78,7 @@ class Proxy:
         self.doors = doors = Doors(run_dir, node, layout, api, self._steer)
         self._links, self._cards, self._faults = doors.links, doors.cards, doors.faults
         self._faults.verbs["reset"] = self._note_reset
+        doors.hear, self._paused = self._hear, run_dir / PAUSED_FILE
         self._calls: dict[Passage, _Call] = {}
         self._bypasses: list[str] = []
         self._wants_survey = doors.wants_survey
@@ -91,6 +95,8 @@ class Proxy:
 
     def report(self, snapshot: NodeSnapshot, now_ns: int) -> NodeSnapshot:
         """Add the proofs and the bypasses to a status."""
+        if any(call.caller is None for call in self._calls.values()) and self._paused.exists():
+            self._wants_survey.set()
         snapshot = replace(snapshot, strikes=tuple(self._links.strikes.items()))
         return self.doors.report(snapshot, now_ns, bypasses=tuple(self._bypasses))
 
@@ -134,7 +140,8 @@ class Proxy:
         call = self._calls.get(passage) or self._note_call(passage)
         brakes = self._links.brakes
         needs_caller = brakes or self._faults.rules or not self._faults.first_client.has_come()
-        if call.caller is None and (needs_caller or self._cards.hardware is not None):
+        needs_caller = needs_caller or self._cards.hardware is not None
+        if call.caller is None and (needs_caller or self._paused.exists()):
             self._wants_survey.set()
             passage.set_brakes(_WAIT, _WAIT)
         elif call.caller == _GONE and any(
@@ -147,6 +154,12 @@ class Proxy:
             passage.treat_as_client(is_proof=call.caller == CLIENT)
         else:
             self._treat_as_node(passage, call.caller)
+
+    def _hear(self, passage: Passage) -> None:
+        if call := self._calls.get(passage):
+            call.heard_ns = time.monotonic_ns()
+            if call.caller == CLIENT:
+                self.doors.note_arrival(call.heard_ns)
 
     def _note_call(self, passage: Passage) -> _Call:
         caller, door, link = map(passage.get_extra_info, ("peername", "sockname", "socket"))
@@ -228,6 +241,8 @@ class Proxy:
             call = self._calls[passage]
             is_gone = survey.lists_clients or has_hung_up(passage)
             call.caller = survey.callers.get(call.ports, _GONE if is_gone else CLIENT)
+            if call.caller == CLIENT:
+                self.doors.note_arrival(call.heard_ns)
             self._steer(passage)
 
     def _drop_stranded(self) -> None:

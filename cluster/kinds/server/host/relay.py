@@ -7,18 +7,18 @@ ends as if it were complete.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from typing import Any
 
-from cluster.proxy.door import Receiver, reset
-from cluster.system.endpoints import HOST
+from cluster.proxy.door import Passage, Receiver, reset
 
 
 class Relay(asyncio.Protocol):
     """The protocol behind the door."""
 
-    def __init__(self, port: int, host: str = HOST) -> None:
-        """`host` and `port` are where the server listens."""
-        self._host, self._port = host, port
+    def __init__(self, port: int, host: str, hear: Callable[[Passage], None]) -> None:
+        """`host` and `port` are where the server listens. `hear` is called whenever it gets bytes."""
+        self._host, self._port, self._hear = host, port, hear
         self.caller: Any = None
         self.server: Any = None
         self._open_directions = 2
@@ -40,6 +40,7 @@ class Relay(asyncio.Protocol):
         """Pass bytes to the server."""
         if not self.server.is_closing():
             self.server.write(data)
+            self._hear(self.caller)
 
     def eof_received(self) -> bool:
         """Pass a half close to the server."""

@@ -229,3 +229,32 @@ def test_writes_that_were_refused_in_the_end_are_a_failure_and_no_omission():
 def test_a_kind_that_never_succeeded_is_named_once():
     attempts = [*traffic(), *[Attempt("cas", "n1", True, 9.7, 9.8)] * 10]
     assert coverage_of(run(fault("node kill n1")), attempts).lines()[1] == "not tested: cas"
+
+
+def with_arrivals(line, arrivals, leaders=()):
+    samples = [Sample(3, dict.fromkeys((1, 2, 3), "follower"), [(0, x) for x in leaders])]
+    evidence = run(fault(line), samples=samples)
+    evidence.scope.arrivals = dict(enumerate(arrivals, 1))
+    return evidence
+
+
+@pytest.mark.parametrize(
+    ("line", "times", "asked"),
+    [("net isolate n2", [3], 1), ("net isolate n2", [1, 5.1], 0), ("node pause n2", [5.1], 1)],
+)
+def test_a_side_of_real_servers_counts_only_if_bytes_arrived_during_the_split(line, times, asked):
+    coverage = coverage_of(with_arrivals(line, ([3], times, [])), traffic())
+    assert (coverage.splits_asked, coverage.missing) == (asked, [])
+
+
+@pytest.mark.parametrize(("leaders", "passes"), [((), False), ((1, 2), False), ((1,), True)])
+def test_clients_that_ask_one_node_pass_only_if_it_led_throughout(leaders, passes):
+    evidence = with_arrivals("net isolate n2", ([3], [], []), leaders)
+    assert "0 of 1 splits (none was seen at n2,n3)" in coverage_of(evidence, traffic()).text
+    reasons = ["all requests went to n1, so the splits have not tested n2,n3"]
+    assert missing(evidence, traffic()) == ([] if passes else reasons)
+
+
+def test_standbys_that_refuse_their_clients_are_not_taken_for_a_fixed_address():
+    attempts = [replace(one, is_ok=one.node == "n1") for one in traffic()]
+    assert missing(with_arrivals("net isolate n2", ([3], [], [])), attempts) == []

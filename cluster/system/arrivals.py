@@ -1,0 +1,26 @@
+"""`RUN_DIR/arrivals`: when each real server last got bytes from a client, in ns of the machine's monotonic clock.
+
+A client may send a request to another node than its own. Only the switch and the doors see where it goes. They
+write to shared memory, which a test can read even if the node is frozen or dead by then.
+"""
+
+from __future__ import annotations
+
+import mmap
+from pathlib import Path
+from typing import Final
+
+from node.config import NODES_MAX
+
+PAUSED_FILE: Final = "paused"
+"""It exists while a node is frozen. The proxies then tell clients from nodes, as under a fault of links."""
+THAW_S: Final = 1.0
+"""The doors of a frozen node see what has waited for them within this time after the pause."""
+_BYTES: Final = 8 * (NODES_MAX + 1)
+
+
+def open_arrivals(run_dir: Path) -> memoryview:
+    """Return the times by node; 0 before the first. Raises OSError."""
+    with (run_dir / "arrivals").open("a+b") as file:
+        file.truncate(_BYTES)
+        return memoryview(mmap.mmap(file.fileno(), _BYTES)).cast("q")
