@@ -17,6 +17,7 @@ from cluster.chaos.evidence.attempts import Attempt, AttemptRecorder
 from cluster.chaos.evidence.exposure import Exposure
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.play.client_figures import ClientMeter
+from cluster.chaos.play.every_node import EveryNode
 from cluster.chaos.play.last_writes import LastWrites
 from cluster.chaos.play.player import STEP_TIMEOUT_S
 from cluster.chaos.play.readers import Readers
@@ -170,6 +171,7 @@ class Clients(Closing):
             if last.excuse:
                 evidence.scope.are_writes_over = True
                 evidence.notes.append(f"no write succeeded after the last fault: {last.excuse}")
+            self._await_every_node()
         limit_s = FINAL_S + 2 * evidence.seconds + 3 * evidence.scenario.workload.settle_s
         for phase in self.scheduler.ending(tell, limit_s):
             self._begin(phase)
@@ -200,6 +202,15 @@ class Clients(Closing):
         self._is_closed = True
         self._transport.cancel()
         self._pool.shutdown()
+
+    def _await_every_node(self) -> None:
+        """With the other workloads, the inspector asks each node for its state."""
+        if isinstance(self._workload, MessageWorkload):
+            every = EveryNode(self._evidence, self.scheduler, self._workload, self._attempts)
+            self._begin(every.work)
+            self._join()
+            self._evidence.found += every.judge()
+            self._evidence.notes += every.notes()
 
     def _begin(self, phase: Phase) -> None:
         self._threads = [self._pool.submit(self._drive, phase, x) for x in self.scheduler.clients]

@@ -9,6 +9,7 @@ import pytest
 from cluster.chaos.evidence.attempts import AttemptRecorder
 from cluster.chaos.evidence.coverage import TRIES_MIN
 from cluster.chaos.evidence.record import Evidence, Scope
+from cluster.chaos.play.every_node import EveryNode
 from cluster.chaos.play.last_writes import LastWrites
 from cluster.chaos.play.readers import Readers
 from cluster.chaos.play.scheduler import Scheduler, recorder_for
@@ -329,3 +330,34 @@ def test_a_run_that_ends_before_its_final_requests_has_read_only_a_part(tmp_path
         assert world.evidence.scope.is_read_in_part
         world.play(phase)
     assert not world.evidence.scope.is_read_in_part
+
+
+def is_read(request):
+    return request["type"] == "read"
+
+
+@pytest.mark.long(1)
+@pytest.mark.parametrize(
+    ("serves", "reason"),
+    [
+        (lambda s, node, _: s < 4 or node == "n0", "n1 served no request"),
+        (lambda s, node, x: s < 4 or node == "n0" or is_read(x), "n1 served no write"),
+        (lambda s, node, _: not 4 < s < 25 or node == "n0", ""),
+        (lambda s, node, _: (s < 4) == (node == "n0"), ""),
+        (lambda s, node, _: (s < 3.9) == (node == "n0"), ""),
+        (lambda s, node, x: (s < 4) == (node == "n0") or is_read(x), ""),
+    ],
+    ids=["silent", "read-only", "slow", "failover", "calm failover", "followers only read"],
+)
+def test_as_many_nodes_must_serve_after_the_faults_as_before(serves, reason):
+    def answer(world, node, request, working=store()):  # noqa: B008
+        return working(world, node, request) if serves(world.now, node, request) else BUSY
+
+    world = World("lin-kv", answer).work(5)
+    world.evidence.faults[1] = FaultTruth(1, "net-isolate", (1,), "", 4_000, 5_000, None, 1, "")
+    world.evidence.scope.healed_s = world.now
+    every = EveryNode(world.evidence, world.scheduler, world.workload, world.attempts)
+    world.play(every.work)
+    found = [(one.verdict, reason in one.reason) for one in every.judge()]
+    assert found == ([("fail", True)] if reason else [])
+    assert (world.now > 30) == bool(reason)

@@ -1,0 +1,120 @@
+"""After the last fault, the workload goes on until as many nodes serve as before (`evidence.service`)."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from cluster.chaos.evidence.attempts import Attempt
+from cluster.chaos.evidence.exposure import Exposure
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.evidence.service import is_served, usual_servers
+from cluster.chaos.play.last_writes import RESUME_S
+from cluster.chaos.play.scheduler import Scheduler
+from cluster.chaos.workloads.base import POLL_S, Client, Exchange, Pause
+from cluster.chaos.workloads.messages import MessageWorkload, without_code
+from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.system.declared import DECLARED
+
+EVERY_NODE: Final = "every node serves"
+_TRIES_MIN: Final = 3
+_PAUSE_S_MAX: Final = 0.4
+_ANY: Final = "request"
+_LASTING: Final = (DECLARED, "disk-flip", "disk-lie", "remove", "replace")
+"""These verbs may take a right node out of service for good."""
+_ADVICE: Final = (
+    "The nodes' logs may say why. If they need longer to recover, raise --settle."
+    " A client of your own must connect again after an error."
+)
+
+
+class EveryNode:
+    """One phase of a run. It sends nothing if the nodes have served already. `attempts` grows while it goes on."""
+
+    def __init__(
+        self,
+        evidence: Evidence,
+        scheduler: Scheduler,
+        workload: MessageWorkload,
+        attempts: Sequence[Attempt],
+    ) -> None:
+        assert evidence.scope is not None
+        assert evidence.scope.healed_s is not None
+        self._scope, self._healed_s = evidence.scope, evidence.scope.healed_s
+        self._scheduler, self._workload, self._attempts = scheduler, workload, attempts
+        self._first = sum(one.began_s < self._healed_s for one in attempts)
+        self._began_s = workload.now()
+        self._patience_s = max(RESUME_S, 3 * workload.settle_s, _TRIES_MIN * workload.timeout_s)
+        exposure, faults = Exposure(evidence, ()), [*evidence.faults.values()]
+        spans, before = list(map(exposure.span, faults)), attempts[: self._first]
+        # The writes of a user's workload may be rare, or come to an end.
+        sorts = (_ANY,) if workload.is_own else (_ANY, "write")
+        self._owed = {sort: usual_servers(self._of(sort, before), spans) for sort in sorts}
+        """By sort of request, the nodes that served it side by side."""
+        self._spared = {exposure.names(x) for y in faults if y.action in _LASTING for x in y.nodes}
+        self._spared |= set(workload.options.nodes) - {one.node for one in workload.last_writers}
+        if any(step.send.startswith("remove ") for step in evidence.scenario.step):
+            self._spared.update(workload.options.nodes)
+        if self._scope.are_writes_over or any(x.verdict is Verdict.FAIL for x in evidence.found):
+            self._patience_s = 0
+
+    def work(self, client: Client) -> Exchange:
+        """Perform operations while nodes are missing. The other nodes show that these can succeed."""
+        workload = self._workload
+        while client in workload.last_writers and self._is_needed:
+            yield from self._scheduler.set_up(client)
+            yield from workload.operate(client)
+            if self._is_needed:
+                yield Pause(min(_PAUSE_S_MAX, max(POLL_S, self._waited_s / 20)))
+
+    def judge(self) -> Iterator[Finding]:
+        """Fail the nodes that were asked in vain while others served."""
+        for sort in self._owed:
+            if self._has_ended or not (silent := self._silent(sort) - self._spared):
+                continue
+            last = self._of(sort, self._attempts[self._first :])
+            tries = [one for one in last if one.node in silent]
+            half_s = self._began_s + self._patience_s / 2
+            is_proved = max(
+                Counter(x.node for x in tries).values(), default=0
+            ) >= _TRIES_MIN and any(is_served(one) and one.began_s > half_s for one in last)
+            errors = {one.node: without_code(one.refusal) for one in tries if one.refusal}
+            yield Finding(
+                EVERY_NODE,
+                Verdict.FAIL if is_proved else Verdict.UNKNOWN,
+                f"{len(self._owed[sort])} nodes had served side by side, but after the last fault"
+                f" {','.join(sorted(silent))} served no {sort}: {len(tries):,} were tried in"
+                f" {self._workload.now() - self._healed_s:.0f} s",
+                [f"the last error of {node}: {text}" for node, text in sorted(errors.items())],
+                topic=Topic.RECOVERY,
+                advice=_ADVICE,
+            )
+            return
+
+    def notes(self) -> list[str]:
+        """Name the nodes that have not served again, and were not judged."""
+        silent = self._silent(_ANY)
+        names = ",".join(sorted(silent if self._scope.are_writes_over else silent & self._spared))
+        return [f"not judged: whether {names} can serve again after the faults"] if names else []
+
+    @property
+    def _waited_s(self) -> float:
+        return self._workload.now() - self._began_s
+
+    @property
+    def _has_ended(self) -> bool:
+        return self._workload.has_crashed or self._scheduler.has_given_up or not self._patience_s
+
+    @property
+    def _is_needed(self) -> bool:
+        is_missing = any(self._silent(sort) - self._spared for sort in self._owed)
+        return is_missing and not self._has_ended and self._waited_s < self._patience_s
+
+    def _of(self, sort: str, attempts: Sequence[Attempt]) -> list[Attempt]:
+        return [one for one in attempts if sort == _ANY or self._scope.is_write(one)]
+
+    def _silent(self, sort: str) -> set[str]:
+        """Return the nodes that have not served again, unless others have taken their place."""
+        served = {x.node for x in self._of(sort, self._attempts[self._first :]) if is_served(x)}
+        return self._owed[sort] - served if len(served) < len(self._owed[sort]) else set()
