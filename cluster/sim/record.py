@@ -199,6 +199,7 @@ def frame_of_node(node: SimNode, life: Life, at_ns: int) -> NodeFrame:
         )
     now = node.clock.now_ns()
     uptime_ns = (at_ns // MS - life.since_ms) * MS
+    fetch = transfer.fetch if (transfer := node.multi.snapshot_transfer) else None
     snapshot = NodeSnapshot(
         node=node.node,
         incarnation=node.incarnation,
@@ -211,6 +212,8 @@ def frame_of_node(node: SimNode, life: Life, at_ns: int) -> NodeFrame:
         links=links(node.multi.pulse, now),
         writes=writes_snapshot(node.multi.meter),
         hardware=node.hardware_use(),
+        fetch_bytes=fetch.got if fetch else 0,
+        fetch_size=fetch.size if fetch else 0,
     )
     remember(life.history, Seen(at_ns / 1e9, snapshot))
     return NodeFrame(node.node, truth, snapshot, 0, rates_of(life.history))

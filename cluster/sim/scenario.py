@@ -24,6 +24,7 @@ from cluster.chaos.play.player import STEP_TIMEOUT_S, Player
 from cluster.chaos.play.stepped import SteppedSystem
 from cluster.chaos.report.files import conclude
 from cluster.chaos.scenario.commands import parse_command
+from cluster.chaos.scenario.moments import parse_moment
 from cluster.chaos.scenario.script import Scenario, Traffic
 from cluster.check.formats.exports import export_history
 from cluster.check.verdict import Finding, Verdict
@@ -133,6 +134,11 @@ def differences(scenario: Scenario) -> list[str]:
         verb, _, options = parse_command(line)
         if texts := verb.simulated_differences(options):
             found.append(f"{line}: {'; '.join(texts)}")
+    found += [
+        f"`{step.when}` never comes, because a simulated node has no output and no directory"
+        for step in scenario.step
+        if step.when and parse_moment(step.when).trigger.needs_files
+    ]
     return found + [why for tune in scenario.tunes if (why := _refusal(tune.changes))]
 
 
@@ -318,7 +324,10 @@ class _SimulatedSystem(SteppedSystem):
 
     def frame(self) -> ClusterFrame:
         now, groups = self.now_ns(), self._world.plan.groups
-        nodes = tuple(frame_of_node(node, Life(), now) for node in self._world.present())
+        nodes = tuple(
+            frame_of_node(node, Life(starts=node.incarnation), now)
+            for node in self._world.present()
+        )
         knobs = self._in_force() if self._world.machines.hardware else None
         return ClusterFrame(
             0, now // MS, CLUSTER_ID.hex(), "simulated", 0, groups, nodes, faults=self.standing(),

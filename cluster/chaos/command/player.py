@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Generator, Iterator
 from dataclasses import dataclass
-from typing import Final
+from typing import ClassVar, Final
 
 from msgspec.structs import replace
 
@@ -28,6 +28,8 @@ class CommandPlayer(Player):
 
     failover_s: float
     _played: int = 0
+    _busy_s: ClassVar[float] = 0.0
+    """The driver must see the end of the command before a further fault counts."""
 
     def missed(self) -> list[Step]:
         """Return the steps whose faults the command had to meet, and that have not been played."""

@@ -36,6 +36,8 @@ TRIES_MIN: Final = 10
 """So many failures in a row show that a kind of operation has stopped working."""
 MIX_VERBS_MAX: Final = 8
 """A run draws about one fault per second, so it can only take a sample of a larger mix."""
+_IDLE_S: Final = 0.5
+"""A longer time without a new write is the clients' delay, and not that of the nodes."""
 _KINDS_SHOWN: Final = 5
 _EARLIER: Final = "not recorded, because an earlier release made this run"
 
@@ -62,8 +64,12 @@ class Coverage:
     operations: dict[str, int] | None = None
     """By kind, the operations that succeeded. None if raftdeck has sent none."""
     resumed_s: float | None = None
-    """From the end of the last fault to the first write that began after the recovery and succeeded."""
+    """From the end of the last fault to the next acknowledgement of a write."""
     missing: Sequence[Omission] = ()
+    is_resumed_bound: bool = field(default=False, kw_only=True)
+    """No write was sent for a while before that one, so the nodes may have been ready much earlier."""
+    aims: dict[str, dict[str, int]] = field(default_factory=dict, kw_only=True)
+    """By moment, the "tries" to strike then, and the "hits"."""
     unheard: str = field(default="", kw_only=True)
     """The names of the real servers at which no request was seen."""
 
@@ -79,12 +85,16 @@ class Coverage:
             )
         if self.unheard and self.splits_asked < self.splits:
             parts[0] += f" (none was seen at {self.unheard})"
+        parts += [
+            f"hit {name} in {x['hits']} of {x['tries']} tries" for name, x in self.aims.items()
+        ]
         if self.operations is None:
             parts.append("requests were not recorded")
         else:
             parts.append(_counted(self.operations) or "no operation succeeded")
         if self.resumed_s is not None:
-            parts.append(f"writes resumed {self.resumed_s:.1f} s after the last fault")
+            bound = "at most " if self.is_resumed_bound else ""
+            parts.append(f"writes resumed {bound}{self.resumed_s:.1f} s after the last fault")
         return "; ".join(parts)
 
     def lines(self) -> list[str]:
@@ -103,6 +113,7 @@ class Coverage:
             "operations": self.operations,
             "write_after_faults_s": self.resumed_s,
             "missing": [one._asdict() for one in self.missing],
+            **({"aimed": self.aims} if self.aims else {}),
         }
 
 
@@ -118,7 +129,7 @@ def coverage_of(evidence: Evidence, attempts: Sequence[Attempt]) -> Coverage:
     missing += [
         Omission("a power cut of the data", x.reason, x.advice) for x in unreached(evidence)
     ]
-    resumed_s = _resumed_s(evidence, scope, exposure)
+    resumed_s, is_bound = _resumed(evidence, scope, exposure, attempts)
     if evidence.model:
         missing += [*_unseen_steps(evidence, exposure), *_idle_operations(scope, attempts)]
         missing += _one_address(evidence, exposure, splits)
@@ -133,6 +144,8 @@ def coverage_of(evidence: Evidence, attempts: Sequence[Attempt]) -> Coverage:
         splits_asked=sum(exposure.is_seen(one) and exposure.is_reached(one) for one in splits),
         operations=dict(succeeded.most_common()) if evidence.model else None,
         resumed_s=resumed_s,
+        is_resumed_bound=is_bound,
+        aims=_aims(evidence),
         missing=() if evidence.is_attended else missing,
         unheard=exposure.names.join(exposure.unheard),
     )
@@ -158,6 +171,12 @@ def _doubted(finding: Finding) -> Finding:
 
 
 # ---- faults ----------------------------------------------------------------------------------
+
+
+def _aims(evidence: Evidence) -> dict[str, dict[str, int]]:
+    tries = Counter(one.target for one in evidence.aims)
+    hits = Counter(one.target for one in evidence.aims if one.is_hit)
+    return {target: {"tries": count, "hits": hits[target]} for target, count in tries.items()}
 
 
 def drawn(evidence: Evidence, kind: str) -> list[FaultTruth]:
@@ -303,12 +322,20 @@ def _idle_operations(scope: Scope, attempts: Sequence[Attempt]) -> Iterator[Omis
             yield Omission(kind, f"no `{kind}` was sent", "raise --seconds or --rate")
 
 
-def _resumed_s(evidence: Evidence, scope: Scope, exposure: Exposure) -> float | None:
-    if not evidence.faults or scope.healed_s is None:
-        return None
-    acked = [one.ended_s for one in exposure.writes if one.began_s >= scope.healed_s]
-    ended_s = min(scope.healed_s, max(exposure.span(x)[1] for x in evidence.faults.values()))
-    return round(min(acked) - ended_s, 3) if acked else None
+def _resumed(
+    evidence: Evidence, scope: Scope, exposure: Exposure, attempts: Sequence[Attempt]
+) -> tuple[float | None, bool]:
+    """Return `Coverage.resumed_s` and `is_resumed_bound`. Writes count only if they still work in the end."""
+    healed_s = scope.healed_s
+    if healed_s is None or not any(one.began_s >= healed_s for one in exposure.writes):
+        return None, False
+    spans = map(exposure.span, evidence.faults.values())
+    if not (ends := [min(end_s, healed_s) for begin_s, end_s in spans if begin_s <= healed_s]):
+        return None, False
+    ended_s = max(ends)
+    first = min((x for x in exposure.writes if x.ended_s >= ended_s), key=lambda x: x.ended_s)
+    sent = (x.began_s for x in attempts if scope.is_write(x) and x.began_s < first.began_s)
+    return round(first.ended_s - ended_s, 3), first.began_s - max([ended_s, *sent]) > _IDLE_S
 
 
 def _has_failed_to_recover(evidence: Evidence) -> bool:

@@ -111,6 +111,15 @@ class CommandRecord:
     output: list[tuple[float, str]] = field(default_factory=list)
 
 
+@dataclass(frozen=True, slots=True)
+class Aim:
+    """One wait for a moment of one node, in order to strike then."""
+
+    target: str
+    """The moment in words."""
+    is_hit: bool
+
+
 @dataclass(slots=True)
 class Scope:
     """What the judge of a run's coverage needs besides its history and its faults."""
@@ -189,6 +198,7 @@ class Evidence:
     """The options that change a real server or its client, as a report shows them (`Setup.arguments`)."""
     hardware: list[str] = field(default_factory=list, kw_only=True)
     """Each emulated hardware that the samples have seen, in words."""
+    aims: list[Aim] = field(default_factory=list, kw_only=True)
 
     @property
     def names(self) -> NodeNames:

@@ -3,13 +3,13 @@
 Each kind that requests have not seen yet gets a few more tries, because a pass needs it (`coverage`). Then the
 faults go where they have not been: a bug of the leader shows only if the leader is cut off, a stale follower only if
 the others keep writing, and a missing fsync only if all copies are lost. A right server may give no occasion for
-these, so each gets one try, and the verdict does not depend on them.
+these, so each gets one try, and the verdict does not depend on them. The last faults wait for a moment (`ambush`).
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import count
 from typing import Final, NamedTuple
@@ -17,7 +17,8 @@ from typing import Final, NamedTuple
 from cluster.chaos.evidence.attempts import Attempt
 from cluster.chaos.evidence.coverage import drawn, unseen_kinds, unseen_mix
 from cluster.chaos.evidence.exposure import ENDING, Exposure
-from cluster.chaos.evidence.record import SAMPLE_S, Evidence
+from cluster.chaos.evidence.record import SAMPLE_S, SIMULATED, Evidence
+from cluster.chaos.play.ambush import Ambush
 from cluster.chaos.play.player import STEP_TIMEOUT_S, Player
 from cluster.chaos.scenario.commands import parse_command
 from cluster.chaos.scenario.kinds import NEMESES
@@ -31,6 +32,9 @@ TRIES: Final = 3
 """Further faults for a kind that has tested nothing."""
 SHARE_MAX: Final = 0.5
 """A fault that only goes to a new place must begin within this share of the planned time."""
+AIMING_S_MIN: Final = 15
+"""A shorter run gets no faults that wait for a moment, because they would double its time."""
+_ENDING: Final = {"kill": "node kill", "powercut": "disk powercut"}
 _SHORTEST_S: Final = 1.0
 _STALE_S: Final = 1.0
 """A fault lasts this much longer once its nodes are out of date, so that they are read several times."""
@@ -89,11 +93,14 @@ class Overtime:
                 yield from self._repeat(line, tries)
         end_s, tried = now() + SHARE_MAX * evidence.scenario.seconds, set[_Target]()
         while target := next((x for x in self._targets() if x not in tried), None):
-            if now() + _SHORTEST_S + _STALE_S > end_s or not self.calm():
+            if now() + _SHORTEST_S + _STALE_S > end_s:
+                break
+            if not self.calm():
                 return
             tried.add(target)
             self._say(f"The run goes on, because {target.why}.")
             yield from self._strike(target.kind, target.selector, 0)
+        yield from self._aim()
 
     def _exposure(self) -> Exposure:
         self._evidence.take(self.faults())
@@ -106,16 +113,55 @@ class Overtime:
         for _ in self.player.play_step(Step(say=text), 0):
             pass
 
+    @property
+    def _is_free(self) -> bool:
+        """Whether the nemesis may choose further faults. The limits are meant for the planned amount."""
+        nemesis, limits = self._evidence.scenario.nemesis, self._evidence.scenario.invariants
+        is_limited = 0 < (limits.availability_min or 0) < 1 or limits.elections_max is not None
+        return bool(self._evidence.model) and not (nemesis.on or nemesis.peer or is_limited)
+
+    def _aim(self) -> Iterator[None]:
+        """Strike nodes that recover, and a new leader."""
+        evidence, scenario = self._evidence, self._evidence.scenario
+        commands = {
+            x: y for x, y in (_SEPARATING | _ENDING).items() if x in scenario.nemesis.faults
+        }
+        is_short = scenario.seconds < AIMING_S_MIN or scenario.invariants.gap_s_max is not None
+        if is_short or not (commands and self._is_free):
+            return
+        if evidence.system == SIMULATED:
+            evidence.notes.append("in the simulator, the nemesis aims no fault at a moment")
+            return
+        leaders = {node for one in evidence.samples for _, node in (*one.leaders, *one.inferred)}
+        ending = [kind for kind in commands if kind in ENDING]
+        for kind in ending:
+            if not (yield from self._resumes()):
+                return
+            self._say(f"The run goes on, to aim a {kind} at nodes that recover.")
+            ambush = Ambush(self.player, commands[kind], self._numbers)
+            yield from ambush.strike_recoveries(scenario.seconds / 6 / len(ending))
+        if len(leaders) > 1 and (yield from self._resumes()):
+            kind = next(iter(commands))
+            self._say(f"The run goes on, to aim a {kind} at a new leader.")
+            ambush = Ambush(self.player, commands[kind], self._numbers)
+            yield from ambush.strike_successor(self._longest_s)
+            yield from self._wait(_SHORTEST_S)
+
+    def _resumes(self) -> Generator[None, None, bool]:
+        """End all faults, and tell whether the nodes take writes. If not, a restart could hide why."""
+        if not self.calm():
+            return False
+        began_s = self.player.now()
+        yield from self._await_write()
+        return self.player.newest_write() > began_s
+
     # ---- where no fault has been ---------------------------------------------------------
 
     def _targets(self) -> Iterator[_Target]:
         evidence, exposure = self._evidence, self._exposure()
         nemesis, nodes = evidence.scenario.nemesis, evidence.scenario.cluster.nodes
-        if nemesis.on or nemesis.peer or not evidence.model or nodes < 2:
+        if nodes < 2 or not self._is_free:
             return
-        limits = evidence.scenario.invariants
-        if 0 < (limits.availability_min or 0) < 1 or limits.elections_max is not None:
-            return  # these limits are meant for the planned amount of faults
         for kind in dict.fromkeys(nemesis.faults):
             faults = [one for one in drawn(evidence, kind) if exposure.is_seen(one)]
             if faults and kind in ENDING and all(len(one.nodes) < nodes for one in faults):

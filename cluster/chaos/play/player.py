@@ -4,6 +4,7 @@ The keys of a step take effect in this order:
 
     at       wait until the step is due; a late step delays the following ones by as much
     say      announce the step
+    when     wait for a moment of a node (`watch`)
     do       run the command, and retry it while the cluster refuses it (during an election)
     send     send requests to a user's nodes (`directed`)
     expect   wait for a write, for a fault to strike, for logs, for a return, or for a condition on the cluster
@@ -17,10 +18,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, Protocol, Self, Unpack
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol, Self, Unpack
 
-from cluster.chaos.evidence.record import SIMULATED, Evidence
+from cluster.chaos.evidence.record import SIMULATED, Aim, Evidence
+from cluster.chaos.play.watch import BUSY_S, Watch, claims_in
 from cluster.chaos.scenario.commands import Command, parse_command
+from cluster.chaos.scenario.moments import ANY, IT, Trigger, parse_moment
 from cluster.chaos.scenario.nemesis import aimed
 from cluster.chaos.scenario.script import LEADER_NOT, AimedStep, Step
 from cluster.check.verdict import Finding, Topic, Verdict
@@ -60,6 +63,14 @@ _OPTIONAL_S: Final = 2.0
 """How long an optional step is tried."""
 _LATE_S: Final = 0.2
 """A step that is later than this delays the following ones."""
+_WHY_NO_MOMENT: Final = {
+    Trigger.STARTS: "`node start` returns only after the start, so end the node with --for",
+    Trigger.LEADS: "the node must tell its role, and must not lead already",
+    Trigger.FETCHES: "a fetch of a few ms is not seen, so slow it with `net bandwidth`",
+    Trigger.CHANGES: "only the files in the node's directory count",
+    Trigger.SHRINKS: "only the files in the node's directory count",
+    Trigger.LOGS: "only new lines on stdout and stderr count",
+}
 
 Problem = tuple[Verdict, str]
 """Why a step did not succeed."""
@@ -109,6 +120,9 @@ class Player:
     _names: dict[str, str] = field(default_factory=dict)
     _fault: int = 0
     _delay: float = 0.0
+    _claims: set[tuple[int, int]] | None = field(default=None, init=False)
+    """The leaders before the last command, until the player waits. An election can be faster than a command."""
+    _busy_s: ClassVar[float] = BUSY_S
 
     @property
     def _timeout_s(self) -> float:
@@ -123,6 +137,8 @@ class Player:
         scenario = self.evidence.scenario
         steps = self._planned_steps()
         for number, step in enumerate(steps, 1):
+            if self.now() < step.at + self._delay:
+                self._claims = None
             yield from self._wait_until_due(step.at, number)
             if not step.optional:
                 self._delay = max(self._delay, self.now() - step.at - _LATE_S)
@@ -147,8 +163,16 @@ class Player:
         """Play one step now. Return what went wrong, if anything did."""
         for text in filter(None, (step.title, step.say)):
             self._announce(text)
-        if step.do and (error := (yield from self._do_with_retries(step, number))):
-            return self._give_up(step, error)
+        if step.when:
+            if missed := (yield from self._do_at_moment(step, number)):
+                return self._give_up(step, missed)
+        elif step.do:
+            if any(one.when for one in self.evidence.scenario.step):
+                self._claims = claims_in(self.system.frame())
+            if error := (yield from self._do_with_retries(step, number)):
+                return self._give_up(step, error)
+        if step.send or step.expect:
+            self._claims = None
         if step.send and (problem := (yield from self._send(step.send))):
             return Verdict.UNKNOWN, problem
         if step.expect.startswith(RETURN_OF):
@@ -156,6 +180,38 @@ class Player:
         if step.expect and (problem := (yield from self._expect(step.expect))):
             return Verdict.UNKNOWN if step.expect == "strike" else Verdict.FAIL, problem
         return None
+
+    def _do_at_moment(self, step: Step, number: int) -> Generator[None, None, CommandError | None]:
+        """Wait for the moment, and run the command once: a retry would come too late. Return what prevented that."""
+        missed = None
+        try:
+            yield from self._await_moment(step.when)
+            if step.do:
+                self._do(step, number)
+        except NoClusterError:
+            raise
+        except CommandError as error:
+            missed = error
+        if step.do:
+            self.evidence.aims.append(Aim(f"`{printable(step.when)}`", is_hit=missed is None))
+        return missed
+
+    def _await_moment(self, when: str) -> Iterator[None]:
+        """Name the node `it` when its moment has come. Raises `CommandError`."""
+        moment, seed, nodes = parse_moment(when), self.evidence.seed, tuple[int, ...]()
+        if moment.selector != ANY:
+            nodes = select(self._named(moment.selector), self.system.frame(), seed=seed).nodes
+        watch = Watch(self.system, moment, self.now, nodes, self._claims)
+        standing_ms = max((one.left_ms or 0 for one in watch.frame.faults), default=0)
+        seconds = self._timeout_s + min(standing_ms / 1000, self.evidence.scenario.seconds)
+        deadline = self.now() + seconds
+        while not (due := watch.take()):
+            if self.now() > deadline and not watch.due_s:
+                why = _WHY_NO_MOMENT[moment.trigger]
+                raise InconclusiveError(f"`{when}` did not come within {seconds:.0f} s; {why}")
+            yield from watch.pause(self._busy_s)
+        self._names[IT], self._claims = self.evidence.names(due[0]), claims_in(watch.frame)
+        self._announce(f"  when: {moment._replace(selector=self._names[IT])}")
 
     def _do_with_retries(
         self, step: Step, number: int
@@ -341,10 +397,11 @@ class Player:
 
     def _give_up(self, step: Step, error: CommandError) -> Problem | None:
         """Handle a command that could not be run."""
+        what = step.do or f"wait until {step.when}"
         if not step.optional:
-            return Verdict.UNKNOWN, f"`{step.do}` could not be done: {error}"
-        self.evidence.left_out.append(step.do)
-        self._announce(f"  left out: {step.do}: {error}")
+            return Verdict.UNKNOWN, f"`{what}` could not be done: {error}"
+        self.evidence.left_out.append(what)
+        self._announce(f"  left out: {what}: {error}")
         return None
 
     def _report(self, command: Command, result: ActionResult) -> None:

@@ -8,6 +8,7 @@ from typing import Final
 
 from cluster.chaos.scenario.commands import parse_command, parse_send
 from cluster.chaos.scenario.kinds import NEMESES, OF_LINKS
+from cluster.chaos.scenario.moments import ANY, IT, Trigger, parse_moment
 from cluster.chaos.scenario.nemesis import sample_command
 from cluster.chaos.scenario.script import (
     CHANGED,
@@ -81,6 +82,12 @@ def check(scenario: Scenario) -> None:
                     f"{step.send or step.expect!r} needs the workload lin-kv, with --bin"
                 )
             check_step(step, known)
+            trigger = step.when and parse_moment(step.when).trigger
+            if trigger is Trigger.FETCHES and not scenario.kind.runs_raft:
+                raise UsageError(
+                    "when: only raftdeck's own nodes report a fetch; wait for a line of the output,"
+                    ' as in "any logs snapshot"'
+                )
         except CommandError as error:
             raise UsageError(f"step {number}: {error}") from None
         latest = max(latest, step.at)
@@ -185,6 +192,10 @@ def warnings(scenario: Scenario) -> list[str]:
 
 def check_step(step: Step, known: Collection[str]) -> None:
     """Check one step. `known` are the names of earlier steps. Raises `CommandError` (usage)."""
+    if step.when:
+        if (watched := parse_moment(step.when).selector) != ANY:
+            _check_selectors([watched], known)
+        known = [*known, IT]
     selectors = [parse_send(step.send)[2]] if step.send else []
     if step.expect.startswith(LEADER_NOT):
         selectors.append(step.expect.removeprefix(LEADER_NOT))

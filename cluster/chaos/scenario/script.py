@@ -253,6 +253,8 @@ class Step(_Table, frozen=True):
     """Requests for a user's nodes, after `do`: "write 3 to leader" or "read to n2". "stop" ends the workload."""
     hint: str = ""
     """Advice that is shown if this step fails."""
+    when: str = ""
+    """A moment that the step waits for after `at`, such as "n2 starts" (`cluster.chaos.scenario.moments`)."""
 
     @property
     def fault(self) -> str:

@@ -95,7 +95,7 @@ class BuiltInInspector(Inspector):
         await_all(self.cluster, self.recovery_s)
         if self.clients is not None and self.cluster.spec.broker_session_ms:
             self.cluster.wait_ready(self.recovery_s)  # the last requests need the brokers
-        return f"all nodes had caught up {self.now() - began:.1f} s after the faults"
+        return f"all nodes had caught up after the faults; the run waited {self.now() - began:.1f} s for that"
 
     def explain(self, error: CommandError) -> list[str]:
         """See `Inspector`."""

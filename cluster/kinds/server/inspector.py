@@ -90,7 +90,7 @@ class ServerInspector(Inspector):
         retried_s = self.now() + retry_s
         frame = self._await_all(retry_s)
         state = "replicas were in sync" if self.cluster.spec.kafka else "nodes were ready"
-        text = f"all {state} {self.now() - began:.1f} s after the faults"
+        text = f"all {state} after the faults; the run waited {self.now() - began:.1f} s for that"
         if (left_s := retried_s - self.now()) > 0:
             time.sleep(left_s)  # nodes that cannot hear each other yet must not seem to disagree
         if retry_s >= 1:

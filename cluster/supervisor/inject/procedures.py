@@ -319,7 +319,11 @@ def _end_at_work(operations: Operations, node: int, args: Mapping[str, Any]) -> 
         return "already down"
     life, is_killed = process.starts, False
     process.expect_end()
-    if process.state is ProcessState.RUNNING:
+    # To wait for a write of a starting node would move the cut past its recovery.
+    status = next((one for one in operations.observer.snapshots() if one.node == node), None)
+    is_starting = status is None or (status.server is not None and not status.server.ready_ns)
+    is_urgent = is_starting and args["kind"] == "powercut"
+    if process.state is ProcessState.RUNNING and not is_urgent:
         operations.observer.tell(node, "fault", args)
     while process.lives(life):
         late = time.monotonic() - began
@@ -327,7 +331,7 @@ def _end_at_work(operations: Operations, node: int, args: Mapping[str, Any]) -> 
             raise UnfitEnvironmentError(
                 f"{operations.spec.names(node)} did not exit within {END_TIMEOUT_S:.0f} s"
             )
-        if late > CUT_TIMEOUT_S or process.state is ProcessState.FROZEN:
+        if is_urgent or late > CUT_TIMEOUT_S or process.state is ProcessState.FROZEN:
             process.kill()
             is_killed = True
         yield

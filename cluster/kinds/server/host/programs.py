@@ -55,9 +55,13 @@ class Programs:
         filler.directory.mkdir(exist_ok=True, mode=0o700)
         for file in filler.own(filler.server.recipe.file):
             path = filler.directory / file.path
-            if not (file.keep and path.exists()):
+            if file.keep and path.exists():
+                continue
+            # A fault may wait for the server's own first change of a file.
+            text = filler.text(file.text)
+            if not (path.is_file() and path.read_bytes() == text.encode()):
                 path.parent.mkdir(parents=True, exist_ok=True)
-                write_atomically(path, filler.text(file.text))
+                write_atomically(path, text)
 
     def start(
         self, step: Command, start: Start = subprocess.Popen, *, output: int | None = None

@@ -63,7 +63,7 @@ def test_a_complete_run_states_its_faults_operations_and_last_write():
     (line,) = coverage.lines()
     assert line == (
         "tested: net partition (1), node kill (1), with requests on each side in 1 of 1 splits;"
-        " read (60), write (60); writes resumed 1.0 s after the last fault"
+        " read (60), write (60); writes resumed 0.0 s after the last fault"
     )
     assert with_coverage(evidence, coverage, HELD) == HELD
 
@@ -258,3 +258,11 @@ def test_clients_that_ask_one_node_pass_only_if_it_led_throughout(leaders, passe
 def test_standbys_that_refuse_their_clients_are_not_taken_for_a_fixed_address():
     attempts = [replace(one, is_ok=one.node == "n1") for one in traffic()]
     assert missing(with_arrivals("net isolate n2", ([3], [], [])), attempts) == []
+
+
+def test_writes_resume_with_the_first_acknowledgement_and_not_with_the_end_of_the_run():
+    evidence = run(fault("node kill n1", 1, 2))
+    refused = [replace(one, is_ok=not 1 < one.began_s < 4) for one in traffic()]
+    assert "writes resumed 2.0 s after" in coverage_of(evidence, refused).text
+    unsent = traffic(lambda one: not 1 < one.began_s < 4)
+    assert "writes resumed at most 2.0 s after" in coverage_of(evidence, unsent).text
