@@ -14,17 +14,17 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.chaos.evidence.record import REPORT, Evidence, new_directory
-from cluster.chaos.judge.result import RunResult
 from cluster.chaos.plan.planning import plan_test
 from cluster.chaos.plan.programs import Program, bin_of, in_mirror
 from cluster.chaos.plan.request import Overrides, TestRequest
 from cluster.chaos.play.inspector import PRELUDE_MS
 from cluster.chaos.play.run import Run
 from cluster.chaos.report.files import conclude
+from cluster.chaos.report.result import RunResult
 from cluster.chaos.runner import run_plan
 from cluster.chaos.scenario.files import load
 from cluster.chaos.workloads.catalog import located
-from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.check.finding import Finding, Topic, Verdict
 from cluster.crash.plan import TIME_LIMIT_S, Check, Fault, Setup, faults_of, plan_of
 from cluster.crash.run import run_crash_test
 from cluster.kinds.built_in.pool import Borrowed, ClusterPool, can_share

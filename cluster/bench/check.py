@@ -19,13 +19,13 @@ from cluster.bench.harness import Bench, Results, Row, Say, by_turns, timed
 from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, Ratio, limit, required
 from cluster.check.budget import Budget
+from cluster.check.finding import Verdict
 from cluster.check.formats.detect import read_history
 from cluster.check.formats.exports import export_history
 from cluster.check.history import HistoryError
 from cluster.check.judge import Rules, judge
 from cluster.check.linearizable.methods import Method
 from cluster.check.sample import SampleSpec, sample_history
-from cluster.check.verdict import Verdict
 from cluster.system.exits import UnfitEnvironmentError, UsageError
 from cluster.system.text import printable, read_text
 

@@ -5,12 +5,15 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager
+from dataclasses import replace
 from typing import Any, Final
 
 import msgspec
 
 from cluster.chaos.workloads import base
-from cluster.check.verdict import Finding, Topic
+from cluster.check import compat
+from cluster.check.finding import Finding, Topic
+from node.guest.rules import Breach
 
 _LOCK: Final = threading.RLock()
 _HINT: Final = "\nhint: "
@@ -20,34 +23,35 @@ _TOPICS: Final = {
 }  # fmt: skip
 
 
-class _Stored(msgspec.Struct):
-    found: list[dict[str, Any]] = []
+def stored_finding(fields: dict[str, Any]) -> Finding:
+    """Return a finding of evidence.json. Raises `msgspec.ValidationError`.
 
-
-def upgrade_findings(findings: Sequence[Finding], stored: bytes) -> None:
-    """Fill in the fields that the findings of an earlier release lack. `stored` is their evidence.json.
-
-    Such a finding has no topic, and its hints are in its reason. The last hint is the most exact one.
+    That of an earlier release has no topic, and its hints are in its reason. The last hint is the most exact one.
     """
-    for one, fields in zip(findings, msgspec.json.decode(stored, type=_Stored).found, strict=True):
-        if "topic" in fields:
-            continue
+    one = msgspec.convert(fields, compat.Finding)
+    if "topic" not in fields:
         one.topic = _TOPICS.get(one.judge, Topic.RULE if _HINT in one.reason else Topic.DATA)
         if one.topic.has_general_advice and _HINT in one.reason:
             one.reason, *of_rule, one.advice = one.reason.split(_HINT)
             one.rule_advice = " ".join(of_rule)
         if one.facts.get("lost_records") or one.facts.get("undecided_records"):
             one.notes = [f"{one.judge}: {one.reason}"]
+    return compat.frozen(one)
 
 
-def keep_hint_facts(findings: Iterable[Finding]) -> None:
+def told_rules(breaches: Iterable[Breach], found: Sequence[Finding]) -> list[str]:
+    """Return `Evidence.told_rules` for the run of an earlier release, which has them only in its reasons."""
+    return [x.rule for x in breaches if any(x.text in one.reason for one in found)]
+
+
+def with_hint_fact(one: Finding) -> Finding:
     """Offer `Finding.hint` also as `facts["hint"]`, where programs for earlier releases read it."""
-    for one in findings:
-        if one.hint and not one.topic.has_general_advice:
-            one.facts["hint"] = one.hint
-        elif "hint" in one.facts and not one.hint:  # from a kind of node for an earlier release
-            one.advice = one.facts["hint"]
-            one.lines = [line for line in one.lines if line != f"hint: {one.advice}"]
+    if one.hint and not one.topic.has_general_advice:
+        return replace(one, figures={**one.figures, "hint": one.hint})
+    if "hint" in one.figures and not one.hint:  # from a kind of node for an earlier release
+        advice = str(one.figures["hint"])
+        return replace(one, advice=advice, lines=[x for x in one.lines if x != f"hint: {advice}"])
+    return one
 
 
 def drive(

@@ -7,7 +7,6 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 
 from cluster.chaos.judge.findings import ADVICE, KEPT_UP
-from cluster.chaos.judge.result import RunResult
 from cluster.chaos.plan.plan import Plan
 from cluster.chaos.plan.planning import plan_test
 from cluster.chaos.plan.programs import Program, bin_of, in_mirror
@@ -16,8 +15,9 @@ from cluster.chaos.play.run import Run, play
 from cluster.chaos.play.tuned import tuned
 from cluster.chaos.profiles import profile_of
 from cluster.chaos.report.files import conclude
+from cluster.chaos.report.result import RunResult
 from cluster.chaos.scenario.script import Scenario
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.finding import Finding, Verdict
 from cluster.local import LocalCluster
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.supervisor.control import LateSupervisorError

@@ -12,7 +12,7 @@ Start with `judge`: its table JUDGES lists every `--model` and the function that
 * `report` explains and draws those failures, for `--html` and for the report of a run.
 * `fsck` checks the logs on the disks of a cluster.
 * `exactly_once` and `replicas` check what a test collects; no command uses them.
-* Every check returns a `verdict.Finding`: pass, fail or unknown, with evidence. The exit code of
+* Every check returns a frozen `Finding`: pass, fail or unknown, with evidence. The exit code of
   `raftdeck check` comes from `Verdict.exit_code`.
 
 docs/reference/histories.md says what each check proves, and what it cannot prove.

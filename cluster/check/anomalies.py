@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Hashable, Iterable, Sequence
-from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple
+from dataclasses import replace
+from typing import Any, Final
 
+from cluster.check.finding import Anomaly as Anomaly  # noqa: PLC0414
+from cluster.check.finding import Culprit, Finding, Topic, Verdict
 from cluster.check.history import FINAL as FINAL  # noqa: PLC0414
 from cluster.check.history import History, HistoryError, Operation, Status
-from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.system.text import printable
 
 _SHOWN_MAX: Final = 3
@@ -19,36 +20,6 @@ _CULPRITS_MAX: Final = 20
 _EXPLAINED_LINES: Final = 6
 """A summary begins no further anomaly after so many lines."""
 _VERBS: Final[dict[Hashable, str]] = {"r": "read", "read": "read", "w": "write", "append": "append"}
-
-
-class Dependency(NamedTuple):
-    """Why one transaction must come before another."""
-
-    before: Operation
-    after: Operation
-    kind: str
-    """ww, wr, rw or real time."""
-    why: str
-
-
-@dataclass(frozen=True, slots=True)
-class Anomaly:
-    """Something that no correct system does. The first operation is the one that shows it."""
-
-    name: str
-    text: str
-    operations: Sequence[Operation]
-    cycle: Sequence[Dependency] = field(default=(), kw_only=True)
-    """Each dependency ends where the next begins."""
-    between: tuple[Operation, Operation] | None = field(default=None, kw_only=True)
-    """The last read that was still right, and the next one. They date the damage."""
-
-
-@dataclass(slots=True)
-class Failure(Finding):
-    """A failed check of a history. A report draws its anomalies; the JSON has only their summary."""
-
-    anomalies: Sequence[Anomaly] = field(default=(), kw_only=True, repr=False)
 
 
 def failure(
@@ -66,45 +37,32 @@ def failure(
         lines.append(printable(f"{anomaly.name}: {anomaly.text}"))
         lines += [f"  {_timed(op)}" for op in anomaly.operations]
     more = f" (and {len(anomalies) - 1:,} more)" if len(anomalies) > 1 else ""
-    facts = facts | culprit_facts(op for anomaly in shown for op in anomaly.operations)
-    facts["anomalies"] = dict(sorted(counts.items()))
-    return Failure(
-        judge, Verdict.FAIL, lines[0] + more, lines, facts, anomalies=anomalies, topic=topic
-    )
+    found = Finding(judge, Verdict.FAIL, lines[0] + more, lines, facts, topic=topic)
+    found = replace(found, anomalies=anomalies, counts=dict(sorted(counts.items())))
+    return with_culprits(found, (op for anomaly in shown for op in anomaly.operations))
 
 
 def listed(judge: str, anomalies: Sequence[Anomaly], facts: dict[str, Any]) -> Finding:
     """Return the finding for anomalies whose texts name their operations: one line for each of the first."""
     first = anomalies[:_LISTED_MAX]
-    facts = facts | culprit_facts(op for anomaly in first for op in anomaly.operations)
     lines = [anomaly.text for anomaly in first]
-    return Failure(judge, Verdict.FAIL, lines[0], lines, facts, anomalies=anomalies)
+    found = Finding(judge, Verdict.FAIL, lines[0], lines, facts, anomalies=anomalies)
+    return with_culprits(found, (op for anomaly in first for op in anomaly.operations))
 
 
-def culprit_facts(operations: Iterable[Operation]) -> dict[str, Any]:
-    """Return the facts `culprits` and `at_s`, by which a report finds the messages around a failure."""
-    distinct = list({op.number: op for op in operations}.values())[:_CULPRITS_MAX]
-    facts: dict[str, Any] = {
-        "culprits": [
-            {
-                "text": described(op), "process": str(op.process), "line": op.line,
-                "call_ns": op.call_ns, "ret_ns": op.ret_ns,
-            }
-            for op in distinct
-        ]
-    }  # fmt: skip
-    if distinct and distinct[0].call_ns is not None:
-        facts["at_s"] = (distinct[0].ret_ns or distinct[0].call_ns) / 1e9
-    return facts
+def with_culprits(finding: Finding, operations: Iterable[Operation]) -> Finding:
+    """Return a failure with its operations and the time of the first. A report finds its messages by them."""
+    ops = list({op.number: op for op in operations}.values())[:_CULPRITS_MAX]
+    culprits = (Culprit(described(x), str(x.process), x.call_ns, x.ret_ns, x.line) for x in ops)
+    at_s = (ops[0].ret_ns or ops[0].call_ns) / 1e9 if ops and ops[0].call_ns is not None else None
+    return replace(finding, culprits=tuple(culprits), at_s=at_s)
 
 
 def explanation(finding: Finding) -> list[str]:
     """Return the lines that a summary shows below the reason: the first anomalies, as `check` prints them."""
-    if "anomalies" not in finding.facts:
-        return [
-            printable(_at(one["call_ns"]) + one["text"])
-            for one in finding.facts.get("culprits", ())[:_EXPLAINED_LINES]
-        ]
+    if finding.counts is None:
+        culprits = (finding.culprits or ())[:_EXPLAINED_LINES]
+        return [printable(_at(one.call_ns) + one.text) for one in culprits]
     lines: list[str] = []
     for line in finding.lines:
         if len(lines) >= _EXPLAINED_LINES and not line.startswith(" "):

@@ -12,8 +12,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
+from cluster.check.finding import Finding, Verdict
 from cluster.check.history import Status
-from cluster.check.verdict import Finding, Verdict
 
 NAME: Final = "exactly-once"
 _SHOWN_MAX: Final = 10

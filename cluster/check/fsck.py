@@ -26,12 +26,12 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator, Sequence
 from contextlib import closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.finding import Finding, Verdict
 from cluster.spec import load_spec
 from cluster.system.exits import UnfitEnvironmentError
 from node.exits import StartError
@@ -119,19 +119,17 @@ def check_logs(places: Sequence[LogPlace], *, lagging: bool = False) -> list[Fin
     nodes: list[_Node] = []
     findings: list[Finding] = []
     for place in places:
-        finding = Finding(f"log of {place.name}", Verdict.PASS, "")
-        findings.append(finding)
+        name = f"log of {place.name}"
         try:
             node = _read(place)
         except WalError as error:
-            finding.verdict, finding.reason = Verdict.FAIL, str(error)
+            findings.append(Finding(name, Verdict.FAIL, str(error)))
             continue
         nodes.append(node)
-        finding.reason = _words(node.log)
-        finding.facts = {"frames": node.log.frames, "groups": len(node.log.groups)}
-        for line in _falling_terms(node):
-            finding.lines.append(line)
-            finding.verdict, finding.reason = Verdict.FAIL, finding.lines[0]
+        lines = list(_falling_terms(node))
+        figures = {"frames": node.log.frames, "groups": len(node.log.groups)}
+        verdict, reason = (Verdict.FAIL, lines[0]) if lines else (Verdict.PASS, _words(node.log))
+        findings.append(Finding(name, verdict, reason, lines, figures))
     missing = len(findings) - len(nodes)
     if len(findings) > 1:
         findings.append(_judged("one cluster", list(_foreign(nodes)), "one cluster", missing))
@@ -144,8 +142,8 @@ def check_logs(places: Sequence[LogPlace], *, lagging: bool = False) -> list[Fin
             lines = list(_unheld(nodes, again, len(places)))
         findings.append(_judged("released entries are kept", lines, "by a majority", missing))
         if lines and lagging:
-            findings[-1].verdict = Verdict.UNKNOWN
-            findings[-1].reason += " on disk; syncs are off, so the others may have it in memory"
+            reason = f"{lines[0]} on disk; syncs are off, so the others may have it in memory"
+            findings[-1] = replace(findings[-1], verdict=Verdict.UNKNOWN, reason=reason)
     return findings
 
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from typing import Final
 
+from cluster.check.assessment import Assessment
 from cluster.check.budget import Budget
 from cluster.check.data_types.answers import check_echo, check_unique_ids
 from cluster.check.data_types.bank import check_bank
@@ -20,14 +21,14 @@ from cluster.check.data_types.queue import check_deliveries, check_queue
 from cluster.check.data_types.rw_register import check_rw_register
 from cluster.check.data_types.set import check_set
 from cluster.check.data_types.watch import check_watches
+from cluster.check.finding import Finding, Verdict, worst
 from cluster.check.formats.keyed_values import split_keys
 from cluster.check.formats.register_values import check_keys, settle_values
 from cluster.check.formats.values import exact
 from cluster.check.history import READS, History, Operation, Status
-from cluster.check.linearizable.methods import Counterexample, Method, check_linearizable
+from cluster.check.linearizable.methods import Method, check_linearizable
 from cluster.check.linearizable.models import CounterModel, KvAppendModel, Model, RegisterModel
 from cluster.check.log import check_recorded_log
-from cluster.check.verdict import Finding, Verdict, worst
 from wal.common.system.clock import monotonic
 
 NO_READS: Final = "no read succeeded, so any system would pass; record reads too"
@@ -45,31 +46,18 @@ class Rules:
     """Writes alone are always linearizable. Set this unless something else shows that they were kept."""
 
 
-@dataclass(slots=True)
-class Judgement:
-    """The findings of all checks on one history."""
-
-    findings: list[Finding] = field(default_factory=list)
-    counterexample: Counterexample | None = None
-
-    @property
-    def verdict(self) -> Verdict:
-        """The verdict over all findings."""
-        return worst(self.findings)
-
-
-def undecided(reason: str) -> Judgement:
+def undecided(reason: str) -> Assessment:
     """Return the result of a check that ran out of time or memory."""
-    return Judgement([Finding("budget", Verdict.UNKNOWN, reason)])
+    return Assessment([Finding("budget", Verdict.UNKNOWN, reason)])
 
 
-def judge(history: History, model: str, rules: Rules) -> Judgement:
+def judge(history: History, model: str, rules: Rules) -> Assessment:
     """Check a history as the data type `model`. Raises HistoryError for an unknown operation."""
     began = monotonic()
     history = replace(history, operations=list(map(_exact, history.operations)))
     judgement = JUDGES[model](history, rules)
     if len(judgement.findings) == 1:
-        judgement.findings[0].seconds = monotonic() - began
+        return judgement.each(lambda one: replace(one, seconds=monotonic() - began))
     return judgement
 
 
@@ -84,8 +72,8 @@ def _shows_state(op: Operation) -> bool:
     return op.status is Status.OK and (op.f in READS or op.f == "cas")
 
 
-def _linearizable(model: type[Model]) -> Callable[[History, Rules], Judgement]:
-    def run(history: History, rules: Rules) -> Judgement:
+def _linearizable(model: type[Model]) -> Callable[[History, Rules], Assessment]:
+    def run(history: History, rules: Rules) -> Assessment:
         began = monotonic()
         if model is RegisterModel:
             found = settle_values(split_keys(_in_our_words(history)))
@@ -97,63 +85,59 @@ def _linearizable(model: type[Model]) -> Callable[[History, Rules], Judgement]:
         needs_reads = rules.needs_reads and rules.method is not Method.WITNESS
         is_blind = needs_reads and not any(map(_shows_state, found.operations))
         if is_blind and finding.verdict is Verdict.PASS:
-            finding.verdict = Verdict.UNKNOWN
-            finding.reason = NO_READS
-        finding.seconds = monotonic() - began
-        return Judgement([finding], counterexample)
+            finding = replace(finding, verdict=Verdict.UNKNOWN, reason=NO_READS)
+        return Assessment([replace(finding, seconds=monotonic() - began)], counterexample)
 
     return run
 
 
-def _counter(history: History, rules: Rules) -> Judgement:
+def _counter(history: History, rules: Rules) -> Assessment:
     """Check the bounds of each read first, since that is fast. Then check all reads together."""
     bounds = check_counter(split_keys(history, CounterModel.functions))
     if bounds.verdict is not Verdict.PASS:
-        return Judgement([bounds])
+        return Assessment([bounds])
     judgement = _linearizable(CounterModel)(history, rules)
-    judgement.findings.insert(0, bounds)
-    return judgement
+    return replace(judgement, findings=(bounds, *judgement.findings))
 
 
-def _each(history: History, check: Callable[[History], Finding]) -> Judgement:
+def _each(history: History, check: Callable[[History], Finding]) -> Assessment:
     """Check the object of each key by itself. Return the worst finding, and name its key."""
     if not history.operations:
-        return Judgement([check(history)])
+        return Assessment([check(history)])
     found = {
         key: check(replace(history, operations=operations))
         for key, operations in history.by_key().items()
     }
     if len(found) == 1:
-        return Judgement([next(iter(found.values()))])
+        return Assessment([next(iter(found.values()))])
     verdict = worst(found.values())
     key, finding = next((key, one) for key, one in found.items() if one.verdict is verdict)
-    finding.reason = f"{len(found)} keys; {key!r}: {finding.reason}"
-    return Judgement([finding])
+    return Assessment([replace(finding, reason=f"{len(found)} keys; {key!r}: {finding.reason}")])
 
 
-JUDGES: Final[Mapping[str, Callable[[History, Rules], Judgement]]] = {
+JUDGES: Final[Mapping[str, Callable[[History, Rules], Assessment]]] = {
     "register": _linearizable(RegisterModel),
     "cas": _linearizable(RegisterModel),
     "kv-append": _linearizable(KvAppendModel),
-    "list-append": lambda history, rules: Judgement(
+    "list-append": lambda history, rules: Assessment(
         [check_list_append(history, rules.consistency)]
     ),
     "set": lambda history, _: _each(split_keys(history), check_set),
     "queue": lambda history, _: _each(split_keys(history), check_queue),
     "counter": _counter,
     "bank": lambda history, rules: _each(history, lambda one: check_bank(one, rules.total)),
-    "watch": lambda history, _: Judgement([check_watches(history)]),
-    "lock": lambda history, _: Judgement([check_locks(history)]),
-    "log": lambda history, _: Judgement([check_recorded_log(history)]),
-    "rw-register": lambda history, rules: Judgement(
+    "watch": lambda history, _: Assessment([check_watches(history)]),
+    "lock": lambda history, _: Assessment([check_locks(history)]),
+    "log": lambda history, _: Assessment([check_recorded_log(history)]),
+    "rw-register": lambda history, rules: Assessment(
         [check_rw_register(history, rules.consistency, rules.budget)]
     ),
     "eventual-set": lambda history, _: _each(history, check_eventual_set),
     "eventual-counter": lambda history, _: _each(history, check_eventual_counter),
-    "kafka": lambda history, _: Judgement([check_polled_log(history)]),
-    "echo": lambda history, _: Judgement([check_echo(history)]),
-    "unique-ids": lambda history, _: Judgement([check_unique_ids(history)]),
-    "mutex": lambda history, _: Judgement([check_mutex(history)]),
+    "kafka": lambda history, _: Assessment([check_polled_log(history)]),
+    "echo": lambda history, _: Assessment([check_echo(history)]),
+    "unique-ids": lambda history, _: Assessment([check_unique_ids(history)]),
+    "mutex": lambda history, _: Assessment([check_mutex(history)]),
     "at-least-once": lambda history, _: _each(split_keys(history), check_deliveries),
 }
 

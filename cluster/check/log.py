@@ -9,9 +9,9 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from cluster.check.anomalies import Anomaly, Failure, culprit_facts, require_functions
+from cluster.check.anomalies import Anomaly, require_functions, with_culprits
+from cluster.check.finding import Finding, Verdict
 from cluster.check.history import History, HistoryError, Operation, Status
-from cluster.check.verdict import Finding, Verdict
 from cluster.client.types import ClientError, DefiniteError
 from cluster.dlog.reader import Entry
 from cluster.dlog.writer import Position
@@ -90,8 +90,9 @@ def _judged(
             if operations_of is None:
                 return Finding(name, Verdict.FAIL, reason, lines)
             anomalies = [Anomaly(x.name, x.text, operations_of(x)) for x in breaches]
-            facts = culprit_facts(op for one in anomalies[:_LINES_MAX] for op in one.operations)
-            return Failure(name, Verdict.FAIL, reason, lines, facts, anomalies=anomalies)
+            named = (op for one in anomalies[:_LINES_MAX] for op in one.operations)
+            failed = Finding(name, Verdict.FAIL, reason, lines, anomalies=anomalies)
+            return with_culprits(failed, named)
     acked = sum(write.status is Status.OK for write in history.writes)
     if not acked:
         return Finding("log", Verdict.UNKNOWN, "no record was acknowledged")

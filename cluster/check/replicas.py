@@ -10,7 +10,7 @@ from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.finding import Finding, Verdict
 
 NAME: Final = "replica equality"
 _SHOWN_MAX: Final = 10

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from cluster.chaos.evidence.crash import CrashRecord
-from cluster.check.verdict import Finding
+from cluster.check.finding import Finding
 from cluster.crash.plan import Plan
 from cluster.crash.scratch import Scratch
 from cluster.system.text import printable

@@ -19,7 +19,7 @@ from cluster.chaos.command import judges
 from cluster.chaos.command.orders import Ending
 from cluster.chaos.command.transcript import OUTPUT
 from cluster.chaos.evidence.crash import Kept
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.finding import Finding, Verdict
 from cluster.crash.cause import Cause, overview
 from cluster.crash.checker import ELSEWHERE, Answer, Checked, Checker, explained
 from cluster.crash.context import (
@@ -184,13 +184,11 @@ class PowerCuts:
             if answer is Answer.HANGS:
                 advice = hang_advice(search.limit_s)
                 reason = f"it {failure.checked.ending}, after a {cause.reason()}"
-                finding = Finding(CHECK, Verdict.UNKNOWN, reason, [advice, str(kept)], kept.facts())
+                finding = Finding(CHECK, Verdict.UNKNOWN, reason, [advice])
             else:
-                lines = [*cause.lines(), str(kept)]
-                finding = Finding(
-                    answer.value, Verdict.FAIL, cause.reason(), lines, cause.facts() | kept.facts()
-                )
-            findings.append(finding)
+                lines = cause.lines()
+                finding = Finding(answer.value, Verdict.FAIL, cause.reason(), lines, cause.facts())
+            findings.append(kept.told_in(finding))
             self._record.timelines[f"Failure {number}: {answer}"] = cause.timeline()
             if len(causes) == CAUSES_MAX:
                 break

@@ -10,11 +10,12 @@ import shlex
 import shutil
 from collections import Counter
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Final, Literal, NamedTuple
 
 from cluster.chaos.evidence.crash import FAULT_NAMES, Kept, Row
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.finding import Finding, Verdict
 from cluster.crash.blame import Blame
 from cluster.crash.cause import ROWS_MAX, in_words
 from cluster.crash.context import CAUSES_MAX, CHECK, ERRORS, Context, Progress
@@ -135,10 +136,10 @@ class Errors:
                 return [doubt]
             number, directory = self._context.new_failure()
             kept = self._keep(trial, place, directory)
-            lines = [*ruling.lines, *blame.lines(), str(kept)]
-            facts = {"fault": self._fault} | blame.facts() | kept.facts()
+            lines = [*ruling.lines, *blame.lines()]
             verdict = Verdict.UNKNOWN if ruling.name == CHECK else Verdict.FAIL
-            findings.append(Finding(ruling.name, verdict, blame.reason(), lines, facts))
+            finding = Finding(ruling.name, verdict, blame.reason(), lines, blame.facts())
+            findings.append(kept.told_in(replace(finding, fault=self._fault)))
             self._context.record.timelines[f"Failure {number}: {ruling.name}"] = blame.timeline()
         return findings
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from cluster.chaos.command.transcript import OUTPUT
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.finding import Finding, Verdict
 from cluster.crash.checker import ELSEWHERE, Answer, Checked, Checker, explained
 from cluster.crash.context import (
     ACCEPT_END,

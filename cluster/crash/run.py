@@ -13,11 +13,11 @@ from typing import Final
 
 from cluster.chaos.evidence.crash import CrashRecord, Sweep
 from cluster.chaos.evidence.record import Evidence, new_directory
-from cluster.chaos.judge.result import RunResult
 from cluster.chaos.plan.command import check_command
 from cluster.chaos.report.files import conclude
+from cluster.chaos.report.result import RunResult
 from cluster.chaos.scenario.script import Scenario
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.finding import Finding, Verdict
 from cluster.crash.checker import Checker, reading_exit_codes, set_up
 from cluster.crash.context import ERRORS, Context, Progress, outside_notes
 from cluster.crash.cuts import CUTS, PowerCuts
@@ -130,9 +130,7 @@ class _CrashTest:
     def _doubt(self, reason: str) -> None:
         """Only the failures of an earlier fault stay: their runs had no such doubt."""
         subject = CUTS if self._plan.faults == ("powercut",) else "the faults"
-        failed = [
-            one for one in self._found if one.verdict is Verdict.FAIL and "fault" in one.facts
-        ]
+        failed = [one for one in self._found if one.verdict is Verdict.FAIL and one.fault]
         self._found[:] = [*failed, Finding(subject, Verdict.UNKNOWN, reason)]
 
     def _try_faults(self, words: list[str]) -> None:

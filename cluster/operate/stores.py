@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from cluster.analytics.catalog import DIRECTORY
+from cluster.check.finding import Finding, Verdict
 from cluster.check.fsck import node_directories
-from cluster.check.verdict import Finding, Verdict
 from cluster.local import LocalCluster
 from cluster.operate.backup.own_keys import OwnKeys, chunks_of
 from cluster.operate.backup.raft_files import RaftFiles

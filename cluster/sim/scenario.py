@@ -18,16 +18,16 @@ import msgspec
 
 from cluster.chaos.evidence.attempts import Attempt, attempts_of
 from cluster.chaos.evidence.record import HISTORY, SAMPLE_S, SIMULATED, Evidence, Scope
-from cluster.chaos.judge.result import RunResult
 from cluster.chaos.play.overtime import Overtime
 from cluster.chaos.play.player import STEP_TIMEOUT_S, Player
 from cluster.chaos.play.stepped import SteppedSystem
 from cluster.chaos.report.files import conclude
+from cluster.chaos.report.result import RunResult
 from cluster.chaos.scenario.commands import parse_command
 from cluster.chaos.scenario.moments import parse_moment
 from cluster.chaos.scenario.script import Scenario, Traffic
+from cluster.check.finding import Finding, Verdict
 from cluster.check.formats.exports import export_history
-from cluster.check.verdict import Finding, Verdict
 from cluster.faults.fault import ActiveFault
 from cluster.faults.rounds import churn, storm
 from cluster.knobs.hardware import check_named_nodes, with_selected
@@ -106,8 +106,8 @@ def simulate_scenario(
     outcome = outcome_of(world)
     world.keep_messages()
     if isinstance(outcome, SeedFailure):
-        facts = {"at_s": outcome.at_ns / SECOND}
-        evidence.found.append(Finding("simulator", Verdict.FAIL, outcome.text, facts=facts))
+        at_s = outcome.at_ns / SECOND
+        evidence.found.append(Finding("simulator", Verdict.FAIL, outcome.text, at_s=at_s))
     else:
         reason = f"Raft's invariants held in {outcome.turns:,} turns, and the healed replicas agree"
         evidence.found.append(Finding("simulator", Verdict.PASS, reason))

@@ -130,7 +130,7 @@ def raftdeck(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deck]:
         text = f"the fixture `raftdeck` cannot work here: {'; '.join(problems)}; {REMEDY}"
         pytest.fail(text, pytrace=False)
     from cluster.chaos.evidence.record import REPORT
-    from cluster.chaos.report.rendering import in_brief
+    from cluster.chaos.report.result import in_brief
     from cluster.deck import Deck, cluster_has_passed
 
     seed, out = (request.config.getoption(f"--raftdeck-{name}") for name in ("seed", "out"))

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.scenario.files import load
-from cluster.check.verdict import Verdict
+from cluster.check.finding import Verdict
 from cluster.deck import _noting_failure
 
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from cluster.chaos.evidence.record import new_directory
-from cluster.chaos.judge.result import RunResult
+from cluster.chaos.report.result import RunResult
 from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario.files import load
 from cluster.chaos.scenario.script import Scenario

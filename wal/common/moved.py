@@ -190,8 +190,11 @@ MOVED: Final[dict[str, str]] = {
     "cluster.chaos.judges:RATE_SHARE_MIN": "cluster.chaos.result",
     "cluster.chaos.judges:READS": "cluster.chaos.last_reads",
     "cluster.chaos.judges:Result": "cluster.chaos.judges:RunResult",
+    "cluster.chaos.judges:RunResult": "cluster.chaos.report.result",
     "cluster.chaos.judges:TEST_SCHEMA": "cluster.chaos.rendering",
     "cluster.chaos.judges:culprits_of": "cluster.check.anomalies:explanation",
+    "cluster.chaos.judges:judge_directory": "cluster.chaos.report.result",
+    "cluster.chaos.judges:judge_evidence": "cluster.chaos.report.result",
     "cluster.chaos.kafka_client": "cluster.chaos.play.kafka_client",
     "cluster.chaos.kafka_workload": "cluster.chaos.built_in.kafka",
     "cluster.chaos.kinds": "cluster.chaos.scenario.kinds",
@@ -215,10 +218,10 @@ MOVED: Final[dict[str, str]] = {
     "cluster.chaos.programs": "cluster.chaos.plan.programs",
     "cluster.chaos.readers": "cluster.chaos.play.readers",
     "cluster.chaos.relevance": "cluster.chaos.report.relevance",
-    "cluster.chaos.rendering": "cluster.chaos.report.rendering",
+    "cluster.chaos.rendering": "cluster.chaos.report.result",
     "cluster.chaos.report": "cluster.chaos.report.files",
     "cluster.chaos.request": "cluster.chaos.plan.request",
-    "cluster.chaos.result": "cluster.chaos.judge.result",
+    "cluster.chaos.result": "cluster.chaos.report.result",
     "cluster.chaos.run": "cluster.chaos.play.run",
     "cluster.chaos.run:PRELUDE_MS": "cluster.chaos.inspector",
     "cluster.chaos.run:PROBE_TIMEOUT_S": "cluster.chaos.built_in.transport",
@@ -276,6 +279,7 @@ MOVED: Final[dict[str, str]] = {
     "cluster.check.anomalies:Cycle": "cluster.check.data_types.cycles",
     "cluster.check.anomalies:CycleClass": "cluster.check.data_types.cycles",
     "cluster.check.anomalies:FORBIDDEN": "cluster.check.data_types.cycles",
+    "cluster.check.anomalies:culprit_facts": "cluster.check.compat",
     "cluster.check.anomalies:find_cycles": "cluster.check.data_types.cycles",
     "cluster.check.bank": "cluster.check.data_types.bank",
     "cluster.check.budget:Budget.began": "cluster.check.budget:Budget._began",
@@ -285,6 +289,7 @@ MOVED: Final[dict[str, str]] = {
     "cluster.check.exports": "cluster.check.formats.exports",
     "cluster.check.fields": "cluster.check.formats.event_fields",
     "cluster.check.formats": "cluster.check.formats.detect",
+    "cluster.check.judge:Judgement": "cluster.check.compat",
     "cluster.check.judge:Rules(way)": "cluster.check.judge:Rules(method)",
     "cluster.check.judge:Rules.way": "cluster.check.judge:Rules.method",
     "cluster.check.judge:separated": "cluster.check.formats.keyed_values:split_keys",
@@ -324,6 +329,8 @@ MOVED: Final[dict[str, str]] = {
     "cluster.check.simulated": "cluster.sim.history",
     "cluster.check.transactions": "cluster.check.data_types.list_append",
     "cluster.check.values": "cluster.check.formats.values",
+    "cluster.check.verdict": "cluster.check.compat",
+    "cluster.check.verdict:Judged": "cluster.check.finding",
     "cluster.check.wgl": "cluster.check.linearizable.wgl",
     "cluster.check.witness": "cluster.check.linearizable.witness",
     "cluster.check.zones": "cluster.check.linearizable.zones",
@@ -1090,6 +1097,7 @@ ADAPTED: Final[dict[str, str]] = {
     "cluster.chaos.plan.plan:Plan": "cluster.compat:with_service_fields",
     "cluster.chaos.profiles:Profile": "cluster.compat:with_flat_hooks",
     "cluster.kinds.built_in.demo.conduct:Demo": "cluster.kinds.built_in.demo.compat:with_inspector_members",
+    "cluster.sim.guests.outcome:GuestFailure": "cluster.sim.guests.compat:takes_kind_and_text",
     "cluster.spec:ClusterSpec": "cluster.compat:takes_old_spec_order",
     "dashboard.screen.writer:LiveWriter": "dashboard.screen.compat:with_load_verbs",
     "node.multiraft:MultiRaft": "node.compat:takes_separate_groups",
@@ -1106,3 +1114,38 @@ ADAPTED: Final[dict[str, str]] = {
 
 It runs when the module is imported, so the module itself shows only today's interface.
 """
+
+_RETURN_FINDINGS: Final = {
+    "chaos.command.judges": "judge_ending judge_connection judge_faults",
+    "chaos.judge.findings": "judge_history judge_nodes one_leader finding_of",
+    "chaos.last_reads": "check_kept",
+    "chaos.workloads.verdicts": "judge_workload",
+    "check.anomalies": "failure",
+    "check.data_types.answers": "check_echo check_unique_ids",
+    "check.data_types.eventual": "check_eventual_set check_eventual_counter",
+    "check.data_types.lock": "check_locks",
+    "check.data_types.watch": "check_watches",
+    **{f"check.data_types.{x}": f"check_{x}" for x in ("bank", "counter", "queue", "set")},
+    **{f"check.data_types.{x}": f"check_{x}" for x in ("list_append", "polled_log", "rw_register")},
+    "check.exactly_once": "check_exactly_once",
+    "check.fsck": "check_directory check_logs",
+    "check.judge": "judge undecided",
+    "check.linearizable.methods": "check_linearizable",
+    "check.log": "check_log check_recorded_log",
+    "check.replicas": "check_replicas",
+    "kinds.built_in.audit": "check_audit",
+    "kinds.built_in.demo.tour": "check_steps",
+    "kinds.built_in.lost_records": "count_lost",
+    "kinds.program.judges": "judge_history judge_nodes check_protocol check_leaders check_answered",
+    "kinds.program.overload": "excused",
+    "operate.stores": "check_stores",
+    "sim.campaigns.grading": "grade",
+    "sim.campaigns.judges": "findings_of",
+    "supervisor.hosts.placement": "check_logs",
+}
+"""The functions of releases whose findings a program may change."""
+ADAPTED.update(
+    (f"cluster.{module}:{name}", "cluster.check.compat:returns_released")
+    for module, names in _RETURN_FINDINGS.items()
+    for name in names.split()
+)

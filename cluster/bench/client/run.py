@@ -22,7 +22,7 @@ from cluster.bench.report import BenchReport, judge, median
 from cluster.chaos.evidence.record import new_directory
 from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
-from cluster.check.verdict import Verdict
+from cluster.check.finding import Verdict
 from cluster.kinds.server.clients.program import with_client
 from cluster.supervisor.children.processes import NodeProgram
 

@@ -23,16 +23,16 @@ from cluster.bench.peers.side import PYSYNCOBJ, Product
 from cluster.bench.peers.speed import require_peers
 from cluster.bench.report import BenchReport, limit, required
 from cluster.chaos.evidence.record import REAL, Evidence, new_directory
-from cluster.chaos.judge.result import RunResult
 from cluster.chaos.plan.plan import Plan
 from cluster.chaos.play.etcd_client import Gateway
 from cluster.chaos.play.inspector import TICK_S
 from cluster.chaos.play.run import Run
 from cluster.chaos.report.files import conclude
+from cluster.chaos.report.result import RunResult
 from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario.files import load
 from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
-from cluster.check.verdict import Verdict
+from cluster.check.finding import Verdict
 from cluster.kinds.server.inspector import ServerInspector
 from cluster.local import LocalCluster
 from cluster.system.exits import UnfitEnvironmentError

@@ -11,7 +11,7 @@ from cluster.chaos.command.orders import Ending
 from cluster.chaos.evidence.exposure import label_of
 from cluster.chaos.evidence.record import CommandRecord, Evidence
 from cluster.chaos.scenario.script import Step
-from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.check.finding import Finding, Topic, Verdict
 from cluster.view.faults import FaultTruth, without_duration
 
 COMMAND: Final = "the command"

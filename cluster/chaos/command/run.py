@@ -16,14 +16,14 @@ from cluster.chaos.command.process import CommandProcess
 from cluster.chaos.command.streams import STDOUT, Streams
 from cluster.chaos.command.transcript import OUTPUT, Transcript
 from cluster.chaos.evidence.record import EVIDENCE, REPORT, CommandRecord
-from cluster.chaos.judge.result import RunResult
 from cluster.chaos.plan.plan import Plan
 from cluster.chaos.plan.programs import in_mirror
 from cluster.chaos.play.inspector import TICK_S
 from cluster.chaos.play.player import heal_all
 from cluster.chaos.play.run import Run
 from cluster.chaos.report.files import conclude
-from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.chaos.report.result import RunResult
+from cluster.check.finding import Finding, Topic, Verdict
 from cluster.local import LocalCluster
 from cluster.switch.entry import CLIENTS, address_of, command_inside
 from cluster.system.endpoints import FirstClient

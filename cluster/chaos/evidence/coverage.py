@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 from cluster.chaos.evidence.attempts import Attempt
@@ -23,7 +23,7 @@ from cluster.chaos.evidence.own_files import unreached
 from cluster.chaos.evidence.record import SIMULATED, Evidence, Scope
 from cluster.chaos.scenario.commands import parse_command
 from cluster.chaos.scenario.kinds import OF_LINKS
-from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.check.finding import Finding, Topic, Verdict
 from cluster.faults.actions import Action
 from cluster.knobs.steps import is_tune
 from cluster.view.faults import FaultTruth, without_duration
@@ -154,20 +154,14 @@ def coverage_of(evidence: Evidence, attempts: Sequence[Attempt]) -> Coverage:
 def with_coverage(evidence: Evidence, coverage: Coverage, findings: list[Finding]) -> list[Finding]:
     """Return the findings of a run with the one on its coverage. Another problem explains a gap better."""
     if evidence.scope is not None and evidence.scope.is_read_in_part:
-        findings = [_doubted(one) for one in findings]
+        # A user's judge expects all of `final`, so it takes what was not read for lost.
+        doubt = "not certain, because the final requests were cut short"
+        findings = [x.doubted(doubt) if x.topic is Topic.OWN_JUDGE else x for x in findings]
     if not coverage.missing or any(one.verdict is not Verdict.PASS for one in findings):
         return findings
     first, *rest = coverage.missing
     lines = [f"{one.reason}; {one.advice}" for one in rest]
     return [*findings, Finding(COVERAGE, Verdict.UNKNOWN, first.reason, lines, advice=first.advice)]
-
-
-def _doubted(finding: Finding) -> Finding:
-    """A user's judge expects all of `final`, so it takes what was not read for lost."""
-    if finding.topic is not Topic.OWN_JUDGE or finding.verdict is not Verdict.FAIL:
-        return finding
-    reason = f"not certain, because the final requests were cut short: {finding.reason}"
-    return replace(finding, verdict=Verdict.UNKNOWN, reason=reason)
 
 
 # ---- faults ----------------------------------------------------------------------------------

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Final, Literal, NamedTuple
+
+from cluster.check.finding import Finding
 
 Fate = Literal["stored", "lost", "torn", "printed", "missing", "cut", "passed", "failed", "skipped"]
 
@@ -20,24 +21,18 @@ class Row(NamedTuple):
 
 
 class Kept(NamedTuple):
-    """Where a failing state is kept. The fields are facts of its finding."""
+    """Where a failing state is kept."""
 
     directory: str
     repeat: str = ""
     """The command that repeats the check; empty for a function."""
 
-    @classmethod
-    def among(cls, facts: Mapping[str, Any]) -> Kept:
-        """Return it from the facts of a finding."""
-        return cls(*(facts.get(name, "") for name in cls._fields))
-
-    def facts(self) -> dict[str, str]:
-        """Return the fields that are set."""
-        return {name: text for name, text in self._asdict().items() if text}
-
-    def __str__(self) -> str:
-        """Return the last line of the finding."""
-        return f"repeat: {self.repeat}" if self.repeat else f"kept: {self.directory}"
+    def told_in(self, finding: Finding) -> Finding:
+        """Return a finding that ends with this place."""
+        line = f"repeat: {self.repeat}" if self.repeat else f"kept: {self.directory}"
+        figures = {**finding.figures, "repeat": self.repeat} if self.repeat else finding.figures
+        lines = [*finding.lines, line]
+        return replace(finding, lines=lines, figures=figures, directory=self.directory)
 
 
 @dataclass(slots=True)

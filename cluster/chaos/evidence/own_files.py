@@ -7,11 +7,10 @@ power cut that is in doubt, nothing that it did is held against it.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from typing import Final
 
 from cluster.chaos.evidence.record import Evidence
-from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.check.finding import Finding, Topic, Verdict
 from cluster.faults.fault import DATA_OUTSIDE, SWITCH_ENDED
 from cluster.system.declared import DECLARED
 from cluster.view.events import Event
@@ -66,21 +65,15 @@ def without_accusations(
         yield Finding("network", Verdict.UNKNOWN, "raftdeck's packet switch ended during the run")
     yield from unreached(evidence)
     broken = next(_ended_by_damage(evidence), None)
+    why = ""
+    if doubted is not None:
+        why = "a declared fault has failed" if is_declared else "a power cut is in doubt"
+    elif is_cut_off or refused is not None:
+        why = "the packet switch ended" if is_cut_off else "raftdeck may have ended the program"
+    damage = broken and f"a node may refuse the files that `{without_duration(broken.text)}` left"
     for one in findings:
-        if one.verdict is Verdict.FAIL and doubted is not None:
-            yield _unknown(
-                one, "a declared fault has failed" if is_declared else "a power cut is in doubt"
-            )
-        elif one.verdict is Verdict.FAIL and is_cut_off:
-            yield _unknown(one, "the packet switch ended")
-        elif one.verdict is Verdict.FAIL and refused is not None:
-            yield _unknown(one, "raftdeck may have ended the program")
-        elif one.verdict is Verdict.FAIL and one.topic is Topic.RECOVERY and broken is not None:
-            yield _unknown(
-                one, f"a node may refuse the files that `{without_duration(broken.text)}` left"
-            )
-        else:
-            yield one
+        doubt = why or (damage if one.topic is Topic.RECOVERY else "")
+        yield one.doubted(f"not judged, because {doubt}") if doubt else one
 
 
 def unreached(evidence: Evidence) -> list[Finding]:
@@ -100,12 +93,6 @@ def _ended_by_damage(evidence: Evidence) -> Iterator[FaultTruth]:
         later = (x for x in crashes if x.node in fault.nodes and x.unix_ms >= fault.began_unix_ms)
         if fault.strikes and any(may_end_program(fault, crash) for crash in later):
             yield fault
-
-
-def _unknown(finding: Finding, why: str) -> Finding:
-    return replace(
-        finding, verdict=Verdict.UNKNOWN, reason=f"not judged, because {why}: {finding.reason}"
-    )
 
 
 def cut_warnings(evidence: Evidence) -> Iterator[str]:

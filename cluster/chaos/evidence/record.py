@@ -18,18 +18,19 @@ import shlex
 import tempfile
 import time
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
-from cluster.chaos.compat import upgrade_findings
+from cluster.chaos.compat import stored_finding, told_rules
 from cluster.chaos.evidence.attempts import Attempt
 from cluster.chaos.evidence.crash import CrashRecord
 from cluster.chaos.scenario.files import as_toml
 from cluster.chaos.scenario.script import Scenario
-from cluster.check.verdict import Finding
+from cluster.check.compat import released
+from cluster.check.finding import Finding
 from cluster.system.exits import UnfitEnvironmentError, UsageError
 from cluster.system.names import NodeNames
 from cluster.view.events import Event
@@ -199,6 +200,8 @@ class Evidence:
     hardware: list[str] = field(default_factory=list, kw_only=True)
     """Each emulated hardware that the samples have seen, in words."""
     aims: list[Aim] = field(default_factory=list, kw_only=True)
+    told_rules: list[str] = field(default_factory=list, kw_only=True)
+    """The broken rules of Raft that a failed step names, so that they need no finding of their own."""
 
     @property
     def names(self) -> NodeNames:
@@ -278,7 +281,8 @@ class Evidence:
         """Write the files. Raises OSError."""
         faults = msgspec.json.encode([self.faults[number] for number in sorted(self.faults)])
         (directory / FAULTS).write_bytes(msgspec.json.format(faults))
-        (directory / EVIDENCE).write_bytes(msgspec.json.encode(replace(self, faults={})))
+        stored = replace(self, faults={}, found=released(self.found))
+        (directory / EVIDENCE).write_bytes(msgspec.json.encode(stored))
 
     def save_recipe(self, directory: Path, *, ending: Sequence[str] = ()) -> None:
         """Write the scenario, and a script that runs it again with `ending` as its last words. Raises OSError."""
@@ -303,12 +307,22 @@ class Evidence:
         script.chmod(0o755)
 
 
+@dataclass(slots=True)
+class _Stored(Evidence):
+    """In the file, a finding has the fields of the public class."""
+
+    found: list[Any] = field(default_factory=list)
+    told_rules: Any = field(default=None, kw_only=True)
+
+
 def read_evidence(directory: Path) -> Evidence:
     """Read what `Evidence.save` wrote. Raises `UsageError`."""
     try:
-        stored = (directory / EVIDENCE).read_bytes()
-        evidence = msgspec.json.decode(stored, type=Evidence)
-        upgrade_findings(evidence.found, stored)
+        stored = msgspec.json.decode((directory / EVIDENCE).read_bytes(), type=_Stored)
+        stored.found = list(map(stored_finding, stored.found))
+        if stored.told_rules is None:
+            stored.told_rules = told_rules(stored.reported.breaches, stored.found)
+        evidence = Evidence(**{one.name: getattr(stored, one.name) for one in fields(stored)})
         evidence.take(msgspec.json.decode((directory / FAULTS).read_bytes(), type=list[FaultTruth]))
     except (OSError, msgspec.DecodeError) as error:
         raise UsageError(f"{directory}: not a complete run: {error}") from None

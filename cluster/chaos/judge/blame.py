@@ -14,10 +14,10 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from cluster.chaos.evidence.record import Evidence
-from cluster.check.anomalies import Anomaly, Failure
+from cluster.check.anomalies import Anomaly
+from cluster.check.finding import Finding, Topic, Verdict
 from cluster.check.history import History, Operation, Status
 from cluster.check.report.setting import node_of
-from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.view.faults import CutTruth, FaultTruth, without_duration
 
 _ENDING: Final = ("kill", "stop", "restart", "replace", "crashloop", "disk-powercut", "file-")
@@ -49,11 +49,10 @@ class _Interval(NamedTuple):
     """The node that still had the data at `begin_s`; empty if that is when the write began."""
 
 
-def blame(evidence: Evidence, history: History, finding: Finding) -> None:
-    """Set the cause of a failure, if a fault can explain it. After a power cut, also begin its advice."""
-    is_failure = finding.verdict is Verdict.FAIL and finding.topic in _OF_STATE
-    if not (is_failure and isinstance(finding, Failure)):
-        return
+def blame(evidence: Evidence, history: History, finding: Finding) -> Finding:
+    """Return a failure with its cause, if a fault can explain it. After a power cut, its advice asks about syncs."""
+    if finding.verdict is not Verdict.FAIL or finding.topic not in _OF_STATE:
+        return finding
     anomalies = [one for one in finding.anomalies if one.name not in _NO_LOSS]
     if len(anomalies) == 1:
         anomalies = [_dated(anomalies[0], history)]
@@ -69,6 +68,7 @@ def blame(evidence: Evidence, history: History, finding: Finding) -> None:
         for x in sample
     ]
     suspects, count = _suspects(evidence, intervals)
+    cause, advice = finding.cause, finding.advice
     if cut := next(_losses(suspects), None):
         fault, loss = cut
         size = loss.lost_bytes
@@ -78,17 +78,18 @@ def blame(evidence: Evidence, history: History, finding: Finding) -> None:
             else "an unsynced change of a file name"
         )
         at_s = evidence.at(fault.began_unix_ms)
-        finding.cause = f"The cut at {at_s:.1f} s took {lost} from {evidence.names(loss.node)}."
+        cause = f"The cut at {at_s:.1f} s took {lost} from {evidence.names(loss.node)}."
         if others := [one for one in suspects if one is not fault and _ends_node(one)]:
-            finding.cause += f" The times also fit {_listed(evidence, others)}."
-        other = f" If it does, look further. {finding.advice}" if finding.advice else ""
+            cause += f" The times also fit {_listed(evidence, others)}."
+        other = f" If it does, look further. {advice}" if advice else ""
         synced = "" if size else " the directory"
-        finding.advice = f"Does the node sync{synced} before it answers?{other}"
+        advice = f"Does the node sync{synced} before it answers?{other}"
     elif suspects:
         suspects = list(filter(_ends_node, suspects)) or suspects
-        finding.cause = f"The time of the damage points to {_listed(evidence, suspects)}."
+        cause = f"The time of the damage points to {_listed(evidence, suspects)}."
     if suspects and count < len(intervals):
-        finding.cause += f" That explains {count:,} of {len(intervals):,} anomalies."
+        cause += f" That explains {count:,} of {len(intervals):,} anomalies."
+    return replace(finding, cause=cause, advice=advice)
 
 
 def _dated(anomaly: Anomaly, history: History) -> Anomaly:

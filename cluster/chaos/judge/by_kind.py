@@ -8,10 +8,10 @@ from typing import NamedTuple
 
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.judge.findings import judge_history, judge_nodes
+from cluster.check.assessment import Assessment
 from cluster.check.budget import Budget
+from cluster.check.finding import Finding
 from cluster.check.history import History
-from cluster.check.judge import Judgement
-from cluster.check.verdict import Finding
 from cluster.system.kinds.names import load_profile
 from cluster.view.faults import FaultTruth
 
@@ -36,7 +36,7 @@ class Judge:
     idle_links_note = ""
     """Why a fault of the network may have had no effect."""
 
-    def judge_history(self, evidence: Evidence, history: History, budget: Budget, /) -> Judgement:
+    def judge_history(self, evidence: Evidence, history: History, budget: Budget, /) -> Assessment:
         """Judge the operations of the clients."""
         return judge_history(evidence, history, budget)
 

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Final
 
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.workloads.last_reads import CHANGES_MIN, check_kept, is_change
+from cluster.check.assessment import Assessment
 from cluster.check.budget import Budget
+from cluster.check.finding import Finding, Topic, Verdict
 from cluster.check.history import History, Status
-from cluster.check.judge import Judgement, Rules, judge
-from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.check.judge import Rules, judge
 
 KEPT_UP: Final = "raftdeck kept up"
 """The check that is unknown if the machine was too slow for a verdict."""
@@ -19,15 +20,18 @@ ADVICE: Final = "lower --rate or the number of nodes, or stop other programs"
 _SHOWN_MAX: Final = 10
 
 
-def judge_history(evidence: Evidence, history: History, budget: Budget) -> Judgement:
+def judge_history(evidence: Evidence, history: History, budget: Budget) -> Assessment:
     """Judge a history by its model, and demand enough writes."""
     judgement = judge(history, evidence.model, Rules(budget))
-    judgement.findings += check_kept(history, evidence.model)
+    return judgement.plus(*check_kept(history, evidence.model), *too_few_writes(history))
+
+
+def too_few_writes(history: History) -> Iterator[Finding]:
+    """Yield the verdict unknown if too few writes were acknowledged."""
     acked = sum(op.status is Status.OK and is_change(op) for op in history.operations)
     if acked < CHANGES_MIN:
         reason = f"only {acked} writes were acknowledged; {CHANGES_MIN} are needed for a verdict"
-        judgement.findings.append(Finding("enough writes", Verdict.UNKNOWN, reason))
-    return judgement
+        yield Finding("enough writes", Verdict.UNKNOWN, reason)
 
 
 def judge_nodes(evidence: Evidence, _: History, findings: list[Finding]) -> list[Finding]:
@@ -59,6 +63,5 @@ def finding_of(
 ) -> Finding:
     """Return a failure if anything is wrong. `at_s` is the time of the first thing that is wrong."""
     if wrong:
-        facts = {} if at_s is None else {"at_s": at_s}
-        return Finding(name, Verdict.FAIL, wrong[0], list(wrong[1:_SHOWN_MAX]), facts, topic=topic)
+        return Finding(name, Verdict.FAIL, wrong[0], wrong[1:_SHOWN_MAX], at_s=at_s, topic=topic)
     return Finding(name, Verdict.PASS, otherwise, topic=topic)

@@ -4,25 +4,27 @@ from __future__ import annotations
 
 import math
 from collections.abc import Container, Iterator, Mapping, Sequence
+from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
-from cluster.chaos.compat import keep_hint_facts
+from cluster.chaos.compat import with_hint_fact
 from cluster.chaos.evidence.attempts import attempts_of
-from cluster.chaos.evidence.coverage import coverage_of, with_coverage
+from cluster.chaos.evidence.coverage import Coverage, coverage_of, with_coverage
 from cluster.chaos.evidence.own_files import may_end_program, without_accusations
-from cluster.chaos.evidence.record import HISTORY, Evidence, read_evidence
+from cluster.chaos.evidence.record import HISTORY, Evidence
 from cluster.chaos.judge.blame import blame
-from cluster.chaos.judge.by_kind import judge_of
+from cluster.chaos.judge.by_kind import Cause, judge_of
 from cluster.chaos.judge.findings import finding_of
-from cluster.chaos.judge.result import RunResult
 from cluster.chaos.workloads.last_reads import is_change
 from cluster.chaos.workloads.own.file import WorkloadFileError
+from cluster.check.assessment import Assessment
 from cluster.check.budget import Budget
+from cluster.check.compat import frozen
+from cluster.check.finding import Finding, Topic, Verdict
 from cluster.check.formats.detect import read_history
-from cluster.check.history import HistoryError, Status
-from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.check.history import History, HistoryError, Status
 from cluster.faults.fault import BYPASSED
 from cluster.system.declared import DECLARED
 from cluster.view.events import Event
@@ -45,60 +47,67 @@ _EXITS: Final[Mapping[str, tuple[Container[int | None], float]]] = {
 """The faults that may end a node: with which exit code (-9: SIGKILL), and how many ms after their end."""
 
 
-def judge_directory(directory: Path, budget: Budget) -> RunResult:
-    """Judge a run. Raises `CommandError` if the directory holds none."""
-    return judge_evidence(read_evidence(directory), directory, budget)
+class JudgedRun(NamedTuple):
+    """What the judges make of the evidence. `RunResult` explains the fields."""
+
+    history: History
+    assessment: Assessment
+    gaps: Sequence[tuple[float, float]] = ()
+    coverage: Coverage | None = None
+    cause: Cause | None = None
+    notes: Sequence[str] = ()
 
 
-def judge_evidence(evidence: Evidence, directory: Path, budget: Budget) -> RunResult:
-    """Judge a run whose evidence is in memory. Only a history is read from the directory."""
-    result = RunResult(directory, evidence)
+def judge_run(evidence: Evidence, directory: Path, budget: Budget) -> JudgedRun:
+    """Check a run, and explain the findings. The directory has its history and its recording."""
     if evidence.crash:
-        result.judgement.findings += evidence.found
-        return result
-    if evidence.model:
-        _judge_history(result, budget)
-    findings = result.judgement.findings
-    for one in findings:
-        blame(evidence, result.history, one)
-    if evidence.faults or evidence.left_out:
-        findings += _unless_attended(evidence, [_faults_struck(evidence)])
-    findings[:] = judge_of(evidence).judge_nodes(evidence, result.history, findings)
-    findings += _unless_attended(evidence, [_no_crash(evidence), *_damage_refused(evidence)])
-    findings += [*evidence.found, *_limits(result)]
-    findings[:] = [judge_of(evidence).excuse(evidence, one) for one in findings]
-    findings[:] = list(without_accusations(evidence, findings, _unexplained(evidence)))
-    keep_hint_facts(findings)
-    result.coverage = coverage_of(evidence, attempts_of(result.history))
-    findings[:] = with_coverage(evidence, result.coverage, findings)
-    if result.verdict is not Verdict.PASS:
-        result.cause = judge_of(evidence).explain(evidence, findings, directory / "data")
-    return result
+        return JudgedRun(History(), Assessment(tuple(map(frozen, evidence.found))))
+    run = _check_cluster(evidence, _check_history(evidence, directory, budget))
+    return _explain(evidence, run, directory / "data")
 
 
-def _unless_attended(evidence: Evidence, findings: list[Finding]) -> list[Finding]:
-    """Return the findings that count. A problem that a person may have caused becomes a note."""
-    problems = [x for x in findings if evidence.is_attended and x.verdict is not Verdict.PASS]
-    evidence.notes += [f"not judged, because you may have caused it: {x.reason}" for x in problems]
-    return [one for one in findings if one not in problems]
-
-
-def _judge_history(result: RunResult, budget: Budget) -> None:
-    evidence = result.evidence
+def _check_history(evidence: Evidence, directory: Path, budget: Budget) -> JudgedRun:
+    history = History()
+    if not evidence.model:
+        return JudgedRun(history, Assessment())
     try:
-        with (result.directory / HISTORY).open("rb") as stream:
-            result.history = read_history(stream, budget=budget)
-        result.judgement = judge_of(evidence).judge_history(evidence, result.history, budget)
+        with (directory / HISTORY).open("rb") as stream:
+            history = read_history(stream, budget=budget)
+        found = judge_of(evidence).judge_history(evidence, history, budget)
     except (OSError, HistoryError) as error:
-        result.judgement.findings.append(
-            Finding("history", Verdict.UNKNOWN, f"{HISTORY}: {error}", topic=Topic.HISTORY)
-        )
-        return
+        unread = Finding("history", Verdict.UNKNOWN, f"{HISTORY}: {error}", topic=Topic.HISTORY)
+        return JudgedRun(history, Assessment([unread]))
     except WorkloadFileError as error:
-        result.judgement.findings.append(Finding("workload", Verdict.UNKNOWN, str(error)))
-    changes = [op for op in result.history.operations if is_change(op)]
+        found = Assessment([Finding("workload", Verdict.UNKNOWN, str(error))])
+    changes = [op for op in history.operations if is_change(op)]
     acked = sorted((op.ret_ns or 0) / 1e9 for op in changes if op.status is Status.OK)
-    result.gaps = _gaps(acked, result.evidence)
+    blamed = [blame(evidence, history, frozen(one)) for one in found.findings]
+    return JudgedRun(history, Assessment(blamed, found.counterexample), _gaps(acked, evidence))
+
+
+def _check_cluster(evidence: Evidence, run: JudgedRun) -> JudgedRun:
+    """Add the findings on faults, nodes and limits. A problem that a person may have caused becomes a note."""
+    struck = [_faults_struck(evidence)] if evidence.faults or evidence.left_out else []
+    ends = [_no_crash(evidence), *_damage_refused(evidence)]
+    waived = [x for x in struck + ends if evidence.is_attended and x.verdict is not Verdict.PASS]
+    found = [*run.assessment.findings, *(x for x in struck if x not in waived)]
+    found = judge_of(evidence).judge_nodes(evidence, run.history, found)
+    found += [*(x for x in ends if x not in waived), *evidence.found, *_limits(evidence, run.gaps)]
+    notes = [f"not judged, because you may have caused it: {x.reason}" for x in waived]
+    # A kind of node from another package makes findings of the public class.
+    assessment = replace(run.assessment, findings=found).each(frozen)
+    return run._replace(assessment=assessment, notes=notes)
+
+
+def _explain(evidence: Evidence, run: JudgedRun, data_dir: Path) -> JudgedRun:
+    """Doubt the failures for which the nodes need not be to blame, and a pass without evidence. Then find the cause."""
+    judge, coverage = judge_of(evidence), coverage_of(evidence, attempts_of(run.history))
+    found = [frozen(judge.excuse(evidence, one)) for one in run.assessment.findings]
+    found = [*map(with_hint_fact, without_accusations(evidence, found, _unexplained(evidence)))]
+    found = with_coverage(evidence, coverage, found)
+    assessment = replace(run.assessment, findings=tuple(found))
+    cause = None if assessment.verdict is Verdict.PASS else judge.explain(evidence, found, data_dir)
+    return run._replace(assessment=assessment, coverage=coverage, cause=cause)
 
 
 def _gaps(acked: Sequence[float], evidence: Evidence) -> list[tuple[float, float]]:
@@ -228,35 +237,27 @@ def _damage_refused(evidence: Evidence) -> Iterator[Finding]:
         yield finding_of("damage is refused", wrong, "no node started from damaged files")
 
 
-def _limits(result: RunResult) -> Iterator[Finding]:
+def _limits(evidence: Evidence, gaps: Sequence[tuple[float, float]]) -> Iterator[Finding]:
     """Judge the `[invariants]` of the scenario. A simulated node has no memory or descriptors to measure."""
-    samples, limits = result.evidence.samples, result.evidence.scenario.invariants
-    terms = [term for term, _ in result.evidence.leaders]
+    samples, limits = evidence.samples, evidence.scenario.invariants
+    terms = [term for term, _ in evidence.leaders]
+    begin_s, end_s = max(gaps, key=lambda gap: gap[1] - gap[0], default=(0.0, 0.0))
     measured: dict[str, Sequence[float]] = {
         "elections_max": [terms[-1] - terms[0]] if terms else [],
-        "gap_s_max": [round(result.longest_gap_s, 2)],
+        "gap_s_max": [round(end_s - begin_s, 2)],
         "memory_mb_max": [mb for sample in samples for mb in sample.memory_mb.values()],
         "descriptors_max": [count for sample in samples for count in sample.descriptors.values()],
     }
-    least = _least_gap_s(result.evidence)
-    if limits.gap_s_max is not None and limits.gap_s_max < least and not result.gaps:
+    least = _least_gap_s(evidence)
+    if limits.gap_s_max is not None and limits.gap_s_max < least and not gaps:
         del measured["gap_s_max"]
-        yield Finding(
-            "gap_s_max",
-            Verdict.UNKNOWN,
-            f"at this rate, only gaps above {least:g} s can be detected",
-        )
-    if (
-        limits.elections_max is not None
-        and not terms
-        and not result.evidence.scenario.kind.runs_raft
-    ):
+        reason = f"at this rate, only gaps above {least:g} s can be detected"
+        yield Finding("gap_s_max", Verdict.UNKNOWN, reason)
+    if limits.elections_max is not None and not terms and not evidence.scenario.kind.runs_raft:
         yield Finding("elections_max", Verdict.UNKNOWN, "no node sent a status as the leader")
     for name, values in measured.items():
         if values and (limit := getattr(limits, name)) is not None:
             verdict = Verdict.PASS if max(values) <= limit else Verdict.FAIL
-            finding = Finding(name, verdict, f"measured: {max(values):g}; the limit is {limit:g}")
-            finding.topic = _LIMITS.get(name, Topic.DATA)
-            if name == "gap_s_max" and verdict is Verdict.FAIL and result.gaps:
-                finding.facts["at_s"] = round(max(result.gaps, key=lambda g: g[1] - g[0])[1], 3)
-            yield finding
+            reason = f"measured: {max(values):g}; the limit is {limit:g}"
+            at_s = round(end_s, 3) if name == "gap_s_max" and verdict is Verdict.FAIL else None
+            yield Finding(name, verdict, reason, at_s=at_s, topic=_LIMITS.get(name, Topic.DATA))

@@ -29,8 +29,8 @@ from cluster.chaos.workloads.catalog import short_name
 from cluster.chaos.workloads.last_reads import CHANGES_MIN, LAST_READS
 from cluster.chaos.workloads.messages import MessageWorkload
 from cluster.chaos.workloads.own.sending import OwnWorkload
+from cluster.check.finding import Finding, Verdict
 from cluster.check.recorder import HistoryRecorder
-from cluster.check.verdict import Finding, Verdict
 from cluster.load.workload import WorkloadError
 from cluster.system.closing import Closing
 from cluster.system.exits import UsageError

@@ -14,7 +14,7 @@ from cluster.chaos.play.last_writes import RESUME_S
 from cluster.chaos.play.scheduler import Scheduler
 from cluster.chaos.workloads.base import POLL_S, Client, Exchange, Pause
 from cluster.chaos.workloads.messages import MessageWorkload, without_code
-from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.check.finding import Finding, Topic, Verdict
 from cluster.system.declared import DECLARED
 
 EVERY_NODE: Final = "every node serves"

@@ -11,7 +11,7 @@ from typing import ClassVar, Final
 from cluster.chaos.evidence.record import SAMPLE_S, Evidence
 from cluster.chaos.play.clients import Clients, Transport
 from cluster.chaos.play.player import Player, heal_all
-from cluster.check.verdict import Verdict
+from cluster.check.finding import Verdict
 from cluster.local import LocalCluster
 from cluster.supervisor.control import MessageFeed
 from cluster.system.exits import CommandError

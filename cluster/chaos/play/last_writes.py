@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from typing import Final
 
 from cluster.chaos.evidence.attempts import Attempt
@@ -12,7 +13,7 @@ from cluster.chaos.evidence.coverage import TRIES_MIN, idle_kinds
 from cluster.chaos.evidence.record import Scope
 from cluster.chaos.play.scheduler import Scheduler
 from cluster.chaos.workloads.base import POLL_S, Client, Exchange, Pause, Workload
-from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.check.finding import Finding, Topic, Verdict
 
 WRITES_RESUME: Final = "writes resume"
 RESUME_S: Final = 30.0
@@ -31,7 +32,7 @@ def refusal(details: str, at_s: float) -> Finding:
         WRITES_RESUME,
         Verdict.FAIL,
         f"all faults had ended and all nodes ran, but no write was acknowledged: {details}",
-        facts={"at_s": round(at_s, 3)},
+        at_s=round(at_s, 3),
         topic=Topic.RECOVERY,
         advice="The nodes' logs may say why. If they need longer to recover, raise --settle.",
     )
@@ -138,9 +139,8 @@ class LastWrites:
             waited = f"{tries:,} were tried in {self._now() - self._began_s:.0f} s"
             finding = refusal(waited, self._began_s)
             if workload.is_own:
-                finding.advice += (
-                    " A store that is only full must say so with a value, not an error."
-                )
+                full = "A store that is only full must say so with a value, not an error."
+                finding = replace(finding, advice=f"{finding.advice} {full}")
             yield finding
 
     def doubt(self) -> str:

@@ -24,7 +24,7 @@ from cluster.chaos.scenario.commands import parse_command
 from cluster.chaos.scenario.kinds import NEMESES
 from cluster.chaos.scenario.nemesis import draw_faults
 from cluster.chaos.scenario.script import Step
-from cluster.check.verdict import Verdict
+from cluster.check.finding import Verdict
 from cluster.faults.fault import BYPASSED
 from cluster.view.faults import FaultTruth
 

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol, Self, Unpack
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol, Unpack
 
 from cluster.chaos.evidence.record import SIMULATED, Aim, Evidence
 from cluster.chaos.play.watch import BUSY_S, Watch, claims_in
@@ -26,7 +26,7 @@ from cluster.chaos.scenario.commands import Command, parse_command
 from cluster.chaos.scenario.moments import ANY, IT, Trigger, parse_moment
 from cluster.chaos.scenario.nemesis import aimed
 from cluster.chaos.scenario.script import LEADER_NOT, AimedStep, Step
-from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.check.finding import Finding, Topic, Verdict
 from cluster.faults.actions import Action, ActionResult
 from cluster.faults.options import SELECTING, Options
 from cluster.knobs.steps import is_tune, parse_tune
@@ -74,20 +74,6 @@ _WHY_NO_MOMENT: Final = {
 
 Problem = tuple[Verdict, str]
 """Why a step did not succeed."""
-
-
-class Advised(str):
-    """The text of a problem, with advice that is more exact than the hint of its step."""
-
-    __slots__ = ("advice", "rule_advice")
-    advice: str
-    rule_advice: str
-
-    def __new__(cls, text: str, advice: str = "", rule_advice: str = "") -> Self:
-        """Return the text."""
-        advised = super().__new__(cls, text)
-        advised.advice, advised.rule_advice = advice, rule_advice
-        return advised
 
 
 class System(Protocol):
@@ -147,14 +133,12 @@ class Player:
                 continue
             problem = yield from self.play_step(step, number)
             if problem is not None:
-                (verdict, text), facts = problem, self._facts()
-                facts |= {"step": number} if scenario.stage else {}
+                verdict, text = problem
                 finding = Finding(
-                    "steps", verdict, f"step {number}: {text}", [], facts, topic=Topic.STEP
-                )
-                said = text if isinstance(text, Advised) else Advised(text)
-                finding.advice, finding.rule_advice = said.advice or step.hint, said.rule_advice
-                self.evidence.found.append(finding)
+                    "steps", verdict, f"step {number}: {text}", topic=Topic.STEP,
+                    step=number if scenario.stage else None, advice=step.hint,
+                )  # fmt: skip
+                self._record_failure(finding)
                 return
         yield from self._wait_until_due(scenario.seconds, len(steps) + 1)
         self._end(steps)
@@ -368,9 +352,9 @@ class Player:
             return None
         return Stream(seed, "door").pick([one.node for one in frame.serving().nodes])
 
-    def _facts(self) -> dict[str, object]:
-        """Return the facts of a failed step, by which the report finds its messages."""
-        return {}
+    def _record_failure(self, finding: Finding) -> None:
+        """Record that a step has failed. A subclass adds what it knows about the failure."""
+        self.evidence.found.append(finding)
 
     def _send(self, line: str) -> Generator[None, None, str]:
         """Send the requests of a step. Return why that is not possible, or an empty string."""

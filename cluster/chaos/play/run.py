@@ -26,7 +26,7 @@ from cluster.chaos.play.inspector import PRELUDE_MS, RECOVERY_S, TICK_S, Inspect
 from cluster.chaos.play.overtime import Overtime
 from cluster.chaos.play.player import heal_all
 from cluster.chaos.workloads.catalog import is_file
-from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.check.finding import Finding, Topic, Verdict
 from cluster.local import LocalCluster
 from cluster.supervisor.control import LateSupervisorError, MessageFeed
 from cluster.system.closing import Closing, close_before_exit

@@ -26,8 +26,8 @@ from cluster.chaos.workloads.base import (
 from cluster.chaos.workloads.last_reads import LAST_READS
 from cluster.chaos.workloads.options import Options
 from cluster.chaos.workloads.simple import Converging
+from cluster.check.finding import Finding, Topic, Verdict
 from cluster.check.recorder import HistoryRecorder
-from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.view.frames import ClusterFrame, ProcessState
 
 Phase = Callable[[Client], Exchange]

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from cluster.chaos.evidence.record import Evidence
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.finding import Finding, Verdict
 from cluster.knobs.nodes import changes_to
 from cluster.knobs.table import KNOBS
 from cluster.local import LocalCluster

@@ -8,7 +8,7 @@ from typing import Any
 
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.report.episodes import Episode
-from cluster.check.verdict import Finding
+from cluster.check.finding import Finding
 from cluster.system.kinds.names import load_profile
 
 

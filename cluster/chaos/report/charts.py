@@ -12,8 +12,8 @@ from typing import Final
 
 from cluster.chaos.evidence.exposure import nemesis_of
 from cluster.chaos.evidence.record import CommandRecord
-from cluster.chaos.judge.result import RunResult
 from cluster.chaos.report.by_kind import reporter_of
+from cluster.chaos.report.result import RunResult
 from cluster.chaos.workloads.last_reads import is_change
 from cluster.chaos.workloads.messages import without_code
 from cluster.check.history import Status

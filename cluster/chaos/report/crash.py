@@ -6,9 +6,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from cluster.chaos.evidence.crash import Kept
 from cluster.chaos.evidence.record import Evidence
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.finding import Finding, Verdict
 from cluster.system import widths
 from cluster.system.text import printable
 
@@ -26,9 +25,10 @@ def as_text(verdict: Verdict, evidence: Evidence, problems: Sequence[Finding], r
     for one in problems:
         label = one.judge if one.verdict is Verdict.FAIL else f"no verdict on {one.judge}"
         lines += _wrapped(f"{label}: {one.reason}", "")
-        kept = str(Kept.among(one.facts))  # it stays in one line, so that it can be copied
+        # The way to the kept state stays in one line, so that it can be copied.
+        kept = one.lines[-1:] if one.directory else ()
         for line in one.lines:
-            lines += [f"{_INDENT}  {line}"] if line == kept else _wrapped(line, "  ")
+            lines += [f"{_INDENT}  {line}"] if line in kept else _wrapped(line, "  ")
     lines += [part for note in evidence.notes for part in _wrapped(note, "")]
     lines += [f"{_INDENT}report: {report}"] if problems else []
     return printable("\n".join(lines), keep="\n")

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from math import inf
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.report.relevance import DETAILS_MAX, Interval, relevant, without_heartbeats
 from cluster.chaos.report.sequence import Diagram, Mark, diagram
-from cluster.check.verdict import Finding
+from cluster.check.finding import Culprit, Finding
 from cluster.recording.reader import Recording
 from cluster.system.exits import CommandError
 from cluster.view.ballots import PRELUDE_US, began_us
@@ -68,18 +68,18 @@ def around_operations(
     names no operation gets the messages before its time.
     """
     origin_us = evidence.began_unix_ms * 1000
-    culprits = next((one.facts["culprits"] for one in failed if one.facts.get("culprits")), ())
-    culprits = [one for one in culprits if one["call_ns"] is not None]
-    marks = [mark for one in culprits for mark in _ends(origin_us, one)]
+    culprits = next((one.culprits for one in failed if one.culprits), ())
+    calls = [(one, origin_us + one.call_ns // 1000) for one in culprits if one.call_ns is not None]
+    marks = [mark for call in calls for mark in _ends(origin_us, *call)]
     groups: list[list[Interval]] = []
-    for interval in sorted(_interval(origin_us, one) for one in culprits[:2]):
+    for interval in sorted(_interval(origin_us, *call) for call in calls[:2]):
         if not groups or interval.begin_us > groups[-1][-1].end_us + AROUND_US:
             groups.append([])
         groups[-1].append(interval)
     moments = [(max(one.end_us for one in group) - NEAR_US, group) for group in groups]
-    timed = [one for one in failed if at_s is not None and one.facts.get("at_s") == at_s]
+    timed = [one for one in failed if at_s is not None and one.at_s == at_s]
     at_us = origin_us + round((evidence.seconds if at_s is None else at_s) * 1e6)
-    if not groups or any(not one.facts.get("culprits") for one in timed):
+    if not groups or any(not one.culprits for one in timed):
         marks += [Mark(at_us + 1000, one.reason, "failed") for one in timed]
         statuses = evidence.reported.statuses
         wrong = [one for one in statuses if one.unix_ms == at_us // 1000]
@@ -93,18 +93,16 @@ def around_operations(
     return episodes
 
 
-def _interval(origin_us: int, culprit: Mapping[str, Any]) -> Interval:
-    """Return the time of an operation. Its process is called "c7@n1"."""
-    begin_us = origin_us + culprit["call_ns"] // 1000
-    ret_ns = culprit["ret_ns"]
+def _interval(origin_us: int, culprit: Culprit, begin_us: int) -> Interval:
+    ret_ns = culprit.ret_ns
     end_us = begin_us + AROUND_US if ret_ns is None else origin_us + ret_ns // 1000
-    return Interval(begin_us - CLOCKS_US, end_us + NEAR_US, culprit["process"].partition("@")[0])
+    return Interval(begin_us - CLOCKS_US, end_us + NEAR_US, culprit.client)
 
 
-def _ends(origin_us: int, culprit: Mapping[str, Any]) -> list[Mark]:
+def _ends(origin_us: int, culprit: Culprit, begin_us: int) -> list[Mark]:
     """Mark the call and the return of an operation. The return is rounded up, so that it follows the reply."""
-    call_ns, ret_ns, text = culprit["call_ns"], culprit["ret_ns"], culprit["text"]
-    marks = [Mark(origin_us + call_ns // 1000, f"begins: {text}", "failed")]
+    ret_ns, text = culprit.ret_ns, culprit.text
+    marks = [Mark(begin_us, f"begins: {text}", "failed")]
     if ret_ns is not None:
         marks.append(Mark(origin_us + ret_ns // 1000 + 1000, f"ends: {text}", "failed"))
     return marks

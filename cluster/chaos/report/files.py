@@ -13,21 +13,27 @@ from typing import Any, Final, get_args
 from xml.etree import ElementTree
 
 from cluster.chaos.evidence.record import EVIDENCE, REPORT, RESULTS, SIMULATED, Evidence
-from cluster.chaos.judge.judges import judge_directory
-from cluster.chaos.judge.result import RunResult
 from cluster.chaos.report.by_kind import diagrams_of, reporter_of
 from cluster.chaos.report.charts import Charts
 from cluster.chaos.report.episodes import (
     Episode,
 )
-from cluster.chaos.report.rendering import emulation, statement, story
-from cluster.check.anomalies import Failure, explanation
+from cluster.chaos.report.result import (
+    RunResult,
+    emulation,
+    findings,
+    judge_directory,
+    problems,
+    statement,
+    story,
+)
+from cluster.check.anomalies import explanation
 from cluster.check.budget import Budget
+from cluster.check.finding import Topic, Verdict
 from cluster.check.history import Status
 from cluster.check.linearizable.picture import Window, window
 from cluster.check.report.explanations import explain
 from cluster.check.report.timeline import LEGEND, later_note
-from cluster.check.verdict import Topic, Verdict
 from cluster.faults.actions import ACTIONS_BY_NAME, Group
 from cluster.system.text import printable
 from cluster.view.axis import Drawing
@@ -77,7 +83,7 @@ def page(result: RunResult) -> str:
         facts = [*map(printable, facts), f"seed {evidence.seed}"]
     example, charts = result.judgement.counterexample, Charts(result)
     failing = None if example is None else window(example)
-    explanations = [] if crash else explain(result.problems, charts.setting)
+    explanations = [] if crash else explain(problems(result), charts.setting)
     timeline = None if crash else charts.timeline(explanations)
     failed_s, failure = _failure(result, failing)
     data_dir = result.directory / "data"
@@ -167,8 +173,8 @@ def _figures(result: RunResult) -> dict[str, str]:
         if reporter_of(
             result.evidence
         ).counts_requests:  # a cas that finds another value is served, but writes nothing
-            for one in result.judgement.findings:
-                if (share := one.facts.get("availability")) is not None:
+            for one in findings(result):
+                if (share := one.availability) is not None:
                     figures["requests served"] = f"{share:.1%}"
             figures["longest gap between writes"] = gap
         else:
@@ -185,11 +191,11 @@ def _figures(result: RunResult) -> dict[str, str]:
 
 
 def _checks(result: RunResult) -> Iterator[dict[str, str]]:
-    passed = [one for one in result.judgement.findings if one.verdict is Verdict.PASS]
+    passed = [one for one in findings(result) if one.verdict is Verdict.PASS]
     passed.sort(key=lambda one: one.topic is not Topic.COMMAND)
-    for one in (*result.problems, *passed):
+    for one in (*problems(result), *passed):
         lines = explanation(one) or [line for line in one.lines if line not in one.reason][-4:]
-        if isinstance(one, Failure) and one.verdict is Verdict.FAIL:  # its explanation follows
+        if one.anomalies and one.verdict is Verdict.FAIL:  # its explanation follows
             lines = []
         reason, lines = replace(one, lines=one.lines if result.evidence.crash else lines).worded()
         yield {"verdict": one.verdict, "judge": one.judge, "text": "\n".join([reason, *lines])}
@@ -197,10 +203,10 @@ def _checks(result: RunResult) -> Iterator[dict[str, str]]:
 
 def _failure(result: RunResult, failing: Window | None) -> tuple[float | None, list[Episode]]:
     """Return the time of the first failure that has one, and the messages around it."""
-    failed = [one for one in result.problems if one.verdict is Verdict.FAIL]
+    failed = [one for one in problems(result) if one.verdict is Verdict.FAIL]
     if all(one.topic is Topic.COMMAND for one in failed):  # Raft's messages would not explain it
         return None, []
-    times = [(one.facts["at_s"], one.reason) for one in failed if "at_s" in one.facts]
+    times = [(one.at_s, one.reason) for one in failed if one.at_s is not None]
     if failing is not None and failing.at_s is not None:
         times.append((failing.at_s, failing.reason))
     at_s, reason = min(times, default=(None, ""))

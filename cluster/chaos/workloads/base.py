@@ -17,8 +17,8 @@ from typing import Any, ClassVar, Final, NamedTuple, TypeVar
 
 from cluster.chaos.workloads.options import Options
 from cluster.check.data_types.cycles import Consistency
+from cluster.check.finding import Finding
 from cluster.check.recorder import HistoryRecorder
-from cluster.check.verdict import Finding
 
 _Result = TypeVar("_Result")
 Routine = Generator[Any, Any, _Result]

@@ -10,8 +10,8 @@ from typing import Final
 
 from cluster.check.anomalies import failure
 from cluster.check.data_types.bank import wrong_balances
+from cluster.check.finding import Finding
 from cluster.check.history import History, Operation, Status
-from cluster.check.verdict import Finding
 
 LAST_READS: Final = "last reads"
 CHANGES_MIN: Final = 10

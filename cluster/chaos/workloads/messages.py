@@ -18,9 +18,9 @@ from cluster.chaos.workloads.base import POLL_S, Client, Exchange, Pace, Pause, 
 from cluster.chaos.workloads.catalog import CLIENT_API
 from cluster.chaos.workloads.last_reads import LAST_READS, READS
 from cluster.chaos.workloads.options import Options
+from cluster.check.finding import Finding, Verdict
 from cluster.check.formats.values import DEPTH_MAX, freeze
 from cluster.check.recorder import HistoryRecorder
-from cluster.check.verdict import Finding, Verdict
 from cluster.system.text import printable
 from node.guest.services import DEFINITE, Body, ErrorCode, error_body
 

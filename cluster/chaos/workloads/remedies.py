@@ -8,9 +8,9 @@ from typing import Final
 
 from cluster.chaos.workloads.options import Options
 from cluster.chaos.workloads.sessions import HINT
+from cluster.check.finding import Finding, Verdict
 from cluster.check.history import History, Operation, Status
 from cluster.check.linearizable.refusals import is_mismatch
-from cluster.check.verdict import Finding, Verdict
 
 WHOLE_TRANSACTION: Final = (
     "Return all steps of the request in their order, and change only the value of each read."
@@ -57,7 +57,7 @@ def remedy(
         )
     if options.retries:
         return f"If the program passes without --retries, a request has taken effect twice. {HINT}"
-    if "no-order" in finding.facts.get("anomalies", ()):
+    if "no-order" in (finding.counts or ()):
         unlike = ", which Maelstrom does not. If your program" if has_codes else ". If your server"
         return (
             f"raftdeck searches for a serial order{unlike} promises"

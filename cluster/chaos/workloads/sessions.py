@@ -20,7 +20,7 @@ from typing import Final
 
 from cluster.chaos.workloads.base import Client, Exchange, Pause, Routine
 from cluster.chaos.workloads.messages import MALFORMED, Request, outcome_of
-from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.check.finding import Finding, Topic, Verdict
 from node.guest.services import Body, ErrorCode
 
 ONCE: Final = "retries"

@@ -19,9 +19,9 @@ from cluster.chaos.workloads.base import Client, Exchange, Pace, Pause, Routine,
 from cluster.chaos.workloads.last_reads import CHANGES_MIN, LAST_READS
 from cluster.chaos.workloads.options import Options
 from cluster.chaos.workloads.requests import Batch, Put
+from cluster.check.finding import Finding, Verdict
 from cluster.check.linearizable.refusals import compared
 from cluster.check.recorder import HistoryRecorder
-from cluster.check.verdict import Finding, Verdict
 from cluster.client.types import ClientError, Range, RangeResult, prefix_end
 from node.kv import model
 from node.kv.commands import OutcomeCode

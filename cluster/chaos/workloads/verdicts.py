@@ -13,13 +13,14 @@ from cluster.chaos.workloads.messages import MALFORMED, TIMEOUT, error_name, wit
 from cluster.chaos.workloads.options import Options
 from cluster.chaos.workloads.own.judging import judge_by_file
 from cluster.chaos.workloads.remedies import WHOLE_TRANSACTION, remedy
-from cluster.check.anomalies import Anomaly, culprit_facts, failure
+from cluster.check.anomalies import Anomaly, failure, with_culprits
+from cluster.check.assessment import Assessment
 from cluster.check.budget import Budget, OutOfBudgetError
 from cluster.check.data_types.eventual import quantiles_ms
+from cluster.check.finding import Finding, Topic, Verdict
 from cluster.check.history import History, Operation, Status
-from cluster.check.judge import Judgement, Rules, judge, undecided
+from cluster.check.judge import Rules, judge, undecided
 from cluster.check.linearizable.methods import Counterexample
-from cluster.check.verdict import Finding, Topic, Verdict
 from node.guest.services import ErrorCode
 
 _NAME: Final = "availability"
@@ -39,7 +40,7 @@ def judge_workload(
     *,
     final_s: float | None = None,
     has_codes: bool = True,
-) -> Judgement:
+) -> Assessment:
     """Return all findings on a history. If the budget runs out, the data type's finding is unknown.
 
     The final requests begin at `final_s`. They are repeated until they succeed, so availability leaves them out,
@@ -48,7 +49,7 @@ def judge_workload(
     """
     replies = _replies(history)
     if replies.verdict is Verdict.FAIL and options.workload.startswith("txn-"):
-        replies.advice = WHOLE_TRANSACTION
+        replies = replace(replies, advice=WHOLE_TRANSACTION)
     findings = [
         replies,
         _availability(history, options.availability, final_s, str if has_codes else without_code),
@@ -61,19 +62,21 @@ def judge_workload(
             judgement = judge(history, options.model, rules)
     except OutOfBudgetError as error:
         judgement = undecided(str(error))
-    culprit = None
+    culprit, of_model = None, [*judgement.findings]
     if judgement.counterexample is not None:
         culprit = next(iter(judgement.counterexample.culprits), None)
-        judgement.findings[0].facts |= culprit_facts(_culprits(judgement.counterexample))
+        of_model[0] = with_culprits(of_model[0], _culprits(judgement.counterexample))
     if options.workload == "lin-kv" and not history.count(Status.OK):
-        judgement.findings = [Finding("linearizable", Verdict.UNKNOWN, "nothing was answered")]
+        of_model = [Finding("linearizable", Verdict.UNKNOWN, "nothing was answered")]
     if options.workload.startswith("txn-") and judgement.verdict is Verdict.PASS:
         findings.insert(0, _writes_read(history))
-    for finding in judgement.findings:
-        blamed = culprit if "culprits" in finding.facts else None
-        finding.advice = remedy(finding, history, options, culprit=blamed, has_codes=has_codes)
-    judgement.findings += findings
-    return judgement
+
+    def advised(one: Finding) -> Finding:
+        blamed = None if one.culprits is None else culprit
+        advice = remedy(one, history, options, culprit=blamed, has_codes=has_codes)
+        return replace(one, advice=advice)
+
+    return replace(judgement, findings=(*map(advised, of_model), *findings))
 
 
 def _culprits(found: Counterexample) -> list[Operation]:
@@ -153,36 +156,34 @@ def _availability(
         [op.ret_ns - op.call_ns for op in ordinary
          if _is_served(op) and op.ret_ns is not None and op.call_ns is not None]
     )  # fmt: skip
-    facts: dict[str, Any] = {
-        # A commit belongs to its poll.
-        "operations": len(history.operations) - len(by_f.get("commit_offsets", ())),
-        "requests": count,
-        "served": count - len(unserved),
-        "availability": share,
-        "latencies_ms": latencies,
-        "by_f": {f: dict(Counter(op.status.value for op in ops)) for f, ops in by_f.items()},
-    }
-    reason = f"{facts['served']:,} of {count:,} requests were served ({int(share * 1000) / 10:g}%)"
+    served = count - len(unserved)
+    statuses = {f: dict(Counter(op.status.value for op in ops)) for f, ops in by_f.items()}
+    facts = {"requests": count, "served": served, "by_f": statuses}
+    # A commit belongs to its poll.
+    operations = len(history.operations) - len(by_f.get("commit_offsets", ()))
+
+    def measured(one: Finding) -> Finding:
+        return replace(one, operations=operations, availability=share, latencies_ms=latencies)
+
+    reason = f"{served:,} of {count:,} requests were served ({int(share * 1000) / 10:g}%)"
     if demanded is not None and share < demanded and unserved:
         text = (
             f"{reason}, but --availability demands {demanded * 100:g}%; {_errors(unserved, worded)}"
         )
-        return failure(
-            _NAME, [Anomaly("unavailable", text, unserved[:5])], facts, topic=Topic.SERVICE
-        )
+        anomaly = Anomaly("unavailable", text, unserved[:5])
+        return measured(failure(_NAME, [anomaly], facts, topic=Topic.SERVICE))
     idle = {f: ops for f, ops in by_f.items() if all(op.status is not Status.OK for op in ops)}
     for f, ops in idle.items():
         if all((op.error or "").startswith(error_name(ErrorCode.NOT_SUPPORTED)) for op in ops):
             text = f"the node does not implement `{f}`"
-            return failure(_NAME, [Anomaly("not-supported", text, ops[:1])], facts)
+            return measured(failure(_NAME, [Anomaly("not-supported", text, ops[:1])], facts))
     if idle or not count:
         lines = [f"no `{f}` succeeded: {_errors(ops, worded)}" for f, ops in idle.items()]
-        return Finding(
-            _NAME, Verdict.UNKNOWN, (lines or ["no request was sent"])[0], lines[1:], facts
-        )
+        reason, *lines = lines or ["no request was sent"]
+        return measured(Finding(_NAME, Verdict.UNKNOWN, reason, lines, facts))
     if latencies:
         reason += f"; latency: median {latencies['0.5']:g} ms, maximum {latencies['1']:g} ms"
-    return Finding(_NAME, Verdict.PASS, reason, [], facts)
+    return measured(Finding(_NAME, Verdict.PASS, reason, [], facts))
 
 
 def other_outcomes(history: History, *, has_codes: bool = True) -> str:

@@ -3,28 +3,27 @@
 from __future__ import annotations
 
 import textwrap
-from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Sequence
+from typing import Final
 
 from cluster.check.audit.findings import Offence, conclusion, first_cause
 from cluster.check.audit.inquiry import Inquiry
 from cluster.check.audit.stall import Stall
 from cluster.check.audit.trail import Trail
 from cluster.check.audit.words import clock, listed
+from cluster.check.finding import Culprit
 from node.guest.journal import Sent
 from node.guest.wire import is_client
 from wal.common.quantities import MS
 
 _CLOCKS_NS: Final = MS
 """The beginning of a run on real processes is known only to the millisecond."""
-Culprits = Sequence[Mapping[str, Any]]
-"""The operations that a check blames, as in its fact `culprits`."""
 
 
 class Causes:
     """What the messages of a failed run say about its failure."""
 
-    def __init__(self, inquiry: Inquiry, culprits: Culprits, stall: Stall | None) -> None:
+    def __init__(self, inquiry: Inquiry, culprits: Sequence[Culprit], stall: Stall | None) -> None:
         self._inquiry, self.stall = inquiry, stall
         wrong = _wrong_answer(inquiry, culprits)
         self.trail = Trail(inquiry, wrong[0]) if wrong and wrong[0].kind != "write" else None
@@ -59,7 +58,7 @@ class Causes:
         ]
 
 
-def _wrong_answer(inquiry: Inquiry, culprits: Culprits) -> tuple[Sent, Sent] | None:
+def _wrong_answer(inquiry: Inquiry, culprits: Sequence[Culprit]) -> tuple[Sent, Sent] | None:
     """Return the request and the answer of the last operation that a check of lin-kv blames."""
     if inquiry.workload != "lin-kv":
         return None
@@ -75,11 +74,11 @@ def _wrong_answer(inquiry: Inquiry, culprits: Culprits) -> tuple[Sent, Sent] | N
     return pairs[-1] if pairs else None
 
 
-def _request_of(inquiry: Inquiry, culprit: Mapping[str, Any]) -> Sent | None:
+def _request_of(inquiry: Inquiry, culprit: Culprit) -> Sent | None:
     """On real processes, a request is recorded when it arrives, and a client waits for one answer at a time."""
-    client, call_ns = culprit["process"].partition("@")[0], culprit["call_ns"]
+    client, call_ns = culprit.client, culprit.call_ns
     if call_ns is None:
         return None
-    end_ns = (culprit.get("ret_ns") or call_ns) + _CLOCKS_NS
+    end_ns = (culprit.ret_ns or call_ns) + _CLOCKS_NS
     own = (x for x in inquiry.messages if x.origin == client and call_ns <= x.at_ns <= end_ns)
-    return next((x for x in own if x.kind in culprit.get("text", x.kind)), None)
+    return next((x for x in own if x.kind in culprit.text), None)

@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 
 from cluster.check.anomalies import Anomaly, failure, require_functions
+from cluster.check.finding import Finding, Verdict
 from cluster.check.formats.values import exact, thaw
 from cluster.check.history import History, Operation, Status
-from cluster.check.verdict import Finding, Verdict
 
 
 def check_echo(history: History) -> Finding:

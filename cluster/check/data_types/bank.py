@@ -15,8 +15,8 @@ from dataclasses import replace
 from typing import Any, Final
 
 from cluster.check.anomalies import FINAL, Anomaly, listed
+from cluster.check.finding import Finding, Verdict
 from cluster.check.history import History, HistoryError, Operation, Status
-from cluster.check.verdict import Finding, Verdict
 
 NAME: Final = "bank"
 _KNOWN: Final = ("transfer", "read")

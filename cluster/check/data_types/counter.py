@@ -13,9 +13,9 @@ from itertools import accumulate
 from typing import Final
 
 from cluster.check.anomalies import Anomaly, listed
+from cluster.check.finding import Finding, Verdict
 from cluster.check.history import History, Status
 from cluster.check.linearizable.models import CounterModel
-from cluster.check.verdict import Finding, Verdict
 
 NAME: Final = "counter"
 _SHOWN_MAX: Final = 10

@@ -11,9 +11,9 @@ from itertools import pairwise
 from typing import Any, Final
 
 from cluster.check.anomalies import Anomaly, failure, final_reads, require_functions, unconverged
+from cluster.check.finding import Finding, Topic, Verdict
 from cluster.check.history import History, HistoryError, Operation, Status
 from cluster.check.linearizable.models import CounterModel
-from cluster.check.verdict import Finding, Topic, Verdict
 from wal.common.quantiles import quantile
 
 _SET: Final = "eventual-set"
@@ -52,14 +52,13 @@ def check_eventual_set(history: History) -> Finding:
         return Finding(_SET, Verdict.UNKNOWN, doubt, [], facts)
     delays = _stable_latencies_ns(known, [op for op in answered if op.f == "read"])
     reason = f"all {len(known):,} elements are in all {len(finals)} final reads"
-    if delays:
-        stable = facts["stable_latencies_ms"] = quantiles_ms(delays)
+    if stable := quantiles_ms(delays):
         facts["stale"] = sum(delay > 0 for delay in delays)
         reason += (
             f"; stable latency: median {stable['0.5']:,.0f} ms, p95 {stable['0.95']:,.0f} ms,"
             f" p99 {stable['0.99']:,.0f} ms, maximum {stable['1']:,.0f} ms"
         )
-    return Finding(_SET, Verdict.PASS, reason, [], facts)
+    return Finding(_SET, Verdict.PASS, reason, [], facts, stable_latencies_ms=stable or None)
 
 
 def _unsettled_set(known: Mapping[Hashable, Operation], finals: Sequence[Operation]) -> str | None:

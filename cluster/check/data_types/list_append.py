@@ -40,16 +40,17 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import chain, islice, pairwise, zip_longest
 from typing import Any, Final
 
 from cluster.check import anomalies as common
-from cluster.check.anomalies import Dependency, Failure, changed_steps, culprit_facts, described
+from cluster.check.anomalies import changed_steps, described, with_culprits
 from cluster.check.data_types.cycles import WORDS, Consistency, Edge, Graph, Kind, forbidden_cycles
 from cluster.check.data_types.serial_order import TooHardError
 from cluster.check.data_types.write_conflicts import RivalSearch
+from cluster.check.finding import Dependency, Finding, Verdict
 from cluster.check.history import NEVER, History, HistoryError, Operation, Status
-from cluster.check.verdict import Finding, Verdict
 from cluster.system.text import printable
 
 
@@ -149,30 +150,27 @@ def check_list_append(history: History, consistency: Consistency = Consistency.S
     """Check a history of transactions. Raises HistoryError for any other operation."""
     inference = _Inference(transactions(history), consistency)
     anomalies = inference.run()
-    counts = Counter(anomaly.name for anomaly in anomalies)
+    counts = dict(sorted(Counter(anomaly.name for anomaly in anomalies).items()))
     facts: dict[str, Any] = {
         "consistency": consistency.value,
         "transactions": len(inference.known),
         "lists": len(inference.orders),
-        "anomalies": dict(sorted(counts.items())),
     }
+    finding = partial(Finding, NAME, figures=facts, counts=counts)
     if anomalies:
         first = _some_of_each(anomalies)
         lines = [printable(line) for one in first for line in (f"{one.name}:", *one.lines)]
-        names = ", ".join(sorted(counts))
-        facts |= culprit_facts(op for anomaly in first for op in anomaly.operations)
-        reason, found = f"not {consistency.value}: {names}", [x.for_report() for x in anomalies]
-        return Failure(NAME, Verdict.FAIL, reason, lines, facts, anomalies=found)
+        reason = f"not {consistency.value}: {', '.join(counts)}"
+        failed = finding(Verdict.FAIL, reason, lines, anomalies=[x.for_report() for x in anomalies])
+        return with_culprits(failed, (op for anomaly in first for op in anomaly.operations))
     if not inference.has_read:
-        return Finding(
-            NAME, Verdict.UNKNOWN, "nothing was read, so nothing can be checked", [], facts
-        )
+        return finding(Verdict.UNKNOWN, "nothing was read, so nothing can be checked")
     if inference.is_undecided:
         reason = (
             "the appends that no read shows have too many possible orders; read every list at the"
             " end"
         )
-        return Finding(NAME, Verdict.UNKNOWN, reason, [], facts)
+        return finding(Verdict.UNKNOWN, reason)
     reason = f"{len(inference.known)} transactions have a valid order ({consistency.value})"
     if inference.write_skews:
         facts["write_skews"] = inference.write_skews
@@ -183,7 +181,7 @@ def check_list_append(history: History, consistency: Consistency = Consistency.S
         )
     if unread := len({number for writers in inference.unread.values() for number in writers}):
         reason += f"; {unread:,} of them appended a value that no read shows"
-    return Finding(NAME, Verdict.PASS, reason, [], facts)
+    return finding(Verdict.PASS, reason)
 
 
 def _some_of_each(anomalies: Sequence[Anomaly]) -> list[Anomaly]:

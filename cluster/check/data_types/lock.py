@@ -16,8 +16,8 @@ from itertools import accumulate
 from typing import Any, Final
 
 from cluster.check.anomalies import Anomaly, listed
+from cluster.check.finding import Finding, Verdict
 from cluster.check.history import History, HistoryError, Operation, Status
-from cluster.check.verdict import Finding, Verdict
 
 NAME: Final = "fencing"
 

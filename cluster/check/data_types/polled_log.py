@@ -18,8 +18,8 @@ from itertools import pairwise
 from typing import Final
 
 from cluster.check.anomalies import Anomaly, failure, require_functions
+from cluster.check.finding import Finding, Verdict
 from cluster.check.history import History, HistoryError, Operation, Status
-from cluster.check.verdict import Finding, Verdict
 
 NAME: Final = "kafka"
 Record = tuple[int, Hashable]

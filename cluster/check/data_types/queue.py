@@ -22,8 +22,8 @@ from collections.abc import Hashable, Sequence
 from typing import Final
 
 from cluster.check.anomalies import FINAL, Anomaly, listed
+from cluster.check.finding import Finding, Verdict
 from cluster.check.history import History, HistoryError, Operation, Status
-from cluster.check.verdict import Finding, Verdict
 
 NAME: Final = "queue"
 _KNOWN: Final = ("enqueue", "dequeue", "drain")
@@ -76,23 +76,22 @@ def _check(history: History, *, may_repeat: bool) -> Finding:
         enqueue = next(op for op in reversed(ins[value]) if op.status is Status.OK)
         text = f"lost: {value!r}, acknowledged and never seen again"
         wrong.append(Anomaly("lost", text, [enqueue, emptied[0]]))
-    finding = Finding(
-        NAME, Verdict.PASS, f"{out.total()} of {acked.total()} acknowledged values were dequeued"
-    )
-    finding.facts = {"enqueued": acked.total(), "dequeued": out.total(), "left": missing.total()}
+    verdict = Verdict.PASS
+    reason = f"{out.total()} of {acked.total()} acknowledged values were dequeued"
+    facts = {"enqueued": acked.total(), "dequeued": out.total(), "left": missing.total()}
     if may_repeat:
-        finding.facts["repeated"] = repeated
-        finding.reason = f"all {acked.total():,} acknowledged values came out, {repeated:,} of them more than once"
+        facts["repeated"] = repeated
+        reason = f"all {acked.total():,} acknowledged values came out, {repeated:,} of them more than once"
     if wrong:
-        return listed(NAME, wrong, finding.facts)
+        return listed(NAME, wrong, facts)
     if missing:
-        finding.verdict = Verdict.UNKNOWN
-        finding.reason = f"{missing.total()} acknowledged values were not dequeued: {doubt}"
+        verdict = Verdict.UNKNOWN
+        reason = f"{missing.total()} acknowledged values were not dequeued: {doubt}"
     elif not any(op.status is Status.OK for op in takers):
-        finding.verdict, finding.reason = Verdict.UNKNOWN, "nothing was dequeued"
+        verdict, reason = Verdict.UNKNOWN, "nothing was dequeued"
     elif not out:
-        finding.reason = "the queue was always empty: no enqueue was acknowledged"
-    return finding
+        reason = "the queue was always empty: no enqueue was acknowledged"
+    return Finding(NAME, verdict, reason, [], facts)
 
 
 def _wrongly_out(

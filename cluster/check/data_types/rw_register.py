@@ -20,12 +20,12 @@ from collections.abc import Hashable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
-from cluster.check.anomalies import Anomaly, Dependency, changed_steps, failure, require_functions
+from cluster.check.anomalies import Anomaly, changed_steps, failure, require_functions
 from cluster.check.budget import Budget
 from cluster.check.data_types.cycles import WORDS, Consistency, Graph, Kind, forbidden_cycles
 from cluster.check.data_types.serial_order import INITIAL, Access, SerialSearch, TooHardError
+from cluster.check.finding import Dependency, Finding, Verdict
 from cluster.check.history import BEFORE, NEVER, History, HistoryError, Operation, Status
-from cluster.check.verdict import Finding, Verdict
 
 NAME: Final = "rw-register"
 LEVELS: Final = tuple(level for level in Consistency if level is not Consistency.SNAPSHOT)
@@ -70,8 +70,7 @@ def check_rw_register(history: History, consistency: Consistency, budget: Budget
     facts: dict[str, Any] = {"consistency": consistency.value, "transactions": count}
     if anomalies:
         finding = failure(NAME, anomalies, facts)
-        finding.reason = f"not {consistency.value}: {finding.reason}"
-        return finding
+        return replace(finding, reason=f"not {consistency.value}: {finding.reason}")
     if not any(t.reads for t in registers.known):
         return Finding(
             NAME, Verdict.UNKNOWN, "nothing was read, so nothing can be checked", [], facts

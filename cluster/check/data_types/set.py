@@ -14,13 +14,13 @@ If an element is added twice, the first add that takes effect counts.
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import groupby, pairwise
 from typing import Final
 
 from cluster.check.anomalies import Anomaly, listed
+from cluster.check.finding import Finding, Verdict
 from cluster.check.history import NEVER, History, HistoryError, Operation, Status
-from cluster.check.verdict import Finding, Verdict
 
 NAME: Final = "set"
 _SHOWN_MAX: Final = 10
@@ -68,8 +68,8 @@ def check_set(history: History) -> Finding:
     )
     if wrong := [one for kind in kinds for one in kind] or _order(added, reads):
         finding = listed(NAME, wrong, facts)
-        finding.lines = [one.text for kind in kinds for one in kind[:_SHOWN_MAX]] or finding.lines
-        return finding
+        lines = [one.text for kind in kinds for one in kind[:_SHOWN_MAX]]
+        return replace(finding, lines=lines or finding.lines)
     reason = f"{len(added)} elements, {len(reads)} reads: the set only grows"
     if unread := sum(not one.seen and one.ret != NEVER for one in added.values()):
         reason += f"; no read follows {unread:,} acknowledged adds"

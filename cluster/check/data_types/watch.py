@@ -17,8 +17,8 @@ from itertools import accumulate, islice, pairwise
 from typing import Any, Final
 
 from cluster.check.anomalies import Anomaly, listed
+from cluster.check.finding import Finding, Verdict
 from cluster.check.history import History, HistoryError, Status
-from cluster.check.verdict import Finding, Verdict
 
 NAME: Final = "watches"
 _ANOMALIES_MAX: Final = 100

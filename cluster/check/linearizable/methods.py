@@ -20,8 +20,9 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Any, Final
 
-from cluster.check.anomalies import Anomaly, Failure
+from cluster.check.anomalies import Anomaly
 from cluster.check.budget import Budget, OutOfBudgetError
+from cluster.check.finding import Finding, Verdict
 from cluster.check.formats.values import thaw
 from cluster.check.history import READS, History, Operation
 from cluster.check.linearizable.models import Model, RegisterModel
@@ -30,7 +31,6 @@ from cluster.check.linearizable.refusals import wrong_refusal
 from cluster.check.linearizable.wgl import Explainer, Search, Stuck
 from cluster.check.linearizable.witness import check_witness, has_positions
 from cluster.check.linearizable.zones import applies, check_zones
-from cluster.check.verdict import Finding, Verdict
 
 NAME: Final = "linearizable"
 _SLICE: Final = 4_000
@@ -100,14 +100,15 @@ def check_linearizable(
         decided = judging.methods["witness"] + judging.methods["zones"]
         decided += sum(search.order is not None for _, search in judging.searches)
         reason = f"{error}; {len(keys) - decided} of {len(keys)} keys are undecided"
-        finding = Finding(NAME, Verdict.UNKNOWN, reason, judging.notes)
+        finding = Finding(NAME, Verdict.UNKNOWN, reason)
         counterexample = None
     else:
         counterexample = _refused(keys, model) if found is None else _with_proof(found, model)
         finding = _finding(keys, counterexample)
-        finding.lines += judging.notes
-    finding.facts |= _facts(judging, len(keys), counterexample)
-    return finding, counterexample
+    lines, facts = [*finding.lines, *judging.notes], _facts(judging, len(keys), counterexample)
+    if judging.doubts and all(isinstance(doubt, OpenOutcomesError) for doubt in judging.doubts):
+        finding = replace(finding, open_outcomes=len(judging.doubts))
+    return replace(finding, lines=lines, figures=facts), counterexample
 
 
 def _refused(keys: dict[Hashable, list[Operation]], model: type[Model]) -> Counterexample | None:
@@ -258,7 +259,7 @@ def _finding(keys: dict[Hashable, list[Operation]], found: Counterexample | None
         return Finding(NAME, Verdict.PASS, f"{many} has an order that explains every answer")
     where = "" if found.key is None else f"key {found.key!r}: "
     anomaly = Anomaly(found.name, where + found.reason, found.culprits)
-    return Failure(NAME, Verdict.FAIL, anomaly.text, list(_lines(found)), anomalies=[anomaly])
+    return Finding(NAME, Verdict.FAIL, anomaly.text, _lines(found), anomalies=[anomaly])
 
 
 def _lines(found: Counterexample) -> list[str]:
@@ -280,8 +281,6 @@ def _facts(judging: _Judging, keys: int, found: Counterexample | None) -> dict[s
         "by": {method: count for method, count in judging.methods.items() if count},
         "steps": judging.steps,
     }
-    if judging.doubts and all(isinstance(doubt, OpenOutcomesError) for doubt in judging.doubts):
-        facts["open_outcomes"] = len(judging.doubts)
     if found is not None:
         facts["counterexample"] = {
             "key": thaw(found.key),

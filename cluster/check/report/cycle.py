@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from cluster.check.anomalies import Dependency
+from cluster.check.finding import Dependency
 from cluster.view.axis import WIDTH, Drawing
 from cluster.view.page import Element, element
 

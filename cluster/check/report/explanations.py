@@ -7,12 +7,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from cluster.check.anomalies import Anomaly, Failure, described
+from cluster.check.anomalies import Anomaly, described
+from cluster.check.finding import Finding, Verdict
 from cluster.check.history import Operation
 from cluster.check.report.cycle import draw_cycle
 from cluster.check.report.meanings import meaning_of
 from cluster.check.report.setting import FaultSpan, Setting, node_of
-from cluster.check.verdict import Finding, Verdict
 from cluster.system.text import printable
 from cluster.view.axis import Drawing
 
@@ -70,7 +70,7 @@ def explain(findings: Iterable[Finding], setting: Setting) -> list[Explanation]:
     found: list[Explanation] = []
     for finding in (one for one in findings if one.verdict is Verdict.FAIL):
         kinds: dict[str, list[Anomaly]] = {}
-        for anomaly in finding.anomalies if isinstance(finding, Failure) else ():
+        for anomaly in finding.anomalies:
             is_listed = anomaly.name in kinds or len(kinds) < KINDS_MAX
             kinds.setdefault(anomaly.name if is_listed else "others", []).append(anomaly)
         found += [_of_kind(finding, *kind, setting) for kind in kinds.items()]
@@ -79,7 +79,7 @@ def explain(findings: Iterable[Finding], setting: Setting) -> list[Explanation]:
 
 
 def _of_finding(finding: Finding, setting: Setting) -> Explanation:
-    at_s, summary = finding.facts.get("at_s"), []
+    at_s, summary = finding.at_s, []
     if at_s is not None:
         summary = [("when", setting.when(at_s, at_s)), ("faults", setting.near(at_s, at_s))]
     reason, lines = finding.worded()

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
+from cluster.check.assessment import Assessment
+from cluster.check.finding import Verdict
 from cluster.check.history import History
-from cluster.check.judge import Judgement
 from cluster.check.linearizable.picture import window
 from cluster.check.report.explanations import explain
 from cluster.check.report.setting import setting_of
 from cluster.check.report.timeline import LEGEND, Lanes, anomaly_lanes, fault_lanes, operation_lanes
-from cluster.check.verdict import Verdict
 from cluster.view.axis import LANE
 from cluster.view.page import render
 
 
-def history_page(name: str, history: History, judgement: Judgement) -> str:
+def history_page(name: str, history: History, judgement: Assessment) -> str:
     """Return the page for a history that has failed."""
     setting = setting_of(history)
     explanations = explain(judgement.findings, setting)

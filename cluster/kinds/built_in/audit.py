@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.finding import Finding, Verdict
 from cluster.client.api import Client
 from cluster.kinds.built_in.replicas import read_replica
 from cluster.load.demo import Acknowledged

@@ -10,9 +10,9 @@ from cluster.chaos.play.clients import Transport
 from cluster.chaos.play.etcd_client import TIMEOUT_S, Gateway
 from cluster.chaos.play.inspector import RECOVERY_S, Inspector
 from cluster.chaos.play.player import heal_all
+from cluster.check.finding import Finding, Verdict, worst
 from cluster.check.fsck import check_directory
 from cluster.check.replicas import Replica, check_replicas
-from cluster.check.verdict import Finding, Verdict, worst
 from cluster.client.api import Client
 from cluster.client.store import Store
 from cluster.client.types import FOLLOWER, ClientError, Range

@@ -7,7 +7,7 @@ import time
 from collections import Counter
 from typing import Final
 
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.finding import Finding, Verdict
 from cluster.client.types import ClientError
 from cluster.dlog.admin import Admin
 from cluster.dlog.router import Router

@@ -9,12 +9,12 @@ from typing import Final
 
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.judge.by_kind import Cause
-from cluster.check.audit.causes import Causes, Culprits
+from cluster.check.audit.causes import Causes
 from cluster.check.audit.findings import conclusion, first_cause
 from cluster.check.audit.inquiry import Inquiry
 from cluster.check.audit.stall import Stall
 from cluster.check.audit.words import clock
-from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.check.finding import Finding, Topic, Verdict
 from cluster.recording.reader import Recording
 from cluster.system.exits import CommandError
 from cluster.view.messages import GAP, MessageRecord, named
@@ -46,14 +46,14 @@ def explain(evidence: Evidence, findings: Sequence[Finding], data_dir: Path) -> 
     if evidence.scenario.workload.kind != "lin-kv":
         return None
     failed = [one for one in findings if one.verdict is Verdict.FAIL]
-    culprits: Culprits = next((x for one in failed if (x := one.facts.get("culprits"))), [])
+    culprits = next((one.culprits for one in failed if one.culprits), ())
     records, missing = list[MessageRecord](), "the recorded messages prove no broken rule"
     try:
         with Recording.open(data_dir) as recording:
             records = named(recording.messages(), evidence.names)
     except CommandError as error:
         missing = f"the recording cannot be read: {error}"
-    if len(records) > _RECORDS_MAX and (ends := [x["ret_ns"] for x in culprits if x["ret_ns"]]):
+    if len(records) > _RECORDS_MAX and (ends := [x.ret_ns for x in culprits if x.ret_ns]):
         end_ms = evidence.began_unix_ms + (max(ends) + SECOND) // MS
         records = [x for x in records if x.unix_ms <= end_ms]
     inquiry = inquire(evidence, records)
@@ -79,7 +79,7 @@ def _of_stage(evidence: Evidence, inquiry: Inquiry, missing: str) -> Cause | Non
     if proven and (not cause or len(cause.rules) > 1 or not cause.is_proven):
         why = f"at {evidence.at(proven.at_ms):.3f} s, the statuses show that {proven.text}"
         return Cause(why, Rule.behind(proven.rule)[0].value, is_one_rule=True)
-    if cause is None and any(one.facts.get("is_repeated") for one in evidence.found):
+    if cause is None and any(one.is_repeated for one in evidence.found):
         why = "a node did not recognize a request that it had executed before"
         return Cause(why, Rule.ONCE.value, is_one_rule=True, needs_hint=True)
     if cause is None:

@@ -12,17 +12,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import Future
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import cycle
 from typing import Any, Final
 
 from cluster.chaos.play import last_writes
-from cluster.chaos.play.player import STEP_TIMEOUT_S, Advised, Player, Problem
+from cluster.chaos.play.player import STEP_TIMEOUT_S, Player, Problem
 from cluster.chaos.scenario.commands import parse_send
 from cluster.chaos.scenario.script import CHANGED, DIRECTED, LEADER_NOT, Step
 from cluster.chaos.workloads.last_reads import LAST_READS
 from cluster.chaos.workloads.sessions import described
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.finding import Culprit, Finding, Verdict
 from cluster.kinds.program.catching_up import REPORT_S, catch_up
 from cluster.kinds.program.client import GuestClient, NodeDownError
 from cluster.kinds.program.retried import Probe, Retried
@@ -32,7 +32,7 @@ from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.frames import ProcessState
 from cluster.view.guests import GuestReport, StatusChange
 from cluster.view.selectors import select
-from node.guest.rules import ENTRIES_KEPT, LEADER_COMPLETE, ONE_LEADER, VOTES_KEPT
+from node.guest.rules import CATCH_UP, ENTRIES_KEPT, LEADER_COMPLETE, ONE_LEADER, VOTES_KEPT, Breach
 from node.guest.services import DEFINITE, ErrorCode
 from node.status.metrics import WalSnapshot
 
@@ -53,11 +53,12 @@ COMPACTION_WRITES: Final = 500
 _WRITES_AT_ONCE: Final = 10
 _READS_AT_ONCE: Final = 25
 """A slow node would not answer hundreds of reads within `RETRY_S`, and each retry would add to its backlog."""
-NO_STATUS: Final = Advised(
-    "no node has sent a status, so raftdeck cannot know which one leads",
+NO_STATUS: Final = "no node has sent a status, so raftdeck cannot know which one leads"
+SEND_STATUS: Final = (
     'At the start and on every change, send a body such as {"type": "status", "role": "leader", "term": 3}'
-    ' to the dest "raftdeck". To test a Raft without that, name no scenario: -w lin-kv --nemesis partition',
+    ' to the dest "raftdeck". To test a Raft without that, name no scenario: -w lin-kv --nemesis partition'
 )
+_DEPOSED: Final = "Refuse a request whose term is older than yours. Its sender has been deposed."
 
 
 @dataclass(slots=True)
@@ -135,6 +136,11 @@ class Keys:
 
 def new_leader(statuses: Sequence[StatusChange], first: int, names: NodeNames) -> str:
     """Describe a status from `first` on that names a leader in a term which had none before."""
+    return _new_leader(statuses, first, names)[0]
+
+
+def _new_leader(statuses: Sequence[StatusChange], first: int, names: NodeNames) -> tuple[str, str]:
+    """Return the description and the advice."""
     led = max((one.term for one in statuses[:first] if one.role == "leader"), default=-1)
     latest = {one.node: one for one in statuses[:first]}
     for one in statuses[first:]:
@@ -142,14 +148,13 @@ def new_leader(statuses: Sequence[StatusChange], first: int, names: NodeNames) -
         if one.term <= led:
             continue
         if one.role == "leader":
-            return f"{names(one.node)} leads in term {one.term}, although no majority can have voted for it"
+            text = f"{names(one.node)} leads in term {one.term}, although no majority can have voted for it"
+            return text, ""
         gives_up = (before.role, one.role, before.term) == ("candidate", "follower", one.term)
         if gives_up and one.leader and one.leader != before.leader:
-            return Advised(
-                f"{names(one.node)} follows {names(one.leader)} in term {one.term}, which has no leader",
-                "Refuse a request whose term is older than yours. Its sender has been deposed.",
-            )
-    return ""
+            text = f"{names(one.node)} follows {names(one.leader)} in term {one.term}, which has no leader"
+            return text, _DEPOSED
+    return "", ""
 
 
 class DirectedPlayer(Player):
@@ -163,7 +168,9 @@ class DirectedPlayer(Player):
         report: Callable[[], GuestReport] = GuestReport,
         stop_workload: Callable[[], None] = lambda: None,
     ) -> None:
-        super().__init__(player.system, player.evidence, player.now, tell=player.tell)
+        super().__init__(
+            player.system, player.evidence, player.now, player.newest_write, tell=player.tell
+        )
         self._client, self._ask_report, self._stop_workload = client, report, stop_workload
         self._seen, self._seen_s = GuestReport(), 0.0
         self._step = Step()
@@ -174,26 +181,44 @@ class DirectedPlayer(Player):
         self._retried = Retried()
         self._is_repeated = False
         """Whether a step has failed because a request took effect twice, or got another answer."""
+        self._advice = ""
+        """Advice for the problem of the present step that is more exact than its hint."""
+        self._breach: Breach | None = None
+        """The broken rule that is the problem of the present step."""
         self._sent = 0
         self._last_outcome = ""
 
     def play_step(self, step: Step, number: int) -> Generator[None, None, Problem | None]:
         """Play one step now. A wrong answer or a broken rule fails it, whatever it expects."""
         self._step, self._step_began = step, len(self._seen.statuses)
+        self._advice, self._breach = "", None
         problem = yield from super().play_step(step, number)
         self._step, self._seen = Step(), self._ask_report()
         self._take_answers()
-        wrong = self._keys.wrong or self._broken(step)
-        return (Verdict.FAIL, wrong) if wrong else problem
+        breach = None if self._keys.wrong else self._broken()
+        if wrong := self._keys.wrong or (breach.text if breach else self._crash(step)):
+            self._advice, self._breach = "", breach
+            return Verdict.FAIL, wrong
+        return problem
 
-    def _broken(self, step: Step) -> str:
-        """Return what the statuses show to be wrong. A crash counts if the step has a hint that may explain it."""
-        for breach in self._seen.breaches:
-            if breach.rule == ENTRIES_KEPT and step.hint:
-                return Advised(breach.text, step.hint, breach.advice)
-            # These have many causes. The hint of a later read, or of the scenario, names the likely one.
-            if breach.rule not in (ONE_LEADER, VOTES_KEPT, LEADER_COMPLETE):
-                return Advised(breach.text, breach.advice)
+    def _record_failure(self, finding: Finding) -> None:
+        if (breach := self._breach) is None:
+            finding = replace(finding, advice=self._advice or finding.advice)
+        elif finding.advice and breach.rule in (ENTRIES_KEPT, CATCH_UP):
+            finding = replace(finding, rule_advice=breach.advice)
+        else:
+            finding = replace(finding, advice=breach.advice or finding.advice)
+        self.evidence.told_rules += [breach.rule] if breach else []
+        super()._record_failure(self._with_culprits(finding))
+
+    def _broken(self) -> Breach | None:
+        """Return a rule that the statuses show to be broken."""
+        # These have many causes. The hint of a later read, or of the scenario, names the likely one.
+        vague = ONE_LEADER, VOTES_KEPT, LEADER_COMPLETE
+        return next((one for one in self._seen.breaches if one.rule not in vague), None)
+
+    def _crash(self, step: Step) -> str:
+        """Describe a crash, if the step has a hint that may explain it."""
         crashes = [one for one in self._seen.mistakes if one.kind == "crash"]
         if crashes and step.hint and not self.evidence.scenario.needs_power_loss:
             return f"{self.evidence.names(crashes[0].node)} has crashed"
@@ -203,7 +228,7 @@ class DirectedPlayer(Player):
         self._take_answers()
         if self.now() > self._seen_s + REPORT_S:
             self._seen, self._seen_s = self._ask_report(), self.now()
-        return bool(self._keys.wrong or self._broken(self._step))
+        return bool(self._keys.wrong or self._broken() or self._crash(self._step))
 
     def read_back(self) -> Iterator[None]:
         """After the last fault has ended, read every key of the steps, and add the finding to the evidence."""
@@ -220,8 +245,8 @@ class DirectedPlayer(Player):
             reason = f"at the end, with no fault left, not all keys were read: {self._last_outcome}"
         elif not self._keys.has_any and {step.expect for step in steps} <= {"", "strike"}:
             verdict, reason = Verdict.UNKNOWN, "no write of the steps took effect"
-        facts = self._facts() if self._keys.wrong else {}
-        found.append(Finding(f"{LAST_READS} of the steps", verdict, reason, [], facts))
+        finding = Finding(f"{LAST_READS} of the steps", verdict, reason)
+        found.append(self._with_culprits(finding) if self._keys.wrong else finding)
         if verdict is Verdict.PASS and self._keys.has_any and not self.evidence.model:
             yield from self._write_again(nodes)
 
@@ -240,18 +265,14 @@ class DirectedPlayer(Player):
         was_seen = any(sample.terms for sample in self.evidence.samples)
         return was_seen or any(role for role, _ in self._states().values())
 
-    def _facts(self) -> dict[str, object]:
-        culprits = [
-            {
-                "text": f"{one.kind} {one.key} on {self.evidence.names(one.node)}",
-                "process": one.client,
-                "call_ns": round(one.sent_s * 1e9),
-                "ret_ns": round(one.answered_s * 1e9),
-            }
-            for one in self._keys.culprits
-        ]
-        facts: dict[str, object] = {"at_s": self.now(), "culprits": culprits}
-        return facts | {"is_repeated": True} if self._is_repeated else facts
+    def _with_culprits(self, finding: Finding) -> Finding:
+        culprits = []
+        for one in self._keys.culprits:
+            text = f"{one.kind} {one.key} on {self.evidence.names(one.node)}"
+            call_ns, ret_ns = round(one.sent_s * 1e9), round(one.answered_s * 1e9)
+            culprits.append(Culprit(text, one.client, call_ns, ret_ns))
+        is_repeated = self._is_repeated or None
+        return replace(finding, at_s=self.now(), culprits=culprits, is_repeated=is_repeated)
 
     def _send(self, line: str) -> Generator[None, None, str]:
         kind, count, selector = parse_send(line)
@@ -259,8 +280,10 @@ class DirectedPlayer(Player):
             self._stop_workload()
             return ""
         if not (yield from self._until(lambda: bool(self._selected(selector)))):
-            why = Advised("there is no such node") if self._has_status() else NO_STATUS
-            return Advised(f"`{line}` could not be sent: {why}", why.advice)
+            if self._has_status():
+                return f"`{line}` could not be sent: there is no such node"
+            self._advice = SEND_STATUS
+            return f"`{line}` could not be sent: {NO_STATUS}"
         nodes = self._selected(selector)
         if kind == "write":
             requests = [self._keys.write(node) for node in nodes for _ in range(count)]
@@ -275,6 +298,7 @@ class DirectedPlayer(Player):
     def _expect(self, what: str) -> Generator[None, None, str]:
         needs_status = what in (*DIRECTED, "writes") or what.startswith((LEADER_NOT, *CHANGED))
         if needs_status and not (yield from self._until(self._has_status)):
+            self._advice = SEND_STATUS
             return NO_STATUS
         if what in ("campaigns", "no new leader", "caught up"):
             return (yield from self._expect_statuses(what))
@@ -329,15 +353,13 @@ class DirectedPlayer(Player):
             return ""
         if what == "no new leader":
             yield from self._until(lambda: False, NO_LEADER_S)
-            return new_leader(self._ask_report().statuses, self._step_began, names)
+            text, self._advice = _new_leader(self._ask_report().statuses, self._step_began, names)
+            return text
         yield from self._until(lambda: False, SEND_S)  # the leader's last commit becomes known
         if self._has_failed():
             return ""
-        breach = yield from catch_up(self._ask_report, self._selected("up"), names, self.now)
-        if breach is None:
-            return ""
-        hint = self._step.hint
-        return Advised(breach.text, hint or breach.advice, breach.advice if hint else "")
+        self._breach = yield from catch_up(self._ask_report, self._selected("up"), names, self.now)
+        return self._breach.text if self._breach else ""
 
     def _expect_compaction(self) -> Generator[None, None, str]:
         """Write until each running node has dropped all that its service `wal` holds now."""

@@ -14,7 +14,7 @@ from typing import Final
 from cluster.chaos.play.clients import Transport
 from cluster.chaos.play.inspector import TICK_S, Inspector
 from cluster.chaos.play.player import Player
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.finding import Finding, Verdict
 from cluster.kinds.program.catching_up import catch_up
 from cluster.kinds.program.client import GuestClient
 from cluster.kinds.program.directed import DirectedPlayer
@@ -146,7 +146,7 @@ class GuestInspector(Inspector):
         ):
             rafts = [one.node for one in report().latest if one.vote is not None]
             if breach := (yield from catch_up(report, rafts, evidence.names, self.now)):
-                evidence.found.append(broken_rule(breach, {}))
+                evidence.found.append(broken_rule(breach, None))
 
     def _take_report(self) -> None:
         try:

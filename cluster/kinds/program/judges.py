@@ -10,11 +10,11 @@ from cluster.chaos.judge.findings import KEPT_UP, one_leader
 from cluster.chaos.scenario.traffic import options_of
 from cluster.chaos.workloads.verdicts import judge_workload
 from cluster.check.anomalies import Anomaly, failure
+from cluster.check.assessment import Assessment
 from cluster.check.budget import Budget
+from cluster.check.finding import Finding, Topic, Verdict
 from cluster.check.history import History, Status
-from cluster.check.judge import Judgement
-from cluster.check.verdict import Finding, Topic, Verdict
-from cluster.kinds.program.overload import overload_at
+from cluster.kinds.program.overload import CAN_EXPLAIN, overload_at
 from cluster.view.faults import FaultTruth
 from cluster.view.guests import GuestReport, Mistake
 from cluster.view.signs import FAULTS
@@ -23,7 +23,7 @@ from node.guest.rules import ONE_LEADER, Breach, Claim, Rules
 _SHOWN_MAX: Final = 10
 
 
-def judge_history(evidence: Evidence, history: History, budget: Budget) -> Judgement:
+def judge_history(evidence: Evidence, history: History, budget: Budget) -> Assessment:
     """Judge the replies, the availability and the data type."""
     options = options_of(evidence.scenario, evidence.seed)
     return judge_workload(history, options, budget, final_s=evidence.paced_s)
@@ -71,21 +71,21 @@ def check_protocol(evidence: Evidence, report: GuestReport) -> Finding:
     ]
     excuses = [excuse_for(evidence, one) for one in mistakes]
     if mistakes and all(excuses):
-        reason = f"{excuses[0]}\nThat can explain: {mistakes[0].text.partition(';')[0]}"
-        return Finding(KEPT_UP, Verdict.UNKNOWN, reason)
+        what = mistakes[0].text.partition(";")[0]
+        return Finding(KEPT_UP, Verdict.FAIL, what).doubted(excuses[0], CAN_EXPLAIN)
     mistakes = [one for one, excuse in zip(mistakes, excuses, strict=True) if not excuse]
     if not mistakes:
         reason = "every line of the nodes was a valid message"
         return Finding("protocol", Verdict.PASS, reason, warnings(evidence))
     lines = [one.text for one in mistakes[1:_SHOWN_MAX]]
-    facts = {"at_s": evidence.at(mistakes[0].unix_ms)}
-    return Finding("protocol", Verdict.FAIL, str(mistakes[0]), lines, facts, topic=Topic.PROTOCOL)
+    reason, at_s = str(mistakes[0]), evidence.at(mistakes[0].unix_ms)
+    return Finding("protocol", Verdict.FAIL, reason, lines, at_s=at_s, topic=Topic.PROTOCOL)
 
 
-def broken_rule(breach: Breach, facts: dict[str, Any]) -> Finding:
+def broken_rule(breach: Breach, at_s: float | None) -> Finding:
     """Return the failure for a rule that the statuses show to be broken."""
     return Finding(
-        breach.rule, Verdict.FAIL, breach.text, [], facts, topic=Topic.RULE, advice=breach.advice
+        breach.rule, Verdict.FAIL, breach.text, at_s=at_s, topic=Topic.RULE, advice=breach.advice
     )
 
 
@@ -97,9 +97,9 @@ def check_leaders(evidence: Evidence, report: GuestReport) -> Iterator[Finding]:
         rules.take(Claim(one.node, life, one.unix_ms, one.role, one.term, one.vote))
     breaches = {one.rule: one for one in report.breaches} | rules.breaches
     for breach in breaches.values():
-        is_told = any(breach.text in finding.reason for finding in evidence.found)  # by a step
+        is_told = breach.rule in evidence.told_rules
         if breach.applies_to(evidence.scenario.workload.kind) and not is_told:
-            yield broken_rule(breach, {"at_s": evidence.at(breach.at_ms)})
+            yield broken_rule(breach, evidence.at(breach.at_ms))
     if ONE_LEADER in breaches:
         return
     if report.statuses_lost:
@@ -158,12 +158,13 @@ def traffic_note(evidence: Evidence) -> str:
 
 def measures(report: GuestReport, findings: Sequence[Finding]) -> dict[str, Any]:
     """Return the counts of messages and the latencies, for results.json. Messages of services are servers'."""
-    facts = {name: value for finding in findings for name, value in finding.facts.items()}
     counts = {"clients": report.client_messages, "servers": report.server_messages}
     counts = {"all": sum(counts.values()), **counts}
-    operations = facts.get("operations")
+    operations = next((one.operations for one in findings if one.operations), None)
     each = {name: round(count / operations, 2) for name, count in counts.items() if operations}
-    latencies = {name: facts.get(name) or {} for name in ("latencies_ms", "stable_latencies_ms")}
+    plain = next(filter(None, (one.latencies_ms for one in findings)), None)
+    stable = next(filter(None, (one.stable_latencies_ms for one in findings)), None)
+    latencies = {"latencies_ms": plain or {}, "stable_latencies_ms": stable or {}}
     return {"messages": counts, "messages_per_operation": each, **latencies}
 
 

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Collection
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.judge.findings import ADVICE
-from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.check.finding import Finding, Topic
 from node.guest.counts import CLIENTS, SERVERS, map_counts, total, used_links
 from node.system.counters import busy_seconds
 
@@ -30,6 +30,7 @@ PER_REQUEST: Final = 4
 """Ordinary messages on each link for one request of a client: gossip and its reply, each repeated once."""
 PER_SECOND: Final = 20
 """Further ones from timers."""
+CAN_EXPLAIN: Final = "\nThat can explain: "
 _OF_TIMING: Final = (Topic.SERVICE, Topic.RECOVERY, Topic.ELECTIONS)
 
 
@@ -86,13 +87,9 @@ def overload_at(evidence: Evidence, at_s: float | None) -> str:
 
 def excused(evidence: Evidence, finding: Finding) -> Finding:
     """Return a failure as unknown if late messages can explain it. A wrong answer stays a failure."""
-    anomalies, why = set(finding.facts.get("anomalies", ())), ""
+    anomalies, why = set(finding.counts or ()), ""
     if finding.topic in _OF_TIMING:
         why = overload_at(evidence, None)
     elif finding.topic is Topic.CONVERGENCE and anomalies <= {"lost", "wrong-sum"}:
         why = overload_at(evidence, evidence.final_s)
-    if finding.verdict is not Verdict.FAIL or not why:
-        return finding
-    return replace(
-        finding, verdict=Verdict.UNKNOWN, reason=f"{why}\nThat can explain: {finding.reason}"
-    )
+    return finding.doubted(why, CAN_EXPLAIN)

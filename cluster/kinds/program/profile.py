@@ -12,7 +12,7 @@ from cluster.chaos.plan.by_kind import Setup
 from cluster.chaos.profiles import Profile
 from cluster.chaos.report.by_kind import Diagrams, Reporter
 from cluster.chaos.report.episodes import Episode, around_operations, around_statuses
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.finding import Finding
 from cluster.kinds.program import judges
 from cluster.kinds.program.causes import explain
 from cluster.kinds.program.inspector import GuestInspector
@@ -46,7 +46,7 @@ class _Reporter(Reporter):
     def notes(self, evidence: Evidence, findings: Sequence[Finding], /) -> list[str]:
         """Warn of an overload that no problem names."""
         overload = overload_at(evidence, None)
-        is_named = any(overload in x.reason for x in findings if x.verdict is not Verdict.PASS)
+        is_named = any(one.doubt == overload for one in findings)
         return [f"warning: {overload}"] if overload and not is_named else []
 
     def measures(self, evidence: Evidence, findings: Sequence[Finding], /) -> dict[str, Any]:

@@ -9,7 +9,7 @@ from cluster.chaos.play.clients import Transport
 from cluster.chaos.play.etcd_transport import GatewayTransport
 from cluster.chaos.play.inspector import RECOVERY_S, Inspector
 from cluster.chaos.play.player import Player, heal_all
-from cluster.check.verdict import Verdict
+from cluster.check.finding import Verdict
 from cluster.kinds.server.cut_off import restart_notes
 from cluster.kinds.server.split_brain import Overlaps
 from cluster.local import LocalCluster, node_error

@@ -12,8 +12,8 @@ from cluster.chaos.judge.by_kind import Judge
 from cluster.chaos.plan.by_kind import Setup
 from cluster.chaos.profiles import Profile
 from cluster.chaos.report.by_kind import Reporter
+from cluster.check.finding import Finding
 from cluster.check.history import History
-from cluster.check.verdict import Finding
 from cluster.kinds.server.clients import judges
 from cluster.kinds.server.clients.inspector import ClientInspector
 from cluster.kinds.server.clients.program import client_of

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.judge.findings import finding_of, one_leader
-from cluster.check.verdict import Verdict
+from cluster.check.finding import Verdict
 from cluster.system.parts import Part
 from cluster.view.frames import ClusterFrame
 from wal.common.quantities import SECOND

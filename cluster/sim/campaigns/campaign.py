@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from time import process_time
 from typing import cast
 
-from cluster.check.verdict import Verdict
+from cluster.check.finding import Verdict
 from cluster.sim.campaigns.judges import JudgeError, WorldResult, judge_run
 from cluster.sim.checks.coverage import Coverage
 from cluster.sim.checks.onlooker import InvariantError

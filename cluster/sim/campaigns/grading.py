@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from time import monotonic
 
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.finding import Finding, Verdict
 from cluster.sim.campaigns.artefacts import keep_guest
 from cluster.sim.campaigns.campaign import Campaign
 from cluster.sim.campaigns.parallel import Task, run_task

@@ -19,13 +19,14 @@ If a node has lost unsynced writes, the judges first set aside the answers that 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from cluster.check.budget import Budget
 from cluster.check.data_types.cycles import Consistency
 from cluster.check.data_types.list_append import check_list_append
 from cluster.check.exactly_once import Attempt, Effect, check_exactly_once
+from cluster.check.finding import Finding, Verdict
 from cluster.check.formats.detect import read_history
 from cluster.check.fsck import LogPlace, check_logs
 from cluster.check.history import Status
@@ -33,7 +34,6 @@ from cluster.check.judge import Rules, judge
 from cluster.check.linearizable.methods import Method
 from cluster.check.log import check_log
 from cluster.check.replicas import check_replicas
-from cluster.check.verdict import Finding, Verdict
 from cluster.sim.campaigns.history import contents_of, history_of, replicas_of
 from cluster.sim.checks.coverage import Mark
 from cluster.sim.checks.exposure import Exposure
@@ -247,13 +247,8 @@ def findings_of(world: World) -> list[Finding]:
     for way in (Method.WITNESS, Method.SEARCH):
         found = judge(history, "register", Rules(Budget(_SECONDS_MAX), way)).findings
         if way is Method.WITNESS:  # unknown outcomes leave a choice, and the search tries all
-            found = [
-                finding for finding in found
-                if finding.verdict is not Verdict.UNKNOWN or "open_outcomes" not in finding.facts
-            ]  # fmt: skip
-        for finding in found:
-            finding.judge = f"{finding.judge} by {way.value}"
-        findings += found
+            found = [x for x in found if x.verdict is not Verdict.UNKNOWN or not x.open_outcomes]
+        findings += [replace(one, judge=f"{one.judge} by {way.value}") for one in found]
     members = world.members()
     if len(members) > 1:
         findings += [check_replicas(replicas_of(world, group)) for group in world.groups]

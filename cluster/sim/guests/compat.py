@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from typing import Any
+
+from cluster.check.finding import Finding, Verdict
 from node.guest.journal import Sent
 
 
@@ -13,3 +16,18 @@ def fields_of(sent: Sent) -> dict[str, object]:
 def quote(sent: Sent) -> str:
     """Return `str(sent)`."""
     return str(sent)
+
+
+def takes_kind_and_text(cls: Any) -> None:
+    """Let `GuestFailure` also be made from the name of a check and a text."""
+    init = cls.__init__
+
+    def old(self: object, kind: str, text: str, at_ns: int, finding: Finding | None = None) -> None:
+        made = Finding(kind, Verdict.FAIL, text, culprits=finding.culprits if finding else None)
+        init(self, made, at_ns, finding is not None)
+
+    def either(self: object, *given: Any, **named: Any) -> None:
+        is_old = isinstance(given[0], str) if given else "kind" in named
+        (old if is_old else init)(self, *given, **named)
+
+    cls.__init__ = either

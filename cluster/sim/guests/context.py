@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Final, NoReturn
 
+from cluster.check.finding import Finding, Verdict
 from cluster.sim.guests.guesses import Guesses
 from cluster.sim.guests.outcome import GuestFailure, GuestOutcome, Note
 from cluster.sim.guests.plan import GuestPlan
@@ -63,7 +64,8 @@ class Run:
 
     def fail(self, kind: str, text: str, *, advice: str = "") -> NoReturn:
         """End the run with a failure."""
-        self.outcome.failure = GuestFailure(kind, text, self.heap.now, advice=advice)
+        finding = Finding(kind, Verdict.FAIL, text, advice=advice)
+        self.outcome.failure = GuestFailure(finding, self.heap.now)
         raise RunEndedError
 
     def blame(self, mistake: Mistake) -> NoReturn:

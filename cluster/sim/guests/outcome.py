@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from cluster.check.verdict import Finding
+from cluster.check.finding import Finding
 from cluster.sim.guests.exercised import Exercised
 from cluster.sim.guests.schedule import GuestFault
 from node.guest.journal import Incident, Step
@@ -19,16 +19,25 @@ class Note(Incident):
 
 @dataclass(frozen=True, slots=True)
 class GuestFailure:
-    """Why a run failed. `kind` is the name of the check, and stays the same while a plan shrinks."""
+    """Why and when a run failed."""
 
-    kind: str
-    text: str
+    finding: Finding
     at_ns: int
-    finding: Finding | None = None
-    advice: str = field(default="", kw_only=True)
+    is_of_history: bool = False
+    """A check of the answers found it after the run, and not the simulator during the run."""
+
+    @property
+    def kind(self) -> str:
+        """The name of the check. It stays the same while a plan shrinks."""
+        return self.finding.judge
+
+    @property
+    def text(self) -> str:
+        """The reason and the evidence."""
+        return "\n".join([self.finding.reason, *self.finding.lines])
 
     def __str__(self) -> str:
-        return f"{self.text}\nhint: {self.advice}" if self.advice else self.text
+        return f"{self.text}\nhint: {self.finding.hint}" if self.finding.hint else self.text
 
 
 @dataclass(slots=True)

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
 from cluster.chaos.workloads.catalog import short_name
 from cluster.check.audit.causes import Causes
 from cluster.check.audit.inquiry import Inquiry
 from cluster.check.audit.words import clock
+from cluster.check.finding import Culprit
 from cluster.sim.guests.causes import causes_of, inquire
 from cluster.sim.guests.narrator import LATE_NS, Narrator, Sentence, Weight
 from cluster.sim.guests.outcome import GuestOutcome
@@ -53,7 +54,7 @@ def short_story(plan: GuestPlan, run: GuestOutcome) -> list[str]:
         is_told = any(each.topic == "answer" and each.weight is Weight.ODD for each in kept)
         text = failure.text.partition("\n")[0] if is_told else failure.text
         # The advice lists the rules that may be broken.
-        advice = "" if any(each.is_proven for each in offences) else failure.advice
+        advice = "" if any(each.is_proven for each in offences) else failure.finding.hint
         run = replace(run, failure=replace(failure, text=text, advice=advice))
     lines = [f"{_title(plan, inquiry)}; the main events:", *rows, ending(run)]
     lines += [*causes.symptoms(), *causes.rule()] if causes else []
@@ -202,8 +203,8 @@ def _relevant(sentences: list[Sentence], run: GuestOutcome) -> list[Sentence]:
     """Leave out what the kind of failure does not depend on."""
     if (failure := run.failure) is None:
         return sentences
-    if failure.finding:
-        return _until_wrong_answer(sentences, failure.finding.facts.get("culprits", []))
+    if failure.is_of_history:
+        return _until_wrong_answer(sentences, failure.finding.culprits or ())
     is_election = failure.kind in (ONE_LEADER, ONE_VOTE, VOTES_KEPT, TERM_RISES)
     named = re.findall(r"\bn\d+", failure.text)
     return [
@@ -214,11 +215,9 @@ def _relevant(sentences: list[Sentence], run: GuestOutcome) -> list[Sentence]:
     ]
 
 
-def _until_wrong_answer(
-    sentences: list[Sentence], culprits: list[dict[str, Any]]
-) -> list[Sentence]:
+def _until_wrong_answer(sentences: list[Sentence], culprits: Sequence[Culprit]) -> list[Sentence]:
     sentences = [each for each in sentences if each.weight > Weight.DETAIL]
-    calls = {(each["process"].partition("@")[0], each["call_ns"]) for each in culprits}
+    calls = {(each.client, each.call_ns) for each in culprits}
     blamed = [each for each in sentences if any((x.src, x.at_ns) in calls for x in each.quoted)]
     for each in blamed:
         each.weight = Weight.ODD

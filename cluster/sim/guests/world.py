@@ -16,9 +16,9 @@ from typing import Final
 
 from cluster.chaos.workloads.verdicts import judge_workload
 from cluster.check.budget import Budget
+from cluster.check.finding import Verdict
 from cluster.check.formats.detect import read_history
 from cluster.check.history import Status
-from cluster.check.verdict import Verdict
 from cluster.sim.guests.clients import Clients
 from cluster.sim.guests.context import Run, RunEndedError
 from cluster.sim.guests.faults import GuestFaults
@@ -347,10 +347,7 @@ def _judge(outcome: GuestOutcome, clients: Clients) -> None:
     judgement = judge_workload(history, clients.options, Budget(), final_s=evidence.final_s)
     findings = [*judgement.findings, *evidence.found]
     if failed := next((one for one in findings if one.verdict is Verdict.FAIL), None):
-        text = "\n".join([failed.reason, *failed.lines])
-        outcome.failure = GuestFailure(
-            failed.judge, text, outcome.virtual_ns, failed, advice=failed.hint
-        )
+        outcome.failure = GuestFailure(failed, outcome.virtual_ns, is_of_history=True)
     elif outcome.failure is None:
         unknown = (one.reason for one in findings if one.verdict is Verdict.UNKNOWN)
         outcome.unknown = next(unknown, "")

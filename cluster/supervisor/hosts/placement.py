@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import msgspec
 
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.finding import Finding, Verdict
 from cluster.spec import HOSTS_FILE, ClusterSpec
 from cluster.supervisor.hosts import keeper
 from cluster.supervisor.hosts.code import code_digest

@@ -18,9 +18,10 @@ from dashboard.cli.common.output import fitted, note, print_json
 from dashboard.cli.common.workloads import NameOrFile
 
 if TYPE_CHECKING:
+    from cluster.check.assessment import Assessment
     from cluster.check.budget import Budget
     from cluster.check.history import History
-    from cluster.check.judge import Judgement, Rules
+    from cluster.check.judge import Rules
 
 CHECK_SCHEMA = "raftdeck.check/1"
 MODELS = (
@@ -175,7 +176,7 @@ def _rules(chosen: dict[str, Any], budget: Budget, header: dict[str, Any]) -> Ru
 def _check_history(
     file: Path, model: str | None, format_: str | None, chosen: dict[str, Any],
     export: tuple[tuple[str, Path], ...], *, budget: Budget,
-) -> tuple[dict[str, Any], History, Judgement]:  # fmt: skip
+) -> tuple[dict[str, Any], History, Assessment]:  # fmt: skip
     """Read, export and judge, all within the budget."""
     from cluster.check.budget import OutOfBudgetError
     from cluster.check.history import History, HistoryError
@@ -263,8 +264,8 @@ def _counts(history: History) -> dict[str, int]:
 
 def _check_run(directory: Path, budget: Budget, html: Path | None, *, as_json: bool) -> int:
     """Judge a run of `raftdeck test` again. Its own files do not change."""
-    from cluster.chaos.judge.judges import judge_directory
     from cluster.chaos.report.files import page
+    from cluster.chaos.report.result import judge_directory
     from cluster.check.budget import OutOfBudgetError
 
     try:
@@ -286,11 +287,12 @@ def _check_run(directory: Path, budget: Budget, html: Path | None, *, as_json: b
 
 def _check_logs(directory: Path, budget: Budget, html: Path | None, *, as_json: bool) -> int:
     """Judge the logs in a data directory."""
+    from cluster.check.assessment import Assessment
     from cluster.check.budget import OutOfBudgetError
+    from cluster.check.finding import Verdict, worst
     from cluster.check.fsck import check_directory
     from cluster.check.history import History
-    from cluster.check.judge import Judgement, undecided
-    from cluster.check.verdict import Verdict, worst
+    from cluster.check.judge import undecided
     from cluster.operate.stores import check_stores, runs_without_syncs
 
     budget.doing = lambda: f"judging the logs in {directory}"
@@ -300,7 +302,7 @@ def _check_logs(directory: Path, budget: Budget, html: Path | None, *, as_json: 
             findings = check_directory(directory, lagging=runs_without_syncs(directory))
             findings += check_stores(directory, warnings.append)
     except OutOfBudgetError as error:
-        findings = undecided(str(error)).findings
+        findings = [*undecided(str(error)).findings]
     except OSError as error:
         raise CommandError(Exit.UNFIT, f"{directory}: cannot be read: {error.strerror}") from None
     if not findings:
@@ -317,7 +319,9 @@ def _check_logs(directory: Path, budget: Budget, html: Path | None, *, as_json: 
         "warnings": warnings,
     }
     if html is not None:
-        document["html"] = _draw(html, directory.name, History(), Judgement(list(findings)), budget)
+        document["html"] = _draw(
+            html, directory.name, History(), Assessment(list(findings)), budget
+        )
     if as_json:
         print_json(document)
     else:
@@ -351,12 +355,12 @@ def _export(
 
 
 def _draw(
-    path: Path, name: str, history: History, judgement: Judgement, budget: Budget
+    path: Path, name: str, history: History, judgement: Assessment, budget: Budget
 ) -> str | None:
     """Draw the failure. The verdict stands even if no time or memory is left for the picture."""
     from cluster.check.budget import OutOfBudgetError
+    from cluster.check.finding import Verdict
     from cluster.check.report.page import history_page
-    from cluster.check.verdict import Verdict
 
     if judgement.verdict is not Verdict.FAIL:
         note(f"nothing to draw: {judgement.verdict.value}")

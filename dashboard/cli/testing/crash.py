@@ -20,7 +20,7 @@ from dashboard.cli.common.output import note
 from dashboard.cli.testing import results
 
 if TYPE_CHECKING:
-    from cluster.chaos.judge.result import RunResult
+    from cluster.chaos.report.result import RunResult
     from cluster.crash.context import Progress
 
 _BAR_CELLS: Final = 20

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.finding import Finding, Verdict
 from cluster.system.exits import UsageError
 from cluster.system.text import printable
 from dashboard.cli.common.output import note
@@ -23,7 +23,7 @@ def simulate(
 ) -> dict[str, Any]:
     """Run the seeds, and return their document. Raises OSError."""
     from cluster.chaos.evidence.record import new_directory
-    from cluster.chaos.report.rendering import TEST_SCHEMA
+    from cluster.chaos.report.result import TEST_SCHEMA
     from cluster.sim.campaigns.grading import grade
 
     directory, seeds = new_directory(out, NAME, first), range(first, first + SEEDS)

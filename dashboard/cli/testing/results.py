@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.check.verdict import Verdict
+from cluster.check.finding import Verdict
 from dashboard.cli.common.output import file_errors, fitted, print_json
 
 if TYPE_CHECKING:
-    from cluster.chaos.judge.result import RunResult
+    from cluster.chaos.report.result import RunResult
 
 seed_option: Final = click.option("--seed", "first", type=click.IntRange(0, 1 << 62), metavar="N", help="Seed for every random choice. [random]")  # fmt: skip
 out_option: Final = click.option("--out", type=click.Path(path_type=Path), default="raftdeck-runs", metavar="DIR", help="Where each run gets its directory. [raftdeck-runs]")  # fmt: skip

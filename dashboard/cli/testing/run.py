@@ -20,8 +20,8 @@ from dashboard.cli.testing import results
 from node.config import NODES_MAX
 
 if TYPE_CHECKING:
-    from cluster.chaos.judge.result import RunResult
     from cluster.chaos.plan.plan import Plan
+    from cluster.chaos.report.result import RunResult
 
 _SETTINGS: Final = (
     "realistic", "failover_ms", "strict", "engine", "kafka_partitions", "kafka_dead_brokers",

@@ -12,7 +12,7 @@ from click.core import ParameterSource
 
 from cluster.chaos.plan.request import CLIENTS_MAX, Overrides, TestRequest
 from cluster.chaos.scenario.kinds import GuestKind
-from cluster.check.verdict import Verdict
+from cluster.check.finding import Verdict
 from cluster.system.exits import UsageError
 from dashboard.cli.common.options import all_of
 from dashboard.cli.common.output import file_errors, note, print_json

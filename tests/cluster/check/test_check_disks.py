@@ -6,10 +6,10 @@ import shutil
 import pytest
 
 from cluster.check.exactly_once import Attempt, Effect, check_exactly_once
+from cluster.check.finding import Verdict, worst
 from cluster.check.fsck import check_directory, node_directories
 from cluster.check.history import Status
 from cluster.check.replicas import Replica, check_replicas
-from cluster.check.verdict import Verdict, worst
 from cluster.system.exits import Exit
 from dashboard.cli.main import main
 from node.storage.guard import LogGuard

@@ -8,8 +8,8 @@ import pytest
 
 from cluster.check.data_types.cycles import FORBIDDEN, Consistency, Graph, Kind
 from cluster.check.data_types.list_append import check_list_append
+from cluster.check.finding import Verdict
 from cluster.check.history import HistoryError
-from cluster.check.verdict import Verdict
 from tests.support.histories import history_of, op
 
 

@@ -7,9 +7,9 @@ from cluster.check.data_types.bank import check_bank
 from cluster.check.data_types.counter import check_counter
 from cluster.check.data_types.queue import check_queue
 from cluster.check.data_types.set import check_set
+from cluster.check.finding import Finding, Verdict, worst
 from cluster.check.history import HistoryError
 from cluster.check.judge import Rules, judge
-from cluster.check.verdict import Finding, Verdict, worst
 from tests.support.histories import history_of, op
 
 SETS = {

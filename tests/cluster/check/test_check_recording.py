@@ -6,13 +6,13 @@ from itertools import count
 import pytest
 
 from cluster.check.budget import Budget
+from cluster.check.finding import Verdict
 from cluster.check.formats.detect import read_history
 from cluster.check.history import Status
 from cluster.check.judge import Rules, judge
 from cluster.check.linearizable.methods import Method
 from cluster.check.recorder import HistoryRecorder
 from cluster.check.replicas import Replica, check_replicas
-from cluster.check.verdict import Verdict
 from cluster.client.types import DefiniteError, GetResult, IndefiniteError, KeyValue
 from cluster.sim.campaigns.history import history_of, replicas_of
 from cluster.sim.checks.oracle import Op

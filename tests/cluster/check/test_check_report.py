@@ -7,14 +7,15 @@ import re
 import pytest
 
 from cluster.check.budget import Budget
+from cluster.check.compat import Judgement
 from cluster.check.data_types.cycles import FORBIDDEN
+from cluster.check.finding import Finding, Verdict
 from cluster.check.history import History, Operation, Status
-from cluster.check.judge import JUDGES, Judgement, Rules, judge
+from cluster.check.judge import JUDGES, Rules, judge
 from cluster.check.report.explanations import explain
 from cluster.check.report.meanings import meaning_of
 from cluster.check.report.page import history_page
 from cluster.check.report.setting import FaultSpan, Setting
-from cluster.check.verdict import Finding, Verdict
 from cluster.view.axis import Axis
 from dashboard.cli.main import main
 from tests.support.histories import SER, finding, history_of, op

@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 from cluster.check.budget import Budget, OutOfBudgetError
+from cluster.check.finding import Verdict
 from cluster.check.history import EventType, History, Status, build_history
 from cluster.check.linearizable.methods import Method, check_linearizable
 from cluster.check.linearizable.models import CounterModel, KvAppendModel, Model, RegisterModel
@@ -13,7 +14,6 @@ from cluster.check.linearizable.wgl import Explainer, Search
 from cluster.check.linearizable.witness import check_witness
 from cluster.check.linearizable.zones import applies, check_zones
 from cluster.check.sample import SampleSpec, sample_events, sample_history
-from cluster.check.verdict import Verdict
 from tests.cluster.check.brute_force import explains, is_linearizable
 from tests.support import histories
 from tests.support.suites import first_by_default

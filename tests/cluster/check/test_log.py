@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
+from cluster.check.finding import Verdict
 from cluster.check.history import Status
 from cluster.check.log import LogHistory, Write, check_log
-from cluster.check.verdict import Verdict
 from cluster.client.types import DefiniteError
 from cluster.dlog.reader import Entry
 from cluster.dlog.writer import Position

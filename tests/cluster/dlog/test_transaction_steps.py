@@ -20,9 +20,9 @@ from cluster import Percolator, Record
 from cluster.check.data_types.bank import check_bank
 from cluster.check.data_types.cycles import Consistency
 from cluster.check.data_types.list_append import check_list_append
+from cluster.check.finding import Verdict
 from cluster.check.formats.detect import read_history
 from cluster.check.recorder import HistoryRecorder
-from cluster.check.verdict import Verdict
 from tests.cluster.dlog.stepped_client import ACCOUNTS, LISTS, TTL_MS, attempt, transfer
 from tests.support.dlog import WAIT_S, launched, read, write
 

@@ -11,7 +11,7 @@ import pytest
 from cluster.chaos.evidence.record import HISTORY
 from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
-from cluster.check.verdict import Verdict
+from cluster.check.finding import Verdict
 from cluster.client.types import LEASE, ClientError
 from cluster.local import LocalCluster
 from cluster.recording.reader import Recording

@@ -13,7 +13,7 @@ from cluster.chaos.plan.request import TestRequest
 from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario.checks import check
 from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step, Traffic
-from cluster.check.verdict import Verdict
+from cluster.check.finding import Verdict
 from cluster.faults.actions import ACTIONS, ACTIONS_BY_NAME
 from cluster.faults.guests import check_fits
 from cluster.knobs.table import KNOBS

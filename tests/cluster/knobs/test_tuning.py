@@ -9,7 +9,7 @@ from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.play.tuned import tuned
 from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step, Traffic
-from cluster.check.verdict import Verdict
+from cluster.check.finding import Verdict
 from cluster.client.types import Range
 from cluster.load.audit import key_of
 from cluster.local import LocalCluster

@@ -12,7 +12,7 @@ import pytest
 
 from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario import files as scenario
-from cluster.check.verdict import Verdict
+from cluster.check.finding import Verdict
 from cluster.sim.guests.plan import draw_guest_plan
 from cluster.sim.guests.processes import Processes, command_for
 from cluster.sim.guests.world import run_guest

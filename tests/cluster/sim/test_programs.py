@@ -18,7 +18,7 @@ import psutil
 import pytest
 
 from cluster.chaos.report.files import junit
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.finding import Finding, Verdict
 from cluster.recording.reader import Recording
 from cluster.sim.campaigns.grading import grade
 from cluster.sim.campaigns.parallel import Task, run_task

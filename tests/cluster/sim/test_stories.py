@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.finding import Culprit, Finding, Verdict
 from cluster.sim.guests import world
 from cluster.sim.guests.causes import beyond_maelstrom, inquire
 from cluster.sim.guests.outcome import GuestFailure, GuestOutcome, Note
@@ -142,15 +142,15 @@ class Script:
 
     def ask(self, client, node, kind, **fields):
         self.send(client, node, kind, key=1, msg_id=1, **fields)
-        self.culprits.append({"process": f"{client}@{node}", "call_ns": self.run.virtual_ns})
+        self.culprits.append(Culprit(kind, f"{client}@{node}", self.run.virtual_ns, None))
         return {"type": kind, "key": 1, **fields}
 
     def answer(self, node, client, kind, **fields):
         self.send(node, client, kind, in_reply_to=1, **fields)
 
     def story(self, kind="linearizable"):
-        finding = Finding(kind, Verdict.FAIL, "", facts={"culprits": self.culprits[-2:]})
-        self.run.failure = GuestFailure(kind, "", self.run.virtual_ns, finding)
+        finding = Finding(kind, Verdict.FAIL, "", culprits=self.culprits[-2:])
+        self.run.failure = GuestFailure(finding, self.run.virtual_ns, is_of_history=True)
         return "\n".join(short_story(CALM, self.run))
 
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from cluster.chaos.scenario.script import Invariants, Scenario, ScenarioCluster, Step
-from cluster.check.verdict import Verdict
+from cluster.check.finding import Verdict
 from cluster.sim.campaigns.judges import judge_run
 from cluster.sim.checks.oracle import OracleError
 from cluster.sim.scenario import simulate_scenario

@@ -6,12 +6,11 @@ import pytest
 
 from cluster.bench.sweeps import sweep_svg
 from cluster.chaos.evidence.record import Evidence
-from cluster.chaos.report import rendering
 from cluster.chaos.scenario.script import Scenario
 from cluster.view.device_watch import DeviceWatch
 from cluster.view.faults import FaultTruth
 from cluster.view.frames import ClusterFrame
-from cluster.view.hardware import HOSTS_FIGURES, described, limit_phrases
+from cluster.view.hardware import HOSTS_FIGURES, described, limit_phrases, with_changes
 from cluster.view.regions import dangers, outlook
 from cluster.view.sweeps import Sweep, SweepTurn
 from cluster.view.tables import status_table
@@ -103,7 +102,7 @@ def test_a_verdict_names_moved_nodes_and_then_only_what_changes():
     for nic in ("2MB/s", "1MB/s", "1MB/s", "2MB/s", ""):
         evidence.sample(emulated(disk="", nic=nic, regions="us,eu;n1=eu")[-1])
     assert "n1=eu" in evidence.hardware[0]
-    assert rendering.with_changes(evidence.hardware).split("; then ")[1:] == [
+    assert with_changes(evidence.hardware).split("; then ")[1:] == [
         "card 1MB/s",
         "card 2MB/s",
         "only regions us,eu;n1=eu",

@@ -8,7 +8,7 @@ from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario import files as scenario
 from cluster.chaos.scenario.checks import check_step
 from cluster.chaos.scenario.script import Step
-from cluster.check.verdict import Verdict
+from cluster.check.finding import Verdict
 from cluster.system.exits import CommandError
 from dashboard.course import catalogue, lesson, own_raft
 from tests.planted.member_bugs import AT_COMMIT, JOINT, MISTAKES

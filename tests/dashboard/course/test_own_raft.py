@@ -12,10 +12,10 @@ import pytest
 
 from cluster.chaos import runner
 from cluster.chaos.evidence.record import Evidence
-from cluster.chaos.judge.result import RunResult
+from cluster.chaos.report.result import RunResult
 from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario import files as scenario
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.finding import Finding, Verdict
 from cluster.kinds.program.directed import Keys
 from cluster.sim.campaigns import grading
 from cluster.system.exits import CommandError, Exit, UsageError

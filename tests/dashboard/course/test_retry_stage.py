@@ -12,7 +12,7 @@ from cluster.chaos.scenario import files as scenario
 from cluster.chaos.workloads.base import Pause, drive
 from cluster.chaos.workloads.guest.lin_kv import LinKv
 from cluster.chaos.workloads.options import Options
-from cluster.check.verdict import Verdict
+from cluster.check.finding import Verdict
 from cluster.kinds.program.retried import Retried
 from cluster.sim.campaigns.programs import GuestProfile, run_seeds
 from cluster.sim.guests.processes import command_for

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario import files as scenario
-from cluster.check.verdict import Verdict
+from cluster.check.finding import Verdict
 from dashboard.course import catalogue, lesson, own_raft
 from tests.planted.own_raft_bugs import edited
 from tests.planted.snapshot_bugs import MISTAKES, WITH_SNAPSHOTS

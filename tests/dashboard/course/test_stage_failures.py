@@ -6,15 +6,15 @@ from xml.etree import ElementTree
 import pytest
 
 from cluster.chaos.evidence.record import Evidence
-from cluster.chaos.judge.judges import judge_evidence
 from cluster.chaos.play.player import Player
 from cluster.chaos.report.files import junit, page
+from cluster.chaos.report.result import judge_evidence
 from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario import files as scenario
 from cluster.check.audit.findings import NO_RULE, Offence, first_cause
 from cluster.check.budget import Budget
-from cluster.check.verdict import Finding, Topic, Verdict
-from cluster.kinds.program.directed import NO_STATUS
+from cluster.check.finding import Finding, Topic, Verdict
+from cluster.kinds.program.directed import NO_STATUS, SEND_STATUS
 from cluster.system.exits import UsageError
 from cluster.view.guests import GuestReport
 from dashboard.course.own_raft import FULL
@@ -23,13 +23,14 @@ from tests.planted.own_raft_bugs import MISTAKES, edited
 
 
 def failed_step(number, text, advice):
-    reason, facts = f"step {number}: {text}", {"step": number}
-    return Finding("steps", Verdict.FAIL, reason, [], facts, topic=Topic.STEP, advice=advice)
+    reason = f"step {number}: {text}"
+    return Finding("steps", Verdict.FAIL, reason, step=number, topic=Topic.STEP, advice=advice)
 
 
 def lines_after(breach, directory):
     evidence = Evidence(scenario.load("raft-election"), 1, guests=GuestReport(breaches=(breach,)))
     evidence.found.append(failed_step(3, breach.text, "The hint of the step."))
+    evidence.told_rules.append(breach.rule)
     return [x.strip() for x in str(judge_evidence(evidence, directory, Budget())).splitlines()[1:]]
 
 
@@ -95,14 +96,14 @@ def test_the_hint_of_a_finding_stays_and_that_of_a_step_goes_whole(tmp_path):
 
 
 def test_the_first_failure_keeps_the_operations_that_it_cannot_explain(tmp_path, monkeypatch):
-    monkeypatch.setattr("cluster.chaos.report.rendering.explanation", lambda _: ["read 3 at 1.0 s"])
+    monkeypatch.setattr("cluster.chaos.report.result.explanation", lambda _: ["read 3 at 1.0 s"])
     result = failed(tmp_path, Finding("linearizable", Verdict.FAIL, "stale read"), breach=None)
     assert "read 3 at 1.0 s" in str(result)
 
 
 def test_a_crash_gets_its_last_output_and_no_advice_on_raft(tmp_path):
     reason = "at 8.4 s: n0 exited with code 1\nIts last lines on stderr:\n  IndexError: 7"
-    crash = Finding("no crash", Verdict.FAIL, reason, [], {"at_s": 8.4}, topic=Topic.CRASH)
+    crash = Finding("no crash", Verdict.FAIL, reason, at_s=8.4, topic=Topic.CRASH)
     result = failed(tmp_path, crash, breach=Breach(ENTRIES_KEPT, "n1 cut its log", 0))
     assert result.summary == [
         "what: n0 exited with code 1",
@@ -113,7 +114,7 @@ def test_a_crash_gets_its_last_output_and_no_advice_on_raft(tmp_path):
 
 
 def test_a_node_without_a_status_is_told_nothing_of_rules(tmp_path):
-    step = failed_step(1, NO_STATUS, NO_STATUS.advice)
+    step = failed_step(1, NO_STATUS, SEND_STATUS)
     text = str(failed(tmp_path, step, breach=None))
     assert "what: no node has sent a status" in text
     assert "hint: At the start" in text

@@ -3,8 +3,8 @@
 import pytest
 
 from cluster.chaos.evidence.record import Evidence
-from cluster.chaos.judge.result import RunResult
 from cluster.chaos.report.files import page
+from cluster.chaos.report.result import RunResult
 from cluster.chaos.scenario import files as scenario
 from cluster.view.selectors import select
 from cluster.view.signs import are_roles_inferred, has_roles, without_guesses

@@ -15,9 +15,9 @@ from cluster.chaos.workloads.keys import Keys, ReadBack
 from cluster.chaos.workloads.messages import MessageWorkload, Outcome, Request, outcome_of
 from cluster.chaos.workloads.options import Options
 from cluster.chaos.workloads.sessions import Sessions
+from cluster.check.finding import Finding
 from cluster.check.linearizable.refusals import compared
 from cluster.check.recorder import HistoryRecorder
-from cluster.check.verdict import Finding
 from node.guest.services import Body, ErrorCode
 
 _MISMATCHES: Final = (ErrorCode.KEY_DOES_NOT_EXIST, ErrorCode.PRECONDITION_FAILED)

@@ -12,13 +12,13 @@ from typing import Any, Final
 from cluster.chaos.workloads.own.file import WorkloadFile, read_workload
 from cluster.chaos.workloads.own.interface import WorkloadOperation
 from cluster.chaos.workloads.own.model import AFTER_CRASH, fields_of, mark_of, model_of
-from cluster.check.anomalies import Anomaly, Failure, failure
+from cluster.check.anomalies import Anomaly, failure
+from cluster.check.assessment import Assessment
 from cluster.check.budget import Budget
+from cluster.check.finding import Finding, Topic, Verdict
 from cluster.check.formats.values import thaw
 from cluster.check.history import FINAL, History, Operation, Status, shown
-from cluster.check.judge import Judgement
 from cluster.check.linearizable.methods import Counterexample, Method, check_linearizable
-from cluster.check.verdict import Finding, Topic, Verdict
 
 NAME: Final = "judge"
 PROBLEMS_MAX: Final = 100_000
@@ -30,36 +30,40 @@ _STATUSES: Final[Mapping[Status, Any]] = {
 }  # fmt: skip
 
 
-def judge_by_file(history: History, path: str, budget: Budget) -> Judgement:
+def judge_by_file(history: History, path: str, budget: Budget) -> Assessment:
     """Return a finding for `Model` and one for `judge`. Raises `WorkloadFileError` and OutOfBudgetError."""
     file = read_workload(path)
-    parts, judgement = file.parts(), Judgement()
+    parts, judgement = file.parts(), Assessment()
     if parts.model is not None:
         model = model_of(file, parts.model, history.operations)
-        finding, example = check_linearizable(history, model, budget, Method.SEARCH)
-        judgement = Judgement([finding], example and _reworded(finding, example))
+        judgement = _reworded(*check_linearizable(history, model, budget, Method.SEARCH))
     if parts.judge is not None:
-        judgement.findings.append(_judged(file, parts.judge, history))
+        judgement = judgement.plus(_judged(file, parts.judge, history))
     if all(op.status is not Status.OK or op.result is None for op in history.operations):
-        for one in (x for x in judgement.findings if x.verdict is Verdict.PASS):
-            one.verdict = Verdict.UNKNOWN
-            one.reason = "no answer had a value, so any system would pass; send reads too"
+        reason = "no answer had a value, so any system would pass; send reads too"
+        return judgement.each(
+            lambda one: (
+                replace(one, verdict=Verdict.UNKNOWN, reason=reason)
+                if one.verdict is Verdict.PASS
+                else one
+            )
+        )
     return judgement
 
 
-def _reworded(finding: Finding, example: Counterexample) -> Counterexample:
+def _reworded(finding: Finding, example: Counterexample | None) -> Assessment:
     """Say what the model answers instead. Only the states tell which of a user's requests is a change."""
-    if example.stuck is None or not example.stuck.next or not isinstance(finding, Failure):
-        return example
+    if example is None or example.stuck is None or not example.stuck.next:
+        return Assessment([finding], example)
     (op, why), prefix = example.stuck.next[0], example.stuck.prefix
     reason = (
         f"no order explains every answer; after the longest, {op} got {shown(op.result)}, but {why}"
     )
     changes = [two.operation for one, two in pairwise(prefix) if one.state != two.state]
     culprits = (op, *(changes or [one.operation for one in prefix[:1]])[-1:])
-    finding.reason = finding.reason.replace(example.reason, reason)
-    finding.anomalies = [Anomaly(example.name, finding.reason, culprits)]
-    return replace(example, reason=reason, culprits=culprits)
+    text = reason if example.key is None else f"key {example.key!r}: {reason}"
+    finding = replace(finding, reason=text, anomalies=[Anomaly(example.name, text, culprits)])
+    return Assessment([finding], replace(example, reason=reason, culprits=culprits))
 
 
 def _judged(file: WorkloadFile, judge: Callable[[Any], Any], history: History) -> Finding:

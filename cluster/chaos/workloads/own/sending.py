@@ -25,9 +25,9 @@ from cluster.chaos.workloads.own.interface import WorkloadClient, WorkloadReply
 from cluster.chaos.workloads.own.model import check_model, unchanging_types
 from cluster.chaos.workloads.own.rereading import Rereads
 from cluster.check.anomalies import FINAL
+from cluster.check.finding import Finding, Verdict
 from cluster.check.formats.values import freeze
 from cluster.check.recorder import HistoryRecorder
-from cluster.check.verdict import Finding, Verdict
 from node.guest.services import Body
 
 VALUE: Final = "value"

@@ -8,7 +8,7 @@ from functools import wraps
 from types import MethodType
 from typing import Any, Final, TypeVar
 
-from cluster.check.verdict import Finding
+from cluster.check.finding import Finding
 from cluster.kinds.built_in.audit import StoreAudit, check_audit
 from cluster.kinds.built_in.demo.tour import TourEvent, check_steps
 from cluster.kinds.built_in.inspector import BuiltInInspector

@@ -13,10 +13,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.chaos.evidence.record import REPORT, Evidence
-from cluster.chaos.judge.judges import judge_evidence
-from cluster.chaos.judge.result import RunResult
 from cluster.chaos.play import run
 from cluster.chaos.report.files import conclude
+from cluster.chaos.report.result import RunResult, judge_evidence
 from cluster.chaos.scenario.script import SECONDS_MAX, ScenarioCluster
 from cluster.check.budget import Budget
 from cluster.client.api import Client
@@ -80,6 +79,7 @@ class Demo:
         self.evidence.found += check_steps(self._player.faults)
         self._run.finish()
         result = self._conclude()
+        own = {one.judge for one in result.evidence.found}
         summary = DemoSummary(
             plan=self.writer.plan,
             nodes=self.cluster.spec.nodes,
@@ -91,7 +91,7 @@ class Demo:
             leaders=dict(self.evidence.leaders),
             data_dir=self.cluster.spec.data_dir,
             # The demo's own checks keep their places at the beginning of its JSON.
-            checks=sorted(result.judgement.findings, key=lambda x: x not in result.evidence.found),
+            checks=sorted(result.judgement.findings, key=lambda x: x.judge not in own),
             notes=result.notes,
             returns=tuple(self.evidence.returns),
             began_unix_ms=self.evidence.began_unix_ms,

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from cluster.chaos.evidence.record import SAMPLE_S
-from cluster.check.verdict import Verdict
+from cluster.check.finding import Verdict
 from cluster.client.api import Client
 from cluster.kinds.built_in.audit import StoreAudit, check_audit, verify
 from cluster.kinds.built_in.demo.waves import Waves

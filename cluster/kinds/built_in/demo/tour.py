@@ -18,7 +18,7 @@ from cluster.chaos.play.player import STEP_TIMEOUT_S, Player, Problem
 from cluster.chaos.scenario.commands import Command, parse_command
 from cluster.chaos.scenario.files import load
 from cluster.chaos.scenario.script import Scenario, Step
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.finding import Finding, Verdict
 from cluster.faults.actions import ActionResult
 from cluster.faults.options import Options
 from cluster.load.demo import DemoWriter

@@ -9,16 +9,17 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from itertools import pairwise
 from typing import Final
 
 from cluster.chaos.evidence.exposure import ONSET_S, Exposure, nemesis_of
 from cluster.chaos.evidence.record import Evidence
 from cluster.check.anomalies import final_reads
+from cluster.check.assessment import Assessment
 from cluster.check.data_types.mutex import SESSION, Hold, holds_by_lock
+from cluster.check.finding import Finding, Verdict
 from cluster.check.history import History, Operation, Status
-from cluster.check.judge import Judgement
-from cluster.check.verdict import Finding, Verdict
 
 NAME: Final = "chance to fail"
 OVERLAPS_MIN: Final = 10
@@ -45,15 +46,18 @@ _ADVICE: Final[Mapping[tuple[str, Verdict], str]] = {
 }  # fmt: skip
 
 
-def with_chances(judgement: Judgement, evidence: Evidence, history: History) -> Judgement:
+def with_chances(judgement: Assessment, evidence: Evidence, history: History) -> Assessment:
     """Add advice to the verdict of the model. If all has passed, add the finding on the chance to fail."""
-    problems = [one for one in judgement.findings if one.verdict is not Verdict.PASS]
-    for one in problems:
-        if one.verdict is Verdict.FAIL or len(problems) == 1:  # else the errors explain it better
-            one.advice = one.advice or _ADVICE.get((one.judge, one.verdict), "")
     if judgement.verdict is Verdict.PASS:
-        judgement.findings.append(_CHANCES[evidence.scenario.workload.kind](evidence, history))
-    return judgement
+        return judgement.plus(_CHANCES[evidence.scenario.workload.kind](evidence, history))
+    problems = sum(one.verdict is not Verdict.PASS for one in judgement.findings)
+
+    def advised(one: Finding) -> Finding:
+        if one.verdict is Verdict.UNKNOWN and problems > 1:  # the errors explain it better
+            return one
+        return replace(one, advice=one.advice or _ADVICE.get((one.judge, one.verdict), ""))
+
+    return judgement.each(advised)
 
 
 def _of_lock(evidence: Evidence, history: History) -> Finding:
@@ -66,7 +70,8 @@ def _of_lock(evidence: Evidence, history: History) -> Finding:
     spans = [(x.granted_ns, x.contested_ns) for x in holds if x.contested_ns is not None]
     finding = _across_faults(evidence, spans, "lock was held and then asked for")
     if finding.advice and any(hold.grant.result == SESSION for hold in holds):
-        finding.advice = "If each of these faults ends the holder's session, they cannot test the lock; choose other kinds."
+        advice = "If each of these faults ends the holder's session, they cannot test the lock; choose other kinds."
+        return replace(finding, advice=advice)
     return finding
 
 

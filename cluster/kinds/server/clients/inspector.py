@@ -8,7 +8,7 @@ import msgspec
 
 from cluster.chaos.play.clients import Transport
 from cluster.chaos.play.player import Player
-from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.check.finding import Finding, Topic, Verdict
 from cluster.kinds.server.clients.judges import THE_CLIENT
 from cluster.kinds.server.clients.program import client_of
 from cluster.kinds.server.clients.transport import ClientTransport

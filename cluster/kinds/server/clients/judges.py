@@ -8,15 +8,16 @@ from dataclasses import replace
 from typing import Any, Final
 
 from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.judge.findings import too_few_writes
 from cluster.chaos.scenario.traffic import options_of
 from cluster.chaos.workloads.catalog import CLIENT_API
-from cluster.chaos.workloads.last_reads import CHANGES_MIN, is_change
+from cluster.chaos.workloads.last_reads import CHANGES_MIN
 from cluster.chaos.workloads.verdicts import judge_workload
 from cluster.check.anomalies import final_reads
+from cluster.check.assessment import Assessment
 from cluster.check.budget import Budget
+from cluster.check.finding import Finding, Topic, Verdict
 from cluster.check.history import History, Operation, Status
-from cluster.check.judge import Judgement
-from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.kinds.server.clients.calls import CALLS
 from cluster.kinds.server.clients.chances import with_chances
 
@@ -40,28 +41,28 @@ _TOO_DEFINITE: Final = (
 )
 
 
-def judge_history(evidence: Evidence, history: History, budget: Budget) -> Judgement:
+def judge_history(evidence: Evidence, history: History, budget: Budget) -> Assessment:
     """Judge the availability and the data type. After a mistake of the client, only that counts."""
     if _has_mistake(evidence):
-        return Judgement()
+        return Assessment()
     options = options_of(evidence.scenario, evidence.seed)
     judgement = judge_workload(history, options, budget, final_s=evidence.paced_s, has_codes=False)
     answered = [op for op in history.operations if op.status is Status.OK]
-    if (acked := sum(map(is_change, answered))) < CHANGES_MIN:
-        reason = f"only {acked} writes were acknowledged; {CHANGES_MIN} are needed for a verdict"
-        judgement.findings.append(Finding("enough writes", Verdict.UNKNOWN, reason))
+    judgement = judgement.plus(*too_few_writes(history))
     if options.workload in CALLS and (_shares_nothing(answered) or _shows_no_change(answered)):
-        return Judgement([Finding(THE_CLIENT, Verdict.UNKNOWN, _NOTHING_READ, topic=Topic.CLIENT)])
+        return Assessment([Finding(THE_CLIENT, Verdict.UNKNOWN, _NOTHING_READ, topic=Topic.CLIENT)])
     if options.api == CLIENT_API:
         return with_chances(judgement, evidence, history)
-    for one in (x for x in judgement.findings if x.verdict is Verdict.FAIL):
+
+    def advised(one: Finding) -> Finding:
         if _rests_on_failed_write(one, history):
-            one.advice = _TOO_DEFINITE
-        elif options.workload in CALLS and _are_separate(history):
-            one.advice = _SEPARATE
-        elif one.topic is Topic.CONVERGENCE and _differ(history):
-            one.advice = _MAY_LAG
-    return judgement
+            return replace(one, advice=_TOO_DEFINITE)
+        if options.workload in CALLS and _are_separate(history):
+            return replace(one, advice=_SEPARATE)
+        may_lag = one.topic is Topic.CONVERGENCE and _differ(history)
+        return replace(one, advice=_MAY_LAG) if may_lag else one
+
+    return judgement.each(lambda one: advised(one) if one.verdict is Verdict.FAIL else one)
 
 
 def judge_nodes(evidence: Evidence, _: History, findings: list[Finding]) -> list[Finding]:
@@ -71,10 +72,8 @@ def judge_nodes(evidence: Evidence, _: History, findings: list[Finding]) -> list
 
 def excused(evidence: Evidence, finding: Finding) -> Finding:
     """Return a failed expectation as unknown if a mistake of the client can explain it."""
-    is_of_traffic = finding.topic in (Topic.STEP, Topic.SERVICE)
-    if finding.verdict is Verdict.FAIL and is_of_traffic and _has_mistake(evidence):
-        reason = f"not judged, because of the client: {finding.reason}"
-        return replace(finding, verdict=Verdict.UNKNOWN, reason=reason)
+    if finding.topic in (Topic.STEP, Topic.SERVICE) and _has_mistake(evidence):
+        return finding.doubted("not judged, because of the client")
     return finding
 
 
@@ -147,7 +146,7 @@ def _steps(op: Operation) -> Sequence[Any]:
 
 
 def _rests_on_failed_write(finding: Finding, history: History) -> bool:
-    if not _OF_FAILED_WRITES.isdisjoint(finding.facts.get("anomalies", ())):
+    if not _OF_FAILED_WRITES.isdisjoint(finding.counts or ()):
         return True
     failed = {
         (op.key, op.argument[1] if isinstance(op.argument, tuple) else op.argument)

@@ -18,8 +18,8 @@ from cluster.chaos.scenario.kinds import NemesisKind
 from cluster.chaos.scenario.nemesis import draw_faults
 from cluster.chaos.scenario.script import Nemesis, Scenario, ScenarioCluster
 from cluster.chaos.workloads.messages import error_name
+from cluster.check.finding import Finding, Topic, Verdict
 from cluster.check.formats.detect import read_history
-from cluster.check.verdict import Finding, Topic, Verdict
 from cluster.view.faults import FaultTruth
 from cluster.view.guests import GuestReport
 

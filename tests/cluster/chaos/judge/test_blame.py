@@ -6,11 +6,12 @@ import pytest
 
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.judge.blame import blame
-from cluster.chaos.judge.result import RunResult
 from cluster.chaos.report.files import page
+from cluster.chaos.report.result import RunResult
 from cluster.chaos.scenario.script import Scenario
 from cluster.check.budget import Budget
-from cluster.check.judge import Judgement, Rules, judge
+from cluster.check.compat import Judgement, frozen
+from cluster.check.judge import Rules, judge
 from cluster.view.events import Event
 from cluster.view.faults import CutTruth, FaultTruth
 from tests.support.histories import history_of, op
@@ -40,7 +41,7 @@ def blamed(faults, *operations, final=()):
         one.process = "c1@n1"
     (finding,) = judge(history, "eventual-set", Rules(Budget())).findings
     evidence = Evidence(Scenario("t"), 1, seconds=10, faults={x.number: x for x in faults})
-    blame(evidence, history, finding)
+    finding = blame(evidence, history, frozen(finding))
     return finding, evidence, history
 
 
@@ -116,7 +117,7 @@ def test_the_last_right_answer_on_a_key_clears_the_faults_before_it():
     )
     (finding,) = judge(history, "register", Rules(Budget())).findings
     faults = {x.number: x for x in (fault("kill", 500), cut(1_000, 4), cut(4_000, 8))}
-    blame(Evidence(Scenario("t"), 1, faults=faults), history, finding)
+    finding = blame(Evidence(Scenario("t"), 1, faults=faults), history, frozen(finding))
     assert finding.cause == "The cut at 4.0 s took 8 unsynced bytes from n1."
 
 
@@ -124,7 +125,7 @@ def test_a_cut_that_is_slow_to_strike_takes_the_writes_of_that_time():
     _, evidence, history = blamed([cut(1_000)], add(1, 1_400))
     evidence.events.append(Event(1, 1_450, "user", "power cut", 1, ""))
     (finding,) = judge(history, "eventual-set", Rules(Budget())).findings
-    blame(evidence, history, finding)
+    finding = blame(evidence, history, frozen(finding))
     assert finding.cause.startswith("The cut at 1.0 s")
 
 
@@ -133,7 +134,7 @@ def test_another_client_of_the_node_can_date_the_loss():
     _, evidence, history = blamed([cut(1_000), fault("kill", 3_000)], *operations)
     history.operations[2].process = "c2@n1"
     (finding,) = judge(history, "eventual-set", Rules(Budget())).findings
-    blame(evidence, history, finding)
+    finding = blame(evidence, history, frozen(finding))
     assert finding.cause == "The cut at 1.0 s took 9 unsynced bytes from n1."
 
 

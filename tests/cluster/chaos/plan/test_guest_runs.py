@@ -22,7 +22,8 @@ from cluster.chaos.scenario.script import (
     Traffic,
 )
 from cluster.chaos.workloads import GUEST_WORKLOADS
-from cluster.check.verdict import Finding, Verdict
+from cluster.check.compat import Finding
+from cluster.check.finding import Verdict
 from cluster.kinds.program.judges import check_leaders, figures, measures
 from cluster.system.exits import CommandError, Exit
 from cluster.view.guests import GuestReport, StatusChange

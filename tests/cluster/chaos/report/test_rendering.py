@@ -11,12 +11,12 @@ import pytest
 from click.testing import CliRunner
 
 from cluster.chaos.evidence.record import EVIDENCE, HISTORY, Evidence, Scope
-from cluster.chaos.judge.judges import judge_directory
 from cluster.chaos.report.files import junit, page
+from cluster.chaos.report.result import judge_directory
 from cluster.chaos.scenario import files as scenario
 from cluster.chaos.scenario.script import Scenario
 from cluster.check.budget import Budget
-from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.check.finding import Finding, Topic, Verdict
 from cluster.kinds.server.profile import PROFILE
 from cluster.supervisor.children.processes import NodeProgram
 from dashboard.cli.testing.check import check

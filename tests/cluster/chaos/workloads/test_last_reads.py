@@ -6,7 +6,7 @@ import itertools
 import pytest
 
 from cluster.chaos.evidence.record import HISTORY, Evidence
-from cluster.chaos.judge.judges import judge_directory
+from cluster.chaos.report.result import judge_directory
 from cluster.chaos.scenario.script import Scenario
 from cluster.check.budget import Budget
 from cluster.check.recorder import HistoryRecorder

@@ -14,7 +14,7 @@ from cluster.chaos.scenario.files import load
 from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.chaos.workloads.base import drive
 from cluster.chaos.workloads.options import Options
-from cluster.check.verdict import worst
+from cluster.check.finding import worst
 from cluster.system.exits import UsageError
 from dashboard.cli.main import main
 from tests.cluster.chaos.workloads.manual_workloads import MANUAL

@@ -17,8 +17,8 @@ from typing import Any, cast
 
 import pytest
 
-from cluster.chaos.judge.judges import judge_directory
 from cluster.chaos.play.player import heal_all
+from cluster.chaos.report.result import judge_directory
 from cluster.chaos.scenario.script import Scenario, Step
 from cluster.check.budget import Budget
 from cluster.client.api import Client

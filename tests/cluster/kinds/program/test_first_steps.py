@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.chaos import runner
-from cluster.check.verdict import Verdict
+from cluster.check.finding import Verdict
 from dashboard.cli.main import main
 from dashboard.course import own_raft
 from dashboard.course.terminal import folded

@@ -10,15 +10,15 @@ import pytest
 from click.testing import CliRunner
 
 from cluster.chaos.evidence.record import HISTORY, Evidence
-from cluster.chaos.judge.judges import judge_directory
 from cluster.chaos.play.scheduler import recorder_for
+from cluster.chaos.report.result import judge_directory
 from cluster.chaos.scenario.checks import check
 from cluster.chaos.scenario.script import Scenario
 from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.chaos.workloads.base import drive
 from cluster.chaos.workloads.options import Options
 from cluster.check.budget import Budget
-from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.check.finding import Finding, Topic, Verdict
 from cluster.kinds.program.overload import Overloads
 from cluster.system.exits import CommandError
 from cluster.view.events import Event

@@ -9,7 +9,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from cluster.check.verdict import Verdict
+from cluster.check.finding import Verdict
 from cluster.deck import Deck, VerdictError
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.supervisor.inject.own_files import cut_own_files

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.scenario.script import Scenario
-from cluster.check.verdict import Verdict
+from cluster.check.finding import Verdict
 from cluster.kinds.server.host.health import Health
 from cluster.kinds.server.split_brain import Overlaps
 from node.status.metrics import NodeSnapshot

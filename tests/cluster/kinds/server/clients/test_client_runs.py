@@ -8,7 +8,7 @@ import pytest
 
 from cluster.bench.client.run import ClientBench
 from cluster.chaos.play import clients
-from cluster.check.verdict import Verdict
+from cluster.check.finding import Verdict
 from cluster.deck import Deck, VerdictError
 from cluster.kinds.server.clients.program import ClientProgram
 from cluster.system.exits import UsageError

@@ -13,9 +13,9 @@ from cluster.chaos.scenario.traffic import options_of
 from cluster.chaos.workloads import WORKLOADS
 from cluster.chaos.workloads.base import Pause, drive
 from cluster.check.budget import Budget
+from cluster.check.finding import Verdict
 from cluster.check.formats.detect import read_history
 from cluster.check.recorder import HistoryRecorder
-from cluster.check.verdict import Verdict
 from cluster.kinds.server.clients.judges import judge_history
 from cluster.kinds.server.clients.transport import ClientTransport
 

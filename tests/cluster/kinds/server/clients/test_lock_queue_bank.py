@@ -17,11 +17,12 @@ from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
 from cluster.chaos.scenario.traffic import options_of
 from cluster.chaos.workloads import CLIENT_WORKLOADS
 from cluster.chaos.workloads.base import Pause
+from cluster.check.assessment import Assessment
 from cluster.check.budget import Budget
+from cluster.check.finding import Finding, Verdict
 from cluster.check.formats.detect import read_history
-from cluster.check.judge import Judgement, Rules, judge
+from cluster.check.judge import Rules, judge
 from cluster.check.recorder import HistoryRecorder
-from cluster.check.verdict import Finding, Verdict
 from cluster.kinds.server.clients.chances import with_chances
 from cluster.kinds.server.clients.judges import judge_history
 from cluster.system.exits import CommandError
@@ -241,7 +242,7 @@ def test_a_run_that_cannot_tell_is_unknown(kind, settings, reason):
 
 def test_refusals_prove_nothing_if_the_server_ignores_the_names():
     run = Run("lock", 1, one_lock=True)
-    last = with_chances(Judgement([Finding("mutex", Verdict.PASS, "")]), run.evidence, run.history)
+    last = with_chances(Assessment([Finding("mutex", Verdict.PASS, "")]), run.evidence, run.history)
     assert (last.verdict, last.findings[-1].advice) == (Verdict.UNKNOWN, "Add --key-count 1.")
     assert Verdict.PASS not in verdicts("lock", loses_s=99, one_lock=True)
 

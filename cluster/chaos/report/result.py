@@ -1,20 +1,27 @@
-"""Renders a judged run as text for a terminal, and as JSON. It decides no verdict."""
+"""A judged run as users get it: as an object, as text for a terminal, and as JSON. It decides no verdict."""
 
 from __future__ import annotations
 
 import shlex
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from cluster.chaos.evidence.coverage import Coverage
-from cluster.chaos.evidence.record import REPORT, Evidence
+from cluster.chaos.evidence.own_files import cut_warnings
+from cluster.chaos.evidence.record import REPORT, Evidence, read_evidence
 from cluster.chaos.judge.by_kind import Cause, judge_of
+from cluster.chaos.judge.judges import judge_run
 from cluster.chaos.report import crash as crash_text
 from cluster.chaos.report.by_kind import reporter_of
+from cluster.chaos.workloads.verdicts import other_outcomes
+from cluster.check import compat
 from cluster.check.anomalies import explanation
+from cluster.check.budget import Budget
+from cluster.check.compat import Judgement, frozen, released
+from cluster.check.finding import Finding, Topic, Verdict, worst
 from cluster.check.history import History, Status
-from cluster.check.judge import Judgement
-from cluster.check.verdict import Finding, Topic, Verdict
+from cluster.system.kinds.names import load_profile
 from cluster.system.text import printable
 from cluster.view.expected_returns import RETURN_OF
 from cluster.view.hardware import described, with_changes
@@ -23,41 +30,141 @@ from cluster.view.returns import outcome_text
 TEST_SCHEMA: Final = "raftdeck.test/1"
 _OF_PROGRAM: Final = (Topic.PROTOCOL, Topic.CRASH)
 """A program's own mistakes, which need not be mistakes of Raft."""
+RATE_SHARE_MIN: Final = 0.95
+"""If the clients reach less of the rate, the result says so."""
+_SHOWN_MAX: Final = 10
 
 
-class _Run(Protocol):
-    """What is read of a `RunResult`, which calls this module to render itself."""
+@dataclass(slots=True)
+class RunResult:
+    """A judged run."""
 
     directory: Path
     evidence: Evidence
-    history: History
-    judgement: Judgement
-    gaps: list[tuple[float, float]]
-    cause: Cause | None
-    coverage: Coverage | None
+    history: History = field(default_factory=History)
+    judgement: Judgement = field(default_factory=Judgement)
+    gaps: list[tuple[float, float]] = field(default_factory=list)
+    """Beginning and end of each time without availability, in seconds."""
+    cause: Cause | None = field(default=None, init=False, repr=False)
+    """Unless the run has passed, the result of `Judge.explain`."""
+    coverage: Coverage | None = field(default=None, init=False, repr=False)
+    """What the run has exercised. None for a crash test."""
 
     @property
-    def verdict(self) -> Verdict: ...
+    def profile(self) -> Any:
+        """The `Profile` of its kind of node."""
+        return load_profile(self.evidence.scenario.kind)
+
     @property
-    def problems(self) -> list[Finding]: ...
+    def verdict(self) -> Verdict:
+        """The worst verdict of all checks."""
+        return worst(self.judgement.findings)
+
     @property
-    def longest_gap_s(self) -> float: ...
+    def problems(self) -> list[compat.Finding]:
+        """The checks that did not pass; failures first."""
+        found = [one for one in self.judgement.findings if one.verdict is not Verdict.PASS]
+        return sorted(found, key=lambda one: one.verdict is not Verdict.FAIL)
+
     @property
-    def availability(self) -> float | None: ...
+    def longest_gap_s(self) -> float:
+        """0 if there was no gap."""
+        return max((end - begin for begin, end in self.gaps), default=0.0)
+
     @property
-    def rate_reached(self) -> float | None: ...
+    def availability(self) -> float | None:
+        """The share of the time outside of gaps, 0 to 1; None without a workload."""
+        if not self.history.operations or not self.evidence.seconds:
+            return None
+        return 1 - sum(end - begin for begin, end in self.gaps) / self.evidence.seconds
+
     @property
-    def measures(self) -> dict[str, Any]: ...
+    def measures(self) -> dict[str, Any]:
+        """Messages per operation and latencies; empty unless the nodes are a user's program."""
+        return reporter_of(self.evidence).measures(self.evidence, findings(self))
+
     @property
-    def notes(self) -> list[str]: ...
+    def rate_reached(self) -> float | None:
+        """Operations per second that the clients began; None without an open loop."""
+        evidence, rate = self.evidence, self.evidence.scenario.workload.rate
+        sent = len(self.history.operations) if evidence.sent is None else evidence.sent
+        return round(rate * sent / (sent + evidence.unsent), 2) if rate and sent else None
+
+    @property
+    def notes(self) -> list[str]:
+        """What the run, or its count of successful operations, leaves out."""
+        evidence, rate, notes = self.evidence, self.evidence.scenario.workload.rate, list[str]()
+        notes += filter(None, [evidence.scenario.changes, *evidence.notes])
+        if steps := list(dict.fromkeys(evidence.left_out)):
+            more = [f"and {len(steps) - _SHOWN_MAX} more"] if steps[_SHOWN_MAX:] else []
+            notes.append(f"optional steps left out: {'; '.join(steps[:_SHOWN_MAX] + more)}")
+        reporter = reporter_of(evidence)
+        if reporter.counts_requests and (
+            others := other_outcomes(self.history, has_codes=reporter.names_error_codes)
+        ):
+            is_free = evidence.scenario.invariants.availability_min is None and not self.problems
+            notes.append(
+                f"other outcomes: {others}" + is_free * "; that is allowed, see --availability"
+            )
+        if (reached := self.rate_reached) is not None and reached < RATE_SHARE_MIN * rate:
+            notes.append(
+                f"rate: {reached:,.{int(reached < 10)}f} of {rate:,.10g} per second; {evidence.unsent:,}"
+                " operations were not sent, because all clients were waiting"
+                + ("" if evidence.faults or self.problems else " (see --concurrency)")
+            )
+        found = findings(self)
+        notes += (note for one in found for note in one.notes)
+        return [*notes, *cut_warnings(evidence), *reporter.notes(evidence, found)]
+
+    @property
+    def summary(self) -> list[str]:
+        """What went wrong in a stage, when and why, and then the rule; empty for other runs."""
+        return summary(self)
+
+    @property
+    def hint(self) -> str:
+        """The scenario's hint, unless it is useless: after a pass, a named rule, or the crash of a stage's node."""
+        return scenario_hint(self)
+
+    def __str__(self) -> str:
+        """Return the verdict in one line. If it is no pass, the reasons and the report follow."""
+        return as_text(self)
+
+    def document(self) -> dict[str, Any]:
+        """Return the content of results.json."""
+        return as_document(self)
 
 
-def as_text(result: _Run) -> str:
+def judge_directory(directory: Path, budget: Budget) -> RunResult:
+    """Judge a run. Raises `CommandError` if the directory holds none."""
+    return judge_evidence(read_evidence(directory), directory, budget)
+
+
+def judge_evidence(evidence: Evidence, directory: Path, budget: Budget) -> RunResult:
+    """Judge a run whose evidence is in memory. Only a history is read from the directory."""
+    run = judge_run(evidence, directory, budget)
+    evidence.notes += run.notes
+    result = RunResult(directory, evidence, run.history, released(run.assessment), [*run.gaps])
+    result.coverage, result.cause = run.coverage, run.cause
+    return result
+
+
+def findings(result: RunResult) -> list[Finding]:
+    """Return the findings of a result as values. A program may have changed them since the run was judged."""
+    return [*map(frozen, result.judgement.findings)]
+
+
+def problems(result: RunResult) -> list[Finding]:
+    """Return `RunResult.problems` as values."""
+    return [*map(frozen, result.problems)]
+
+
+def as_text(result: RunResult) -> str:
     """Return the verdict in one line. If it is no pass, the reasons and the report follow."""
     evidence = result.evidence
     if evidence.crash:
         return crash_text.as_text(
-            result.verdict, evidence, result.problems, result.directory / REPORT
+            result.verdict, evidence, problems(result), result.directory / REPORT
         )
     reporter = reporter_of(evidence)
     struck = sum(bool(fault.strikes) for fault in evidence.faults.values())
@@ -78,12 +185,12 @@ def as_text(result: _Run) -> str:
     if measured := result.measures:
         lines += [f"{label}: {text}" for label, text in reporter.figures(measured).items()]
     lines += [*_details(result), *story(result)]
-    if result.problems:
+    if problems(result):
         lines.append(f"report: {result.directory / REPORT}")
     return printable("\n        ".join(lines), keep="\n\t")
 
 
-def statement(result: _Run) -> list[str]:
+def statement(result: RunResult) -> list[str]:
     """Return what the run has exercised, the returns if it expects one, and with which arguments of its server."""
     lines = result.coverage.lines() if result.coverage else []
     evidence = result.evidence
@@ -109,7 +216,7 @@ def emulation(evidence: Evidence) -> dict[str, Any]:
     return {"hardware": hardware, "host_behind": round(behind / max(1, len(evidence.samples)), 2)}
 
 
-def in_brief(result: _Run) -> str:
+def in_brief(result: RunResult) -> str:
     """Return the verdict with only its statement."""
     crash = result.evidence.crash
     lines = [
@@ -119,25 +226,25 @@ def in_brief(result: _Run) -> str:
     return printable("\n  ".join(lines), keep="\n")
 
 
-def _first_failure(result: _Run) -> Finding | None:
+def _first_failure(result: RunResult) -> Finding | None:
     """Return what a failed stage begins with: a program's own end or mistake, or else the failed step."""
-    failed = [one for one in result.problems if one.verdict is Verdict.FAIL]
+    failed = [one for one in problems(result) if one.verdict is Verdict.FAIL]
     failed.sort(key=lambda one: (one.topic not in _OF_PROGRAM, one.topic is not Topic.STEP))
     return failed[0] if failed and result.evidence.scenario.stage else None
 
 
-def summary(result: _Run) -> list[str]:
+def summary(result: RunResult) -> list[str]:
     """See `RunResult.summary`."""
     if (first := _first_failure(result)) is None:
         return []
     what, *more = first.reason.splitlines()
     when, cause = "in the checks after the last step", result.cause
-    if number := first.facts.get("step"):
+    if number := first.step:
         what, steps = what.removeprefix(f"step {number}: "), result.evidence.scenario.step
         title = next((x.title for x in reversed(steps[:number]) if x.title), "")
         when = f"in step {number}" + (f' ("{title}")' if title else "")
-    elif "at_s" in first.facts:
-        when = f"at {first.facts['at_s']:.1f} s"
+    elif first.at_s is not None:
+        when = f"at {first.at_s:.1f} s"
     lines = [f"what: {what.removeprefix(f'{when}: ')}", f"when: {when}"]
     if cause and (cause.is_one_rule or first.topic not in _OF_PROGRAM):
         lines += [f"why:  {cause.why}", f"rule: {cause.rule}", *(f"  {x}" for x in cause.proof)]
@@ -146,44 +253,44 @@ def summary(result: _Run) -> list[str]:
     return lines
 
 
-def story(result: _Run) -> list[str]:
+def story(result: RunResult) -> list[str]:
     """See `Cause.story`."""
     return list(result.cause.story) if result.cause else []
 
 
-def scenario_hint(result: _Run) -> str:
+def scenario_hint(result: RunResult) -> str:
     """See `RunResult.hint`."""
     first, cause = _first_failure(result), result.cause
     is_explained = (cause and cause.is_one_rule) or (first and first.topic in _OF_PROGRAM)
-    return "" if is_explained or not result.problems else result.evidence.scenario.hint
+    return "" if is_explained or not problems(result) else result.evidence.scenario.hint
 
 
-def _details(result: _Run) -> list[str]:
+def _details(result: RunResult) -> list[str]:
     """Return every problem, apart from what the summary has said. A named rule replaces general advice."""
     lines, first, cause = list[str](), _first_failure(result), result.cause
     needs_advice = cause is None or cause.needs_hint or not cause.is_one_rule
-    for one in sorted(result.problems, key=lambda one: one is not first):
+    for one in sorted(problems(result), key=lambda one: one != first):
         told = f"{one.judge}: {one.verdict}: {one.reason}".splitlines()
-        lines += told[1:] if one is first else told
+        lines += told[1:] if one == first else told
         hint = f"hint: {one.hint}".splitlines() if one.hint else []
         culprits = [f"  {text}" for text in explanation(one)]
         if not one.topic.has_general_advice:
             lines += culprits + hint
         elif first is None and one.rule_advice:
             lines += [f"hint: {one.rule_advice}", *hint, *culprits]
-        elif first is None or (needs_advice and (one is first or one.topic is Topic.STEP)):
+        elif first is None or (needs_advice and (one == first or one.topic is Topic.STEP)):
             lines += hint + culprits
         else:
             lines += culprits
     # The advice of a step or a rule is more exact than that of the scenario.
-    leading = [first] if first else result.problems
+    leading = [first] if first else problems(result)
     general = scenario_hint(result)
     if general and not all(x.advice and x.topic.has_general_advice for x in leading):
         lines += f"hint: {general}".splitlines()
     return lines
 
 
-def as_document(result: _Run) -> dict[str, Any]:
+def as_document(result: RunResult) -> dict[str, Any]:
     """Return the content of results.json."""
     evidence, count, client = result.evidence, result.history.count, result.evidence.client
     return {
