@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import wraps
+from traceback import walk_stack
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.check import finding
@@ -88,9 +89,11 @@ def frozen(one: Finding | finding.Finding) -> finding.Finding:
     fields |= {name: facts.get(name) for name in PLAIN_FACTS}
     culprits = None
     with suppress(KeyError, TypeError):  # a program may mean something else by this word
-        culprits = [Culprit(**x) for x in facts["culprits"]]
+        culprits = [Culprit(*map(x.get, Culprit._fields)) for x in facts["culprits"] if x["text"]]
     origin, counts = one._origin, facts.get("anomalies")
-    return replace(origin, **fields, figures=facts, culprits=culprits, counts=counts)
+    value = replace(origin, **fields, figures={}, culprits=culprits, counts=counts)
+    typed = value.facts.items()
+    return replace(value, figures=dict(fact for fact in facts.items() if fact not in typed))
 
 
 def released(value: Any) -> Any:
@@ -107,16 +110,23 @@ def released(value: Any) -> Any:
     return type(value)(map(released, value)) if type(value) in (list, tuple) else value
 
 
-def returns_released(function: Callable[..., object]) -> None:
-    """Let a function of an earlier release go on returning the public classes, except to raftdeck itself."""
+def returns_released(old: Any) -> None:
+    """Let a function of an earlier release, or a table of them, return the public classes, except to raftdeck."""
+    if isinstance(old, dict):
+        old.update({name: _for_programs(function) for name, function in old.items()})
+    else:
+        setattr(sys.modules[old.__module__], old.__name__, _for_programs(old))
 
+
+def _for_programs(function: Callable[..., object]) -> Callable[..., object]:
     @wraps(function)
     def call(*given: object, **named: object) -> object:
-        caller = sys._getframe(1).f_globals.get("__name__", "")
+        callers = (frame.f_globals.get("__name__", "") for frame, _ in walk_stack(sys._getframe(1)))
+        caller = next(name for name in callers if name != "wal.common.redirect")
         result = function(*given, **named)
         return result if caller.startswith(("cluster.", "dashboard.")) else released(result)
 
-    setattr(sys.modules[function.__module__], function.__name__, call)
+    return call
 
 
 def culprit_facts(operations: Any) -> dict[str, Any]:

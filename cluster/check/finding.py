@@ -191,7 +191,10 @@ class Finding:
         ]  # fmt: skip
         plain = {name: getattr(self, name) for name in PLAIN_FACTS}
         typed = {"culprits": culprits, **plain, "anomalies": self.counts}
-        return {**self.figures, **{name: x for name, x in typed.items() if x is not None}}
+        return {
+            **self.figures,
+            **{k: self.figures.get(k, x) for k, x in typed.items() if x is not None},
+        }
 
     def document(self) -> dict[str, Any]:
         """Return the finding as a part of the JSON output."""

@@ -1129,7 +1129,7 @@ _RETURN_FINDINGS: Final = {
     **{f"check.data_types.{x}": f"check_{x}" for x in ("list_append", "polled_log", "rw_register")},
     "check.exactly_once": "check_exactly_once",
     "check.fsck": "check_directory check_logs",
-    "check.judge": "judge undecided",
+    "check.judge": "judge undecided JUDGES",
     "check.linearizable.methods": "check_linearizable",
     "check.log": "check_log check_recorded_log",
     "check.replicas": "check_replicas",

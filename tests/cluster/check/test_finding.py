@@ -1,0 +1,86 @@
+"""A finding is a value inside raftdeck, and the mutable class of the releases for a program."""
+
+import copy
+import dataclasses
+import pickle
+import re
+
+import pytest
+import raftdeck
+
+from cluster.chaos.evidence.record import Evidence, read_evidence
+from cluster.chaos.judge.judges import judge_run
+from cluster.chaos.report.result import judge_evidence
+from cluster.chaos.scenario.script import Scenario
+from cluster.check.budget import Budget
+from cluster.check.compat import frozen, released
+from cluster.check.data_types.set import check_set
+from cluster.check.finding import Culprit, Finding, Verdict
+from cluster.check.history import History
+from cluster.check.judge import JUDGES, Rules, judge
+from tests.support.paths import ROOT
+
+LOST = Finding(
+    "set", Verdict.FAIL, "lost", ["a line"], {"reads": 3}, at_s=0.0, counts={"lost": 1},
+    culprits=[Culprit("add 1", "c1@n1", 5, None), Culprit("read", "c2@n1", 7, 9, 0)],
+)  # fmt: skip
+
+
+def test_the_judges_freeze_a_programs_finding_and_leave_the_evidence_unchanged(tmp_path):
+    own = raftdeck.Finding("own", Verdict.FAIL, "wrong", facts={"at_s": 2}, advice="Sync.")
+    evidence = Evidence(Scenario("t"), 1, found=[own])
+    before = copy.deepcopy(evidence)
+    *_, last = judge_run(evidence, tmp_path, Budget()).assessment.findings
+    assert (evidence, last.at_s, last.lines) == (before, 2, ())
+    with pytest.raises(dataclasses.FrozenInstanceError):
+        last.reason = "right"
+
+
+def test_typed_fields_are_stored_and_shown_as_facts(tmp_path):
+    Evidence(Scenario("t"), 1, found=[LOST]).save(tmp_path)
+    (stored,) = read_evidence(tmp_path).found
+    assert (stored.at_s, stored.counts, stored.culprits) == (0, LOST.counts, LOST.culprits)
+    assert released(stored).facts == {
+        "reads": 3, "at_s": 0, "anomalies": {"lost": 1},
+        "culprits": [
+            {"text": "add 1", "process": "c1@n1", "call_ns": 5, "ret_ns": None},
+            {"text": "read", "process": "c2@n1", "call_ns": 7, "ret_ns": 9, "line": 0},
+        ],
+    }  # fmt: skip
+
+
+def test_a_result_shows_what_a_program_has_changed_in_its_findings(tmp_path):
+    result = judge_evidence(Evidence(Scenario("t"), 1, found=[LOST]), tmp_path, Budget())
+    (one,) = result.problems
+    assert type(one) is raftdeck.Finding
+    assert pickle.loads(pickle.dumps(one)) == raftdeck.Finding(**dataclasses.asdict(one)) == one
+    one.verdict, one.reason = Verdict.UNKNOWN, "a known bug"
+    one.facts["ticket"] = one.facts.pop("at_s")
+    assert "set: unknown: a known bug" in str(result)
+    assert result.document()["checks"][-1].keys() & {"ticket", "at_s"} == {"ticket"}
+
+
+@pytest.mark.parametrize("culprits", [None, 3, ["n1"], [{"node": "n1"}]])
+def test_a_program_may_mean_something_else_by_the_name_of_a_fact(culprits):
+    facts = {"culprits": culprits, "step": None}
+    assert frozen(raftdeck.Finding("own", Verdict.PASS, "", [], facts)).facts == facts
+
+
+def test_a_programs_culprit_with_further_fields_is_read_and_keeps_them():
+    facts = {"culprits": [LOST.facts["culprits"][0] | {"shard": 2}]}
+    one = frozen(raftdeck.Finding("own", Verdict.FAIL, "", [], facts))
+    assert (one.culprits, one.facts) == (LOST.culprits[:1], facts)
+
+
+def test_the_checks_of_earlier_releases_give_a_program_the_public_classes():
+    rules = Rules(Budget())
+    for judgement in (judge(History(), "set", rules), JUDGES["set"](History(), rules)):
+        assert type(judgement) is raftdeck.Judgement
+        assert type(judgement.findings[0]) is type(check_set(History())) is raftdeck.Finding
+
+
+def test_only_the_edge_reads_the_facts_of_a_finding():
+    rooms = ("chaos", "check", "crash", "kinds", "sim")
+    paths = (path for room in rooms for path in (ROOT / "cluster" / room).rglob("*.py"))
+    readers = {x.name for x in paths if re.search(rb"\.facts\b(?!\()", x.read_bytes())}
+    assert readers == {"compat.py", "finding.py"}
