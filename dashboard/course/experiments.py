@@ -41,6 +41,7 @@ from dashboard.course.example_experiments import slow_write, spread
 from dashboard.course.lab import PATIENCE_S, SOURCE, Lab
 from node.dlog.ids import Snowflake, SparseCounter, document_id
 from node.raft.types import NodeId
+from node.system import features
 
 OUTAGE_S: Final = 5.0
 """How long `outage` waits for a write at least."""
@@ -133,8 +134,34 @@ def disk_failures(
     yield f"Little's law: W / L = {1 / per_hour:,.0f} hours / {disks:,} = {1 / per_hour / disks:,.1f} hours"
 
 
-def logs_and_cluster(lab: Lab) -> Iterator[str]:
-    """Run the throughput paper's experiment on emulated machines, and show a short table."""
+def logs_and_cluster(lab: Lab, *, machines: Literal["host", "emulated"] = "host") -> Iterator[str]:
+    """Run the bench of the throughput paper, and show a short table."""
+    if machines == "emulated" and features.refusal("benches that read the kernel's counters"):
+        yield "This bench emulates machines only on Linux. Here, all nodes share the host's disk."
+        machines = "host"
+    yield from _paper_on_host(lab) if machines == "host" else _paper_emulated(lab)
+
+
+def _paper_on_host(lab: Lab) -> Iterator[str]:
+    line = "bench smr-vs-wal --nodes 3,5 --rounds 3 --seconds 0.2"
+    yield f"$ raftdeck {line}"
+    rows = [
+        row
+        for row in json.loads(lab.must(f"{line} --json"))["rows"]
+        if row["section"] == "measured"
+    ]
+    yield "MB/s of the user    entry  logs, added up  Raft, one by one  Raft, groups"
+    for row in sorted(rows, key=lambda row: row["value_bytes"]):
+        logs, single, grouped = (row[name]["mb_per_s"] for name in ("logs", "per_entry", "grouped"))
+        size = f"{row['value_bytes']:,} B"
+        yield f"{row['nodes']} nodes   {size:>15}  {logs:>14,.1f}  {single:>16,.3f}  {grouped:>12,.1f}"
+    large = max(rows, key=lambda row: (row["value_bytes"], row["nodes"]))
+    logs, grouped = large["logs"]["mb_per_s"], large["grouped"]["mb_per_s"]
+    yield f"last row: the logs are {logs / grouped:.1f} times as fast as Raft with groups"
+    yield f"the disk gets {logs:,.0f} MB/s from the logs, and {grouped * large['nodes']:,.0f} MB/s from Raft"
+
+
+def _paper_emulated(lab: Lab) -> Iterator[str]:
     line = "bench smr-vs-wal --emulated --quick"
     yield f"$ raftdeck {line}"
     rows = json.loads(lab.must(f"{line} --json", also=Exit.UNKNOWN))["rows"]
@@ -146,7 +173,7 @@ def logs_and_cluster(lab: Lab) -> Iterator[str]:
     yield "kB/s, emulated        logs, added up    Raft"
     for limit, nodes in product(("cards", "disks"), (3, 5)):
         logs, raft = kb_per_s[limit, nodes, "WAL"], kb_per_s[limit, nodes, "SMR"]
-        yield f"full {limit}, {nodes} nodes   {logs:>14,.0f}  {raft:>6,.0f}"
+        yield f"busy {limit}, {nodes} nodes   {logs:>14,.0f}  {raft:>6,.0f}"
     factor = kb_per_s["disks", 5, "WAL"] / kb_per_s["disks", 5, "SMR"]
     yield f"last row: the logs are {factor:.1f} times as fast as Raft"
     if not all(row["mb_per_s"] for row in rows):

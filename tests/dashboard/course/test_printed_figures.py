@@ -15,6 +15,7 @@ from dashboard.course.write_experiments import figures_of
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import Measured, Size, Slide, View
 from dashboard.screen.slide_show import SlideShow
+from node.system import features
 from tests.dashboard.log_scenes import cluster
 from tests.dashboard.scenes import START_MS, picture_of
 from tests.support.waiting import wait_until
@@ -77,3 +78,16 @@ def test_the_table_has_the_latency_of_the_caption_and_no_p99_below_it(p99_ms, sh
     load = LoadFigures(p50_ms=4, p99_ms=p99_ms, writers=1)
     frame = replace(cluster(3), knobs=Knobs(load=True), load=load, write_time=TIME)
     assert figures_of(frame)[1:3] == (TIME.latency_ms, shown)
+
+
+@pytest.mark.parametrize(
+    ("using", "has_proc", "is_emulated"),
+    [({}, True, False), ({"machines": "emulated"}, True, True), ({"machines": "emulated"}, False, False)],
+)  # fmt: skip
+def test_the_papers_experiment_is_emulated_only_where_a_lesson_asks_and_the_system_can(
+    using, has_proc, is_emulated, monkeypatch
+):
+    counters = features.Feature("/proc", lambda: has_proc)
+    monkeypatch.setitem(features.FEATURES, "benches that read the kernel's counters", counters)
+    lines = experiments.call("logs_and_cluster", None, using)
+    assert ("--emulated" in next(x for x in lines if x.startswith("$"))) is is_emulated
