@@ -51,6 +51,7 @@ NODE_EXITS = {
     NodeExit.CORRUPT_LOG: "Its log or its snapshot is damaged, or has committed entries that the leader lacks.",
     NodeExit.HOST_LOST: "With --on: its host does not answer. The supervisor reports this; no process returns it.",
     NodeExit.CALL_REFUSED: "The server or program has ended after a system call that power-loss mode refuses, or an error of the adapter for WASI.",
+    NodeExit.DECLARED_EXIT: "The server has ended with an exit code of its recipe's `[cut_off]`.",
     NodeExit.GUEST_FAILED: "With --bin: the program has ended, or cannot go on. An event says why.",
     NodeExit.DATA_DIR_UNUSABLE: "It cannot use its data directory.",
     NodeExit.POISONED_LOG: "A write or a sync of its log failed.",
