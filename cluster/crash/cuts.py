@@ -186,7 +186,7 @@ class PowerCuts:
                 reason = f"it {failure.checked.ending}, after a {cause.reason()}"
                 finding = Finding(CHECK, Verdict.UNKNOWN, reason, [advice])
             else:
-                lines = cause.lines()
+                lines = [*cause.lines()]
                 finding = Finding(answer.value, Verdict.FAIL, cause.reason(), lines, cause.facts())
             findings.append(kept.told_in(finding))
             self._record.timelines[f"Failure {number}: {answer}"] = cause.timeline()

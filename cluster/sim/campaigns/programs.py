@@ -182,7 +182,7 @@ def _repeated(profile: GuestProfile, plan: GuestPlan, run: GuestOutcome) -> Gues
     if not parted and run.resets:
         return replace(second, warnings=[*second.warnings, _LEAK])
     text = f"{run.failure}\nThis cannot be repeated, because {parted or _ONE_OF_THREE}"
-    return replace(run, failure=replace(run.failure, kind=NOT_DETERMINISTIC, text=text, advice=""))
+    return replace(run, failure=run.failure.retold(NOT_DETERMINISTIC, text))
 
 
 def _unless_left_over(profile: GuestProfile, plan: GuestPlan, run: GuestOutcome) -> GuestOutcome:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from cluster.check.finding import Finding
 from cluster.sim.guests.exercised import Exercised
@@ -21,7 +21,7 @@ class Note(Incident):
 class GuestFailure:
     """Why and when a run failed."""
 
-    finding: Finding
+    found: Finding
     at_ns: int
     is_of_history: bool = False
     """A check of the answers found it after the run, and not the simulator during the run."""
@@ -29,15 +29,20 @@ class GuestFailure:
     @property
     def kind(self) -> str:
         """The name of the check. It stays the same while a plan shrinks."""
-        return self.finding.judge
+        return self.found.judge
 
     @property
     def text(self) -> str:
         """The reason and the evidence."""
-        return "\n".join([self.finding.reason, *self.finding.lines])
+        return "\n".join([self.found.reason, *self.found.lines])
+
+    def retold(self, kind: str, text: str, advice: str = "") -> GuestFailure:
+        """Return the failure in other words."""
+        found = replace(self.found, judge=kind, reason=text, lines=(), cause="", advice=advice)
+        return replace(self, found=found)
 
     def __str__(self) -> str:
-        return f"{self.text}\nhint: {self.finding.hint}" if self.finding.hint else self.text
+        return f"{self.text}\nhint: {self.found.hint}" if self.found.hint else self.text
 
 
 @dataclass(slots=True)

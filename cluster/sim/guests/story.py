@@ -54,8 +54,8 @@ def short_story(plan: GuestPlan, run: GuestOutcome) -> list[str]:
         is_told = any(each.topic == "answer" and each.weight is Weight.ODD for each in kept)
         text = failure.text.partition("\n")[0] if is_told else failure.text
         # The advice lists the rules that may be broken.
-        advice = "" if any(each.is_proven for each in offences) else failure.finding.hint
-        run = replace(run, failure=replace(failure, text=text, advice=advice))
+        advice = "" if any(each.is_proven for each in offences) else failure.found.hint
+        run = replace(run, failure=failure.retold(failure.kind, text, advice))
     lines = [f"{_title(plan, inquiry)}; the main events:", *rows, ending(run)]
     lines += [*causes.symptoms(), *causes.rule()] if causes else []
     return printable("\n".join(lines), keep="\n").splitlines()
@@ -204,7 +204,7 @@ def _relevant(sentences: list[Sentence], run: GuestOutcome) -> list[Sentence]:
     if (failure := run.failure) is None:
         return sentences
     if failure.is_of_history:
-        return _until_wrong_answer(sentences, failure.finding.culprits or ())
+        return _until_wrong_answer(sentences, failure.found.culprits or ())
     is_election = failure.kind in (ONE_LEADER, ONE_VOTE, VOTES_KEPT, TERM_RISES)
     named = re.findall(r"\bn\d+", failure.text)
     return [

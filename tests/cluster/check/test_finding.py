@@ -18,6 +18,7 @@ from cluster.check.data_types.set import check_set
 from cluster.check.finding import Culprit, Finding, Verdict
 from cluster.check.history import History
 from cluster.check.judge import JUDGES, Rules, judge
+from cluster.sim.guests.outcome import GuestFailure
 from tests.support.paths import ROOT
 
 LOST = Finding(
@@ -77,6 +78,17 @@ def test_the_checks_of_earlier_releases_give_a_program_the_public_classes():
     for judgement in (judge(History(), "set", rules), JUDGES["set"](History(), rules)):
         assert type(judgement) is raftdeck.Judgement
         assert type(judgement.findings[0]) is type(check_set(History())) is raftdeck.Finding
+
+
+def test_a_simulated_failure_keeps_the_fields_of_earlier_releases():
+    failure = dataclasses.replace(GuestFailure("hang", "n1 hangs", 5), text="known")
+    assert (failure.kind, failure.text, failure.at_ns, failure.finding) == (
+        "hang",
+        "known",
+        5,
+        None,
+    )
+    assert GuestFailure(LOST, 5, is_of_history=True).finding == released(LOST)
 
 
 def test_only_the_edge_reads_the_facts_of_a_finding():

@@ -240,7 +240,7 @@ def test_messages_that_go_round_end_the_wait_for_progress_early(monkeypatch):
     loop = "do=node.receive = lambda _, node=node: node.send('n0', {'type': 'again'})"
     plan = replace(short("lin-kv", nodes=1), safety_ns=0)
     outcome = run(plan, python(VIRTUAL, "lin-kv", loop))
-    assert "cause each other without end" in outcome.failure.advice
+    assert "cause each other without end" in outcome.failure.found.advice
     assert outcome.steps < 1000
 
 

@@ -60,7 +60,7 @@ def test_a_cut_loses_unsynced_appends_and_a_kill_or_an_older_schedule_does_not()
         assert run_guest(kill, processes).failure is None
         assert run_guest(decode_as(GuestPlan, json.dumps(older)), processes).failure is None
         assert processes.started == 2  # one without a watcher, and one for all other lives
-    assert first.failure.finding
+    assert first.failure.is_of_history
     assert losses(first)[0].endswith("writes, without a sync of set")
     assert (again.digest, losses(again)) == (first.digest, losses(first))
 
@@ -94,7 +94,7 @@ def test_a_cut_before_a_sync_finds_an_answer_that_did_not_wait_for_it(left_out):
         assert run_guest(PLAN, processes).failure is None
         plans = (replace(PLAN, seed=n, faults=(replace(CUT, operations=1),)) for n in range(1, 9))
         early, run = next((x, run) for x in plans if (run := run_guest(x, processes)).failure)
-        assert run.failure.finding
+        assert run.failure.is_of_history
         assert run_guest(replace(early, faults=run.struck), processes).digest == run.digest
 
 
@@ -133,7 +133,7 @@ def test_a_program_that_never_syncs_gets_cuts_only_on_request():
     assert run.failure is None
     assert "power cuts were only kills" in run.warnings[0]
     with store("stores.py append flush") as processes:
-        assert run_guest(plan, processes).failure.finding
+        assert run_guest(plan, processes).failure.is_of_history
 
 
 @pytest.mark.long(30)
@@ -158,7 +158,7 @@ def test_a_store_that_is_not_durable_fails_and_repeats_in_new_processes(words, m
         plan, run = next((x, run) for x in plans if (run := run_guest(x, processes)).failure)
     with store(words) as processes:
         pinned = run_guest(replace(plan, faults=run.struck), processes, journal=True)
-    assert run.failure.finding
+    assert run.failure.is_of_history
     assert (pinned.digest, any(losses(pinned))) == (run.digest, True)
 
 
