@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from copy import copy
-from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 from wal.common.compat import also_takes
@@ -22,37 +20,6 @@ takes_old_spec_order: Final = also_takes(
     _SPEC_ORDER, lambda given: len(given) > _GROUPS and not isinstance(given[_GROUPS], tuple | list)
 )
 """The fourth argument of `ClusterSpec` tells the orders apart: `groups` is a number, `members` a tuple."""
-_HOOKS: Final = {
-    "setup": "fit settings options arguments needs_new_nodes measures_processes",
-    "judge": "judge_history judge_nodes excuse spared_faults explain idle_links_note",
-    "reporter": "notes warnings measures figures names_system names_error_codes counts_requests",
-    "diagrams": "draw_elections draw_failure diagram_notes",
-}
-"""The former fields of `Profile`, by the part that has them now."""
-
-
-def with_flat_hooks(profile: Any) -> None:
-    """Let `Profile` take and show its former fields. Each replaces a member in a copy of its part."""
-    parts = {hook: part for part, hooks in _HOOKS.items() for hook in hooks.split()}
-    of_parts = profile.__init__
-
-    def of_hooks(self: Any, **given: Any) -> None:
-        given.pop("lists_culprits", None)  # it has no effect
-        of_parts(self, **{name: value for name, value in given.items() if name not in parts})
-        for hook in given.keys() & parts:
-            part = copy(getattr(self, parts[hook]))
-            setattr(part, hook, given[hook])
-            object.__setattr__(self, parts[hook], part)
-
-    profile.__init__, profile.lists_culprits = of_hooks, False
-    for hook, part in parts.items():
-        setattr(profile, hook, property(attrgetter(f"{part}.{hook}")))
-
-
-def with_service_fields(plan: type) -> None:
-    """Let a `Plan` show the fields of its `service` as its own."""
-    for name in ("apis", "is_slow", "failover_s"):
-        setattr(plan, name, property(attrgetter(f"service.{name}")))
 
 
 def with_old_fields(frame: dict[str, Any]) -> dict[str, Any]:

@@ -22,6 +22,10 @@ from wal.common.redirect import REDIRECTS
 
 COMMITS = ("b343ef3", "a8dceb0", "01cf2b8", "b5828a6", "a2e4876", "5b2de18", "c2ccc13")
 """The releases that promised their internal names. The list is closed: later ones promise what is documented."""
+OF_KINDS = {
+    f"cluster.chaos.{x}" for x in ("planner", "request", "profiles:Cause", "profiles:profile_for")
+}
+"""Newer names that a user's kind of node imports, if it has followed the examples of add-a-kind.md."""
 PACKAGES = ("wal", "node", "cluster", "dashboard")
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 
@@ -242,7 +246,7 @@ def _documented():
 
 def needless(table):
     """Return the old paths of a table that serve no promised name, not even as a link in a chain of rows."""
-    promised = {*released_rows(), *_documented()}
+    promised = {*released_rows(), *_documented(), *OF_KINDS}
     for modules in map(released, COMMITS):
         for path, module in modules.items():
             promised |= {path, *(f"{path}:{name}" for name in (*module.names, *module.imports))}

@@ -28,7 +28,9 @@ from node.config import (
 from wal.arguments import expand_home
 
 SCENARIOS: Final = Path(__file__).parent / "scenarios"
-STAGES: Final = Path(__file__).parent / "stages"
+STAGES: Final = (
+    Path(__file__).parent / "raft_stages"
+)  # a folder "stages" would hide the released function
 """The scenarios of the track "Write your own Raft". They need a user's program."""
 OPTIONAL_STAGES: Final = ("raft-snapshots", "raft-retries", "raft-members")
 """`raftdeck test own-raft` does not run these."""
