@@ -12,9 +12,8 @@ from __future__ import annotations
 
 import contextlib
 import os
-import re
 import time
-from collections.abc import Callable, Collection, Generator, Iterable, Mapping
+from collections.abc import Callable, Generator, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final
@@ -70,7 +69,6 @@ ANSWER_TIMEOUT_S: Final = 5.0
 """A node answers in about 1 ms; one that recovers from a stall may take a second."""
 LEAD_TIMEOUT_S: Final = 2.0
 """A transfer takes about 10 ms, or fails after an election timeout."""
-_BY_NAME: Final = re.compile(r"n[0-9]+(,n[0-9]+)*")
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,14 +115,14 @@ class Operations:
 
     # --- looking ----------------------------------------------------------------------
 
-    def fresh_frame(self, *, without: Collection[int] = ()) -> Operation:
-        """Ask every running node, and return a frame when all but `without` have answered, or after 250 ms."""
+    def fresh_frame(self) -> Operation:
+        """Ask every running node, and return a frame when all have answered, or after 250 ms."""
         asked_at = time.monotonic()
         self.observer.poll()
         waiting = {
             node
             for node, process in self.processes.items()
-            if process.state is ProcessState.RUNNING and node not in without
+            if process.state is ProcessState.RUNNING
         }
         while waiting and time.monotonic() < asked_at + FRESH_TIMEOUT_S:
             yield
@@ -133,6 +131,12 @@ class Operations:
             waiting -= {n for n in waiting if self.observer.answered_since(n, asked_at)}
             waiting -= {n for n in waiting if not self.processes[n].alive}
         return self.observer.newest_frame(os.getpid())
+
+    def is_starting(self, node: int) -> bool:
+        """Tell whether a node runs and has not answered yet, or its server has not been ready."""
+        status = next((one for one in self.observer.snapshots() if one.node == node), None)
+        is_new = status is None or (status.server is not None and not status.server.ready_ns)
+        return is_new and self.processes[node].alive
 
     def replayed(self) -> Operation:
         """See `until_replayed`."""
@@ -144,11 +148,14 @@ class Operations:
     def _select(self, request: ActionRequest, verb: Action) -> Operation:
         """Return a frame and the selection in it. The partition of a new topic gets some time to elect."""
         deadline = time.monotonic() + self.supervision.select_s
-        starting: set[int] = set()
-        if _BY_NAME.fullmatch(request.selector):  # a fault must be able to strike during a start
-            starting = self.processes.keys() - {one.node for one in self.observer.snapshots()}
+        # Names need no status, and a fault must not wait for the end of the start that it is aimed at.
+        named = request.selector.split(",") if request.options.keys().isdisjoint(SELECTING) else []
+        starting = {self.spec.names(node) for node in self.processes if self.is_starting(node)}
         while True:
-            frame: ClusterFrame = yield from self.fresh_frame(without=starting)
+            if named and starting.issuperset(named):
+                frame = self.observer.newest_frame(os.getpid())
+            else:
+                frame = yield from self.fresh_frame()
             able = tuple(n.node for n in frame.nodes if n.process.state in verb.applies_to)
             able = tuple(node for node in able if self._has(verb, request.options, node))
             try:

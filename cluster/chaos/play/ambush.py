@@ -84,7 +84,8 @@ class Ambush:
 
         def recovered() -> set[int]:
             has_write = player.newest_write() > began_s
-            return {part.node for part in watch.frame.nodes if has_write and _is_back(part)}
+            is_alone = len(hits) == 1  # then the write is its own, and newer than its status
+            return {x.node for x in watch.frame.nodes if has_write and (is_alone or _is_back(x))}
 
         while waiting and player.now() < began_s + STEP_TIMEOUT_S:
             due = watch.take()

@@ -85,6 +85,7 @@ class Watch:
         self._starts = {part.node: part.process.starts for part in self.frame.nodes}
         self._claims = claims_in(self.frame) if claims is None else claims
         self._files: dict[int, dict[str, _File]] = {}
+        """As they were at first, so that a temporary file does not count as one that shrinks."""
         self._offsets: dict[int, int] = {}
         self.due_s: dict[int, float] = {}
         """For each node that has had the trigger, the time of its moment."""
@@ -141,7 +142,7 @@ class Watch:
             case Trigger.LOGS:
                 return any(re.search(self._moment.pattern, x) for x in self._new_lines(part.node))
         before = self._files.get(part.node, {})
-        files = self._files[part.node] = self._listing(part.node)
+        files = self._listing(part.node)
         if self._moment.trigger is Trigger.CHANGES:
             return files != before
         return any(files.get(path, _File(0, 0)).size < old.size for path, old in before.items())

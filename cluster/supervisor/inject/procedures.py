@@ -320,9 +320,7 @@ def _end_at_work(operations: Operations, node: int, args: Mapping[str, Any]) -> 
     life, is_killed = process.starts, False
     process.expect_end()
     # To wait for a write of a starting node would move the cut past its recovery.
-    status = next((one for one in operations.observer.snapshots() if one.node == node), None)
-    is_starting = status is None or (status.server is not None and not status.server.ready_ns)
-    is_urgent = is_starting and args["kind"] == "powercut"
+    is_urgent = operations.is_starting(node) and args["kind"] == "powercut"
     if process.state is ProcessState.RUNNING and not is_urgent:
         operations.observer.tell(node, "fault", args)
     while process.lives(life):

@@ -81,6 +81,10 @@ def test_a_file_that_grows_has_changed_but_not_shrunk(shrink, tmp_path):
     assert [one.take() for one in watches] == [[], []]
     path.write_text("ab")
     assert [one.take() for one in watches] == [[1], []]
+    (tmp_path / "wal/new").write_text("abc")
+    assert watches[1].take() == []
+    (tmp_path / "wal/new").replace(path)
+    assert watches[1].take() == []
     shrink(path)
     assert watches[1].take() == [1]
 
