@@ -26,6 +26,8 @@ OF_KINDS = {
     f"cluster.chaos.{x}" for x in ("planner", "request", "profiles:Cause", "profiles:profile_for")
 }
 """Newer names that a user's kind of node imports, if it has followed the examples of add-a-kind.md."""
+OF_COPIES = {"cluster.chaos.rendering", "cluster.chaos.result"}
+"""An editable installation has copies of the plugin and of `raftdeck`, which still import these after a pull."""
 PACKAGES = ("wal", "node", "cluster", "dashboard")
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 
@@ -246,7 +248,7 @@ def _documented():
 
 def needless(table):
     """Return the old paths of a table that serve no promised name, not even as a link in a chain of rows."""
-    promised = {*released_rows(), *_documented(), *OF_KINDS}
+    promised = {*released_rows(), *_documented(), *OF_KINDS, *OF_COPIES}
     for modules in map(released, COMMITS):
         for path, module in modules.items():
             promised |= {path, *(f"{path}:{name}" for name in (*module.names, *module.imports))}
