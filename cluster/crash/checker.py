@@ -7,7 +7,6 @@ import resource
 import shlex
 import signal
 import subprocess
-import time
 import traceback
 from collections.abc import Callable, Mapping, Sequence
 from enum import StrEnum
@@ -24,6 +23,7 @@ from cluster.crash.scratch import HOME_VARIABLE, Scratch, last_lines
 from cluster.system.arguments import check_finished
 from cluster.system.exits import UsageError
 from cluster.system.text import printable
+from wal.common.system.clock import monotonic
 
 ELSEWHERE: Final = (
     "Commands run in a scratch directory. To use a file of your own, copy it:"
@@ -164,7 +164,7 @@ class Checker:
 
     def run(self, printed: bytes, limit_s: float) -> Checked:
         """Run the check. The time limit cannot end a function."""
-        began = time.monotonic()
+        began = monotonic()
         if isinstance(self._check, str):
             ending, lines = self._scratch.run(self._check, printed, limit_s)
             answers: dict[int | None, Answer] = {0: Answer.PASSED, NO_START_EXIT: Answer.NO_START}
@@ -172,12 +172,12 @@ class Checker:
             if ending.problem:
                 answer, text = Answer.HANGS, f"did not end within {limit_s:.3g} s"
             advice = _advice(ending.code, self._scratch)
-            return Checked(answer, text, lines, time.monotonic() - began, advice)
+            return Checked(answer, text, lines, monotonic() - began, advice)
         if isinstance(self._check, Rule):
             lines = list(shown(self._check.damage(contents(self._scratch.directory))))
             answer = Answer.LOST if lines else Answer.PASSED
             text = "of the default rule failed" if lines else "of the default rule passed"
-            return Checked(answer, text, lines, time.monotonic() - began, DIFFERENT)
+            return Checked(answer, text, lines, monotonic() - began, DIFFERENT)
         lines, (alarm_s, _) = [], signal.getitimer(signal.ITIMER_REAL)
         try:
             result = self._check(self._scratch.directory, printed.decode(errors="replace"))
@@ -193,7 +193,7 @@ class Checker:
             lines = last_lines("\n".join(message.splitlines()[:3]).encode(errors="replace"))
         else:
             answer, text = _meaning(result)
-        return Checked(answer, text, lines, time.monotonic() - began)
+        return Checked(answer, text, lines, monotonic() - began)
 
     def _is_interruption(self, error: BaseException, alarm_s: float) -> bool:
         """Tell whether a signal handler of the caller has raised it. pytest-timeout's handler calls `pytest.fail`.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -13,6 +12,7 @@ from cluster.check.finding import Finding
 from cluster.crash.plan import Plan
 from cluster.crash.scratch import Scratch
 from cluster.system.text import printable
+from wal.common.system.clock import monotonic
 
 PROGRAM: Final = "the program"
 CHECK: Final = "the check"
@@ -45,14 +45,14 @@ class Context:
     """The run's own, with the report."""
     record: CrashRecord
     show: Callable[[Progress], None]
-    began: float = field(default_factory=time.monotonic)
+    began: float = field(default_factory=monotonic)
     found: list[Finding] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
 
     @property
     def share(self) -> float:
         """How much of the time limit is used."""
-        return (time.monotonic() - self.began) / self.plan.limit_s
+        return (monotonic() - self.began) / self.plan.limit_s
 
     def new_failure(self) -> tuple[int, Path]:
         """Return the next number for a failure, and a new directory for its state."""

@@ -7,7 +7,6 @@ that has never passed on anything that the program wrote.
 from __future__ import annotations
 
 import shlex
-import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing
@@ -49,6 +48,7 @@ from node.disk.disk import Disk
 from node.disk.outcomes import Outcome
 from node.disk.records import DATA_KINDS
 from node.disk.tree import remove
+from wal.common.system.clock import monotonic
 
 CUTS: Final = "power cuts"
 _SHRINKING_SHARE: Final = 0.25
@@ -171,7 +171,7 @@ class PowerCuts:
     def _judge_failures(self, search: Search, recording: Recording, end: State) -> list[Finding]:
         findings, causes = list[Finding](), dict[object, Checked]()
         self._show(Progress(1, "looking for the smallest failure"))
-        for failure in search.smallest(time.monotonic() + _SHRINKING_SHARE * self._plan.limit_s):
+        for failure in search.smallest(monotonic() + _SHRINKING_SHARE * self._plan.limit_s):
             cause, answer = Cause(failure, recording), failure.checked.answer
             if cause.key in causes or any(failure.checked is one for one in causes.values()):
                 continue  # the same remedy, or an equal state

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import os
 import subprocess
-import time
 from collections.abc import Callable, Container, Sequence
 from contextlib import ExitStack, closing
 from multiprocessing.connection import wait
@@ -28,6 +27,7 @@ from node.disk import outside
 from node.disk.disk import Disk
 from node.disk.records import Inode
 from node.system.machine import usable_cpus
+from wal.common.system.clock import monotonic
 
 LANES_MAX: Final = 8
 _NAMES_ITS_PATH: Final = "the program's files or output contain the directory's path"
@@ -137,7 +137,7 @@ class Lanes:
                     reason = _NAMES_ITS_PATH
                     break
                 free[-1].scratch.start(self._line, self._printed[: key[1]], self._limit_s)
-                running[free.pop()] = key, time.monotonic()
+                running[free.pop()] = key, monotonic()
             built.append(one)
         while running:
             self._collect(running)
@@ -152,7 +152,7 @@ class Lanes:
         for lane in ended:
             (key, began), (ending, lines) = running.pop(lane), lane.scratch.finish()
             if ending.code == 0 and not ending.problem:
-                seconds = time.monotonic() - began
+                seconds = monotonic() - began
                 self.passed[key] = Checked(Answer.PASSED, "exited with 0", lines, seconds)
             else:
                 self.others.add(key)

@@ -31,6 +31,7 @@ from node.disk.pending import Pending
 from node.disk.records import Operation
 from node.disk.reuse import Sharing
 from node.disk.tree import remove
+from wal.common.system.clock import monotonic
 
 CUTS_MAX: Final = 50_000
 _CUTS_PER_S: Final = 200
@@ -122,7 +123,7 @@ class Recorder:
         self._cuts_max = min(CUTS_MAX, _CUTS_PER_S * plan.limit_s)
         self._space = shutil.disk_usage(scratch.base).free // 4
         self._count, self._bytes, self._copying_s = 0, 0, 0.0
-        self._began = time.monotonic()
+        self._began = monotonic()
         self._output, self._reading = -1, threading.Lock()
         self._whole_lines = self._printed_earlier = 0
 
@@ -160,7 +161,7 @@ class Recorder:
             known = len(recording.printed)
             self._read()
             show(recording.operations)
-            now_s = recording.seconds = time.monotonic() - self._began
+            now_s = recording.seconds = monotonic() - self._began
             ended_s = now_s if process.returncode is None else ended_s
             is_idle = now_s > max(ended_s, recording.last_operation_s) + LINGER_S
             is_over = now_s > self._plan.limit_s / 2 or len(recording.printed) > PRINTED_BYTES_MAX
@@ -183,7 +184,7 @@ class Recorder:
 
     def _before(self, operation: Operation) -> None:
         recording, printed, rank = self._recording, self._read(), self._ranks.random()
-        position, began = recording.operations, time.monotonic()
+        position, began = recording.operations, monotonic()
         earlier, self._printed_earlier = self._printed_earlier, printed
         self._note_failure()
         recording.operations += 1
@@ -198,12 +199,12 @@ class Recorder:
                 self._make_room(size_of(self._place_of(position)))
                 cut = Cut(position, operation, printed, frozen, kind, earlier)
                 bisect.insort(sample.cuts, (rank, cut), key=lambda ranked: ranked[0])
-            self._copying_s += time.monotonic() - began
-        recording.last_operation_s = time.monotonic() - self._began
+            self._copying_s += monotonic() - began
+        recording.last_operation_s = monotonic() - self._began
 
     def _has_time_for(self, sample: _Sample) -> bool:
         share = next((x for count, x in _COPYING_SHARES if len(sample.cuts) < count), 0)
-        elapsed_s = time.monotonic() - self._began
+        elapsed_s = monotonic() - self._began
         return self._copying_s < _COPYING_S_FREE * self._plan.limit_s + share * elapsed_s
 
     def _note_failure(self) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import errno
 import os
 import shlex
-import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -33,6 +32,7 @@ from cluster.system.text import printable
 from node.disk.panel import DoubtError
 from node.disk.support import refusal
 from node.disk.tree import CopyError, remove
+from wal.common.system.clock import monotonic, time_ns
 
 _NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
 _DEEDS: Final = {
@@ -79,7 +79,7 @@ class _CrashTest:
     ) -> None:
         self._plan, self._seed, self._scratch = plan, seed, scratch
         self._directory, self._show = directory, show
-        self._began = time.monotonic()
+        self._began = monotonic()
         self._rule: Rule | None = None
         """The rule, once it has files to judge."""
         self._record = CrashRecord(
@@ -98,12 +98,12 @@ class _CrashTest:
         )
         title = f"raftdeck {deeds} under the program, and checked what was left."
         self._evidence = Evidence(Scenario(title, name=plan.name), seed, crash=self._record)
-        self._evidence.began_unix_ms = round(1000 * time.time())
+        self._evidence.began_unix_ms = time_ns() // 1_000_000
         self._found, self._notes = self._evidence.found, self._evidence.notes
 
     @property
     def _elapsed_s(self) -> float:
-        return time.monotonic() - self._began
+        return monotonic() - self._began
 
     def run(self) -> None:
         """Run the test, and save its evidence."""
@@ -174,7 +174,7 @@ class _CrashTest:
         plan, began = self._plan, self._began
         if waiting and len(plan.faults) > 1:
             left_s = max(plan.limit_s - self._elapsed_s, plan.limit_s / (2 * len(plan.faults)))
-            plan, began = replace(plan, limit_s=left_s / len(waiting)), time.monotonic()
+            plan, began = replace(plan, limit_s=left_s / len(waiting)), monotonic()
         return Context(
             plan, self._seed, self._scratch, self._directory, self._record, self._show, began,
             self._found, self._notes,

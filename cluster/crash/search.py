@@ -7,7 +7,6 @@ only if it repeats, while a state without a cut passes in between.
 
 from __future__ import annotations
 
-import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
@@ -23,6 +22,7 @@ from cluster.crash.states import Builder, Built, Key, State
 from cluster.crash.steps import by_kind, in_turns
 from node.disk.outcomes import Model, Outcome
 from node.disk.records import DATA_KINDS, Inode
+from wal.common.system.clock import monotonic
 
 FAILURES_MAX: Final = 50
 """The search ends after so many failed states."""
@@ -234,7 +234,7 @@ class Search:
         oldest = min(damaged(outcome))
         cuts = (x for x in self._cuts if x.before and x.before.number > oldest)
         for earlier in islice(cuts, _EARLIER_MAX):
-            if earlier.position >= cut.position or time.monotonic() > deadline:
+            if earlier.position >= cut.position or monotonic() > deadline:
                 break
             found = self.check(State(earlier, earlier.pending.complete(outcome, model)))
             if found.checked.answer is answer and (model == "strict" or not found.needs_strict):
@@ -244,7 +244,7 @@ class Search:
     def _shrunk(self, failure: Failure, deadline: float) -> Failure:
         cut, answer = failure.state.cut, failure.checked.answer
         candidates = smaller(cut.pending, failure.state.outcome)
-        while answer is not Answer.HANGS and time.monotonic() < deadline:
+        while answer is not Answer.HANGS and monotonic() < deadline:
             if (outcome := next(candidates, None)) is None:
                 break
             if (found := self.check(State(cut, outcome))).checked.answer is answer:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import subprocess
-import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
@@ -24,6 +23,7 @@ from node.disk.disk import Disk
 from node.disk.panel import DoubtError, Figures
 from node.disk.space import written_parts
 from node.system.waiting import READABLE, poller
+from wal.common.system.clock import monotonic
 from wal.common.system.files import allocate
 
 
@@ -114,9 +114,9 @@ class Trials(Closing):
             )
             stack.callback(process.wait)
             stack.callback(self._end_all)
-            began = time.monotonic()
+            began = monotonic()
             printed = self._wait(process, output, began + limit_s, tick)
-            code, seconds = process.returncode, time.monotonic() - began
+            code, seconds = process.returncode, monotonic() - began
             has_left_children = code is not None and disk.is_running
         if doubt := (figures := disk.figures()).doubt:
             raise DoubtError(doubt)
@@ -140,14 +140,14 @@ class Trials(Closing):
         """Return what the program prints until its end, the deadline, or the limit of its output."""
         printed, waiting = bytearray(), poller()
         waiting.register(output, READABLE)
-        operations, active = -1, time.monotonic()
+        operations, active = -1, monotonic()
         while True:
             has_ended = process.poll() is not None and not self._disk.is_running
             if is_ready := bool(waiting.poll(0 if has_ended else 1000 * TICK_S)):
                 printed += (block := os.read(output, 1 << 20))
                 if not block:
                     waiting.unregister(output)
-            now, count = time.monotonic(), self._disk.figures().operations
+            now, count = monotonic(), self._disk.figures().operations
             if process.returncode is None or count != operations:
                 operations, active = count, now
             is_flooding = len(printed) + self.errors.stat().st_size > PRINTED_BYTES_MAX

@@ -16,7 +16,7 @@ from wal.common.system import clock
 IN_THE_USERS_PROCESS = (
     "cluster/chaos/*.py cluster/kinds/built_in/*.py cluster/kinds/program/*.py cluster/kinds/server/*.py"
     " cluster/chaos/scenario/*.py cluster/chaos/plan/*.py cluster/chaos/play/*.py cluster/chaos/evidence/*.py"
-    " cluster/chaos/judge/*.py cluster/chaos/report/*.py cluster/deck.py"
+    " cluster/chaos/judge/*.py cluster/chaos/report/*.py cluster/deck.py cluster/crash/*.py"
     " cluster/kinds/server/clients/*.py cluster/chaos/workloads/own/*.py cluster/knobs/*.py"
     " cluster/check/**/*.py cluster/client/*.py cluster/dlog/**/*.py cluster/local.py"
     " cluster/supervisor/control.py cluster/supervisor/launch.py cluster/system/*.py node/system/*.py wal/**/*.py"
