@@ -191,7 +191,7 @@ class Doors:
 
     def _open_door(self, gate: Gate) -> None:
         port = self._closed[gate]
-        relay = partial(Relay, port, host_for(port, has_switch=self._steer is None), self.hear)
+        relay = partial(Relay, port, host_for(port, has_switch=self._steer is None), hear=self.hear)
         self._doors[gate] = Door(self.faults, relay, steer=self._steer)
         del self._closed[gate]
         self._adjust(gate)

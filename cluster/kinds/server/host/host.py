@@ -156,10 +156,11 @@ class Host:
                 if time.monotonic() > deadline:
                     raise port_taken(ports[-1], error) from None
                 await asyncio.sleep(0.02)
-        self._proxy.open()
-        while self._filler.has_switch and listening_ports() and time.monotonic() < deadline:
-            await asyncio.sleep(0.02)
-        self._proxy.doors.watch()
+        await self._proxy.open()
+        if self._filler.has_switch:
+            while listening_ports() and time.monotonic() < deadline:
+                await asyncio.sleep(0.02)
+            self._proxy.doors.watch()
 
     async def _follow_steps(self) -> None:
         def is_ready() -> bool:

@@ -85,12 +85,18 @@ class Proxy:
         self._orders = self._orders_surveyed = 0
         self._timer: asyncio.TimerHandle | None = None
 
-    def open(self) -> None:
+    @property
+    def failure(self) -> OSError | None:
+        """See `Doors.failure`."""
+        return self.doors.failure
+
+    async def open(self) -> None:
         """Take the ports. Each refuses connections until the server listens behind it. Raises OSError."""
         self._loop = asyncio.get_running_loop()
         self.doors.bind()
         signal.signal(signal.SIGCONT, self._on_thaw)
         self._read_rules()
+        self.doors.watch()
         self.doors.start(self._keep_surveying())
 
     def report(self, snapshot: NodeSnapshot, now_ns: int) -> NodeSnapshot:

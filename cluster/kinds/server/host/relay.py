@@ -11,12 +11,15 @@ from collections.abc import Callable
 from typing import Any
 
 from cluster.proxy.door import Passage, Receiver, reset
+from cluster.system.endpoints import HOST
 
 
 class Relay(asyncio.Protocol):
     """The protocol behind the door."""
 
-    def __init__(self, port: int, host: str, hear: Callable[[Passage], None]) -> None:
+    def __init__(
+        self, port: int, host: str = HOST, *, hear: Callable[[Passage], None] = lambda _: None
+    ) -> None:
         """`host` and `port` are where the server listens. `hear` is called whenever it gets bytes."""
         self._host, self._port, self._hear = host, port, hear
         self.caller: Any = None

@@ -27,7 +27,7 @@ class Uplink:
         self.verbs: dict[str, Verb] = {"rules": self._on_rules, "settled": lambda *_: True}
         self._counts = Counts(config.run_dir)
 
-    def open(self) -> None:
+    async def open(self) -> None:
         """Take the ports, and enter the namespace. Raises OSError."""
         self.doors.bind()
         self._ticket = ticket = Ticket(self._run_dir, self._node, BOOT)
