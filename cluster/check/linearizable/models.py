@@ -45,6 +45,8 @@ class Model(ABC):
     name: ClassVar[str]
     functions: ClassVar[tuple[str, ...]]
     """The names of its operations."""
+    is_opaque: ClassVar[bool] = False
+    """Only `step` tells what an action does, so none counts as a read, and the search finds the useful ones itself."""
     initial: State = None
 
     def __init__(self, operations: Sequence[Operation] = ()) -> None:

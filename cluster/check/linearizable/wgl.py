@@ -17,7 +17,8 @@ These reductions save work. Each keeps at least one order, if there is any:
 * A read that fits the state comes at once. It changes nothing, and a later place is never better.
 * Of operations with equal actions, only the one that ends first is tried.
 * A write comes at once if nobody reads its value and nobody reads the value that it overwrites.
-* An operation of unknown outcome is tried only if it is useful (`Model.is_useful`).
+* An operation of unknown outcome is tried only if it is useful (`Model.is_useful`). If the model cannot tell,
+  the next operation must not have the same effect without it.
 * The search turns back if a later read must fail: its value was overwritten and nobody can write it
   again (`future_reads`), or no remaining changes lead to it (`Model.can_reach`).
 
@@ -208,6 +209,8 @@ class Search:
                 return False
             else:
                 options = self._options(state, window, base, mask, crashed)
+                if self.model.is_opaque and path is not None and path[0] >= done:
+                    options = self._dependent(options, path[2])
             if known is not None:
                 known.add(here)
             if len(options) != 1:
@@ -229,7 +232,7 @@ class Search:
         """Collect the operations that can come next: those invoked before the first remaining completion."""
         calls, rets, done = self._calls, self._rets, self._done
         due = horizon = NEVER
-        number, ahead = base, base + _AHEAD_MAX
+        number, ahead = base, base + (0 if self.model.is_opaque else _AHEAD_MAX)
         enabled: list[int] = []
         reads: list[int] = []
         changes: list[Action] = []
@@ -312,6 +315,13 @@ class Search:
             options.sort(key=lambda option: (option[1],) in awaited, reverse=True)
         options.reverse()
         return options
+
+    def _dependent(
+        self, options: list[tuple[int, State]], before: Path | None
+    ) -> list[tuple[int, State]]:
+        """Return the options that need the operation of unknown outcome which has followed `before`."""
+        state = before[1] if before else self.model.initial
+        return [x for x in options if self.model.step(state, self._actions[x[0]]) != x[1]]
 
     def _unseen(
         self, state: State, window: _Window, base: int, mask: int, crashed: int

@@ -7,7 +7,7 @@ import pytest
 
 from cluster.check.budget import Budget, OutOfBudgetError
 from cluster.check.finding import Verdict
-from cluster.check.history import EventType, History, Status, build_history
+from cluster.check.history import Event, EventType, History, Status, build_history
 from cluster.check.linearizable.methods import Method, check_linearizable
 from cluster.check.linearizable.models import CounterModel, KvAppendModel, Model, RegisterModel
 from cluster.check.linearizable.wgl import Explainer, Search
@@ -333,6 +333,27 @@ class _Plain(RegisterModel):
     is_useful = Model.is_useful
     required_state = Model.required_state
     resulting_state = Model.resulting_state
+
+
+class _Opaque(_Plain):
+    """As a user's model: not even its reads are known."""
+
+    is_opaque = True
+    is_read = staticmethod(lambda _: False)
+
+
+@pytest.mark.long(1, core=True)
+@pytest.mark.parametrize("kind", ["register", "cas"])
+def test_an_opaque_model_gets_the_same_verdicts(kind):
+    for seed, history in mutants(kind, 300, random.Random(12), operations=14, crash_percent=35):
+        searches = (Search(history.operations, model) for model in (RegisterModel, _Opaque))
+        assert len({one.advance(10**7, Budget(30, 4096)) for one in searches}) == 1, seed
+
+
+def test_an_opaque_model_does_not_try_every_subset_of_the_unknown_writes():
+    events = [Event(n, EventType.INVOKE, "write", n) for n in range(30)]
+    events += [Event(30, EventType.INVOKE, "read"), Event(30, EventType.OK, "read", "other")]
+    assert Search(build_history(events).operations, _Opaque).advance(100, Budget()) is False
 
 
 def test_the_hints_of_a_model_change_the_work_and_not_the_verdict():

@@ -67,7 +67,8 @@ def _reworded(finding: Finding, example: Counterexample | None) -> Assessment:
 
 
 def _judged(file: WorkloadFile, judge: Callable[[Any], Any], history: History) -> Finding:
-    for number, operations in enumerate(_endings(history)):
+    endings = list(_endings(history))
+    for number, operations in enumerate(endings):
         if number:
             judge = file.parts().judge or judge  # its global variables begin afresh
         originals = {_for_user(file, op): op for op in operations}
@@ -77,7 +78,7 @@ def _judged(file: WorkloadFile, judge: Callable[[Any], Any], history: History) -
         ]
         if anomalies:
             return failure(NAME, anomalies, {}, topic=Topic.OWN_JUDGE)
-    return Finding(NAME, Verdict.PASS, f"it found no problem in {len(originals):,} operations")
+    return Finding(NAME, Verdict.PASS, f"it found no problem in {len(endings[0]):,} operations")
 
 
 def _endings(history: History) -> Iterator[list[Operation]]:

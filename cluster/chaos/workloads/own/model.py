@@ -127,6 +127,7 @@ class _OwnModel(Model):
     """An action is the type of a request, its fields, and its answer."""
 
     name = "of the workload"
+    is_opaque = True
     file: ClassVar[WorkloadFile]
     own: ClassVar[type]
 
