@@ -62,7 +62,7 @@ STAND_INS = [
     stand_in("rewritten-log rewrite-in-place", "lin-kv", "kill", "a second crash during recovery loses everything"),
     variant("forgetful", stand_in("log no-replay", "setting.py", "kill", "forgets everything, under a workload that reads only at the end")),
     variant("undeclared-exit", stand_in("exiting-primary", "unique-ids", "partition", "a cut-off follower exits, which its recipe does not allow", truth=WRONG)),
-    variant("first-address", stand_in("primary follower-reads", "lin-kv", "partition", "stale followers, and a client that uses only the first address", truth=UNTESTABLE), "--client-option first_address=true"),
+    variant("first-address", stand_in("primary follower-reads", "lin-kv", "partition", "stale followers, and a client that uses only the first address", truth=UNTESTABLE), "--server leaderless.toml --client-option first_address=true"),
     stand_in("log cas-raises", "lin-kv", "kill", "every compare-and-set ends with an error", truth=UNTESTABLE),
     stand_in("log data-outside", "g-set", "powercut", "never syncs, and keeps its data outside the node's directory", truth=UNTESTABLE),
     stand_in("log", "bag.py", "kill,powercut", "a queue on one node with a synced log"),
@@ -70,6 +70,7 @@ STAND_INS = [
     stand_in("rewritten-log", "setting.py", "kill", "rewrites its log at each start, and then renames it"),
     stand_in("snapshot", "g-set", "powercut", "replaces one file; its diary and pid file are elsewhere"),
     stand_in("primary", "lin-kv", "partition", "a fixed primary, to which the others forward"),
+    variant("declared-exit", stand_in("exiting-primary", "unique-ids", "partition", "a cut-off follower exits, as its recipe says"), "--server exiting.toml"),
     stand_in("elected", "lin-kv", "partition,kill", "an elected leader, and a majority for each answer"),
     stand_in("gossip", "g-set", "partition,kill", "a set without a leader, which converges"),
 ]

@@ -127,11 +127,11 @@ class Log:
             self.replay()
 
     def rewrite(self, path, lines):
-        """Write the log anew before the port opens, as a compaction would. That takes half a second."""
+        """Write the log anew before the port opens, as a compaction would. That takes 0.3 s."""
         print("recovering", flush=True)
         new = path if MISTAKE == "rewrite-in-place" else Path("log.new")
         self.file = new.open("wb")
-        threading.Event().wait(0.5)
+        threading.Event().wait(0.3)
         self.file.writelines(lines)
         self.sync()
         new.replace(path)

@@ -5,7 +5,6 @@ import heapq
 import io
 import json
 import re
-from collections import deque
 from random import Random
 
 import pytest
@@ -27,82 +26,18 @@ from cluster.kinds.server.clients.chances import with_chances
 from cluster.kinds.server.clients.judges import judge_history
 from cluster.system.exits import CommandError
 from cluster.view.faults import FaultTruth
+from tests.planted.promises.services import LockQueueBank
 from tests.support.paths import ROOT
 
 SEEDS = range(2)
-CRASH, UNSENT, REFUSED = ({"type": "error", "code": code} for code in (13, 11, 22))
-
-
-class Server:
-    """Each method is a generator, and other requests run at its `yield`. `state` is what a restart can lose."""
-
-    def __init__(self, **flaws):
-        self.flaws, self.now = flaws, 0.0
-        self.state = {"locks": {}, "token": 1, "queue": deque(), "sent": {}, "bank": [100] * 5}
-
-    def step(self):
-        if self.flaws.get("races"):
-            yield
-
-    def acquire(self, name, owner, seconds):
-        name = "" if self.flaws.get("one_lock") else name
-        is_free = self.state["locks"].get(name, (0, 0))[1] <= self.now
-        yield from self.step()
-        if is_free:
-            self.state["locks"][name] = owner, self.now + self.flaws.get("lease_s", seconds)
-            self.state["token"] += not self.flaws.get("old_tokens")
-        return {"granted": is_free and self.flaws.get("grant", self.state["token"] + 1)}
-
-    def release(self, name, owner):
-        name = "" if self.flaws.get("one_lock") else name
-        holder, until = self.state["locks"].get(name, (0, 0))
-        is_held = holder == owner and until > self.now
-        if is_held:
-            del self.state["locks"][name]
-        is_held |= "races" in self.flaws  # each of two holders has a node of its own
-        yield
-        return {"held": is_held} if "grant" in self.flaws else {}
-
-    def enqueue(self, value):
-        self.state["queue"].append(value)
-        yield
-        return {}
-
-    def dequeue(self):
-        queue, sent = self.state["queue"], self.state["sent"]
-        due = [value for value, at in sent.items() if at + 30 < self.now]
-        value = due[0] if due else queue.popleft() if queue else None
-        if value is not None and self.flaws.get("acks"):
-            sent[value] = self.now
-        yield
-        return {"value": value}
-
-    def ack(self, value):
-        yield
-        self.state["sent"].pop(value, None)
-        return {} if self.flaws.get("acks") else {"type": "error", "code": 10}
-
-    def transfer(self, source, target, amount):
-        old = list(self.state["bank"])
-        yield from self.step()
-        if old[source] < amount and not self.flaws.get("overdraws"):
-            return REFUSED
-        self.state["bank"][source] = old[source] - amount
-        self.state["bank"][target] = old[target] + amount
-        return {}
-
-    def read(self):
-        first = self.state["bank"][:2]
-        if self.flaws.get("torn_reads"):
-            yield
-        return {"balances": first + self.state["bank"][2:]}
+CRASH, UNSENT = ({"type": "error", "code": code} for code in (13, 11))
 
 
 class Run:
     """The server is killed once, for two seconds. It then lacks what it did in the last `loses_s` before that."""
 
     def __init__(self, kind, seed, *, loses_s=0, drops=0.0, traffic=(), **flaws):
-        self.server, self.rng, self.drops = Server(**flaws), Random(seed), drops
+        self.server, self.rng, self.drops = LockQueueBank(**flaws), Random(seed), drops
         self.kill_s = self.rng.uniform(2, 4)
         self.saved_s, self.saved, self.broken = self.kill_s - loses_s, None, set()
         settings = {"rate": 50, "concurrency": 6, "settle_s": 1, "api": "client", **dict(traffic)}

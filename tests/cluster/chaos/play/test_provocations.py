@@ -1,0 +1,59 @@
+"""Situations that a workload brings about on purpose, against servers in memory."""
+
+import pytest
+
+from cluster.check.history import Status
+from cluster.kinds.program.judges import check_answered
+from tests.planted.promises.world import World
+from tests.planted.verdicts import STAND_INS
+
+pytestmark = pytest.mark.long(1, core=True)
+SECONDS = 10
+
+
+def problems(workload, **flaws):
+    return [(one.judge, one.verdict) for one in World(str(workload), 1, SECONDS, **flaws).play()]
+
+
+@pytest.mark.parametrize(
+    ("workload", "flaw", "check"),
+    [
+        ("judged_setting.py", "forgets", "judge"),
+        ("client lock", "ignores_owner", "mutex"),
+        ("client queue", "delivers_once", "queue"),
+    ],
+)
+def test_a_flaw_fails_that_ordinary_requests_do_not_meet(workload, flaw, check):
+    assert problems(workload) == []
+    assert problems(workload, **{flaw: True}) == [(check, "fail")]
+
+
+def test_a_cas_may_fail_with_another_definite_error_whatever_the_key_holds():
+    assert problems("lin-kv", aborts=True) == []
+
+
+def test_a_judge_sees_only_the_requests_of_its_file(tmp_path):
+    text = (STAND_INS / "judged_setting.py").read_text()
+    (path := tmp_path / "own.py").write_text(
+        f"{text}    assert sum(x.type == 'read' for x in operations) == 6\n"
+    )
+    assert problems(path) == []
+
+
+def test_a_final_with_unique_numbers_is_not_repeated_and_the_verdict_says_so(tmp_path):
+    text = (STAND_INS / "judged_setting.py").read_text()
+    (path := tmp_path / "own.py").write_text(
+        text.replace("final(client):", "final(client):\n    client.unique()")
+    )
+    world = World(str(path), 1, SECONDS)
+    assert (world.play(), world.life) == ([], 2)
+    assert "no read could be repeated" in world.evidence.notes[-1]
+
+
+def test_a_node_that_drops_an_echo_fails_unless_a_fault_struck():
+    world = World("echo", 1, SECONDS)
+    assert not world.play()
+    assert world.history.count(Status.INFO)
+    assert not list(check_answered(world.evidence, world.history))
+    world.evidence.faults.clear()
+    assert [one.verdict for one in check_answered(world.evidence, world.history)] == ["fail"]
