@@ -26,6 +26,8 @@ RECOVERY: Final = "a recovery"
 NEW_LEADER: Final = "a new leader"
 DOWN_MS: Final = 300
 """Long enough to list the files of the dead nodes."""
+RECOVERY_S_MAX: Final = 60.0
+"""On a busy machine, a JVM may need more than 20 s to reach its files."""
 _FIRST_DELAY_MS: Final = (20, 60)
 _DELAY_FACTOR: Final = 3
 
@@ -87,7 +89,7 @@ class Ambush:
             is_alone = len(hits) == 1  # then the write is its own, and newer than its status
             return {x.node for x in watch.frame.nodes if has_write and (is_alone or _is_back(x))}
 
-        while waiting and player.now() < began_s + STEP_TIMEOUT_S:
+        while waiting and player.now() < began_s + RECOVERY_S_MAX:
             due = watch.take()
             waiting -= recovered()
             if nodes := sorted(waiting.intersection(due)):

@@ -66,7 +66,7 @@ _LATE_S: Final = 0.2
 _WHY_NO_MOMENT: Final = {
     Trigger.STARTS: "`node start` returns only after the start, so end the node with --for",
     Trigger.LEADS: "the node must tell its role, and must not lead already",
-    Trigger.FETCHES: "a fetch of a few ms is not seen, so slow it with `net bandwidth`",
+    Trigger.FETCHES: "lower `tune --kept-bytes` to cause a fetch, and slow a short one with `net delay`",
     Trigger.CHANGES: "only the files in the node's directory count",
     Trigger.SHRINKS: "only the files in the node's directory count",
     Trigger.LOGS: "only new lines on stdout and stderr count",
