@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from cluster.chaos.scenario.script import Invariants, Scenario, ScenarioCluster, Step
+from cluster.check.finding import Verdict
 from cluster.check.history import Status
-from cluster.check.verdict import Verdict
 from cluster.sim.scenario import simulate_scenario
 from cluster.view.messages import MessageRecord
 from cluster.view.raft_messages import READS, ReadRounds
