@@ -23,7 +23,15 @@ from wal.common.redirect import REDIRECTS
 COMMITS = ("b343ef3", "a8dceb0", "01cf2b8", "b5828a6", "a2e4876", "5b2de18", "c2ccc13")
 """The releases that promised their internal names. The list is closed: later ones promise what is documented."""
 OF_KINDS = {
-    f"cluster.chaos.{x}" for x in ("planner", "request", "profiles:Cause", "profiles:profile_for")
+    f"cluster.chaos.{x}"
+    for x in (
+        "planner",
+        "request",
+        "profiles:Cause",
+        "profiles:profile_for",
+        "scenario:check_commands",
+        "scenario:is_shipped",
+    )
 }
 """Newer names that a user's kind of node imports, if it has followed the examples of add-a-kind.md."""
 OF_COPIES = {"cluster.chaos.rendering", "cluster.chaos.result"}
