@@ -21,6 +21,8 @@ CLIENTS_NUMBER = 100
 """The end of the clients' address."""
 SOCKET_FILE = "switch"
 HOSTS_FILE, MACHINE_HOSTS = "switch.hosts", "/etc/hosts"
+KEEPS_HOST_NAME = b"# The nodes keep the host name of the machine.\n"
+"""It may be the first line of `HOSTS_FILE`."""
 ENTER, BOOT = "enter", "boot"
 """The requests. Only a node's host sends the second, which ends the silence after a power cut."""
 ORDER_BYTES = 32
@@ -60,7 +62,9 @@ def take_names(run_dir: StrPath, node: int) -> None:
     _call("mount", None, b"/", None, ctypes.c_ulong(_ALL_ONE_WAY), None)
     own = os.fsencode(os.path.join(run_dir, HOSTS_FILE))
     _call("mount", own, MACHINE_HOSTS.encode(), None, ctypes.c_ulong(_BIND), None)
-    if node != CLIENTS:
+    with open(own, "rb") as file:
+        keeps_name = node == CLIENTS or file.readline() == KEEPS_HOST_NAME
+    if not keeps_name:
         socket.sethostname(name := f"n{node}")
         os.environ["HOSTNAME"] = name
 

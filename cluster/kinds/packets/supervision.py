@@ -41,7 +41,7 @@ class SwitchSupervision(ServerSupervision):
     ) -> None:
         super().__init__(spec, run_dir, processes, events)
         create_counts(run_dir)
-        write_hosts(run_dir, processes)
+        write_hosts(run_dir, spec.data_dir, processes)
         self.counts = Counts(run_dir)
         self._listener = socket.socket(socket.AF_UNIX)
         self._orders: socket.socket | None = None

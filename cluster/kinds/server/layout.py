@@ -24,6 +24,7 @@ import msgspec
 
 from cluster.spec import ClusterSpec
 from cluster.switch.entry import address_of
+from cluster.switch.names import NAMED_FILE
 from cluster.system.endpoints import HOST
 from cluster.system.exits import UnfitEnvironmentError, UsageError
 from cluster.system.parts import part_named
@@ -140,6 +141,8 @@ def reserved_layout(
                 else:  # nothing else lives in the namespace
                     inner = old.inner if old else next(free)
                 ports[name] = PortPair(outer, inner)
+        if spec.kind.has_switch and not stored:
+            write_atomically(spec.data_dir / NAMED_FILE, "")
         if (text := msgspec.json.encode(layout)) != msgspec.json.encode(stored):
             write_atomically(spec.data_dir / LAYOUT_FILE, text.decode() + "\n")
         yield layout

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from cluster.switch.entry import CLIENTS, HOSTS_FILE, command_inside
-from cluster.switch.names import write_hosts
+from cluster.switch.names import NAMED_FILE, write_hosts
 from tests.support.packets import needs_packets
 from tests.support.servers import servers
 
@@ -47,9 +47,15 @@ def test_servers_and_commands_see_a_lan_with_names_and_the_machine_does_not(home
             command = command_inside(cluster.run_dir, node, look)
             assert subprocess.check_output(command, text=True) == expected
         assert (socket.gethostname(), Path("/etc/hosts").read_bytes()) == machine
+        spec = cluster.spec
+    (spec.data_dir / NAMED_FILE).unlink()  # as 3d4768fd has stored it
+    (spec.node_dir(2) / "files" / "seen").unlink()
+    with servers(home, recipe, nodes=2):
+        assert (spec.node_dir(2) / "files" / "seen").read_text() == seen("02", machine[0])
 
 
 def test_a_node_hides_the_machines_entry_of_the_same_name(tmp_path):
     (machine := tmp_path / "hosts").write_bytes(b"# \xff\n::1\tlocalhost N1 # own\n192.0.2.1 n1\n")
-    write_hosts(tmp_path, [1], machine)
+    (tmp_path / NAMED_FILE).touch()
+    write_hosts(tmp_path, tmp_path, [1], machine)
     assert (tmp_path / HOSTS_FILE).read_text() == "10.77.0.1 n1\n::1 localhost\n"
