@@ -69,8 +69,8 @@ class Delivery(NamedTuple):
     """The acknowledged changes that a verdict needs."""
     restart_note: str = ""
     """Advice if data is missing after a restart."""
-    judges_refusals: bool = False
-    """A cas that gets error 20 or 22 has read another value. In Maelstrom, it only has no effect."""
+    is_strict: bool = False
+    """Refused compare-and-sets and a counter's early reads are judged, which Maelstrom leaves open."""
     pair_every: int = 0
     """One in so many operations is due together with the one before. Fast answers would rarely overlap otherwise."""
 

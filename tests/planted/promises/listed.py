@@ -94,11 +94,12 @@ PROMISES = {
     "g-counter": [
         Flaw(_SUM, "loses_tail", "wrong-sum"),
         Flaw("in the end every node must return the sum", "stays_behind", "wrong-sum"),
-        Flaw("a counter that begins at 0", "begins_at_one", "wrong-sum"),
+        Flaw("a counter that begins at 0 | no read is ahead of the adds", "begins_at_one", "no read ahead"),
     ],
     "pn-counter": [
         Flaw(_SUM, "forgets", "wrong-sum"),
         Flaw("the sum can be negative", "unsigned", "wrong-sum"),
+        Flaw("no read is ahead of the adds", "wraps", "no read ahead"),
     ],
     "g-set": [
         Rows("No acknowledged element is lost | a set of integers that only grows", "early-ack no-sync no-flush no-directory-sync"),

@@ -66,7 +66,7 @@ class Counter(Service):
         return {}
 
     def read(self):
-        return {"value": self.state.get("sum", 0)}
+        return {"value": self.state.get("sum", 0) + 2**32 * self.slips("wraps")}
 
 
 class Registers(Service):

@@ -148,6 +148,6 @@ class LinKv(MessageWorkload):
     def _outcome(self, request: Request, reply: Body | None) -> Outcome:
         outcome = outcome_of(request, reply)
         code = reply["code"] if reply and outcome.is_definite else None
-        if self.delivery.judges_refusals and request.body["type"] == "cas" and code in _MISMATCHES:
+        if self.delivery.is_strict and request.body["type"] == "cas" and code in _MISMATCHES:
             return Outcome(error=compared(outcome.error or ""), is_definite=True)
         return Outcome() if request.is_read and code == ErrorCode.KEY_DOES_NOT_EXIST else outcome

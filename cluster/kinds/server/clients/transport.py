@@ -40,7 +40,7 @@ class ClientTransport(Transport):
         has_closed_loop=True,
         may_lag=True,
         writes_min=CHANGES_MIN,
-        judges_refusals=True,
+        is_strict=True,
         pair_every=4,
     )
 
