@@ -104,9 +104,10 @@ class Graph:
         """Return a shortest path without its moments; None if there is no path."""
         came: dict[int, int] = {from_: from_}
         queue = deque([from_])
+        tables = [table for kind, table in self._next.items() if kind & kinds]
         while queue and to not in came:
             node = queue.popleft()
-            for following in sorted(self.following(node, kinds)):
+            for following in sorted([x for table in tables for x in table.get(node, ())]):
                 if following in within and following not in came:
                     came[following] = node
                     queue.append(following)
@@ -278,15 +279,26 @@ def _classify(graph: Graph, part: list[int], forbidden: Sequence[CycleClass]) ->
     """Find the worst class of cycles in one component."""
     within = set(part)
     for known in forbidden:
-        cycles = []
+        cycles, around = [], _smaller_components(graph, part, known.edge | known.back)
         for edge in _some(graph.edges(known.edge, within)):
-            back = graph.path(edge.to, edge.from_, known.back, within)
+            back = graph.path(edge.to, edge.from_, known.back, around.get(edge.from_, set()))
             if back is not None:
                 cycles.append(Cycle(known.name, (edge, *back)))
         if cycles:
             return _distinct(cycles)
     edges = [edge for kind in Kind for edge in graph.edges(kind, within)]
     return [Cycle("cycle", tuple(edges[:_CYCLES_MAX]))]
+
+
+def _smaller_components(graph: Graph, part: list[int], kinds: Kind) -> dict[int, set[int]]:
+    """Return each node's component by fewer kinds. No cycle of these kinds leaves it, so a search can stay inside."""
+    places = {node: place for place, node in enumerate(part)}
+
+    def following(place: int) -> Iterator[int]:
+        return (places[to] for to in graph.following(part[place], kinds) if to in places)
+
+    found = ({part[place] for place in one} for one in components(len(part), following))
+    return {node: nodes for nodes in found for node in nodes}
 
 
 def _some(edges: Iterator[Edge]) -> Iterator[Edge]:

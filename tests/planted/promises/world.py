@@ -41,6 +41,8 @@ SERVICES = {
     "txn-list-append": services.Transactions,
 }  # fmt: skip
 DOWN_S, CUT_S, TIMEOUT_S = 2, 4, 5
+RACE_S = 0.0002
+"""How long a request waits at a `yield` of its service."""
 
 
 class World:
@@ -164,7 +166,7 @@ class World:
         while inspect.isgenerator(reply):
             try:
                 next(reply)
-                yield 0.001
+                yield RACE_S
             except StopIteration as end:
                 reply = end.value
         return {"type": f"{kind}_ok", **reply}

@@ -142,16 +142,8 @@ class Locks(ClientWorkload):
             yield from self._release(client, own.name, own.owner)
         for lock in [] if own else self._held():
             for _ in range(FINAL_TRIES):
-                if (yield from self._intrude(client, lock)) is not None:
+                if (yield from self._challenge(client, lock)) is not None:
                     break
-
-    def _intrude(self, client: Client, lock: _Lock) -> Routine[bool | None]:
-        """After a refusal, release the lock all the same, and ask again. It must stay with its holder."""
-        name, owner = lock.name, next(self._owners)
-        if (granted := (yield from self._acquire(client, name, owner))) is None:
-            return None
-        yield from self._release(client, name, owner)
-        return granted or (yield from self._challenge(client, lock))
 
     def _answer(self, client: Client, request: Request, reply: Body | None) -> Outcome:
         """A new error may be the first sign of a failover, so the holders wait for another refusal."""

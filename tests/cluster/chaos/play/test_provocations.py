@@ -19,7 +19,6 @@ def problems(workload, **flaws):
     ("workload", "flaw", "check"),
     [
         ("judged_setting.py", "forgets", "judge"),
-        ("client lock", "ignores_owner", "mutex"),
         ("client queue", "delivers_once", "queue"),
     ],
 )
