@@ -25,7 +25,7 @@ from cluster.kinds.server.changes import (
 from cluster.kinds.server.fault_format import STARTING, Fault, FaultStep, Proof, judge_output
 from cluster.kinds.server.host.programs import environment_for
 from cluster.kinds.server.host.starts import SHOWN_BYTES
-from cluster.kinds.server.host.steps import RETRY_S, tail
+from cluster.kinds.server.host.steps import RETRY_S, SET_UP_FILE, tail
 from cluster.kinds.server.layout import read_layout
 from cluster.kinds.server.placeholders import FILES, Filler, Server
 from cluster.supervisor.inject.damage import wipe
@@ -200,7 +200,7 @@ class _Target:
         if operations.processes[node].alive:  # somebody may have started it meanwhile
             yield from operations.kill(node) if step.node == "kill" else operations.stop(node)
         if step.node == "wipe":
-            yield from wipe(operations, node)
+            yield from wipe(operations, node, FILES, SET_UP_FILE)
         elif step.node in STARTING:
             is_changed = step.program or step.args or step.env
             before = self._record(stands=bool(self.table.end), step=place if is_changed else "")

@@ -25,7 +25,7 @@ from cluster.supervisor.inject.faults import Faults, Running
 from cluster.supervisor.inject.own_files import aims_at_own_files, check_unshared, chosen, matching
 from cluster.supervisor.operations import Operation, Operations, together
 from cluster.system.exits import CommandError, OperationFailedError, UsageError
-from node.fault_fields import FILES, INIT_FILE, JOURNAL, STARTED_FILE
+from node.fault_fields import FILES, JOURNAL
 from node.storage.guard import read_end
 from node.storage.snapshots import SNAPSHOT_DIRECTORY
 from wal import OsFilesystem
@@ -82,7 +82,7 @@ def _strike(operations: Operations, fault: Running) -> Operation:
     sources = directories[::-1] if kind == "swap" else directories
     for directory, source in zip(directories, sources, strict=True):
         if is_emptied:
-            _make_empty_copy(directory)
+            _beside(directory, ".copy").mkdir(mode=0o700, parents=True)
         else:
             yield from in_thread(_copy, source, _beside(directory, ".copy"))
     if kind == "rollback":
@@ -102,25 +102,17 @@ def _strike(operations: Operations, fault: Running) -> Operation:
     fault.is_repairable = len(own) == len(fault.nodes)
 
 
-def wipe(operations: Operations, node: int) -> Operation:
-    """Do to a stopped node what `file wipe` does, and let it keep the empty directory. Raises OSError."""
+def wipe(operations: Operations, node: int, *names: str) -> Operation:
+    """Replace the directory of a stopped node for good, by a copy without `names`. Raises OSError."""
     directory = operations.spec.node_dir(node)
     operations.damaged.add(node)
     try:
-        _make_empty_copy(directory)
+        yield from in_thread(_copy, directory, _beside(directory, ".copy"), *names)
         _install_copy(directory)
         yield from in_thread(_retire_intact, directory)
     finally:
         put_back(directory)  # after an error
         operations.damaged.discard(node)
-
-
-def _make_empty_copy(directory: Path) -> None:
-    """A server repeats its `[[setup]]`, but not its `[[init]]`, which could found a second cluster."""
-    (copy := _beside(directory, ".copy")).mkdir(mode=0o700, parents=True)
-    for name in (INIT_FILE, STARTED_FILE):
-        if (directory / name).exists():
-            shutil.copy(directory / name, copy)
 
 
 def _install_copy(directory: Path) -> None:
@@ -194,14 +186,14 @@ def _move_output(source: Path, target: Path) -> None:
         path.replace(target / path.name)
 
 
-def _copy(source: Path, target: Path) -> None:
+def _copy(source: Path, target: Path, *without: str) -> None:
     """Copy a node's directory without its output, its journal, and sockets or pipes."""
 
     def left_out(directory: str, names: list[str]) -> list[str]:
         kept = (stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK)
         found = [x for x in names if stat.S_IFMT(Path(directory, x).lstat().st_mode) not in kept]
         if Path(directory) == source:
-            found += [JOURNAL, *(path.name for path in source.glob(_OUTPUT))]
+            found += [JOURNAL, *without, *(path.name for path in source.glob(_OUTPUT))]
         return found
 
     shutil.copytree(source, target, symlinks=True, ignore=left_out)

@@ -22,13 +22,16 @@ from cluster.kinds.server.recipe import FIRST, Command
 from cluster.system.names import NUMBERED
 from cluster.system.parts import part_named
 from node.config import NodeConfig
-from node.fault_fields import INIT_FILE, STARTED_FILE
 from node.guest.program import Start
 from node.identity import write_atomically
 from node.system.connections import listening_ports
 
 SET_UP_FILE: Final = "SET_UP"
 """In the node's directory, once every `[[setup]]` has succeeded."""
+STARTED_FILE: Final = "STARTED"
+"""In the node's directory, once a node that waits for the first has been ready."""
+INIT_FILE: Final = "INIT"
+"""In the node's directory: how many of its `[[init]]` have succeeded."""
 RETRY_S: Final = 0.5
 _LOOK_S: Final = 0.05
 _LOGGED_BYTES: Final = 64 << 10

@@ -241,7 +241,7 @@ def test_a_program_that_does_not_start_stops_the_upgrade_and_the_old_one_starts_
 @pytest.mark.long(10)
 @pytest.mark.process
 @pytest.mark.parametrize("spelling", ["step", "verb"])
-def test_a_wipe_removes_the_files_and_repeats_the_setup_but_no_init(home, spelling):
+def test_a_wipe_repeats_the_setup_and_only_the_verb_repeats_the_init(home, spelling):
     more = """
         [[setup]]
         command = "mkdir formatted"
@@ -253,13 +253,15 @@ def test_a_wipe_removes_the_files_and_repeats_the_setup_but_no_init(home, spelli
     """
     with servers(home, toy_recipe(home, more=more), nodes=1) as cluster:
         assert ask(cluster.server_endpoints()[1], "sync a") == "ok"
+        (beside := home / "data/n1/identity").touch()
         if spelling == "step":
             cluster.node.fault("n1", "fresh")
         else:
             cluster.file.wipe("n1")
         cluster.wait_ready()
         assert (home / "data/n1/files/formatted").exists()
-        assert len([*home.glob("data/founded.*")]) == 1
+        assert len([*home.glob("data/founded.*")]) == (1 if spelling == "step" else 2)
+        assert beside.exists() == (spelling == "step")
         assert not (home / "data/n1/files/words.log").exists()
 
 
