@@ -180,7 +180,10 @@ class LockQueueBank(Service):
         queue, sent = self.state["queue"], self.state["sent"]
         if "empty_too_early" in self.flaws and len(queue) == 1:
             return {"value": None}
-        due = [value for value, at in sent.items() if at + 30 < self.now]
+        hidden_s = self.flaws.get("redelivery_s", 30)
+        due = [value for value, at in sent.items() if at + hidden_s < self.now]
+        if "one_at_a_time" in self.flaws and sent and not due:  # which is allowed
+            return {"value": None}
         value = due[0] if due else queue.popleft() if queue else None
         if value is not None and self.flaws.get("acks") and "delivers_once" not in self.flaws:
             sent[value] = self.now

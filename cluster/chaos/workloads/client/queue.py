@@ -1,18 +1,21 @@
 """The workload queue, for a user's client.
 
 A value may be delivered more than once. The clients keep a backlog, so that each fault finds values to lose.
-A fault rarely falls between a delivery and its `ack`, so after the first error, one consumer crashes there.
+
+A fault rarely falls between a delivery and its `ack`, so at the end one consumer crashes there. A right queue may then
+hold that value and others back for any time. So this probe is not in the history, and its result is only a note.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from cluster.chaos.workloads.base import Client, Exchange, Pause, Routine
 from cluster.chaos.workloads.messages import ClientWorkload, Outcome, Request, whole_number
 from cluster.chaos.workloads.options import Options
 from cluster.check.anomalies import FINAL
+from cluster.check.finding import Finding, Verdict
 from cluster.check.recorder import HistoryRecorder
 from node.guest.services import Body, ErrorCode
 
@@ -20,7 +23,6 @@ REDELIVERY_S: Final = 30.0
 """JetStream and SQS wait this long by default before they deliver a message again."""
 _BACKLOG_MIN: Final = 10
 _DEQUEUE_SHARE: Final = 0.4
-_ABANDONED: Final = "raftdeck ended the client before its ack"
 _IDLE_S: Final = 0.25
 
 
@@ -45,9 +47,10 @@ class Queue(ClientWorkload):
         """None until the client has shown it."""
         self._has_error = False
         """Whether a request has had an unknown outcome since the first `ack`."""
-        self._has_abandoned = False
-        self._consumers: set[str] = set()
-        """The clients whose last dequeue got a value. To end any other one would be in vain."""
+        self._draining: set[str] = set()
+        self._has_probe = False
+        self._abandoned: set[int] = set()
+        self._is_redelivered = False
 
     @property
     def kinds(self) -> Sequence[str]:
@@ -62,10 +65,7 @@ class Queue(ClientWorkload):
     def operate(self, client: Client) -> Exchange:
         """See `Workload.operate`."""
         if len(self._missing) >= _BACKLOG_MIN and client.rng.random() < _DEQUEUE_SHARE:
-            if self._has_error and not self._has_abandoned and client.name in self._consumers:
-                yield from self._abandon(client)
-            else:
-                yield from self._dequeue(client, None)
+            yield from self._dequeue(client, None)
         else:
             yield from self.look(client)
 
@@ -81,7 +81,8 @@ class Queue(ClientWorkload):
 
         Only the request after that wait tells the judge that the queue is empty.
         """
-        self._progress_s = self.now()
+        self._progress_s = began_s = self.now()
+        self._draining.add(client.name)
         while self._missing:
             is_last = self.now() > self._progress_s + REDELIVERY_S + self.settle_s
             outcome = yield from self._dequeue(client, FINAL if is_last else None)
@@ -89,25 +90,50 @@ class Queue(ClientWorkload):
                 return
             if outcome.value is None:
                 yield Pause(_IDLE_S)
+        self._draining.discard(client.name)
+        while self._needs_probe and self.now() < began_s + REDELIVERY_S + self.settle_s:
+            if not self._draining:
+                yield from self._probe(client)
+            yield Pause(_IDLE_S)
 
-    def _abandon(self, client: Client) -> Exchange:
-        """Take a value and never acknowledge it. It counts as not delivered."""
-        self._has_abandoned = True
-        request = Request(
-            {"type": "dequeue"}, result="value", check=_value, is_read=True, ends_client=True
-        )
-        self._has_abandoned = (yield from self._ask(client, request)).error == _ABANDONED
+    def judge_final(self) -> Iterator[Finding]:
+        """See `Workload`."""
+        if self._is_redelivered:
+            yield Finding("redelivery", Verdict.PASS, "a value without an ack was delivered again")
+        elif self._needs_probe:
+            why = "one did not come back in time" if self._abandoned else "no consumer got one"
+            note = (
+                f"not shown: that a value without an ack is delivered again; {why} (see --settle)"
+            )
+            yield Finding("redelivery", Verdict.PASS, "not judged", notes=[note])
+
+    @property
+    def _needs_probe(self) -> bool:
+        return self._has_error and not (self._missing or self._is_redelivered)
+
+    def _probe(self, client: Client) -> Exchange:
+        """Enqueue one more value, end the consumer that gets it, and acknowledge its second delivery."""
+        if not self._has_probe:
+            self._has_probe = True
+            put = Request({"type": "enqueue", "value": next(self._numbers)})
+            self._has_probe = self._outcome(put, (yield from self._call(client, put))).error is None
+        for ends_client in (False, True):
+            take = Request(
+                {"type": "dequeue"}, result="value", check=_value, ends_client=ends_client
+            )
+            if (value := self._outcome(take, (yield from self._call(client, take))).value) is None:
+                return
+            if value in self._abandoned:
+                self._is_redelivered = True
+                if not ends_client:
+                    yield from self._call(client, Request({"type": "ack", "value": value}))
+                return
+            self._abandoned.add(value)
 
     def _answer(self, client: Client, request: Request, reply: Body | None) -> Outcome:
         outcome = super()._answer(client, request, reply)
-        if request.body["type"] == "dequeue":
-            (self._consumers.discard if outcome.value is None else self._consumers.add)(client.name)
         self._has_error |= bool(self._has_ack and outcome.error and not outcome.is_definite)
-        return (
-            Outcome(error=_ABANDONED)
-            if request.ends_client and outcome.value is not None
-            else outcome
-        )
+        return outcome
 
     def _dequeue(self, client: Client, argument: str | None) -> Routine[Outcome]:
         # Where only `ack` removes a value, a dequeue without an answer has no lasting effect.

@@ -15,16 +15,26 @@ def problems(workload, **flaws):
     return [(one.judge, one.verdict) for one in World(str(workload), 1, SECONDS, **flaws).play()]
 
 
+def test_a_loss_fails_although_later_writes_cover_it():
+    assert problems("judged_setting.py") == []
+    assert problems("judged_setting.py", forgets=True) == [("judge", "fail")]
+
+
 @pytest.mark.parametrize(
-    ("workload", "flaw", "check"),
+    "design",
     [
-        ("judged_setting.py", "forgets", "judge"),
-        ("client queue", "delivers_once", "queue"),
+        {},
+        {"delivers_once": True},
+        {"redelivery_s": 300},
+        {"redelivery_s": 300, "one_at_a_time": True},
     ],
+    ids=str,
 )
-def test_a_flaw_fails_that_ordinary_requests_do_not_meet(workload, flaw, check):
-    assert problems(workload) == []
-    assert problems(workload, **{flaw: True}) == [(check, "fail")]
+def test_a_queue_that_does_not_deliver_again_in_time_passes_with_a_note(design):
+    world = World("client queue", 1, SECONDS, **design)
+    assert world.play() == []
+    (found,) = (one for one in world.evidence.found if one.judge == "redelivery")
+    assert ["did not come back" in note for note in found.notes] == ([True] if design else [])
 
 
 def test_a_cas_may_fail_with_another_definite_error_whatever_the_key_holds():
