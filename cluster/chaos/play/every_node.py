@@ -21,8 +21,10 @@ EVERY_NODE: Final = "every node serves"
 _TRIES_MIN: Final = 3
 _PAUSE_S_MAX: Final = 0.4
 _ANY: Final = "request"
-_LASTING: Final = (DECLARED, "disk-flip", "disk-lie", "remove", "replace")
-"""These verbs may take a right node out of service for good."""
+_LASTING: Final = (
+    DECLARED, "remove", "replace", "file-", "disk-flip", "disk-lie", "disk-fail", "disk-full", "disk-short", "disk-at",
+)  # fmt: skip
+"""Verbs that begin so may take a right node out of service, or make it read-only, until an operator acts."""
 _ADVICE: Final = (
     "The nodes' logs may say why. If they need longer to recover, raise --settle."
     " A client of your own must connect again after an error."
@@ -52,7 +54,8 @@ class EveryNode:
         sorts = (_ANY,) if workload.is_own else (_ANY, "write")
         self._owed = {sort: usual_servers(self._of(sort, before), spans) for sort in sorts}
         """By sort of request, the nodes that served it side by side."""
-        self._spared = {exposure.names(x) for y in faults if y.action in _LASTING for x in y.nodes}
+        lasting = (one for one in faults if one.action.startswith(_LASTING))
+        self._spared = {exposure.names(node) for one in lasting for node in one.nodes}
         self._spared |= set(workload.options.nodes) - {one.node for one in workload.last_writers}
         if any(step.send.startswith("remove ") for step in evidence.scenario.step):
             self._spared.update(workload.options.nodes)
@@ -94,7 +97,7 @@ class EveryNode:
 
     def notes(self) -> list[str]:
         """Name the nodes that have not served again, and were not judged."""
-        silent = self._silent(_ANY)
+        silent = {node for sort in self._owed for node in self._silent(sort)}
         names = ",".join(sorted(silent if self._scope.are_writes_over else silent & self._spared))
         return [f"not judged: whether {names} can serve again after the faults"] if names else []
 

@@ -361,3 +361,19 @@ def test_as_many_nodes_must_serve_after_the_faults_as_before(serves, reason):
     found = [(one.verdict, reason in one.reason) for one in every.judge()]
     assert found == ([("fail", True)] if reason else [])
     assert (world.now > 30) == bool(reason)
+
+
+@pytest.mark.long(1)
+@pytest.mark.parametrize("verb", ["disk-fail", "disk-full", "file-wipe"])
+def test_a_node_may_stay_read_only_after_a_fault_of_its_storage(verb):
+    def answer(world, node, request, working=store()):  # noqa: B008
+        serves = world.now < 4 or node == "n0" or is_read(request)
+        return working(world, node, request) if serves else BUSY
+
+    world = World("lin-kv", answer).work(5)
+    world.evidence.faults[1] = FaultTruth(1, verb, (1,), "", 4_000, 5_000, None, 1, "")
+    world.evidence.scope.healed_s = world.now
+    every = EveryNode(world.evidence, world.scheduler, world.workload, world.attempts)
+    world.play(every.work)
+    assert list(every.judge()) == []
+    assert every.notes() == ["not judged: whether n1 can serve again after the faults"]
