@@ -160,7 +160,7 @@ class Host:
         if self._filler.has_switch:
             while listening_ports() and time.monotonic() < deadline:
                 await asyncio.sleep(0.02)
-            self._proxy.doors.watch()
+                self._proxy.doors.watch()
 
     async def _follow_steps(self) -> None:
         def is_ready() -> bool:
