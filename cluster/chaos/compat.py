@@ -28,13 +28,13 @@ _TOPICS: Final = {
 _HOOKS: Final = {
     "setup": "fit settings options arguments needs_new_nodes measures_processes",
     "judge": "judge_history judge_nodes excuse spared_faults explain idle_links_note",
-    "reporter": "notes warnings measures figures names_system names_error_codes counts_requests",
-    "diagrams": "draw_elections draw_failure diagram_notes",
+    "reporter": "notes warnings measures figures names_system names_error_codes counts_requests"
+    " draw_elections draw_failure diagram_notes",
 }
 """The former fields of `Profile`, by the part that has them now."""
 
 
-def stored_finding(fields: dict[str, Any]) -> Finding:
+def stored_finding(fields: dict[str, Any]) -> compat.Finding:
     """Return a finding of evidence.json. Raises `msgspec.ValidationError`.
 
     That of an earlier release has no topic, and its hints are in its reason. The last hint is the most exact one.
@@ -47,7 +47,7 @@ def stored_finding(fields: dict[str, Any]) -> Finding:
             one.rule_advice = " ".join(of_rule)
         if one.facts.get("lost_records") or one.facts.get("undecided_records"):
             one.notes = [f"{one.judge}: {one.reason}"]
-    return compat.frozen(one)
+    return one
 
 
 def told_rules(breaches: Iterable[Breach], found: Sequence[Finding]) -> list[str]:

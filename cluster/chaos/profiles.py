@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from cluster.chaos.judge.by_kind import Judge
 from cluster.chaos.plan.by_kind import Planner, Setup
 from cluster.chaos.play.inspector import Inspector
-from cluster.chaos.report.by_kind import Diagrams, Reporter
+from cluster.chaos.report.by_kind import Reporter
 from cluster.chaos.scenario.script import Scenario
 from cluster.system.kinds.names import load_profile
 
@@ -21,7 +21,6 @@ class Profile:
     inspector: type[Inspector]
     judge: Judge = field(default_factory=Judge)
     reporter: Reporter = field(default_factory=Reporter)
-    diagrams: Diagrams = field(default_factory=Diagrams)
 
 
 def profile_of(scenario: Scenario) -> Profile:

@@ -111,9 +111,11 @@ def released(value: Any) -> Any:
 
 
 def returns_released(old: Any) -> None:
-    """Let a function of an earlier release, or a table of them, return the public classes, except to raftdeck."""
+    """Let a released function, a table of them, or a workload return the public classes, except to raftdeck."""
     if isinstance(old, dict):
         old.update({name: _for_programs(function) for name, function in old.items()})
+    elif hasattr(old, "judge_final"):
+        old.judge_final = _for_programs(old.judge_final)
     else:
         setattr(sys.modules[old.__module__], old.__name__, _for_programs(old))
 

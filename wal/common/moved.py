@@ -1103,6 +1103,10 @@ _RETURN_FINDINGS: Final = {
     "chaos.command.judges": "judge_ending judge_connection judge_faults",
     "chaos.judge.findings": "judge_history judge_nodes one_leader finding_of",
     "chaos.last_reads": "check_kept",
+    "chaos.workloads.guest.g_counter": "GCounter",
+    "chaos.workloads.guest.lin_kv": "LinKv",
+    "chaos.workloads.messages": "MessageWorkload",
+    "chaos.workloads.store": "StoreWorkload",
     "chaos.workloads.verdicts": "judge_workload",
     "check.anomalies": "failure",
     "check.data_types.answers": "check_echo check_unique_ids",
@@ -1127,7 +1131,7 @@ _RETURN_FINDINGS: Final = {
     "sim.campaigns.judges": "findings_of",
     "supervisor.hosts.placement": "check_logs",
 }
-"""The functions of releases whose findings a program may change."""
+"""The functions and workloads of releases whose findings a program may change."""
 ADAPTED.update(
     (f"cluster.{module}:{name}", "cluster.check.compat:returns_released")
     for module, names in _RETURN_FINDINGS.items()

@@ -13,7 +13,7 @@ from cluster.system.kinds.names import load_profile
 
 
 class Reporter:
-    """The words and figures of a result. It adds none."""
+    """The words, figures and sequence diagrams of a result. It adds none."""
 
     names_system = False
     """The line of the verdict says which system ran."""
@@ -21,6 +21,7 @@ class Reporter:
     """The user knows the error codes of Maelstrom, so the report may speak of them."""
     counts_requests = False
     """Availability is the share of requests that were served, and not the share of the time with writes."""
+    diagram_notes: tuple[str, ...] = ()
 
     def notes(self, _evidence: Evidence, _findings: Sequence[Finding], /) -> list[str]:
         """Return what the verdict leaves out. These lines are also in results.json."""
@@ -38,12 +39,6 @@ class Reporter:
         """Return those fields as texts, by their labels."""
         return {}
 
-
-class Diagrams:
-    """The sequence diagrams of the HTML report. It draws none. Each method gets the data directory."""
-
-    diagram_notes: tuple[str, ...] = ()
-
     def draw_elections(
         self, _: Evidence, _data: Path, _at_s: float, /
     ) -> tuple[list[Episode], int]:
@@ -51,13 +46,7 @@ class Diagrams:
         return [], 0
 
     def draw_failure(
-        self,
-        _: Evidence,
-        _data: Path,
-        _failed: Sequence[Finding],
-        _at_s: float | None,
-        _why: str,
-        /,
+        self, _: Evidence, _data: Path, _failed: Sequence[Finding], _s: float | None, _why: str, /
     ) -> list[Episode]:
         """Draw the failures, given the time and the reason of the first."""
         return []
@@ -67,9 +56,3 @@ def reporter_of(evidence: Evidence) -> Reporter:
     """Return the reporter for the nodes of a run."""
     reporter: Reporter = load_profile(evidence.scenario.kind).reporter
     return reporter
-
-
-def diagrams_of(evidence: Evidence) -> Diagrams:
-    """Return the diagrams for the nodes of a run."""
-    diagrams: Diagrams = load_profile(evidence.scenario.kind).diagrams
-    return diagrams

@@ -13,7 +13,7 @@ from typing import Any, Final, get_args
 from xml.etree import ElementTree
 
 from cluster.chaos.evidence.record import EVIDENCE, REPORT, RESULTS, SIMULATED, Evidence
-from cluster.chaos.report.by_kind import diagrams_of, reporter_of
+from cluster.chaos.report.by_kind import reporter_of
 from cluster.chaos.report.charts import Charts
 from cluster.chaos.report.episodes import (
     Episode,
@@ -87,7 +87,7 @@ def page(result: RunResult) -> str:
     timeline = None if crash else charts.timeline(explanations)
     failed_s, failure = _failure(result, failing)
     data_dir = result.directory / "data"
-    elections, count = diagrams_of(evidence).draw_elections(evidence, data_dir, failed_s or 0)
+    elections, count = reporter_of(evidence).draw_elections(evidence, data_dir, failed_s or 0)
     return render(
         "run.html",
         title=f"{result.verdict}: {scenario.name}",
@@ -170,9 +170,8 @@ def _figures(result: RunResult) -> dict[str, str]:
     }
     if result.availability is not None:
         gap = f"{result.longest_gap_s:.2f} s" if result.gaps else "none"
-        if reporter_of(
-            result.evidence
-        ).counts_requests:  # a cas that finds another value is served, but writes nothing
+        # A cas that finds another value is served, but writes nothing.
+        if reporter_of(result.evidence).counts_requests:
             for one in findings(result):
                 if (share := one.availability) is not None:
                     figures["requests served"] = f"{share:.1%}"
@@ -211,7 +210,7 @@ def _failure(result: RunResult, failing: Window | None) -> tuple[float | None, l
         times.append((failing.at_s, failing.reason))
     at_s, reason = min(times, default=(None, ""))
     data_dir = result.directory / "data"
-    return at_s, diagrams_of(result.evidence).draw_failure(
+    return at_s, reporter_of(result.evidence).draw_failure(
         result.evidence, data_dir, failed, at_s, reason
     )
 
@@ -222,7 +221,7 @@ def _left_out(result: RunResult, drawn: int, elections: int) -> Iterator[str]:
     if drawn < elections:
         yield f"{drawn} of {elections:,} elections are drawn; {EVIDENCE} has the others."
     if drawn:
-        yield from diagrams_of(result.evidence).diagram_notes
+        yield from reporter_of(result.evidence).diagram_notes
     if count := evidence.messages_left_out:
         yield f"{count:,} records from the middle of the run were not kept."
     if evidence.messages and not any(record.family for record in evidence.messages):

@@ -144,6 +144,7 @@ def judge_evidence(evidence: Evidence, directory: Path, budget: Budget) -> RunRe
     """Judge a run whose evidence is in memory. Only a history is read from the directory."""
     run = judge_run(evidence, directory, budget)
     evidence.notes += run.notes
+    evidence.found[:] = released(evidence.found)
     result = RunResult(directory, evidence, run.history, released(run.assessment), [*run.gaps])
     result.coverage, result.cause = run.coverage, run.cause
     return result
@@ -185,7 +186,7 @@ def as_text(result: RunResult) -> str:
     if measured := result.measures:
         lines += [f"{label}: {text}" for label, text in reporter.figures(measured).items()]
     lines += [*_details(result), *story(result)]
-    if problems(result):
+    if result.problems:
         lines.append(f"report: {result.directory / REPORT}")
     return printable("\n        ".join(lines), keep="\n\t")
 
@@ -262,7 +263,7 @@ def scenario_hint(result: RunResult) -> str:
     """See `RunResult.hint`."""
     first, cause = _first_failure(result), result.cause
     is_explained = (cause and cause.is_one_rule) or (first and first.topic in _OF_PROGRAM)
-    return "" if is_explained or not problems(result) else result.evidence.scenario.hint
+    return "" if is_explained or not result.problems else result.evidence.scenario.hint
 
 
 def _details(result: RunResult) -> list[str]:

@@ -7,12 +7,12 @@ from typing import Final
 
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.profiles import Profile
-from cluster.chaos.report.by_kind import Diagrams
+from cluster.chaos.report.by_kind import Reporter
 from cluster.chaos.report.episodes import Episode, around_elections, around_failure
 from cluster.kinds.built_in.inspector import BuiltInInspector
 
 
-class _Diagrams(Diagrams):
+class _Reporter(Reporter):
     def draw_elections(self, run: Evidence, _: Path, at_s: float, /) -> tuple[list[Episode], int]:
         return around_elections(run, at_s)
 
@@ -22,4 +22,4 @@ class _Diagrams(Diagrams):
         return list(filter(None, [around_failure(run, at_s, why)]))
 
 
-PROFILE: Final = Profile(inspector=BuiltInInspector, diagrams=_Diagrams())
+PROFILE: Final = Profile(inspector=BuiltInInspector, reporter=_Reporter())

@@ -10,7 +10,7 @@ from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.judge.by_kind import Judge
 from cluster.chaos.plan.by_kind import Setup
 from cluster.chaos.profiles import Profile
-from cluster.chaos.report.by_kind import Diagrams, Reporter
+from cluster.chaos.report.by_kind import Reporter
 from cluster.chaos.report.episodes import Episode, around_operations, around_statuses
 from cluster.check.finding import Finding
 from cluster.kinds.program import judges
@@ -42,6 +42,8 @@ class _Reporter(Reporter):
     counts_requests = True
     warnings = staticmethod(judges.warnings)
     figures = staticmethod(judges.figures)
+    diagram_notes = ("The messages of clients are left out.",)
+    draw_elections = staticmethod(around_statuses)
 
     def notes(self, evidence: Evidence, findings: Sequence[Finding], /) -> list[str]:
         """Warn of an overload that no problem names."""
@@ -51,11 +53,6 @@ class _Reporter(Reporter):
 
     def measures(self, evidence: Evidence, findings: Sequence[Finding], /) -> dict[str, Any]:
         return {} if evidence.guests is None else judges.measures(evidence.guests, findings)
-
-
-class _Diagrams(Diagrams):
-    diagram_notes = ("The messages of clients are left out.",)
-    draw_elections = staticmethod(around_statuses)
 
     def draw_failure(
         self, run: Evidence, data: Path, failed: Sequence[Finding], at_s: float | None, _: str, /
@@ -69,5 +66,4 @@ PROFILE: Final = Profile(
     inspector=GuestInspector,
     judge=_Judge(),
     reporter=_Reporter(),
-    diagrams=_Diagrams(),
 )

@@ -19,6 +19,7 @@ from cluster.check.finding import Culprit, Finding, Verdict
 from cluster.check.history import History
 from cluster.check.judge import JUDGES, Rules, judge
 from cluster.sim.guests.outcome import GuestFailure
+from tests.planted.promises.world import World
 from tests.support.paths import ROOT
 
 LOST = Finding(
@@ -96,3 +97,17 @@ def test_only_the_edge_reads_the_facts_of_a_finding():
     paths = (path for room in rooms for path in (ROOT / "cluster" / room).rglob("*.py"))
     readers = {x.name for x in paths if re.search(rb"\.facts\b(?!\()", x.read_bytes())}
     assert readers == {"compat.py", "finding.py"}
+
+
+def test_stored_and_judged_evidence_has_the_public_class(tmp_path):
+    (evidence := Evidence(Scenario("t"), 1, found=[LOST])).save(tmp_path)
+    result = judge_evidence(evidence, tmp_path, Budget())
+    assert read_evidence(tmp_path).found == result.evidence.found == result.problems
+
+
+@pytest.mark.long(3)
+@pytest.mark.parametrize("name", ["lin-kv", "txn-rw-register", "register"])
+def test_a_workload_gives_a_program_the_public_class(name):
+    (world := World(name, 1, 9)).play()
+    assert set(map(type, world.evidence.found)) == {Finding}
+    assert set(map(type, world.clients._workload.judge_final())) == {raftdeck.Finding}
