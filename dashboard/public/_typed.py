@@ -7,14 +7,16 @@ Generated from `_exports` by `python -m scripts.reference`. Do not edit.
 # fmt: off
 from cluster.analytics.warehouse import Warehouse
 from cluster.bench.sweeps import sweep_svg
-from cluster.chaos.report.result import RunResult
 from cluster.chaos.play.story import Stage
+from cluster.chaos.report.result import RunResult
 from cluster.chaos.workloads.own.interface import WorkloadClient
 from cluster.chaos.workloads.own.interface import WorkloadOperation
 from cluster.chaos.workloads.own.interface import WorkloadReply
-from cluster.check.compat import Finding, Judgement
+from cluster.check.compat import Finding
+from cluster.check.compat import Judgement
+from cluster.check.finding import Topic
+from cluster.check.finding import Verdict
 from cluster.check.recorder import HistoryRecorder
-from cluster.check.finding import Topic, Verdict
 from cluster.client.api import AsyncClient
 from cluster.client.api import Client
 from cluster.client.bulk import BulkResult

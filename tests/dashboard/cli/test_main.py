@@ -470,6 +470,7 @@ def test_every_exit_of_a_node_maps_to_one_of_a_verb():
         NodeExit.IN_USE: Exit.UNFIT,
         NodeExit.OTHER_FORMAT: Exit.UNFIT,
         NodeExit.FOREIGN_IDENTITY: Exit.USAGE,
+        NodeExit.DECLARED_EXIT: Exit.FAILED,
     }
     assert exit_of_node(None) is exit_of_node(1) is Exit.UNFIT
 
