@@ -79,6 +79,8 @@ _WORDS = {
 _FULL_LEDGER = "the disk is full, and a ledger keeps deleted keys; remove logs, or free some space"
 _RENEWAL_BEATS = 3
 """Held writes leave so many heartbeats before a lease ends. Each heartbeat causes a turn."""
+_RENEWAL_MS = 10_000
+"""While a lease ends within this time, renewals pass the held writes: a pause takes up to 4 s, and the answer as long."""
 _part_of = attrgetter("part")
 
 
@@ -354,23 +356,25 @@ class GroupRuntime:
                 for queued in backlog.clear():
                     self._refuse_queued(queued)
             return
-        if backlog.bytes < self.gathers_bytes and not self._lease_ends_soon(now):
-            return
+        is_held = backlog.bytes < self.gathers_bytes
         end = min(core.commit, core.durable_index) + self.writes_ahead if limit else FOREVER
         while backlog.clients and core.log.last_index < end and not core.hands_over:
             self._note_leadership(now)
-            if pieces := backlog.take(limit):
+            is_renewal = False
+            if is_held or self.is_rationed:
+                left_ms = self._lease_left_ms(now)
+                if left_ms >= _RENEWAL_BEATS * core.config.heartbeat_ns // MS:
+                    is_renewal = left_ms < _RENEWAL_MS and backlog.prefer_renewal()
+                    if is_held and not is_renewal:
+                        return
+                    is_held = is_held or not is_renewal  # the ration is one batch
+            if pieces := backlog.take(limit, only_first=is_renewal):
                 base = self._append([(part.count, part.body) for _, part in pieces], now)
                 self._waiting[base] = _Waiting(core.term, pieces, was_held=limit > 0)
-                if self.is_rationed and not self._lease_ends_soon(now):
-                    return
 
-    def _lease_ends_soon(self, now: int) -> bool:
-        """Then no write may be held back, because it could be the renewal."""
-        self._note_leadership(now)
+    def _lease_left_ms(self, now: int) -> int:
         lease = self.machine.state.first_to_end() if self._has_leases else None
-        margin_ms = _RENEWAL_BEATS * self.core.config.heartbeat_ns // MS
-        return lease is not None and lease.deadline_ms - self._leader_time_ms(now) < margin_ms
+        return FOREVER if lease is None else lease.deadline_ms - self._leader_time_ms(now)
 
     def _append(self, parts: Sequence[tuple[int, Buffer]], now: int) -> Index:
         core = self.core

@@ -22,7 +22,8 @@ from __future__ import annotations
 
 import reprlib
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from enum import IntEnum
 from itertools import chain
 from typing import Final
@@ -464,13 +465,23 @@ def frees_space(body: Buffer, count: int) -> bool:
 
     These are deletes, CASes to a shorter value, batches of both, and what opens and closes sessions.
     """
+    return all(command is not None and _frees(command) for command in _commands(body, count))
+
+
+def renews_lease(body: Buffer, count: int) -> bool:
+    """Tell whether an entry of a batch's body is a `KeepAlive`."""
+    for opcode, *_, value, _nested in filter(None, _commands(body, count)):
+        with suppress(ValueError):
+            if opcode == _OP_REQUEST and type(model.unpack_write(bytes(value))) is model.KeepAlive:
+                return True
+    return False
+
+
+def _commands(body: Buffer, count: int) -> Iterator[Command | None]:
     start = count * _LENGTH.size
     for (length,) in _LENGTH.iter_unpack(memoryview(body)[:start]):
-        command = decode(body, start, start + length)
-        if command is None or not _frees(command):
-            return False
+        yield decode(body, start, start + length)
         start += length
-    return True
 
 
 def _frees(command: Command) -> bool:

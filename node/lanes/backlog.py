@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from node.kv.commands import is_reserved
+from node.kv.commands import is_reserved, renews_lease
 from node.kv.outcomes import Outcomes
 from node.lanes.client_wire import Status, WriteRequest
 from node.lanes.retries import WriteKey
@@ -38,6 +38,8 @@ class Queued(msgspec.Struct):
     outcomes: Outcomes | None = None
     """Of the applied pieces."""
     is_refused: bool = False
+    renews: bool | None = None
+    """Whether it renews a lease; None until somebody asks."""
 
     @property
     def refusal(self) -> Status:
@@ -103,7 +105,18 @@ class Backlog:
         self.clients.setdefault(queued.request.client, deque()).append(queued)
         self.bytes += len(queued.request.body)
 
-    def take(self, writes_max: int) -> list[Piece]:
+    def prefer_renewal(self) -> bool:
+        """Give the next turn to a client whose renewal of a lease waits. Return whether there is one."""
+        for client, queue in self.clients.items():
+            for queued in queue:
+                if queued.renews is None:
+                    queued.renews = renews_lease(queued.request.body, queued.request.count)
+                if queued.renews:
+                    self.clients.move_to_end(client, last=False)
+                    return True
+        return False
+
+    def take(self, writes_max: int, *, only_first: bool = False) -> list[Piece]:
         """Remove the writes of the next batch: at most `writes_max`, or with 0 only whole requests.
 
         Their entries are limited too, because a batch is applied as a whole.
@@ -114,7 +127,7 @@ class Backlog:
             client, queue = self.clients.popitem(last=False)
             first = queue[0]
             length = len(first.request.body)
-            is_alone = not writes_max and length > JOIN_BYTES_MAX
+            is_alone = only_first or (not writes_max and length > JOIN_BYTES_MAX)
             fits = size + length - first.taken_bytes <= BATCH_BYTES_TARGET
             if pieces and (is_alone or not fits or (not writes_max and first.request.count > room)):
                 self.clients[client] = queue

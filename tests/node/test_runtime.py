@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from unittest.mock import patch
 
+import msgspec
 import pytest
 
 import node.runtime
 from node.kv import commands
-from node.kv.model import Grant
+from node.kv.model import Grant, KeepAlive
 from node.kv.outcomes import Outcome
 from node.lanes.client_wire import Consistency, ReadReply, Refusal, Status, WriteReply
 from node.limits import BATCH_BYTES_TARGET, BATCH_ENTRIES_MAX, JOIN_BYTES_MAX
@@ -558,6 +559,22 @@ def test_a_leader_holds_writes_back_only_until_a_lease_is_about_to_end(alone):
         alone.clock.now += ms * MS
         alone.run_until_idle()
         assert alone.runtime.entries_acked == acked + answers
+
+
+@pytest.mark.parametrize(("ttl_s", "answers"), [(5, 2), (60, 0)])
+def test_the_renewal_of_a_short_lease_passes_the_held_writes_of_other_clients(
+    alone, ttl_s, answers
+):
+    session, put = session_of(alone), commands.put(b"key", b"")
+    alone.runtime.write(write_of(commands.encode(commands.request(Grant(ttl_s, 7)), session, 1, 1)))
+    alone.run_until_idle()
+    alone.runtime.gathers_bytes, acked = 1 << 20, alone.runtime.entries_acked
+    writes = (b"other", put), (b"holder", put), (b"holder", commands.request(KeepAlive(7))), (b"holder", put)  # fmt: skip
+    for seq, (client, operation) in enumerate(writes, 2):
+        request = write_of(commands.encode(operation, session, seq, 2))
+        alone.runtime.write(msgspec.structs.replace(request, client=client))
+    alone.run_until_idle()
+    assert alone.runtime.entries_acked == acked + answers
 
 
 @pytest.mark.parametrize("is_full", [False, True])
