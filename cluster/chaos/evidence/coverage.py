@@ -72,6 +72,8 @@ class Coverage:
     """By moment, the "tries" to strike then, and the "hits"."""
     unheard: str = field(default="", kw_only=True)
     """The names of the real servers at which no request was seen."""
+    is_untorn: bool = field(default=False, kw_only=True)
+    """`disk torn` has struck a real server, but never took a written byte."""
 
     @property
     def text(self) -> str:
@@ -85,6 +87,7 @@ class Coverage:
             )
         if self.unheard and self.splits_asked < self.splits:
             parts[0] += f" (none was seen at {self.unheard})"
+        parts += ["no write was torn"] if self.is_untorn else []
         parts += [
             f"hit {name} in {x['hits']} of {x['tries']} tries" for name, x in self.aims.items()
         ]
@@ -138,6 +141,7 @@ def coverage_of(evidence: Evidence, attempts: Sequence[Attempt]) -> Coverage:
             missing += [] if _has_failed_to_recover(evidence) else refused
             resumed_s = None if refused else resumed_s
     succeeded = Counter(one.kind for one in attempts if one.is_ok)
+    torn = [x.lost_bytes for one in struck if one.action == "disk-torn" for x in one.own_files]
     return Coverage(
         faults=dict(Counter(label_of(one) for one in struck).most_common()),
         splits=len(splits),
@@ -148,6 +152,7 @@ def coverage_of(evidence: Evidence, attempts: Sequence[Attempt]) -> Coverage:
         aims=_aims(evidence),
         missing=() if evidence.is_attended else missing,
         unheard=exposure.names.join(exposure.unheard),
+        is_untorn=bool(evidence.scenario.cluster.server and torn) and not any(torn),
     )
 
 

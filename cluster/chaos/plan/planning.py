@@ -26,7 +26,7 @@ from cluster.chaos.plan.overrides import missing_regions, overridden, resized
 from cluster.chaos.plan.plan import Plan, for_outside_clients
 from cluster.chaos.plan.programs import program_for, server_of
 from cluster.chaos.plan.request import TestRequest
-from cluster.chaos.scenario.checks import check, warnings
+from cluster.chaos.scenario.checks import check, check_watched, warnings
 from cluster.chaos.scenario.commands import parse_command
 from cluster.chaos.scenario.files import load
 from cluster.chaos.scenario.script import Scenario, ScenarioCluster
@@ -195,6 +195,8 @@ def _placed(written: Scenario, request: TestRequest) -> Scenario:
 
     if request.is_optional and shape.nodes < shape.nodes_min:
         raise refusal(f"{name} needs at least {shape.nodes_min} nodes")
+    if cluster is None:  # a running one may have any numbers
+        check_watched(scenario)
     if missing := missing_regions(scenario):
         raise refusal(
             f"{name} needs nodes in {' and '.join(missing)}", "; place some with --regions"

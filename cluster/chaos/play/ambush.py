@@ -57,15 +57,21 @@ class Ambush:
 
     def strike_successor(self, seconds: float) -> Iterator[None]:
         """Strike the leader for `seconds`, and the next one as soon as it leads."""
+        if (nodes := (yield from self.depose(seconds))) is not None:
+            moment = Moment(Trigger.LEADS)
+            is_hit = bool(nodes) and (yield from self._strike_at(moment, nodes[:1], 1_000))
+            self.player.evidence.aims.append(Aim(NEW_LEADER, is_hit))
+
+    def depose(self, seconds: float) -> Generator[None, None, list[int] | None]:
+        """Strike the leader for `seconds`, and return its successors as soon as one leads. None if nothing was struck."""
         player, end_s = self.player, self.player.now() + seconds
         moment, claims = Moment(Trigger.LEADS), claims_in(player.system.frame())
         if not (claims and (yield from self._strike("leader", round(1000 * seconds)))):
-            return
+            return None
         watch = Watch(player.system, moment, player.now, claims=claims)
         while not (nodes := watch.take()) and player.now() < end_s:
             yield from watch.pause()
-        is_hit = bool(nodes) and (yield from self._strike_at(moment, nodes[:1], 1_000))
-        player.evidence.aims.append(Aim(NEW_LEADER, is_hit))
+        return nodes
 
     def _try_later(self, trigger: Trigger, end_s: float) -> Iterator[None]:
         draws = Stream(self.player.evidence.seed, "ambush", self.command)

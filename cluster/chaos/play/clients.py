@@ -114,6 +114,11 @@ class Clients(Closing):
         """The acknowledged changes."""
         return self._workload.writes
 
+    @property
+    def has_steady_readers(self) -> bool:
+        """Whether each node is read all the time."""
+        return self._readers is not None and self._readers.are_steady
+
     def attempts(self) -> Sequence[Attempt]:
         """Return the operations that have begun."""
         return self._attempts[:]
@@ -173,6 +178,7 @@ class Clients(Closing):
                 evidence.notes.append(f"no write succeeded after the last fault: {last.excuse}")
             self._await_every_node()
         limit_s = FINAL_S + 2 * evidence.seconds + 3 * evidence.scenario.workload.settle_s
+        limit_s += 2 * (evidence.scenario.workload.redelivery_s or 0)
         for phase in self.scheduler.ending(tell, limit_s):
             self._begin(phase)
             self._join()

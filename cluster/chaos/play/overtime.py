@@ -10,7 +10,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Generator, Iterator, Sequence
-from dataclasses import dataclass
+from contextlib import AbstractContextManager
+from dataclasses import dataclass, field
 from itertools import count
 from typing import Final, NamedTuple
 
@@ -36,6 +37,8 @@ AIMING_S_MIN: Final = 15
 """A shorter run gets no faults that wait for a moment, because they would double its time."""
 _ENDING: Final = {"kill": "node kill", "powercut": "disk powercut"}
 _SHORTEST_S: Final = 1.0
+_TIMEOUT_S: Final = 5.0
+"""How long a client waits by default."""
 _STALE_S: Final = 1.0
 """A fault lasts this much longer once its nodes are out of date, so that they are read several times."""
 _SEPARATING: Final = {"partition": "net partition", "one-way": "net deaf", "pause": "node pause"}
@@ -57,6 +60,8 @@ class Overtime:
     attempts: Callable[[], Sequence[Attempt]]
     faults: Callable[[], Sequence[FaultTruth]]
     calm: Callable[[], bool]
+    hold: Callable[[], AbstractContextManager[None]] | None = field(default=None, kw_only=True)
+    """Keeps all clients but the readers from sending. None if there are no readers."""
 
     def __post_init__(self) -> None:
         """Number the steps."""
@@ -146,6 +151,32 @@ class Overtime:
             ambush = Ambush(self.player, commands[kind], self._numbers)
             yield from ambush.strike_successor(self._longest_s)
             yield from self._wait(_SHORTEST_S)
+            if kind in ("partition", "one-way") and scenario.cluster.server:
+                yield from self._outdate_leader(ambush)
+                yield from self._deafen_leader()
+
+    def _outdate_leader(self, ambush: Ambush) -> Iterator[None]:
+        """Write at a successor at once. Clients that had kept sending would still wait for the old leader."""
+        if self.hold is None or not (yield from self._resumes()):
+            return
+        self._say("The run goes on, to write at a new leader while the old one is read.")
+        with self.hold():
+            yield from ambush.depose(self._longest_s)
+        yield from self._wait(_STALE_S)
+
+    def _deafen_leader(self) -> Iterator[None]:
+        """Let requests time out that commit later: the followers get the entries, but the leader gets no answer."""
+        scenario, now = self._evidence.scenario, self.player.now
+        seconds = min(self._longest_s, (scenario.workload.timeout_s or _TIMEOUT_S) + _STALE_S)
+        step = Step(do=f"net deaf leader --for {round(1000 * seconds)}ms", optional=True)
+        end_s = now() + scenario.seconds / 4
+        for tries in range(TRIES):
+            if now() >= end_s or not (yield from self._resumes()):
+                return
+            if not tries:
+                self._say("The run goes on, to let requests time out that may still commit.")
+            yield from self.player.play_step(step, next(self._numbers))
+            yield from self._wait(seconds)
 
     def _resumes(self) -> Generator[None, None, bool]:
         """End all faults, and tell whether the nodes take writes. If not, a restart could hide why."""

@@ -64,7 +64,7 @@ _OPTIONAL_S: Final = 2.0
 _LATE_S: Final = 0.2
 """A step that is later than this delays the following ones."""
 _WHY_NO_MOMENT: Final = {
-    Trigger.STARTS: "`node start` returns only after the start, so end the node with --for",
+    Trigger.STARTS: "an earlier step must end the node with --for, so that it starts during the wait",
     Trigger.LEADS: "the node must tell its role, and must not lead already",
     Trigger.FETCHES: "lower `tune --kept-bytes` to cause a fetch, and slow a short one with `net delay`",
     Trigger.CHANGES: "only the files in the node's directory count",

@@ -76,7 +76,9 @@ def _all_steps(run: Run, inspector: Inspector) -> Iterator[None]:
     if inspector.clients is not None and (scenario.nemesis.faults or scenario.mix):
         inspector.refresh()
         faults = partial(inspector.cluster.faults, inspector.evidence.began_unix_ms)
-        yield from Overtime(player, inspector.clients.attempts, faults, run.calm).play()
+        clients = inspector.clients
+        hold = clients.scheduler.held if clients.has_steady_readers else None
+        yield from Overtime(player, clients.attempts, faults, run.calm, hold=hold).play()
 
 
 class Run(Closing):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Hashable, Iterator
+from contextlib import contextmanager
 from random import Random
 from typing import Final, TextIO
 
@@ -62,12 +63,13 @@ class Scheduler:
         self._workload = workload
         self._now = workload.now = now
         workload.settle_s = self.traffic.settle_s
+        workload.redelivery_s = self.traffic.redelivery_s
         self._turns = 0
         self._gaps = Random(f"{evidence.seed}/gaps")
         self._due: float | None = None
         self._starts: dict[str, int] = {}
         """By node, how often it has started."""
-        self._is_stopped = False
+        self._is_stopped = self._is_held = False
         self._has_given_up = False
         self._final_end_s = math.inf
         self._final_requests = 0
@@ -130,6 +132,15 @@ class Scheduler:
         while not self._is_stopped:
             yield from self.set_up(client)
             yield from self._workload.stand_by(client)
+
+    @contextmanager
+    def held(self) -> Iterator[None]:
+        """Give out no turns meanwhile, so that the clients are free afterwards. The readers go on."""
+        self._is_held = True
+        try:
+            yield
+        finally:
+            self._due, self._is_held = self._now(), False
 
     def stop(self) -> None:
         """Begin no further operation."""
@@ -248,7 +259,7 @@ class Scheduler:
         due = self._next_turn(self._now())
         while not self._is_stopped:
             yield from self.set_up(client)
-            if self._workload.rests(client):
+            if self._is_held or self._workload.rests(client):
                 yield Pause(POLL_S)
                 continue
             began, writes = self._now(), client.writes

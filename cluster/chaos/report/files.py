@@ -174,7 +174,7 @@ def _figures(result: RunResult) -> dict[str, str]:
         if reporter_of(result.evidence).counts_requests:
             for one in findings(result):
                 if (share := one.availability) is not None:
-                    figures["requests served"] = f"{share:.1%}"
+                    figures["requests served"] = f"{int(share * 1000) / 10:.1f}%"  # as its finding
             figures["longest gap between writes"] = gap
         else:
             figures |= {"available for writes": f"{result.availability:.1%}", "longest gap": gap}

@@ -43,7 +43,7 @@ KEYS_OF_KINDS: Final = {
     ),
     "workload": (
         "keys", "skew", "value_bytes", "input", "api", "timeout_s", "settle_s", "topology", "consistency_models",
-        "key_count", "max_txn_length", "max_writes_per_key", "retries",
+        "key_count", "max_txn_length", "max_writes_per_key", "retries", "redelivery_s",
     ),
     "invariants": ("availability_min",),
 }  # fmt: skip
@@ -174,6 +174,22 @@ def check_commands(scenario: Scenario) -> None:
             check_fits(verb, options, scenario.kind)
 
 
+def check_watched(scenario: Scenario) -> None:
+    """Refuse a moment of a node that cannot exist. The size must be the final one. Raises `UsageError`."""
+    if any("nodes" in one.changes for one in scenario.tunes) or any(
+        parse_command(line).verb.name == "replace" for line in scenario.faults
+    ):
+        return
+    nodes = scenario.cluster.nodes
+    for number, step in enumerate(scenario.step, 1):
+        for term in parse_moment(step.when).selector.split(",") if step.when else ():
+            if re.fullmatch(r"n\d{1,9}", term) and int(term[1:]) > nodes:
+                raise UsageError(
+                    f"step {number}: when: there is no node {term} in a cluster of {nodes};"
+                    " name another one, or raise cluster.nodes"
+                )
+
+
 def warnings(scenario: Scenario) -> list[str]:
     """Return what is allowed but probably not meant: timers that cannot work, and faults that last longer than the scenario."""
     found, at, shape = [], 0.0, scenario.cluster.on_hardware({})
@@ -232,7 +248,12 @@ def _check_selectors(selectors: list[str], known: Collection[str]) -> None:
     for term in (term for selector in selectors for term in re.split(",-?", selector)):
         if term not in known and not is_selector(term):
             valid = choices(term, [*known, "n3", *list(SELECTORS)[1:]])
-            valid += f"; for a part of a recipe, write {term}:all" if term.isidentifier() else ""
+            if term == IT:
+                valid = (
+                    '; it is the node of a moment, so give the step one, as in when = "any starts"'
+                )
+            elif term.isidentifier():
+                valid += f"; for a part of a recipe, write {term}:all"
             raise UsageError(
                 f"{term!r} is not a selector, and no earlier step has this name{valid}"
             )

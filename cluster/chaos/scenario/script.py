@@ -202,6 +202,8 @@ class Traffic(_Table, frozen=True):
     max_writes_per_key: Annotated[int, Meta(ge=1)] = 16
     retries: bool = False
     """Whether the clients of lin-kv send requests again, which must then take effect once."""
+    redelivery_s: Annotated[float, Meta(ge=0, le=600)] | None = None
+    """Within this time, a queue promises to deliver a value again whose consumer has ended."""
 
 
 class Invariants(_Table, frozen=True):

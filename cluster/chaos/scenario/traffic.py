@@ -12,6 +12,7 @@ from cluster.system.names import NodeNames
 _TRANSACTIONS: Final = ("txn-list-append", "txn-rw-register")
 _USED_BY: Final = {
     "input": ("files",),
+    "redelivery_s": ("queue",),
     "topology": ("broadcast",),
     "key_count": ("lin-kv", "kafka", "lock", *_TRANSACTIONS),
     "max_txn_length": _TRANSACTIONS,

@@ -128,6 +128,7 @@ class Workload(ABC):
         self.now: Callable[[], float] = float
         self.settle_s = 0.0
         """It also gives its clock, and the time that the nodes get to converge."""
+        self.redelivery_s: float | None = None
         self.delivery = Delivery()
         self.unsupported: set[str] = set()
         """The kinds of operation that the nodes have said they do not implement."""

@@ -188,6 +188,10 @@ def recipe_of(document: dict[str, Any]) -> Recipe:
     _check(recipe)
     if recipe.cut_off:
         check_cut_off(recipe.cut_off)
+        if found := PLACEHOLDER.search(recipe.cut_off.expect):
+            raise ValueError(
+                f"cut_off.expect: takes no placeholders; replace {found[0]} by a pattern such as .*"
+            )
     return recipe
 
 

@@ -56,6 +56,8 @@ class Exited:
     def __str__(self) -> str:
         if self.signal is not None:
             return f"signal {signal.Signals(self.signal).name}"
+        if self.code == NodeExit.DECLARED_EXIT:  # it is shown only if the recipe does not excuse it
+            return f"exit {self.code}"
         known = {int(member): member.name.lower().replace("_", " ") for member in NodeExit}
         name = known.get(self.code if self.code is not None else -1)
         return f"exit {self.code}" + (f" ({name})" if name else "")

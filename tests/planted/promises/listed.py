@@ -157,7 +157,7 @@ PROMISES = {
         Flaw("Each acknowledged value comes out at least once | An acknowledged value never comes out", "loses_tail", "lost"),
         Flaw("no other value does | one comes out that never went in", "invents", "unexpected"),
         Flaw("An empty queue answers with `null`", "empty_too_early", "lost"),
-        Tested("must deliver a value again until it is acknowledged", "test_a_queue_that_does_not_deliver_again_in_time_passes_with_a_note"),
+        Tested("must deliver a value again until it is acknowledged", "test_a_queue_is_held_to_its_declared_time_of_redelivery"),
     ],
     "setting.py": [
         Rows("The history must be linearizable against it", "forgetful"),

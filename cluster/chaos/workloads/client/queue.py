@@ -3,7 +3,8 @@
 A value may be delivered more than once. The clients keep a backlog, so that each fault finds values to lose.
 
 A fault rarely falls between a delivery and its `ack`, so at the end one consumer crashes there. A right queue may then
-hold that value and others back for any time. So this probe is not in the history, and its result is only a note.
+hold that value and others back for any time. So this probe is not in the history, and its result is only a note,
+unless the user has declared `redelivery_s`.
 """
 
 from __future__ import annotations
@@ -50,7 +51,9 @@ class Queue(ClientWorkload):
         self._draining: set[str] = set()
         self._has_probe = False
         self._abandoned: set[int] = set()
-        self._is_redelivered = False
+        self._is_redelivered = self._is_overdue = False
+        self._taken_s = 0.0
+        """When a consumer may last have got a value of the probe."""
 
     @property
     def kinds(self) -> Sequence[str]:
@@ -84,14 +87,15 @@ class Queue(ClientWorkload):
         self._progress_s = began_s = self.now()
         self._draining.add(client.name)
         while self._missing:
-            is_last = self.now() > self._progress_s + REDELIVERY_S + self.settle_s
+            is_last = self.now() > self._progress_s + self._wait_s + self.settle_s
             outcome = yield from self._dequeue(client, FINAL if is_last else None)
-            if is_last and self.now() > self._progress_s + REDELIVERY_S:
+            if is_last and self.now() > self._progress_s + self._wait_s:
                 return
             if outcome.value is None:
                 yield Pause(_IDLE_S)
         self._draining.discard(client.name)
-        while self._needs_probe and self.now() < began_s + REDELIVERY_S + self.settle_s:
+        end_s = began_s + REDELIVERY_S + 2 * (self.redelivery_s or 0) + self.settle_s
+        while self._needs_probe and self.now() < end_s:
             if not self._draining:
                 yield from self._probe(client)
             yield Pause(_IDLE_S)
@@ -100,16 +104,26 @@ class Queue(ClientWorkload):
         """See `Workload`."""
         if self._is_redelivered:
             yield Finding("redelivery", Verdict.PASS, "a value without an ack was delivered again")
+        elif self._is_overdue:
+            reason = (
+                "a consumer ended before its ack, but the queue was still empty after"
+                f" redelivery_s = {self.redelivery_s:g} and the time to settle"
+            )
+            advice = "If the queue may take longer, raise workload.redelivery_s."
+            yield Finding("redelivery", Verdict.FAIL, reason, advice=advice)
         elif self._needs_probe:
             why = "one did not come back in time" if self._abandoned else "no consumer got one"
-            note = (
-                f"not shown: that a value without an ack is delivered again; {why} (see --settle)"
-            )
+            note = f"not shown: that a value without an ack is delivered again; {why} (see workload.redelivery_s)"
             yield Finding("redelivery", Verdict.PASS, "not judged", notes=[note])
 
     @property
     def _needs_probe(self) -> bool:
-        return self._has_error and not (self._missing or self._is_redelivered)
+        is_wanted = self._has_error or bool(self._has_ack and self.redelivery_s is not None)
+        return is_wanted and not (self._missing or self._is_redelivered)
+
+    @property
+    def _wait_s(self) -> float:
+        return max(REDELIVERY_S, self.redelivery_s or 0)
 
     def _probe(self, client: Client) -> Exchange:
         """Enqueue one more value, end the consumer that gets it, and acknowledge its second delivery."""
@@ -121,7 +135,13 @@ class Queue(ClientWorkload):
             take = Request(
                 {"type": "dequeue"}, result="value", check=_value, ends_client=ends_client
             )
-            if (value := self._outcome(take, (yield from self._call(client, take))).value) is None:
+            asked_s = self.now()
+            outcome = self._outcome(take, (yield from self._call(client, take)))
+            if (value := outcome.value) is not None or outcome.error or ends_client:
+                self._taken_s, self._is_overdue = self.now(), False
+            elif self._abandoned and self.redelivery_s is not None:
+                self._is_overdue |= asked_s > self._taken_s + self.redelivery_s + self.settle_s
+            if value is None:
                 return
             if value in self._abandoned:
                 self._is_redelivered = True

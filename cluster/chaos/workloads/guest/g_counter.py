@@ -27,6 +27,14 @@ class GCounter(Converging):
         yield from super().judge_final()
         if self._ahead is not None:
             yield self._ahead
+        elif self.delivery.is_strict and (slack := sum(map(abs, self._uncertain))):
+            note = (
+                f"adds of unknown outcome leave the sum open by {slack:,}, which can hide a lost or"
+                " repeated add"
+            )
+            yield Finding(
+                "no read ahead", Verdict.PASS, "no read was ahead of the adds", notes=[note]
+            )
 
     def _ask(self, client: Client, request: Request) -> Routine[Outcome]:
         delta = request.body.get("delta", 0)

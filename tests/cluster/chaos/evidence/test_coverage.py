@@ -20,7 +20,7 @@ from cluster.chaos.scenario.script import Nemesis, Scenario, ScenarioCluster
 from cluster.chaos.workloads.messages import error_name
 from cluster.check.finding import Finding, Topic, Verdict
 from cluster.check.formats.detect import read_history
-from cluster.view.faults import FaultTruth
+from cluster.view.faults import CutTruth, FaultTruth
 from cluster.view.guests import GuestReport
 
 NODES = ["n1", "n2", "n3"]
@@ -266,3 +266,10 @@ def test_writes_resume_with_the_first_acknowledgement_and_not_with_the_end_of_th
     assert "writes resumed 2.0 s after" in coverage_of(evidence, refused).text
     unsent = traffic(lambda one: not 1 < one.began_s < 4)
     assert "writes resumed at most 2.0 s after" in coverage_of(evidence, unsent).text
+
+
+@pytest.mark.parametrize("lost", [0, 9])
+def test_a_torn_cut_that_took_nothing_from_a_server_says_so(lost):
+    evidence = run(replace(fault("disk torn n1"), own_files=(CutTruth(node=1, lost_bytes=lost),)))
+    evidence.scenario = Scenario("", cluster=ScenarioCluster(3, server="etcd"))
+    assert ("no write was torn" in coverage_of(evidence, traffic()).text) == (not lost)

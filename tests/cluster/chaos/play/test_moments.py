@@ -8,7 +8,7 @@ import pytest
 from cluster.chaos.play import player
 from cluster.chaos.play.watch import Watch
 from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario.checks import check
+from cluster.chaos.scenario.checks import check, check_watched
 from cluster.chaos.scenario.files import as_toml, load
 from cluster.chaos.scenario.moments import Moment, Trigger, parse_moment
 from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step
@@ -46,13 +46,19 @@ def test_a_moment_is_read_and_written_again(text, moment, tmp_path):
         ("n1 logs (", "not a regular expression"),
         ("soon after n1 starts", "the time before"),
         ("old starts", "'old' is not a selector"),
-        ("", "'it' is not a selector"),
+        ("", "'it' is not a selector.*node of a moment"),
         ("n1 fetches a snapshot", "only raftdeck's own nodes"),
     ],
 )
 def test_a_wrong_moment_is_refused_before_the_run(when, error):
     with pytest.raises(UsageError, match=f"step 1: .*{error}"):
         check(scenario(Step(when=when, do="node kill it"), server="etcd"))
+
+
+def test_a_moment_needs_a_node_that_can_exist():
+    check_watched(scenario(Step(do="tune --nodes 4"), Step(when="n4 starts")))
+    with pytest.raises(UsageError, match="step 1: when: there is no node n4"):
+        check_watched(scenario(Step(when="n4 starts")))
 
 
 def watching(directory, when):

@@ -1,6 +1,7 @@
 """Situations that a workload brings about on purpose, against servers in memory."""
 
 import pytest
+from msgspec.structs import replace
 
 from cluster.check.history import Status
 from cluster.kinds.program.judges import check_answered
@@ -35,6 +36,38 @@ def test_a_queue_that_does_not_deliver_again_in_time_passes_with_a_note(design):
     assert world.play() == []
     (found,) = (one for one in world.evidence.found if one.judge == "redelivery")
     assert ["did not come back" in note for note in found.notes] == ([True] if design else [])
+
+
+@pytest.mark.parametrize(
+    ("design", "verdicts"), [({"redelivery_s": 60}, []), ({"delivers_once": True}, ["fail"])]
+)
+def test_a_queue_is_held_to_its_declared_time_of_redelivery(design, verdicts):
+    world = World("client queue", 1, SECONDS, **design)
+    old = world.evidence.scenario
+    world.evidence.scenario = replace(old, workload=replace(old.workload, redelivery_s=60))
+    assert [one.verdict for one in world.play()] == verdicts
+
+
+def test_a_counter_tells_how_much_its_unknown_adds_can_hide():
+    world = World("g-counter", 1, SECONDS)
+    assert world.play() == []
+    assert any("the sum open by" in note for one in world.evidence.found for note in one.notes)
+
+
+def test_only_the_readers_send_while_the_clients_are_held():
+    def hold():
+        yield 0.1
+        with world.clients.scheduler.held():
+            yield 1
+        yield 1
+        world.clients.scheduler.stop()
+
+    world = World("lin-kv", 1, SECONDS)
+    world._faults = hold
+    assert world.play() == []
+    sent = world.clients.attempts()
+    assert {one.kind for one in sent if 0.1 < one.began_s < 1.1} == {"read"}
+    assert any(one.is_change for one in sent if 1.1 <= one.began_s < 1.3)
 
 
 def test_a_cas_may_fail_with_another_definite_error_whatever_the_key_holds():

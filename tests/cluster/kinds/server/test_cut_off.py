@@ -70,6 +70,7 @@ def test_its_own_kill_and_a_fault_of_clients_do_not_cut_a_node_off():
     [
         ("", "missing key exit_codes"),
         ("exit_codes = []", "cut_off.exit_codes: is empty"),
+        ("exit_codes = [1]\nexpect = '{name} lost'", "cut_off.expect: takes no placeholders"),
         ("exit_codes = [256]", "cut_off.exit_codes"),
         ("exit_codes = [1]\nrestart = 1", "restart_s"),
         ("exit_codes = [1]\nexpect = '('", "cut_off.expect: is not a valid"),
