@@ -63,9 +63,11 @@ def take_names(run_dir: StrPath, node: int) -> None:
     own = os.fsencode(os.path.join(run_dir, HOSTS_FILE))
     _call("mount", own, MACHINE_HOSTS.encode(), None, ctypes.c_ulong(_BIND), None)
     with open(own, "rb") as file:
-        keeps_name = node == CLIENTS or file.readline() == KEEPS_HOST_NAME
-    if not keeps_name:
-        socket.sethostname(name := f"n{node}")
+        lines = file.readlines()
+    if node != CLIENTS and KEEPS_HOST_NAME not in lines:
+        address = address_of(node).encode()
+        name = next(x[1] for x in map(bytes.split, lines) if x[0] == address).decode()
+        socket.sethostname(name)
         os.environ["HOSTNAME"] = name
 
 

@@ -21,6 +21,8 @@ FIRST_SEED = int(os.environ.get("TEST_FIRST_SEED", "1"))
 PROGRAMS_PER_BOOT = 60
 TRIES = 6
 """Some rules need a commit to overtake a write, or the right sectors to tear."""
+FURTHER_TRIES = 36
+"""The zeros after a rename show in about a third of the tries, so six of them miss in one run of eleven."""
 
 
 @pytest.fixture(scope="module")
@@ -33,9 +35,24 @@ def runner(tmp_path_factory):
 @pytest.fixture(scope="module")
 def seen(runner, tmp_path_factory):
     """The states that the program of each rule has left."""
-    programs = [rule.steps for rule in RULES.values() for _ in range(TRIES)]
-    states = iter(machine.real_states(tmp_path_factory.mktemp("rules"), runner, programs))
-    return {name: [x for _ in range(TRIES) for x in next(states)] for name in RULES}
+
+    def states_of(programs):
+        return machine.real_states(tmp_path_factory.mktemp("rules"), runner, programs)
+
+    states = iter(states_of([rule.steps for rule in RULES.values() for _ in range(TRIES)]))
+    found = {name: [x for _ in range(TRIES) for x in next(states)] for name in RULES}
+    for name, rule in RULES.items():
+        if not shows(rule, found[name]):
+            found[name] += itertools.chain(*states_of([rule.steps] * FURTHER_TRIES))
+    return found
+
+
+def shows(rule, states):
+    return any(
+        syncs == rule.syncs and all(state.get(path) == x for path, x in rule.leaves.items())
+        and all(path not in state for path, x in rule.leaves.items() if x is None)
+        for syncs, state in states
+    )  # fmt: skip
 
 
 def shown(state):
@@ -73,11 +90,7 @@ def test_the_model_has_every_state_that_ext4_leaves_of_random_programs(boot, run
 @pytest.mark.parametrize("name", RULES)
 def test_ext4_shows_a_rule_of_the_model(name, seen, runner, tmp_path):
     rule = RULES[name]
-    assert any(
-        syncs == rule.syncs and all(state.get(path) == x for path, x in rule.leaves.items())
-        and all(path not in state for path, x in rule.leaves.items() if x is None)
-        for syncs, state in seen[name]
-    ), [(syncs, shown(state)) for syncs, state in seen[name]]  # fmt: skip
+    assert shows(rule, seen[name]), [(syncs, shown(state)) for syncs, state in seen[name]]
     assert not lacking(tmp_path, runner, rule.steps, seen[name])
 
 
