@@ -1,4 +1,4 @@
-"""A small server in five designs, each of which is right unless a mistake is named.
+"""A small server in several designs, each of which is right unless a mistake is named.
 
     server.py NODE PORT PORTS DESIGN [MISTAKE]
 
