@@ -94,6 +94,8 @@ class Backlog:
     def __init__(self) -> None:
         self.bytes = 0
         self.clients: OrderedDict[bytes, deque[Queued]] = OrderedDict()
+        self._owed_bytes = 0
+        """What has gone out of turn since the last ordinary batch, less what the others got for it."""
 
     def is_full(self, client: bytes, writes_max: int) -> bool:
         """Tell whether a client must wait before it sends more."""
@@ -106,21 +108,37 @@ class Backlog:
         self.bytes += len(queued.request.body)
 
     def prefer_renewal(self) -> bool:
-        """Give the next turn to a client whose renewal of a lease waits. Return whether there is one."""
+        """Give the next turn to a client whose renewal of a lease waits. Return whether there is one.
+
+        A request keeps its turn once more than its own size has passed it. Otherwise a client that
+        fills the card and keeps renewing, such as a gateway, would starve all others.
+        """
         for client, queue in self.clients.items():
             for queued in queue:
                 if queued.renews is None:
                     queued.renews = renews_lease(queued.request.body, queued.request.count)
                 if queued.renews:
-                    self.clients.move_to_end(client, last=False)
+                    self._prefer(client)
                     return True
         return False
+
+    def _prefer(self, client: bytes) -> None:
+        due, queue = next(iter(self.clients.items()))
+        if due == client:
+            return
+        if self._owed_bytes > (size := len(queue[0].request.body)):
+            self._owed_bytes -= size
+        else:
+            self._owed_bytes += len(self.clients[client][0].request.body)
+            self.clients.move_to_end(client, last=False)
 
     def take(self, writes_max: int, *, only_first: bool = False) -> list[Piece]:
         """Remove the writes of the next batch: at most `writes_max`, or with 0 only whole requests.
 
         Their entries are limited too, because a batch is applied as a whole.
         """
+        if not only_first:
+            self._owed_bytes = 0
         pieces: list[Piece] = []
         size, room = 0, writes_max or BATCH_ENTRIES_MAX
         while self.clients and room:

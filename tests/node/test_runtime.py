@@ -577,6 +577,21 @@ def test_the_renewal_of_a_short_lease_passes_the_held_writes_of_other_clients(
     assert alone.runtime.entries_acked == acked + answers
 
 
+@pytest.mark.parametrize(("size", "passes"), [(10, True), (5_000, True), (50_000, False)])
+def test_a_client_that_keeps_renewing_passes_a_held_write_only_by_its_size(alone, size, passes):
+    session = session_of(alone)
+    alone.runtime.write(write_of(commands.encode(commands.request(Grant(5, 7)), session, 1, 1)))
+    alone.run_until_idle()
+    alone.runtime.gathers_bytes, acked = 1 << 20, alone.runtime.entries_acked
+    held = write_of(commands.encode(commands.put(b"other", bytes(size)), session, 2, 2))
+    alone.runtime.write(msgspec.structs.replace(held, client=b"other"))
+    stream = [commands.put(b"key", bytes(2_000)), commands.request(KeepAlive(7))] * 4
+    for seq, operation in enumerate(stream, 3):
+        alone.runtime.write(write_of(commands.encode(operation, session, seq, 2)))
+        alone.run_until_idle()
+    assert alone.runtime.entries_acked == acked + len(stream) + passes
+
+
 @pytest.mark.parametrize("is_full", [False, True])
 def test_an_idle_leader_ends_a_lease_but_not_while_its_disk_is_full(alone, is_full):
     grant = commands.encode(commands.request(Grant(2)), session_of(alone), 1, 1)
