@@ -10,7 +10,7 @@ from cluster.chaos.evidence.attempts import Attempt
 from cluster.chaos.evidence.exposure import Exposure
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.evidence.service import is_served, usual_servers
-from cluster.chaos.play.last_writes import RESUME_S
+from cluster.chaos.play.last_writes import RESUME_ADVICE, RESUME_S
 from cluster.chaos.play.scheduler import Scheduler
 from cluster.chaos.workloads.base import POLL_S, Client, Exchange, Pause
 from cluster.chaos.workloads.messages import MessageWorkload, without_code
@@ -25,10 +25,6 @@ _LASTING: Final = (
     DECLARED, "remove", "replace", "file-", "disk-flip", "disk-lie", "disk-fail", "disk-full", "disk-short", "disk-at",
 )  # fmt: skip
 """Verbs that begin so may take a right node out of service, or make it read-only, until an operator acts."""
-_ADVICE: Final = (
-    "The nodes' logs may say why. If they need longer to recover, raise --settle."
-    " A client of your own must connect again after an error."
-)
 
 
 class EveryNode:
@@ -91,7 +87,7 @@ class EveryNode:
                 f" {self._workload.now() - self._healed_s:.0f} s",
                 [f"the last error of {node}: {text}" for node, text in sorted(errors.items())],
                 topic=Topic.RECOVERY,
-                advice=_ADVICE,
+                advice=RESUME_ADVICE,
             )
             return
 

@@ -18,6 +18,10 @@ from cluster.check.finding import Finding, Topic, Verdict
 WRITES_RESUME: Final = "writes resume"
 RESUME_S: Final = 30.0
 """Nodes that run again get at least this long to accept a write."""
+RESUME_ADVICE: Final = (
+    "The nodes' logs may say why. If they need longer to recover, raise --settle."
+    " A client of your own must connect again after an error."
+)
 PROGRESS_S: Final = 10.0
 """The wait for other evidence ends if none has come for this long."""
 _PAUSE_S_MAX: Final = 0.4
@@ -34,7 +38,7 @@ def refusal(details: str, at_s: float) -> Finding:
         f"all faults had ended and all nodes ran, but no write was acknowledged: {details}",
         at_s=round(at_s, 3),
         topic=Topic.RECOVERY,
-        advice="The nodes' logs may say why. If they need longer to recover, raise --settle.",
+        advice=RESUME_ADVICE,
     )
 
 

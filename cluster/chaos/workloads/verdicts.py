@@ -74,7 +74,7 @@ def judge_workload(
     def advised(one: Finding) -> Finding:
         blamed = None if one.culprits is None else culprit
         advice = remedy(one, history, options, culprit=blamed, has_codes=has_codes)
-        return replace(one, advice=advice)
+        return replace(one, advice=advice or one.advice)
 
     return replace(judgement, findings=(*map(advised, of_model), *findings))
 

@@ -25,6 +25,10 @@ PROBLEMS_MAX: Final = 100_000
 """A judge is not asked for more."""
 _NAMED: Final = re.compile(r"([\w -]{1,30}): (.+)", re.DOTALL)
 _RULE: Final = 'for each problem, yield a text and the operations that show it: yield "lost", op'
+_MAY_EXPIRE: Final = (
+    "The wrong answer came after one more crash of all nodes. If the data may expire meanwhile, let it"
+    " live longer, or leave that crash out with read_only_types = [] in the workload."
+)
 _STATUSES: Final[Mapping[Status, Any]] = {
     Status.OK: "ok", Status.FAIL: "failed", Status.INFO: "unknown",
 }  # fmt: skip
@@ -63,6 +67,8 @@ def _reworded(finding: Finding, example: Counterexample | None) -> Assessment:
     culprits = (op, *(changes or [one.operation for one in prefix[:1]])[-1:])
     text = reason if example.key is None else f"key {example.key!r}: {reason}"
     finding = replace(finding, reason=text, anomalies=[Anomaly(example.name, text, culprits)])
+    if mark_of(op) == AFTER_CRASH:
+        finding = replace(finding, advice=_MAY_EXPIRE)
     return Assessment([finding], replace(example, reason=reason, culprits=culprits))
 
 
@@ -77,7 +83,8 @@ def _judged(file: WorkloadFile, judge: Callable[[Any], Any], history: History) -
             for line, problem in islice(_problems(file, judge, list(originals)), PROBLEMS_MAX)
         ]
         if anomalies:
-            return failure(NAME, anomalies, {}, topic=Topic.OWN_JUDGE)
+            found = failure(NAME, anomalies, {}, topic=Topic.OWN_JUDGE)
+            return replace(found, advice=_MAY_EXPIRE) if number else found
     return Finding(NAME, Verdict.PASS, f"it found no problem in {len(endings[0]):,} operations")
 
 

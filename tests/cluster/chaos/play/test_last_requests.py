@@ -241,6 +241,7 @@ def test_a_store_must_accept_a_write_again_but_may_take_its_time(until_s, found,
 
     world = World(file(tmp_path, REGISTER, MODEL) if is_own else "lin-kv", store(refuses)).work(2)
     assert world.write_again() == found
+    assert all("--settle" in x.advice and "connect again" in x.advice for x in world.last.judge())
     assert min(until_s, 32) < world.now < 34
 
 

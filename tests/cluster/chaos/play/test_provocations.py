@@ -21,6 +21,14 @@ def test_a_loss_fails_although_later_writes_cover_it():
     assert problems("judged_setting.py", forgets=True) == [("judge", "fail")]
 
 
+@pytest.mark.parametrize("name", ["setting.py", "judged_setting.py"])
+def test_a_loss_in_the_last_crash_says_how_to_allow_data_that_expires(name, tmp_path):
+    (found,) = World(name, 1, SECONDS, forgets=True).play()
+    assert "read_only_types = []" in found.advice
+    (path := tmp_path / name).write_text(f"{(STAND_INS / name).read_text()}read_only_types = []\n")
+    assert problems(path, forgets=True) == []
+
+
 @pytest.mark.parametrize(
     "design",
     [
