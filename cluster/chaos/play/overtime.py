@@ -145,6 +145,8 @@ class Overtime:
             self._say(f"The run goes on, to aim a {kind} at nodes that recover.")
             ambush = Ambush(self.player, commands[kind], self._numbers)
             yield from ambush.strike_recoveries(scenario.seconds / 6 / len(ending))
+        if "partition" in commands and scenario.cluster.server and evidence.model == "cas":
+            yield from self._outdate_follower("follower" if leaders else "random")
         if len(leaders) > 1 and (yield from self._resumes()):
             kind = next(iter(commands))
             self._say(f"The run goes on, to aim a {kind} at a new leader.")
@@ -154,6 +156,17 @@ class Overtime:
             if kind in ("partition", "one-way") and scenario.cluster.server:
                 yield from self._outdate_leader(ambush)
                 yield from self._deafen_leader()
+
+    def _outdate_follower(self, selector: str) -> Iterator[None]:
+        """Outlast the requests that wait at a follower, so that its clients can send it a cas."""
+        scenario = self._evidence.scenario
+        if scenario.cluster.nodes < 2 or not (yield from self._resumes()):
+            return
+        self._say("The run goes on, to send a cas to a node that is out of date.")
+        seconds = min(self._longest_s, (scenario.workload.timeout_s or _TIMEOUT_S) + 3 * _STALE_S)
+        step = Step(do=f"net partition {selector} --for {round(1000 * seconds)}ms", optional=True)
+        yield from self.player.play_step(step, next(self._numbers))
+        yield from self._wait(seconds)
 
     def _outdate_leader(self, ambush: Ambush) -> Iterator[None]:
         """Write at a successor at once. Clients that had kept sending would still wait for the old leader."""

@@ -186,6 +186,8 @@ def _explain(
     """
     try:
         found = [] if failed is None else [failed.stuck()]
+        if found and judging.model.is_opaque:  # its search never turned back early
+            return found[0]
         search = Explainer(operations, judging.model)
         with contextlib.suppress(OutOfBudgetError):  # use the longest order so far
             search.advance(_EXPLAIN_STEPS, judging.budget)

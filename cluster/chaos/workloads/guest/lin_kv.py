@@ -25,6 +25,10 @@ _KEYS: Final = 3
 _WRITES_MAX: Final = 100
 _UNKNOWN_MAX: Final = 10
 """Writes of unknown outcome after which a key is replaced. Each may double the work of the search."""
+_STUCK_S: Final = 0.5
+"""An error that takes so long counts as a timeout."""
+_PROBES: Final = 8
+"""After a timeout, a client sends up to so many cas in a row. Any other request would wait at a cut-off node again."""
 _REPEATED_SHARE: Final = 0.3
 """With retries, so many operations follow a copy of an earlier request."""
 
@@ -51,6 +55,8 @@ class LinKv(MessageWorkload):
         self._seen: dict[int, deque[int]] = {}
         """The last values that each key had."""
         self._unknown: Counter[int] = Counter()
+        self._probes: Counter[int] = Counter()
+        """By client, how many of them are left."""
         self._read_back = ReadBack()
         self.rereads = 0
         """So many next operations read the key that changed last, where a stale value is most likely."""
@@ -70,8 +76,12 @@ class LinKv(MessageWorkload):
         """See `Workload.operate`."""
         if self.sessions is not None and client.rng.random() < _REPEATED_SHARE:
             yield from self.sessions.repeat(client)
-        request = self._next(client)
+        request, began_s = self._next(client), self.now()
         outcome = yield from self._ask(client, request)
+        if left := self._probes.pop(client.number, 0):
+            self._probes[client.number] = left - 1 if outcome.error and outcome.is_definite else 0
+        elif self.delivery.is_strict and outcome.error and self.now() - began_s >= _STUCK_S:
+            self._probes[client.number] = _PROBES
         key = request.body["key"]
         if outcome.error is None:
             if not request.is_read:
@@ -136,6 +146,8 @@ class LinKv(MessageWorkload):
             return _read(self._changed)
         rng = client.rng
         kind = rng.choice(("read", "read", "read", "cas", "cas", "write"))
+        if self._probes[client.number]:
+            kind = "cas"
         if kind == "read":
             return _read(self._keys.recent(rng))
         key = rng.choice(self._keys.active)
