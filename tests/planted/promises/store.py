@@ -1,5 +1,6 @@
 """A store in memory for the workloads of raftdeck's own nodes. It is right unless it is given a flaw."""
 
+from bisect import bisect_left
 from types import SimpleNamespace
 
 from cluster.client.types import DefiniteError, GetResult, RangeResult
@@ -74,8 +75,8 @@ class Store(Service):
         return self._change([(x.key, getattr(x, "value", None)) for x in request.then])
 
     def readevents(self, request):
-        recent = (x for x in self.events[-2000:] if x.item.mod_revision >= request.revision)
-        events = [x for x in recent if request.key <= x.item.key < request.end]
+        first = bisect_left(self.events, request.revision, key=lambda x: x.item.mod_revision)
+        events = [x for x in self.events[first:] if request.key <= x.item.key < request.end]
         revisions = [x.item.mod_revision for x in events]
         if events and self.slips("drops_events"):
             del events[: revisions.count(revisions[0])]
