@@ -42,7 +42,7 @@ _NUMBERS: Final[dict[str, tuple[int | None, int | None]]] = {  # x86-64, arm64
     "unlink": (87, None), "rmdir": (84, None), "unlinkat": (263, 35),
     "rename": (82, None), "renameat": (264, 38), "renameat2": (316, 276),
     "mprotect": (10, 226), "pkey_mprotect": (329, 288), "ptrace": (101, 117), "seccomp": (317, 277),
-    "bind": (49, 200), "connect": (42, 203),
+    "bind": (49, 200), "connect": (42, 203), "statfs": (137, 43), "fstatfs": (138, 44),
     "io_setup": (206, 0), "io_uring_setup": (425, 425), "io_uring_enter": (426, 426),
 }  # fmt: skip
 

@@ -19,6 +19,7 @@ from typing import Any, Final
 from node.disk import channel, journal, pending
 from node.disk.calls import Mode, numbers, seccomp_filter, static_refusal
 from node.disk.faults import apply_faults, await_disk
+from node.disk.full import FullDisk
 from node.disk.outcomes import Lost, Model
 from node.disk.panel import ASK_FAULTS, ASK_TIME, Figures, Panel, Word
 from node.disk.records import Answer, Forget, Operation, Question, Seize
@@ -57,6 +58,7 @@ class Disk:
         (self.side / "removed").mkdir(exist_ok=True)
         self.board = board or FaultBoard()
         """The live faults. A write that fits only in part returns the count of that part, as on a real disk."""
+        self.space = FullDisk(self.board, self.root)
         self._mode = mode
         self._panel = Panel(self.side)
         self._panel.reset()
@@ -167,8 +169,10 @@ class Disk:
         try:
             if question.asks == "time":
                 return await_disk(self.board.emulated, question)
+            if question.asks == "space":
+                return self.space.measure(question)
             if question.asks != "hook":
-                return apply_faults(self.board, question, self.root)
+                return apply_faults(self.board, question, self.root, self.space)
             if (hook := self._hook) is not None:
                 hook(question.operation)
             if (decider := self._decider) is not None:

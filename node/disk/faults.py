@@ -6,6 +6,7 @@ import errno
 from pathlib import Path
 from typing import Final
 
+from node.disk.full import FullDisk
 from node.disk.records import Answer, Kind, Question
 from wal.faults.emulated_disk import EmulatedDisk
 from wal.faults.faults import FaultBoard
@@ -31,7 +32,9 @@ def await_disk(disk: EmulatedDisk, question: Question) -> Answer:
     return Answer(question.ticket)
 
 
-def apply_faults(board: FaultBoard, question: Question, root: Path) -> Answer:
+def apply_faults(
+    board: FaultBoard, question: Question, root: Path, space: FullDisk | None = None
+) -> Answer:
     """Ask the board about an operation. This waits as long as the disk is slow or stalled."""
     operation, ticket = question.operation, question.ticket
     kind, path = AS_FAULT[operation.kind], str(root / operation.path)
@@ -46,11 +49,13 @@ def apply_faults(board: FaultBoard, question: Question, root: Path) -> Answer:
         return Answer(ticket)
     size = room = operation.size if operation.kind == "write" else operation.growth
     if kind == "write" and size:
-        room = board.room(path, size, operation.growth)
-    if (size and not room) or (kind == "create" and board.refuses_files(path)):
+        room = board.room(path, size, 0)
+    if size and not room:
         return Answer(ticket, errno.ENOSPC)
-    if operation.growth < 0:
-        board.freed(-operation.growth)
+    fitting = (space or FullDisk(board, root)).decide(question)
+    if fitting.error or (kind == "create" and board.refuses_files(path)):
+        return Answer(ticket, errno.ENOSPC)
+    room = min(room, fitting.room or room)
     is_sync = operation.is_synchronous or kind in ("sync", "dir-sync")
     return Answer(
         ticket,

@@ -112,6 +112,15 @@ class Reader:
                 return None
             raise
 
+    def measures_ours(self, thread: int, name: str, subject: int) -> bool:
+        """Tell whether a `statfs` or `fstatfs` names something in the directory."""
+        try:
+            if name == "fstatfs":
+                return self._is_inside(os.readlink(_handle(thread, subject)))
+            return self._is_inside(_followed(thread, _place(thread, _CWD, subject)))
+        except OSError:  # the call changes nothing, so this is no reason for doubt
+            return False
+
     def _other(self, thread: int, name: str, arguments: Arguments) -> Call | None:
         match name:
             case "fsync" | "fdatasync":
@@ -396,7 +405,9 @@ def _span(thread: int, name: str, arguments: Arguments, position: int) -> tuple[
     if name in ("sendfile", "copy_file_range"):
         source, pointer = arguments[1:3] if name == "sendfile" else arguments[:2]
         size = arguments[3 if name == "sendfile" else 4]
-        if (status := os.stat(_handle(thread, source))).st_size:
+        status = os.stat(handle := _handle(thread, source))
+        # A pipe or a file in /proc has content, although its size is 0.
+        if status.st_size or (stat.S_ISREG(status.st_mode) and os.statvfs(handle).f_blocks):
             start = _offset_at(thread, pointer, _position_and_flags(thread, source)[0])
             size = max(0, min(size, status.st_size - start))
         if name == "copy_file_range":

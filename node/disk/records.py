@@ -169,7 +169,7 @@ class Forget(msgspec.Struct):
     """The owner asks the watcher to discard all notes. It comes back when that is done."""
 
 
-Topic = Literal["faults", "hook", "time", "faults after"]
+Topic = Literal["faults", "hook", "time", "faults after", "space"]
 
 
 class Question(msgspec.Struct):
@@ -200,3 +200,6 @@ class Answer(msgspec.Struct):
     """A sync stores nothing."""
     asks_after: bool = False
     """The owner wants another question when the call has succeeded."""
+    free_bytes: int | None = None
+    """space: a `statfs` shows no more than this, and than `free_inodes`. None: no limit."""
+    free_inodes: int | None = None

@@ -48,7 +48,7 @@ def demand_of(question: Question) -> Demand:
     operation = question.operation
     try:
         descriptor = os.open(question.handle, os.O_RDONLY | os.O_NONBLOCK)
-    except (PermissionError, BlockingIOError, FileNotFoundError):  # its mode, a lease, a close
+    except OSError:  # its mode, a lease, a close, or the end of the thread
         return Demand()
     try:
         status = os.fstat(descriptor)

@@ -27,7 +27,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.disk import channel, ptrace, short
+from node.disk import channel, ptrace, short, statfs
 from node.disk.calls import ASYNCHRONOUS, FOREIGN, Mode, numbers
 from node.disk.journal import HOOK_SLACK_BYTES, Journal, Notes, read_notes
 from node.disk.mappings import FILES_MAX, Mappings
@@ -35,7 +35,17 @@ from node.disk.operations import Arguments, Call, Reader
 from node.disk.outside import Outside
 from node.disk.panel import ASK_FAULTS, ASK_TIME, DoubtError, Panel, Word
 from node.disk.recorder import Recorder
-from node.disk.records import PAGE, SYNC_KINDS, Answer, Forget, Inode, Question, Seize, Topic
+from node.disk.records import (
+    PAGE,
+    SYNC_KINDS,
+    Answer,
+    Forget,
+    Inode,
+    Operation,
+    Question,
+    Seize,
+    Topic,
+)
 from node.disk.untested import Untested
 
 STOPS_AT_ONCE: Final = 64
@@ -309,6 +319,9 @@ class Tracer:
             self._panel.note_refused(name)
             ptrace.skip_call(thread, -errno.ENOSYS)
             return
+        if name in statfs.CALLS:
+            self._enter_statfs(thread, name, arguments)
+            return
         if (call := self._reader.read(thread, name, arguments)) is None:
             ptrace.resume(thread)
             return
@@ -322,6 +335,21 @@ class Tracer:
             self._take_turn(held)
         else:
             self._queue.append(held)
+
+    def _enter_statfs(self, thread: int, name: str, arguments: Arguments) -> None:
+        """It needs no turn, and is not counted. Like a sync, it has nothing to undo if its thread dies."""
+        may_be_full = self._words[Word.ASKS] & ASK_FAULTS or self._words[Word.HAS_HOOK]
+        if may_be_full and self._reader.measures_ours(thread, name, arguments[0]):
+            call = Call(Operation("sync", "."))
+            self._held[thread] = _Held(thread, name, arguments, call, time.monotonic_ns())
+            ptrace.run_call(thread)
+        else:
+            ptrace.resume(thread)
+
+    def _leave_statfs(self, held: _Held, answer: Answer) -> None:
+        if held.result == 0:
+            statfs.lower(held.thread, held.arguments[1], answer)
+        self._return(held)
 
     def _apply_faults(self, held: _Held, answer: Answer) -> None:
         if not self._refuses(held, answer):
@@ -380,6 +408,9 @@ class Tracer:
 
     def _leave(self, held: _Held, result: int) -> None:
         held.result, operation = result, held.call.operation
+        if held.name in statfs.CALLS:
+            self._ask(held, "space", self._leave_statfs)
+            return
         if held.restore:
             held.restore()
         if operation.kind not in SYNC_KINDS:

@@ -281,6 +281,27 @@ class FaultBoard:
                 each.left -= needed
         return size
 
+    def tightest(self) -> tuple[DiskFault, int] | None:
+        """Return the fault `full` that leaves the fewest bytes free, and their number."""
+        with self._changed:
+            self._sweep()
+            fulls = [(e.fault, max(0, e.left)) for e in self._standing if e.fault.kind == "full"]
+        return min(fulls, key=lambda full: full[1], default=None)
+
+    def take_blocks(self, path: str, size: int) -> int:
+        """Take new blocks, and return the bytes of those that were free. `room` charges the other faults."""
+        with self._changed:
+            self._sweep()
+            fulls = [
+                e for e in self._standing if e.fault.kind == "full" and e.fault.writes != "all"
+            ]
+            for each in fulls:
+                if size > (left := max(0, each.left)) and self._bite(each, "write", path):
+                    size = left & -_BLOCK
+            for each in fulls:
+                each.left -= size
+        return size
+
     def refuses_files(self, path: str) -> bool:
         """Tell whether a full disk has no space for another file."""
         with self._changed:

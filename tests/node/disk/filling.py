@@ -2,8 +2,9 @@
 
     python filling.py play             stdin: the calls, as JSON; they run in the working directory
     python filling.py real PLACE       stdin: pairs of calls and an index; a real tmpfs fills up at that call
+    python filling.py small PLACE      stdin: pairs of calls and the free blocks of a real tmpfs
 
-The second form needs a mount namespace of its own.
+The last two need a mount namespace of their own.
 """
 
 import ctypes
@@ -25,6 +26,8 @@ SOURCE = "source"
 
 
 def call(verb, name, *rest):
+    if verb == "statvfs":
+        return os.statvfs(name).f_bavail
     if verb == "create":
         return os.close(os.open(name, os.O_CREAT | os.O_WRONLY))
     if name.startswith(DENSE) and verb in WITH_OFFSET:
@@ -99,6 +102,15 @@ def on_tmpfs(place, calls, before):
         subprocess.run(["umount", place], check=True)
 
 
+def with_free_blocks(place, calls, blocks):
+    def fill(index):
+        if not index:
+            with open("../filler", "wb") as file:
+                file.write(b"x" * BLOCK * (os.statvfs(".").f_bfree - blocks))
+
+    return on_tmpfs(place, calls, fill)
+
+
 def really_full(place, calls, at):
     """Another user takes all but half of the blocks that the call would need, and at a new name all inodes."""
     free = []
@@ -121,4 +133,5 @@ if __name__ == "__main__":
     if sys.argv[1] == "play":
         json.dump(play(given), sys.stdout)
     else:
-        json.dump([really_full(sys.argv[2], *pair) for pair in given], sys.stdout)
+        fill = {"real": really_full, "small": with_free_blocks}[sys.argv[1]]
+        json.dump([fill(sys.argv[2], *pair) for pair in given], sys.stdout)

@@ -14,6 +14,7 @@ from node.disk.accident import Accident, Target
 from tests.node.disk import filling
 from tests.node.disk.filling import DENSE, WRITES
 from tests.node.disk.rig import run
+from wal.faults.faults import DiskFault
 
 pytestmark = pytest.mark.process
 
@@ -117,6 +118,34 @@ def test_each_call_of_a_random_program_fares_as_on_a_real_full_tmpfs(first, disk
             seen[result if isinstance(result, str) else "short" if is_short else "done"] += 1
 
     assert min(seen[name] for name in ("ENOSPC", "short", "done")) > 20, seen
+
+
+@pytest.mark.long(10)
+@pytest.mark.linux
+def test_the_full_disk_of_a_cluster_has_the_free_blocks_of_a_real_full_tmpfs(disk, tmp_path):
+    if not shutil.which("unshare") or subprocess.call([*NAMESPACE, "true"]):
+        pytest.skip("unshare cannot make a mount namespace")
+    (place := tmp_path / "real").mkdir()
+    cases = [
+        ([x for call in drawn_calls(seed) for x in (call, ["statvfs", "."])], seed % 9)
+        for seed in range(40)
+    ]
+    command = [*NAMESPACE, *PLAYER, "small", place]
+    real = json.loads(subprocess.check_output(command, input=json.dumps(cases).encode()))
+    filling.write_source(disk.root.parent)
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+
+    for (calls, blocks), wanted in zip(cases, real, strict=True):
+        for path in disk.root.iterdir():
+            tree.remove(path)
+        disk.forget()
+        disk.board.heal()
+        spare = 1  # with no byte left, the fault would also refuse new names
+        disk.board.set(DiskFault("full", 600_000, quota=blocks * filling.BLOCK + spare))
+        child = disk.start([*PLAYER, "play"], cwd=disk.root, **pipes)
+        assert json.loads(child.communicate(json.dumps(calls).encode())[0]) == wanted, calls
+
+    assert sum(results.count("ENOSPC") for results in real) > 50
 
 
 OLD, NEW = b"o" * 6000, b"n" * 10000

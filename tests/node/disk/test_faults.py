@@ -18,7 +18,7 @@ EVERY_CALL = """
     file = os.open("f", os.O_WRONLY)
     for name, call in {
         "write": lambda: os.write(file, b"new"),
-        "append": lambda: os.pwrite(file, b"more", 3),
+        "append": lambda: os.pwrite(file, b"more", 4096),
         "sync": lambda: os.fsync(file),
         "create": lambda: os.mkdir("d"),
         "truncate": lambda: os.ftruncate(file, 2),
@@ -56,7 +56,7 @@ def test_a_full_disk_refuses_what_grows_and_the_refused_call_changes_nothing(dis
 
 @pytest.mark.long(1, core=True)
 def test_a_vectored_write_that_fits_in_part_returns_its_count(disk):
-    disk.board.set(DiskFault("full", LONG_MS, quota=5000))
+    disk.board.set(DiskFault("full", LONG_MS, quota=4000))
     assert run(disk, "print(os.writev(os.open('f', 1), [b'a' * 3000, b'b' * 6000]))") == "4096\n"
     assert (disk.root / "f").read_bytes() == b"a" * 3000 + b"b" * 1096
 
@@ -66,11 +66,35 @@ def test_a_write_that_fits_in_part_returns_its_count_and_the_rest_fails(disk):
     disk.board.set(DiskFault("full", LONG_MS, quota=5000))
     output = run(disk, """
         libc, file = ctypes.CDLL(None, use_errno=True), os.open("f", os.O_WRONLY | os.O_APPEND)
-        print(libc.write(file, bytes(9000), 9000), libc.write(file, bytes(4904), 4904), ctypes.get_errno())
+        print(libc.write(file, bytes(9000), 9000), libc.write(file, bytes(811), 811), ctypes.get_errno())
     """)  # fmt: skip
-    assert output == f"4096 -1 {errno.ENOSPC}\n"
-    assert (disk.root / "f").stat().st_size == 3 + 4096
-    assert disk.cut() == Lost(1, 4096)
+    assert output == f"8189 -1 {errno.ENOSPC}\n"
+    assert (disk.root / "f").stat().st_size == 2 * 4096
+    assert disk.cut() == Lost(1, 8189)
+
+
+@pytest.mark.long(1, core=True)
+def test_statvfs_shows_the_space_of_a_full_disk_only_in_its_directory(disk):
+    disk.board.set(DiskFault("full", LONG_MS, quota=8192))
+    source = """
+        free = lambda place: os.statvfs(place).f_bavail * os.statvfs(place).f_bsize
+        print(free("."), free("..") > 1 << 20)
+        os.pwrite(file := os.open("f", os.O_WRONLY), b"x", 1 << 30)
+        print(free(file))
+        os.rename("g", "f")
+        print(free("f"))
+    """
+    assert run(disk, source).split() == ["8192", "True", "4096", "12288"]
+    disk.board.heal()
+    assert int(run(disk, "print(os.statvfs('.').f_bavail)")) > 3
+
+
+@pytest.mark.long(1, core=True)
+def test_a_copy_of_an_empty_file_needs_no_space(disk):
+    (disk.root / "empty").touch()
+    disk.board.set(DiskFault("full", LONG_MS))
+    source = "print(os.sendfile(os.open('f', 1), os.open('empty', 0), None, 1 << 30))"
+    assert (run(disk, source), disk.board.bites) == ("0\n", 0)
 
 
 @pytest.mark.long(1, core=True)

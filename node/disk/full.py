@@ -1,0 +1,88 @@
+"""The full disk of a watched program, in a cluster and in a crash test.
+
+A fault `full` on the board has the free space. An operation takes and frees whole blocks (`space`). What the program
+frees, it can use again, and all space returns when the fault ends.
+"""
+
+from __future__ import annotations
+
+import errno
+import stat
+import threading
+from pathlib import Path
+from typing import Final
+
+from node.disk import tree
+from node.disk.records import DATA_KINDS, Answer, Inode, Question, inode_of
+from node.disk.space import demand_of, rounded
+from wal.faults.faults import DiskFault, FaultBoard
+
+_NEW_NAMES: Final = ("create", "mkdir", "link", "symlink")
+
+
+class FullDisk:
+    """Accounts for the operations below `root`. Any thread."""
+
+    def __init__(self, board: FaultBoard, root: Path) -> None:
+        self._board, self._root = board, root
+        self.free_inodes: int | None = None
+        """None: there are enough."""
+        self._lock = threading.Lock()
+        self._fault: DiskFault | None = None
+        self._leaving: dict[Path, tuple[Inode, int]] = {}
+        """By a name that is about to be removed: its file, and the space that this frees."""
+
+    def decide(self, question: Question) -> Answer:
+        """Refuse or shorten an operation that does not fit."""
+        operation, ticket = question.operation, question.ticket
+        with self._lock:
+            if not self._is_limited():
+                return Answer(ticket)
+            if operation.kind in DATA_KINDS:
+                return self._take_space(question)
+            if operation.kind in ("unlink", "rmdir", "rename"):
+                self._note_leaving(self._root / operation.path)
+            elif operation.kind in _NEW_NAMES and self.free_inodes is not None:
+                if not self.free_inodes:
+                    return Answer(ticket, errno.ENOSPC)
+                self.free_inodes -= 1
+        return Answer(ticket)
+
+    def measure(self, question: Question) -> Answer:
+        """Answer a `statfs`."""
+        with self._lock:
+            if self._is_limited() and (tightest := self._board.tightest()):
+                return Answer(question.ticket, free_bytes=tightest[1], free_inodes=self.free_inodes)
+        return Answer(question.ticket)
+
+    def _is_limited(self) -> bool:
+        """The watcher does not tell whether a removal has succeeded, so look at its name afterwards."""
+        fault, _ = self._board.tightest() or (None, 0)
+        if fault is not self._fault:
+            self._fault = fault
+            self._leaving.clear()
+        for path, (inode, size) in list(self._leaving.items()):
+            if tree.inode_at(path) != inode:
+                del self._leaving[path]
+                self._board.freed(size)
+                if self.free_inodes is not None:
+                    self.free_inodes += 1
+        return fault is not None
+
+    def _take_space(self, question: Question) -> Answer:
+        operation, demand = question.operation, demand_of(question)
+        self._board.freed(demand.freed)
+        granted = self._board.take_blocks(operation.path, demand.needed)
+        if granted == demand.needed:
+            return Answer(question.ticket)
+        if question.allocation:  # all or nothing
+            self._board.freed(granted)
+        elif (room := demand.reach(granted) - operation.offset) > 0:
+            return Answer(question.ticket, room=room)
+        return Answer(question.ticket, errno.ENOSPC)
+
+    def _note_leaving(self, path: Path) -> None:
+        if (status := tree.status_at(path)) is not None:
+            is_last_name = stat.S_ISREG(status.st_mode) and status.st_nlink == 1
+            size = rounded(512 * status.st_blocks) if is_last_name else 0
+            self._leaving[path] = inode_of(status), size
