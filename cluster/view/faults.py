@@ -22,6 +22,8 @@ class CutTruth:
     """The node had stored nothing that a cut can reach."""
     missed: tuple[str, ...] = ()
     """Why unsynced changes may have survived."""
+    lost_files: tuple[tuple[str, str], ...] = ()
+    """Up to 20 paths that it changed, empty files first. Each has a sentence that names the missing sync."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,11 +6,13 @@ import contextlib
 import os
 import stat
 import tempfile
+from collections.abc import Callable
 from pathlib import Path
 
 from node.disk import first_model, journal, tree
 from node.disk.journal import Notes
 from node.disk.losses import Losses
+from node.disk.lost_files import LostFile, listing, lost_files
 from node.disk.outcomes import Lost, Model, Outcome, Unsynced
 from node.disk.panel import DoubtError, Panel
 from node.disk.records import Inode, Stored, inode_of
@@ -121,10 +123,17 @@ def _generation(path: Path) -> int:
         return tree.generation(file.fileno())
 
 
-def cut(root: Path, side: Path, seed: int | None = None, model: Model = "ext4") -> Lost:
+def cut(
+    root: Path,
+    side: Path,
+    seed: int | None = None,
+    model: Model = "ext4",
+    tell: Callable[[list[LostFile]], None] | None = None,
+) -> Lost:
     """Cut the power of a program that has ended. Without a seed, all unsynced changes are lost.
 
     `root` and `side` are those of its `Disk`. Raises `DoubtError`, and then changes nothing, or OSError.
+    `tell` gets the files that have changed.
     """
     if not side.is_dir():
         return Lost()
@@ -132,8 +141,11 @@ def cut(root: Path, side: Path, seed: int | None = None, model: Model = "ext4") 
     try:
         pending, panel = read_pending(root, side), Panel(side)
         outcome = pending.lose_all(model) if seed is None else pending.draw(seed, model)
+        before = listing(pending.root) if tell and any(outcome) else {}
         panel.cast_doubt("an earlier power cut was interrupted")
         lost = pending.apply(outcome)
+        if tell and before:
+            tell(lost_files(pending, outcome, before, listing(pending.root)))
         (side / "journal").unlink(missing_ok=True)
         tree.remove(side / "removed")
         (side / "removed").mkdir()
