@@ -48,11 +48,14 @@ def apply_faults(
     if question.asks == "faults after":
         return Answer(ticket)
     size = room = operation.size if operation.kind == "write" else operation.growth
+    space = space or FullDisk(board, root)
     if kind == "write" and size:
-        room = board.room(path, size, 0)
+        # With no byte left, `disk full` lets no file grow, not even within its last block.
+        is_spent = space.measure(question).free_bytes == 0
+        room = board.room(path, size, operation.growth if is_spent else 0)
     if size and not room:
         return Answer(ticket, errno.ENOSPC)
-    fitting = (space or FullDisk(board, root)).decide(question)
+    fitting = space.decide(question)
     if fitting.error or (kind == "create" and board.refuses_files(path)):
         return Answer(ticket, errno.ENOSPC)
     room = min(room, fitting.room or room)

@@ -140,7 +140,7 @@ def test_the_full_disk_of_a_cluster_has_the_free_blocks_of_a_real_full_tmpfs(dis
             tree.remove(path)
         disk.forget()
         disk.board.heal()
-        spare = 1  # with no byte left, the fault would also refuse new names
+        spare = 1  # with no byte left, the fault would refuse all growth and new names
         disk.board.set(DiskFault("full", 600_000, quota=blocks * filling.BLOCK + spare))
         child = disk.start([*PLAYER, "play"], cwd=disk.root, **pipes)
         assert json.loads(child.communicate(json.dumps(calls).encode())[0]) == wanted, calls

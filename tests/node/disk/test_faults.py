@@ -18,7 +18,7 @@ EVERY_CALL = """
     file = os.open("f", os.O_WRONLY)
     for name, call in {
         "write": lambda: os.write(file, b"new"),
-        "append": lambda: os.pwrite(file, b"more", 4096),
+        "append": lambda: os.pwrite(file, b"more", 3),
         "sync": lambda: os.fsync(file),
         "create": lambda: os.mkdir("d"),
         "truncate": lambda: os.ftruncate(file, 2),
