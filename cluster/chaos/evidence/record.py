@@ -28,7 +28,7 @@ from cluster.chaos.compat import stored_finding, told_rules
 from cluster.chaos.evidence.attempts import Attempt
 from cluster.chaos.evidence.crash import CrashRecord
 from cluster.chaos.scenario.files import as_toml
-from cluster.chaos.scenario.script import Scenario
+from cluster.chaos.scenario.script import Scenario, Step
 from cluster.check.compat import released
 from cluster.check.finding import Finding
 from cluster.system.exits import UnfitEnvironmentError, UsageError
@@ -122,6 +122,19 @@ class Aim:
 
 
 @dataclass(slots=True)
+class PlayedStep:
+    """A step that began, whether it was written or drawn."""
+
+    step: Step
+    at_s: float
+    """On the clock of `Step.at`, which stands still while a step is late."""
+    command: str = ""
+    """With the nodes that it was aimed at; empty if no command took effect."""
+    seed: int | None = None
+    fault: int = 0
+
+
+@dataclass(slots=True)
 class Scope:
     """What the judge of a run's coverage needs besides its history and its faults."""
 
@@ -200,6 +213,7 @@ class Evidence:
     hardware: list[str] = field(default_factory=list, kw_only=True)
     """Each emulated hardware that the samples have seen, in words."""
     aims: list[Aim] = field(default_factory=list, kw_only=True)
+    played: list[PlayedStep] = field(default_factory=list, kw_only=True)
     told_rules: list[str] = field(default_factory=list, kw_only=True)
     """The broken rules of Raft that a failed step names, so that they need no finding of their own."""
 

@@ -15,7 +15,7 @@ from typing import Final
 from cluster.chaos.evidence.record import Aim
 from cluster.chaos.play.player import STEP_TIMEOUT_S, Player
 from cluster.chaos.play.watch import Watch, claims_in
-from cluster.chaos.scenario.moments import Moment, Trigger
+from cluster.chaos.scenario.moments import ANY, EACH, IT, Moment, Trigger
 from cluster.chaos.scenario.script import Step
 from cluster.system.exits import UsageError
 from cluster.view.frames import ProcessState
@@ -122,8 +122,16 @@ class Ambush:
     def _strike_at(
         self, moment: Moment, nodes: list[int], for_ms: int
     ) -> Generator[None, None, bool]:
-        names = self.player.evidence.names.join(nodes)
-        return self._strike(names, for_ms, f"  when: {moment._replace(selector=names)}")
+        """Strike now, and record the step that waits for this moment in another run."""
+        evidence = self.player.evidence
+        names = evidence.names.join(nodes)
+        is_done = yield from self._strike(
+            names, for_ms, f"  when: {moment._replace(selector=names)}"
+        )
+        when = moment._replace(selector=ANY if moment.trigger is Trigger.LEADS else EACH)
+        line = f"{self.command} {IT} --for {for_ms}ms"
+        evidence.played[-1].step = Step(when=str(when), do=line, optional=True)
+        return is_done
 
     def _strike(self, selector: str, for_ms: int, say: str = "") -> Generator[None, None, bool]:
         known = len(self.player.evidence.optional)

@@ -20,10 +20,10 @@ from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol, Unpack
 
-from cluster.chaos.evidence.record import SIMULATED, Aim, Evidence
+from cluster.chaos.evidence.record import SIMULATED, Aim, Evidence, PlayedStep
 from cluster.chaos.play.watch import BUSY_S, Watch, claims_in
 from cluster.chaos.scenario.commands import Command, parse_command
-from cluster.chaos.scenario.moments import ANY, IT, Trigger, parse_moment
+from cluster.chaos.scenario.moments import ANY, EACH, IT, Trigger, parse_moment
 from cluster.chaos.scenario.nemesis import aimed
 from cluster.chaos.scenario.script import LEADER_NOT, AimedStep, Step
 from cluster.check.finding import Finding, Topic, Verdict
@@ -140,11 +140,15 @@ class Player:
                 )  # fmt: skip
                 self._record_failure(finding)
                 return
+            if step.when and step.optional and number < len(steps):
+                self._delay = max(self._delay, self.now() - steps[number].at)
         yield from self._wait_until_due(scenario.seconds, len(steps) + 1)
         self._end(steps)
 
     def play_step(self, step: Step, number: int) -> Generator[None, None, Problem | None]:
         """Play one step now. Return what went wrong, if anything did."""
+        at_s = round(self.now() - self._delay, 3)
+        self.evidence.played.append(PlayedStep(step, at_s, seed=step.seed))
         for text in filter(None, (step.title, step.say)):
             self._announce(text)
         if step.when:
@@ -169,9 +173,7 @@ class Player:
         """Wait for the moment, and run the command once: a retry would come too late. Return what prevented that."""
         missed = None
         try:
-            yield from self._await_moment(step.when)
-            if step.do:
-                self._do(step, number)
+            yield from self._meet_moments(step, number)
         except NoClusterError:
             raise
         except CommandError as error:
@@ -180,22 +182,33 @@ class Player:
             self.evidence.aims.append(Aim(f"`{printable(step.when)}`", is_hit=missed is None))
         return missed
 
-    def _await_moment(self, when: str) -> Iterator[None]:
-        """Name the node `it` when its moment has come. Raises `CommandError`."""
-        moment, seed, nodes = parse_moment(when), self.evidence.seed, tuple[int, ...]()
-        if moment.selector != ANY:
+    def _meet_moments(self, step: Step, number: int) -> Iterator[None]:
+        """Name a node `it` when its moment has come, and run the command. Raises `CommandError`."""
+        moment, seed, nodes = parse_moment(step.when), self.evidence.seed, tuple[int, ...]()
+        is_each = moment.selector == EACH and EACH not in self._names
+        if moment.selector != ANY and not is_each:
             nodes = select(self._named(moment.selector), self.system.frame(), seed=seed).nodes
         watch = Watch(self.system, moment, self.now, nodes, self._claims)
         standing_ms = max((one.left_ms or 0 for one in watch.frame.faults), default=0)
         seconds = self._timeout_s + min(standing_ms / 1000, self.evidence.scenario.seconds)
-        deadline = self.now() + seconds
-        while not (due := watch.take()):
-            if self.now() > deadline and not watch.due_s:
+        deadline, met = self.now() + seconds, 0
+        while met < (wanted := len(watch.frame.nodes) if is_each else 1):
+            if due := watch.take()[:wanted]:
+                met += len(due)
+                self._names[IT], self._claims = (
+                    self.evidence.names.join(due),
+                    claims_in(watch.frame),
+                )
+                self._announce(f"  when: {moment._replace(selector=self._names[IT])}")
+                if step.do:
+                    self._do(step, number)
+            elif self.now() <= deadline or len(watch.due_s) > met:
+                yield from watch.pause(self._busy_s)
+            elif met:
+                return
+            else:
                 why = _WHY_NO_MOMENT[moment.trigger]
-                raise InconclusiveError(f"`{when}` did not come within {seconds:.0f} s; {why}")
-            yield from watch.pause(self._busy_s)
-        self._names[IT], self._claims = self.evidence.names(due[0]), claims_in(watch.frame)
-        self._announce(f"  when: {moment._replace(selector=self._names[IT])}")
+                raise InconclusiveError(f"`{step.when}` did not come within {seconds:.0f} s; {why}")
 
     def _do_with_retries(
         self, step: Step, number: int
@@ -216,10 +229,12 @@ class Player:
             yield from self._until(lambda: False, 0.1)
 
     def _do(self, step: Step, number: int) -> None:
+        played = self.evidence.played[-1]
         if is_tune(step.do):
             tune = parse_tune(step.do)
             changes: dict[str, Any] = dict(tune.changes)
             self.system.tune(unsafe=tune.unsafe, restart=tune.restart, **changes)
+            played.command = step.do
             self._announce(f"  {step.do}")
             return
         verb, selector, options = parse_command(step.do)
@@ -230,12 +245,14 @@ class Player:
         lasts = "for_ms" in verb.options and verb.duration != "delay"
         duration = self._default_duration(step) if lasts else {}
         seed = Stream(self.evidence.seed, "step", number).below(1 << 32)
+        seed = seed if step.seed is None else step.seed
         given = {**duration, **verb.implied(options), **options}
         if isinstance(step, AimedStep) and (node := self._target(seed) or self._door(verb, seed)):
             declared = self.system.frame().declared if verb.name == DECLARED else ()
             if not declared or is_declared_for(declared, options["name"], node):
                 selector = aimed(selector, self.evidence.names(node))
         result = self.system.act(verb.name, self._named(selector), seed=seed, **given)
+        played.command, played.seed, played.fault = verb.line(selector, options), seed, result.fault
         self._names[step.name] = self.evidence.names.join(result.nodes)
         self._fault = result.fault or self._fault
         if step.optional and result.fault:

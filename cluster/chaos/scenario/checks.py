@@ -8,7 +8,7 @@ from typing import Final
 
 from cluster.chaos.scenario.commands import parse_command, parse_send
 from cluster.chaos.scenario.kinds import NEMESES, OF_LINKS
-from cluster.chaos.scenario.moments import ANY, IT, Trigger, parse_moment
+from cluster.chaos.scenario.moments import ANY, EACH, IT, Trigger, parse_moment
 from cluster.chaos.scenario.nemesis import sample_command
 from cluster.chaos.scenario.script import (
     CHANGED,
@@ -209,7 +209,7 @@ def warnings(scenario: Scenario) -> list[str]:
 def check_step(step: Step, known: Collection[str]) -> None:
     """Check one step. `known` are the names of earlier steps. Raises `CommandError` (usage)."""
     if step.when:
-        if (watched := parse_moment(step.when).selector) != ANY:
+        if (watched := parse_moment(step.when).selector) not in (ANY, EACH):
             _check_selectors([watched], known)
         known = [*known, IT]
     selectors = [parse_send(step.send)[2]] if step.send else []

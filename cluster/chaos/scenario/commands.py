@@ -93,6 +93,15 @@ def _command_choices(words: list[str]) -> str:
     )
 
 
+def ended_after(line: str, lasted_ms: int) -> str:
+    """Return a command whose fault ends after this time at the latest, if its `--for` is such a limit."""
+    verb, selector, options = parse_command(line)
+    if "for_ms" not in verb.options or verb.duration != "limit":
+        return line
+    for_ms = min(int(options.get("for_ms", FOR_MS_MAX)), max(1, lasted_ms))
+    return verb.line(selector, {**verb.implied(options), **options, "for_ms": for_ms})
+
+
 def stretched(line: str, factor: float) -> str:
     """Return a command whose `--for` is longer by a factor."""
     if not line or is_tune(line) or "for_ms" not in parse_command(line).options:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
@@ -105,7 +106,25 @@ def is_shipped(scenario: Scenario) -> bool:
 
 
 def as_toml(scenario: Scenario) -> str:
-    """Return a file for a scenario, with every setting. A value in JSON is also one in TOML."""
+    """Return a file for a scenario, with every setting."""
+    return _toml(scenario, lambda _table, _key: True)
+
+
+def as_short_toml(scenario: Scenario) -> str:
+    """Return a file for a scenario, without the settings that have their default."""
+    return _toml(scenario, _is_needed)
+
+
+def _is_needed(table: Any, key: str) -> bool:
+    """The defaults of `nodes` and `concurrency` depend on other keys, and a reader wants to see `kind`."""
+    if isinstance(table, dict) or key in ("seconds", "nodes", "concurrency", "kind"):
+        return True
+    usual = Scenario("") if isinstance(table, Scenario) else type(table)()
+    return bool(getattr(table, key) != getattr(usual, key))
+
+
+def _toml(scenario: Scenario, is_wanted: Callable[[Any, str], bool]) -> str:
+    """A value in JSON is also one in TOML."""
     lines = []
     tables: list[tuple[str, Any]] = [("", scenario)]
     tables += [
@@ -116,9 +135,12 @@ def as_toml(scenario: Scenario) -> str:
     foreign = {"step"}.union(*KEYS_OF_KINDS.values()) - scenario.kind.scenario_keys
     foreign |= set() if scenario.stage else {"stage"}
     for head, table in (*tables, *(("[[step]]", step) for step in scenario.step)):
-        lines += ["", head]
+        pairs = []
         for key, value in msgspec.to_builtins(table).items():
-            if value not in (None, "") and not isinstance(value, dict) and key not in foreign:
+            is_plain = value not in (None, "") and not isinstance(value, dict)
+            if is_plain and key not in foreign and is_wanted(table, key):
                 name = key if key.isidentifier() else msgspec.json.encode(key).decode()
-                lines.append(f"{name} = {msgspec.json.encode(value).decode()}")
+                pairs.append(f"{name} = {msgspec.json.encode(value).decode()}")
+        if pairs or head == "[[step]]":
+            lines += ["", head, *pairs]
     return "\n".join(lines).strip() + "\n"

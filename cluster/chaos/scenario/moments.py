@@ -13,6 +13,8 @@ from wal.common.quantities import read_quantity
 
 ANY: Final = "any"
 """In `when`, it selects every node, also one that joins later."""
+EACH: Final = "each"
+"""Like `any`, but the command runs for every node, at that node's own moment."""
 IT: Final = "it"
 """In a step with `when`, it selects the node that had the moment."""
 

@@ -15,7 +15,8 @@ runs. It runs no code but the Python file that `workload.kind` may name.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+import math
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from itertools import cycle
 from pathlib import Path
@@ -257,6 +258,8 @@ class Step(_Table, frozen=True):
     """Advice that is shown if this step fails."""
     when: str = ""
     """A moment that the step waits for after `at`, such as "n2 starts" (`cluster.chaos.scenario.moments`)."""
+    seed: Annotated[int, Meta(ge=0)] | None = None
+    """For the choices of `do`. Without it, they follow from the seed of the run and the number of the step."""
 
     @property
     def fault(self) -> str:
@@ -382,6 +385,19 @@ class Scenario(_Table, frozen=True):
             for step in self.step
         ]
         return replace(self, seconds=seconds, step=tuple(steps))
+
+    def with_only(self, steps: Iterable[Step]) -> Scenario:
+        """Return the scenario with these steps and no drawn ones. It gets longer if their faults need that."""
+        ordered, at, seconds = [], 0.0, self.seconds
+        for step in steps:
+            at = min(max(at, round(step.at, 3)), SECONDS_MAX)
+            for_ms = parse_command(step.do).options.get("for_ms", 0) if step.fault else 0
+            if (end_s := round(at + int(for_ms) / 1000, 3)) > seconds and (
+                step.optional or at > seconds
+            ):
+                seconds = min(math.ceil(end_s), SECONDS_MAX)
+            ordered.append(replace(step, at=at))
+        return replace(self, seconds=seconds, step=tuple(ordered), mix={}, nemesis=Nemesis())
 
     def steps_of(self, seed: int, *, names: NodeNames = NUMBERED) -> list[Step]:
         """Return the steps of a run. A mix begins a fault about every second, so that some overlap."""
