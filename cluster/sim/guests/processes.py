@@ -137,6 +137,7 @@ class Done(msgspec.Struct, forbid_unknown_fields=True):
 
 
 _DONES: Final = msgspec.json.Decoder(Done)
+_FIELDS: Final = msgspec.json.Decoder(dict[str, msgspec.Raw])
 AT_SYNC: Final = Done("sync")
 """The step has not ended: the program is about to sync a file, and waits for `Process.resume`."""
 
@@ -186,6 +187,7 @@ class Process:
         environment = {"PYTHONHASHSEED": "0"} | environment_of(command, files)
         # pdb would read the messages as its commands.
         environment |= {"PYTHONBREAKPOINT": "0", **(variables or {})}
+        self._gets_now = self._adapter is None or "RAFTDECK_PROBE" in environment  # see choice.py
         if watcher is not None:
             environment |= _WATCHED
         if isinstance(command, AdaptedCommand) and command.polls:
@@ -245,11 +247,21 @@ class Process:
                 return messages, AT_SYNC
             lines = iter(self._read())
             for one in lines:
-                message, head = decoded = decode_line(one)
+                message, head = decoded = self._decode(one)
                 if head.type == "done" and message.dest == RAFTDECK:
                     return messages, self._done(message, next(lines, self._reader.rest))
                 messages.append(decoded)
             self._check(len(messages))
+
+    def _decode(self, line: bytes) -> tuple[Envelope, Head]:
+        """A program that edits a request into its reply sends the simulator's `now` back. That is not its mistake."""
+        try:
+            return decode_line(line)
+        except MistakeError as mistake:
+            fields = _FIELDS.decode(line) if self._gets_now and mistake.kind == "envelope" else {}
+            if fields.pop("now", None) is None:
+                raise
+        return decode_line(msgspec.json.encode(fields))
 
     def close(self) -> None:
         """Kill it and its children."""

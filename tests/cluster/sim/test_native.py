@@ -395,3 +395,18 @@ def test_parallel_builds_leave_one_adapter_that_works_from_a_path_with_spaces(
 def test_the_source_compiles_without_warnings():
     flags = "-std=gnu11", "-Wall", "-Wextra", "-Werror", "-fsyntax-only"
     subprocess.run([need("cc"), *flags, *building.SOURCE.glob("*.c")], check=True)
+
+
+@pytest.mark.parametrize(
+    ("content", "arguments", "adapter"),
+    [
+        (b"", (), "Rust, C and C++"),
+        (b"", ("--config", "peers.json"), "Rust, C and C++"),
+        (b"", ("raft.mjs",), "Node.js"),
+        (b"libnode.so", ("raft",), "Node.js"),
+        (b"napi_create_array", ("raft",), "Node.js"),
+    ],
+)
+def test_a_binary_named_node_is_nodejs_only_by_its_content_or_script(content, arguments, adapter):
+    Path("node").write_bytes(b"\x7fELF" + content)
+    assert [name for name, x in ADAPTERS.items() if x.wrap(("node", *arguments))] == [adapter]

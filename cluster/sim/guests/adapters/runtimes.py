@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.kinds.program.wasm import wasm_command, wasm_warnings
-from cluster.sim.guests.adapters.native.binaries import native_command, native_obstacle
+from cluster.sim.guests.adapters.native.binaries import is_native, native_command, native_obstacle
 from cluster.system.exits import UsageError
 from node.guest.program import Command
 
@@ -77,7 +77,6 @@ def _split_at_interpreter(arguments: Words, name: str) -> tuple[Words, Words] | 
         at = 0
         if os.path.basename(words[0]) == "env":
             at = next((n for n, x in enumerate(words) if n and not re.match(r"-|\w+=", x)), 0)
-        # Without a script after it, `node` is more likely the user's own binary.
         if re.fullmatch(name, os.path.basename(words[at])) and words[at + 1 :]:
             return words[: at + 1], words[at + 1 :]
     return None
@@ -107,7 +106,8 @@ def _python(arguments: Words) -> Words | None:
 
 
 def _nodejs(arguments: Words) -> Words | None:
-    if (parts := _split_at_interpreter(arguments, r"node(js)?-?[0-9]*")) is None:
+    parts = _split_at_interpreter(arguments, r"node(js)?-?[0-9]*")
+    if parts is None or is_native(arguments):
         return None
     return *parts[0], "--require", str(_HERE / "nodejs.cjs"), *parts[1]
 

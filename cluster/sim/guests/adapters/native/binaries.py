@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import functools
+import mmap
 import os
 import re
+import shutil
 import struct
 import subprocess
 from pathlib import Path
@@ -16,9 +18,12 @@ _ELF: Final = b"\x7fELF"
 _MACH_O: Final = (b"\xcf\xfa\xed\xfe", b"\xca\xfe\xba\xbe")
 _ELF_64, _X86_64, _INTERPRETER = 2, 62, 3
 _RUNTIMES: Final = re.compile(
-    r"(env|(ba|da|z|k|fi)?sh|busybox|python|pypy|node(js)?|deno|bun|java|dotnet|mono|ruby|perl|php|lua(jit)?)[-.0-9t]*"
+    r"(env|(ba|da|z|k|fi)?sh|busybox|python|pypy|deno|bun|java|dotnet|mono|ruby|perl|php|lua(jit)?)[-.0-9t]*"
 )
 """They are native too, but the user's program is the script, and their threads use signals."""
+_NODE: Final = re.compile(r"node(js)?[-.0-9]*")
+_SCRIPT: Final = re.compile(r"\.[cm]?[jt]s$")
+_IN_NODEJS: Final = re.compile(rb"napi_create_|libnode\.")
 _GO: Final = b"\xff Go buildinf:"
 _SANITIZER: Final = re.compile(rb"\0__[atm]san_init\0")
 _FOR_GLIBC: Final = "link it dynamically with glibc; in Rust, use the target x86_64-unknown-linux-gnu without crt-static"
@@ -27,14 +32,28 @@ _CHECK_S: Final = 60
 
 def native_command(arguments: tuple[str, ...]) -> tuple[str, ...] | None:
     """Return the command line for a native program; None for any other."""
+    return (*launcher(), *arguments) if is_native(arguments) else None
+
+
+def is_native(arguments: tuple[str, ...]) -> bool:
+    """Tell whether a command starts the user's own binary, and not a script or its runtime."""
     try:
         with open(arguments[0], "rb") as file:
             magic = file.read(len(_ELF))
+        is_runtime = _RUNTIMES.fullmatch(os.path.basename(arguments[0]))
+        return magic in (_ELF, *_MACH_O) and not (is_runtime or _is_nodejs(*arguments))
     except OSError:
-        return None
-    if magic not in (_ELF, *_MACH_O) or _RUNTIMES.fullmatch(os.path.basename(arguments[0])):
-        return None
-    return *launcher(), *arguments
+        return False
+
+
+def _is_nodejs(path: str, *rest: str) -> bool:
+    """Many users call their own binary `node`. The shim of a version manager shows only in how it is used."""
+    if not _NODE.fullmatch(name := os.path.basename(path)):
+        return False
+    if rest and (shutil.which(name) == path or any(map(_SCRIPT.search, rest))):
+        return True
+    with open(path, "rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as image:
+        return bool(_IN_NODEJS.search(image))
 
 
 def native_obstacle(arguments: tuple[str, ...]) -> str:
