@@ -75,15 +75,15 @@ class Budget:
         finally:
             self._asks = False
         if self.elapsed > self.seconds:
-            bound, name = f"{self.seconds:g} s", "--timeout"
+            bound, name = f"{self.seconds:g} s", "raftdeck check --timeout"
         elif held + next_bytes > self.memory_mib * _MIB:
-            bound, name = f"{self.memory_mib} MiB", "--memory"
+            bound, name = f"{self.memory_mib} MiB", "raftdeck check --memory"
         else:
             return
         self._is_over = True
         raise OutOfBudgetError(
-            f"no verdict within {bound} ({name}); the check stopped while {self.doing()}; raise"
-            f" {name}, or split the history by key"
+            f"no verdict within {bound}; the check stopped while {self.doing()}; raise"
+            f" the limit with {name}, or split the history by key"
         )
 
     @contextmanager

@@ -182,11 +182,14 @@ class MessageWorkload(Workload):
         """See `Workload`. A program may be slow, so a missing answer is no failure."""
         if missing := self.unconfirmed():
             reason = f"at the end, with no fault left, {missing}"
-            if not self.has_crashed:
-                reason += "; if the nodes are only slow, raise --settle"
             if self.has_restarts and self._has_state and self.delivery.restart_note:
                 reason += f"\n{self.delivery.restart_note}"
-            yield Finding(LAST_READS, Verdict.UNKNOWN, reason)
+            yield Finding(
+                LAST_READS,
+                Verdict.UNKNOWN,
+                reason,
+                advice="" if self.has_crashed else "If the nodes are only slow, raise --settle.",
+            )
         elif not self.writes:
             yield Finding(LAST_READS, Verdict.UNKNOWN, "no change was acknowledged")
         elif not self.has_final_phase:

@@ -176,8 +176,8 @@ def check_list_append(history: History, consistency: Consistency = Consistency.S
         facts["write_skews"] = inference.write_skews
         reason = (
             f"{len(inference.known)} transactions satisfy snapshot isolation, but are not"
-            f" serializable: write skew in {inference.write_skews} places; --consistency"
-            " serializable shows them"
+            f" serializable: write skew in {inference.write_skews} places;"
+            " raftdeck check --consistency serializable shows them"
         )
     if unread := len({number for writers in inference.unread.values() for number in writers}):
         reason += f"; {unread:,} of them appended a value that no read shows"
