@@ -4,6 +4,7 @@ What a message means is inferred from its names, so the result never decides a v
 rule only if every right Raft forbids it, and the messages prove it.
 
     causes        the end of a story: the way of a wrong value, the stall, and the rule
+    relevance     which of the broken rules can lead to the failure
     trail         the way of a wrong value
     stall         what repeats while nothing advances
     inquiry       reads a journal, and passes its messages to the audit

@@ -4,45 +4,90 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from cluster.check.audit.findings import Offence, conclusion, first_cause
 from cluster.check.audit.inquiry import Inquiry
+from cluster.check.audit.relevance import behind_answer, behind_check, behind_stall
 from cluster.check.audit.stall import Stall
 from cluster.check.audit.trail import Trail
 from cluster.check.audit.words import clock, listed
 from cluster.check.finding import Culprit
 from node.guest.journal import Sent
-from node.guest.wire import is_client
+from node.guest.services import DEFINITE
 from wal.common.quantities import MS
 
 _CLOCKS_NS: Final = MS
 """The beginning of a run on real processes is known only to the millisecond."""
+_OTHERS_MAX: Final = 3
+_REFUSAL_HOLDS: Final = "A request that gets a definite error never takes effect. If it still may, answer with error 0 or not at all."
+
+
+class _TwoAnswers(NamedTuple):
+    request: Sent
+    first: Sent
+    second: Sent
+
+    @property
+    def revokes_refusal(self) -> bool:
+        code = self.first.fields.get("code")
+        return type(code) is int and code in DEFINITE and self.second.kind != "error"
+
+    def __str__(self) -> str:
+        head = f"{self.request.origin}'s {self.request} got two different answers, and a client takes only the first:"
+        both = self.first, self.second
+        return head + "".join(f"\n  {x.origin} sent {x} at {clock(x.at_ns)}." for x in both)
 
 
 class Causes:
     """What the messages of a failed run say about its failure."""
 
-    def __init__(self, inquiry: Inquiry, culprits: Sequence[Culprit], stall: Stall | None) -> None:
+    def __init__(
+        self, inquiry: Inquiry, culprits: Sequence[Culprit], stall: Stall | None, check: str = ""
+    ) -> None:
+        """`check` is the name of the check that has failed."""
         self._inquiry, self.stall = inquiry, stall
-        wrong = _wrong_answer(inquiry, culprits)
-        self.trail = Trail(inquiry, wrong[0]) if wrong and wrong[0].kind != "write" else None
-        offences = [x for x in inquiry.offences if wrong is None or x.at_ns <= wrong[1].at_ns]
+        blamed = [x for each in culprits if (x := _request_of(inquiry, each))]
+        wrong = _wrongly_answered(inquiry, blamed)
+        self.trail = Trail(inquiry, wrong) if wrong and wrong.kind != "write" else None
+        source = self.trail.source if self.trail and not self.trail.is_current else None
+        self._twice = _answered_twice(inquiry, [source, *blamed] if source else blamed)
+        self._false_refusal: Sent | None = None
+        """The error with which a node has answered the change whose value was then read."""
+        if (twice := self._twice) and twice.request is source and twice.revokes_refusal:
+            self._false_refusal, offences = twice.first, list[Offence]()
+        elif wrong:
+            offences = behind_answer(inquiry, wrong, blamed)
+        else:
+            offences = behind_stall(inquiry) if stall else behind_check(inquiry, check)
         self.offences: list[Offence] = list(
             dict.fromkeys(filter(None, [*offences[:1], first_cause(offences)]))
         )
-        """The first, and one that tells which rule that was. Later ones are usually consequences."""
+        """The first that can lead to the failure, and one that tells which rule that was."""
 
     def symptoms(self) -> list[str]:
-        """Return the way of a wrong value, and where a stall is stuck."""
+        """Return a request with two answers, the way of a wrong value, and where a stall is stuck."""
         lines = [f"  {line}" for line in self.trail.lines()] if self.trail else []
         lines = ["the way of the value:", *lines] if lines else []
         stuck = self.stall.diagnosis() if self.stall else ""
         lines += ["where it is stuck (inferred):", textwrap.indent(stuck, "  ")] if stuck else []
-        return lines
+        return [str(self._twice), *lines] if self._twice else lines
 
     def rule(self) -> list[str]:
-        """Return the rule that was broken, or that the circumstances suggest."""
+        """Return the rule that explains the failure, and then the other broken rules."""
+        told = {rule for x in self.offences for rule in x.rules}
+        others: list[str] = []
+        for x in self._inquiry.offences:
+            if x.is_proven and told.isdisjoint(x.rules):
+                told.update(x.rules)
+                step = f"{x.node} at {clock(x.at_ns)}"
+                others.append(f"also broken (inferred; {step}): {conclusion(x.rules)}")
+        return [*self._main_rule(), *others[:_OTHERS_MAX]]
+
+    def _main_rule(self) -> list[str]:
+        if refusal := self._false_refusal:
+            step = f"{refusal.origin} at {clock(refusal.at_ns)}"
+            return [f"the likely rule (inferred; see {step}): {_REFUSAL_HOLDS}"]
         if cause := first_cause(self.offences):
             step = f"{cause.node} at {clock(cause.at_ns)}"
             which = "broken" if cause.is_proven else "likely"
@@ -52,26 +97,38 @@ class Causes:
         text, rules = self.trail.suspicion()
         unread = listed({x.kind or "replies without a type" for x in self._inquiry.unread})
         limit = f" Not understood, and so not checked: {unread}." if unread else ""
+        scope = "that leads to this answer" if self._inquiry.offences else "of elections or logs"
         return [
-            f"The messages prove no broken rule of elections or logs.{limit} {text}".strip(),
+            f"The messages prove no broken rule {scope}.{limit} {text}".strip(),
             f"the likely rule (inferred): {conclusion(rules)}",
         ]
 
 
-def _wrong_answer(inquiry: Inquiry, culprits: Sequence[Culprit]) -> tuple[Sent, Sent] | None:
-    """Return the request and the answer of the last operation that a check of lin-kv blames."""
+def _answered_twice(inquiry: Inquiry, suspects: Sequence[Sent]) -> _TwoAnswers | None:
+    """Return a request with two different answers: one of the suspects, or else one for the same key."""
+    keys = [x.fields.get("key") for x in suspects]
+    for request in (*suspects, *(x for x in inquiry.answers if x.fields.get("key") in keys)):
+        answers = inquiry.answers.get(request, [])
+        for later in answers[1:]:
+            if not later.is_cut and _meaning(later) != _meaning(answers[0]):
+                return _TwoAnswers(request, answers[0], later)
+    return None
+
+
+def _meaning(answer: Sent) -> dict[str, object]:
+    return {name: x for name, x in answer.fields.items() if name not in ("msg_id", "text")}
+
+
+def _wrongly_answered(inquiry: Inquiry, blamed: Sequence[Sent]) -> Sent | None:
+    """Return the last answered request that a check of lin-kv blames."""
     if inquiry.workload != "lin-kv":
         return None
-    answers = {(x.dest, x.reply_to): x for x in inquiry.messages if is_client(x.dest)}
-    requests = [x for each in culprits if (x := _request_of(inquiry, each))]
-    pairs = [(x, y) for x in requests if (y := answers.get((x.origin, x.msg_id)))]
-    pairs.sort(key=lambda pair: pair[1].at_ns)
+    asked = [x for x in blamed if x in inquiry.answers]
+    asked.sort(key=lambda x: inquiry.answers[x][0].at_ns)
     # If two reads disagree, the later one may be right.
-    while (
-        len(pairs) > 1 and pairs[-2][0].kind == "read" and Trail(inquiry, pairs[-1][0]).is_current
-    ):
-        pairs.pop()
-    return pairs[-1] if pairs else None
+    while len(asked) > 1 and asked[-2].kind == "read" and Trail(inquiry, asked[-1]).is_current:
+        asked.pop()
+    return asked[-1] if asked else None
 
 
 def _request_of(inquiry: Inquiry, culprit: Culprit) -> Sent | None:

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from node.guest.journal import Sent
 from node.guest.rules import Rule
+from node.guest.wire import is_client
 
 NO_RULE: Final = "The evidence points to no single rule."
 
@@ -23,6 +24,11 @@ class Offence(NamedTuple):
     message: Sent
     is_proven: bool = True
     """If not, it is what such a breach looks like, but a right Raft may do it too."""
+
+    @property
+    def is_answer(self) -> bool:
+        """Whether the step has answered a client."""
+        return is_client(self.message.dest)
 
     def __str__(self) -> str:
         """Return the sentences that follow the node's name, without the last full stop."""
@@ -47,11 +53,15 @@ class Findings:
     offences: list[Offence] = field(default_factory=list)
     """The first of each rule, and the first proven one."""
     deeds: list[Deed] = field(default_factory=list)
+    hasty_answers: list[Offence] = field(default_factory=list)
+    """Every answer to a client that broke a rule, because each concerns only its own key."""
 
     def accuse(self, message: Sent, text: str, *rules: Rule, is_proven: bool = True) -> None:
         """Note that the sender of a message has broken one of these rules, or seems to."""
+        offence = Offence(message.at_ns, message.origin, text, rules, message, is_proven)
+        if offence.is_answer:
+            self.hasty_answers.append(offence)
         if all(one.rules != rules or one.is_proven < is_proven for one in self.offences):
-            offence = Offence(message.at_ns, message.origin, text, rules, message, is_proven)
             self.offences.append(offence)
 
     def tell(self, message: Sent, topic: str, text: str) -> None:

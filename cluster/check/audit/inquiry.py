@@ -8,7 +8,7 @@ from cluster.check.audit.findings import Offence
 from cluster.system.names import NodeNames
 from node.guest.journal import Incident, Journal, Sent, Step
 from node.guest.readings import Reader
-from node.guest.wire import RAFTDECK, guest_numbers
+from node.guest.wire import RAFTDECK, guest_numbers, is_client
 
 
 class Inquiry:
@@ -22,6 +22,8 @@ class Inquiry:
         self.between_nodes = [
             x for x in self.messages if x.sender and numbers.get(x.dest, x.sender) != x.sender
         ]
+        self.answers = self._answers()
+        """The answers to each answered request of a client. The client takes the first."""
         reader = Reader()
         for message in self.between_nodes:
             reader.read(message, numbers[message.dest])
@@ -35,6 +37,7 @@ class Inquiry:
         self.audit = Audit(numbers, self.dialect)
         """What was known of the nodes may be wrong after a gap, so a new audit begins there."""
         self.offences: list[Offence] = []
+        self.hasty_answers: list[Offence] = []
         if workload == "lin-kv":
             self._audit()
 
@@ -47,6 +50,16 @@ class Inquiry:
                 sent.origin, sent.step, found[sent] = self.names(step.node), step, None
         return list(found)
 
+    def _answers(self) -> dict[Sent, list[Sent]]:
+        requests: dict[tuple[str, str | None], Sent] = {}
+        answers: dict[Sent, list[Sent]] = {}
+        for x in self.messages:
+            if is_client(x.origin):
+                requests[x.origin, x.msg_id] = x
+            elif is_client(x.dest) and (request := requests.get((x.dest, x.reply_to))):
+                answers.setdefault(request, []).append(x)
+        return answers
+
     def _audit(self) -> None:
         started: set[int] = set()
         for entry in self.journal:
@@ -56,7 +69,7 @@ class Inquiry:
                 for sent in entry.sent:
                     self.audit.sent(sent)
             elif entry.kind == "gap":
-                self.offences += self.audit.found.offences
+                self._keep_offences()
                 self.audit = Audit(self.audit.members, self.dialect)
             elif entry.kind == "power":
                 self.audit.power_failed(self.names(entry.nodes[0]), entry.lost)
@@ -64,4 +77,8 @@ class Inquiry:
                 self.audit.restarted(self.names(entry.nodes[0]), entry.at_ns)
             elif entry.kind == "start":
                 started.add(entry.nodes[0])
+        self._keep_offences()
+
+    def _keep_offences(self) -> None:
         self.offences += self.audit.found.offences
+        self.hasty_answers += self.audit.found.hasty_answers

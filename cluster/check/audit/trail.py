@@ -28,8 +28,8 @@ class Trail:
     def __init__(self, inquiry: Inquiry, request: Sent) -> None:
         self._inquiry, self._request = inquiry, request
         messages = inquiry.messages
-        self._answers = {(x.dest, x.reply_to): x for x in messages if is_client(x.dest)}
-        self._answer = answer = self._answers[request.origin, request.msg_id]
+        self._answers = {asked: answers[0] for asked, answers in inquiry.answers.items()}
+        self._answer = answer = self._answers[request]
         self._peers = [x for x in inquiry.between_nodes if x.at_ns <= answer.at_ns]
         self._changes = [
             x
@@ -41,13 +41,13 @@ class Trail:
             and x is not request
         ]
         acked = [x for x in self._changes if (ack := self._ack(x)) and ack.at_ns <= request.at_ns]
-        acked.sort(key=lambda x: self._answers[x.origin, x.msg_id].at_ns)
+        acked.sort(key=lambda x: self._answers[x].at_ns)
         firsts: dict[object, Sent] = {}
         for change in acked:  # a retry changes nothing
             firsts.setdefault(change.operation, change)
         self._write = next(reversed(firsts.values()), None)
         value = answer.fields.get("value", ...)
-        self._source = next((x for x in reversed(self._changes) if _value(x) == value), None)
+        self.source = next((x for x in reversed(self._changes) if _value(x) == value), None)
         """The last change whose value the answer has."""
 
     @property
@@ -56,7 +56,7 @@ class Trail:
         return self._write is not None and _value(self._write) == self._answer.fields.get("value")
 
     def _ack(self, change: Sent) -> Sent | None:
-        answer = self._answers.get((change.origin, change.msg_id))
+        answer = self._answers.get(change)
         return answer if answer and answer.kind != "error" else None
 
     def lines(self) -> Iterator[str]:
@@ -65,8 +65,8 @@ class Trail:
         if write and (ack := self._ack(write)):
             yield f"{ack.origin} acknowledged {write} at {clock(ack.at_ns)}. {self._spread(write)}".strip()
         yield f"{answer.origin} answered {request} at {clock(answer.at_ns)} with {answer}."
-        if (source := self._source) and not self.is_current:
-            reply = self._answers.get((source.origin, source.msg_id))
+        if (source := self.source) and not self.is_current:
+            reply = self._answers.get(source)
             fate = f"answered at {clock(reply.at_ns)} with {reply}" if reply else "never answered"
             yield f"That value is from {source}, sent to {source.dest} at {clock(source.at_ns)} and {fate}."
         if write and (ack := self._ack(write)):
@@ -170,8 +170,8 @@ class Trail:
         if (own := self._entries(request)) and own <= gone.keys():
             text = f"{replaced(min(own))}, which held that {request.kind}. It was answered anyway."
             return [(text, Rule.OWN_ENTRY)]
-        if (sources := self._entries(self._source)) and sources <= gone.keys():
-            text = f"{replaced(min(sources))}, which held {self._source}. So {reader} has executed an entry that was not committed."
+        if (sources := self._entries(self.source)) and sources <= gone.keys():
+            text = f"{replaced(min(sources))}, which held {self.source}. So {reader} has executed an entry that was not committed."
             return [(text, Rule.FOLLOWER_COMMIT)]
         for change in reversed(self._changes[-_CHANGES_MAX:]):
             entries = self._entries(change)

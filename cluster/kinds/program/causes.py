@@ -15,8 +15,10 @@ from cluster.check.audit.inquiry import Inquiry
 from cluster.check.audit.stall import Stall
 from cluster.check.audit.words import clock
 from cluster.check.finding import Finding, Topic, Verdict
+from cluster.kinds.program.panics import panic_in
 from cluster.recording.reader import Recording
 from cluster.system.exits import CommandError
+from cluster.system.names import NUMBERED
 from cluster.view.messages import GAP, MessageRecord, named
 from node.guest.journal import Incident, Sent, Step
 from node.guest.rules import CATCH_UP, Rule
@@ -42,6 +44,29 @@ _RECORDS_MAX: Final = 100_000
 
 
 def explain(evidence: Evidence, findings: Sequence[Finding], data_dir: Path) -> Cause | None:
+    """Return what the nodes' stderr and messages show about a run that has not passed."""
+    cause = _of_messages(evidence, findings, data_dir)
+    if any(x.topic in _OF_PROGRAM and x.verdict is Verdict.FAIL for x in findings):
+        return cause  # such a finding shows stderr by itself
+    if panic := next(_panics(evidence, data_dir), ""):
+        cause = cause or Cause(
+            "unknown; a thread or task has failed", conclusion(()), is_one_rule=False
+        )
+        return cause._replace(story=[*panic.splitlines(), *cause.story])
+    return cause
+
+
+def _panics(evidence: Evidence, data_dir: Path) -> Iterator[str]:
+    for node in range(1, evidence.scenario.cluster.nodes + 1):
+        try:
+            log = (data_dir / NUMBERED(node) / "node.log").read_text("utf-8", "replace")
+        except OSError:  # the node has not started, or it ran on another host
+            continue
+        if panic := panic_in(log):
+            yield f"{evidence.names(node)} {panic}"
+
+
+def _of_messages(evidence: Evidence, findings: Sequence[Finding], data_dir: Path) -> Cause | None:
     """Return what the messages of a run of lin-kv show. Without a failure, that is at most a stall."""
     if evidence.scenario.workload.kind != "lin-kv":
         return None
@@ -57,7 +82,8 @@ def explain(evidence: Evidence, findings: Sequence[Finding], data_dir: Path) -> 
         end_ms = evidence.began_unix_ms + (max(ends) + SECOND) // MS
         records = [x for x in records if x.unix_ms <= end_ms]
     inquiry = inquire(evidence, records)
-    causes = Causes(inquiry, culprits, _stall(evidence, inquiry, findings))
+    check = failed[0].judge if len(failed) == 1 else ""
+    causes = Causes(inquiry, culprits, _stall(evidence, inquiry, findings), check)
     story = causes.stall.lines() if causes.stall else []
     story += "\n".join(causes.symptoms()).splitlines()
     if not failed:
@@ -125,11 +151,12 @@ def inquire(evidence: Evidence, records: Sequence[MessageRecord]) -> Inquiry:
     journal = _joined(sorted([*incidents, *steps], key=lambda x: x.at_ns))
     inquiry = Inquiry(evidence.scenario.cluster.nodes, "lin-kv", journal, end_ns)
     whole_ns = min(gaps, default=end_ns + SECOND)
-    inquiry.offences = [
-        x
-        for x in inquiry.offences
-        if x.rules[0] not in _BY_ABSENCE or (x.at_ns < whole_ns and not _is_near(x.at_ns, ends))
-    ]
+    for offences in (inquiry.offences, inquiry.hasty_answers):
+        offences[:] = [
+            x
+            for x in offences
+            if x.rules[0] not in _BY_ABSENCE or (x.at_ns < whole_ns and not _is_near(x.at_ns, ends))
+        ]
     return inquiry
 
 

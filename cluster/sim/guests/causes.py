@@ -42,7 +42,7 @@ def causes_of(inquiry: Inquiry, run: GuestOutcome) -> Causes | None:
         calm = [x for x in run.journal if isinstance(x, Note) and x.kind in ("healed", "majority")]
         last = calm[-1] if calm else Note(0, "healed")
         stall = Stall(inquiry, last.at_ns, set(map(inquiry.names, last.nodes)))
-    return Causes(inquiry, failure.found.culprits or (), stall)
+    return Causes(inquiry, failure.found.culprits or (), stall, failure.kind)
 
 
 def beyond_maelstrom(

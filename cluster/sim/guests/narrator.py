@@ -17,6 +17,7 @@ from typing import Final
 import msgspec
 
 from cluster.check.audit.words import clock, listed, times
+from cluster.kinds.program.panics import panic_in
 from cluster.sim.guests.clock import TRUE_RATE
 from cluster.sim.guests.outcome import GuestOutcome, Note
 from cluster.sim.guests.plan import GuestPlan
@@ -116,6 +117,7 @@ class _Node:
     unsynced: list[Step] = field(default_factory=list)
     """Steps that wrote to wal. The first `syncing` of them are covered by the sync under way."""
     syncing: int = 0
+    has_panicked: bool = False
     latest: Step | None = None
     start: Sentence | None = None
     """Its restart, until its first status adds what it has kept."""
@@ -135,6 +137,8 @@ class Narrator:
         for entry in run.journal:
             if isinstance(entry, Step):
                 self._step(entry)
+                if entry is not run.journal[-1]:  # a crash shows stderr by itself
+                    self._panic(entry)
             else:
                 self._note(entry)
         if (
@@ -143,6 +147,13 @@ class Narrator:
             and isinstance(last := run.journal[-1], Step)
         ):
             self._last_step(last, run)
+
+    def _panic(self, step: Step) -> None:
+        node = self._nodes[step.node]
+        if not node.has_panicked and (panic := panic_in(step.stderr)):
+            node.has_panicked = True
+            cause = f"{step.cause.src}'s {step.cause}" if step.cause else "a tick"
+            self._say(step, Weight.ODD, "panic", f"gets {cause}. It {panic}").has_pronoun = True
 
     def _last_step(self, last: Step, run: GuestOutcome) -> None:
         """Say what the failed node got. After a panic, Go sleeps for some ms, and so exits on a tick."""

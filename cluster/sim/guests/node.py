@@ -10,6 +10,7 @@ from typing import Final, NoReturn
 
 import msgspec
 
+from cluster.kinds.program.panics import panic_in
 from cluster.kinds.program.services import STDERR_LINES
 from cluster.sim.guests.clock import NodeClock
 from cluster.sim.guests.context import Run, RunEndedError
@@ -73,6 +74,8 @@ class GuestNode:
         self.files = run.processes.files_of(node)
         self.doubt = ""
         """Why a power cut has not tested all of its own files."""
+        self.panic = ""
+        """The first error that has ended one of its threads or tasks, as `panic_in` words it."""
         self.real_wait = ""
         """The lines of the program in which a thread first waited on real time, each after a newline."""
         self.on_step: Callable[[NodeId, Sent | None, Output], None] = lambda *_: None
@@ -264,6 +267,7 @@ class GuestNode:
     def _keep_output(self, step: Step | None) -> None:
         stderr, self._process.stderr = self._process.stderr, b""
         self._stderr = (self._stderr + stderr)[-_STDERR_BYTES:]
+        self.panic = self.panic or panic_in(stderr.decode(errors="replace"))
         where, self._process.real_wait = self._process.real_wait, ""
         if where and not self.real_wait:
             self.real_wait = "\n".join(map(printable, where.splitlines()))

@@ -11,6 +11,7 @@ from typing import Final
 from cluster.chaos.workloads.catalog import short_name
 from cluster.check.audit.causes import Causes
 from cluster.check.audit.inquiry import Inquiry
+from cluster.check.audit.relevance import ELECTION_CHECKS
 from cluster.check.audit.words import clock
 from cluster.check.finding import Culprit
 from cluster.sim.guests.causes import causes_of, inquire
@@ -20,7 +21,7 @@ from cluster.sim.guests.plan import GuestPlan
 from cluster.system.names import NodeNames
 from cluster.system.text import printable
 from node.guest.journal import Sent, Step
-from node.guest.rules import ONE_LEADER, ONE_VOTE, TERM_RISES, VOTES_KEPT, Rule
+from node.guest.rules import Rule
 
 LOGS: Final = ("stderr", "net-send", "net-recv")
 SENTENCES_MAX: Final = 14
@@ -29,7 +30,7 @@ _LAST: Final = 3
 _ALIKE_MAX: Final = 4
 """Figure 8 of the Raft paper has so many leaders."""
 _OF_LOG: Final = ("append", "store", "commit", "cut")
-_ALWAYS: Final = ("fault", "rule")
+_ALWAYS: Final = ("fault", "rule", "panic")
 _INDENT: Final = " " * 12
 
 
@@ -205,7 +206,7 @@ def _relevant(sentences: list[Sentence], run: GuestOutcome) -> list[Sentence]:
         return sentences
     if failure.is_of_history:
         return _until_wrong_answer(sentences, failure.found.culprits or ())
-    is_election = failure.kind in (ONE_LEADER, ONE_VOTE, VOTES_KEPT, TERM_RISES)
+    is_election = failure.kind in ELECTION_CHECKS
     named = re.findall(r"\bn\d+", failure.text)
     return [
         each

@@ -318,7 +318,17 @@ def run_guest(plan: GuestPlan, processes: Processes, *, journal: bool = False) -
         outcome.changed_copies = processes.mirror.changed_copies()
     elif not outcome.unknown:
         outcome.unknown = next((node.doubt for node in world.nodes.values() if node.doubt), "")
+    if panicked := next((node for node in world.nodes.values() if node.panic), None):
+        _show_panic(outcome, panicked)
     return outcome
+
+
+def _show_panic(outcome: GuestOutcome, node: GuestNode) -> None:
+    """A program may survive the end of a thread, so that decides no verdict. A crash shows stderr by itself."""
+    if outcome.unknown and not outcome.failure:
+        outcome.unknown += f"\n{node.name} {node.panic}"
+    elif not (outcome.failure and outcome.failure.kind == "no crash"):
+        outcome.warnings.append(f"a node {node.panic}")
 
 
 def _conclude(outcome: GuestOutcome, world: GuestWorld) -> None:
@@ -349,5 +359,6 @@ def _judge(outcome: GuestOutcome, clients: Clients) -> None:
     if failed := next((one for one in findings if one.verdict is Verdict.FAIL), None):
         outcome.failure = GuestFailure(failed, outcome.virtual_ns, is_of_history=True)
     elif outcome.failure is None:
+        # Their advice is for real processes.
         unknown = (one.reason for one in findings if one.verdict is Verdict.UNKNOWN)
         outcome.unknown = next(unknown, "")

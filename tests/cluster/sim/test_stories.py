@@ -241,3 +241,70 @@ def test_votes_in_elections_without_a_winner_are_told_once():
     assert re.search(
         r"n0 asks for votes in term 1 \(39 times .*\n.* n1 votes for n0 in term 1 \(39", story
     )
+
+
+def test_a_write_that_is_refused_and_then_acknowledged_is_told_with_both_answers():
+    script = Script()
+    write = script.ask("c1", "n0", "write", value=5)
+    script.answer("n0", "c1", "error", code=11)
+    script.append("n0", "n1", 1, (0, 0), write)
+    script.answer("n0", "c1", "write_ok")
+    script.ask("c2", "n0", "read")
+    script.answer("n0", "c2", "read_ok", value=5)
+    story = script.story()
+    assert re.search(r"c1's write .* two different answers.*\n.*code: 11.*\n.*write_ok", story)
+    assert "acknowledged write" not in story
+    assert "definite error" in story.splitlines()[-1]
+
+
+def test_a_copy_of_an_answer_is_not_a_different_answer():
+    script = Script()
+    script.ask("c1", "n0", "read")
+    for number in (1, 2):
+        script.answer("n0", "c1", "read_ok", value=5, msg_id=number)
+    assert "different answers" not in script.story()
+
+
+def depose_and_read(script, *readers):
+    script.append("n0", "n1", 1, (0, 0), {})
+    script.elect("n1", "n2", 2, (1, 1))
+    script.append("n1", "n2", 2, (1, 1), {})
+    script.append("n1", "n2", 2, (2, 2), script.ask("c1", "n1", "write", value=5))
+    script.answer("n1", "c1", "write_ok")
+    for client in readers:
+        script.ask(client, "n0", "read")
+        script.answer("n0", client, "error", code=20)
+
+
+def test_the_read_that_fails_is_told_before_an_earlier_second_vote():
+    script = Script()
+    script.elect("n2", "n1", 1, (0, 0))
+    depose_and_read(script, "c2", "c3")
+    *_, main, other = script.story().splitlines()
+    assert main.endswith(f"n0 at {script.run.virtual_ns / 1e9:.3f}): {Rule.READ}")
+    assert other == f"also broken (inferred; n1 at 0.004): {Rule.ONE_VOTE}"
+
+
+@pytest.mark.parametrize("check", ["one leader per term", "progress"])
+def test_a_stale_read_explains_neither_two_leaders_nor_a_stall(check):
+    script = Script()
+    depose_and_read(script, "c2")
+    script.elect("n0", "n2", 2, (3, 2))
+    script.culprits.clear()
+    *_, main, other = script.story(check).splitlines()
+    assert main.endswith(Rule.ONE_VOTE)
+    assert other.endswith(Rule.READ)
+
+
+@pytest.mark.parametrize(
+    ("rivals", "rule"), [([], Rule.EXECUTES), (["n2"], Rule.ONE_VOTE)], ids=["one", "two"]
+)
+def test_a_second_vote_explains_a_wrong_answer_only_with_two_leaders(rivals, rule):
+    script = Script()
+    script.elect("n2", "n1", 1, (0, 0))
+    script.append("n0", "n1", 1, (0, 0), script.ask("c1", "n0", "write", value=5))
+    script.answer("n0", "c1", "write_ok")
+    for leader in ("n0", *rivals):
+        script.append(leader, "n1", 1, (1, 1), script.ask("c2", leader, "read"))
+        script.answer(leader, "c2", "error", code=20)
+    assert re.search(r"the \w+ rule \(.*", script.story())[0].endswith(rule)

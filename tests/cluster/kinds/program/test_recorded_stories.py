@@ -8,7 +8,7 @@ import pytest
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.report.files import junit
 from cluster.chaos.scenario import files as scenario
-from cluster.kinds.program.causes import inquire
+from cluster.kinds.program.causes import explain, inquire
 from cluster.view.messages import MessageRecord, gap_at
 from node.guest.journal import Sent
 from node.guest.rules import Rule
@@ -58,6 +58,14 @@ def test_the_beginning_of_a_long_message_keeps_its_complete_values():
         assert whole == fields["entries"][: len(whole)]
         assert len(whole) >= body[:end].count(b"}") - 1
         assert sent.fields.get("term") == (3 if end > len('{"term": 3') else None)
+
+
+def test_the_story_begins_with_a_panic_in_the_log_of_a_node(tmp_path):
+    (tmp_path / "n2").mkdir()
+    (tmp_path / "n2/node.log").write_text("ready\nthread 'w' panicked at raft.rs:3:\nno entry\n")
+    who, *quoted = explain(Evidence(scenario.load("raft-election"), 1), [], tmp_path).story
+    assert who.startswith("n2 reports")
+    assert quoted == ["  thread 'w' panicked at raft.rs:3:", "  no entry"]
 
 
 def told(tmp_path, edits, *options):
