@@ -7,6 +7,8 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from node.disk import tree
 from node.disk.losses import Losses, Outcome
 from node.disk.outcomes import Unsynced
@@ -68,7 +70,9 @@ def _of_names(
 
 
 def _unsynced(change: Operation, what: str) -> str:
-    return f"no sync of {what} followed `{change}`"
+    """The sentence begins with the whole path, so the operation has only the name."""
+    short = change if change.source else replace(change, path=change.path.rpartition("/")[2])
+    return f"no sync of {what} followed `{short}`"
 
 
 def _encodable(text: str) -> str:

@@ -3,6 +3,9 @@
 An anomaly dates its damage: it came after the data was last known to be right, and before the answer that shows
 it. The fault to blame lies in the most of these intervals. So a kill is cleared by writes that were lost after it,
 and a power cut by writes that were still read after it, however near either is to the failure.
+
+Lying in an interval is not enough, because the last fault of a run lies between every write and the final read.
+A fault is named only if reads enclose it, or if it struck while the lost writes were the newest.
 """
 
 from __future__ import annotations
@@ -14,16 +17,19 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.workloads.last_reads import is_change
 from cluster.check.anomalies import Anomaly
 from cluster.check.finding import Finding, Topic, Verdict
 from cluster.check.history import History, Operation, Status
 from cluster.check.report.setting import node_of
 from cluster.view.faults import CutTruth, FaultTruth, without_duration
 
+WARNED: Final = "warning"
+"""The kind of event for a new warning in the output of a server."""
 _ENDING: Final = ("kill", "stop", "restart", "replace", "crashloop", "disk-powercut", "file-")
 """After these faults, a node has only what its files hold."""
 _SPLITTING: Final = ("net-", "pause")
-"""These lose data only through a failover, so they are blamed only for a proven loss."""
+"""These lose data only through a failover, so they are blamed only for lost writes of their own time."""
 _OF_STATE: Final = (Topic.DATA, Topic.CONVERGENCE, Topic.OWN_JUDGE)
 _NO_LOSS: Final = ("failed-add", "failed-send", "G1a", "G1b", "internal", "invented", "unexpected", "unwritten")  # fmt: skip
 """No loss of data explains these anomalies."""
@@ -31,6 +37,10 @@ _LOSSES: Final = ("lost", "lost-write")
 _UNORDERED: Final = ("stale", "not-linearizable")
 _INTERVALS_MAX: Final = 1_000
 """Of more anomalies, an even sample is compared with the faults."""
+_LAG_S: Final = 1.0
+"""A write may be on one node alone for so long."""
+_EXPLAINED_MIN: Final = 0.9
+"""A split is named only if all faults together explain this share of the losses."""
 _NAMED_MAX: Final = 3
 _ENDS: Final = ("killed", "stopped", "power cut")
 _REPORT_MS: Final = 1_000
@@ -47,6 +57,8 @@ class _Interval(NamedTuple):
     written_s: float
     witness: str
     """The node that still had the data at `begin_s`; empty if that is when the write began."""
+    was_read: bool
+    """Whether an answer at `begin_s` was still right."""
 
 
 def blame(evidence: Evidence, history: History, finding: Finding) -> Finding:
@@ -67,7 +79,7 @@ def blame(evidence: Evidence, history: History, finding: Finding) -> Finding:
         )
         for x in sample
     ]
-    suspects, count = _suspects(evidence, intervals)
+    suspects, fitting = _suspects(evidence, history, intervals)
     cause, advice = finding.cause, finding.advice
     if cut := next(_losses(suspects), None):
         fault, loss = cut
@@ -79,15 +91,17 @@ def blame(evidence: Evidence, history: History, finding: Finding) -> Finding:
         )
         at_s = evidence.at(fault.began_unix_ms)
         cause = f"The cut at {at_s:.1f} s took {lost} from {evidence.names(loss.node)}."
-        if others := [one for one in suspects if one is not fault and _ends_node(one)]:
-            cause += f" The times also fit {_listed(evidence, others)}."
+        if others := [one for one in suspects if one is not fault]:
+            cause += f" The times also fit {listed(evidence, others)}."
         other = f" If it does, look further. {advice}" if advice else ""
         synced = "" if size else " the directory"
         advice = f"Does the node sync{synced} before it answers?{other}"
     elif suspects:
-        suspects = list(filter(_ends_node, suspects)) or suspects
-        cause = f"The time of the damage points to {_listed(evidence, suspects)}."
-    if suspects and count < len(intervals):
+        proof = _proof(suspects[0], fitting)
+        cause = f"The time of the damage points to {listed(evidence, suspects)}: {proof}."
+    else:
+        advice = f"{advice} {_without_suspect(evidence, intervals)}".strip()
+    if suspects and (count := len(fitting)) < len(intervals):
         cause += f" That explains {count:,} of {len(intervals):,} anomalies."
     return replace(finding, cause=cause, advice=advice)
 
@@ -132,6 +146,7 @@ def _interval(anomaly: Anomaly) -> _Interval:
         or (anomaly.between is not None and anomaly.name not in _UNORDERED),
         written_s=min(begin_s, _first_call_s(anomaly.operations)),
         witness=node_of(anomaly.between[0]) if anomaly.between else "",
+        was_read=anomaly.between is not None,
     )
 
 
@@ -140,21 +155,70 @@ def _first_call_s(operations: Sequence[Operation]) -> float:
     return min(calls) if calls[1:] else -math.inf
 
 
-def _suspects(evidence: Evidence, intervals: Sequence[_Interval]) -> tuple[list[FaultTruth], int]:
-    """Return the faults that fit the most intervals, the likeliest first, and the number of those intervals."""
-    counts = [
-        (sum(map(partial(_fits, evidence, fault, _struck_s(evidence, fault)), intervals)), fault)
-        for fault in evidence.faults.values()
-        if fault.strikes
-    ]
-    most = max((count for count, _ in counts), default=0)
-    # A write is most at risk just after it was made. Without its time, the latest cut is the best guess.
+def _suspects(
+    evidence: Evidence, history: History, intervals: Sequence[_Interval]
+) -> tuple[list[FaultTruth], list[_Interval]]:
+    """Return the faults that fit the most intervals, the likeliest first, and the intervals of the first."""
+    fits = []
+    for fault in (one for one in evidence.faults.values() if one.strikes):
+        own = [*filter(partial(_fits, evidence, fault, struck_s(evidence, fault)), intervals)]
+        if own and not _is_survived(evidence.at(fault.began_unix_ms), own, history):
+            fits.append((fault, own))
+    # Splits fill much of a run, so some lost writes fall into one by chance.
+    explained = {one for _, own in fits for one in own}
+    losses = [one for one in intervals if one.is_loss]
+    if sum(one in explained for one in losses) < _EXPLAINED_MIN * len(losses):
+        fits = [(fault, own) for fault, own in fits if _ends_node(fault)]
+    most = max((len(own) for _, own in fits), default=0)
+    fits = [(fault, own) for fault, own in fits if len(own) == most]
+    # A write is most at risk just after it was made. Without its time, the latest cut comes first.
     is_dated = any(one.begin_s > -math.inf for one in intervals)
-    suspects = (fault for count, fault in counts if count == most > 0)
-    return sorted(suspects, key=lambda fault: fault.began_unix_ms, reverse=not is_dated), most
+    fits.sort(key=lambda fit: fit[0].began_unix_ms, reverse=not is_dated)
+    fits.sort(key=lambda fit: not _ends_node(fit[0]))
+    return [fault for fault, _ in fits], fits[0][1] if fits else []
 
 
-def _struck_s(evidence: Evidence, fault: FaultTruth) -> float:
+def _is_survived(began_s: float, intervals: Sequence[_Interval], history: History) -> bool:
+    """A crash takes the newest writes. If those are still there, only reads can tie older ones to it."""
+    if not all(one.is_loss and not one.was_read for one in intervals):
+        return False
+    after_s = max(one.written_s for one in intervals) + _LAG_S
+    return after_s > -math.inf and any(
+        after_s < (op.call_ns or 0) / 1e9 and (op.ret_ns or 0) / 1e9 < began_s
+        for op in history.operations
+        if op.status is Status.OK and is_change(op)
+    )
+
+
+def _proof(fault: FaultTruth, intervals: Sequence[_Interval]) -> str:
+    if not _ends_node(fault):
+        return f"writes {_dates(intervals)} are lost"
+    last, end_s = max(intervals), min(one.end_s for one in intervals)
+    how = "still right" if last.was_read else "written"
+    return f"the data was {how} at {last.begin_s:.1f} s, and wrong at {end_s:.1f} s"
+
+
+def _dates(intervals: Sequence[_Interval]) -> str:
+    first, last = (f"{pick(one.written_s for one in intervals):.1f}" for pick in (min, max))
+    return f"from {first} s" if first == last else f"from {first} to {last} s"
+
+
+def _without_suspect(evidence: Evidence, intervals: Sequence[_Interval]) -> str:
+    """Say when the lost writes were made, and quote the new warning that is nearest to the first."""
+    lost = [one for one in intervals if one.is_loss and one.written_s > -math.inf]
+    if not lost or not any(fault.strikes for fault in evidence.faults.values()):
+        return ""
+    text = f"The lost writes date {_dates(lost)}, and nothing ties them to one fault."
+    times = [one.written_s for one in lost]
+    warned = [(evidence.at(x.unix_ms), x.text) for x in evidence.events if x.kind == WARNED]
+    first_s, last_s = min(times), max(times)
+    if near := [x for x in warned if first_s - _LAG_S <= x[0] <= last_s]:
+        at_s, warning = min(near, key=lambda x: abs(x[0] - first_s))
+        text += f" At {at_s:.1f} s, {warning}"
+    return text
+
+
+def struck_s(evidence: Evidence, fault: FaultTruth) -> float:
     """Return when a fault had ended its nodes. Until then, they may acknowledge writes."""
     ends: dict[int | None, int] = {}
     for event in evidence.events:
@@ -166,19 +230,23 @@ def _struck_s(evidence: Evidence, fault: FaultTruth) -> float:
     return evidence.at(max(ends.values(), default=fault.began_unix_ms))
 
 
-def _fits(evidence: Evidence, fault: FaultTruth, struck_s: float, interval: _Interval) -> bool:
+def _fits(evidence: Evidence, fault: FaultTruth, down_s: float, interval: _Interval) -> bool:
     began_s, begin_s = evidence.at(fault.began_unix_ms), interval.begin_s
     if began_s > interval.end_s:
         return False
     if any(_losses([fault])):
         if interval.witness and interval.witness not in map(evidence.names, fault.nodes):
             begin_s = interval.written_s  # another replica can hide the loss for some time
+        if begin_s == -math.inf:
+            others = (x for x in evidence.faults.values() if x.strikes and not x.own_files)
+            return all(evidence.at(x.began_unix_ms) > interval.end_s for x in others)
     elif begin_s == -math.inf:
         return False  # every earlier fault would fit
     if _ends_node(fault):
-        return begin_s <= struck_s
+        return begin_s <= down_s
     ended_s = evidence.at(fault.ended_unix_ms) if fault.ended_unix_ms else math.inf
-    return interval.is_loss and fault.action.startswith(_SPLITTING) and begin_s <= ended_s
+    is_during = began_s - _LAG_S <= interval.written_s <= ended_s
+    return interval.is_loss and fault.action.startswith(_SPLITTING) and is_during
 
 
 def _ends_node(fault: FaultTruth) -> bool:
@@ -192,7 +260,8 @@ def _losses(faults: Sequence[FaultTruth]) -> Iterator[tuple[FaultTruth, CutTruth
             yield fault, max(cuts, key=lambda cut: cut.lost_bytes)
 
 
-def _listed(evidence: Evidence, faults: Sequence[FaultTruth]) -> str:
+def listed(evidence: Evidence, faults: Sequence[FaultTruth]) -> str:
+    """Name some faults with their times."""
     named = [
         f"`{without_duration(one.text)}` at {evidence.at(one.began_unix_ms):.1f} s"
         for one in faults[:_NAMED_MAX]

@@ -16,6 +16,7 @@ from cluster.chaos.evidence.own_files import may_end_program, without_accusation
 from cluster.chaos.evidence.record import HISTORY, Evidence
 from cluster.chaos.judge.blame import blame
 from cluster.chaos.judge.by_kind import Cause, judge_of
+from cluster.chaos.judge.failed_start import with_lost_files
 from cluster.chaos.judge.findings import finding_of
 from cluster.chaos.workloads.last_reads import is_change
 from cluster.chaos.workloads.own.file import WorkloadFileError
@@ -103,7 +104,9 @@ def _explain(evidence: Evidence, run: JudgedRun, data_dir: Path) -> JudgedRun:
     """Doubt the failures for which the nodes need not be to blame, and a pass without evidence. Then find the cause."""
     judge, coverage = judge_of(evidence), coverage_of(evidence, attempts_of(run.history))
     found = [frozen(judge.excuse(evidence, one)) for one in run.assessment.findings]
-    found = [*map(with_hint_fact, without_accusations(evidence, found, _unexplained(evidence)))]
+    crashes = _unexplained(evidence)
+    found = [*without_accusations(evidence, found, crashes)]
+    found = [*map(with_hint_fact, with_lost_files(evidence, found, crashes))]
     found = with_coverage(evidence, coverage, found)
     assessment = replace(run.assessment, findings=tuple(found))
     cause = None if assessment.verdict is Verdict.PASS else judge.explain(evidence, found, data_dir)

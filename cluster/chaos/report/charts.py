@@ -12,6 +12,7 @@ from typing import Final
 
 from cluster.chaos.evidence.exposure import nemesis_of
 from cluster.chaos.evidence.record import CommandRecord
+from cluster.chaos.judge.blame import WARNED
 from cluster.chaos.report.by_kind import reporter_of
 from cluster.chaos.report.result import RunResult
 from cluster.chaos.workloads.last_reads import is_change
@@ -45,6 +46,8 @@ HEIGHT: Final = 120
 BANDS_MAX: Final = 100
 """With more faults, bands would cover the whole chart. Then only the timeline has the faults."""
 _TOOLTIP_LINES: Final = 10
+_MARKS_MAX: Final = 150
+"""In one lane, so that a mark is wide enough to point at."""
 _SUPERVISOR: Final = "supervisor"
 _LINES: Final = ("first", "second", "third", "fourth", "fifth", "sixth")
 
@@ -65,6 +68,7 @@ class Charts:
         self._bucket_s = self._seconds / self._buckets
         events = result.evidence.events
         self._changes = [(self._evidence.at(x.unix_ms), x.text) for x in events if x.kind == TUNED]
+        self._warned = [x for x in events if x.kind == WARNED]
 
     def timeline(self, explanations: Sequence[Explanation] = ()) -> Drawing:
         """Draw the faults, the terms, the state of each node, the operations, and what went wrong."""
@@ -83,6 +87,13 @@ class Charts:
             top += 1.4
         shapes += self._nodes(top)
         top += max((len(sample.states) for sample in self._evidence.samples), default=0) + 0.4
+        for node in sorted({x.node for x in self._warned if x.node is not None}):
+            shapes += [
+                label(f"{self._evidence.names(node)} warns", top),
+                *self._warnings(node, top),
+            ]
+            top += 1
+        top += 0.4 if self._warned else 0
         operations = operation_lanes(self._result.history, self.setting, top)
         anomalies = anomaly_lanes(explanations, self.setting, operations.bottom)
         shapes += [*operations.shapes, *anomalies.shapes]
@@ -182,6 +193,14 @@ class Charts:
         for place, lines in groupby(client.output, key=lambda line: int(line[0] / step_s)):
             text = "\n".join([line for _, line in lines][:_TOOLTIP_LINES])
             yield self._axis.bar(place * step_s, (place + 1) * step_s, lane + 1, "first", text)
+
+    def _warnings(self, node: int, lane: float) -> Iterator[Element]:
+        """Draw a mark wherever a server wrote a new warning. Those after the workload share the last one."""
+        step_s = self._seconds / _MARKS_MAX
+        said = [(self._evidence.at(x.unix_ms), x.text) for x in self._warned if x.node == node]
+        for place, lines in groupby(said, key=lambda x: min(int(x[0] / step_s), _MARKS_MAX - 1)):
+            text = "\n".join([f"{at_s:.1f} s: {line}" for at_s, line in lines][:_TOOLTIP_LINES])
+            yield self._axis.bar(place * step_s, (place + 1) * step_s, lane, "second", text)
 
     def _settings(self, lane: float) -> Iterator[Element]:
         """Draw a bar from each change of settings to the next one."""

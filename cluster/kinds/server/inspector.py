@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import heapq
 import time
 from functools import cached_property
 
@@ -11,6 +12,7 @@ from cluster.chaos.play.inspector import RECOVERY_S, Inspector
 from cluster.chaos.play.player import Player, heal_all
 from cluster.check.finding import Verdict
 from cluster.kinds.server.cut_off import restart_notes
+from cluster.kinds.server.log_warnings import LogWarnings
 from cluster.kinds.server.split_brain import Overlaps
 from cluster.local import LocalCluster, node_error
 from cluster.system.arrivals import open_arrivals
@@ -40,14 +42,27 @@ class ServerInspector(Inspector):
     def _arrivals(self) -> memoryview:
         return self.resources.enter_context(open_arrivals(self.cluster.run_dir))
 
+    @cached_property
+    def _warnings(self) -> LogWarnings:
+        return LogWarnings()
+
     def begin(self) -> None:
         """See `Inspector`."""
         evidence = self.evidence
         self.resources.callback(lambda: evidence.notes.extend(restart_notes(evidence.events)))
+        self.resources.callback(self._add_warnings)
+
+    def _add_warnings(self) -> None:
+        """Only at the end, because the run asks the supervisor for what follows its last event."""
+        events = self.evidence.events
+        events[:] = heapq.merge(events, self._warnings.events, key=lambda event: event.unix_ms)
 
     def see(self, cluster: LocalCluster, frame: ClusterFrame) -> None:
         """See `Inspector`."""
         self._overlaps.see(frame, clock.monotonic_ns())
+        for part in frame.nodes:
+            log = cluster.spec.node_dir(part.node) / "node.log"
+            self._warnings.read(part.node, frame.names(part.node), log, frame.unix_ms)
         if (scope := self.evidence.scope) is not None:
             for part in frame.nodes:
                 times = scope.arrivals.setdefault(part.node, [])

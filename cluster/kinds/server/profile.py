@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import replace
-from itertools import pairwise
 from typing import ClassVar, Final
 
 from cluster.chaos.evidence.record import Evidence
@@ -21,9 +19,7 @@ from cluster.kinds.server.inspector import ServerInspector
 from cluster.kinds.server.planner import ClientPlanner, ServerPlanner, fit
 from cluster.kinds.server.settings import options_for
 from cluster.supervisor.children.processes import NodeProgram
-
-_SECRET: Final = re.compile(r"(?i)(passw|pass$|secret|token$|credential|jaas)")
-"""In the name of an option. Reports travel further than command lines, as into the logs of CI."""
+from cluster.system.masking import masked
 
 
 class _Setup(Setup):
@@ -39,17 +35,7 @@ class _Setup(Setup):
         words = self.options(program)
         end = words.index("--") if "--" in words else len(words)
         words[:end] = [x for x in words[:end] if x.startswith(("--client-option=", "--property="))]
-        return [_masked(before, word) for before, word in pairwise(["", *words])]
-
-
-def _masked(before: str, word: str) -> str:
-    if before.startswith("-") and "=" not in before and _SECRET.search(before) and word[:2] != "--":
-        return "***"
-    parts = word.split("=")
-    for at, name in enumerate(parts[:-1], 1):
-        if _SECRET.search(name):
-            return "=".join([*parts[:at], "***"])
-    return re.sub(r"(://[^/:@]*:)[^/]+@", r"\1***@", word)
+        return masked(words)
 
 
 class _Judge(Judge):

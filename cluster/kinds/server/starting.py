@@ -69,6 +69,11 @@ def last_output(spec: ClusterSpec, node: int) -> str:
     return "\n".join(line for line in _lines(spec, node) if not _is_of_host(line))
 
 
+def is_of_server(line: str) -> bool:
+    """Tell whether the server has written a line of its node's log, and not raftdeck."""
+    return not (_is_of_host(line) or line.startswith("--- "))
+
+
 def _is_of_host(line: str) -> bool:
     return line.startswith(_HOST_MARK, len("12:00:00"))
 

@@ -71,11 +71,44 @@ def test_a_kill_that_nothing_clears_is_named_beside_the_cut():
     assert found.endswith("from n1. The times also fit `kill n1` at 1.0 s.")
 
 
-@pytest.mark.parametrize("action", ["kill", "net-partition"])
-def test_a_cut_that_the_data_survived_is_not_blamed(action):
+def test_a_cut_that_the_data_survived_is_not_blamed():
     operations = add(1, 500), read([1], 3_000), read([], 5_000)
-    finding, *_ = blamed([cut(1_000), fault(action, 4_000), cut(7_000)], *operations)
-    assert finding.hint == f"The time of the damage points to `{action} n1` at 4.0 s."
+    finding, *_ = blamed([cut(1_000), fault("kill", 4_000), cut(7_000)], *operations)
+    assert finding.hint == (
+        "The time of the damage points to `kill n1` at 4.0 s:"
+        " the data was still right at 3.0 s, and wrong at 5.0 s."
+    )
+
+
+@pytest.mark.parametrize("late", [fault("net-partition", 8_000), fault("kill", 8_000), cut(8_000)])
+def test_a_fault_long_after_the_lost_writes_is_not_blamed(late):
+    finding, *_ = blamed([late], add(1, 2_900), add(2, 5_500), add(3, 7_000), final=[3])
+    assert finding.hint == (
+        "The lost writes date from 2.9 to 5.5 s, and nothing ties them to one fault."
+    )
+
+
+def test_a_partition_that_only_reveals_a_loss_is_not_blamed():
+    operations = add(1, 500), read([1], 3_000), read([], 5_000)
+    assert not cause([cut(1_000), fault("net-partition", 4_000), cut(7_000)], *operations)
+
+
+def test_a_partition_is_blamed_for_the_writes_of_its_time_unless_others_are_lost_too():
+    faults = [fault("net-partition", 2_000), fault("net-partition", 6_000)]
+    assert cause(faults, add(1, 2_100), add(2, 2_200)) == (
+        "The time of the damage points to `net-partition n1` at 2.0 s: writes from 2.1 to 2.2 s are lost."
+    )
+    assert not cause(faults, add(1, 2_100), add(2, 3_000), add(3, 4_000))
+
+
+def test_a_warning_from_the_time_of_the_loss_is_quoted_and_drawn(tmp_path):
+    _, evidence, history = blamed([fault("pause", 8_000)], add(1, 3_000))
+    evidence.events.append(Event(0, 2_900, "system", "warning", 2, "n2 warns: <reset>"))
+    (finding,) = judge(history, "eventual-set", Rules(Budget())).findings
+    finding = blame(evidence, history, frozen(finding))
+    assert finding.hint.endswith("At 2.9 s, n2 warns: <reset>")
+    text = page(RunResult(tmp_path, evidence, history, Judgement([finding])))
+    assert "<title>2.9 s: n2 warns: &lt;reset&gt;" in text
 
 
 def test_a_cut_before_the_write_is_not_blamed():
