@@ -1,4 +1,4 @@
-"""Reads a `tune` command in a scenario: "tune --sync naive --sync-ms 4"."""
+"""Reads and writes a `tune` command in a scenario: "tune --sync naive --sync-ms 4"."""
 
 from __future__ import annotations
 
@@ -23,6 +23,16 @@ class Tune(NamedTuple):
 def is_tune(line: str) -> bool:
     """Tell whether a command turns knobs. The other commands of a scenario are faults."""
     return line.removeprefix("raftdeck ").split()[:1] == ["tune"]
+
+
+def tune_line(changes: Changes) -> str:
+    """Return the command for a change, with the confirmations that it needs."""
+    words = [f"{KNOBS[name].flag} {KNOBS[name].show(value)}" for name, value in changes.items()]
+    if any(KNOBS[name].warning(value) for name, value in changes.items()):
+        words.append("--unsafe")
+    if any(KNOBS[name].needs_restart for name in changes):
+        words.append("--restart")
+    return " ".join(["tune", *words])
 
 
 def parse_tune(line: str, kind: NodeKind = DEFAULT_KIND) -> Tune:

@@ -25,6 +25,7 @@ from cluster.recording.schema import (
     READ_ERRORS,
     RECORDING_DIRECTORY,
     RECORDING_FILE,
+    RecordedCommand,
     RunHeader,
     decompress,
     open_to_read,
@@ -197,6 +198,11 @@ class Recording(Closing):
         """Return the newest frame up to that time; None if there is none."""
         return self._newest("AND unix_ms <= ?", unix_ms)
 
+    def frame_from(self, unix_ms: int) -> ClusterFrame | None:
+        """Return the oldest frame from that time on; None if there is none."""
+        condition = f"AND unix_ms >= ? ORDER BY unix_ms, sequence LIMIT {CHAIN_MAX + 1}"
+        return next(self._known(key for (key,) in self._find("id", condition, unix_ms)), None)
+
     def frames_since(self, sequence: int) -> Iterator[ClusterFrame]:
         """Yield the frames after a number, oldest first."""
         return self._range("AND sequence > ?", sequence)
@@ -293,6 +299,18 @@ class Recording(Closing):
         """Return the events, oldest first. If there are too many, only the newest."""
         self._read_events()
         return tuple(self._events)
+
+    def commands(self) -> list[RecordedCommand]:
+        """Return the verbs that users gave, oldest first. Earlier releases recorded none. Raises `CommandError`."""
+        if not _rows(self._database, self._path, "PRAGMA table_info(commands)"):
+            return []
+        # An earlier release deletes a run without its commands, and uses its number again.
+        query = "SELECT * FROM commands WHERE run = ? AND unix_ms >= ? ORDER BY unix_ms, rowid"
+        rows = _rows(self._database, self._path, query, (self._run, self.header.started_unix_ms))
+        try:
+            return msgspec.convert([row[2:] for row in rows], list[RecordedCommand])
+        except msgspec.ValidationError:
+            raise UnfitEnvironmentError(f"{self._path}: its commands are damaged") from None
 
     def _read_events(self) -> None:
         """Read the events that are newer than the last known one."""

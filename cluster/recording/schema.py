@@ -18,7 +18,7 @@ import sqlite3
 import zlib
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from cluster.system.exits import CommandError, UnfitEnvironmentError, UsageError
 
@@ -57,6 +57,18 @@ CREATE TABLE messages (
 CREATE INDEX messages_by_frame ON messages (frame);
 CREATE INDEX messages_by_time ON messages (run, last_ms, first_ms);
 """
+_COMMANDS: Final = """
+CREATE TABLE IF NOT EXISTS commands (
+    run INTEGER NOT NULL,
+    frame INTEGER NOT NULL,
+    unix_ms INTEGER NOT NULL,
+    line TEXT NOT NULL,
+    nodes TEXT NOT NULL,
+    fault INTEGER NOT NULL,
+    seed INTEGER
+);
+"""
+"""A file of version 3 may lack it, and earlier releases ignore it."""
 _UPGRADE: Final = f"BEGIN IMMEDIATE; {_MESSAGES} PRAGMA user_version = {VERSION}; COMMIT;"
 _CREATE: Final = f"""
 PRAGMA page_size = {PAGE_BYTES};
@@ -95,6 +107,7 @@ CREATE TABLE events (
     PRIMARY KEY (run, sequence)
 ) WITHOUT ROWID;
 {_MESSAGES}
+{_COMMANDS}
 PRAGMA application_id = {_APPLICATION};
 PRAGMA user_version = {VERSION};
 COMMIT;
@@ -110,6 +123,18 @@ class RunHeader:
     groups: int
     supervisor_pid: int
     started_unix_ms: int
+
+
+class RecordedCommand(NamedTuple):
+    """A command that took effect: the columns of `commands` after `run` and `frame`."""
+
+    unix_ms: int
+    line: str = ""
+    """With the selector that the user gave. Empty: the command ended `fault`, or without one, the run began."""
+    nodes: str = ""
+    """The names of the selected nodes: "n1,n3"."""
+    fault: int = 0
+    seed: int | None = None
 
 
 def open_to_read(path: Path) -> sqlite3.Connection | None:
@@ -144,6 +169,7 @@ def open_to_write(path: Path) -> sqlite3.Connection:
             database.executescript(_CREATE)
         if _check(database, path) < VERSION:
             database.executescript(_UPGRADE)
+        database.executescript(_COMMANDS)
         # A power cut may cost some seconds, but never the file.
         database.execute("PRAGMA synchronous = NORMAL")
         database.execute("PRAGMA secure_delete = OFF")  # some systems overwrite deleted rows

@@ -35,6 +35,7 @@ from cluster.recording.schema import (
     PAGE_BYTES,
     READ_ERRORS,
     RECORDING_FILE,
+    RecordedCommand,
     RunHeader,
     compress,
     open_to_write,
@@ -49,6 +50,8 @@ if TYPE_CHECKING:
 
 QUEUE_MAX: Final = 64
 """Frames that may wait for a slow disk, 6 s with an open dashboard. Later ones are dropped and counted."""
+COMMANDS_MAX: Final = 1_000
+"""Commands that may wait for the disk, at 200 bytes each. Later ones are dropped."""
 RETRY_S: Final = 10.0
 NEWS_MAX: Final = 20
 CLOSE_S: Final = 2.0
@@ -104,6 +107,11 @@ class Recorder:
             return False
         return True
 
+    def note(self, command: RecordedCommand) -> None:
+        """Write a command with the next frame."""
+        if len(self._writer.commands) < COMMANDS_MAX:
+            self._writer.commands.append(command)
+
     def news(self) -> str | None:
         """Return, once each, that the recording has stopped, continues, or has gaps; None if nothing is new."""
         if self.dropped and not self._told:
@@ -130,6 +138,8 @@ class _Writer:
         self.failures = 0
         self.stopped = False
         self.news: deque[str] = deque()
+        self.commands: list[RecordedCommand] = []
+        """Those that are not written yet. The main thread appends to it."""
         self._news_left = NEWS_MAX
         self._missing = 0
         self._path = directory / RECORDING_FILE
@@ -162,6 +172,7 @@ class _Writer:
         if self._database is None and time.monotonic() < self._retry_at:
             self._missing += 1
             return
+        commands = self.commands[:]
         try:
             if self._database is None:
                 self._database = self._open()
@@ -169,7 +180,12 @@ class _Writer:
                 raise self._replaced()
             with self._database:
                 self._make_room(self._database)
-                self._insert_messages(self._database, self._insert(self._database, frame), messages)
+                key = self._insert(self._database, frame)
+                self._insert_messages(self._database, key, messages)
+                self._database.executemany(
+                    "INSERT INTO commands VALUES (?, ?, ?, ?, ?, ?, ?)",
+                    [(self._run, key, *command) for command in commands],
+                )
             self._files = self._files or self._files_now()
         except (OSError, CommandError, *READ_ERRORS) as error:
             # SQLite reports "disk I/O error" if the file disappears while it writes.
@@ -177,6 +193,7 @@ class _Writer:
             self._fail(self._replaced() if is_gone else error)
             return
         self._events.clear()
+        del self.commands[: len(commands)]
         self._gap = None
         if self.stopped:
             self._tell(f"recording resumed: {self._missing:,} frames are missing")
@@ -228,6 +245,7 @@ class _Writer:
             if not gone.rowcount:
                 return
             database.execute("DELETE FROM messages WHERE frame < (SELECT min(id) FROM frames)")
+            database.execute("DELETE FROM commands WHERE frame < (SELECT min(id) FROM frames)")
             database.execute(
                 "DELETE FROM events WHERE (run, sequence) <="
                 " (SELECT run, events_to - ? FROM frames ORDER BY id LIMIT 1)",
@@ -331,6 +349,7 @@ def delete_runs(path: Path, last: int) -> None:
                 database.execute("DELETE FROM frames WHERE run <= ?", [last])
                 database.execute("DELETE FROM events WHERE run <= ?", [last])
                 database.execute("DELETE FROM messages WHERE run <= ?", [last])
+                database.execute("DELETE FROM commands WHERE run <= ?", [last])
                 database.execute("DELETE FROM runs WHERE id <= ?", [last])
             database.executescript("PRAGMA incremental_vacuum")  # `execute` releases only one page
     except READ_ERRORS as error:

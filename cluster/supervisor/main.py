@@ -43,6 +43,8 @@ from typing import Any, Final
 import msgspec
 import zmq
 
+from cluster.faults.actions import ACTIONS_BY_NAME
+from cluster.recording.schema import RecordedCommand
 from cluster.spec import ClusterSpec
 from cluster.supervisor.arguments import integer, options, step, text
 from cluster.supervisor.children.companions import companions_of
@@ -500,16 +502,32 @@ class Supervisor:
                 logs = text({"logs": "protect", **args}, "logs")
                 return self._members.add(1 if count is None else count, logs=logs, step=step(args))
             case "end_fault":
-                return self._faults.end(integer(args, "number", None))
+                return self._end_fault(integer(args, "number", None))
             case "frame":
                 return self._encoded_frame()
             case "act":
                 action, selector = text(args, "action"), text(args, "selector")
                 seed = integer(args, "seed", None)
                 wanted = ActionRequest(action, selector, seed, step(args), options(args))
-                return self._operations.act(wanted)
+                return self._act(wanted)
             case other:
                 raise UsageError(f"unknown control verb {other!r}")
+
+    def _act(self, request: ActionRequest) -> Operation:
+        unix_ms = time.time_ns() // 1_000_000
+        outcome = yield from self._operations.act(request)
+        if (verb := ACTIONS_BY_NAME[request.action]).word != "show":
+            line = verb.line(request.selector, verb.checked(request.options))
+            nodes = self._spec.names.join(outcome["nodes"])
+            seed = request.seed and request.seed % (1 << 63)  # the range of SQLite
+            self._publisher.note(RecordedCommand(unix_ms, line, nodes, outcome["fault"], seed))
+        return outcome
+
+    def _end_fault(self, number: int | None) -> Operation:
+        unix_ms = time.time_ns() // 1_000_000
+        outcome = yield from self._faults.end(number)
+        self._publisher.note(RecordedCommand(unix_ms, fault=number or 0))
+        return outcome
 
     def _new_process(self, spec: ClusterSpec, node: int) -> NodeProcess:
         if self._hosts is not None:

@@ -192,6 +192,10 @@ class DeckApp(StyledApp[int]):
                 self.refresh(layout=True)
             elif request == "screenshot":
                 self._shoot()
+            elif request == "scenario":
+                from dashboard.screen.scenario_file import write_scenario
+
+                self.controller.say(write_scenario(self.controller.source, self.look))
             elif request == "suspend":
                 self._stop_job()
 

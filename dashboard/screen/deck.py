@@ -16,7 +16,7 @@ from dashboard.screen.tour import Slides, Tour
 from dashboard.sources.source import FrameSource
 from dashboard.sources.timeline import Timeline
 
-Request = Literal["leave", "screenshot", "theme", "redraw", "suspend"]
+Request = Literal["leave", "screenshot", "scenario", "theme", "redraw", "suspend"]
 """What only the app can do."""
 Part = TypeVar("Part")
 

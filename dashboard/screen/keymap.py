@@ -95,6 +95,7 @@ _SCREEN: Final = (
     Key("L", "large", "the ring and the logs for a projector, and back", lambda deck: deck.toggle_large(), "large"),
     Key("T", "theme", "dark, light", lambda deck: deck.requests.append("theme")),
     Key("S", "screenshot", "write the screen to an SVG file", lambda deck: deck.requests.append("screenshot"), "svg"),
+    Key("", "export scenario", "save this run as a test", lambda deck: deck.requests.append("scenario")),
     Key("ctrl+l", "redraw", "paint the whole screen again", lambda deck: deck.requests.append("redraw")),
     Key("ctrl+z", "suspend", "suspend to the shell; fg comes back", lambda deck: deck.requests.append("suspend")),
     Key("q ctrl+c ctrl+q", "leave", "leave the dashboard", lambda deck: deck.leave(), "quit"),

@@ -20,7 +20,7 @@ class ReplaySource:
         """Show `recording`. `close` closes it too."""
         self.kind: SourceKind = "replay"
         self.problem: str | None = None
-        self._recording = recording
+        self.recording = recording
         self._messages = RecordedMessages()
 
     @property
@@ -30,42 +30,42 @@ class ReplaySource:
 
     def latest(self) -> ClusterFrame | None:
         """See `FrameSource.latest`."""
-        return self._recording.latest()
+        return self.recording.latest()
 
     def at(self, unix_ms: int) -> ClusterFrame | None:
         """See `FrameSource.at`."""
-        return self._recording.frame_at(unix_ms)
+        return self.recording.frame_at(unix_ms)
 
     def between(self, start_ms: int, end_ms: int, step_ms: int = 0) -> Iterator[ClusterFrame]:
         """See `FrameSource.between`. With a step, only the returned frames are decoded."""
         if not step_ms:
-            yield from self._recording.frames(start_ms + 1, end_ms)
+            yield from self.recording.frames(start_ms + 1, end_ms)
             return
-        span = self._recording.span()
+        span = self.recording.span()
         last = start_ms
         first = max(start_ms, span[0] if span else end_ms)
         for moment in range(first + step_ms, end_ms + 1, step_ms):
-            frame = self._recording.frame_at(moment)
+            frame = self.recording.frame_at(moment)
             if frame is not None and frame.unix_ms > last:
                 last = frame.unix_ms
                 yield frame
 
     def span(self) -> tuple[int, int] | None:
         """See `FrameSource.span`."""
-        return self._recording.span()
+        return self.recording.span()
 
     def moments(self, start_ms: int, end_ms: int) -> Sequence[int]:
         """See `FrameSource.moments`."""
-        return self._recording.moments(start_ms, end_ms)
+        return self.recording.moments(start_ms, end_ms)
 
     def events(self) -> Sequence[Event]:
         """See `FrameSource.events`."""
-        return self._recording.events()
+        return self.recording.events()
 
     def messages(self, unix_ms: int | None = None, *, group: int = 0) -> Sequence[MessageRecord]:
         """See `FrameSource.messages`."""
         end_ms = (self.span() or (0, 0))[1] if unix_ms is None else unix_ms
-        return self._messages.before(self._recording, end_ms)
+        return self._messages.before(self.recording, end_ms)
 
     def take_past(self) -> Sequence[Sample]:
         """See `FrameSource.take_past`. The past of a recording is read around its cursor."""
@@ -73,4 +73,4 @@ class ReplaySource:
 
     def close(self) -> None:
         """See `FrameSource.close`."""
-        self._recording.close()
+        self.recording.close()

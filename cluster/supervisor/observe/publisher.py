@@ -20,7 +20,7 @@ from typing import Final
 import msgpack
 import zmq
 
-from cluster.recording.schema import RECORDING_DIRECTORY, RunHeader
+from cluster.recording.schema import RECORDING_DIRECTORY, RecordedCommand, RunHeader
 from cluster.recording.writer import Recorder
 from cluster.spec import ClusterSpec
 from cluster.supervisor.events import EventLog
@@ -58,6 +58,7 @@ class Publisher:
         self._events = events
         self._recorder = recorder
         self._recorded_to = 0
+        self._has_command = False
         self._event_frames_from = 0.0
 
     @property
@@ -103,6 +104,7 @@ class Publisher:
             with contextlib.suppress(zmq.Again):  # a slow subscriber misses frames
                 self._socket.send_multipart([TOPIC, stamp, msgpack.packb(document)], zmq.NOBLOCK)
         if self._recorder is not None:
+            self._has_command = False
             events = self._events.since(self._recorded_to)
             messages, version = self.messages.since(self._messages_to, None)
             if self._recorder.record(document, events, messages=messages):
@@ -111,10 +113,16 @@ class Publisher:
             if (news := self._recorder.news()) is not None:
                 self._events.add("recorder", news, cause="system")
 
+    def note(self, command: RecordedCommand) -> None:
+        """Record a command that has taken effect."""
+        if self._recorder is not None:
+            self._recorder.note(command)
+            self._has_command = True
+
     def publish_events(self) -> None:
-        """Make and send a frame if there are new events since the last one."""
+        """Make and send a frame if there are new events or commands since the last one."""
         happened = self._recorder is not None and self._events.sequence > self._recorded_to
-        if happened and time.monotonic() >= self._event_frames_from:
+        if (happened or self._has_command) and time.monotonic() >= self._event_frames_from:
             self._event_frames_from = time.monotonic() + EVENT_FRAME_S
             self.publish()
 
@@ -137,4 +145,6 @@ def recorder_of(spec: ClusterSpec) -> Recorder | None:
         supervisor_pid=os.getpid(),
         started_unix_ms=now,
     )
-    return Recorder(spec.data_dir / RECORDING_DIRECTORY, header, spec.recording_bytes)
+    recorder = Recorder(spec.data_dir / RECORDING_DIRECTORY, header, spec.recording_bytes)
+    recorder.note(RecordedCommand(now))  # a reader learns that this run records its commands
+    return recorder

@@ -18,6 +18,7 @@ from node.system.orphans import die_with_parent
 
 ALWAYS_REFUSED: Final = {
     "sql": "no SQL in a browser: a query can read any file of the host",
+    "export scenario": "no export from a browser: it would write a file on the host",
     "screenshot": "no screenshot from a browser: it would write a file on the host",
 }
 """Commands of `dashboard.screen.keymap` that no tab runs, with the reason."""

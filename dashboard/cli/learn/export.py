@@ -1,4 +1,4 @@
-"""`raftdeck export`: a recording as JSON lines, as a film for a terminal, or as a picture."""
+"""`raftdeck export`: a recording as JSON lines, as a film for a terminal, as a picture, or as a scenario."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ from dashboard.cli.common.output import file_errors, note
 from dashboard.cli.common.recorded import RUN_HELP, open_recording, run_argument
 
 if TYPE_CHECKING:
+    from cluster.recording.reader import Recording
     from dashboard.presenter.text import Row
     from dashboard.presenter.view import Mode
     from dashboard.screen.film import Film
@@ -37,9 +38,16 @@ SCREENS_MAX: Final = 600
     example="raftdeck export deck --cast film.cast\n"
     "raftdeck export deck@1 --cast - --size 100x30 --idle-time-limit 2 > film.cast\n"
     "raftdeck export deck --svg failover.svg --at 0:20 --until 0:35 --hz 2\n"
+    "raftdeck export deck --scenario lecture.toml\n"
     "raftdeck export deck --jsonl frames.jsonl",
 )
 @run_argument
+@click.option(
+    "--scenario",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="Write the faults and knobs as steps for `raftdeck test`. --at and --until choose a part.",
+)
 @click.option(
     "--jsonl",
     type=click.Path(path_type=Path),
@@ -79,18 +87,25 @@ SCREENS_MAX: Final = 600
 @ascii_option
 @group_option
 def export(**options: Any) -> None:
-    """Write a recording for other programs: a picture, a terminal animation or JSON lines. `-` is stdout.
+    """Write a recording for other programs: a picture, a terminal animation, JSON lines or a scenario. `-` is stdout.
 
     A terminal animation shows the dashboard, with a chapter for each event. It has 64 MiB at most.
 
     {run_help}
     """
     targets = {
-        name: options[name] for name in ("jsonl", "cast", "svg") if options[name] is not None
+        name: options[name]
+        for name in ("jsonl", "cast", "svg", "scenario")
+        if options[name] is not None
     }
     if len(targets) != 1:
-        raise CommandError(Exit.USAGE, "give one of --svg FILE, --cast FILE and --jsonl FILE")
+        raise CommandError(
+            Exit.USAGE, "give one of --svg FILE, --cast FILE and --jsonl FILE, or --scenario FILE"
+        )
     [(kind, path)] = targets.items()
+    if kind == "scenario":
+        _write_scenario(path, options)
+        return
     if options["until"] is not None and kind != "svg":
         raise CommandError(Exit.USAGE, f"--until belongs to --svg; --{kind} writes the whole run")
     if kind == "jsonl":
@@ -122,6 +137,20 @@ def _write_frames(path: Path, run: str) -> None:
         _write(path, (json.dumps(document, ensure_ascii=False) for document in found))
 
 
+def _write_scenario(path: Path, options: dict[str, Any]) -> None:
+    from cluster.chaos.scenario.files import as_short_toml
+    from cluster.chaos.scenario.recorded import recorded_scenario
+
+    at_ms, until_ms = _part(options)
+    with open_recording(options["run"]) as recording:
+        begin_ms, _ = _times(recording, options["run"])
+        last_ms = None if until_ms is None else begin_ms + until_ms
+        scenario = recorded_scenario(recording, begin_ms + (at_ms or 0), last_ms)
+    if scenario.changes:
+        note(scenario.changes)
+    _write(path, as_short_toml(scenario).splitlines())
+
+
 def _write_film(path: Path, film: Film, options: dict[str, Any]) -> None:
     from cluster.recording import cast
 
@@ -135,16 +164,9 @@ def _write_film(path: Path, film: Film, options: dict[str, Any]) -> None:
 
 def _screens(film: Film, options: dict[str, Any]) -> list[tuple[Row, ...]]:
     """Return the screen at `--at`, or those from there to `--until`. What was before is in the charts."""
-    run, at_ms, until_ms = options["run"], _clock("at", options), _clock("until", options)
-    if until_ms is not None and until_ms <= (at_ms or 0):
-        raise CommandError(
-            Exit.USAGE, "--until must be later than --at; it is a moment, not a duration"
-        )
-    with open_recording(run) as recording:
-        span = recording.span()
-        if span is None:
-            raise CommandError(Exit.UNKNOWN, f"{run}: nothing is recorded yet")
-        begin_ms = min([span[0], *(event.unix_ms for event in recording.events()[:1])])
+    at_ms, until_ms = _part(options)
+    with open_recording(options["run"]) as recording:
+        begin_ms, span = _times(recording, options["run"])
         if until_ms is None:
             moments = [span[1] if at_ms is None else max(span[0], begin_ms + at_ms)]
         else:
@@ -164,6 +186,24 @@ def _screens(film: Film, options: dict[str, Any]) -> list[tuple[Row, ...]]:
             screens.append(film.rows(last))
             seen_ms = last.unix_ms
     return screens
+
+
+def _part(options: dict[str, Any]) -> tuple[int | None, int | None]:
+    """Read `--at` and `--until`."""
+    at_ms, until_ms = _clock("at", options), _clock("until", options)
+    if until_ms is not None and until_ms <= (at_ms or 0):
+        raise CommandError(
+            Exit.USAGE, "--until must be later than --at; it is a moment, not a duration"
+        )
+    return at_ms, until_ms
+
+
+def _times(recording: Recording, run: str) -> tuple[int, tuple[int, int]]:
+    """Return where the clock of the event list begins, and the span of the frames."""
+    span = recording.span()
+    if span is None:
+        raise CommandError(Exit.UNKNOWN, f"{run}: nothing is recorded yet")
+    return min([span[0], *(event.unix_ms for event in recording.events()[:1])]), span
 
 
 def _clock(name: str, options: dict[str, Any]) -> int | None:

@@ -1,0 +1,37 @@
+"""The palette's `export scenario`."""
+
+from __future__ import annotations
+
+import os
+import time
+
+from cluster.chaos.scenario.files import as_short_toml
+from cluster.chaos.scenario.recorded import recorded_scenario
+from cluster.chaos.scenario.script import Scenario
+from cluster.recording.reader import Recording
+from cluster.system.exits import CommandError, InconclusiveError
+from dashboard.screen.look import Look
+from dashboard.sources.replay import ReplaySource
+from dashboard.sources.source import FrameSource
+
+
+def write_scenario(source: FrameSource, look: Look) -> str:
+    """Write the faults and knobs of the shown run beside the screenshots. Return a notice for the user."""
+    path = look.shots_dir / f"raftdeck-scenario-{time.strftime('%H%M%S')}.toml"
+    try:
+        path.write_text(as_short_toml(_scenario(source, look)), encoding="utf-8")
+    except CommandError as error:
+        return f"no scenario: {error}"
+    except OSError as error:
+        return f"no scenario: {path}: {error.strerror}"
+    return f"scenario: {os.path.abspath(path)}"
+
+
+def _scenario(source: FrameSource, look: Look) -> Scenario:
+    if isinstance(source, ReplaySource):
+        return recorded_scenario(source.recording)
+    frame = source.latest()
+    if look.data_dir is None or frame is None or frame.recording is False:
+        raise InconclusiveError("this cluster is not recorded")
+    with Recording.open(look.data_dir) as recording:
+        return recorded_scenario(recording)
