@@ -300,7 +300,7 @@ def _one_address(
 _NO_WRITE: Final = Omission(
     "a write after the last fault",
     "no write was acknowledged after the last fault",
-    "the workload must keep writing, through every node (--concurrency); if they are only slow, raise --settle",
+    "the workload must keep writing, through every node (--concurrency); if they are only slow, raise --settle (with --bin or --client)",
 )
 
 
@@ -352,7 +352,7 @@ def _not_resumed(scope: Scope, attempts: Sequence[Attempt]) -> Iterator[Omission
             yield Omission(
                 f"{kind} after the last fault",
                 f"after the last fault, no `{kind}` succeeded in {tries:,} tries",
-                "history.jsonl has the errors; if the nodes are only slow, raise --settle",
+                "history.jsonl has the errors; if the nodes are only slow, raise --settle (with --bin or --client)",
             )
 
 

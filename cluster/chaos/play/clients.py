@@ -197,7 +197,7 @@ class Clients(Closing):
             self._join()
             if rereads.unanswered:
                 reason = f"after the last crash, no node answered {rereads.unanswered} of the reads"
-                advice = "If the nodes are only slow, raise --settle."
+                advice = "If the nodes are only slow, raise --settle (with --bin or --client)."
                 self._evidence.found.append(
                     Finding(LAST_READS, Verdict.UNKNOWN, reason, advice=advice)
                 )

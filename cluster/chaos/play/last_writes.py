@@ -19,7 +19,7 @@ WRITES_RESUME: Final = "writes resume"
 RESUME_S: Final = 30.0
 """Nodes that run again get at least this long to accept a write."""
 RESUME_ADVICE: Final = (
-    "The nodes' logs may say why. If they need longer to recover, raise --settle."
+    "The nodes' logs may say why. If they need longer to recover, raise --settle (with --bin or --client)."
     " A client of your own must connect again after an error."
 )
 PROGRESS_S: Final = 10.0

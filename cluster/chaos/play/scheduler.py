@@ -221,7 +221,7 @@ class Scheduler:
             LAST_READS,
             Verdict.UNKNOWN,
             f"the final requests had not ended {self._cut_short}",
-            advice="If the nodes are only slow, raise --settle. Otherwise see the end of history.jsonl.",
+            advice="If the nodes are only slow, raise --settle (with --bin or --client). Otherwise see the end of history.jsonl.",
         )
 
     def _converge(self, workload: Converging, tell: Callable[[str], None]) -> Iterator[Phase]:

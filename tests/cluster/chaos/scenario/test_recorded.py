@@ -40,7 +40,8 @@ def record(directory, commands=(), events=(), changes=()):
 def exported(directory, *options):
     path = directory / "out.toml"
     assert main(["export", str(directory), "--scenario", str(path), *options]) == 0
-    assert not warnings(scenario := load(path))
+    scenario = load(path)
+    assert not warnings(scenario)
     return scenario
 
 
