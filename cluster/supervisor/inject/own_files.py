@@ -35,10 +35,12 @@ def cut_own_files(node: int, node_dir: Path, seed: int | None) -> tuple[CutTruth
     from node.disk.pending import cut
 
     journal = node_dir / JOURNAL
+    files: list[tuple[str, str]] = []
     try:
         with contextlib.suppress(OSError):  # the power of a full disk can fail too
             (journal / _CUTTING).touch()
-        lost, seen = cut(node_dir / FILES, journal, seed), Panel(journal).figures()
+        lost = cut(node_dir / FILES, journal, seed, "ext4", files.extend)
+        seen = Panel(journal).figures()
     except (DoubtError, OSError) as error:
         raise DoubtfulCutError(str(error)) from None
     finally:
@@ -47,7 +49,12 @@ def cut_own_files(node: int, node_dir: Path, seed: int | None) -> tuple[CutTruth
     missed = seen.untested
     is_used = seen.operations or any(lost) or missed or has_used_wal(node_dir)
     truth = CutTruth(
-        node=node, lost_bytes=lost.size, lost_names=lost.names, is_unused=not is_used, missed=missed
+        node=node,
+        lost_bytes=lost.size,
+        lost_names=lost.names,
+        is_unused=not is_used,
+        missed=missed,
+        lost_files=tuple(files),
     )
     return truth, "; ".join([str(lost), *missed])
 
