@@ -55,7 +55,7 @@ def collect(data_dir: Path | None, doctor: Mapping[str, Any]) -> list[Part]:
     """Return the parts for the cluster in a directory; for None, only those about this machine."""
     clean = Redactor(data_dir or Path(os.sep))
     parts = [
-        Part("versions.json", "raftdeck, Python, Linux, libraries", _json(_versions())),
+        Part("versions.json", "raftdeck, Python, Linux, libraries", _json(versions())),
         Part("doctor.json", "the checks of this machine", _json(clean.document(doctor))),
     ]
     if data_dir is None:
@@ -95,7 +95,7 @@ def write(parts: Iterable[Part], path: Path) -> None:
         raise UnfitEnvironmentError(f"{path}: {error.strerror}; name another file") from None
 
 
-def _versions() -> dict[str, str | None]:
+def versions() -> dict[str, str | None]:
     """Name only what raftdeck can use: other distributions of the environment may be private."""
     found: dict[str, str | None] = {
         "python": f"{platform.python_implementation()} {platform.python_version()}",

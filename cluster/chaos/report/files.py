@@ -7,11 +7,13 @@ import re
 import shlex
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, get_args
 from xml.etree import ElementTree
 
+from cluster.chaos.evidence.played import played_scenario
 from cluster.chaos.evidence.record import EVIDENCE, REPORT, RESULTS, SIMULATED, Evidence
 from cluster.chaos.report.by_kind import reporter_of
 from cluster.chaos.report.charts import Charts
@@ -27,6 +29,7 @@ from cluster.chaos.report.result import (
     statement,
     story,
 )
+from cluster.chaos.scenario.files import as_short_toml
 from cluster.check.anomalies import explanation
 from cluster.check.budget import Budget
 from cluster.check.finding import Topic, Verdict
@@ -35,12 +38,15 @@ from cluster.check.linearizable.picture import Window, window
 from cluster.check.report.explanations import explain
 from cluster.check.report.timeline import LEGEND, later_note
 from cluster.faults.actions import ACTIONS_BY_NAME, Group
+from cluster.system.exits import UsageError
 from cluster.system.text import printable
 from cluster.view.axis import Drawing
 from cluster.view.faults import without_duration
 from cluster.view.page import render
 from cluster.view.returns import outcome_text, phases_text
 
+PLAYED: Final = "played.toml"
+"""In the directory of a failed run: the faults that struck, as the steps of a scenario."""
 _LEGEND: Final = {
     "leader": "leads", "follower": "follows", "warn": "has no leader, or cannot store", "frozen": "frozen",
     "down": "down", "starting": "starts", "gap": "no write succeeds",
@@ -63,6 +69,10 @@ def conclude(directory: Path) -> RunResult:
     (directory / REPORT).write_text(page(result), encoding="utf-8")
     if result.verdict is Verdict.PASS:
         shutil.rmtree(directory / "data", ignore_errors=True)
+    elif result.verdict is Verdict.FAIL and result.evidence.faults:
+        with suppress(UsageError):  # a fault that no step can express must not cost the verdict
+            played = as_short_toml(played_scenario(result.evidence))
+            (directory / PLAYED).write_text(played, encoding="utf-8")
     return result
 
 

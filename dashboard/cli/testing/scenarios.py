@@ -33,7 +33,7 @@ from dashboard.cli.common.options import json_option, on_option
 from dashboard.cli.common.output import fitted, note, print_json
 from dashboard.cli.common.settings import hardware_options
 from dashboard.cli.common.workloads import NameOrFile
-from dashboard.cli.testing import grading
+from dashboard.cli.testing import grading, shrinking
 from node.config import ENGINES, GUESTS_MAX
 
 if TYPE_CHECKING:
@@ -149,6 +149,7 @@ class _Series:
     metavar="FILE",
     help="Also write the verdicts as JUnit XML.",
 )
+@shrinking.options
 @servers.server_options
 @own_client.client_options
 @own_client.timeout_option
@@ -169,26 +170,35 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
     too, they are any server, your client sends the requests, and no scenario is needed. See
     docs/how-to/test-with-a-client.md.
 
+    With --shrink, the first failure is made small, and becomes a folder for a bug report. The directory
+    of a failed run can replace the scenario. See docs/how-to/shrink.md.
+
     Exit codes: 0 pass, 1 fail, 2 a wrong file or option, 3 unknown. The line `tested:` under a verdict says
     what the run exercised. If a fault had no effect, or no request could see it, the verdict is unknown. See
     docs/reference/chaos-tests.md.
     """
     if listing:
         return _list(as_json=as_json)
+    shrink_s = shrinking.limit_of(given)
     request, series = _request_of(given), _series_of(given, is_graded=any(map(_is_track, wanted)))
     if series.is_graded and not request.bin:
         raise UsageError(f"{grading.TRACK} needs your own node; name it with --bin")
     wanted = tuple(
         x for name in wanted for x in (_stages_in_order() if _is_track(name) else [name])
     )
-    plans, left_out = _plans(wanted, request)
+    stored = shrinking.stored_run(wanted, request, series.junit) if shrink_s else None
+    plans, left_out = ([], {}) if stored else _plans(wanted, request)
     if request.is_simulated:
         from cluster.sim.scenario import differences
 
         for text in dict.fromkeys(text for one in plans for text in differences(one.scenario)):
             note(f"warning: in the simulator: {text}")
+    show: Callable[[str], None] = note if as_json else click.echo
     try:
-        runs = _run_all(plans, request, series, left_out, note if as_json else click.echo)
+        runs = [stored] if stored else _run_all(plans, request, series, left_out, show)
+        shrunk = (
+            shrinking.shrink_first(runs, request, series.out, shrink_s, show) if shrink_s else {}
+        )
     except OSError as error:
         if is_of_output(error):
             raise
@@ -199,7 +209,7 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
     verdict = next(one for one in (Verdict.FAIL, Verdict.UNKNOWN, Verdict.PASS) if one in verdicts)
     if as_json:
         document = {"schema": runs[0]["schema"], "verdict": verdict.value, "runs": runs}
-        print_json(document | ({"left_out": left_out} if left_out else {}))
+        print_json(document | shrunk | ({"left_out": left_out} if left_out else {}))
     elif len(runs) > 1 or left_out:
         counts = ", ".join(f"{verdicts.count(one)} {one}" for one in Verdict)
         counts += f"; left out: {', '.join(left_out)}" if left_out else ""

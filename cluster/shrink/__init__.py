@@ -1,0 +1,1 @@
+"""Turns a failed test into a bug report: `search` makes it small, and `folder` makes it portable."""

@@ -1,0 +1,83 @@
+"""Writes a failure as one folder that runs on another machine. It has no logs, history or data.
+
+README.md        the page for a tracker; the finding is cleaned by `cluster.operate.redaction`
+repro.sh         runs scenario.toml, from any directory
+versions.json    as in a bundle, and the system under test
+server/, client/, node/, workload/   the user's files, unchanged
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from cluster.chaos.evidence.record import SIMULATED
+from cluster.chaos.plan.plan import Plan
+from cluster.chaos.scenario.files import as_short_toml
+from cluster.chaos.workloads.catalog import is_file, short_name
+from cluster.check.anomalies import explanation
+from cluster.operate.bundle import versions
+from cluster.operate.redaction import Redactor
+from cluster.shrink.packing import Packer
+from cluster.shrink.search import Smallest, size_of
+
+
+def write_folder(folder: Path, best: Smallest, plan: Plan) -> list[str]:
+    """Fill an empty folder. `plan` has the nodes. Return what the reader must provide. Raises OSError."""
+    packer, evidence, traffic = Packer(folder), best.result.evidence, best.scenario.workload
+    if is_file(traffic.kind):
+        traffic = replace(traffic, kind=packer.copy(Path(traffic.kind), "workload"))
+    if traffic.input:
+        traffic = replace(traffic, input=packer.copy(Path(traffic.input), "workload"))
+    system = Path(plan.bin[0]).name if plan.bin else evidence.system
+    title = f'{system} fails the check "{best.finding.judge}"'
+    options = ["--simulated"] if system == SIMULATED else packer.options(plan)
+    command = " ".join([f'raftdeck test scenario.toml --seed {evidence.seed} "$@"', *options])
+    files = {
+        "scenario.toml": as_short_toml(
+            replace(best.scenario, title=title, workload=traffic, changes="")
+        ),
+        "repro.sh": f'#!/bin/sh\ncd "$(dirname "$0")" || exit 2\nexec {command}\n',
+        "versions.json": json.dumps({"tested": system, **versions()}, indent=1) + "\n",
+        "README.md": _page(
+            title,
+            best,
+            [*([system] if plan.scenario.cluster.server else []), *packer.needs],
+            command,
+        ),
+    }
+    for name, text in files.items():
+        (folder / name).write_text(text, encoding="utf-8")
+    (folder / "repro.sh").chmod(0o755)
+    return packer.needs
+
+
+def _page(title: str, best: Smallest, needs: Sequence[str], command: str) -> str:
+    scenario, finding, installed = best.scenario, best.finding, versions()
+    clean = Redactor(best.result.directory.absolute() / "data")
+    told = "\n".join([finding.reason, *explanation(finding)]).splitlines()
+    steps = [
+        f"- at {step.at:.1f} s{step.when and f', when {step.when}'}: `{step.do}`"
+        for step in scenario.step
+        if step.do
+    ]
+    paragraphs = [
+        f"# {title}",
+        "\n".join(f"    {clean.text(line)}" for line in told),
+        "## Steps",
+        (
+            f"The workload `{short_name(scenario.workload.kind)}` runs on a cluster of"
+            f" {scenario.cluster.nodes} ({size_of(scenario)}); {best.frequency}."
+        ),
+        "\n".join(steps),
+        "## Run it again",
+        "Run `sh repro.sh` in this folder. Exit code 1 means that the test failed. The script runs:",
+        "    " + command.replace(' "$@"', ""),
+        "It needs:",
+        "\n".join(f"- {one}" for one in (f"raftdeck {installed['raftdeck']}", *needs)),
+        f"The failure was found on {installed['system']}, with {installed['python']}.",
+    ]
+    return "\n\n".join(filter(None, paragraphs)) + "\n"

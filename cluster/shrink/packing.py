@@ -1,0 +1,134 @@
+"""Copies the user's files of a test into a folder, and rewrites its options so that they name no path or secret."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from cluster.chaos.plan.by_kind import setup_for
+from cluster.chaos.plan.plan import Plan
+from cluster.system.masking import masked
+
+FILE_BYTES_MAX: Final = 25 << 20
+"""What trackers commonly accept as an attachment."""
+_IMPORT: Final = re.compile(r"^[ \t]*(?:from[ \t]+\.?(\w+)|import[ \t]+([\w., ]+))", re.M)
+_BESIDE_RECIPE: Final = re.compile(
+    r"""(?:\{recipe_dir\}/|\b(?:recipe|program|command)\s*=[\s\[]*["']+)([\w.*+@-][\w.*+@/-]*)"""
+)
+_ABSOLUTE: Final = re.compile(r"(?:^|=)/")
+
+
+@dataclass(slots=True)
+class Packer:
+    """Fills one folder. Its methods raise OSError."""
+
+    folder: Path
+    needs: list[str] = field(default_factory=list)
+    """What the reader must provide, as Markdown."""
+    _variables: int = 0
+
+    def options(self, plan: Plan) -> list[str]:
+        """Return the words that choose the nodes, quoted for a shell that runs in the folder."""
+        if plan.bin:
+            program, *arguments = plan.bin
+            return ["--bin", self._program(program), "--", *self._arguments(arguments, "node")]
+        if plan.program is None or (server := plan.program.server) is None:
+            return []
+        names = {name for one in (server, *server.members) for name in one.values}
+        self.needs += [f"the variable `{x[4:]}`" for x in sorted(names) if x.startswith("env.")]
+        options, words = [], iter(setup_for(plan.scenario.kind).options(plan.program))
+        for word in words:
+            if word == "--":
+                options += [word, *self._arguments(list(words))]
+            elif word == "--client":
+                options += [word, shlex.quote(self.copy(Path(next(words)), "client"))]
+            elif word == "--client-python":
+                next(words)
+                options += [word, '"${CLIENT_PYTHON:-python3}"']
+                self.needs.append("the client's libraries, for `python3` or for `CLIENT_PYTHON`")
+            elif word == "--server":
+                path = Path(next(words))
+                is_recipe = path.suffix.lower() == ".toml"
+                options += [
+                    word,
+                    shlex.quote(self.copy(path, "server") if is_recipe else server.name),
+                ]
+            else:
+                options += self._arguments([word])
+        return options
+
+    def copy(self, path: Path, room: str) -> str:
+        """Copy a file, with the files beside it that it uses. Return its path in the folder."""
+        path = Path(os.path.abspath(path))
+        files = [path]
+        for source in files:
+            name = os.path.join(room, os.path.relpath(source, path.parent))
+            content = _content(source) if source.is_relative_to(path.parent) else None
+            target = self.folder / name
+            if content is None or (target.exists() and target.read_bytes() != content):
+                self.needs.append(f"`{name}`, which was not copied")
+                continue
+            target.parent.mkdir(parents=True, exist_ok=True)
+            target.write_bytes(content)
+            if os.access(source, os.X_OK):
+                target.chmod(0o755)
+            used = {Path(os.path.abspath(one)) for one in _used_by(source, content)}
+            files += sorted(used.difference(files))
+        return f"{room}/{path.name}"
+
+    def _program(self, word: str) -> str:
+        """An installed program, such as an interpreter, is named and not copied."""
+        path = Path(word).expanduser()
+        if path.is_file() and str(path.parent) not in os.get_exec_path():
+            return shlex.quote(self.copy(path, "node"))
+        self.needs.append(f"`{path.name}` on the PATH")
+        return shlex.quote(path.name)
+
+    def _arguments(self, words: Sequence[str], room: str = "") -> Iterator[str]:
+        """A secret or an absolute path becomes a variable. With a `room`, files are copied there."""
+        before = ""
+        for word, shown in zip(words, masked(words), strict=True):
+            if shown != word:
+                yield self._variable(shown[: shown.rfind("=", 0, shown.index("***")) + 1], before)
+            elif room and os.path.isfile(word):
+                yield shlex.quote(self.copy(Path(word), room))
+            elif found := _ABSOLUTE.search(word):
+                yield self._variable(word[: found.end() - 1], before)
+            else:
+                yield shlex.quote(word)
+            before = word if re.fullmatch(r"-[\w-]+", shown) else ""
+
+    def _variable(self, prefix: str, flag: str) -> str:
+        self._variables += 1
+        name = f"VALUE_{self._variables}"
+        self.needs.append(f"the variable `{name}`, with the value after `{prefix or flag or '--'}`")
+        return f'{prefix and shlex.quote(prefix)}"${{{name}:?see README.md}}"'
+
+
+def _content(path: Path) -> bytes | None:
+    """Return None for a directory, a large file, and one that looks like a secret."""
+    if not path.is_file() or path.stat().st_size > FILE_BYTES_MAX:
+        return None
+    content, option = path.read_bytes(), f"{path.stem}="
+    is_code = path.suffix in (".py", ".toml") or os.access(path, os.X_OK)
+    is_secret = masked([option]) != [option] or path.name.endswith((".key", ".env", ".p12", ".jks"))
+    return None if not is_code and (is_secret or b"PRIVATE KEY-----" in content) else content
+
+
+def _used_by(path: Path, content: bytes) -> Iterator[Path]:
+    """Yield what a recipe names, or what a Python file imports from its own directory."""
+    text = content.decode(errors="replace")
+    if path.suffix.lower() == ".toml":
+        for pattern in _BESIDE_RECIPE.findall(text):
+            if Path(pattern).parts:
+                yield from path.parent.glob(re.sub(r"\*+", "*", pattern))
+    elif path.suffix == ".py":
+        for found in _IMPORT.finditer(text):
+            for name in re.findall(r"(?:^|,) *(\w+)", found[1] or found[2]):
+                yield from path.parent.glob(f"{name}.py")
+                yield from path.parent.glob(f"{name}/**/*.py")

@@ -1,0 +1,95 @@
+"""The folder for a bug report, and the command that writes it."""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from cluster.chaos.plan.plan import Plan
+from cluster.chaos.scenario.files import load
+from cluster.chaos.scenario.script import Scenario
+from cluster.shrink.packing import Packer
+from tests.support.commands import call_raftdeck
+from tests.support.paths import ROOT
+
+FORGETS = """
+title = "t"
+seconds = 1
+cluster = {nodes = 1}
+workload = {kind = "g-set", rate = 100, concurrency = 1, timeout_s = 60, settle_s = 0}
+step = [{at = 1, do = "node restart n1", expect = "writes"}, {do = "node restart n1", expect = "writes"}]
+"""
+
+
+def test_a_recipe_takes_along_what_it_uses_except_keys(tmp_path):
+    files = {
+        "db.toml": 'command = "python3 {recipe_dir}/db.py {recipe_dir}/tls.pem {recipe_dir}/../far"',
+        "db.py": "import os, pages",
+        "pages.py": "from db import x",
+        "tls.pem": "PRIVATE KEY-----",
+        "unused.py": "",
+        "../far": "",
+    }
+    (tmp_path / "own").mkdir()
+    for name, text in files.items():
+        (tmp_path / "own" / name).write_text(text)
+    packer = Packer(tmp_path / "out")
+    assert packer.copy(tmp_path / "own/db.toml", "server") == "server/db.toml"
+    assert {x.name for x in packer.folder.rglob("*")} == {"server", "db.toml", "db.py", "pages.py"}
+    assert [x.split("`")[1] for x in packer.needs] == ["server/../far", "server/tls.pem"]
+
+
+def test_secrets_and_absolute_paths_become_variables(tmp_path):
+    (program := tmp_path / "my node.py").touch()
+    words = [str(program), "--password", "hunter2", "--token=a=b", "--dir=/srv/ann", "-v"]
+    packer = Packer(tmp_path / "out")
+    line = " ".join(packer.options(Plan(scenario=Scenario("t"), bin=words)))
+    assert line.replace(":?see README.md", "") == (
+        """--bin 'node/my node.py' -- --password "${VALUE_1}" --token="${VALUE_2}" --dir="${VALUE_3}" -v"""
+    )
+    assert [x.split("`")[3] for x in packer.needs] == ["--password", "--token=", "--dir="]
+
+
+@pytest.mark.parametrize(
+    ("words", "error"),
+    [("--shrink-seconds 5", "needs --shrink"), ("--shrink -c mine", "leave out --cluster")],
+)
+def test_options_that_do_not_fit_are_refused(words, error):
+    done = call_raftdeck("test", "random", *words.split())
+    assert (done.returncode, error in done.stderr) == (2, True)
+
+
+def repro(directory, *words):
+    path = os.pathsep.join([str(Path(sys.executable).parent), *os.get_exec_path()])
+    done = subprocess.run(
+        ["sh", directory / "repro.sh", "--json", *words], cwd=directory.parent,
+        env=os.environ | {"PATH": path}, capture_output=True, check=False,
+    )  # fmt: skip
+    assert done.returncode == 1, done
+    return json.loads(done.stdout)
+
+
+@pytest.mark.process
+@pytest.mark.long(30)
+def test_a_stored_failure_shrinks_and_fails_again_without_the_original_files(tmp_path):
+    own = shutil.copytree(ROOT / "tests/cluster/kinds/server/clients", tmp_path / "own")
+    (own / "mine.toml").write_text(FORGETS)
+    words = [own / "mine.toml", "--server", own / "store.toml", "--client", own / "store_client.py"]
+    done = call_raftdeck("test", *map(str, words), "--out", str(own / "runs"), "--", "forgetful")
+    assert done.returncode == 1, done
+    (run,) = (own / "runs").iterdir()
+    assert len(load(run / "played.toml").faults) == 2
+    assert "repro.sh --shrink" in call_raftdeck("test", str(run), "--shrink").stderr
+
+    document = repro(run, "--shrink", "--out", own / "runs")
+    assert document["runs"][0]["report"] == str(run / "report.html")
+    assert document["shrunk"]["faults"] == 1
+    folder = shutil.copytree(document["shrunk"]["folder"], tmp_path / "a copy")
+    shutil.rmtree(own)
+    assert not [x for x in folder.rglob("*.*") if str(tmp_path) in x.read_text("utf-8")]
+    assert "`node restart n1`" in (folder / "README.md").read_text("utf-8")
+    assert repro(folder)["verdict"] == "fail"

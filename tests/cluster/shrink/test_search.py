@@ -1,0 +1,97 @@
+"""The search, with a function in place of the cluster."""
+
+from itertools import count
+
+import pytest
+
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.report.result import RunResult
+from cluster.chaos.scenario.script import Invariants, Scenario, Step
+from cluster.check.assessment import Assessment
+from cluster.check.compat import released
+from cluster.check.finding import Anomaly, Finding, Topic, Verdict
+from cluster.shrink.search import Shrinker
+
+STEPS = tuple(Step(at=10 * n, do=f"node kill n{n} --for 3s") for n in range(1, 10))
+LONG = Scenario("t", "t", seconds=100, step=STEPS)
+PASS = Finding("set", Verdict.PASS, "")
+
+
+def failure(anomaly="lost", **fields):
+    return Finding("set", Verdict.FAIL, "", anomalies=[Anomaly(anomaly, "", [])], **fields)
+
+
+def needing(*nodes, otherwise=PASS):
+    def judge(scenario):
+        times = [step.at for step in scenario.step if step.do.split()[2] in nodes]
+        return failure(at_s=times[-1] + 1) if len(times) == len(nodes) else otherwise
+
+    return judge
+
+
+def killed(best):
+    return [step.do.split()[2] for step in best.scenario.step]
+
+
+@pytest.fixture
+def shrink(tmp_path):
+    def shrink(judge, start=LONG, seconds=600):
+        def run(scenario, directory):
+            judgement = released(Assessment([judge(scenario)]))
+            return RunResult(directory, Evidence(scenario, 1), judgement=judgement)
+
+        return Shrinker(run(start, tmp_path), run, tmp_path, print).shrink(seconds)
+
+    return shrink
+
+
+@pytest.mark.parametrize(
+    "otherwise", [PASS, failure("invented"), Finding("no crash", Verdict.FAIL, "")]
+)
+def test_only_the_faults_of_the_same_finding_stay(shrink, tmp_path, otherwise):
+    best = shrink(needing("n2", "n7", otherwise=otherwise))
+    assert killed(best) == ["n2", "n7"]
+    assert (best.scenario.seconds, best.scenario.workload.concurrency) == (10, 1)
+    assert best.is_complete
+    assert list(tmp_path.iterdir()) == [best.result.directory]
+
+
+def test_the_first_try_is_the_fault_before_the_finding(shrink, capsys):
+    shrink(needing("n6"))
+    assert "1 fault, 8 clients, 5.0 s: the same finding" in capsys.readouterr().out.splitlines()[1]
+
+
+def test_a_scenario_that_fails_only_once_is_not_kept(shrink):
+    runs = count()
+    best = shrink(lambda _: failure() if next(runs) < 2 else PASS)
+    assert (best.scenario, best.frequency) == (LONG, "it failed in 0 of 5 further runs")
+
+
+def test_ctrl_c_keeps_the_best_so_far(shrink, tmp_path):
+    def judge(scenario):
+        if not scenario.step:
+            raise KeyboardInterrupt
+        return needing("n6")(scenario)
+
+    best = shrink(judge)
+    assert (killed(best), best.is_interrupted, best.is_complete) == (["n6"], True, False)
+    assert list(tmp_path.iterdir()) == [best.result.directory]
+
+
+def test_the_time_limit_keeps_the_best_so_far(shrink, monkeypatch):
+    runs = []
+    for module in ("cluster.shrink.search", "cluster.sim.campaigns.shrink"):
+        monkeypatch.setattr(f"{module}.monotonic", lambda: len(runs))
+    best = shrink(lambda one: runs.append(one) or needing("n6")(one), seconds=2)
+    assert (killed(best), best.is_complete, len(runs)) == (["n6"], False, 3)
+
+
+def test_a_failed_expectation_keeps_its_steps(shrink):
+    assert shrink(lambda _: failure(topic=Topic.STEP)).scenario == LONG
+
+
+def test_a_broken_limit_keeps_the_step_that_ends_an_outage(shrink):
+    outage = (Step(at=1, do="node kill all"), Step(at=2, do="node start all"))
+    start = Scenario("t", seconds=100, step=outage + STEPS, invariants=Invariants(gap_s_max=5))
+    best = shrink(lambda _: failure(topic=Topic.SERVICE), start)
+    assert (best.scenario.step, best.scenario.seconds) == (outage, 100)
