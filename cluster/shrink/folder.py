@@ -22,7 +22,7 @@ from cluster.check.anomalies import explanation
 from cluster.operate.bundle import versions
 from cluster.operate.redaction import Redactor
 from cluster.shrink.packing import Packer
-from cluster.shrink.search import Smallest, size_of
+from cluster.shrink.search import Smallest, size_of, step_lines
 
 
 def write_folder(folder: Path, best: Smallest, plan: Plan) -> list[str]:
@@ -59,11 +59,6 @@ def _page(title: str, best: Smallest, needs: Sequence[str], command: str) -> str
     scenario, finding, installed = best.scenario, best.finding, versions()
     clean = Redactor(best.result.directory.absolute() / "data")
     told = "\n".join([finding.reason, *explanation(finding)]).splitlines()
-    steps = [
-        f"- at {step.at:.1f} s{step.when and f', when {step.when}'}: `{step.do}`"
-        for step in scenario.step
-        if step.do
-    ]
     paragraphs = [
         f"# {title}",
         "\n".join(f"    {clean.text(line)}" for line in told),
@@ -72,7 +67,7 @@ def _page(title: str, best: Smallest, needs: Sequence[str], command: str) -> str
             f"The workload `{short_name(scenario.workload.kind)}` runs on a cluster of"
             f" {scenario.cluster.nodes} ({size_of(scenario)}); {best.frequency}."
         ),
-        "\n".join(steps),
+        "\n".join(f"- {line}" for line in step_lines(scenario)),
         "## Run it again",
         "Run `sh repro.sh` in this folder. Exit code 1 means that the test failed. The script runs:",
         "    " + command.replace(' "$@"', ""),

@@ -32,8 +32,8 @@ def _last_steps(search: Search[Scenario]) -> None:
     """Try only the steps just before the failure."""
     cut = _until_failure(search)
     for count in (1, 2, 4):
-        last = replace(cut, step=cut.step[-count:])
-        if count >= len(search.plan.step) or search.tries(_without_calm(last)):
+        last = _with_groups(cut, _groups(cut)[-count:])
+        if len(last.step) >= len(search.plan.step) or search.tries(_without_calm(last)):
             return
 
 
@@ -42,7 +42,24 @@ def _end(search: Search[Scenario]) -> None:
 
 
 def _steps(search: Search[Scenario]) -> None:
-    minimal(search.plan.step, lambda kept: search.tries(replace(search.plan, step=tuple(kept))))
+    minimal(_groups(search.plan), lambda kept: search.tries(_with_groups(search.plan, kept)))
+    for waiting in [step for step in search.plan.step[::-1] if step.when]:
+        others = tuple(step for step in search.plan.step if step is not waiting)
+        search.tries(replace(search.plan, step=others))
+
+
+def _groups(scenario: Scenario) -> list[list[Step]]:
+    """Keep a step with `when` with the one that causes its moment. Alone, it would wait for its whole timeout."""
+    groups: list[list[Step]] = []
+    for step in scenario.step:
+        if not (step.when and groups):
+            groups.append([])
+        groups[-1].append(step)
+    return groups
+
+
+def _with_groups(scenario: Scenario, groups: Sequence[list[Step]]) -> Scenario:
+    return replace(scenario, step=tuple(step for group in groups for step in group))
 
 
 def _timed_faults(search: Search[Scenario]) -> None:

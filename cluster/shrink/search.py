@@ -16,7 +16,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.chaos.evidence.played import played_scenario
-from cluster.chaos.evidence.record import new_directory
+from cluster.chaos.evidence.record import Evidence, new_directory
 from cluster.chaos.report.files import PLAYED
 from cluster.chaos.report.result import RunResult, problems
 from cluster.chaos.scenario.checks import check
@@ -60,6 +60,15 @@ def size_of(scenario: Scenario) -> str:
     counts = {"fault": len(scenario.faults), "client": scenario.workload.concurrency}
     texts = [f"{count} {noun}{'' if count == 1 else 's'}" for noun, count in counts.items()]
     return ", ".join([*texts, f"{scenario.seconds:.1f} s"])
+
+
+def step_lines(scenario: Scenario) -> list[str]:
+    """Return each command with its time and its moment."""
+    return [
+        f"at {step.at:.1f} s{step.when and f', when {step.when}'}: `{step.do}`"
+        for step in scenario.step
+        if step.do
+    ]
 
 
 def steps_of(failed: RunResult) -> Scenario:
@@ -154,9 +163,22 @@ class Shrinker:
 
     def _failure(self) -> SeedFailure:
         finding = self.best.finding
-        at_s = self.best.scenario.seconds if finding.at_s is None else finding.at_s
+        at_s = (
+            self.best.scenario.seconds
+            if finding.at_s is None
+            else _planned_s(self.best.result.evidence, finding.at_s)
+        )
         seed = self._failed.evidence.seed
         return SeedFailure(seed, finding.judge, finding.reason, round(at_s * 1e9))
+
+
+def _planned_s(evidence: Evidence, at_s: float) -> float:
+    """Return a time of the run as a time of its scenario. The steps begin late, and may be delayed further."""
+    for played in reversed(evidence.played):
+        fault = evidence.faults.get(played.fault)
+        if fault and not played.step.when and (began_s := evidence.at(fault.began_unix_ms)) <= at_s:
+            return (played.step.at or played.at_s) + at_s - began_s
+    return at_s
 
 
 def _first_failure(failed: RunResult) -> Finding:

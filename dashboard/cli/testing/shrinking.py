@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
+import tomllib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -12,10 +13,11 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster.chaos.plan.request import Overrides, TestRequest
-from cluster.chaos.scenario.files import as_toml
+from cluster.chaos.scenario.files import FILE_BYTES_MAX, as_toml
 from cluster.chaos.scenario.script import SECONDS_MAX, Scenario
 from cluster.check.finding import Verdict
 from cluster.system.exits import UsageError
+from cluster.system.text import read_toml
 from dashboard.cli.common.options import all_of
 from dashboard.cli.common.output import note
 
@@ -70,7 +72,10 @@ def stored_run(
     elif nodes != (bool(request.bin), bool(request.program), request.is_simulated):
         script = shlex.quote(str(directory / "repro.sh"))
         problem = f"it needs the same nodes as before; run: sh {script} --shrink"
-    if is_file and (problem or path.read_bytes() != as_toml(evidence.scenario).encode()):
+    if is_file and (
+        problem
+        or read_toml(path, limit=FILE_BYTES_MAX) != tomllib.loads(as_toml(evidence.scenario))
+    ):
         return None
     if problem:
         raise UsageError(f"{directory}: {problem}")
@@ -89,7 +94,7 @@ def shrink_first(
     from cluster.chaos.plan.planning import plan_test
     from cluster.chaos.runner import run_plan
     from cluster.shrink.folder import write_folder
-    from cluster.shrink.search import Shrinker, size_of
+    from cluster.shrink.search import Shrinker, size_of, step_lines
     from cluster.sim.scenario import simulate_scenario
 
     places = (Path(run["report"]).parent for run in runs if run["verdict"] == Verdict.FAIL)
@@ -112,7 +117,7 @@ def shrink_first(
     needs, report = write_folder(folder, best, plan), best.result.directory / REPORT
     change = "nothing was removed from" if best.scenario == start else f"from {size_of(start)} to"
     lines = [f"shrink  {change} {size_of(best.scenario)}; {best.frequency}"]
-    lines += [f"at {step.at:.1f} s: {step.do}" for step in best.scenario.step if step.do]
+    lines += step_lines(best.scenario)
     if not best.is_complete:
         script = shlex.quote(str(report.with_name("repro.sh")))
         lines.append(f"the search ended early; to go on, run: sh {script} --shrink")

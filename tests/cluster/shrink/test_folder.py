@@ -85,6 +85,7 @@ def test_a_stored_failure_shrinks_and_fails_again_without_the_original_files(tmp
     assert len(load(run / "played.toml").faults) == 2
     assert "repro.sh --shrink" in call_raftdeck("test", str(run), "--shrink").stderr
 
+    (path := run / "scenario.toml").write_text(path.read_text().replace("100.0", "100"))
     document = repro(run, "--shrink", "--out", own / "runs")
     assert document["runs"][0]["report"] == str(run / "report.html")
     assert document["shrunk"]["faults"] == 1

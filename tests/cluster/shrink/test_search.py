@@ -95,3 +95,10 @@ def test_a_broken_limit_keeps_the_step_that_ends_an_outage(shrink):
     start = Scenario("t", seconds=100, step=outage + STEPS, invariants=Invariants(gap_s_max=5))
     best = shrink(lambda _: failure(topic=Topic.SERVICE), start)
     assert (best.scenario.step, best.scenario.seconds) == (outage, 100)
+
+
+@pytest.mark.parametrize(("needed", "kept"), [("it", ["n9", "it"]), ("n9", ["n9"])])
+def test_a_step_with_a_moment_never_stays_without_its_cause(shrink, needed, kept):
+    aimed = Step(at=90, when="n9 starts", do="node kill it --for 1s")
+    start = Scenario("t", seconds=100, step=(*STEPS, aimed))
+    assert killed(shrink(needing(needed), start)) == kept
