@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import errno
 from collections.abc import Collection, Iterator, Sequence
 from enum import Enum
 from typing import Any, Final
 
 from cluster.chaos.evidence.crash import Row
-from cluster.crash.cause import in_words
+from cluster.crash.cause import fate_of, in_words, with_fate
 from cluster.crash.context import quoted
 from cluster.crash.judge import Ruling
 from cluster.crash.trials import Trial
@@ -25,10 +24,14 @@ class Remedy(Enum):
 
     GIVE_UP = "give up after a few tries, and exit with an error"
     WRITE_REST = "a write can store a part and return its count: check that, and write the rest"
+    CUT_BACK = (
+        "after a failed write, truncate the file to its last whole record before you append again"
+    )
     NO_RETRY = "a failed sync may drop the data, and a second one does not store it: stop, or write the data again"
     STOP = "stop at the first error, and exit with a code other than 0 (in a script: set -e)"
     KEEP_OLD = "after an error, leave the old file alone: do not replace it with an incomplete one"
     NEW_FILE = "write a new file and sync it; only then rename it over the old one, or remove that"
+    KEEP_NAME = "leave the old file under its name, and rename the complete new one over it; make a backup with a hard link"
     ONE_STEP = "the change has several steps: let one rename complete it, or repair the files at the next start"
 
 
@@ -39,6 +42,7 @@ class Blame:
         assert trial.began is not None
         self._trial, self._struck = trial, trial.struck
         self._first = trial.steps[trial.began].operation
+        self._ruling = ruling
         first, last = self._struck[0].operation.number, self._struck[-1].operation.number
         ran = [step.operation for step in trial.steps if not step.error]
         self._in_place = next((x for x in ran if x.number <= last and _destroys(x, ruling)), None)
@@ -62,20 +66,39 @@ class Blame:
             self._is_full and freeing and freeing.growth < 0 and freeing.number < self._first.number
         )
 
+    @property
+    def _is_moved(self) -> bool:
+        return self._in_place is not None and self._in_place.source in self._ruling.files
+
+    @property
+    def _has_space_again(self) -> bool:
+        return self._trial.target is not None and self._trial.target.refusals is not None
+
+    def _appends_behind_a_part(self) -> bool:
+        """Tell whether the next change of a file after a short write leaves the stored part in it."""
+        short, room = self._struck[0].operation, self._struck[0].room
+        later = (x.operation for x in self._trial.steps[short.number :] if not x.error)
+        change = next((x for x in later if x.inode == short.inode and x.kind in DATA_KINDS), None)
+        return bool(
+            room and change in self._went_on and change and change.offset >= short.offset + room
+        )
+
     def _remedies(self) -> Iterator[Remedy]:
         trial = self._trial
         if trial.exit_code is None:
             yield Remedy.GIVE_UP
             return
         carries_on = trial.exit_code == 0 or self._went_on
-        if carries_on and not any(step.error for step in self._struck):
+        if carries_on and (self._ruling.ignores_count or not any(x.error for x in self._struck)):
             yield Remedy.WRITE_REST
+        elif self._has_space_again and self._appends_behind_a_part():
+            yield Remedy.CUT_BACK
         elif carries_on and trial.has_dropped and self._is_synced_again:
             yield Remedy.NO_RETRY
         elif carries_on:
             yield Remedy.KEEP_OLD if trial.exit_code else Remedy.STOP
         if self._in_place:
-            yield Remedy.NEW_FILE
+            yield Remedy.KEEP_NAME if self._is_moved else Remedy.NEW_FILE
         elif not carries_on:
             yield Remedy.ONE_STEP
 
@@ -92,10 +115,13 @@ class Blame:
         """Yield what the program saw and did."""
         trial = self._trial
         if self._in_place:
-            yield f"changed in place: {in_words(self._in_place)}"
+            label = "moved away" if self._is_moved else "changed in place"
+            yield f"{label}: {in_words(self._in_place)}"
         if self._in_place and self.needs_rival:
             yield f"This needs another process to take the space that #{self._in_place.number} freed."
-        yield f"failed: {_listed([_with_fate(step) for step in self._struck])}"
+        yield f"failed: {_listed([with_fate(step) for step in self._struck])}"
+        if self._has_space_again:
+            yield f"the disk has space again after #{self._struck[-1].operation.number}"
         if self._went_on:
             yield f"went on with: {_listed([in_words(one) for one in self._went_on])}"
         yield f"the program {trial.ending}"
@@ -108,7 +134,7 @@ class Blame:
         """Return the explanation for results.json."""
         return {
             "fault_at": in_words(self._first),
-            "failed_calls": [_with_fate(step) for step in self._struck[:_CONTEXT]],
+            "failed_calls": [with_fate(step) for step in self._struck[:_CONTEXT]],
             "dropped_data": self._trial.has_dropped,
             "exit_code": self._trial.exit_code,
             "remedies": [remedy.value for remedy in self.remedies],
@@ -142,18 +168,10 @@ def _destroys(operation: Operation, ruling: Ruling) -> bool:
     )
 
 
-def _fate(step: Step) -> str:
-    return errno.errorcode[step.error] if step.error else f"only {step.room:,} bytes"
-
-
-def _with_fate(step: Step) -> str:
-    return f"{in_words(step.operation)} ({_fate(step)})"
-
-
 def _row(step: Step) -> Row:
     if not step.is_struck:
         return Row("stored", "ran", in_words(step.operation))
-    return Row("lost" if step.error else "torn", _fate(step), in_words(step.operation))
+    return Row("lost" if step.error else "torn", fate_of(step), in_words(step.operation))
 
 
 def _listed(names: Sequence[str]) -> str:

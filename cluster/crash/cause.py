@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -15,6 +16,7 @@ from cluster.crash.recording import Cut, Recording, Traced
 from cluster.crash.scratch import last_lines
 from cluster.crash.search import Failure
 from cluster.system.text import printable
+from node.disk.accident import Step
 from node.disk.records import DATA_KINDS, SYNC_KINDS, Operation
 
 ROWS_MAX: Final = 2_000
@@ -50,6 +52,16 @@ def in_words(operation: Operation) -> str:
     return f"#{operation.number} {_readable(str(operation))}".removesuffix(" .")
 
 
+def fate_of(step: Step) -> str:
+    """Return the error of a call, or how much a short write has stored."""
+    return errno.errorcode[step.error] if step.error else f"only {step.room:,} bytes"
+
+
+def with_fate(step: Step) -> str:
+    """Return a step as in "#2 sync f (EIO)"."""
+    return f"{in_words(step.operation)} ({fate_of(step)})"
+
+
 def _readable(text: str) -> str:
     """Linux calls a file of `O_TMPFILE` "#" and its inode, which looks like the number of an operation."""
     return re.sub(r"(?<![^ /])#\d+(?![^ ])", "(unnamed file)", printable(text))
@@ -78,6 +90,10 @@ class Cause:
             one for number, one in sorted(known.items())
             if number not in self._damaged and one.kind not in SYNC_KINDS
         ]  # fmt: skip
+        before = self._cut.before
+        self._struck = [
+            x for x in recording.struck if before is None or x.operation.number < before.number
+        ]
         self.missing = self._missing()
         self.needs = "kill" if not self.lost else "strict" if failure.needs_strict else "ext4"
 
@@ -95,6 +111,8 @@ class Cause:
         """Yield the explanation."""
         yield f"the check {self._failure.checked.ending}"
         yield from (f"| {line}" for line in self._failure.checked.lines)
+        if self._struck:
+            yield f"failed earlier: {'; '.join(map(with_fate, self._struck[:_NAMED_MAX]))}"
         printed = last_lines(bytes(self._recording.printed[: self._cut.printed]))
         yield f"last printed: {printed[-1] if printed else '(nothing)'}"
         yield f"on the disk: {self._listed(self.stored[-_NAMED_MAX:], len(self.stored), 'earlier')}"
@@ -102,6 +120,8 @@ class Cause:
             yield f"not on the disk: {self._listed(self.lost[:_NAMED_MAX], len(self.lost), 'later')}"
         for sync in self.missing[:_NAMED_MAX]:
             yield f"missing: {sync.call}, after #{sync.after.number} and before {sync.before}"
+        if self.missing and any(x.operation.kind in SYNC_KINDS for x in self._struck):
+            yield "A sync that fails protects nothing: stop, or write the data again."
         if not self.missing:
             yield "no sync can help: the change is not atomic, and nothing repairs it"
         yield _MODELS[self.needs]
@@ -109,12 +129,14 @@ class Cause:
     def facts(self) -> dict[str, Any]:
         """Return the explanation for results.json."""
         before = self._cut.before
+        failed = [with_fate(step) for step in self._struck[:_CONTEXT]]
         return {
             "needs": self.needs,
             "cut_before": before and in_words(before),
             "stored": [in_words(one) for one in self.stored[-_CONTEXT:]],
             "not_stored": [self._named(one) for one in self.lost[:_CONTEXT]],
             "missing_syncs": [printable(one.path) for one in self.missing],
+            **({"failed_calls": failed} if failed else {}),
         }
 
     def timeline(self) -> list[Row]:

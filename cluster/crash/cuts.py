@@ -97,7 +97,7 @@ class PowerCuts:
         record, printed = self._record, bytes(recording.printed)
         (self._directory / OUTPUT).write_bytes(printed)
         record.exit_code, record.operations = recording.exit_code, recording.operations
-        record.cuts_possible = recording.operations + 1
+        record.cuts_possible = recording.cuts_possible
         ending = self._judge_program(recording)
         self._found.append(ending)
         self._notes += outside_notes(recording.outside)
@@ -118,20 +118,25 @@ class PowerCuts:
         is_done = search.explore(
             recording.cuts, self._plan.model, self._seed, partial(self._goes_on, search)
         )
-        record.cuts, record.states = len(search.answers), len(search.checked)
-        record.failed_states = sum(
-            x.answer in (Answer.LOST, Answer.NO_START) for x in search.checked
-        )
-        outcomes = sum(search.answers.values(), Counter[Answer]())
-        record.outcomes = outcomes.total()
-        record.failed_outcomes = record.outcomes - outcomes[Answer.PASSED]
+        self.count(search)
         record.is_complete = is_done and record.cuts == record.cuts_possible
-        self._found += self._judge_failures(search, recording, end) or [
+        self._found += self.judge_failures(search, recording, end) or [
             self._passed(recording, search, is_done)
         ]
         title = "Outcomes of the cut before each operation (several can leave the same state)"
         record.timelines[title] = overview(recording, search.answers)
         self._notes += self._coverage(recording, search, is_done)
+
+    def count(self, search: Search) -> None:
+        """Add what a search has checked to the record."""
+        record, outcomes = self._record, sum(search.answers.values(), Counter[Answer]())
+        record.cuts += len(search.answers)
+        record.states += len(search.checked)
+        record.failed_states += sum(
+            x.answer in (Answer.LOST, Answer.NO_START) for x in search.checked
+        )
+        record.outcomes += outcomes.total()
+        record.failed_outcomes += outcomes.total() - outcomes[Answer.PASSED]
 
     def _judge_program(self, recording: Recording) -> Finding:
         output = last_lines(bytes(recording.printed)) + last_lines_of(self._directory / ERRORS)
@@ -168,7 +173,8 @@ class PowerCuts:
         self._show(Progress(max(share, done), text))
         return share < 1
 
-    def _judge_failures(self, search: Search, recording: Recording, end: State) -> list[Finding]:
+    def judge_failures(self, search: Search, recording: Recording, end: State) -> list[Finding]:
+        """Shrink, confirm and keep one failure of each cause. `end` is a state that has passed."""
         findings, causes = list[Finding](), dict[object, Checked]()
         self._show(Progress(1, "looking for the smallest failure"))
         for failure in search.smallest(monotonic() + _SHRINKING_SHARE * self._plan.limit_s):

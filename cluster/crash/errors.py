@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import shlex
 import shutil
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -31,6 +31,8 @@ from node.disk.untested import Untested
 
 FAILURES_MAX: Final = 50
 """The search ends after so many failed runs."""
+_REFUSALS_MAX: Final = 3
+"""Space returns after the first refused call, the second, and so on: a library may try again before it reports."""
 
 
 class _Failure(NamedTuple):
@@ -54,16 +56,20 @@ class Errors:
         self._results: dict[int, list[bool | None]] = {}
         """By the index of the step: whether each run has passed; None if the fault never struck."""
         self._has_silent_success = False
+        self._waiting = deque[tuple[int, Target]]()
+        self.survived: list[Target] = []
+        """The faults after which the program has passed and may have gone on, so that a power cut can follow."""
 
     def run(self) -> None:
         """Add the findings to the context. Raises `UsageError`, `DoubtError` and `CopyError`."""
         context, sweep = self._context, self._sweep
-        targets = list(self._targets())
-        sweep.runs_possible = len(targets)
-        for index, target in targets:
+        self._waiting += self._targets()
+        sweep.runs_possible = len(self._waiting)
+        while self._waiting:
             if context.share >= 1 or sweep.failed >= FAILURES_MAX or self._has_hung:
                 break
-            self._results.setdefault(index, []).append(self._try(target))
+            index, target = self._waiting.popleft()
+            self._results.setdefault(index, []).append(self._try(index, target))
         context.found += self._judge_failures() or [self._passed()]
         title = f"Runs with {self._name} at each operation"
         context.record.timelines[title] = list(self._overview())
@@ -98,7 +104,19 @@ class Errors:
         text = f"{self._name}: {sweep.runs:,} of {sweep.runs_possible:,} runs{failed}"
         self._context.show(Progress(share, text))
 
-    def _try(self, target: Target) -> bool | None:
+    def _follow_up(self, index: int, target: Target, trial: Trial) -> None:
+        """Plan the next runs after one that has passed. New space matters only if a further call needed it."""
+        if target.fault != "drop" and trial.may_go_on:
+            self.survived.append(target)
+        if target.fault != "full" or target.refusals is not None:
+            return
+        refused = sum(bool(step.error) for step in trial.struck[:-1])
+        for count in range(1, min(refused, _REFUSALS_MAX) + 1):
+            add = self._waiting.appendleft if count == 1 else self._waiting.append
+            add((index, target._replace(refusals=count)))
+            self._sweep.runs_possible += 1
+
+    def _try(self, index: int, target: Target) -> bool | None:
         """Return whether a run has passed, or None if the fault never struck."""
         sweep, scratch = self._sweep, self._context.scratch
         trial = self._trials.run(target, self._judge.hang_s, self._show)
@@ -113,11 +131,13 @@ class Errors:
         if (ruling := self._judge.rule_on(trial)) is None:
             tree.remove(place)
             self._has_silent_success |= trial.exit_code == 0 and not trial.printed
+            self._follow_up(index, target, trial)
             return True
         if self._judge.rule is not None:
             tree.copy({scratch.directory: place / "directory"})
         sweep.failed += 1
         shutil.copyfile(self._trials.errors, place / ERRORS)
+        ruling = self._judge.examine(trial, ruling, place / "directory", self._show)
         failure = _Failure(trial, ruling, Blame(trial, ruling), place)
         key = ruling.name, failure.blame.remedies
         best, *others = sorted(filter(None, [self._failures.get(key), failure]), key=_order)

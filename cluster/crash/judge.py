@@ -27,8 +27,10 @@ from cluster.crash.context import (
 from cluster.crash.plan import with_exit_code
 from cluster.crash.rule import Rule, contents, shown
 from cluster.crash.search import CONFIRMATIONS
+from cluster.crash.suspects import Suspects
 from cluster.crash.trials import Trial, Trials
 from cluster.system.exits import UsageError
+from node.disk.accident import Target
 
 UNTRUE: Final = "untrue success"
 HANG_S_MIN: Final = 2.0
@@ -46,6 +48,8 @@ class Ruling(NamedTuple):
     files: Collection[str] = ()
     """The files of the setup that may be the damaged ones."""
     is_by_rule: bool = False
+    ignores_count: bool = False
+    """The program reacts if a write fails, but not if the same write is short."""
 
     @property
     def rank(self) -> int:
@@ -67,8 +71,10 @@ class Judge:
     def __init__(self, context: Context, trials: Trials) -> None:
         self._context, self._plan, self._trials = context, context.plan, trials
         self._before = contents(trials.original)
-        self._check_s = self._plan.limit_s
+        self.check_s = self._plan.limit_s
         self._end = context.scratch.base / "undisturbed"
+        controls = {self._end: self._passes_as_end, trials.original: self._passes_as_start}
+        self._suspects = Suspects(trials, context.scratch.directory, controls)
         self.rule: Rule | None = None
         self.is_idle = False
         """Whether the rule has nothing to judge, because the program leaves the setup's files alone."""
@@ -99,7 +105,7 @@ class Judge:
         self._trials.restore(self._end)
         checked = self._checker(0).run(trial.printed, plan.limit_s)
         self._demand(checked, "after", ACCEPT_END)
-        self._check_s = min(plan.limit_s, max(CHECK_S_MIN, CHECK_FACTOR * checked.seconds))
+        self.check_s = min(plan.limit_s, max(CHECK_S_MIN, CHECK_FACTOR * checked.seconds))
         return Finding(PROGRAM, Verdict.PASS, "it exited with 0")
 
     def _show(self) -> None:
@@ -128,13 +134,40 @@ class Judge:
             if trial.exit_code == 0 and (wrong := self.rule.undone(found)):
                 return Ruling(UNTRUE, list(shown(wrong)), wrong, is_by_rule=True)
             return None
-        checked = self._checker(trial.exit_code).run(trial.printed, self._check_s)
+        checked = self._checker(trial.exit_code).run(trial.printed, self.check_s)
         if checked.answer is Answer.PASSED:
             return None
         lines = [f"the check {checked.ending}", *quoted(checked.lines)]
         if checked.answer is Answer.HANGS:
-            return Ruling(CHECK, [*lines, hang_advice(self._check_s)])
+            return Ruling(CHECK, [*lines, hang_advice(self.check_s)])
         return Ruling(checked.answer.value, lines, self._before)
+
+    def examine(
+        self, trial: Trial, ruling: Ruling, state: Path, tick: Callable[[], None]
+    ) -> Ruling:
+        """Return a ruling with what further checks and runs prove. `state` has the files that the run has left."""
+        if ruling.is_slow:
+            return ruling
+        if self.rule is None:
+            ruling = ruling._replace(files=self._suspects.among(ruling.files, trial, state))
+        return ruling._replace(ignores_count=self._ignores_count(trial, tick))
+
+    def _passes_as_start(self) -> bool:
+        return self._checker(None).run(b"", self.check_s).answer is Answer.PASSED
+
+    def _passes_as_end(self) -> bool:
+        return self.rule_on(self.undisturbed) is None
+
+    def _ignores_count(self, trial: Trial, tick: Callable[[], None]) -> bool:
+        """Node.js tries the rest of a short write by itself and hides that error. So fail the whole write."""
+        short, *later = trial.struck
+        usual = _reaction(self.undisturbed)
+        if not short.room or not later or _reaction(trial) != usual:
+            return False
+        steps = trial.steps[: short.operation.number - 1]
+        earlier = sum(step.operation.kind == "write" for step in steps)
+        other = self._trials.run(Target("error", "write", earlier), self.hang_s, tick)
+        return _reaction(other) != usual
 
     def doubt(
         self, trial: Trial, ruling: Ruling, state: Path, tick: Callable[[], None]
@@ -172,6 +205,11 @@ class Judge:
         if self.rule is not None or trial.exit_code is None:
             return False
         return self._checker(trial.exit_code).save(script)
+
+
+def _reaction(trial: Trial) -> tuple[object, ...]:
+    """Differs if the program has noticed a fault. The lines themselves may hold the time."""
+    return trial.exit_code, trial.printed.count(b"\n"), len(trial.errors)
 
 
 def _unreliable(why: str) -> Finding:

@@ -20,15 +20,18 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from cluster.crash.plan import Plan
 from cluster.crash.program import LINGER_S, TICK_S, start_program
 from cluster.crash.scratch import Scratch, fingerprint, own_size_of, size_of
 from cluster.crash.steps import Kinds
 from node.disk import outside
+from node.disk.accident import Accident, Step
 from node.disk.disk import Disk
 from node.disk.panel import Figures
 from node.disk.pending import Pending
-from node.disk.records import Operation
+from node.disk.records import Answer, Operation, Question
 from node.disk.reuse import Sharing
 from node.disk.tree import remove
 from wal.common.system.clock import monotonic
@@ -82,8 +85,11 @@ class Recording:
     cuts: list[Cut] = field(default_factory=list)
     trace: list[Traced] = field(default_factory=list)
     failed: set[int] = field(default_factory=set)
-    """The numbers of the traced calls that changed no name, as the first rename of `mv` onto a file."""
+    """The numbers of the traced calls that changed nothing, as the first rename of `mv` onto a file."""
+    struck: list[Step] = field(default_factory=list)
+    """The calls that another fault has failed or shortened. Then only the later moments have cuts."""
     operations: int = 0
+    cuts_possible: int = 1
     kinds: int = 0
     """Of steps, also those that got no cut."""
     printed: bytearray = field(default_factory=bytearray)
@@ -114,7 +120,13 @@ class _Sample:
 class Recorder:
     """The hook of the watcher, and the loop that waits for the program."""
 
-    def __init__(self, plan: Plan, scratch: Scratch, disk: Disk, seed: int) -> None:
+    def __init__(
+        self, plan: Plan, scratch: Scratch, disk: Disk, seed: int, accident: Accident | None = None
+    ) -> None:
+        """Remove the cuts of any earlier recording. With an accident, cuts begin when it has struck."""
+        self._accident, self._place = accident, scratch.base / "cuts"
+        remove(self._place)
+        self._place.mkdir()
         self._plan, self._scratch, self._disk = plan, scratch, disk
         self._ranks = random.Random(seed)
         self._recording = Recording()
@@ -131,6 +143,8 @@ class Recorder:
         """Run the program for at most half of the time limit. Raises `UsageError` and `DoubtError`."""
         recording, words = self._recording, self._scratch.scripts.in_words(self._plan.command)
         self._disk.hook = self._before
+        if self._accident is not None:
+            self._disk.let_decide(self._decide)
         self._output, far = os.pipe()
         os.set_blocking(self._output, False)
         with contextlib.ExitStack() as stack:  # it runs from the last line to the first
@@ -144,7 +158,7 @@ class Recorder:
             self._wait(process, show)
         printed = self._whole_lines if recording.exit_code is None else len(recording.printed)
         self._note_failure()
-        last = self._frozen(self._scratch.base / "end")
+        last = self._frozen(self._place / "end")
         recording.figures = self._disk.figures()  # `pending` can add a reason
         cuts = (cut for sample in self._samples.values() for _, cut in sample.cuts)
         recording.outside = outside.written(self._disk.side)
@@ -191,6 +205,10 @@ class Recorder:
         if position < TRACED_MAX:
             recording.trace.append(Traced(operation, printed))
         kind = self._kinds.of_next(operation)
+        if self._accident is not None and not recording.struck:
+            recording.last_operation_s = began - self._began
+            return
+        recording.cuts_possible += 1
         sample = self._samples.setdefault(kind, _Sample())
         sample.steps += 1
         has_all_output = len(recording.printed) <= PRINTED_BYTES_MAX
@@ -201,6 +219,19 @@ class Recorder:
                 bisect.insort(sample.cuts, (rank, cut), key=lambda ranked: ranked[0])
             self._copying_s += monotonic() - began
         recording.last_operation_s = monotonic() - self._began
+
+    def _decide(self, question: Question) -> Answer:
+        assert self._accident is not None
+        recording, operation = self._recording, question.operation
+        answer = self._accident.decide(question)
+        if (step := Step(operation, answer.error, answer.room)).is_struck:
+            recording.struck.append(step)
+        if step.error:
+            recording.failed.add(operation.number)
+        elif step.room and recording.operations <= TRACED_MAX:
+            stored = replace(operation, size=step.room)
+            recording.trace[-1] = recording.trace[-1]._replace(operation=stored)
+        return answer
 
     def _has_time_for(self, sample: _Sample) -> bool:
         share = next((x for count, x in _COPYING_SHARES if len(sample.cuts) < count), 0)
@@ -218,7 +249,7 @@ class Recorder:
             recording.failed.add(last.number)
 
     def _place_of(self, position: int) -> Path:
-        return self._scratch.base / f"cut-{position}"
+        return self._place / f"cut-{position}"
 
     def _frozen(self, place: Path) -> Pending:
         pending, figures = self._disk.pending(), self._disk.figures()

@@ -2,6 +2,7 @@
 
 Files that the program creates are not judged, because they may be caches or logs. They only excuse a missing file.
 A file that the program keeps needs a backup among them for that, because a log does not replace it.
+Old content that every undisturbed run keeps under another name must be whole somewhere, as when a log is rotated.
 """
 
 from __future__ import annotations
@@ -20,7 +21,8 @@ from node.disk import tree
 RULE: Final = (
     "Each file of the setup must be wholly as before, or wholly as after an undisturbed run."
     " After an error and exit code 0, it must be the latter. It may be missing only if its"
-    " backup or all new files of that run are whole. Logs and databases need --check."
+    " backup or all new files of that run are whole. Old content that such a run keeps must be"
+    " whole somewhere. Logs and databases need --check."
 )
 DIFFERENT: Final = "Undisturbed runs differ, so name a check, as in: --check ./verify.sh"
 _NAMED_MAX: Final = 3
@@ -57,6 +59,19 @@ class Rule:
     def __init__(self, before: Mapping[str, Content], after: Mapping[str, Content]) -> None:
         self._before, self._after = before, after
         self._new = {name: one for name, one in after.items() if name not in before}
+        self._copies = dict(self._find_copies())
+        """For a changed file, the name under which undisturbed runs keep its old content."""
+        self._is_confirmed = False
+
+    def _find_copies(self) -> Iterator[tuple[str, str]]:
+        names = {one: name for name, one in self._after.items()}
+        for name, old in self._before.items():
+            if not old.size or (new := self._after.get(name)) == old:
+                continue
+            if old in names:
+                yield name, names[old]
+            elif new is not None and not new.size and (packed := self._namesake(name)):
+                yield name, packed
 
     def __call__(self, directory: Path, _printed: str) -> bool:
         """Tell whether a directory keeps the rule after a power cut."""
@@ -66,14 +81,20 @@ class Rule:
         """Raise `UsageError` if another undisturbed run differs in a file that the rule depends on."""
         has_removed = any(name not in self._after for name in self._before)
         names = sorted({*self._after, *again} if has_removed else self._before)
-        if differing := [name for name in names if self._after.get(name) != again.get(name)]:
+        differing = [name for name in names if self._after.get(name) != again.get(name)]
+        whole = set(again.values())
+        if not self._is_confirmed:  # nothing has been judged yet
+            self._copies = {x: y for x, y in self._copies.items() if self._after[y] in whole}
+            self._is_confirmed = True
+        differing += [copy for copy in self._copies.values() if self._after[copy] not in whole]
+        if differing:
             raise UsageError(
                 f"two undisturbed runs leave different contents in {printable(differing[0])}, so"
                 " raftdeck cannot tell what is right; name a check, as in: --check ./verify.sh"
             )
 
     def damage(self, found: Mapping[str, Content]) -> dict[str, str]:
-        """Return a sentence for each file that is neither old nor new."""
+        """Return a sentence for each file that is neither old nor new, or whose old content is lost."""
         broken = [name for name, one in self._new.items() if found.get(name) != one]
         sentences = {}
         for name, old in self._before.items():
@@ -83,11 +104,20 @@ class Rule:
             if one is None and broken:
                 other = _state(broken[0], found.get(broken[0]), self._new[broken[0]])
                 sentences[name] = f"{printable(name)} is missing, and {other}"
-            elif one is None and new is not None and not self._has_namesake(name):
+            elif one is None and new is not None and not self._namesake(name):
                 sentences[name] = f"{printable(name)} is missing"
             elif one is not None and one not in (old, new):
                 sentences[name] = _neither(name, one, old, new)
-        return sentences
+        return sentences | {x: text for x, text in self._lost_copies(found) if x not in sentences}
+
+    def _lost_copies(self, found: Mapping[str, Content]) -> Iterator[tuple[str, str]]:
+        whole = set(found.values())
+        for name, copy in self._copies.items():
+            if whole.isdisjoint((self._before[name], self._after[copy])):
+                state = f"{printable(copy)} is missing"
+                if copy in found:
+                    state = _state(copy, found[copy], self._after[copy])
+                yield name, f"the old content of {printable(name)} is in no file: {state}"
 
     def _has_copy(self, old: Content, found: Mapping[str, Content]) -> bool:
         """Tell whether the program leaves a backup, and has made it. Its name may hold the time."""
@@ -96,10 +126,10 @@ class Rule:
             for files in (self._after, found)
         )
 
-    def _has_namesake(self, name: str) -> bool:
-        """Tell whether a new file may be a backup in another format, as `f.1.gz` is for `f`."""
-        names = (Path(other).name for other, one in self._new.items() if one.size)
-        return any(x.startswith(f"{Path(name).name}.") and x.endswith(_PACKED) for x in names)
+    def _namesake(self, name: str) -> str | None:
+        """Return a new file that may be a backup in another format, as `f.1.gz` is for `f`."""
+        names = (x for x, one in self._new.items() if one.size and x.endswith(_PACKED))
+        return next((x for x in names if Path(x).name.startswith(f"{Path(name).name}.")), None)
 
     def gaps(self) -> Iterator[str]:
         """Yield a note if the data of a removed file may have gone into another file of the setup."""

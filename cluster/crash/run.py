@@ -17,6 +17,7 @@ from cluster.chaos.report.files import conclude
 from cluster.chaos.report.result import RunResult
 from cluster.chaos.scenario.script import Scenario
 from cluster.check.finding import Finding, Verdict
+from cluster.crash.aftermath import Aftermath
 from cluster.crash.checker import Checker, reading_exit_codes, set_up
 from cluster.crash.context import ERRORS, Context, Progress, outside_notes
 from cluster.crash.cuts import CUTS, PowerCuts
@@ -26,15 +27,19 @@ from cluster.crash.plan import Check, Fault, Plan, describe, with_exit_code
 from cluster.crash.replay import Replay
 from cluster.crash.rule import RULE, Rule
 from cluster.crash.scratch import Scratch
+from cluster.crash.steps import in_turns
 from cluster.crash.trials import Trials
 from cluster.system.exits import UnfitEnvironmentError, UnsupportedFaultError, UsageError
 from cluster.system.text import printable
+from node.disk.accident import Target
 from node.disk.panel import DoubtError
 from node.disk.support import refusal
 from node.disk.tree import CopyError, remove
 from wal.common.system.clock import monotonic, time_ns
 
 _NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
+_UNDISTURBED_SHARE: Final = 0.6
+"""Of the time for power cuts, if cuts after other faults follow."""
 _DEEDS: Final = {
     "powercut": "cut the power", "full": "filled the disk", "error": "failed single disk operations",
 }  # fmt: skip
@@ -137,25 +142,24 @@ class _CrashTest:
         """Power cuts come last, because their search can use any time that the others leave."""
         plan, scratch = self._plan, self._scratch
         if plan.faults == ("powercut",) and plan.check is not None:
-            self._cut_power(self._context(plan.faults), plan.check)
+            PowerCuts(self._context(plan.faults)).run(self._checker(plan.check))
             return
-        stdin = Replay(plan.stdin)
+        stdin, survived = Replay(plan.stdin), list[list[Target]]()
         with Trials(words, scratch, stdin) as trials:
             judge = Judge(self._context(), trials)
             self._found.append(program := judge.prepare())
             outside, self._rule = trials.outside, judge.rule
             others = [fault for fault in plan.faults if fault != "powercut"]
             for done, fault in enumerate(others if program.verdict is Verdict.PASS else []):
-                Errors(self._context(plan.faults[done:]), fault, trials, judge).run()
+                errors = Errors(self._context(plan.faults[done:]), fault, trials, judge)
+                errors.run()
+                survived.append(errors.survived)
         check = plan.check or (judge.rule if program.verdict is Verdict.PASS else None)
         if "powercut" in plan.faults and check is not None:
             (self._directory / ERRORS).unlink()
             if program.verdict is Verdict.PASS:
                 self._found.remove(program)  # power cuts judge the program again
-            with stdin.opened() as descriptor:
-                context = self._context(["powercut"])
-                context.plan = replace(context.plan, stdin=descriptor)
-                self._cut_power(context, check)
+            self._cut_all_runs(check, stdin, list(in_turns(survived)), judge.check_s)
         else:  # power cuts have the same note
             self._notes += outside_notes(outside)
         if judge.is_idle and all(one.verdict is Verdict.PASS for one in self._found):
@@ -166,8 +170,25 @@ class _CrashTest:
             self._found.append(Finding("the rule", Verdict.UNKNOWN, reason))
             self._rule = None
 
-    def _cut_power(self, context: Context, check: Check) -> None:
-        PowerCuts(context).run(Checker(with_exit_code(check, None), self._scratch))
+    def _cut_all_runs(
+        self, check: Check, stdin: Replay, targets: list[Target], check_s: float
+    ) -> None:
+        """Cut the power in an undisturbed run. If that passes, cut it after each of these faults."""
+        checker, context, earlier = (
+            self._checker(check),
+            self._context(["powercut"]),
+            len(self._found),
+        )
+        aftermath = Aftermath(context, checker, stdin, check_s) if targets else None
+        limit_s = context.plan.limit_s * (_UNDISTURBED_SHARE if targets else 1)
+        with stdin.opened() as descriptor:
+            context.plan = replace(context.plan, stdin=descriptor, limit_s=limit_s)
+            PowerCuts(context).run(checker)
+        if aftermath and all(one.verdict is Verdict.PASS for one in self._found[earlier:]):
+            aftermath.run(self._context(["powercut"]), targets)
+
+    def _checker(self, check: Check) -> Checker:
+        return Checker(with_exit_code(check, None), self._scratch)
 
     def _context(self, waiting: Sequence[Fault] = ()) -> Context:
         """Return the context of a fault that shares the remaining time with all those `waiting`."""

@@ -84,7 +84,11 @@ class Scratch(Closing):
         return changed
 
     def new_shelf(self, name: str) -> Shelf:
-        """Return a place that keeps the large unchanged files between two states of the directory."""
+        """Return a place that keeps the large unchanged files between two states of the directory.
+
+        It replaces an earlier one of that name.
+        """
+        tree.remove(self.base / name)
         free = shutil.disk_usage(self.base).free
         return Shelf(self.base / name, min(_SHELF_BYTES_MAX, free // 32))
 

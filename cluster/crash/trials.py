@@ -51,6 +51,12 @@ class Trial:
         return [step for step in self.steps if step.is_struck]
 
     @property
+    def may_go_on(self) -> bool:
+        """Whether the program may have changed or acknowledged something after the fault struck."""
+        later = self.steps[self.struck[0].operation.number :]
+        return self.exit_code == 0 or bool(self.printed) or any(not x.error for x in later)
+
+    @property
     def ending(self) -> str:
         """The rest of a sentence that begins with "the program"."""
         if self.exit_code is None:
@@ -156,6 +162,11 @@ class Trials(Closing):
             if not has_ended and now > min(deadline, active + LINGER_S):
                 return bytes(printed)
             tick()
+
+
+def copy_directory(source: Path, new: Path) -> None:
+    """Make a copy that needs the same space on a full disk."""
+    tree.copy({source: new}, partial(_copy_with_blocks, tree.copy_file))
 
 
 def _copy_with_blocks(copy: tree.CopyFile, path: Path, status: os.stat_result, new: Path) -> None:

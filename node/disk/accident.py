@@ -8,6 +8,7 @@
 
 A full disk counts blocks (`full`). If it fills up at a write, half of that write's new blocks are still free. If it
 fills up at a new name, it has no free inode either. What the program frees afterwards, it can use again.
+All space returns after `Target.refusals` calls have failed.
 """
 
 from __future__ import annotations
@@ -37,6 +38,8 @@ class Target(NamedTuple):
     kind: Kind
     earlier: int
     """How many operations of this kind come first."""
+    refusals: int | None = None
+    """full: the space returns after so many calls have failed. None: never."""
 
 
 class Step(NamedTuple):
@@ -67,6 +70,7 @@ class Accident:
         self._root, self._side, self._target = disk.root, disk.side, target
         self._board = FaultBoard()
         self._counts = Counter[Kind]()
+        self._refused = 0
         self.steps: list[Step] = []
         self.began: int | None = None
         """The index of the step at which the fault began."""
@@ -80,12 +84,15 @@ class Accident:
         operation, target = question.operation, self._target
         answer = Answer(question.ticket)
         if target and can_fail(operation):
-            if (operation.kind, self._counts[operation.kind]) == target[1:]:
+            if (operation.kind, self._counts[operation.kind]) == (target.kind, target.earlier):
                 self.began = len(self.steps)
                 answer = self._begin(target, question)
             self._counts[operation.kind] += 1
             if self.began is not None and target.fault == "full":
                 answer = self._space.decide(question)
+                self._refused += bool(answer.error)
+                if answer.error and self._refused == target.refusals:
+                    self._board.heal()
         if self._dropped:
             self._dropped.follow(operation)
         self.steps.append(

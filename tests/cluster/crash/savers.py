@@ -108,6 +108,15 @@ def short_sighted():
     replace(write=write_once)
 
 
+def counting_in_vain():
+    def write(file, content):  # as Node.js does
+        count = os.write(file, content)
+        with contextlib.suppress(OSError):
+            write_all(file, content[count:])
+
+    replace(write=write)
+
+
 def syncing_twice():
     replace(sync=sync_twice)
 

@@ -59,7 +59,7 @@ def test_a_script_that_goes_on_after_a_full_disk_cuts_the_file_off():
 RIGHT = ["replace", "retrying", "rewriting", "caching", "threaded", "reserving", "unnamed"]
 
 
-@pytest.mark.long(3)
+@pytest.mark.long(10)
 @pytest.mark.parametrize("name", RIGHT)
 def test_a_right_program_passes_all_faults_without_a_check(name):
     result = result_of(name, ["powercut", *BOTH])
@@ -74,6 +74,8 @@ WRONG = {
     "in_place": ("full", [("lost", Remedy.NEW_FILE)], "replace"),
     "removing_first": ("error", [("lost", Remedy.NEW_FILE)], "replace"),
     "short_sighted": ("full", [("lost", Remedy.WRITE_REST)], "replace"),
+    "counting_in_vain": ("full", [("lost", Remedy.WRITE_REST)], "replace"),
+    "cp f f.1; : > f": ("full", [("lost", Remedy.STOP)], "set -e; cp f f.1; : > f"),
     "syncing_twice": ("error", [("lost", Remedy.NO_RETRY)], "rewriting"),
     "silent": ("full", [("untrue success", Remedy.STOP)], "replace"),
     "stubborn": ("full", [("hangs", Remedy.GIVE_UP)], "retrying"),
@@ -401,6 +403,13 @@ def test_the_rule_has_a_gap_where_a_removed_file_may_have_moved_into_another(aft
         ("g=g f.gz=zip", "g=g f.gz=z", "f", ""),
         ("g=g f.gz=zip", "f=old g=g f.gz=z", "", "f"),
         ("g=g", "g=g", "", ""),
+        ("f= g=g f.1=old", "f= g=g f.1=ol", "f", ""),
+        ("f= g=g f.1=old", "f= g=g", "f", ""),
+        ("f= g=g f.1=old", "f= g=g t=old", "", ""),
+        ("f= g=g f.1=old", "f=old g=g f.1=ol", "", "f"),
+        ("f= g=old", "f= g=g", "f", "g"),
+        ("f= g=g f.1.gz=zip", "f= g=g f.1.gz=z", "f", ""),
+        ("f=new g=g f.gz=zip", "f=new g=g f.gz=z", "", ""),
     ],
 )
 def test_the_rule_accepts_only_whole_files(after, found, damaged, undone):
@@ -408,6 +417,16 @@ def test_the_rule_accepts_only_whole_files(after, found, damaged, undone):
 
     assert "".join(rule.damage(files(found))) == damaged
     assert "".join(rule.undone(files(found))) == undone
+
+
+def test_the_rule_demands_only_a_copy_that_every_undisturbed_run_makes():
+    varying, steady = (Rule(files("f=old"), files("f= f.gz=1")) for _ in range(2))
+    varying.compare(files("f= f.gz=2"))
+    steady.compare(files("f= f.gz=1"))
+
+    assert not varying.damage(files("f= f.gz=3"))
+    with pytest.raises(UsageError, match=r"different contents in f\.gz"):
+        steady.compare(files("f= f.gz=2"))
 
 
 @pytest.mark.long(10)

@@ -98,6 +98,14 @@ def test_a_database_with_safe_settings_passes(database, fault):
         assert "sample" not in text
 
 
+@pytest.mark.long(100)
+@pytest.mark.parametrize("database", ["sqlite-journal", "sqlite-wal", "lmdb"])
+def test_a_database_with_safe_settings_passes_power_cuts_after_errors(database):
+    code, text = rows(database, ",".join(FAULTS))
+    assert code == 0
+    assert "each power cut after a failed call" in text
+
+
 @pytest.mark.parametrize(
     ("database", "advice"),
     [("unsafe-sqlite", "fsync of db"), ("unsafe-lmdb-writemap", "msync (MS_SYNC) of data.mdb")],

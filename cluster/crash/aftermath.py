@@ -1,0 +1,90 @@
+"""Cuts the power after a full disk or an error, in each run in which the program went on.
+
+Code that handles an error has its own writes and acknowledgements, and an undisturbed run never reaches them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import closing
+from dataclasses import replace
+from typing import Final
+
+from cluster.crash.checker import Answer, Checker
+from cluster.crash.context import Context, Progress
+from cluster.crash.cuts import PowerCuts
+from cluster.crash.recording import Recorder, Recording
+from cluster.crash.replay import Replay
+from cluster.crash.search import Search
+from cluster.crash.states import State
+from cluster.crash.trials import copy_directory
+from node.disk.accident import Accident, Target
+from node.disk.disk import Disk
+from node.disk.outcomes import Outcome
+from node.disk.tree import remove
+
+_RUNS_MAX: Final = 4
+"""Up to so many runs share the remaining time, so that one long run cannot use all of it."""
+
+
+class Aftermath:
+    """Repeats runs with a fault, and checks what a cut after that fault can leave."""
+
+    def __init__(self, context: Context, checker: Checker, stdin: Replay, check_s: float) -> None:
+        """Call it while the directory is as the setup has left it. `check_s` is the time for one check."""
+        self._scratch, self._record = context.scratch, context.record
+        self._checker, self._stdin, self._check_s = checker, stdin, check_s
+        self._original = self._scratch.base / "aftermath-original"
+        copy_directory(self._scratch.directory, self._original)
+
+    def run(self, context: Context, targets: Sequence[Target]) -> None:
+        """Add the findings of the first run that fails. Raises `UsageError`, `DoubtError` and `CopyError`."""
+        done, total, findings = 0, len(targets), len(context.found)
+        for at, target in enumerate(targets):
+            if context.share >= 1 or len(context.found) > findings:
+                break
+            text = f"power cuts after a failed call: {at:,} of {len(targets):,} runs"
+            context.show(Progress(max(context.share, at / len(targets)), text))
+            share_max = context.share + (1 - context.share) / min(len(targets) - at, _RUNS_MAX)
+            if (recording := self._recorded(context, target)).struck:
+                done += self._search(context, recording, share_max)
+            else:  # with threads, the same call may not come again
+                total -= 1
+        self._record.is_complete &= done == total
+        context.notes.append(
+            f"covered: each power cut after a failed call, in {done:,} of {total:,} runs"
+            " that may go on after it"
+        )
+
+    def _recorded(self, context: Context, target: Target) -> Recording:
+        scratch, side = self._scratch, self._scratch.base / "aftermath-side"
+        remove(side)
+        remove(scratch.directory)
+        copy_directory(self._original, scratch.directory)
+        with (
+            self._stdin.opened() as stdin,
+            closing(Disk(scratch.directory, side, mode="mapped")) as disk,
+        ):
+            plan, accident = replace(context.plan, stdin=stdin), Accident(disk, target)
+            recorder = Recorder(plan, scratch, disk, context.seed, accident)
+            return recorder.run(side / "errors", lambda _: None)
+
+    def _search(self, context: Context, recording: Recording, share_max: float) -> bool:
+        """Return whether all cuts of a run were checked."""
+        search = Search(self._scratch, self._checker, bytes(recording.printed), self._check_s)
+        end = State(recording.cuts[-1], Outcome())
+        if search.check(end).checked.answer is not Answer.PASSED:
+            return False  # this run differs from the first one, or the check needs the exit code
+        # Some file systems refuse every sync of a directory, so SQLite ignores that error for a new file.
+        is_lenient = recording.struck[0].operation.kind == "dir-sync"
+        model = "ext4" if is_lenient else context.plan.model
+        is_done = search.explore(
+            recording.cuts, model, context.seed, lambda _: context.share < share_max
+        )
+        cuts = PowerCuts(context)
+        self._record.cuts_possible += recording.cuts_possible
+        cuts.count(search)
+        if search.failures:
+            context.found += cuts.judge_failures(search, recording, end)
+        has_all_cuts = len(search.answers) == recording.cuts_possible
+        return is_done and has_all_cuts and recording.exit_code is not None

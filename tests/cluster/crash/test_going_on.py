@@ -1,0 +1,87 @@
+"""Programs that go on after a disk error, and the file that an explanation names."""
+
+import pytest
+
+from cluster.crash.blame import Remedy
+from tests.cluster.crash.rig import python, result_of, text_of, working_directory  # noqa: F401
+
+pytestmark = [pytest.mark.process, pytest.mark.long(10)]
+
+LOG = """
+import os
+file = os.open("f", os.O_WRONLY | os.O_APPEND)
+for digit in "12":
+    start, record = os.path.getsize("f"), (digit * 9000 + "\\n").encode()
+    for attempt in range({tries}):
+        try:
+            while record:
+                record = record[os.write(file, record):]
+        except OSError:
+            continue
+        print(digit, flush=True)
+        break
+    else:
+        {repair}
+"""
+
+
+def has_records(directory, printed):
+    records = (directory / "f").read_text().split()
+    return all(digit * 9000 in records for digit in printed.split())
+
+
+def has_saved(directory, printed):
+    return not printed or "new" in (directory / "f").read_text()
+
+
+@pytest.mark.parametrize("tries", [1, 2])
+def test_a_log_must_cut_off_half_a_record_before_the_space_returns(tries):
+    wrong, mended = (
+        result_of(python(LOG.format(tries=tries, repair=repair)), has_records, faults="full")
+        for repair in ("pass", "os.truncate(file, start)")
+    )
+
+    assert [x.facts["remedies"] for x in wrong.problems] == [[Remedy.CUT_BACK.value]]
+    assert f"the disk has space again after #{1 + tries}" in text_of(wrong)
+    assert mended.verdict == "pass"
+
+
+@pytest.mark.parametrize(("fault", "error"), [("full", "ENOSPC"), ("error", "EIO")])
+def test_a_fallback_without_a_sync_fails_a_power_cut_after_the_error(fault, error):
+    script = "set -e; if echo new > t; then sync t; mv t f; sync .; else {}; fi; echo saved"
+    wrong, mended = (
+        result_of(script.format(fallback), has_saved, faults=["powercut", fault])
+        for fallback in ("echo new >> f", "echo new >> f; sync f")
+    )
+
+    (problem,) = wrong.problems
+    assert problem.facts["missing_syncs"] == ["f"]
+    assert f"failed earlier: {problem.facts['failed_calls'][0]}" in problem.lines
+    assert error in problem.facts["failed_calls"][0]
+    assert mended.verdict == "pass"
+    assert mended.document()["crash_test"]["complete"]
+
+
+def test_an_ignored_error_of_a_directory_sync_loses_the_rename():
+    script = "set -e; echo new > t; sync t; mv t f; sync . || {}; echo saved"
+    wrong, mended = (
+        result_of(script.format(reaction), has_saved, faults="powercut,error")
+        for reaction in ("true", "exit")
+    )
+
+    assert "A sync that fails protects nothing" in text_of(wrong)
+    assert mended.verdict == "pass"
+
+
+def test_the_explanation_names_the_moved_file_and_not_the_lock_file():
+    script = "set -e; trap 'rm pid' EXIT; echo $$ > pid; echo new > t; sync t; {} f f~; mv t f"
+    wrong, mended = (
+        result_of(script.format(tool), "test -s f", "echo old | tee pid > f", faults="error")
+        for tool in ("mv", "ln")
+    )
+
+    (problem,) = wrong.problems
+    assert "rename f to f~" in text_of(wrong)
+    assert "pid" not in " ".join(problem.lines[:-1])
+    assert problem.facts["remedies"] == [Remedy.KEEP_NAME.value]
+    assert mended.verdict == "pass"
