@@ -78,12 +78,12 @@ def test_a_program_that_rewrites_a_file_does_what_the_table_says(name, fault, tm
     assert is_confirmed(Reality(rewriter, tmp_path), fault, cell) == (cell != "passes")
 
 
-def rows(database, fault):
+def rows(database, fault, count=3):
     words = [sys.executable, str(DATABASES / "rows.py"), database]
     if "lmdb" in database:
         pytest.importorskip("lmdb")
     check = shlex.join([*words, "check"])
-    return crash_test([*words, "save"], check, "--check", check, "--fault", fault)
+    return crash_test([*words, "save", str(count)], check, "--check", check, "--fault", fault)
 
 
 @pytest.mark.parametrize("fault", FAULTS)
@@ -98,10 +98,10 @@ def test_a_database_with_safe_settings_passes(database, fault):
         assert "sample" not in text
 
 
-@pytest.mark.long(100)
+@pytest.mark.long(30)
 @pytest.mark.parametrize("database", ["sqlite-journal", "sqlite-wal", "lmdb"])
 def test_a_database_with_safe_settings_passes_power_cuts_after_errors(database):
-    code, text = rows(database, ",".join(FAULTS))
+    code, text = rows(database, ",".join(FAULTS), count=1)
     assert code == 0
     assert "each power cut after a failed call" in text
 

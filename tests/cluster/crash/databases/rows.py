@@ -1,4 +1,4 @@
-"""`rows.py DATABASE save` commits three rows, and prints each. `rows.py DATABASE check` reads those from stdin."""
+"""`rows.py DATABASE save N` commits N rows, and prints each. `rows.py DATABASE check` reads those from stdin."""
 
 import sys
 from functools import partial
@@ -43,7 +43,7 @@ DATABASES = {
 if __name__ == "__main__":
     rows, put = DATABASES[sys.argv[1]]()
     if sys.argv[2] == "save":
-        for number in (1, 2, 3):
+        for number in range(1, int(sys.argv[3]) + 1):
             put(number)
             print(number, flush=True)
     else:
