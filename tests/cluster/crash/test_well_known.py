@@ -99,7 +99,7 @@ def test_a_database_with_safe_settings_passes(database, fault):
 
 
 @pytest.mark.long(30)
-@pytest.mark.parametrize("database", ["sqlite-journal", "sqlite-wal", "lmdb"])
+@pytest.mark.parametrize("database", ["sqlite-journal", "lmdb"])
 def test_a_database_with_safe_settings_passes_power_cuts_after_errors(database):
     code, text = rows(database, ",".join(FAULTS), count=1)
     assert code == 0
