@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
+import msgspec
 
 from cluster.chaos.plan.request import Overrides, TestRequest
 from cluster.chaos.scenario.files import FILE_BYTES_MAX, as_toml
@@ -72,14 +73,20 @@ def stored_run(
     elif nodes != (bool(request.bin), bool(request.program), request.is_simulated):
         script = shlex.quote(str(directory / "repro.sh"))
         problem = f"it needs the same nodes as before; run: sh {script} --shrink"
-    if is_file and (
-        problem
-        or read_toml(path, limit=FILE_BYTES_MAX) != tomllib.loads(as_toml(evidence.scenario))
-    ):
+    if is_file and (problem or _is_edited(path, evidence.scenario)):
         return None
     if problem:
         raise UsageError(f"{directory}: {problem}")
     return result.document()
+
+
+def _is_edited(path: Path, scenario: Scenario) -> bool:
+    """Compare with the defaults filled in, because each release writes other keys."""
+    found, written = read_toml(path, limit=FILE_BYTES_MAX), tomllib.loads(as_toml(scenario))
+    try:
+        return msgspec.convert(found, Scenario) != msgspec.convert(written, Scenario)
+    except msgspec.ValidationError:
+        return found != written
 
 
 def shrink_first(
