@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
@@ -58,6 +59,11 @@ def load(where: str | Path, *, server: str = "") -> Scenario:
     path = SCENARIOS / f"{where}.toml" if where in names() else Path(expand_home(where))
     path = STAGES / f"{where}.toml" if where in (*stages(), *OPTIONAL_STAGES) else path
     path = own_document(where) or path
+    if path.is_dir():
+        hint = "name a scenario file, or one finished run for `raftdeck test --shrink`"
+        if (script := path / "repro.sh").is_file():
+            hint = f"to play it again, run: sh {shlex.quote(str(script))}"
+        raise UsageError(f"{where} is a directory; {hint}")
     if not path.is_file():
         hint = did_you_mean(str(where), [*names(), *stages(), *OPTIONAL_STAGES])
         raise UsageError(f"{where}: no such scenario or file{hint}; see: raftdeck test --list")

@@ -170,3 +170,11 @@ def test_every_scenario_passes_in_the_simulator(name, tmp_path):
 def test_only_faults_of_disks_need_simulated_power_loss(tmp_path):
     for line, needs in ("disk fail n1", True), ("client fail all Put", False):
         assert load(written(tmp_path, f'step = [{{do = "{line}"}}]')).needs_power_loss is needs
+
+
+def test_a_directory_is_not_called_missing(tmp_path):
+    with pytest.raises(CommandError, match="is a directory; name a scenario file"):
+        load(tmp_path)
+    (tmp_path / "repro.sh").touch()
+    with pytest.raises(CommandError, match=r"run: sh .*repro\.sh"):
+        load(tmp_path)
