@@ -111,7 +111,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "Records out of order": "--lateness --ahead",
     },
     "export": {
-        "What to write": "--svg --cast --jsonl",
+        "What to write": "--svg --cast --jsonl --scenario",
         "The time": "--at --until --hz --idle-time-limit",
         "The look": "--size --group --light --mono --ascii --plain",
     },
