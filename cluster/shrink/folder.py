@@ -58,10 +58,11 @@ def write_folder(folder: Path, best: Smallest, plan: Plan) -> list[str]:
 def _page(title: str, best: Smallest, needs: Sequence[str], command: str) -> str:
     scenario, finding, installed = best.scenario, best.finding, versions()
     clean = Redactor(best.result.directory.absolute() / "data")
-    told = "\n".join([finding.reason, *explanation(finding)]).splitlines()
+    told = "\n".join([finding.reason, *explanation(finding)])
+    told = told.replace("→ 'no such key'", "→ no such key")  # quoted text counts as private
     paragraphs = [
         f"# {title}",
-        "\n".join(f"    {clean.text(line)}" for line in told),
+        "\n".join(f"    {clean.text(line)}" for line in told.splitlines()),
         "## Steps",
         (
             f"The workload `{short_name(scenario.workload.kind)}` runs on a cluster of"

@@ -17,7 +17,7 @@ CALM_S: Final = 2.0
 Pass = Callable[[Search[Scenario]], None]
 
 
-def passes_for(scenario: Scenario, topic: Topic) -> Sequence[Pass]:
+def passes_for(scenario: Scenario, topic: Topic, *, is_simulated: bool) -> Sequence[Pass]:
     """Return the passes for a finding. None of them may turn the scenario into one that right nodes fail."""
     if topic is Topic.STEP:  # an expectation is justified only by the steps before it
         return ()
@@ -25,7 +25,8 @@ def passes_for(scenario: Scenario, topic: Topic) -> Sequence[Pass]:
     is_limited = limits.gap_s_max is not None or limits.availability_min is not None
     if topic is Topic.ELECTIONS or (topic is Topic.SERVICE and is_limited):
         return (_timed_faults,)
-    return (_last_steps, _end, _steps, _calm, _durations, _clients)
+    passes = (_last_steps, _end, _steps, _calm, _durations)
+    return passes if is_simulated else (*passes, _clients)  # the simulator has its own clients
 
 
 def _last_steps(search: Search[Scenario]) -> None:

@@ -16,7 +16,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.chaos.evidence.played import played_scenario
-from cluster.chaos.evidence.record import Evidence, new_directory
+from cluster.chaos.evidence.record import SIMULATED, Evidence, new_directory
 from cluster.chaos.report.files import PLAYED
 from cluster.chaos.report.result import RunResult, problems
 from cluster.chaos.scenario.checks import check
@@ -104,7 +104,8 @@ class Shrinker:
         """Search, and then repeat the result. No run begins after `seconds`. Ctrl-C returns the best so far."""
         start, self._end_s = self.best.scenario, monotonic() + seconds
         self._tell(f"shrinking {size_of(start)}; the finding: {self._wanted.judge}")
-        if not (passes := passes_for(start, self._wanted.topic)):
+        is_simulated = self._failed.evidence.system == SIMULATED
+        if not (passes := passes_for(start, self._wanted.topic, is_simulated=is_simulated)):
             self._tell("all steps stay, because the failed expectation depends on them")
         search = Search(start, self._failure(), self._try, RUNS_MAX, SEARCH_SHARE * seconds)
         try:

@@ -87,6 +87,7 @@ _FOLLOWED: Final = {
     "invariants": ("elections_max", "gap_s_max"),
 }
 """By table, the keys of a scenario that the simulator follows. The verdict names every other."""
+_CLIENTS: Final = 4
 RATE: Final = 60
 """About so many operations per second. Each costs a millisecond of real time."""
 
@@ -96,7 +97,7 @@ def simulate_scenario(
 ) -> RunResult:
     """Do what `cluster.chaos.runner.run_scenario` does, in the simulator. Raises OSError."""
     Evidence(scenario, seed, SIMULATED).save_recipe(directory)
-    as_run = msgspec.structs.replace(scenario, workload=Traffic("cas", RATE / 2))
+    as_run = msgspec.structs.replace(scenario, workload=Traffic("cas", RATE / 2, _CLIENTS))
     evidence = Evidence(as_run, seed, SIMULATED, model="cas", scope=Scope())
     replaced = {"kind": f'workload.kind = "{scenario.workload.kind}"'} | scenario.chosen("workload")
     evidence.notes.append(f"the simulator's own clients replace {', '.join(replaced.values())}")
@@ -159,7 +160,7 @@ def _plan_of(scenario: Scenario, seed: int) -> Plan:
     return replace(
         plan, profile="", faults=(), links=LinkProfile(in_order=True), codec=True,
         nodes=shape.nodes, groups=shape.groups, **timers._asdict(),
-        clients=4, keys=8, operations=FOREVER, operations_min=0, pace_ns=8 * SECOND // RATE,
+        clients=_CLIENTS, keys=8, operations=FOREVER, operations_min=0, pace_ns=8 * SECOND // RATE,
         reads=("linearizable",), compaction=CompactionPolicy(20_000, 4_000), virtual_ns_min=0,
         leases=False,
     )  # fmt: skip

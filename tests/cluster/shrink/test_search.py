@@ -4,12 +4,14 @@ from itertools import count
 
 import pytest
 
-from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.evidence.record import SIMULATED, Evidence
+from cluster.chaos.plan.plan import Plan
 from cluster.chaos.report.result import RunResult
 from cluster.chaos.scenario.script import Invariants, Scenario, Step
 from cluster.check.assessment import Assessment
 from cluster.check.compat import released
 from cluster.check.finding import Anomaly, Finding, Topic, Verdict
+from cluster.shrink.folder import write_folder
 from cluster.shrink.search import Shrinker
 
 STEPS = tuple(Step(at=10 * n, do=f"node kill n{n} --for 3s") for n in range(1, 10))
@@ -35,10 +37,10 @@ def killed(best):
 
 @pytest.fixture
 def shrink(tmp_path):
-    def shrink(judge, start=LONG, seconds=600):
+    def shrink(judge, start=LONG, seconds=600, **evidence):
         def run(scenario, directory):
             judgement = released(Assessment([judge(scenario)]))
-            return RunResult(directory, Evidence(scenario, 1), judgement=judgement)
+            return RunResult(directory, Evidence(scenario, 1, **evidence), judgement=judgement)
 
         return Shrinker(run(start, tmp_path), run, tmp_path, print).shrink(seconds)
 
@@ -102,3 +104,15 @@ def test_a_step_with_a_moment_never_stays_without_its_cause(shrink, needed, kept
     aimed = Step(at=90, when="n9 starts", do="node kill it --for 1s")
     start = Scenario("t", seconds=100, step=(*STEPS, aimed))
     assert killed(shrink(needing(needed), start)) == kept
+
+
+def test_the_clients_of_the_simulator_stay(shrink):
+    best = shrink(needing("n6"), system=SIMULATED)
+    assert (killed(best), best.scenario.workload) == (["n6"], LONG.workload)
+
+
+@pytest.mark.long(3)
+def test_the_page_hides_a_value_but_not_its_absence(shrink, tmp_path):
+    best = shrink(lambda _: Finding("set", Verdict.FAIL, "read → 'no such key', read → 'value'"))
+    write_folder(tmp_path, best, Plan(scenario=best.scenario))
+    assert "read → no such key, read → […]" in (tmp_path / "README.md").read_text("utf-8")
