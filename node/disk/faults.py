@@ -51,7 +51,7 @@ def apply_faults(
     space = space or FullDisk(board, root)
     if kind == "write" and size:
         # With no byte left, `disk full` lets no file grow, not even within its last block.
-        is_spent = space.measure(question).free_bytes == 0
+        is_spent = space.is_spent_for(operation.inode)
         room = board.room(path, size, operation.growth if is_spent else 0)
     if size and not room:
         return Answer(ticket, errno.ENOSPC)

@@ -31,6 +31,8 @@ class FullDisk:
         self._fault: DiskFault | None = None
         self._leaving: dict[Path, tuple[Inode, int]] = {}
         """By a name that is about to be removed: its file, and the space that this frees."""
+        self._paid: set[Inode] = set()
+        """The files that got a block, or were truncated, during the fault."""
 
     def decide(self, question: Question) -> Answer:
         """Refuse or shorten an operation that does not fit."""
@@ -48,6 +50,12 @@ class FullDisk:
                 self.free_inodes -= 1
         return Answer(ticket)
 
+    def is_spent_for(self, inode: Inode) -> bool:
+        """Tell whether no byte is left, not even in a block that this file got during the fault."""
+        with self._lock:
+            tightest = self._board.tightest() if self._is_limited() else None
+            return tightest is not None and not tightest[1] and inode not in self._paid
+
     def measure(self, question: Question) -> Answer:
         """Answer a `statfs`."""
         with self._lock:
@@ -61,6 +69,7 @@ class FullDisk:
         if fault is not self._fault:
             self._fault = fault
             self._leaving.clear()
+            self._paid.clear()
         for path, (inode, size) in list(self._leaving.items()):
             if tree.inode_at(path) != inode:
                 del self._leaving[path]
@@ -73,6 +82,8 @@ class FullDisk:
         operation, demand = question.operation, demand_of(question)
         self._board.freed(demand.freed)
         granted = self._board.take_blocks(operation.path, demand.needed)
+        if granted or operation.growth < 0:
+            self._paid.add(operation.inode)
         if granted == demand.needed:
             return Answer(question.ticket)
         if question.allocation:  # all or nothing

@@ -156,3 +156,13 @@ def test_an_emulated_disk_charges_each_kind_of_sync_and_a_fault_adds_to_that(dis
     run(disk, program)
     assert disk.board.emulated.use().bytes == 10 * 4096
     assert [ns >= 120_000_000 for ns in disk.figures().recent_sync_ns] == [True, True]
+
+
+@pytest.mark.long(1)
+def test_small_writes_can_fill_the_last_free_block(disk):
+    disk.board.set(DiskFault("full", LONG_MS, quota=4096))
+    output = run(disk, """
+        file = os.open("new", os.O_WRONLY | os.O_CREAT)
+        print(*(ctypes.CDLL(None).write(file, bytes(2000), 2000) for _ in range(4)))
+    """)  # fmt: skip
+    assert output == "2000 2000 96 -1\n"
