@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -36,6 +37,8 @@ UNTRUE: Final = "untrue success"
 HANG_S_MIN: Final = 2.0
 """A program hangs if it takes this long, `HANG_FACTOR` times as long as undisturbed, and that share of the time limit."""
 HANG_FACTOR: Final = 10
+_STAMP_S: Final = 2.0
+"""The time in a packed file changes only so often: gzip counts seconds, and zip pairs of them."""
 _RANKS: Final = (Answer.LOST, Answer.NO_START, UNTRUE, Answer.HANGS, CHECK)
 
 
@@ -100,6 +103,8 @@ class Judge:
             self.rule = Rule(self._before, contents(directory))
             names = {x for one in trial.steps for x in (one.operation.path, one.operation.source)}
             self.is_idle = names.isdisjoint(self._before) and not self.rule.undone(self._before)
+            if self.rule.has_packed_copy:
+                time.sleep(_STAMP_S)
             return self._repeat(self._show) or Finding(PROGRAM, Verdict.PASS, "it exited with 0")
         directory.rename(self._end)
         self._trials.restore(self._end)

@@ -26,6 +26,8 @@ RULE: Final = (
 )
 DIFFERENT: Final = "Undisturbed runs differ, so name a check, as in: --check ./verify.sh"
 _NAMED_MAX: Final = 3
+_VALUE_BYTES_MAX: Final = 16
+"""Another file of the setup may get so short a content by chance, as with two counters or versions."""
 _PACKED: Final = (
     ".gz", ".bz2", ".xz", ".zst", ".lz4", ".lz", ".lzma", ".br", ".Z",
     ".zip", ".7z", ".tar", ".tgz", ".gpg", ".age", ".enc",
@@ -69,9 +71,16 @@ class Rule:
             if not old.size or (new := self._after.get(name)) == old:
                 continue
             if old in names:
-                yield name, names[old]
+                is_value = new is not None and new.size and old.size <= _VALUE_BYTES_MAX
+                if not (is_value and names[old] in self._before):
+                    yield name, names[old]
             elif new is not None and not new.size and (packed := self._namesake(name)):
                 yield name, packed
+
+    @property
+    def has_packed_copy(self) -> bool:
+        """Whether it demands a backup in another format, which may hold the time."""
+        return any(self._before[name] != self._after[copy] for name, copy in self._copies.items())
 
     def __call__(self, directory: Path, _printed: str) -> bool:
         """Tell whether a directory keeps the rule after a power cut."""

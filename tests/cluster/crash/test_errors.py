@@ -434,3 +434,15 @@ def test_the_result_names_a_file_that_was_written_outside_and_moved_in():
     result = result_of("seq 4000 > ../t; mv ../t f", "error")
 
     assert "f came from outside the directory" in " ".join(result.notes)
+
+
+@pytest.mark.parametrize(("old", "damaged"), [("1", ""), ("line" * 9, "f")])
+def test_a_short_value_that_another_file_gets_by_chance_is_no_backup(old, damaged):
+    rule = Rule(files(f"f={old} g=0"), files(f"f=2 g={old}"))
+    assert "".join(rule.damage(files("f=2 g=0"))) == damaged
+
+
+@pytest.mark.long(10)
+def test_a_packed_backup_may_hold_the_time():
+    script = "set -e; (cat f; date +%s) > f.1.gz; sync f.1.gz .; : > f"
+    assert result_of(script, ["powercut", *BOTH]).verdict == "pass"
