@@ -20,6 +20,10 @@ _IMPORT: Final = re.compile(r"^[ \t]*(?:from[ \t]+\.?(\w+)|import[ \t]+([\w., ]+
 _BESIDE_RECIPE: Final = re.compile(
     r"""(?:\{recipe_dir\}/|\b(?:recipe|program|command)\s*=[\s\[]*["']+)([\w.*+@-][\w.*+@/-]*)"""
 )
+_KEY_FILE: Final = re.compile(
+    r"(?i)\.(key|env|p12|pfx|jks|keystore|keytab|cookie|netrc)$|^\.env\.|keyfile$"
+    r"|^\.?(secrets?|credentials?|passwords?)\.(py|toml)$"
+)
 _ABSOLUTE: Final = re.compile(r"(?:^|=)/")
 
 
@@ -112,12 +116,14 @@ class Packer:
 
 def _content(path: Path) -> bytes | None:
     """Return None for a directory, a large file, and one that looks like a secret."""
-    if not path.is_file() or path.stat().st_size > FILE_BYTES_MAX:
+    if not path.is_file() or path.stat().st_size > FILE_BYTES_MAX or _KEY_FILE.search(path.name):
         return None
     content, option = path.read_bytes(), f"{path.stem}="
-    is_code = path.suffix in (".py", ".toml") or os.access(path, os.X_OK)
-    is_secret = masked([option]) != [option] or path.name.endswith((".key", ".env", ".p12", ".jks"))
-    return None if not is_code and (is_secret or b"PRIVATE KEY-----" in content) else content
+    # On a drive of Windows, every file is executable.
+    is_program = os.access(path, os.X_OK) and (content.startswith(b"#!") or b"\0" in content)
+    is_code = path.suffix in (".py", ".toml") or is_program
+    is_secret = masked([option]) != [option] or b"PRIVATE KEY-----" in content
+    return None if is_secret and not is_code else content
 
 
 def _used_by(path: Path, content: bytes) -> Iterator[Path]:

@@ -94,3 +94,32 @@ def test_a_stored_failure_shrinks_and_fails_again_without_the_original_files(tmp
     assert not [x for x in folder.rglob("*.*") if str(tmp_path) in x.read_text("utf-8")]
     assert "`node restart n1`" in (folder / "README.md").read_text("utf-8")
     assert repro(folder)["verdict"] == "fail"
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ["--api-key", "hunter2"],
+        ["--client-option=AWS_ACCESS_KEY=hunter2"],
+        ["--masterauth", "hunter2"],
+        ["--passphrase=hunter2"],
+        ["--dsn=Uid=ann;Pwd=hunter2"],
+        ["--url=db://ann:hunter2@host/?sslpassword=x"],
+        ["--header", "Authorization: Bearer hunter2"],
+        ['--settings={"password": "hunter2"}'],
+    ],
+)
+def test_no_usual_form_of_a_secret_reaches_the_folder(words, tmp_path):
+    packer = Packer(tmp_path)
+    options = packer.options(Plan(scenario=Scenario("t"), bin=["sh", *words]))
+    assert "hunter2" not in " ".join([*options, *packer.needs])
+
+
+@pytest.mark.parametrize(
+    "name", ["tls.key", ".env.local", ".erlang.cookie", "keyfile", "a.keytab", "secrets.toml"]
+)
+def test_a_key_stays_behind_also_where_every_file_is_executable(name, tmp_path):
+    (recipe := tmp_path / "secret-store.toml").write_text(f'command = "db {{recipe_dir}}/{name}"')
+    (tmp_path / name).touch(0o755)
+    Packer(tmp_path / "out").copy(recipe, "server")
+    assert os.listdir(tmp_path / "out/server") == [recipe.name]
