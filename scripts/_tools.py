@@ -179,7 +179,9 @@ _PYPI = {
 }
 _CLIENTS = "etcd3gw kafka-python kazoo nats-py psycopg[binary] pymongo redis valkey"
 _GALERA = "mariadb-server mariadb-server-core mariadb-client mariadb-client-core galera-4"
-_GALERA_USES = "libmariadb3 liburing2 libnuma1 libpmem1 libncurses6 lsof python3-pymysql rsync"
+_GALERA_USES = (
+    "libaio-dev libmariadb3 liburing2 libnuma1 libpmem1 libncurses6 lsof python3-pymysql rsync"
+)
 
 TOOLS: dict[str, Tool] = {
     **{name: Tool((_debian(packages),)) for name, packages in _DEBIAN.items()},
