@@ -5,7 +5,8 @@ it. The fault to blame lies in the most of these intervals. So a kill is cleared
 and a power cut by writes that were still read after it, however near either is to the failure.
 
 Lying in an interval is not enough, because the last fault of a run lies between every write and the final read.
-A fault is named only if reads enclose it, or if it struck while the lost writes were the newest.
+A fault is named only if reads enclose it, or if it struck while the lost writes were the newest. It must
+also be near them, in time or by its nodes, and the faults together must explain most of the damage.
 """
 
 from __future__ import annotations
@@ -41,6 +42,8 @@ _LAG_S: Final = 1.0
 """A write may be on one node alone for so long."""
 _EXPLAINED_MIN: Final = 0.9
 """A split is named only if all faults together explain this share of the losses."""
+_ENDED_MIN: Final = 0.5
+"""Otherwise, the faults that end nodes must explain more than this share."""
 _NAMED_MAX: Final = 3
 _ENDS: Final = ("killed", "stopped", "power cut")
 _REPORT_MS: Final = 1_000
@@ -59,6 +62,8 @@ class _Interval(NamedTuple):
     """The node that still had the data at `begin_s`; empty if that is when the write began."""
     was_read: bool
     """Whether an answer at `begin_s` was still right."""
+    nodes: frozenset[str]
+    """Those that are known to have had the data."""
 
 
 def blame(evidence: Evidence, history: History, finding: Finding) -> Finding:
@@ -139,6 +144,7 @@ def _interval(anomaly: Anomaly) -> _Interval:
     operations = anomaly.between or anomaly.operations
     ends = [ns / 1e9 for op in operations if (ns := op.ret_ns or op.call_ns) is not None]
     begin_s = _first_call_s(operations)
+    first = sorted(anomaly.operations, key=lambda op: op.call)[:1]
     return _Interval(
         begin_s,
         max(ends, default=math.inf),
@@ -147,6 +153,7 @@ def _interval(anomaly: Anomaly) -> _Interval:
         written_s=min(begin_s, _first_call_s(anomaly.operations)),
         witness=node_of(anomaly.between[0]) if anomaly.between else "",
         was_read=anomaly.between is not None,
+        nodes=frozenset(map(node_of, (*first, *(anomaly.between or ())))),
     )
 
 
@@ -162,20 +169,38 @@ def _suspects(
     fits = []
     for fault in (one for one in evidence.faults.values() if one.strikes):
         own = [*filter(partial(_fits, evidence, fault, struck_s(evidence, fault)), intervals)]
-        if own and not _is_survived(evidence.at(fault.began_unix_ms), own, history):
+        is_near = any(_is_near(evidence, fault, one) for one in own)
+        if is_near and not _is_survived(evidence.at(fault.began_unix_ms), own, history):
             fits.append((fault, own))
     # Splits fill much of a run, so some lost writes fall into one by chance.
-    explained = {one for _, own in fits for one in own}
-    losses = [one for one in intervals if one.is_loss]
-    if sum(one in explained for one in losses) < _EXPLAINED_MIN * len(losses):
+    damage = [one for one in intervals if one.is_loss] or intervals
+    if _explained(fits, damage) < _EXPLAINED_MIN * len(damage):
         fits = [(fault, own) for fault, own in fits if _ends_node(fault)]
-    most = max((len(own) for _, own in fits), default=0)
+    if _explained(fits, damage) <= _ENDED_MIN * len(damage):
+        return [], []
+    most = max(len(own) for _, own in fits)
     fits = [(fault, own) for fault, own in fits if len(own) == most]
     # A write is most at risk just after it was made. Without its time, the latest cut comes first.
     is_dated = any(one.begin_s > -math.inf for one in intervals)
     fits.sort(key=lambda fit: fit[0].began_unix_ms, reverse=not is_dated)
     fits.sort(key=lambda fit: not _ends_node(fit[0]))
-    return [fault for fault, _ in fits], fits[0][1] if fits else []
+    return [fault for fault, _ in fits], fits[0][1]
+
+
+def _explained(
+    fits: Sequence[tuple[FaultTruth, list[_Interval]]], damage: Sequence[_Interval]
+) -> int:
+    explained = {one for _, own in fits for one in own}
+    return sum(one in explained for one in damage)
+
+
+def _is_near(evidence: Evidence, fault: FaultTruth, interval: _Interval) -> bool:
+    """Tell whether a fault came just after the data was right, or struck a node that must have had it."""
+    return (
+        evidence.at(fault.began_unix_ms) <= interval.begin_s + _LAG_S
+        or not interval.nodes.isdisjoint(map(evidence.names, fault.nodes))
+        or 2 * len(fault.nodes) > evidence.scenario.cluster.nodes
+    )
 
 
 def _is_survived(began_s: float, intervals: Sequence[_Interval], history: History) -> bool:

@@ -1,6 +1,7 @@
 """A failure is blamed on the fault that lost the data, and not on the nearest or the first one."""
 
 import html
+from dataclasses import replace
 
 import pytest
 
@@ -181,3 +182,16 @@ def test_a_loss_is_dated_by_the_only_client_that_saw_the_element(last):
         one.process = "c2@n1" if one.f == "read" and one.argument is None else "c1@n1"
     (finding,) = judge(history, "eventual-set", Rules(Budget())).findings
     assert [one.between is not None for one in finding.anomalies] == [not last]
+
+
+@pytest.mark.parametrize("late", [fault("kill", 8_000, node=3), cut(8_000, node=3)])
+def test_a_late_fault_of_another_node_is_not_blamed(late):
+    assert not cause([late], add(1, 500))
+    assert not cause([late], add(1, 500), read([1], 600))
+    assert "at 8.0 s" in cause([late], add(1, 500), add(2, 7_500))
+    assert "at 8.0 s" in cause([replace(late, nodes=(2, 3, 4))], add(1, 500))
+
+
+@pytest.mark.parametrize("early", [fault("kill", 1_000), cut(1_000)])
+def test_a_fault_is_not_blamed_if_most_writes_are_lost_without_one(early):
+    assert not cause([early], add(1, 500), add(2, 3_000), add(3, 4_000), add(4, 5_000))
