@@ -18,6 +18,8 @@ KEPT_UP: Final = "raftdeck kept up"
 """The check that is unknown if the machine was too slow for a verdict."""
 ADVICE: Final = "lower --rate or the number of nodes, or stop other programs"
 _SHOWN_MAX: Final = 10
+OF_PROGRAM: Final = (Topic.PROTOCOL, Topic.CRASH)
+"""A program's own mistakes, which need not be mistakes of Raft."""
 
 
 def judge_history(evidence: Evidence, history: History, budget: Budget) -> Assessment:
@@ -65,3 +67,8 @@ def finding_of(
     if wrong:
         return Finding(name, Verdict.FAIL, wrong[0], wrong[1:_SHOWN_MAX], at_s=at_s, topic=topic)
     return Finding(name, Verdict.PASS, otherwise, topic=topic)
+
+
+def leading_failure(failed: Sequence[Finding]) -> Finding:
+    """Return what a failed stage begins with: a program's own end or mistake, or else the failed step."""
+    return min(failed, key=lambda one: (one.topic not in OF_PROGRAM, one.topic is not Topic.STEP))

@@ -11,6 +11,7 @@ from cluster.chaos.evidence.coverage import Coverage
 from cluster.chaos.evidence.own_files import cut_warnings
 from cluster.chaos.evidence.record import REPORT, Evidence, read_evidence
 from cluster.chaos.judge.by_kind import Cause, judge_of
+from cluster.chaos.judge.findings import OF_PROGRAM, leading_failure
 from cluster.chaos.judge.judges import judge_run
 from cluster.chaos.report import crash as crash_text
 from cluster.chaos.report.by_kind import reporter_of
@@ -28,8 +29,6 @@ from cluster.view.hardware import described, with_changes
 from cluster.view.returns import outcome_text
 
 TEST_SCHEMA: Final = "raftdeck.test/1"
-_OF_PROGRAM: Final = (Topic.PROTOCOL, Topic.CRASH)
-"""A program's own mistakes, which need not be mistakes of Raft."""
 RATE_SHARE_MIN: Final = 0.95
 """If the clients reach less of the rate, the result says so."""
 _SHOWN_MAX: Final = 10
@@ -228,10 +227,8 @@ def in_brief(result: RunResult) -> str:
 
 
 def _first_failure(result: RunResult) -> Finding | None:
-    """Return what a failed stage begins with: a program's own end or mistake, or else the failed step."""
     failed = [one for one in problems(result) if one.verdict is Verdict.FAIL]
-    failed.sort(key=lambda one: (one.topic not in _OF_PROGRAM, one.topic is not Topic.STEP))
-    return failed[0] if failed and result.evidence.scenario.stage else None
+    return leading_failure(failed) if failed and result.evidence.scenario.stage else None
 
 
 def summary(result: RunResult) -> list[str]:
@@ -247,7 +244,7 @@ def summary(result: RunResult) -> list[str]:
     elif first.at_s is not None:
         when = f"at {first.at_s:.1f} s"
     lines = [f"what: {what.removeprefix(f'{when}: ')}", f"when: {when}"]
-    if cause and (cause.is_one_rule or first.topic not in _OF_PROGRAM):
+    if cause and (cause.is_one_rule or first.topic not in OF_PROGRAM):
         lines += [f"why:  {cause.why}", f"rule: {cause.rule}", *(f"  {x}" for x in cause.proof)]
     elif more and first.topic is Topic.CRASH:
         lines.append(f"why:  its output ends with: {more[-1].strip()}")
@@ -262,7 +259,7 @@ def story(result: RunResult) -> list[str]:
 def scenario_hint(result: RunResult) -> str:
     """See `RunResult.hint`."""
     first, cause = _first_failure(result), result.cause
-    is_explained = (cause and cause.is_one_rule) or (first and first.topic in _OF_PROGRAM)
+    is_explained = (cause and cause.is_one_rule) or (first and first.topic in OF_PROGRAM)
     return "" if is_explained or not result.problems else result.evidence.scenario.hint
 
 

@@ -49,6 +49,13 @@ def behind_answer(inquiry: Inquiry, request: Sent, blamed: Sequence[Sent]) -> li
     return found
 
 
+def can_fail(inquiry: Inquiry, rule: Rule, check: str) -> bool:
+    """Tell whether the breach of a rule can fail a check of statuses, or else make an answer wrong."""
+    if check in ELECTION_CHECKS:
+        return rule in _OF_ELECTIONS
+    return rule not in _OF_ONE_VOTE or _may_have_rivals(inquiry)
+
+
 def _may_have_rivals(inquiry: Inquiry) -> bool:
     """A second vote harms no data until some term has two leaders."""
     terms = [term for _, term in inquiry.audit.replication.reigns]

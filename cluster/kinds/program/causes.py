@@ -9,9 +9,11 @@ from typing import Final
 
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.judge.by_kind import Cause
+from cluster.chaos.judge.findings import OF_PROGRAM, leading_failure
 from cluster.check.audit.causes import Causes
 from cluster.check.audit.findings import conclusion, first_cause
 from cluster.check.audit.inquiry import Inquiry
+from cluster.check.audit.relevance import ELECTION_CHECKS, can_fail
 from cluster.check.audit.stall import Stall
 from cluster.check.audit.words import clock
 from cluster.check.finding import Finding, Topic, Verdict
@@ -21,7 +23,7 @@ from cluster.system.exits import CommandError
 from cluster.system.names import NUMBERED
 from cluster.view.messages import GAP, MessageRecord, named
 from node.guest.journal import Incident, Sent, Step
-from node.guest.rules import CATCH_UP, Rule
+from node.guest.rules import CATCH_UP, ONE_LEADER, Rule
 from node.guest.wire import guest_numbers, is_client
 from wal.common.quantities import MS, SECOND
 
@@ -30,8 +32,6 @@ _BY_ABSENCE: Final = (
     Rule.FOLLOWER_COMMIT, Rule.ANSWER, Rule.READ,
 )  # fmt: skip
 """The proof of these is that some message did not come, so it needs a complete recording."""
-_OF_PROGRAM: Final = (Topic.CRASH, Topic.PROTOCOL)
-"""These failures explain a stall by themselves."""
 _ENDS: Final = ("killed", "crashed", "stopped", "power cut")
 _UNREPORTED_NS: Final = 300 * MS
 """A process that dies takes its last records with it."""
@@ -46,7 +46,7 @@ _RECORDS_MAX: Final = 100_000
 def explain(evidence: Evidence, findings: Sequence[Finding], data_dir: Path) -> Cause | None:
     """Return what the nodes' stderr and messages show about a run that has not passed."""
     cause = _of_messages(evidence, findings, data_dir)
-    if any(x.topic in _OF_PROGRAM and x.verdict is Verdict.FAIL for x in findings):
+    if any(x.topic in OF_PROGRAM and x.verdict is Verdict.FAIL for x in findings):
         return cause  # such a finding shows stderr by itself
     if panic := next(_panics(evidence, data_dir), ""):
         cause = cause or Cause(
@@ -72,7 +72,10 @@ def _of_messages(evidence: Evidence, findings: Sequence[Finding], data_dir: Path
         return None
     failed = [one for one in findings if one.verdict is Verdict.FAIL]
     culprits = next((one.culprits for one in failed if one.culprits), ())
-    records, missing = list[MessageRecord](), "the recorded messages prove no broken rule"
+    records, missing = (
+        list[MessageRecord](),
+        "the recorded messages prove no broken rule that leads to this",
+    )
     try:
         with Recording.open(data_dir) as recording:
             records = named(recording.messages(), evidence.names)
@@ -89,19 +92,30 @@ def _of_messages(evidence: Evidence, findings: Sequence[Finding], data_dir: Path
     if not failed:
         return Cause("", "", is_one_rule=False, story=story)
     if evidence.scenario.stage:
-        cause = _of_stage(evidence, inquiry, missing)
+        cause = _of_stage(evidence, inquiry, failed, missing)
         return cause and cause._replace(story=story)
     steps = [f"at {clock(x.at_ns)} s, {x.node} {x}." for x in causes.offences]
     story += [*"\n".join(x.replace("\n", "\n  ") for x in steps).splitlines(), *causes.rule()]
     return Cause("", "", is_one_rule=False, story=story)
 
 
-def _of_stage(evidence: Evidence, inquiry: Inquiry, missing: str) -> Cause | None:
+def _of_stage(
+    evidence: Evidence, inquiry: Inquiry, failed: Sequence[Finding], missing: str
+) -> Cause | None:
     """Return which rule a failed stage points to, and why; None if the nodes have sent no status."""
     if not (evidence.reported.statuses or evidence.reported.breaches):
         return None
-    cause = first_cause(inquiry.offences)
-    proven = next((x for x in evidence.reported.breaches if len(Rule.behind(x.rule)) == 1), None)
+    failure = leading_failure(failed)
+    breaches = evidence.reported.breaches
+    check = next(iter(evidence.told_rules), "") if failure.topic is Topic.STEP else failure.judge
+    of_statuses = check in ELECTION_CHECKS or bool(Rule.behind(check))
+    culprits = () if of_statuses else failure.culprits or ()
+    cause = first_cause(Causes(inquiry, culprits, None, check).offences)
+    exact = [x for x in breaches if len(Rule.behind(x.rule)) == 1]
+    has_rivals = check not in ELECTION_CHECKS and any(x.rule == ONE_LEADER for x in breaches)
+    if (of_statuses or culprits) and not has_rivals:
+        exact = [x for x in exact if can_fail(inquiry, Rule.behind(x.rule)[0], check)]
+    proven = next(iter(exact), None)
     if proven and (not cause or len(cause.rules) > 1 or not cause.is_proven):
         why = f"at {evidence.at(proven.at_ms):.3f} s, the statuses show that {proven.text}"
         return Cause(why, Rule.behind(proven.rule)[0].value, is_one_rule=True)
@@ -120,7 +134,7 @@ def _stall(evidence: Evidence, inquiry: Inquiry, findings: Sequence[Finding]) ->
     """Return the time after the last fault, gap and acknowledged write, if the nodes should have advanced in it."""
     failed = [one for one in findings if one.verdict is Verdict.FAIL]
     ends_ms = [x.ended_unix_ms for x in evidence.faults.values()]
-    if None in ends_ms or any(x.topic in _OF_PROGRAM for x in failed):
+    if None in ends_ms or any(x.topic in OF_PROGRAM for x in failed):
         return None
     ends_ms += [x.unix_ms for x in evidence.events if x.kind == "started"]
     began_ns = max([0, *inquiry.gaps, *((x - evidence.began_unix_ms) * MS for x in ends_ms if x)])

@@ -12,13 +12,15 @@ from cluster.chaos.report.result import judge_evidence
 from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario import files as scenario
 from cluster.check.audit.findings import NO_RULE, Offence, first_cause
+from cluster.check.audit.inquiry import Inquiry
 from cluster.check.budget import Budget
 from cluster.check.finding import Finding, Topic, Verdict
 from cluster.kinds.program.directed import NO_STATUS, SEND_STATUS
 from cluster.system.exits import UsageError
 from cluster.view.guests import GuestReport
 from dashboard.course.own_raft import FULL
-from node.guest.rules import ENTRIES_KEPT, ONE_VOTE, Breach, Rule
+from node.guest.journal import Sent
+from node.guest.rules import COMMIT_RISES, ENTRIES_KEPT, ONE_VOTE, VOTES_KEPT, Breach, Rule
 from tests.planted.own_raft_bugs import MISTAKES, edited
 
 
@@ -161,3 +163,23 @@ def test_a_retry_with_another_answer_names_that_rule_and_keeps_the_hint(tmp_path
     result = run_scenario(stage, 1, tmp_path, lambda _: None, bin=(str(program),))
     assert result.summary[3].startswith("rule: A request takes effect once"), str(result)
     assert f"hint: {stage.step[3].hint}" in str(result)
+
+
+@pytest.mark.parametrize(
+    ("earlier", "check", "rule"),
+    [(VOTES_KEPT, COMMIT_RISES, Rule.COMMIT_RISES), (COMMIT_RISES, ONE_VOTE, Rule.ONE_VOTE)],
+)
+def test_an_earlier_breach_that_cannot_fail_the_step_is_not_its_cause(
+    earlier, check, rule, tmp_path
+):
+    report = GuestReport(breaches=(Breach(earlier, "other", 0), Breach(check, "this", 1)))
+    evidence = Evidence(scenario.load("raft-election"), 1, guests=report, told_rules=[check])
+    evidence.found.append(failed_step(3, "this", ""))
+    assert judge_evidence(evidence, tmp_path, Budget()).summary[3] == f"rule: {rule}"
+
+
+def test_a_hasty_read_is_not_the_cause_of_a_second_vote(tmp_path, monkeypatch):
+    inquiry, answer = Inquiry(3, "lin-kv", [], 0), Sent(0, 0, 1, "n0", "c1", "read_ok", b"{}")
+    inquiry.offences.append(Offence(0, "n0", "reads alone", (Rule.READ,), answer))
+    monkeypatch.setattr("cluster.kinds.program.causes.inquire", lambda *_: inquiry)
+    assert lines_after(VOTED_TWICE, tmp_path)[3] == f"rule: {Rule.ONE_VOTE}"
