@@ -16,8 +16,9 @@ SOURCES = {
     "sim replay": f"{SHARED} sim/guests",
     "sim minimise": f"{SHARED} sim/guests",
     "sim watch": f"{SHARED} sim/guests",
-    "test": f"{SHARED} chaos/evidence/coverage.py chaos/play/last_writes.py chaos/play/scheduler.py kinds/program/judges.py",
+    "test": f"{SHARED} chaos/evidence/coverage.py chaos/play/last_writes.py chaos/play/scheduler.py chaos/play/clients.py kinds/program/judges.py",
     "check": "check",
+    "crash-test": "crash chaos/evidence/crash.py chaos/report/crash.py",
 }
 """By command, where in `cluster` the messages of its verdicts are."""
 NO_ADVICE = {
@@ -32,7 +33,7 @@ NO_ADVICE = {
     "bank.py": {"--total"},
 }
 WORD = re.compile(
-    r"(?:raftdeck|use) (sim \w+|test|check|lesson)\b|(?<![\w`-])(--[a-z][a-z-]+)|[;\n]"
+    r"(?:raftdeck|use) (sim \w+|test|crash-test|check|lesson)\b|(?<![\w`-])(--[a-z][a-z-]+)|[;\n]"
 )
 
 

@@ -29,6 +29,8 @@ from cluster.knobs.steps import is_tune
 from cluster.view.faults import FaultTruth, without_duration
 from node.system.features import lacking
 
+RAISE_SETTLE: Final = "raise --settle (with --bin or --client)"
+"""Advice for nodes that may only be slow, in checks that every kind of node has."""
 COVERAGE: Final = "coverage"
 BRIEF_S: Final = 1.0
 """A shorter fault may fall between two requests of a node's clients."""
@@ -300,7 +302,7 @@ def _one_address(
 _NO_WRITE: Final = Omission(
     "a write after the last fault",
     "no write was acknowledged after the last fault",
-    "the workload must keep writing, through every node (--concurrency); if they are only slow, raise --settle (with --bin or --client)",
+    f"the workload must keep writing, through every node (--concurrency); if they are only slow, {RAISE_SETTLE}",
 )
 
 
@@ -352,7 +354,7 @@ def _not_resumed(scope: Scope, attempts: Sequence[Attempt]) -> Iterator[Omission
             yield Omission(
                 f"{kind} after the last fault",
                 f"after the last fault, no `{kind}` succeeded in {tries:,} tries",
-                "history.jsonl has the errors; if the nodes are only slow, raise --settle (with --bin or --client)",
+                f"history.jsonl has the errors; if the nodes are only slow, {RAISE_SETTLE}",
             )
 
 

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any, Final, TextIO
 
 from cluster.chaos.evidence.attempts import Attempt, AttemptRecorder
+from cluster.chaos.evidence.coverage import RAISE_SETTLE
 from cluster.chaos.evidence.exposure import Exposure
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.play.client_figures import ClientMeter
@@ -197,7 +198,7 @@ class Clients(Closing):
             self._join()
             if rereads.unanswered:
                 reason = f"after the last crash, no node answered {rereads.unanswered} of the reads"
-                advice = "If the nodes are only slow, raise --settle (with --bin or --client)."
+                advice = f"If the nodes are only slow, {RAISE_SETTLE}."
                 self._evidence.found.append(
                     Finding(LAST_READS, Verdict.UNKNOWN, reason, advice=advice)
                 )

@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Final
 
 from cluster.chaos.evidence.attempts import Attempt
-from cluster.chaos.evidence.coverage import TRIES_MIN, idle_kinds
+from cluster.chaos.evidence.coverage import RAISE_SETTLE, TRIES_MIN, idle_kinds
 from cluster.chaos.evidence.record import Scope
 from cluster.chaos.play.scheduler import Scheduler
 from cluster.chaos.workloads.base import POLL_S, Client, Exchange, Pause, Workload
@@ -19,7 +19,7 @@ WRITES_RESUME: Final = "writes resume"
 RESUME_S: Final = 30.0
 """Nodes that run again get at least this long to accept a write."""
 RESUME_ADVICE: Final = (
-    "The nodes' logs may say why. If they need longer to recover, raise --settle (with --bin or --client)."
+    f"The nodes' logs may say why. If they need longer to recover, {RAISE_SETTLE}."
     " A client of your own must connect again after an error."
 )
 PROGRESS_S: Final = 10.0

@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from random import Random
 from typing import Final, TextIO
 
+from cluster.chaos.evidence.coverage import RAISE_SETTLE
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.play.player import STEP_TIMEOUT_S
 from cluster.chaos.workloads import workloads_for
@@ -221,7 +222,7 @@ class Scheduler:
             LAST_READS,
             Verdict.UNKNOWN,
             f"the final requests had not ended {self._cut_short}",
-            advice="If the nodes are only slow, raise --settle (with --bin or --client). Otherwise see the end of history.jsonl.",
+            advice=f"If the nodes are only slow, {RAISE_SETTLE}. Otherwise see the end of history.jsonl.",
         )
 
     def _converge(self, workload: Converging, tell: Callable[[str], None]) -> Iterator[Phase]:
