@@ -9,7 +9,7 @@ from typing import ClassVar, Final
 
 from msgspec.structs import replace
 
-from cluster.chaos.evidence.record import SAMPLE_S
+from cluster.chaos.evidence.record import SAMPLE_S, PlayedStep
 from cluster.chaos.play.player import Player
 from cluster.chaos.scenario.commands import parse_command
 from cluster.chaos.scenario.nemesis import draw_turns
@@ -76,8 +76,8 @@ class CommandPlayer(Player):
         running = sum(part.process.state.alive for part in frame.nodes)
         return len(frame.healthy()) < running or bool(frame.late_brokers())
 
-    def _do(self, step: Step, number: int) -> None:
-        Player._do(self, step, number)
+    def _do(self, step: Step, number: int, played: PlayedStep) -> None:
+        Player._do(self, step, number, played)
         self._played = number
 
     def _expect(self, what: str) -> Generator[None, None, str]:

@@ -16,7 +16,7 @@ from cluster.chaos.evidence.record import Aim
 from cluster.chaos.play.player import STEP_TIMEOUT_S, Player
 from cluster.chaos.play.watch import Watch, claims_in
 from cluster.chaos.scenario.moments import ANY, EACH, IT, Moment, Trigger
-from cluster.chaos.scenario.script import Step
+from cluster.chaos.scenario.script import Step, TimedStep
 from cluster.system.exits import UsageError
 from cluster.view.frames import ProcessState
 from cluster.view.nodes import NodeFrame
@@ -123,19 +123,24 @@ class Ambush:
         self, moment: Moment, nodes: list[int], for_ms: int
     ) -> Generator[None, None, bool]:
         """Strike now, and record the step that waits for this moment in another run."""
-        evidence = self.player.evidence
-        names = evidence.names.join(nodes)
-        is_done = yield from self._strike(
-            names, for_ms, f"  when: {moment._replace(selector=names)}"
-        )
+        names = self.player.evidence.names.join(nodes)
         when = moment._replace(selector=ANY if moment.trigger is Trigger.LEADS else EACH)
-        line = f"{self.command} {IT} --for {for_ms}ms"
-        evidence.played[-1].step = Step(when=str(when), do=line, optional=True)
-        return is_done
+        step = TimedStep(
+            say=f"  when: {moment._replace(selector=names)}",
+            do=self._line(names, for_ms),
+            optional=True,
+            waiting=Step(when=str(when), do=self._line(IT, for_ms), optional=True),
+        )
+        return self._play(step)
 
-    def _strike(self, selector: str, for_ms: int, say: str = "") -> Generator[None, None, bool]:
+    def _strike(self, selector: str, for_ms: int) -> Generator[None, None, bool]:
+        return self._play(Step(do=self._line(selector, for_ms), optional=True))
+
+    def _line(self, selector: str, for_ms: int) -> str:
+        return f"{self.command} {selector} --for {for_ms}ms"
+
+    def _play(self, step: Step) -> Generator[None, None, bool]:
         known = len(self.player.evidence.optional)
-        step = Step(say=say, do=f"{self.command} {selector} --for {for_ms}ms", optional=True)
         yield from self.player.play_step(step, next(self.numbers))
         return len(self.player.evidence.optional) > known
 

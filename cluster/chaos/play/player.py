@@ -25,7 +25,7 @@ from cluster.chaos.play.watch import BUSY_S, Watch, claims_in
 from cluster.chaos.scenario.commands import Command, parse_command
 from cluster.chaos.scenario.moments import ANY, EACH, IT, Trigger, parse_moment
 from cluster.chaos.scenario.nemesis import aimed
-from cluster.chaos.scenario.script import LEADER_NOT, AimedStep, Step
+from cluster.chaos.scenario.script import LEADER_NOT, AimedStep, Step, TimedStep
 from cluster.check.finding import Finding, Topic, Verdict
 from cluster.faults.actions import Action, ActionResult
 from cluster.faults.options import SELECTING, Options
@@ -148,16 +148,17 @@ class Player:
     def play_step(self, step: Step, number: int) -> Generator[None, None, Problem | None]:
         """Play one step now. Return what went wrong, if anything did."""
         at_s = round(self.now() - self._delay, 3)
-        self.evidence.played.append(PlayedStep(step, at_s, seed=step.seed))
+        stored = step.waiting if isinstance(step, TimedStep) else step
+        self.evidence.played.append(played := PlayedStep(stored, at_s, seed=step.seed))
         for text in filter(None, (step.title, step.say)):
             self._announce(text)
         if step.when:
-            if missed := (yield from self._do_at_moment(step, number)):
+            if missed := (yield from self._do_at_moment(step, number, played)):
                 return self._give_up(step, missed)
         elif step.do:
             if any(one.when for one in self.evidence.scenario.step):
                 self._claims = claims_in(self.system.frame())
-            if error := (yield from self._do_with_retries(step, number)):
+            if error := (yield from self._do_with_retries(step, number, played)):
                 return self._give_up(step, error)
         if step.send or step.expect:
             self._claims = None
@@ -169,11 +170,13 @@ class Player:
             return Verdict.UNKNOWN if step.expect == "strike" else Verdict.FAIL, problem
         return None
 
-    def _do_at_moment(self, step: Step, number: int) -> Generator[None, None, CommandError | None]:
+    def _do_at_moment(
+        self, step: Step, number: int, played: PlayedStep
+    ) -> Generator[None, None, CommandError | None]:
         """Wait for the moment, and run the command once: a retry would come too late. Return what prevented that."""
         missed = None
         try:
-            yield from self._meet_moments(step, number)
+            yield from self._meet_moments(step, number, played)
         except NoClusterError:
             raise
         except CommandError as error:
@@ -182,7 +185,7 @@ class Player:
             self.evidence.aims.append(Aim(f"`{printable(step.when)}`", is_hit=missed is None))
         return missed
 
-    def _meet_moments(self, step: Step, number: int) -> Iterator[None]:
+    def _meet_moments(self, step: Step, number: int, played: PlayedStep) -> Iterator[None]:
         """Name a node `it` when its moment has come, and run the command. Raises `CommandError`."""
         moment, seed, nodes = parse_moment(step.when), self.evidence.seed, tuple[int, ...]()
         is_each = moment.selector == EACH and EACH not in self._names
@@ -201,7 +204,7 @@ class Player:
                 )
                 self._announce(f"  when: {moment._replace(selector=self._names[IT])}")
                 if step.do:
-                    self._do(step, number)
+                    self._do(step, number, played)
             elif self.now() <= deadline or len(watch.due_s) > met:
                 yield from watch.pause(self._busy_s)
             elif met:
@@ -211,13 +214,13 @@ class Player:
                 raise InconclusiveError(f"`{step.when}` did not come within {seconds:.0f} s; {why}")
 
     def _do_with_retries(
-        self, step: Step, number: int
+        self, step: Step, number: int, played: PlayedStep
     ) -> Generator[None, None, CommandError | None]:
         """Run the command until it succeeds. Return the last error if it never does."""
         deadline = self.now() + (_OPTIONAL_S if step.optional else self._timeout_s)
         while True:
             try:
-                self._do(step, number)
+                self._do(step, number, played)
             except NoClusterError:
                 raise
             except CommandError as error:
@@ -228,8 +231,8 @@ class Player:
                 return None
             yield from self._until(lambda: False, 0.1)
 
-    def _do(self, step: Step, number: int) -> None:
-        played = self.evidence.played[-1]
+    def _do(self, step: Step, number: int, played: PlayedStep) -> None:
+        """Run the command, and note its effect in `played`."""
         if is_tune(step.do):
             tune = parse_tune(step.do)
             changes: dict[str, Any] = dict(tune.changes)

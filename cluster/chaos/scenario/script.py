@@ -280,6 +280,12 @@ class AimedStep(Step, frozen=True):
     """A drawn fault that strikes the leader, if one is known at its time."""
 
 
+class TimedStep(Step, frozen=True):
+    """A drawn fault whose moment has just come. `waiting` is the step that waits for that moment in another run."""
+
+    waiting: Step = Step()
+
+
 class Scenario(_Table, frozen=True):
     """A whole file. `mix` has commands with weights, from which a seed draws further steps."""
 

@@ -1,13 +1,23 @@
 """A run becomes a scenario whose steps are the faults that struck."""
 
+from types import SimpleNamespace
+
 import pytest
 from msgspec.structs import replace
 
 from cluster.chaos.evidence.played import played_scenario
 from cluster.chaos.evidence.record import Evidence, PlayedStep, Sample
+from cluster.chaos.play.player import Player
 from cluster.chaos.scenario.checks import warnings
 from cluster.chaos.scenario.files import as_short_toml, load, names
-from cluster.chaos.scenario.script import Nemesis, Scenario, ScenarioCluster, Step, Traffic
+from cluster.chaos.scenario.script import (
+    Nemesis,
+    Scenario,
+    ScenarioCluster,
+    Step,
+    TimedStep,
+    Traffic,
+)
 from cluster.sim.scenario import simulate_scenario
 from cluster.view.faults import FaultTruth
 
@@ -80,3 +90,12 @@ def test_each_node_is_struck_at_its_own_moment(tmp_path):
     steps.append(Step(when="each starts", do="node kill it --for 100ms"))
     result = simulate_scenario(read_back(CALM.with_only(steps), tmp_path), 1, tmp_path)
     assert [x.nodes for x in result.evidence.faults.values()] == [(1,), (2,), (3,)] * 2
+
+
+def test_a_fault_at_a_moment_is_stored_as_the_step_that_waits_for_it():
+    waiting, evidence = Step(when="each starts", do="node kill it"), Evidence(Scenario("t"), 1)
+    system = SimpleNamespace(act=lambda *_, **__: SimpleNamespace(nodes=(2,), fault=7))
+    list(
+        Player(system, evidence, float).play_step(TimedStep(do="node kill n2", waiting=waiting), 1)
+    )
+    assert [(x.step, x.command, x.fault) for x in evidence.played] == [(waiting, "node kill n2", 7)]
